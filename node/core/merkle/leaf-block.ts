@@ -49,6 +49,20 @@ export class LeafBlock {
     return isZeroHash(this.#leaves, (leaf % LEAVES_PER_BLOCK) * HASH_BYTES);
   }
 
+  /** The leaves that have a hash or count rows, ascending. In a small store, these are few. */
+  occupiedLeaves(): number[] {
+    const words = new DataView(this.#leaves.buffer, this.#leaves.byteOffset, BLOCK_BYTES);
+    const occupied: number[] = [];
+    for (let index = 0; index < LEAVES_PER_BLOCK; index++) {
+      const at = index * HASH_BYTES;
+      const hash =
+        words.getInt32(at) | words.getInt32(at + 4) | words.getInt32(at + 8) | words.getInt32(at + 12);
+      if (hash !== 0 || words.getInt32(KEYS_AT + index * KEYS_BYTES) !== 0)
+        occupied.push(this.block * LEAVES_PER_BLOCK + index);
+    }
+    return occupied;
+  }
+
   /** A view: later changes show in it. */
   hashOf(leaf: number): Uint8Array {
     const at = (leaf % LEAVES_PER_BLOCK) * HASH_BYTES;
@@ -66,9 +80,9 @@ export class LeafBlock {
     const before = { root: new Uint8Array(this.#root), keys: this.#keys };
     this.#root.fill(0);
     this.#keys = 0;
-    for (let index = 0; index < LEAVES_PER_BLOCK; index++) {
-      xorHash(this.#root, 0, this.#leaves, index * HASH_BYTES);
-      this.#keys += this.keysOf(index);
+    for (const leaf of this.occupiedLeaves()) {
+      xorHash(this.#root, 0, this.#leaves, (leaf % LEAVES_PER_BLOCK) * HASH_BYTES);
+      this.#keys += this.keysOf(leaf);
     }
     return this.#keys === before.keys && this.#root.every((byte, i) => byte === before.root[i]);
   }

@@ -44,11 +44,10 @@ export class TreeReader {
     const end = Math.min(first + count, LEAF_COUNT);
     for (let block = blockOf(first); block * LEAVES_PER_BLOCK < end; block++) {
       if (!this.#isOccupied(block)) continue;
-      const from = Math.max(first, block * LEAVES_PER_BLOCK);
-      const to = Math.min(end, (block + 1) * LEAVES_PER_BLOCK);
       const leaves = this.block(block);
-      for (let leaf = from; leaf < to; leaf++) {
-        if (!leaves.isZero(leaf)) found.push({ leaf, hash: leaves.hashOf(leaf) });
+      for (const leaf of leaves.occupiedLeaves()) {
+        if (leaf >= first && leaf < end && !leaves.isZero(leaf))
+          found.push({ leaf, hash: leaves.hashOf(leaf) });
       }
     }
     return found;
@@ -73,14 +72,14 @@ export class TreeReader {
 
   /** Blocks that have a non-empty leaf, or had one lately. Ascending. */
   occupiedBlocks(): number[] {
-    const isOccupied = new Uint8Array(BLOCK_COUNT);
-    for (const { block } of this.#heads) isOccupied[block] = 1;
+    const occupied = new Set(this.#heads.map(({ block }) => block));
     for (const { changes } of this.#lists) {
-      for (let i = 0; i < changes.count; i++) isOccupied[blockOf(changes.leafAt(i))] = 1;
+      for (let i = 0; i < changes.count; i++) occupied.add(blockOf(changes.leafAt(i)));
     }
-    return Array.from({ length: BLOCK_COUNT }, (_, block) => block).filter(
-      (block) => isOccupied[block] === 1,
-    );
+    // A damaged table can name any block.
+    return [...occupied]
+      .filter((block) => Number.isInteger(block) && block >= 0 && block < BLOCK_COUNT)
+      .sort((a, b) => a - b);
   }
 
   #isOccupied(block: number): boolean {
@@ -99,8 +98,7 @@ export class TreeReader {
   #sumLeaves(summaries: Summary[], leavesPerPartition: number): void {
     for (const { block } of this.#heads) {
       const leaves = new LeafBlock(block, this.#tree.block(block));
-      const first = block * LEAVES_PER_BLOCK;
-      for (let leaf = first; leaf < first + LEAVES_PER_BLOCK; leaf++) {
+      for (const leaf of leaves.occupiedLeaves()) {
         const summary = summaries[Math.floor(leaf / leavesPerPartition)]!;
         xorHash(summary.root, 0, leaves.hashOf(leaf));
         summary.keys += leaves.keysOf(leaf);

@@ -5,7 +5,6 @@ import type { Database } from "../../ports/database.ts";
 import type { Digester } from "../../ports/world.ts";
 import { hasSoundDigest } from "../rows.ts";
 import { isAstray, placeOf } from "../writer/refile-rows.ts";
-import type { LeafBlock } from "../../merkle/leaf-block.ts";
 import { TreeReader } from "../../merkle/tree-reader.ts";
 import { DueCheck } from "./verify-due.ts";
 
@@ -31,8 +30,7 @@ export function verifyRows({ after, rowsMax }: VerifyQuery, data: Database, hash
     tree: new TreeReader(data.tree),
   };
   const earlier = after === undefined ? [] : rowsUpTo(after, first, data);
-  const ofRows = wrongLeaves([...earlier, ...rows], passed);
-  const wrong = new Set([...ofRows, ...leavesOfWrongBlocks(passed), ...misplaced]);
+  const wrong = new Set([...wrongLeaves([...earlier, ...rows], passed), ...misplaced]);
   const leavesWrong = [...wrong].sort((a, b) => a - b);
   const mislisted = due.mislisted(from, next ?? boundOf(LEAF_COUNT), rowsMax);
   return { status: "read", rowsChecked, corrupt, leavesWrong, mislisted, next };
@@ -93,36 +91,40 @@ interface Passed {
   readonly tree: TreeReader;
 }
 
-/** Leaves whose hash or number of keys does not match their rows; `rows` are ascending. */
+/**
+ * Passed leaves whose hash or number of keys does not match their rows. The last leaf of a block is also
+ * wrong if the block's root does not match its leaves.
+ */
 function wrongLeaves(rows: readonly RowDigest[], { first, end, tree }: Passed): number[] {
+  const sums = sumsByBlock(rows);
   const wrong: number[] = [];
-  const occupied = new Set(tree.occupiedBlocks());
-  const sum = new Uint8Array(HASH_BYTES);
-  let block: LeafBlock | undefined;
-  let at = 0;
-  for (let leaf = first; leaf < end; leaf++) {
-    const isRowHere = at < rows.length && blockOf(leafOf(rows[at]!.position)) === blockOf(leaf);
-    if (!isRowHere && !occupied.has(blockOf(leaf))) {
-      leaf = (blockOf(leaf) + 1) * LEAVES_PER_BLOCK - 1;
-      continue;
-    }
-    let keys = 0;
-    sum.fill(0);
-    for (; at < rows.length && leafOf(rows[at]!.position) === leaf; at++, keys++) {
-      xorHash(sum, 0, rows[at]!.digest);
-    }
-    if (block?.block !== blockOf(leaf)) block = tree.block(blockOf(leaf));
-    if (block.keysOf(leaf) !== keys || compareBytes(block.hashOf(leaf), sum) !== 0) wrong.push(leaf);
+  for (const number of new Set([...tree.occupiedBlocks(), ...sums.keys()])) {
+    if (number < blockOf(first) || number * LEAVES_PER_BLOCK >= end) continue;
+    const block = tree.block(number);
+    const ofRows = sums.get(number) ?? new Map<number, LeafSum>();
+    wrong.push(...block.occupiedLeaves().filter((leaf) => !ofRows.has(leaf)));
+    for (const [leaf, { hash, keys }] of ofRows)
+      if (block.keysOf(leaf) !== keys || compareBytes(block.hashOf(leaf), hash) !== 0) wrong.push(leaf);
+    if (!block.sumAgain()) wrong.push((number + 1) * LEAVES_PER_BLOCK - 1);
   }
-  return wrong;
+  return wrong.filter((leaf) => leaf >= first && leaf < end);
 }
 
-/** One leaf of each block whose root does not match its leaves, among the blocks whose end was passed. */
-function leavesOfWrongBlocks({ first, end, tree }: Passed): number[] {
-  const wrong: number[] = [];
-  for (const block of tree.occupiedBlocks()) {
-    const blockEnd = (block + 1) * LEAVES_PER_BLOCK;
-    if (blockEnd > first && blockEnd <= end && !tree.block(block).sumAgain()) wrong.push(blockEnd - 1);
+interface LeafSum {
+  readonly hash: Uint8Array;
+  keys: number;
+}
+
+/** What the rows add up to, by block and leaf. */
+function sumsByBlock(rows: readonly RowDigest[]): Map<number, Map<number, LeafSum>> {
+  const blocks = new Map<number, Map<number, LeafSum>>();
+  for (const { position, digest } of rows) {
+    const leaf = leafOf(position);
+    const leaves = blocks.get(blockOf(leaf)) ?? new Map<number, LeafSum>();
+    const sum = leaves.get(leaf) ?? { hash: new Uint8Array(HASH_BYTES), keys: 0 };
+    xorHash(sum.hash, 0, digest);
+    sum.keys += 1;
+    blocks.set(blockOf(leaf), leaves.set(leaf, sum));
   }
-  return wrong;
+  return blocks;
 }
