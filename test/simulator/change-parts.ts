@@ -14,7 +14,7 @@ export class ChangeParts {
     if (message[0] !== KIND.control) return;
     const decoded = decodeMessage(message);
     if (decoded.kind !== "request" || decoded.request.kind !== "control") return;
-    const { type } = JSON.parse(new TextDecoder().decode(decoded.request.body)) as { type: string };
+    const { type } = JSON.parse(utf8.decode(decoded.request.body)) as { type: string };
     if (type === "ring.prepare" || type === "ring.accept") this.#proposedMs.set(id, nowMs);
   }
 
@@ -30,6 +30,8 @@ export class ChangeParts {
     return [...marks, (state === "joining" ? JOINING_KILLED : SOURCE_KILLED)[phase]];
   }
 }
+
+const utf8 = new TextDecoder();
 
 /** The time from a ballot's question to its decision. */
 const BALLOT_MS = 200;

@@ -12,13 +12,7 @@ import type { SimulatedHost } from "../world/simulated-host.ts";
  */
 export class ConvictionChecker {
   readonly #violated: (kind: ViolationKind, detail: string) => void;
-  /** By host and peer: the running time of the host's process when it last read something from the peer. */
-  readonly #heardMs = new Map<string, number>();
-  /** How often the host had been paused at that time. */
-  readonly #pausesWhenHeard = new Map<string, number>();
-
-  /** The running time when the host first asked the peer something after that. */
-  readonly #askedMs = new Map<string, number>();
+  readonly #links = new Map<NodeId, Map<NodeId, Link>>();
 
   constructor(violated: (kind: ViolationKind, detail: string) => void) {
     this.#violated = violated;
@@ -26,14 +20,15 @@ export class ConvictionChecker {
 
   /** A message of `peer`, or the connection to it, has reached the host's process. */
   heard(host: SimulatedHost, peer: NodeId): void {
-    this.#heardMs.set(`${host.id} ${peer}`, host.runningMs);
-    this.#pausesWhenHeard.set(`${host.id} ${peer}`, host.pauses);
-    this.#askedMs.delete(`${host.id} ${peer}`);
+    const link = this.#link(host, peer);
+    link.heardMs = host.runningMs;
+    link.pausesWhenHeard = host.pauses;
+    link.askedMs = undefined;
   }
 
   convicted(host: SimulatedHost, peer: NodeId): void {
     const silentMs = this.#silentMs(host, peer);
-    const pauses = host.pauses - (this.#pausesWhenHeard.get(`${host.id} ${peer}`) ?? 0);
+    const pauses = host.pauses - this.#link(host, peer).pausesWhenHeard;
     if (silentMs >= SILENCE_MS_MIN - TICK_MS * Math.max(0, pauses - 1)) return;
     const detail = `${host.id.slice(-2)} convicts ${peer.slice(-2)} after running ${silentMs.toFixed(0)} ms in its silence`;
     this.#violated("convicted_too_early", detail);
@@ -41,9 +36,7 @@ export class ConvictionChecker {
 
   /** The host asks the peer something, or only pings it: a good moment to check what the host believes. */
   asks(host: SimulatedHost, peer: NodeId): void {
-    const name = `${host.id} ${peer}`;
-    const askedMs = this.#askedMs.get(name) ?? host.runningMs;
-    this.#askedMs.set(name, askedMs);
+    const askedMs = (this.#link(host, peer).askedMs ??= host.runningMs);
     const silentMs = this.#silentMs(host, peer);
     const unansweredMs = host.runningMs - askedMs;
     if (silentMs <= SILENCE_MS_MAX && unansweredMs <= UNANSWERED_MS_MAX) return;
@@ -55,8 +48,25 @@ export class ConvictionChecker {
   }
 
   #silentMs(host: SimulatedHost, peer: NodeId): number {
-    return host.runningMs - (this.#heardMs.get(`${host.id} ${peer}`) ?? host.runningMs);
+    return host.runningMs - (this.#link(host, peer).heardMs ?? host.runningMs);
   }
+
+  #link({ id }: SimulatedHost, peer: NodeId): Link {
+    if (!this.#links.has(id)) this.#links.set(id, new Map());
+    const links = this.#links.get(id)!;
+    if (!links.has(peer)) links.set(peer, { heardMs: undefined, pausesWhenHeard: 0, askedMs: undefined });
+    return links.get(peer)!;
+  }
+}
+
+/** What a host has had from one peer. Times are running times of the host's process. */
+interface Link {
+  /** When it last read something from the peer. */
+  heardMs: number | undefined;
+  /** How often it had been paused at that time. */
+  pausesWhenHeard: number;
+  /** When it first asked the peer something after that. */
+  askedMs: number | undefined;
 }
 
 /**
