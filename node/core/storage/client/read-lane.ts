@@ -15,8 +15,8 @@ import {
 
 /**
  * The network thread's end of the pipes to the reader threads. The queries of a tick leave in one message,
- * to the reader with the fewest unanswered messages. While every reader has as many as it may have, the next
- * message gathers queries.
+ * to the reader with the least to do. While that one has as many messages as it may have, the next message
+ * gathers queries.
  *
  * A bulk question (hints, the Merkle tree) is a message of its own. It leaves after the queries, because no
  * client waits for it. Questions about the tree and parts of scans take longest. Only one of them is under
@@ -177,18 +177,17 @@ export class ReadLane {
 
   /**
    * Equally idle readers take turns. A reader with an overdue question comes after all others. Undefined if
-   * every reader has as many messages as it may have.
+   * the idlest has as many messages as it may have: it will still be free before the others.
    */
   #idlest(): ReaderEnd | undefined {
     let idlest: ReaderEnd | undefined;
     const count = this.#readers.length;
     for (let i = 0; i < count; i++) {
       const reader = this.#readers[(this.#turn + i) % count]!;
-      if (reader.unanswered.length >= this.#parts.limits.messagesPerReaderMax) continue;
       if (idlest === undefined || loadOf(reader) < loadOf(idlest)) idlest = reader;
     }
     this.#turn = (this.#turn + 1) % count;
-    return idlest;
+    return idlest!.unanswered.length < this.#parts.limits.messagesPerReaderMax ? idlest : undefined;
   }
 
   #receive(reader: ReaderEnd, message: Uint8Array): void {
@@ -217,12 +216,17 @@ export class ReadLane {
   }
 }
 
-/** Number of unanswered messages. An overdue one adds HANGING_LOAD, so that the reader is asked last. */
+/** How long a new message would wait at this reader, in messages of gets. */
 function loadOf({ unanswered }: ReaderEnd): number {
-  const hangs = unanswered.some((each) => "question" in each && each.isOverdue);
-  return unanswered.length + (hangs ? HANGING_LOAD : 0);
+  return unanswered.reduce((load, each) => load + ("question" in each ? loadOfBulk(each) : 1), 0);
 }
 
+function loadOfBulk({ question, isOverdue }: AskedBulk): number {
+  if (isOverdue) return HANGING_LOAD;
+  return question.kind === "page" ? PAGE_LOAD : 1;
+}
+
+const PAGE_LOAD = 100;
 const HANGING_LOAD = 1_000;
 
 /** Rows that failed their check while something was read. */

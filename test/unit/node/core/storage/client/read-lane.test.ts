@@ -83,6 +83,19 @@ class Rig {
 }
 
 describe("ReadLane", () => {
+  it("lets no get wait behind a part of a scan", () => {
+    const rig = new Rig();
+    rig.scan();
+    rig.tick();
+    for (let i = 0; i < 3; i++) {
+      rig.get();
+      rig.tick();
+    }
+    expect(rig.waiting()).to.deep.equal([["page"], ["gets", "gets"]]);
+    rig.answer(1);
+    expect(rig.waiting()).to.deep.equal([["page"], ["gets", "gets"]]);
+  });
+
   it("sends questions about the tree after queries and hints of the same tick", () => {
     const rig = new Rig({ readers: 1 });
     rig.askTree();
