@@ -62,7 +62,7 @@ demo-down: ## Stop and remove what `make demo` started
 sim: node_modules/.package-lock.json ## Run the simulator, e.g. make sim ARGS="--seed 7"
 	@npm run sim -- $(ARGS)
 
-faults: node_modules/.package-lock.json ## Do real faults to real clusters for HOURS=1 and write docs/RELIABILITY.md
+faults: node_modules/.package-lock.json ## Do real faults to real clusters for HOURS=1 and write docs/explanation/reliability.md
 	@npm run --silent faults -- --hours $(HOURS) $(ARGS)
 
 bench: node_modules/.package-lock.json ## Run the benchmarks

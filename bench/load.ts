@@ -5,7 +5,7 @@ import { promisify } from "node:util";
 /**
  * Drives load generators in a closed loop, with one process for each node. Each process has its own keys,
  * because two processes that put the same key without a context make siblings. Latency is therefore what a
- * closed-loop client sees; docs/BENCHMARKS.md says so.
+ * closed-loop client sees; docs/explanation/benchmarks.md says so.
  */
 export interface LoadPhase {
   readonly mode: "put" | "get" | "blind" | "overwrite";

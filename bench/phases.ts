@@ -1,6 +1,6 @@
 import type { LoadPhase } from "./load.ts";
 
-/** The loads that both benchmarks know by name. docs/BENCHMARKS.md says what each is. */
+/** The loads that both benchmarks know by name. docs/explanation/benchmarks.md says what each is. */
 export const PHASES = ["put", "get", "overwrite", "blind", "put64k"] as const;
 export type PhaseName = (typeof PHASES)[number];
 

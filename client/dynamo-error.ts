@@ -7,7 +7,7 @@
  */
 export class DynamoError extends Error {
   override readonly name = "DynamoError";
-  /** The server's code (docs/API.md), or one of ClientErrorCode. */
+  /** The server's code (docs/reference/http-api.md), or one of ClientErrorCode. */
   readonly code: string;
   /** HTTP status of the last answer. Undefined if no answer came. */
   readonly status: number | undefined;

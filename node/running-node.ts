@@ -76,7 +76,9 @@ export interface NodeSurroundings {
 const STOP_GRACE_MS = 5_000;
 /** How long a comparison may take that a person has begun for all nodes. */
 const COMPARE_MS = 60_000;
-/** The most connections that a port accepts in one turn of the event loop: docs/decisions/0013. */
+/**
+ * The most connections that a port accepts in one turn of the event loop: docs/explanation/decisions/0013.
+ */
 const LISTENERS = 32;
 
 /** Starts a member on real sockets, threads and disks. Rejects with the error of the one that failed. */

@@ -2,9 +2,9 @@ import { median } from "../median.ts";
 import type { MeasuredStep, OverloadResult } from "./measure.ts";
 
 /**
- * What an overloaded cluster must achieve, as docs/BENCHMARKS.md states it. The capacity of a shared machine
- * changes by the minute. So each round measures its own capacity and compares only within itself, and the
- * criteria apply to the medians of all rounds.
+ * What an overloaded cluster must achieve, as docs/explanation/benchmarks.md states it. The capacity of a
+ * shared machine changes by the minute. So each round measures its own capacity and compares only within
+ * itself, and the criteria apply to the medians of all rounds.
  *
  * What must never happen has no median: one lost link or failed probe in any round is too many.
  */

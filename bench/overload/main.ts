@@ -31,7 +31,7 @@ when they are due, whatever became of those before, and their latency counts fro
   --port-offset N    of the cluster's ports (default 650)
   --dist PATH        measure the cluster of another checkout, by its dist directory
   --output NAME      text (default) or json
-  --check            exit with 1 unless it held: see docs/BENCHMARKS.md
+  --check            exit with 1 unless it held: see docs/explanation/benchmarks.md
 
 The generator has the last core of the machine, the nodes have the others; where that cannot be, it shares theirs and
 says so. It counts what it sends late; a step in which that is more than 1 % says so, and its figures mean nothing.`;

@@ -120,5 +120,7 @@ function nameOfWrite({ bucket, key }: Pick<Entry, "bucket" | "key">, sibling: Si
   return createHash("sha256").update(about).update(sibling.bytes).digest("base64url");
 }
 
-/** From the third attempt on, the store names a write by its content alone (docs/decisions/0002). */
+/**
+ * From the third attempt on, the store names a write by its content alone (docs/explanation/decisions/0002).
+ */
 const LATER_ATTEMPT = 3;

@@ -3,7 +3,7 @@ import { defaultSettings } from "../core/settings.ts";
 /**
  * What a node may keep in memory, depending on how much memory it has. Code, stacks, the heap and messages of
  * peers always need about the same. The rest is shared out. Above `MEMORY_BYTES_FULL`, more memory would not
- * make the node faster (docs/decisions/0016, 0018).
+ * make the node faster (docs/explanation/decisions/0016, 0018).
  */
 export interface MemoryShares {
   readonly heldBytesMax: number;

@@ -1,5 +1,6 @@
 /**
- * The answers of `GET /v1/kv/…` that the page shows (docs/API.md). Names in them are written as in a path.
+ * The answers of `GET /v1/kv/…` that the page shows (docs/reference/http-api.md). Names in them are written
+ * as in a path.
  */
 export interface KeyPage {
   readonly keys: readonly string[];

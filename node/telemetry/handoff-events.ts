@@ -66,7 +66,7 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
       level: "error",
       message: `refused ${counted(count, "hint")}: hints.db has reached its limit with ${hintBytes} bytes`,
       advice:
-        "start the absent nodes again; replace a node whose disk is lost (docs/OPERATIONS.md, Hosts); or raise hint-bytes-max",
+        "start the absent nodes again; replace a node whose disk is lost (docs/how-to/operate-in-kubernetes.md, Hosts); or raise hint-bytes-max",
       throttleBy: "",
     }),
   },

@@ -61,7 +61,8 @@ export function whyLost({ lostClaims = [] }: ObservedState, { claim }: NodeView)
 
 /**
  * Whether the ring change under way waits for members whose volumes are lost. The flip needs N−W+1 of the
- * previous owners of each partition, and the end N−R+1 (docs/RING.md). A joining node does not count.
+ * previous owners of each partition, and the end N−R+1 (docs/explanation/ring.md). A joining node does not
+ * count.
  */
 export function isChangeStuck(
   observed: ObservedState,
@@ -105,7 +106,7 @@ function obstacleTo(
   for (const { node, standing } of placed) {
     if (node === lost || standing !== "member") continue;
     if (node.report === undefined && whyLost(observed, node) !== undefined)
-      return `you must decide: ${node.pod} is lost too, so some keys may be lost. See "Most members are lost for good" in docs/OPERATIONS.md`;
+      return `you must decide: ${node.pod} is lost too, so some keys may be lost. See "Most members are lost for good" in docs/how-to/operate-in-kubernetes.md`;
     // A node whose disk is full can still give copies away.
     const { state } = node.report?.status ?? {};
     if (node.report === undefined || (state !== "serving" && state !== "read_only"))

@@ -10,7 +10,8 @@ import { quorumState } from "./quorum.ts";
 
 /**
  * The aspects of a cluster's state. Each is a pure function of the same facts. Reasons are words for
- * programs. Messages are for people: what is wrong, then what to do. docs/OPERATOR.md explains each.
+ * programs. Messages are for people: what is wrong, then what to do. docs/reference/operator.md explains
+ * each.
  */
 export type ConditionType =
   | "Ready"

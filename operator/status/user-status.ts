@@ -1,6 +1,8 @@
 import type { DynamoUser, DynamoUserStatus } from "../api/v1alpha1/dynamo-user.ts";
 
-/** Why applications can use a user's Secret, or cannot yet. docs/OPERATOR.md explains each reason. */
+/**
+ * Why applications can use a user's Secret, or cannot yet. docs/reference/operator.md explains each reason.
+ */
 export interface UserOutcome {
   readonly reason:
     "Applied" | "Pending" | "NameTaken" | "NamespaceRefused" | "ClusterMissing" | "RedisClosed" | "Failed";

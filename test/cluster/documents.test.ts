@@ -21,6 +21,8 @@ const PAGES = {
 };
 /** It needs three machines, so it has a test of its own: three-machines.test.ts. */
 const THREE_MACHINES = "docs/how-to/three-machines.md";
+/** The commands of these pages need a Kubernetes. */
+const IN_KUBERNETES = ["docs/how-to/operate-in-kubernetes.md"];
 
 /**
  * Runs all `sh` blocks of a page in one shell, in their order, on a fresh cluster with the usual ports. A
@@ -68,7 +70,10 @@ describe("the commands of a page run as they are written", function () {
       readdirSync(path.join(ROOT, folder)).map((name) => `${folder}/${name}`),
     );
     const withCommands = pages.filter((page) => blocksOf(page).length > 0);
-    expect([...Object.keys(PAGES), THREE_MACHINES]).to.have.members(["README.md", ...withCommands]);
+    expect([...Object.keys(PAGES), THREE_MACHINES, ...IN_KUBERNETES]).to.have.members([
+      "README.md",
+      ...withCommands,
+    ]);
   });
 
   for (const [page, last] of Object.entries(PAGES)) {

@@ -51,7 +51,7 @@ describe("kubernetes: other ways to install it", function () {
     });
 
     it("makes and pushes the image, installs the chart, and has a cluster that puts and gets", async () => {
-      const page = await readFile(projectFile("docs/OPERATOR.md"), "utf8");
+      const page = await readFile(projectFile("docs/reference/operator.md"), "utf8");
       const [, commands = ""] = /## Quickstart\n[\s\S]*?```sh\n([\s\S]*?)```/.exec(page) ?? [];
       // The image is the only value that a reader must replace.
       const mine = commands.replace(/^IMAGE=.*$/m, `IMAGE=${image()}`);
@@ -74,7 +74,7 @@ describe("kubernetes: other ways to install it", function () {
         manifests.split(`${image()}:`),
         "the operator's image, and the one that it gives to nodes",
       ).to.have.length(3);
-      // docs/OPERATIONS.md describes this change from Helm to kubectl.
+      // docs/how-to/operate-in-kubernetes.md describes this change from Helm to kubectl.
       await kubectl(["apply", "--server-side", "--force-conflicts", "-f", "-"], { input: manifests });
       await inNamespace("rollout", "status", "deployment/dynamokv-operator", "--timeout=60s");
       await inNamespace(

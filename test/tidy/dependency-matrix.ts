@@ -1,8 +1,8 @@
 /**
  * Says which files may import which, as data. A zone is a folder or one file. The longest matching name wins,
  * so one file can have rights of its own. A file outside every zone is refused. So is an import that its zone
- * does not list. Files of one zone may import each other, but oxlint refuses cycles. docs/ARCHITECTURE.md
- * explains the layers.
+ * does not list. Files of one zone may import each other, but oxlint refuses cycles.
+ * docs/explanation/architecture.md explains the layers.
  */
 
 export interface Zone {

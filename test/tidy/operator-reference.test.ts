@@ -1,5 +1,6 @@
 /**
- * docs/OPERATOR.md must explain every word that a user can meet. Words of unions are read from the sources.
+ * docs/reference/operator.md must explain every word that a user can meet. Words of unions are read from the
+ * sources.
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -9,7 +10,7 @@ import { expect } from "chai";
 import { specSchema } from "../../operator/api/v1alpha1/spec-schema.ts";
 import { projectRoot } from "./source-tree.ts";
 
-const page = text("docs/OPERATOR.md");
+const page = text("docs/reference/operator.md");
 
 function text(path: string): string {
   return readFileSync(join(projectRoot(), path), "utf8");
@@ -38,7 +39,7 @@ function leaves({ properties = {} }: AnySchema): string[] {
   });
 }
 
-describe("tidy: docs/OPERATOR.md", () => {
+describe("tidy: docs/reference/operator.md", () => {
   it("has every field of the spec", () => {
     expect(missing(leaves(specSchema))).to.deep.equal([]);
   });

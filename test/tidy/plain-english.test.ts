@@ -17,7 +17,7 @@ describe("tidy: plain English", () => {
   const documents = projectFiles((path) => path.endsWith(".md"));
 
   it("looks at the documents", () => {
-    expect(documents.map(({ path }) => path)).to.include.members(["README.md", "docs/API.md"]);
+    expect(documents.map(({ path }) => path)).to.include.members(["README.md", "docs/reference/http-api.md"]);
   });
 
   it("documents use words that most readers know", () => {

@@ -36,27 +36,27 @@ function read(page: string): string {
 }
 
 describe("tidy: tables of the reference", () => {
-  it("docs/METRICS.md has every metric of nodes and operator, and no other", () => {
+  it("docs/reference/metrics.md has every metric of nodes and operator, and no other", () => {
     const metrics = allMetrics().map(({ name, help, type, labelNames }) =>
       [name, type, labelNames.join(", "), help].join(" | "),
     );
     expect(metrics).to.have.length.above(90);
     expectSame(
-      rowsOf(read("docs/METRICS.md"), "dynamokv_", ["metric", "type", "labels", "meaning"]),
+      rowsOf(read("docs/reference/metrics.md"), "dynamokv_", ["metric", "type", "labels", "meaning"]),
       metrics,
     );
   });
 
   it("the OpenAPI documents in docs/ are what nodes serve (npm run openapi)", () => {
     for (const [page, document] of [
-      ["docs/openapi-client.json", clientDocument()],
-      ["docs/openapi-admin.json", adminDocument()],
+      ["docs/reference/openapi-client.json", clientDocument()],
+      ["docs/reference/openapi-admin.json", adminDocument()],
     ] as const)
       expect(JSON.parse(read(page)), page).to.deep.equal(JSON.parse(JSON.stringify(document)));
   });
 
-  it("docs/CONFIGURATION.md has every setting of a node, and no other", () => {
-    const [forNodes] = read("docs/CONFIGURATION.md").split("\n## The cluster secret\n");
+  it("docs/reference/settings.md has every setting of a node, and no other", () => {
+    const [forNodes] = read("docs/reference/settings.md").split("\n## The cluster secret\n");
     expectSame(
       rowsOf(forNodes!, "DYNAMOKV_", ["variable", "flag", "default", "meaning"]),
       settingsTable.map(({ env, flag, defaultText = "required", description }) =>
@@ -65,9 +65,9 @@ describe("tidy: tables of the reference", () => {
     );
   });
 
-  it("docs/API.md has every path of the admin port, and no other", () => {
+  it("docs/reference/http-api.md has every path of the admin port, and no other", () => {
     const rows = ["GET", "POST"].flatMap((method) =>
-      rowsOf(read("docs/API.md"), `${method} /admin/`, ["request"]),
+      rowsOf(read("docs/reference/http-api.md"), `${method} /admin/`, ["request"]),
     );
     const routes = projectFiles((path) => path.startsWith("node/http/admin/"));
     const inCode = routes.flatMap(({ text }) => [...text.matchAll(/"(\/admin\/v1\/[a-z/-]+)"/g)]);
@@ -77,9 +77,9 @@ describe("tidy: tables of the reference", () => {
     );
   });
 
-  it("docs/API.md says of every error of the client port what it means, and what to do", () => {
+  it("docs/reference/http-api.md says of every error of the client port what it means, and what to do", () => {
     const columns = ["status", "code", "meaning", "what to do"];
-    const rows = ["4", "5"].flatMap((status) => rowsOf(read("docs/API.md"), status, columns));
+    const rows = ["4", "5"].flatMap((status) => rowsOf(read("docs/reference/http-api.md"), status, columns));
     expect(rows.filter((row) => row.split(" | ").some((cell) => cell.trim() === ""))).to.deep.equal([]);
     const types = {
       BadRequestCode: "node/http/server/bad-request.ts",
@@ -93,14 +93,16 @@ describe("tidy: tables of the reference", () => {
     expect(codes.filter((code) => !rows.some((row) => row.includes(code)))).to.deep.equal([]);
   });
 
-  it("docs/decisions/README.md has every decision", () => {
-    const pages = projectFiles((path) => /^docs\/decisions\/\d/.test(path)).map(({ path }) => basename(path));
+  it("docs/explanation/decisions/README.md has every decision", () => {
+    const pages = projectFiles((path) => /^docs\/explanation\/decisions\/\d/.test(path)).map(({ path }) =>
+      basename(path),
+    );
     expect(pages).to.have.length.above(10);
-    const index = read("docs/decisions/README.md");
+    const index = read("docs/explanation/decisions/README.md");
     expect(pages.filter((page) => !index.includes(`](${page})`))).to.deep.equal([]);
   });
 
-  it("docs/CLIENT.md has every option, method and error code of the client", () => {
+  it("docs/reference/nodejs-client.md has every option, method and error code of the client", () => {
     const interfaces = ["dynamo-client.ts", "call-options.ts"].map((file) => read(`client/${file}`)).join("");
     const options = interfaces.matchAll(/^ {2}readonly (\w+)\?:/gm);
     const codes = /type ClientErrorCode =([^;]*);/.exec(read("client/dynamo-error.ts"))![1]!;
@@ -110,7 +112,7 @@ describe("tidy: tables of the reference", () => {
       ...codes.match(/\w+/g)!,
     ];
     expect(names).to.include.members(["waitMs", "signal", "putBlind", "client_busy"]);
-    const rows = read("docs/CLIENT.md")
+    const rows = read("docs/reference/nodejs-client.md")
       .match(/^\| `.*/gm)!
       .join("\n");
     expect(names.filter((name) => !new RegExp(`\`${name}[\`(]`).test(rows))).to.deep.equal([]);

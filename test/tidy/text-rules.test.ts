@@ -56,8 +56,8 @@ describe("tidy: text", () => {
     expect(
       undocumentedVariables([code, file("docs/OPERATIONS.md", "DYNAMOKV_B, DYNAMOKV_OLD")], ["DYNAMOKV_SET"]),
     ).to.deep.equal([
-      "DYNAMOKV_A is explained neither in README.md nor in docs/*.md",
-      "DYNAMOKV_SET is explained neither in README.md nor in docs/*.md",
+      "DYNAMOKV_A is explained neither in README.md nor in docs/",
+      "DYNAMOKV_SET is explained neither in README.md nor in docs/",
       "DYNAMOKV_OLD is in the documents, but nothing reads it",
     ]);
     expect(undocumentedVariables([], [])).to.have.lengthOf(1);

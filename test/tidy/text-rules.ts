@@ -23,12 +23,14 @@ export function undocumentedVariables(files: readonly SourceFile[], ofSettings: 
   };
   const inCode = spelt((path) => /^(?:node\/(?:config|contract)|client)\/.*\.ts$/.test(path));
   const everywhere = spelt((path) => !path.endsWith(".md"));
-  const documents = files.filter(({ path }) => path === "README.md" || /^docs\/[^/]+\.md$/.test(path));
+  const documents = files.filter(
+    ({ path }) => path === "README.md" || /^docs\/(?!.*decisions).+\.md$/.test(path),
+  );
   const inDocuments = namesIn(documents, variable);
   if (inCode.size === 0) return ["no variable found in node/config, node/contract and client"];
   return [
     ...difference(inCode, inDocuments).map(
-      (name) => `${name} is explained neither in README.md nor in docs/*.md`,
+      (name) => `${name} is explained neither in README.md nor in docs/`,
     ),
     ...difference(inDocuments, everywhere).map((name) => `${name} is in the documents, but nothing reads it`),
   ];

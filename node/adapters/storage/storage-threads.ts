@@ -77,7 +77,7 @@ const DEFAULTS = {
   freeBytesMin: 64 * MEBIBYTE,
   ballastBytes: 16 * MEBIBYTE,
   // SQLite walks the whole cache at nearly every commit. So more is slower until a file has 1 GiB
-  // (docs/decisions/0016).
+  // (docs/explanation/decisions/0016).
   writerCacheBytes: 16 * MEBIBYTE,
   readerCacheBytes: 32 * MEBIBYTE,
   writeQueueBytesMax: defaultStoreClientLimits.writes.bytesMax,

@@ -31,7 +31,7 @@ import { BUCKET, CONTEXT, KEY, LIST_KEYS, VALUE } from "./client-api.ts";
 import { Siblings } from "./client-schemas.ts";
 import { type Api, json, openApiDocument, type Operation, type Parameter } from "./document.ts";
 
-/** Everything that the admin port serves, but the web console. docs/API.md explains it. */
+/** Everything that the admin port serves, but the web console. docs/reference/http-api.md explains it. */
 
 /** An operation that answers JSON. */
 function reads(operationId: string, summary: string, answer: TSchema, parameters: readonly Parameter[] = []) {

@@ -8,7 +8,7 @@ work=$(mktemp -d)
 trap './dynamokv local wipe --dir "$work/cluster" || true; rm -rf "$work"' EXIT
 trap 'exit 1' HUP INT TERM
 
-REDOCLY_TELEMETRY=off npx --yes @redocly/cli@2.83.0 lint docs/openapi-client.json docs/openapi-admin.json
+REDOCLY_TELEMETRY=off npx --yes @redocly/cli@2.83.0 lint docs/reference/openapi-client.json docs/reference/openapi-admin.json
 
 PORT_OFFSET=1900
 ./dynamokv local up --nodes 1 --dir "$work/cluster" --port-offset $PORT_OFFSET

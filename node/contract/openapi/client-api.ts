@@ -30,7 +30,7 @@ import {
 } from "./document.ts";
 import { Type } from "../schema.ts";
 
-/** Everything that the client port serves. docs/API.md explains it. */
+/** Everything that the client port serves. docs/reference/http-api.md explains it. */
 
 const path = (name: string, description: string): Parameter => ({
   name,

@@ -73,7 +73,7 @@ export function openApiDocument(
 const TOKEN = {
   type: "http",
   scheme: "bearer",
-  description: "Made from the cluster secret: see docs/API.md.",
+  description: "Made from the cluster secret: see docs/reference/http-api.md.",
 };
 
 const USER = {

@@ -1,10 +1,12 @@
-/** `npm run openapi`: writes the documents that nodes serve to docs/. Run it after a change of a schema. */
+/**
+ * `npm run openapi`: writes the documents that nodes serve to docs/reference. Run it when a schema changes.
+ */
 import { writeFileSync } from "node:fs";
 import { adminDocument } from "./admin-api.ts";
 import { clientDocument } from "./client-api.ts";
 
 // From dist/node/contract/openapi.
-const DOCS = new URL("../../../../docs/", import.meta.url);
+const DOCS = new URL("../../../../docs/reference/", import.meta.url);
 
 for (const [name, document] of [
   ["openapi-client.json", clientDocument()],

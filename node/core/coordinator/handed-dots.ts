@@ -4,7 +4,7 @@ import { type ActorId, type Coverage, type Dot, EPOCH_MAX } from "../version/vec
 /**
  * The dots of writes that this node hands to other nodes. It draws the dot before any node carries the write
  * out. So all nodes that carry it out write the same value under the same dot. One write never has two names
- * (docs/decisions/0002).
+ * (docs/explanation/decisions/0002).
  *
  * An actor is this process and an epoch. If the client's context shows the latest dot of such an epoch, the
  * next dot continues the epoch. So a key's vector stays as short as the number of nodes that are asked for

@@ -20,7 +20,7 @@ export interface Retry {
 }
 
 /**
- * Gives a dot to a write that its client has sent before (docs/decisions/0002):
+ * Gives a dot to a write that its client has sent before (docs/explanation/decisions/0002):
  *
  * - The dot that the client was told, if it was told one.
  * - Else, on the second attempt, the dot of the first attempt, if a read with R shows it.

@@ -23,8 +23,8 @@ export type Outcome = WriteOutcome | ReadOutcome | RenewOutcome;
  * the next one. After two silences, this node coordinates as a stand-in. The first success is the answer. A
  * failure is the answer only when no node is left to wait for.
  *
- * If two nodes took a write, it has the same dot at both (docs/decisions/0002, 0007). A node that gets the
- * write late refuses it.
+ * If two nodes took a write, it has the same dot at both (docs/explanation/decisions/0002, 0007). A node that
+ * gets the write late refuses it.
  *
  * Worst case for a put, if a netsplit drops packets while connections stay open:
  *

@@ -25,7 +25,7 @@ export interface ChangePlan {
 /**
  * Moves that repair clashes, as a fraction of those that a change needs. Measured over 600 changes in a row,
  * more repairs made the copies at most 3 % more even. They raised the copies moved from 1.04 to 1.07 times
- * the minimum, and in the worst case from 1.35 to 1.94 times (docs/decisions/0015).
+ * the minimum, and in the worst case from 1.35 to 1.94 times (docs/explanation/decisions/0015).
  */
 const REPAIR_PART = 0.05;
 

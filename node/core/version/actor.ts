@@ -10,7 +10,8 @@ import { type ActorId, type Coverage, type Dot, highestOf } from "./vector-clock
  *   was lost, removed or handed away, and comes back from a peer, starts a new epoch. It never continues an
  *   old counter.
  *
- * It is not enough that a counter is never reused: without the epochs, writes are lost (docs/decisions/0001).
+ * It is not enough that a counter is never reused: without the epochs, writes are lost
+ * (docs/explanation/decisions/0001).
  */
 export class ActorMint {
   #databaseActor: string;

@@ -4,7 +4,7 @@ import { compareDots } from "./vector-clock.ts";
 /**
  * The rules of a bucket with `conflicts: "latest"`: its readers see one value or none, and a hundred clients
  * can write one key at once. Only coordinators know these rules. Merges and storage treat such a record like
- * any other one (docs/decisions/0023-latest.md).
+ * any other one (docs/explanation/decisions/0023-latest.md).
  *
  * The stamp of a write there is its `modifiedMs`. The node that the client asked draws it, later than every
  * stamp that the write has seen. So one write after the other does not depend on clocks.

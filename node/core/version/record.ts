@@ -221,7 +221,7 @@ export function siblingOfWrite(record: KeyRecord, write: NamedValue): Sibling | 
 /**
  * The values that are shown at that time, as a reader gets them. If a retry reached a second coordinator, one
  * write has two dots: it is shown once. `merge` keeps both dots, otherwise it would not be associative
- * (docs/decisions/0002).
+ * (docs/explanation/decisions/0002).
  */
 export function visibleSiblings(record: KeyRecord, nowMs: number): Sibling[] {
   const visible: Sibling[] = [];

@@ -6,7 +6,7 @@ import type { NamedValue, Sibling } from "./record.ts";
  *
  * The first attempt may have stored the value under a dot that no reachable node knows. So the retry gets a
  * dot that is computed from the write itself. Every node that has both attempts then knows that they are one
- * write (docs/decisions/0002).
+ * write (docs/explanation/decisions/0002).
  *
  * The actor is a 64-bit hash of request id, kind, content type and value, with epoch 0, which only these
  * actors use. If a client uses a request id again for another value, that is another write.

@@ -45,8 +45,8 @@ export function sameDot(left: Dot, right: Dot): boolean {
  * has one form.
  *
  * Always ask `covers`: the vector alone does not know the loose dots. If a put's context were kept as a plain
- * vector entry, writes would be lost (docs/decisions/0001). Values are immutable: functions return new
- * coverages or share old ones.
+ * vector entry, writes would be lost (docs/explanation/decisions/0001). Values are immutable: functions
+ * return new coverages or share old ones.
  */
 export interface Coverage {
   /** Counters from 1; no entry is 0. */

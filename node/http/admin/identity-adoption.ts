@@ -5,8 +5,8 @@ import type { RingKeeper } from "../../core/ring-change/ring-keeper.ts";
 /**
  * A node that lost its volume starts with a new id, but the ring waits for the old one. An operator may tell
  * the node to take over the old id. Co-owners then recognise a member that lost its disk: they do not rely on
- * its copies, and fill it (docs/decisions). The node refuses if this could put two nodes behind one id, or
- * data behind a wrong one.
+ * its copies, and fill it (docs/explanation/decisions). The node refuses if this could put two nodes behind
+ * one id, or data behind a wrong one.
  */
 export interface AdoptionFacts {
   readonly self: NodeId;

@@ -9,7 +9,7 @@ import { type PlainRequest, plainRequest } from "./plain-request.ts";
 
 /**
  * Serves plain requests without Node's parser. Its request and answer objects are a quarter of what a get
- * costs, and two thirds of what a refusal costs (docs/decisions/0021-plain-requests.md).
+ * costs, and two thirds of what a refusal costs (docs/explanation/decisions/0021-plain-requests.md).
  * Intuition: each piece that arrives is looked at here first. If it is one whole plain request, it is served
  * from here, and the parser never sees it. The parser gets everything else unchanged. It gets a connection
  * only with the first such piece, because a parser costs as much as a request.

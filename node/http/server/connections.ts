@@ -13,7 +13,7 @@ import type { HttpObserver } from "./http-observer.ts";
  * send its body or to read its answer. Its connection is closed only if none is idle.
  *
  * Nothing here is moved at each request. A map in the order of the requests makes the collector copy twice as
- * much. That cost a seventh more CPU for each get (docs/BENCHMARKS.md).
+ * much. That cost a seventh more CPU for each get (docs/explanation/benchmarks.md).
  */
 export class Connections {
   readonly #limits: HttpLimits;

@@ -1,4 +1,7 @@
-/** Bounds of the HTTP servers, as docs/API.md names them. The defaults suit one core and 1 KiB values. */
+/**
+ * Bounds of the HTTP servers, as docs/reference/http-api.md names them. The defaults suit one core and 1 KiB
+ * values.
+ */
 export interface HttpLimits {
   /** Longest value. */
   readonly valueBytesMax: number;

@@ -18,7 +18,7 @@ import { SeededDraw } from "./seeded-draw.ts";
 
 const HELP = `usage: node dist/test/faults/rig/main.js [--hours 1] [--cells REGEXP] [--seed N] [--fresh] [--page-only] [--output json]
 
-Runs the cells of the fault tests at length, and writes docs/RELIABILITY.md from all results so far. Linux, root or user
+Runs the cells of the fault tests at length, and writes docs/explanation/reliability.md from all results so far. Linux, root or user
 namespaces, nft and cc are needed; everything happens in a network of its own.
 
   --hours N       how long; the run under way is finished (default 1)
@@ -31,7 +31,7 @@ namespaces, nft and cc are needed; everything happens in a network of its own.
 Ends with 1 where a run failed, with 2 where it could not start.`;
 
 const ROOT = fileURLToPath(new URL("../../../../", import.meta.url));
-const PAGE = path.join(ROOT, "docs/RELIABILITY.md");
+const PAGE = path.join(ROOT, "docs/explanation/reliability.md");
 const EXPLORATION = path.join(ROOT, "test/simulator/exploration.json");
 const HOUR_MS = 3_600_000;
 const CONVERGE_MS_MAX = 60_000;
@@ -96,7 +96,7 @@ async function main(args: readonly string[]): Promise<void> {
   if (results.length === 0) {
     say(
       options,
-      `no result in ${file.path}: what docs/RELIABILITY.md shows of the fault tests stays; the rest is written`,
+      `no result in ${file.path}: what docs/explanation/reliability.md shows of the fault tests stays; the rest is written`,
     );
     return;
   }
@@ -106,7 +106,7 @@ async function main(args: readonly string[]): Promise<void> {
   say(
     options,
     `all in all: ${runs} runs, ${failedRuns} failed, ${operations} operations, ` +
-      `${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt; see docs/RELIABILITY.md`,
+      `${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt; see docs/explanation/reliability.md`,
   );
 }
 

@@ -7,7 +7,7 @@ import { failureRateBound, sumChanges, summarize, type Summary } from "./run-sum
 import type { RunResult } from "./run-result.ts";
 
 /**
- * Generates parts of docs/RELIABILITY.md from results. People write the rest of the page.
+ * Generates parts of docs/explanation/reliability.md from results. People write the rest of the page.
  */
 export interface PageData {
   /** Only the machine that made the results has them. Without them, the page keeps its earlier parts. */

@@ -7,7 +7,7 @@ import { runCell } from "./fault-run.ts";
 /**
  * Declares a test for each fault, which runs it once, for a short time. W changes from fault to fault, among
  * the values that the fault allows. The faults in `withChanges` run once more while the ring changes. `make
- * faults` runs all cells for longer. docs/RELIABILITY.md says what is checked.
+ * faults` runs all cells for longer. docs/explanation/reliability.md says what is checked.
  */
 const FAULT_MS = 3_000;
 const CONVERGE_MS_MAX = 45_000;

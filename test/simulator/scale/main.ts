@@ -3,7 +3,7 @@ import { type ClusterFigures, figuresOf } from "./cluster-figures.ts";
 import { markdownReport } from "./report.ts";
 import { ringCosts } from "./ring-costs.ts";
 
-const HELP = `What a cluster costs as it grows: docs/SCALE.md.
+const HELP = `What a cluster costs as it grows: docs/explanation/scale.md.
 
   npm run scale                       the tables, in Markdown
       --nodes LIST                      clusters that are simulated (10,30,100), each with N=3 and 256 partitions; 300 take

@@ -2,7 +2,7 @@ import type { ClusterFigures, SentByNode } from "./cluster-figures.ts";
 import { growthOf } from "./growth.ts";
 import type { RingCosts } from "./ring-costs.ts";
 
-/** The tables of docs/SCALE.md, in Markdown. */
+/** The tables of docs/explanation/scale.md, in Markdown. */
 export function markdownReport(clusters: readonly ClusterFigures[], costs: readonly RingCosts[]): string {
   return [...clusterTables(clusters), costsTable(costs)].join("\n\n");
 }

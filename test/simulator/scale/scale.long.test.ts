@@ -4,7 +4,7 @@ import { growthOf } from "./growth.ts";
 import { markdownReport } from "./report.ts";
 import { ringCosts } from "./ring-costs.ts";
 
-/** Checks at small sizes what docs/SCALE.md says of all sizes. */
+/** Checks at small sizes what docs/explanation/scale.md says of all sizes. */
 describe("simulator: scale", () => {
   const clusters: ClusterFigures[] = [];
 

@@ -18,7 +18,8 @@ interface Row {
 
 /**
  * A store in memory behind a real HTTP server. It has one node, and speaks what scans, exports and imports
- * need of docs/API.md: contexts, siblings, and attempts of one write. Its admin port is the same one.
+ * need of docs/reference/http-api.md: contexts, siblings, and attempts of one write. Its admin port is the
+ * same one.
  */
 export class SmallStore {
   readonly rows = new Map<string, Row>();

@@ -10,7 +10,7 @@ import { dotOfRetry, isOfRetry } from "../../version/retried-write.ts";
  * A client sends a write again if it gets no answer. The retry can have a dot of its own, and be hidden for a
  * while, say by a netsplit. Meanwhile a reader sees only the first attempt, and replaces it. The reader's
  * context does not name the retry. So a merge would take the retry for a concurrent write when it arrives
- * (docs/decisions/0002).
+ * (docs/explanation/decisions/0002).
  *
  * A retry is dropped only if it is older than what replaced the first attempt. A later one is a new write.
  * Tombstones are not dropped. They show nothing, and a delete that is sent again can itself replace its first

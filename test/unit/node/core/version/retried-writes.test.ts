@@ -22,8 +22,8 @@ import {
 import { dotOfRetry } from "../../../../../node/core/version/retried-write.ts";
 
 /**
- * See docs/decisions/0002. If a client sends one write to two coordinators, the write has two dots. Both are
- * kept, and a get shows the value once.
+ * See docs/explanation/decisions/0002. If a client sends one write to two coordinators, the write has two
+ * dots. Both are kept, and a get shows the value once.
  */
 const dotOf = (digit: string): Dot => ({ actor: parseActorId(`${digit.repeat(16)}#1`), n: 1 });
 const [d1, d2, d3, d4] = ["1", "2", "3", "4"].map(dotOf) as [Dot, Dot, Dot, Dot];

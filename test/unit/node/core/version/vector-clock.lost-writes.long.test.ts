@@ -5,8 +5,9 @@ import { type Rules, Schedule, shippedRules, type Step } from "./schedule.ts";
 import { fixedIdentity, identityPerStart } from "./schedule-replica.ts";
 
 /**
- * Computes the table of docs/decisions/0001: random schedules on five replicas, with the shipped rules and
- * with wrong rules that look right. The seeds are fixed, so the figures repeat. `PRINT_TABLE=1` prints them.
+ * Computes the table of docs/explanation/decisions/0001: random schedules on five replicas, with the shipped
+ * rules and with wrong rules that look right. The seeds are fixed, so the figures repeat. `PRINT_TABLE=1`
+ * prints them.
  */
 const REPLICAS = 5;
 const CLIENTS = 4;
