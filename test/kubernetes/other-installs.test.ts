@@ -74,7 +74,7 @@ describe("kubernetes: other ways to install it", function () {
         manifests.split(`${image()}:`),
         "the operator's image, and the one that it gives to nodes",
       ).to.have.length(3);
-      // docs/how-to/operate-in-kubernetes.md describes this change from Helm to kubectl.
+      // docs/how-to/install-in-kubernetes.md describes this change from Helm to kubectl.
       await kubectl(["apply", "--server-side", "--force-conflicts", "-f", "-"], { input: manifests });
       await inNamespace("rollout", "status", "deployment/dynamokv-operator", "--timeout=60s");
       await inNamespace(
