@@ -13,6 +13,7 @@ export function redisServer({
   signIns,
   limits,
   settings,
+  address,
   observer,
 }: {
   readonly node: DynamoNode;
@@ -20,6 +21,7 @@ export function redisServer({
   readonly signIns: SignIns;
   readonly limits: Pick<HttpLimits, "valueBytesMax" | "connectionsMax">;
   readonly settings: Pick<NodeSettings, "readQuorum" | "requestTimeoutMsMax">;
+  readonly address: string | undefined;
   readonly observer: RedisObserver;
 }): RedisServer {
   const nowMs = (): number => node.clusterClock.nowMs();
@@ -36,6 +38,7 @@ export function redisServer({
     signIns,
     servesRing: () => node.ring.current() !== undefined,
     nowMs,
+    address,
     observer,
     connectionsMax: limits.connectionsMax,
   });

@@ -121,6 +121,7 @@ export async function startNode(config: NodeConfig, around: NodeSurroundings): P
         becomeUnready: () => {
           draining = true;
           clients.drain();
+          redis.drain(config.shutdownServeMs);
         },
         // A node without a ring, or with obsolete copies, serves no client. So there is no reason to wait.
         serveMs:
@@ -363,6 +364,7 @@ function serversOf(
       signIns,
       limits,
       settings: config.settings,
+      address: config.redisAddress,
       observer: redisEvents(registry, log),
     }),
     administration: new AdminServer({

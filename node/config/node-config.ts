@@ -36,6 +36,8 @@ export interface NodeConfig {
   readonly plainClientListen: HostAndPort | undefined;
   /** Undefined: Redis clients are not served. */
   readonly redisListen: HostAndPort | undefined;
+  /** Where Redis clients are sent before the node stops. Undefined: nowhere. */
+  readonly redisAddress: string | undefined;
   readonly probeListen: HostAndPort | undefined;
   readonly consoleListen: HostAndPort | undefined;
   /** Port 0 stands for the port that the listener gets. */
@@ -119,6 +121,7 @@ function readAll(reader: SettingReader, shares: MemoryShares): NodeConfig {
     peerListen,
     plainClientListen: reader.sideAddress("plainClientListen", speaksTls),
     redisListen: reader.optionalAddress("redisListen"),
+    redisAddress: reader.optionalAdvertised("redisAddress"),
     probeListen: reader.sideAddress("probeListen", speaksTls),
     consoleListen: reader.sideAddress("consoleListen", speaksTls),
     advertise,
@@ -263,6 +266,11 @@ class SettingReader {
       this.problems.push(`${found} (${formatHostAndPort(address)}) is no address that others can connect to`);
     }
     return address;
+  }
+
+  optionalAdvertised(name: SettingName): string | undefined {
+    if (this.#look(name).text === "") return undefined;
+    return formatHostAndPort(this.advertised(name, { host: "", port: 0 }));
   }
 
   conflict(left: SettingName, relation: string, right: SettingName): void {

@@ -51,6 +51,11 @@ const ROWS: Readonly<Record<SettingName, Row>> = {
   tlsNames: ["name,…", "", "more host names and IP addresses for the certificate that the node makes"],
   plainClientListen: ["host:port", "", "with TLS: a second address for clients, without it; if empty, none"],
   redisListen: ["host:port", "", "address for clients of Redis; if empty, none"],
+  redisAddress: [
+    "host:port",
+    "",
+    "load balancer to which Redis clients are sent before a stop; if empty, none",
+  ],
   probeListen: [
     "host:port",
     "",

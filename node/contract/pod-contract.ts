@@ -49,6 +49,7 @@ const SETTINGS = [
   "tlsNames",
   "plainClientListen",
   "redisListen",
+  "redisAddress",
   "probeListen",
   "consoleListen",
   "logLevel",

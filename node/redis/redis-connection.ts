@@ -4,7 +4,7 @@ import { CLIENT_LIMITS, CommandReader, ProtocolError, STRANGER_LIMITS } from "./
 import { checkRights, commandFor, describeCommands, keysOf, labelOf } from "./command-table.ts";
 import { KeyOrder } from "./key-order.ts";
 import { Keys, type NodeBehind } from "./keys.ts";
-import { encodeReply, RedisError, type Reply } from "./reply.ts";
+import { encodePush, encodeReply, RedisError, type Reply } from "./reply.ts";
 import { BEFORE_SIGN_IN, checkTalk, isSmallTalk, Session, type SessionParts } from "./session.ts";
 import { type Asked, Transaction } from "./transaction.ts";
 
@@ -90,6 +90,14 @@ export class RedisConnection {
   end(): void {
     this.#isEnding = true;
     this.#goOn();
+  }
+
+  /** Tells the client to connect again. It is served until it leaves. */
+  sendAway(message: readonly Reply[]): void {
+    this.session.askedForMovingMs = Infinity;
+    if (this.#isOver || this.session.version !== 3) return;
+    this.#answers.push({ parts: encodePush(message), release: () => undefined });
+    this.#send();
   }
 
   #receive(piece: Buffer): void {

@@ -3,6 +3,7 @@ import net, { type AddressInfo, type Server, type Socket } from "node:net";
 import type { SecureContext } from "node:tls";
 import { BACKLOG, Listener } from "../listener/listener.ts";
 import { acceptTls } from "../listener/tls-socket.ts";
+import { isTimeToMove, movingMessage, type Stop } from "./moving.ts";
 import { type ConnectionParts, RedisConnection } from "./redis-connection.ts";
 
 export interface RedisServerOptions extends ConnectionParts {
@@ -25,6 +26,7 @@ const AWAITED_MS_MAX = 60_000;
 /** The same while clients make the node hold almost all that it may. */
 const TIGHT_MS_MAX = 5_000;
 const LOOK_EVERY_MS = 1_000;
+const SEND_AWAY_EVERY_MS = 100;
 /** So that a connection whose other end has vanished is noticed. */
 const KEEP_ALIVE_MS = 60_000;
 
@@ -43,6 +45,7 @@ export class RedisServer {
   #port: Omit<RedisPort, "host" | "port"> = { isPlainAllowed: true };
   #lastId = 0;
   #looks: NodeJS.Timeout | undefined;
+  #sendsAway: NodeJS.Timeout | undefined;
 
   constructor(options: RedisServerOptions) {
     this.#options = options;
@@ -64,10 +67,28 @@ export class RedisServer {
     return (server.address() as AddressInfo).port;
   }
 
+  /** The node has become unready, and stops in `serveMs`. Until then it sends its clients to other nodes. */
+  drain(serveMs: number): void {
+    const { address } = this.#options;
+    if (address === undefined || !this.listener.server.listening) return;
+    const stop = { unreadyMs: performance.now(), serveMs };
+    this.#sendsAway ??= setInterval(() => this.#sendAway(stop, address), SEND_AWAY_EVERY_MS).unref();
+  }
+
+  #sendAway(stop: Stop, address: string): void {
+    const nowMs = performance.now();
+    const leftMs = stop.unreadyMs + stop.serveMs - nowMs;
+    const message = movingMessage(Math.floor(this.#options.nowMs()), leftMs, address);
+    for (const each of this.#open.values())
+      if (each instanceof RedisConnection && isTimeToMove(stop, each.session.askedForMovingMs, nowMs))
+        each.sendAway(message);
+  }
+
   /** Ends each connection when its commands are answered. Those still busy after `graceMs` are cut. */
   async stop(graceMs: number): Promise<void> {
     if (!this.listener.server.listening) return;
     clearInterval(this.#looks);
+    clearInterval(this.#sendsAway);
     const closed = this.listener.close();
     for (const [socket, connection] of this.#open)
       if (connection instanceof RedisConnection) connection.end();

@@ -95,6 +95,11 @@ export function encodeReply(reply: Reply, version: ProtocolVersion): (string | U
   return parts;
 }
 
+/** A message that no command has asked for. Only version 3 has them. */
+export function encodePush(items: readonly Reply[]): (string | Uint8Array)[] {
+  return [`>${items.length}\r\n`, ...items.flatMap((item) => encodeReply(item, 3))];
+}
+
 /** An error ends with its line, and has one byte for each character. */
 function oneLine(text: string): string {
   return text.replaceAll(/[^ -~]+/g, " ");

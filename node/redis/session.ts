@@ -13,6 +13,8 @@ export interface SessionParts {
   /** Clients wait for this. */
   readonly servesRing: () => boolean;
   readonly nowMs: () => number;
+  /** Where clients go when this node stops. Undefined: they are not told. */
+  readonly address: string | undefined;
 }
 
 /** Who is at the other end of a connection, and what the next command means there. */
@@ -22,6 +24,8 @@ export class Session {
   version: ProtocolVersion = 2;
   database = 0;
   name = "";
+  /** When the client asked to hear of a planned stop. Infinity if it has not, or has heard of it. */
+  askedForMovingMs = Infinity;
   #signedIn:
     (SignedIn & { readonly name: string; readonly sha256: string; readonly access: Access }) | undefined;
 
@@ -71,6 +75,7 @@ export class Session {
     this.version = 2;
     this.database = 0;
     this.name = "";
+    this.askedForMovingMs = Infinity;
   }
 
   /** Answers commands that are not about keys. Undefined if it knows no such command. */
@@ -133,7 +138,7 @@ function reset(session: Session): Reply {
   return "RESET";
 }
 
-function client(session: Session, [what, argument]: readonly Buffer[]): Reply {
+function client(session: Session, [what, argument]: readonly Buffer[], parts: SessionParts): Reply {
   switch (wordOf(what)) {
     case "SETNAME":
       session.name = nameOf(argument);
@@ -146,9 +151,20 @@ function client(session: Session, [what, argument]: readonly Buffer[]): Reply {
       return "OK";
     case "ID":
       return session.id;
+    case "MAINT_NOTIFICATIONS":
+      return askForMoving(session, wordOf(argument), parts);
     default:
       throw new RedisError("UNSUPPORTED", `CLIENT ${wordOf(what)} is not served`);
   }
+}
+
+function askForMoving(session: Session, word: string, { address }: SessionParts): Reply {
+  // A Redis without these messages says ERR too. Clients then go on without them.
+  if (address === undefined)
+    throw new RedisError("ERR", "this node has no DYNAMOKV_REDIS_ADDRESS to which it could send clients");
+  if (word !== "ON" && word !== "OFF") throw syntaxError();
+  session.askedForMovingMs = word === "ON" ? performance.now() : Infinity;
+  return "OK";
 }
 
 function info(_session: Session, _args: readonly Buffer[], { servesRing }: SessionParts): Reply {

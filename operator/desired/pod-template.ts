@@ -40,7 +40,13 @@ import {
   TEMPORARY_VOLUME,
 } from "../api/v1alpha1/pod-schema.ts";
 import { objectLabels, selectorLabels } from "./labels.ts";
-import { clientServiceName, configMapName, nodesServiceName, serviceAccountName } from "./names.ts";
+import {
+  clientHost,
+  clientServiceName,
+  configMapName,
+  nodesServiceName,
+  serviceAccountName,
+} from "./names.ts";
 import { secretVolume } from "./secret-volume.ts";
 import { nodeSettings } from "./config-map.ts";
 import { digestOf } from "./digest.ts";
@@ -186,7 +192,7 @@ function environment(cluster: DynamoCluster, zone: string): V1EnvVar[] {
     { name: ENV.clusterSecretFile, value: CONTAINER_SECRET_FILE },
     { name: ENV.clientListen, value: `[::]:${TLS_CLIENT_PORT}` },
     ...(spec.access.plaintext ? [{ name: ENV.plainClientListen, value: `[::]:${CLIENT_PORT}` }] : []),
-    ...(spec.redis.enabled ? [{ name: ENV.redisListen, value: `[::]:${REDIS_PORT}` }] : []),
+    ...redisDoor(cluster),
     { name: ENV.adminListen, value: `[::]:${TLS_ADMIN_PORT}` },
     { name: ENV.probeListen, value: `[::]:${ADMIN_PORT}` },
     { name: ENV.consoleListen, value: `127.0.0.1:${CONSOLE_PORT}` },
@@ -202,6 +208,20 @@ function environment(cluster: DynamoCluster, zone: string): V1EnvVar[] {
     },
     { name: ENV.zone, value: zone },
     ...memoryReturn(cluster.spec.resources),
+  ];
+}
+
+/**
+ * A node that stops sends its Redis clients to the Service, and they keep that address. So it is given only
+ * if no client can have come by a name from outside Kubernetes.
+ */
+function redisDoor(cluster: DynamoCluster): V1EnvVar[] {
+  const { redis, access, tls } = cluster.spec;
+  if (!redis.enabled) return [];
+  const hasOtherNames = access.plaintext || tls.secretName !== undefined || (tls.names ?? []).length > 0;
+  return [
+    { name: ENV.redisListen, value: `[::]:${REDIS_PORT}` },
+    ...(hasOtherNames ? [] : [{ name: ENV.redisAddress, value: `${clientHost(cluster)}:${REDIS_PORT}` }]),
   ];
 }
 

@@ -13,7 +13,7 @@ export class RedisRig {
   readonly #clients: RedisSocket[] = [];
   #port = 0;
 
-  constructor(options: { heldBytesMax?: number; connectionsMax?: number } = {}) {
+  constructor(options: { heldBytesMax?: number; connectionsMax?: number; address?: string } = {}) {
     this.http = new HttpRig({}, options);
     const nowMs = (): number => this.http.nowMs;
     this.server = new RedisServer({
@@ -29,6 +29,7 @@ export class RedisRig {
       signIns: this.http.signIns,
       servesRing: () => true,
       nowMs,
+      address: options.address,
       observer: {
         answered: (command, outcome) => this.observed.push(`${command} ${outcome}`),
         connectionRefused: (code) => this.observed.push(`refused ${code}`),

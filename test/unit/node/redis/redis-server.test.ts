@@ -71,6 +71,32 @@ describe("the port for Redis clients", () => {
     });
   });
 
+  it("sends away those who asked for it before a stop, also if they come back", async () => {
+    await start({ address: "demo:6379" });
+    const ask = ["CLIENT", "MAINT_NOTIFICATIONS", "ON", "moving-endpoint-type", "internal-fqdn"];
+    const moving = /\+OK\r\n>4\r\n\$6\r\nMOVING\r\n:\d+\r\n:1\r\n\$9\r\ndemo:6379\r\n$/;
+    const [asking, silent, old] = [await rig.connect(), await rig.connect(), await rig.connect()];
+    asking.send(["HELLO", "3"], ask);
+    silent.send(["HELLO", "3"]);
+    old.send(ask);
+    const unreadyMs = performance.now();
+    rig.server.drain(2_000);
+    await until("MOVING", () => moving.test(asking.text));
+    expect(performance.now() - unreadyMs).to.be.at.least(800);
+    const back = await rig.connect();
+    back.send(["HELLO", "3"], ask);
+    await until("MOVING again", () => moving.test(back.text));
+    expect(asking.text).to.match(moving);
+    expect(silent.text + old.text).to.not.include("MOVING");
+  });
+
+  it("promises no MOVING without an address", async () => {
+    await start();
+    const client = await rig.connect();
+    client.send(["CLIENT", "MAINT_NOTIFICATIONS", "ON"]);
+    await until("the refusal", () => /^-ERR .*DYNAMOKV_REDIS_ADDRESS/.test(client.text));
+  });
+
   it("runs what waited in a transaction in its order, whatever comes behind it", async () => {
     await start();
     const client = await rig.connect();

@@ -113,6 +113,20 @@ describe("operator: desired objects", () => {
     expect(service.metadata?.annotations).to.deep.equal({ "example.org/scheme": "internal" });
   });
 
+  it("send Redis clients to the Service only if none can have come by another name", () => {
+    const addressWith = (more: Parameters<typeof clusterOf>[0]) => {
+      const { spec } = podTemplate(clusterOf({ redis: { enabled: true }, ...more }), {
+        zone: "",
+        image: IMAGE,
+      });
+      return spec!.containers[0]!.env!.find(({ name }) => name === "DYNAMOKV_REDIS_ADDRESS")?.value;
+    };
+    expect(addressWith({})).to.equal(`demo.${clusterOf().metadata.namespace}.svc:6379`);
+    expect(addressWith({ tls: { names: ["kv.example.org"] } })).to.equal(undefined);
+    expect(addressWith({ tls: { secretName: "public" } })).to.equal(undefined);
+    expect(addressWith({ access: { anonymous: "none", plaintext: true, app: true } })).to.equal(undefined);
+  });
+
   it("give the memory of long values back where a container has less than 1 GiB, and only there", () => {
     const isGivenBack = (resources: ReturnType<typeof clusterOf>["spec"]["resources"]) => {
       const { spec } = podTemplate(clusterOf({ resources }), { zone: "", image: IMAGE });
