@@ -2,7 +2,7 @@ import { IssuedCertificate, watchIssued } from "./adapters/issued-certificate.ts
 import type { LifeTimers } from "./adapters/node-timers.ts";
 import { ServedCertificate, watchCertificate } from "./adapters/served-certificate.ts";
 import type { NodeConfig } from "./config/node-config.ts";
-import type { Certificate } from "./http/server/tls-connections.ts";
+import type { Certificate } from "./listener/tls-socket.ts";
 import type { Log } from "./telemetry/log.ts";
 
 /** Undefined: the port speaks plain HTTP. */

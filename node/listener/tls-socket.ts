@@ -1,5 +1,18 @@
 import type { Socket } from "node:net";
-import { type TlsOptions, TLSSocket, type TLSSocketOptions } from "node:tls";
+import { type SecureContext, type TlsOptions, TLSSocket, type TLSSocketOptions } from "node:tls";
+
+/** It may change at any time. New connections get the new one. */
+export interface Certificate {
+  readonly context: SecureContext;
+  /** What a client gets that asks for this host name. Missing: `context`. */
+  readonly contextFor?: (name: string) => SecureContext;
+}
+
+/** The options of one connection. */
+export function showing({ context, contextFor }: Certificate): TLSSocketOptions {
+  if (contextFor === undefined) return { secureContext: context };
+  return { secureContext: context, SNICallback: (name, done) => done(null, contextFor(name)) };
+}
 
 /** The server's side of TLS on an accepted connection. `error` also tells errors after the handshake. */
 export function acceptTls(

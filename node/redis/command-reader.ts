@@ -22,6 +22,9 @@ const LINE_BYTES_MAX = 12;
 /** A shorter argument is copied, so that it does not keep the whole piece in memory in which it came. */
 const COPIED_BYTES_MAX = 4 * 1024;
 
+/** What a Buffer takes beside its bytes. Otherwise 100,000 empty arguments would count for nothing. */
+export const BUFFER_BYTES = 128;
+
 export class CommandReader {
   limits = STRANGER_LIMITS;
   #bytes: Buffer = Buffer.alloc(0);
@@ -38,13 +41,14 @@ export class CommandReader {
   /** Of the argument that is being read. */
   #length: number | undefined;
 
-  /** Bytes that belong to no complete command yet. */
+  /** The memory of what belongs to no complete command yet. */
   get heldBytes(): number {
-    return this.#bytes.length - this.#at + this.#pieceBytes + this.#argumentBytes;
+    const buffers = this.#pieces.length + this.#arguments.length;
+    return this.#bytes.length - this.#at + this.#pieceBytes + this.#argumentBytes + buffers * BUFFER_BYTES;
   }
 
   add(piece: Buffer): void {
-    this.#pieces.push(piece);
+    if (piece.length > 0) this.#pieces.push(piece);
     this.#pieceBytes += piece.length;
   }
 
@@ -104,6 +108,11 @@ export class CommandReader {
 
   #await(bytes: number): false {
     this.#bytesNeeded = bytes;
+    // An idle connection must not keep its last long command in memory.
+    if (this.#at > COPIED_BYTES_MAX) {
+      this.#bytes = Buffer.from(this.#bytes.subarray(this.#at));
+      this.#at = 0;
+    }
     return false;
   }
 

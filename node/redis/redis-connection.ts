@@ -132,7 +132,7 @@ export class RedisConnection {
     try {
       const command = this.#reader.next();
       if (command === undefined) return false;
-      this.#unfinishedSinceMs = Infinity;
+      if (this.#queuedBytes === 0) this.#unfinishedSinceMs = Infinity;
       // So strangers can neither stay, nor shut out clients that are idle.
       if (isWelcome) this.heardMs = performance.now();
       this.#take({ name: command[0]!.toString("latin1").toUpperCase(), args: command.slice(1) });
@@ -149,11 +149,17 @@ export class RedisConnection {
     return this.#answers.length >= UNANSWERED_MAX || this.#socket.writableLength > UNTAKEN_BYTES_MAX;
   }
 
+  /** A long transaction counts like one unfinished command. A short one may be typed by a person. */
+  get #queuedBytes(): number {
+    const bytes = this.#transaction?.heldBytes ?? 0;
+    return bytes > UNCOUNTED_BYTES_MAX ? bytes : 0;
+  }
+
   /** Returns whether there is room for more of it. */
   #countUnfinished(): boolean {
     this.#unfinished?.release();
     this.#unfinished = undefined;
-    const heldBytes = this.#isOver ? 0 : this.#reader.heldBytes;
+    const heldBytes = this.#isOver ? 0 : this.#reader.heldBytes + this.#queuedBytes;
     if (heldBytes === 0) this.#unfinishedSinceMs = Infinity;
     else if (this.#unfinishedSinceMs === Infinity) this.#unfinishedSinceMs = performance.now();
     if (heldBytes <= UNCOUNTED_BYTES_MAX) return true;
@@ -173,6 +179,7 @@ export class RedisConnection {
   #take(asked: Asked): void {
     const own = this.#parts.node.admission.openFootprint();
     own.grow(asked.args.reduce((sum, { length }) => sum + length, 0));
+    if (asked.name === "EXEC") own.grow(this.#queuedBytes);
     const footprints: Pick<Footprint, "release">[] = [own];
     this.#answer(this.#run(asked, footprints), asked.name, () => {
       for (const each of footprints) each.release();

@@ -1,8 +1,7 @@
 import { once } from "node:events";
 import net, { type AddressInfo, type Server, type Socket } from "node:net";
-import type { SecureContext } from "node:tls";
 import { BACKLOG, Listener } from "../listener/listener.ts";
-import { acceptTls } from "../listener/tls-socket.ts";
+import { acceptTls, type Certificate, showing } from "../listener/tls-socket.ts";
 import { isTimeToMove, movingMessage, type Stop } from "./moving.ts";
 import { type ConnectionParts, RedisConnection } from "./redis-connection.ts";
 
@@ -14,7 +13,7 @@ export interface RedisPort {
   readonly host: string;
   readonly port: number;
   /** Undefined: the port speaks no TLS. */
-  readonly certificate?: { readonly context: SecureContext } | undefined;
+  readonly certificate?: Certificate | undefined;
   /** Whether clients may connect without TLS. */
   readonly isPlainAllowed: boolean;
 }
@@ -25,6 +24,8 @@ const STRANGER_MS_MAX = 10_000;
 const AWAITED_MS_MAX = 60_000;
 /** The same while clients make the node hold almost all that it may. */
 const TIGHT_MS_MAX = 5_000;
+/** Of all connections. So many may be honest clients that are about to sign in. */
+const STRANGERS_SHARE = 1 / 8;
 const LOOK_EVERY_MS = 1_000;
 const SEND_AWAY_EVERY_MS = 100;
 /** So that a connection whose other end has vanished is noticed. */
@@ -116,7 +117,7 @@ export class RedisServer {
     socket.pause();
     socket.unshift(piece);
     if (piece[0] === TLS_RECORD && certificate !== undefined) {
-      const secure = acceptTls(socket, { secureContext: certificate.context });
+      const secure = acceptTls(socket, showing(certificate));
       secure.on("error", () => secure.destroy());
       this.#serve(socket, secure);
     } else if (piece[0] === COMMAND && isPlainAllowed) {
@@ -134,18 +135,24 @@ export class RedisServer {
     stream.resume();
   }
 
-  /** At the limit, the connection that is idle longest is closed, so that nobody can shut out the others. */
+  /**
+   * At the limit, the connection that is idle longest is closed, so that nobody can shut out the others. But
+   * many strangers give way to each other: the pools of users are always idle for longer than they.
+   */
   #makeRoom(): void {
     if (this.#open.size < this.#options.connectionsMax) return;
     let longest: Socket | undefined;
     let heardMs = Infinity;
+    const strangers: Socket[] = [];
     for (const [socket, connection] of this.#open) {
+      if (!(connection instanceof RedisConnection && connection.isWelcome)) strangers.push(socket);
       if (!connection.isIdle || connection.heardMs >= heardMs) continue;
       longest = socket;
       ({ heardMs } = connection);
     }
     this.#options.observer.connectionRefused("connections_max");
-    const leaving = longest ?? this.#open.keys().next().value;
+    const areMany = strangers.length > STRANGERS_SHARE * this.#open.size;
+    const leaving = areMany ? strangers[0] : (longest ?? this.#open.keys().next().value);
     if (leaving === undefined) return;
     leaving.destroy();
     // Its end is heard later. Until then another client may come, and needs another place.

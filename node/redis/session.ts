@@ -1,4 +1,5 @@
 import { hash } from "node:crypto";
+import { PASSWORD_LENGTH_MIN } from "../contract/cluster-user.ts";
 import type { Access, Caller, SignedIn } from "../core/access/access.ts";
 import { REDIS_DATABASES } from "../core/ring/bucket-settings.ts";
 import type { SignIns } from "../http/kv/sign-ins.ts";
@@ -53,14 +54,14 @@ export class Session {
   }
 
   signIn(name: string, password: string): void {
+    if (password.length < PASSWORD_LENGTH_MIN) throw WRONG_PASSWORD;
     this.#signIn(name, hash("sha256", password, "hex"));
   }
 
   #signIn(name: string, sha256: string): Caller {
     const access = this.#parts.signIns.access();
     const found = this.#parts.signIns.check(name, sha256);
-    if (found === undefined)
-      throw new RedisError("WRONGPASS", "invalid username-password pair or user is disabled.");
+    if (found === undefined) throw WRONG_PASSWORD;
     this.#signedIn = { name, sha256, access, ...found };
     return found.caller;
   }
@@ -212,6 +213,7 @@ function textOf(argument: Buffer | undefined): string {
   return argument?.toString("utf8") ?? "";
 }
 
+const WRONG_PASSWORD = new RedisError("WRONGPASS", "invalid username-password pair or user is disabled.");
 export const NOT_SIGNED_IN = new RedisError("NOAUTH", "Authentication required: AUTH USER PASSWORD");
 
 /** These need no user yet. */

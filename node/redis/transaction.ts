@@ -1,4 +1,4 @@
-import { CLIENT_LIMITS } from "./command-reader.ts";
+import { BUFFER_BYTES, CLIENT_LIMITS } from "./command-reader.ts";
 import { RedisError } from "./reply.ts";
 
 /** A command as it came. */
@@ -15,6 +15,11 @@ export class Transaction {
   #arguments = 0;
   #bytes = 0;
   #isBroken = false;
+
+  /** The memory of its commands. */
+  get heldBytes(): number {
+    return this.#isBroken ? 0 : this.#bytes + this.#arguments * BUFFER_BYTES;
+  }
 
   /** Throws if there are too many. */
   add(asked: Asked): void {

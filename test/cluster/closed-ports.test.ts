@@ -29,6 +29,7 @@ describe("cluster: closed ports", function () {
         "plain-client-listen": at(0),
         "admin-listen": at(4),
         "console-listen": at(1),
+        "redis-listen": at(6),
         "probe-listen": at(5),
         "tls-authority-file": file,
         "tls-names": "kv.test",
@@ -91,6 +92,7 @@ describe("cluster: closed ports", function () {
     };
     expect(await shown(3, "kv.test")).to.equal("dynamokv");
     expect(await shown(3, "outside.example")).to.equal("first");
+    expect(await shown(6, "outside.example"), "Redis clients").to.equal("first");
     expect(await shown(4, "outside.example")).to.equal("dynamokv");
   });
 

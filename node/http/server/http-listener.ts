@@ -7,7 +7,8 @@ import { connectionState } from "./connection-state.ts";
 import { HEADERS_MAX, type HttpLimits } from "./http-limits.ts";
 import type { HttpObserver } from "./http-observer.ts";
 import type { SideDoor } from "./side-door.ts";
-import { type Certificate, speakTls } from "./tls-connections.ts";
+import type { Certificate } from "../../listener/tls-socket.ts";
+import { speakTls } from "./tls-connections.ts";
 
 export interface HostPort {
   readonly host: string;

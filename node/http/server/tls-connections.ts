@@ -1,14 +1,6 @@
 import type { Server } from "node:http";
 import type { Socket } from "node:net";
-import type { SecureContext } from "node:tls";
-import { acceptTls } from "../../listener/tls-socket.ts";
-
-/** It may change at any time. New connections get the new one. */
-export interface Certificate {
-  readonly context: SecureContext;
-  /** What a client gets that asks for this host name. Missing: `context`. */
-  readonly contextFor?: (name: string) => SecureContext;
-}
+import { acceptTls, type Certificate, showing } from "../../listener/tls-socket.ts";
 
 /**
  * From now on, the server speaks TLS on each new connection. Call this after all other listeners for
@@ -17,15 +9,9 @@ export interface Certificate {
  */
 export function speakTls(server: Server, certificate: Certificate): void {
   const listeners = server.listeners("connection") as ((socket: Socket) => void)[];
-  const { contextFor } = certificate;
-  const byName = contextFor && {
-    SNICallback: (name: string, done: (error: null, context: SecureContext) => void): void =>
-      done(null, contextFor(name)),
-  };
   server.removeAllListeners("connection");
   server.on("connection", (socket) => {
-    const secureContext = certificate.context;
-    const secure = acceptTls(socket, { secureContext, ALPNProtocols: ["http/1.1"], ...byName });
+    const secure = acceptTls(socket, { ...showing(certificate), ALPNProtocols: ["http/1.1"] });
     for (const takeIn of listeners) takeIn.call(server, secure);
   });
 }

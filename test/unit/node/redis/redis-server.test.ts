@@ -136,7 +136,7 @@ describe("the port for Redis clients", () => {
 
   it("lets a user empty all databases only if he may write in each", async () => {
     await start();
-    const password = "a password of this test";
+    const password = "a password of this test, and long enough";
     const passwords = [{ sha256: hash("sha256", password, "hex") }];
     const some = { passwords, buckets: [{ name: "redis.3", can: ["write"] }] } as const;
     const all = { passwords, buckets: [{ name: "redis.*", can: ["write"] }] } as const;
@@ -159,6 +159,45 @@ describe("the port for Redis clients", () => {
     rig.http.nowMs += 61_000;
     client.send(["GET", "a"]);
     await until("the answer", () => client.text.includes("-WRONGPASS"));
+  });
+
+  it("takes no password that is short enough to be guessed", async () => {
+    await start();
+    const shop = { passwords: [{ sha256: hash("sha256", "secret", "hex") }], buckets: [] };
+    rig.http.access = new Access({ anonymous: "none", users: { shop } });
+    const client = await rig.connect();
+    client.send(["AUTH", "shop", "secret"]);
+    await until("the answer", () => client.text !== "");
+    expect(client.text).to.match(/^-WRONGPASS/);
+  });
+
+  it("lets no crowd of strangers close the idle connection of a user", async () => {
+    await start({ connectionsMax: 8 });
+    rig.http.access = new Access({ anonymous: "none", users: {} });
+    const user = await rig.connect();
+    user.send(["AUTH", "cluster", clusterPassword(CLUSTER_KEY)]);
+    await expectText(user, "+OK\r\n");
+    const strangers = await Promise.all(Array.from({ length: 20 }, () => rig.connect()));
+    await until("13 have gone", () => [user, ...strangers].filter(({ isClosed }) => isClosed).length === 13);
+    expect(user.isClosed).to.equal(false);
+  });
+
+  it("counts a long transaction against its budget, and does not wait for ever for its end", async () => {
+    await start();
+    const client = await rig.connect();
+    client.send(["MULTI"], ["SET", "a", Buffer.alloc(500_000)], ["PING"]);
+    await expectText(client, "+OK\r\n+QUEUED\r\n+QUEUED\r\n");
+    expect(rig.heldBytes).to.be.above(500_000);
+    rig.server.look(performance.now() + 61_000);
+    await until("the connection is gone", () => rig.server.connections === 0);
+    await expectNothingHeld();
+  });
+
+  it("counts empty arguments against its budget", async () => {
+    await start();
+    const client = await rig.connect();
+    client.socket.write(`*100000\r\n${"$0\r\n\r\n".repeat(10_000)}`);
+    await until("they count", () => rig.heldBytes > 1_000_000);
   });
 
   describe("holds no bytes", () => {
