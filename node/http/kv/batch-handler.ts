@@ -94,6 +94,7 @@ export class BatchHandler {
     exchange.requestId = typeof given === "string" ? given : randomUUID();
     const refusal = given instanceof BadRequest ? given : unsupportedIn(request);
     if (refusal !== undefined) return refusal;
+    if (mayBeOfAnotherSite(request)) return ofAnotherSite;
     if (exchange.requestId.length > REQUEST_ID_LENGTH_MAX - 3) {
       const message = `${REQUEST_ID_HEADER} of a batch has at most ${REQUEST_ID_LENGTH_MAX - 3} characters`;
       return new BadRequest(400, "invalid_request_id", message);
@@ -233,6 +234,20 @@ export class BatchHandler {
 function rightFor({ op }: BatchOperation): Right {
   return op === "get" ? "read" : "write";
 }
+
+/**
+ * A browser sends a POST for any web page, also to the loopback. Only for JSON does it ask the server first,
+ * and a node never agrees. Browsers name an origin in every POST, and other clients do not.
+ */
+function mayBeOfAnotherSite({ headers }: KvRequest): boolean {
+  return headers.origin !== undefined && !/^application\/json\s*(?:;|$)/i.test(headers["content-type"] ?? "");
+}
+
+const ofAnotherSite = new BadRequest(
+  403,
+  "forbidden",
+  "any web page could have sent this batch: with an Origin, send Content-Type: application/json",
+);
 
 const tooLarge = new BadRequest(
   413,

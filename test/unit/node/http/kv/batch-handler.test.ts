@@ -56,6 +56,15 @@ describe("a batch", () => {
     expect(read!.siblings!.map(({ value }) => value)).to.deep.equal([base64("3")]);
   });
 
+  it("is refused if a browser would send it for any web page", async () => {
+    const put = [{ op: "put", ...at("k"), value: "" }];
+    const origin = "Origin: https://evil.example";
+    for (const type of [[], ["Content-Type: text/plain"], ["Content-Type: text/plain; application/json"]])
+      expect(errorCode(await post(put, [origin, ...type]))).to.equal("forbidden");
+    expect(rig.service.puts).to.have.length(0);
+    await resultsOf(put, [origin, "Content-Type: application/json; charset=utf-8"]);
+  });
+
   it("tells an operation's mistake to that operation alone", async () => {
     const put = { op: "put", ...at("k"), value: "" };
     const results = await resultsOf([
