@@ -3,6 +3,7 @@ import type { DynamoCluster } from "../api/v1alpha1/dynamo-cluster.ts";
 import type { DynamoUser } from "../api/v1alpha1/dynamo-user.ts";
 import { bindingSecret, type ClusterUser, clusterUsers, isAdmitted } from "../desired/cluster-users.ts";
 import { digestOf } from "../desired/digest.ts";
+import { unfitUsers } from "../desired/unfit-users.ts";
 import { isConflict } from "../kube/api-connection.ts";
 import { type ClusterCaches, clusterOfUser } from "../kube/cluster-caches.ts";
 import type { KubeClient } from "../kube/kube-client.ts";
@@ -69,7 +70,12 @@ export class ClusterAccess {
     this.#passwords.set(key, passwords);
     passwords.forgetExcept(users);
     const held: (readonly [ClusterUser, HeldPassword])[] = [];
-    for (const user of users) held.push([user, await passwords.of(user)]);
+    const unfit = unfitUsers(users);
+    for (const user of users) {
+      const message = unfit.get(user);
+      if (message === undefined) held.push([user, await passwords.of(user)]);
+      else held.push([user, { kind: "refused", reason: "Failed", message }]);
+    }
     const ruled = held.flatMap(([{ name, buckets }, password]) =>
       password.kind === "refused" ? [] : [{ name, buckets, sha256: password.sha256 }],
     );

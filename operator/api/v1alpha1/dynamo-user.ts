@@ -17,6 +17,7 @@ export interface DynamoUser {
     readonly namespace: string;
     readonly uid: string;
     readonly generation: number;
+    readonly creationTimestamp?: string;
     readonly deletionTimestamp?: string;
     readonly annotations?: Readonly<Record<string, string>>;
   };

@@ -1,6 +1,7 @@
 import { createHash } from "node:crypto";
 import { expect } from "chai";
 import type { AccessRules } from "../../../../node/contract/access-types.ts";
+import { parseAccess } from "../../../../node/core/access/access-check.ts";
 import { Refused, type StoredObject } from "../double/object-store.ts";
 import { OperatorRig } from "../double/operator-rig.ts";
 
@@ -75,6 +76,26 @@ describe("operator: users of a cluster", () => {
     expect(user("till", "checkout")!.status!["binding"]).to.deep.equal({ name: "checkout" });
     rig.api.objects.delete("DynamoUser", "till", "checkout");
     await rig.until("the nodes forget the user", () => rules().users["checkout.till"] === undefined);
+  });
+
+  it("are left out one by one if nodes would refuse the whole document for them", async () => {
+    const askFor = (name: string, names: readonly string[]): void => {
+      const buckets = names.map((each) => ({ name: each, can: ["read"] }));
+      const [metadata, spec] = [
+        { name, namespace: "shop" },
+        { cluster: { name: "demo" }, buckets },
+      ];
+      rig.api.objects.create({ apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata, spec });
+    };
+    const many = Array.from({ length: 256 }, (_, i) => String(i).padEnd(255, "x"));
+    askFor("umlauts", ["ä".repeat(200)]);
+    for (let i = 10; i <= 25; i++) askFor(`wide-${i}`, many);
+    ask("till", "checkout");
+    await rig.until("another one is served", () => reasonOf("till", "checkout") === "Applied");
+    const reasons = ["umlauts", "wide-10", "wide-25"].map((name) => reasonOf("shop", name));
+    expect(reasons).to.deep.equal(["Failed", "Applied", "Failed"]);
+    const taken = parseAccess(Buffer.from(JSON.stringify({ version: 1, ...rules() })));
+    expect(taken.users).to.include.keys("app", "checkout.till");
   });
 
   it("get one URL for a Redis client, if the cluster serves those", async () => {
