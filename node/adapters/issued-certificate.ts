@@ -52,9 +52,9 @@ export class IssuedCertificate {
     return this.#content.context;
   }
 
-  /** Milliseconds since 1970. */
+  /** Milliseconds since 1970. It ends with its authority at the latest. */
   get endsMs(): number {
-    return this.#content.madeMs + LIFE_MS;
+    return Date.parse(this.#content.certificate.validTo);
   }
 
   hasName(name: string): boolean {

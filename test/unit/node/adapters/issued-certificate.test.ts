@@ -100,4 +100,10 @@ describe("issued certificate", () => {
     rmSync(authorityFile);
     expect(await refusal()).to.match(/authority\.pem cannot be read: ENOENT/);
   });
+
+  it("says that it ends with its authority, so that the alert fires in time", async () => {
+    const issued = await IssuedCertificate.open({ authorityFile, names });
+    await issued.renew(Date.parse("2049-12-29T00:00:00Z"));
+    expect(issued.endsMs).to.equal(Date.parse("2049-12-31T23:59:59Z"));
+  });
 });
