@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+import { existsSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { fileURLToPath } from "node:url";
 import type { Express } from "express";
@@ -67,7 +68,7 @@ export function addConsole(app: Express): void {
   app.get(`${PAGE_PATH}{*path}`, async (request, response) => {
     const name = request.path.slice(PAGE_PATH.length);
     const file = fileOf(name);
-    if (file === undefined) {
+    if (file === undefined || !existsSync(fileURLToPath(file))) {
       sendError(response, { status: 404, code: "not_found", message: "the console has no such file" });
       return;
     }

@@ -363,6 +363,7 @@ describe("admin port", () => {
     expect(errorCode(await get("/nothing"))).to.equal("not_found");
     expect(errorCode(await get("/admin/v1/%zz"))).to.equal("not_found");
     expect(errorCode(await get("/console/constructor")), "a name of every object").to.equal("not_found");
+    expect(errorCode(await get("/console/console/nothing.js"))).to.equal("not_found");
     const form405 = await get("/admin/v1/ring/form");
     expect([form405.status, form405.headers.get("allow")]).to.deep.equal([405, "POST"]);
     const remove = (...headers: string[]): Promise<RawAnswer> =>

@@ -9,7 +9,7 @@ describe("served hosts", () => {
   it("are few on every address of the loopback, and all elsewhere", () => {
     for (const listen of ["127.0.0.1", "127.9.9.9", "::1", "localhost"])
       expect(status(listen, "shop.example"), listen).to.equal(421);
-    for (const listen of ["0.0.0.0", "::", "10.0.0.1", "node-1.example"])
+    for (const listen of ["0.0.0.0", "::", "10.0.0.1", "node-1.example", "127.rack.example"])
       expect(status(listen, "shop.example"), listen).to.equal(undefined);
   });
 
