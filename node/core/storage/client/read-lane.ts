@@ -1,7 +1,7 @@
 import { invariant } from "../../invariant.ts";
 import type { MessagePipe } from "../../ports/message-pipe.ts";
 import type { ReplicaQuery, ReplicaRead } from "../../ports/replica-store.ts";
-import type { Timers } from "../../ports/world.ts";
+import type { World } from "../../ports/world.ts";
 import { decode, encode } from "../../bytes/message-shape.ts";
 import {
   type BulkAnswers,
@@ -26,9 +26,8 @@ import {
  * must not hold a turn for ever. The reader still owes its answer. Until that comes, gets go to another
  * reader if there is one.
  */
-export interface ReadLaneParts {
+export interface ReadLaneParts extends Pick<World, "timers"> {
   readonly pipes: readonly MessagePipe[];
-  readonly timers: Timers;
   readonly limits: ReadLaneLimits;
   /** Called with each answer: the number of rows that failed their check. */
   onCorrupt(rows: CorruptRows): void;

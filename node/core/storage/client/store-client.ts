@@ -1,5 +1,5 @@
 import { decode, type Shape } from "../../bytes/message-shape.ts";
-import type { Clock, Timers } from "../../ports/world.ts";
+import type { Timers, World } from "../../ports/world.ts";
 import type {
   CoordinatedWrite,
   IncomingRecord,
@@ -64,13 +64,10 @@ import { TAKEN_READ_ONLY, WriteLane, type WriteLaneLimits } from "./write-lane.t
  * the readers, and answers come back as values. If the disk is full, writes are refused here, before they
  * cost anything. What the storage threads report becomes events here.
  */
-export interface StoreClientParts {
+export interface StoreClientParts extends Pick<World, "clock" | "timers" | "observer"> {
   readonly writer: MessagePipe;
   /** One end per reader thread; at least one. */
   readonly readers: readonly MessagePipe[];
-  readonly clock: Clock;
-  readonly timers: Timers;
-  readonly observer: Observer;
   readonly limits?: StoreClientLimits;
   /** Rows in the databases when they were opened; none if undefined. */
   readonly rows?: RowCounts | undefined;

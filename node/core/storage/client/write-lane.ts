@@ -1,5 +1,5 @@
 import { decode, encode } from "../../bytes/message-shape.ts";
-import type { Clock, Timers } from "../../ports/world.ts";
+import type { World } from "../../ports/world.ts";
 import type { Merged, Stored } from "../../ports/replica-store.ts";
 import type { MessagePipe } from "../../ports/message-pipe.ts";
 import { type BatchFacts, writerReplyShape } from "../messages/write-replies.ts";
@@ -11,10 +11,8 @@ import { invariant } from "../../invariant.ts";
  * `messagesMax` messages are unanswered, the next one gathers writes. So messages grow under load, as batches
  * do. Writes and bytes are bounded, and so is the writer's queue at the other end.
  */
-export interface WriteLaneParts {
+export interface WriteLaneParts extends Pick<World, "clock" | "timers"> {
   readonly pipe: MessagePipe;
-  readonly clock: Clock;
-  readonly timers: Timers;
   readonly limits: WriteLaneLimits;
   onBatch(batch: BatchFacts): void;
 }
