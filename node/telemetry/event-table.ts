@@ -1,7 +1,12 @@
 import type { CoreEvent } from "../core/ports/events.ts";
 import type { LogLine } from "./log.ts";
 
-/** How the events of one subject are counted and logged. The compiler finds a missing event. */
+/**
+ * How the events of one subject are counted and logged. The compiler finds a missing event.
+ *
+ * A new metric or log line goes into the file of its subject, such as handoff-events.ts. A metric that shows
+ * a current state goes into gauges.ts.
+ */
 export type EventTable<Event extends CoreEvent, Metrics> = {
   readonly [Kind in Event["kind"]]: {
     readonly count?: (metrics: Metrics, event: Extract<Event, { readonly kind: Kind }>) => void;
