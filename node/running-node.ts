@@ -335,7 +335,7 @@ function serversOf(
   const { valueBytesMax, requestsMax, connectionsMax } = config;
   const limits = { ...defaultHttpLimits, valueBytesMax, requestsMax, connectionsMax };
   const { self, node, status, secret, registry, transport } = member;
-  const observer = httpEvents(registry, log);
+  const observer = httpEvents(registry, log, config.logLevel);
   const { requestTimeoutMs, requestTimeoutMsMax } = config.settings;
   const { membership, ring } = node;
   const routingTable = new RoutingTableText({ self, directory: transport, membership, ring });

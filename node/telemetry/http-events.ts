@@ -1,11 +1,11 @@
 import type { Registry } from "prom-client";
 import type { HttpObserver } from "../http/server/http-observer.ts";
 import { HotHistogram } from "./histogram.ts";
-import type { Log } from "./log.ts";
+import type { Log, LogLevel } from "./log.ts";
 import { talliesIn } from "./tally.ts";
 
 /** Counts what the HTTP servers report, and logs what needs attention. */
-export function httpEvents(registry: Registry, log: Log): HttpObserver {
+export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info"): HttpObserver {
   const tally = talliesIn(registry);
   const answers = tally("dynamokv_http_requests_total", "key-value requests answered", "method", "status");
   const durations = new HotHistogram(registry, {
@@ -30,11 +30,16 @@ export function httpEvents(registry: Registry, log: Log): HttpObserver {
   );
   const failures = tally("dynamokv_http_handler_failures_total", "requests answered with 500: each is a bug");
   return {
-    answered: (method, status, durationMs) => {
+    answered: (method, status, durationMs, requestId) => {
       const index = METHODS.indexOf(method);
       const series = index === -1 ? OTHER : index;
       answers.add(METHODS[series], String(status));
       durations.observe(durationMs / 1_000, series);
+      // On other levels, no request pays for a line that is dropped.
+      if (level !== "debug" || !requestId) return;
+      const end = status === 0 ? "was given up" : `got ${status}`;
+      const message = `${method} ${requestId} ${end} after ${Math.round(durationMs)} ms`;
+      log({ level, event: "request_ended", message, requestId, method, status, durationMs });
     },
     shed: (reason) => shed.add(reason),
     letInAnonymously: () => anonymous.add(),

@@ -3,6 +3,7 @@ import { closeSync, openSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import type { Readable } from "node:stream";
+import { ENV } from "../../node/contract/pod-contract.ts";
 import { LoneNode } from "./lone-node.ts";
 
 /** A node must serve even if the reader of its log has ended, or if the log's disk is full. */
@@ -48,6 +49,24 @@ describe("cluster: a node whose log goes nowhere", function () {
     const notice = await lineWith(stdout!, "log_lines_dropped");
     expect(notice["lines"]).to.be.greaterThan(1_000);
     expect(notice["level"]).to.equal("warn");
+  });
+});
+
+describe("cluster: a node that logs at the level debug", function () {
+  this.timeout(60_000);
+  const node = new LoneNode();
+  after(() => node.remove());
+
+  it("names each request by its id, and never by its key", async () => {
+    const { stdout } = await node.spawn({
+      stdio: ["ignore", "pipe", "ignore"],
+      env: { [ENV.logLevel]: "debug" },
+    });
+    await node.serves();
+    expect(await node.holds("confidential")).to.equal(true);
+    const line = await lineWith(stdout!, "request_ended");
+    expect(line["message"]).to.match(/^PUT [0-9a-f-]{36} got 204 after \d+ ms$/);
+    expect(JSON.stringify(line)).to.not.include("confidential");
   });
 });
 

@@ -130,6 +130,6 @@ export class Exchange {
 
   #settle(status: number): void {
     this.connection.pipeline.leave(this.#place);
-    this.#observer.answered(this.method, status, performance.now() - this.#startMs);
+    this.#observer.answered(this.method, status, performance.now() - this.#startMs, this.requestId);
   }
 }

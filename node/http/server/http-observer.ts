@@ -2,9 +2,9 @@
 export interface HttpObserver {
   /**
    * A key-value request was answered. `durationMs` is the time from its complete head until the last byte of
-   * the answer was handed over.
+   * the answer was handed over. A request that was shed on its socket comes without its id.
    */
-  answered(method: string, status: number, durationMs: number): void;
+  answered(method: string, status: number, durationMs: number, requestId?: string): void;
   /** A request was turned away before its body was read. */
   shed(reason: ShedReason): void;
   /** A client without credentials was let in. */
