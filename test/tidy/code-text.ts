@@ -47,16 +47,20 @@ function readPieces(source: string): CodeText {
 
 /** 1-based line of an index into the source or into either text of CodeText. */
 export function lineAt(text: string, index: number): number {
-  return text.slice(0, index).split("\n").length;
+  let line = 1;
+  for (let at = text.indexOf("\n"); at !== -1 && at < index; at = text.indexOf("\n", at + 1)) line += 1;
+  return line;
 }
 
 function blank(text: string): string {
-  return text.replaceAll(/[^\n]/g, " ");
+  return text.replaceAll(/[^\n]+/g, (line) => " ".repeat(line.length));
 }
 
 const COMMENT = /\/\/[^\n]*|\/\*[\s\S]*?\*\//y;
 const STRING = /"(?:[^"\\\n]|\\[\s\S])*"|'(?:[^'\\\n]|\\[\s\S])*'/y;
 const REGEX = /\/(?:[^/\\\n[]|\\.|\[(?:[^\]\\\n]|\\.)*\])+\/[a-z]*/y;
+/** Code in which no comment, string, template or regular expression begins or goes on. */
+const PLAIN_CODE = /[^/"'`{}]+/y;
 const TEMPLATE_TEXT = /(?:[^`\\$]|\\[\s\S]|\$(?!\{))*/y;
 /** What may stand before a regular expression. After anything else, a slash means division. */
 const BEFORE_REGEX = /(?:^|[(,=:[!&|?{};+\-*%<>~^\n]|\b(?:return|typeof|case|in|of|await|yield|throw))\s*$/;
@@ -71,6 +75,9 @@ function* pieces(source: string): Generator<Piece> {
     return pattern.exec(source)?.[0];
   };
   while (at < source.length) {
+    const plain = take(PLAIN_CODE) ?? "";
+    code += plain;
+    at += plain.length;
     const comment = take(COMMENT);
     const text =
       comment ??
