@@ -3,7 +3,7 @@
  * command also runs files, but tells its parent only prose. The options come from `.mocharc.json`, so
  * `npx mocha dist/…` runs a single file in the same way.
  *
- * Arguments: the time limit of a test in milliseconds, `quick` or `whole`, then the compiled test files.
+ * Arguments: `quick` or `whole`, the time limit of a test in milliseconds, then the compiled test files.
  */
 import { readFileSync } from "node:fs";
 
@@ -20,7 +20,7 @@ export interface TestResult {
 
 const ERROR_CHARACTERS_MAX = 400;
 
-const [timeoutMs, extent, ...files] = process.argv.slice(2);
+const [extent, timeoutMs, ...files] = process.argv.slice(2);
 if (extent === "quick") (await import("./quick-properties.ts")).shortenProperties();
 const options = JSON.parse(readFileSync(new URL("../../.mocharc.json", import.meta.url), "utf8")) as Record<
   string,

@@ -1,7 +1,7 @@
 /**
- * Runs suites of tests one after another. A suite is a folder of `test/`. Its files run in lanes
- * (`test-lanes.ts`). The last lines name the slowest tests and all that failed. The very last line has the
- * counts, such as `12 passed, 0 failed`.
+ * Runs suites of tests. A suite is a folder of `test/`. Its files run in lanes (`test-lanes.ts`). Suites that
+ * start no cluster share their lanes, and the others run one after another. The last lines name the slowest
+ * tests and all that failed. The very last line has the counts, such as `12 passed, 0 failed`.
  *
  * The list of test files comes from the sources. So a compiled test without a source does not run, and a
  * source that was not compiled fails. A suite also fails if it has no test, ends without results, hangs or
@@ -25,10 +25,10 @@ interface Suite {
   readonly testTimeoutMs: number;
   /** The suite is stopped after this time. It is far above what the suite needs. */
   readonly suiteTimeoutMs: number;
-  /** How many processes run its files at once; `LANES` if missing. */
+  /** How many processes run its files at once. If missing, it runs beside others, in `SHARED_LANES`. */
   readonly lanes?: number;
-  /** How many files share a process; 1 if missing. A process needs some time to start. */
-  readonly filesPerProcess?: number;
+  /** These files begin first, so that no lane ends long after the others. */
+  readonly first?: readonly string[];
   /** A program below `test/` that runs each process. Its arguments are the command. */
   readonly runner?: string;
   /**
@@ -39,19 +39,20 @@ interface Suite {
 }
 
 const MINUTE_MS = 60_000;
-/** One more than there are cores, because tests also wait. */
-const LANES = availableParallelism() + 1;
+/** More than there are cores, because tests also wait. */
+const SHARED_LANES = availableParallelism() + 2;
 const KUBERNETES_LANES = Number(process.env["TEST_LANES"] ?? 1);
 const SUITES: Readonly<Record<string, Suite>> = {
-  unit: { testTimeoutMs: 20_000, suiteTimeoutMs: 15 * MINUTE_MS, filesPerProcess: 50 },
+  unit: { testTimeoutMs: 20_000, suiteTimeoutMs: 15 * MINUTE_MS },
   paper: { testTimeoutMs: 20_000, suiteTimeoutMs: 5 * MINUTE_MS },
-  tidy: { testTimeoutMs: 20_000, suiteTimeoutMs: 5 * MINUTE_MS, filesPerProcess: 3 },
+  tidy: { testTimeoutMs: 20_000, suiteTimeoutMs: 5 * MINUTE_MS },
   simulator: { testTimeoutMs: 60_000, suiteTimeoutMs: 10 * MINUTE_MS },
   cluster: {
     testTimeoutMs: 120_000,
     suiteTimeoutMs: 20 * MINUTE_MS,
     // The nodes and clients of a file keep about one core busy.
     lanes: availableParallelism(),
+    first: ["local-cluster", "documents", "one-answer", "console", "redis", "users", "data-in-and-out"],
     privateNetwork: true,
   },
   // These files often wait, for nodes that notice a fault and for copies that become equal.
@@ -69,6 +70,23 @@ const SUITES: Readonly<Record<string, Suite>> = {
     ...(KUBERNETES_LANES > 1 && { runner: "kubernetes/rig/in-lane.sh" }),
   },
 };
+/**
+ * The files of each of these folders share a process, so their code is loaded and optimised once. A file
+ * belongs to the deepest folder. The slowest folders come first. Every other file has its own process, and so
+ * has every long one.
+ */
+const FOLDERS_OF_ONE_PROCESS = [
+  "unit/node/core",
+  "unit/node/adapters/storage",
+  "unit/node/http",
+  "unit/client",
+  "simulator",
+  "unit/operator",
+  "unit/node",
+  "tidy",
+  "unit",
+  "paper",
+];
 const SLOWEST_SHOWN = 10;
 /** More room for new objects means less garbage collection. It saves a tenth of the processor time. */
 const NODE_OPTIONS = ["--enable-source-maps", "--max-semi-space-size=32"];
@@ -97,10 +115,11 @@ async function main(args: readonly string[]): Promise<void> {
     process.once(signal, () => interrupted.abort("interrupted"));
   const all: TestResult[] = [];
   const leftOut: string[] = [];
-  for (const name of new Set(names.map(suiteOf))) {
+  for (const suites of inTurns([...new Set(names.map(suiteOf))])) {
+    const name = suites.join(", ");
     const startedAtMs = Date.now();
     process.stdout.write(`\n== ${name}\n`);
-    const results = await runSuite(name, SUITES[name]!, {
+    const results = await runSuites(suites, {
       isChosen: (test) => isWanted(test, { names, quick }),
       quick,
     });
@@ -113,6 +132,13 @@ async function main(args: readonly string[]): Promise<void> {
   }
   report(all, leftOut);
   process.exitCode = all.length > 0 && all.every(({ passed }) => passed) ? 0 : 1;
+}
+
+/** The suites that run at the same time, turn by turn. */
+function inTurns(suites: readonly string[]): string[][] {
+  const sharing = suites.filter((name) => SUITES[name]!.lanes === undefined);
+  const alone = suites.filter((name) => !sharing.includes(name)).map((name) => [name]);
+  return sharing.length === 0 ? alone : [sharing, ...alone];
 }
 
 /** The last lines are what a reader of a long log looks at first. */
@@ -157,21 +183,19 @@ function isWanted(
   return names.some((name) => isIn(test, name));
 }
 
-async function runSuite(
-  name: string,
-  suite: Suite,
+async function runSuites(
+  names: readonly string[],
   { isChosen, quick }: { readonly isChosen: (test: string) => boolean; readonly quick: boolean },
 ): Promise<readonly TestResult[] | { readonly leftOut: string }> {
-  const tests = testsOf(name).filter(isChosen);
-  if (tests.length === 0) return [failure(`no *.test.ts under test/${name}`)];
+  // Suites that share their lanes differ only in their time limits.
+  const name = names[0]!;
+  const suite = SUITES[name]!;
+  const first = (suite.first ?? []).map((file) => `${name}/${file}`);
+  const chosen = names.flatMap(testsOf).filter(isChosen);
+  const tests = [...new Set([...first.filter((test) => chosen.includes(test)), ...chosen])];
   const missing = tests.filter((test) => !existsSync(compiled(test)));
   if (missing.length > 0) return [failure(`not compiled: ${missing.join(", ")}; run \`npm run build\``)];
-  const args = [
-    ...NODE_OPTIONS,
-    join(compiledTests, "run-files.js"),
-    String(suite.testTimeoutMs),
-    quick ? "quick" : "whole",
-  ];
+  const args = [...NODE_OPTIONS, join(compiledTests, "run-files.js"), quick ? "quick" : "whole"];
   const [file, ...before] = [...(suite.runner ? [join(sourceTests, suite.runner)] : []), process.execPath];
   const command = suite.privateNetwork
     ? placedInPrivateNetwork(process.execPath, args)
@@ -182,14 +206,18 @@ async function runSuite(
       ? [failure(`${name}: no private network: ${refusal}`)]
       : { leftOut: refusal };
 
+  const empty = names
+    .filter((each) => !tests.some((test) => isIn(test, each)))
+    .map((each) => failure(`no *.test.ts under test/${each}`));
+  const timeoutMs = Math.max(...names.map((each) => SUITES[each]!.suiteTimeoutMs));
   const late = new AbortController();
   const timer = setTimeout(() => {
-    late.abort(`still running after ${suite.suiteTimeoutMs / MINUTE_MS} minutes; stopped`);
-  }, suite.suiteTimeoutMs);
+    late.abort(`still running after ${timeoutMs / MINUTE_MS} minutes; stopped`);
+  }, timeoutMs);
   const stop = AbortSignal.any([interrupted.signal, late.signal]);
-  const batches = batchesOf(tests, suite.filesPerProcess ?? 1);
+  const lanes = { count: suite.lanes ?? SHARED_LANES, command, stop };
   try {
-    return await runInLanes(batches, { count: suite.lanes ?? LANES, command, stop });
+    return [...empty, ...(await runInLanes(batchesOf(tests), lanes))];
   } finally {
     clearTimeout(timer);
   }
@@ -209,14 +237,18 @@ function compiled(test: string): string {
   return join(compiledTests, `${test}.test.js`);
 }
 
-/** Deals the tests out like cards, because slow ones are often neighbours. */
-function batchesOf(tests: readonly string[], filesMax: number): Batch[] {
-  const count = Math.ceil(tests.length / filesMax);
-  return Array.from({ length: count }, (_, batch) => {
-    const dealt = tests.filter((_test, i) => i % count === batch);
-    const others = dealt.length === 1 ? "" : ` and ${dealt.length - 1} more`;
-    return { name: `${dealt[0]}${others}`, files: dealt.map(compiled) };
-  });
+function batchesOf(tests: readonly string[]): Batch[] {
+  const deepestFirst = FOLDERS_OF_ONE_PROCESS.toSorted((a, b) => b.length - a.length);
+  const batchNames = tests.map((test) =>
+    test.endsWith(".long") ? test : (deepestFirst.find((folder) => isIn(test, folder)) ?? test),
+  );
+  return [...new Set(batchNames)]
+    .toSorted((a, b) => FOLDERS_OF_ONE_PROCESS.indexOf(a) - FOLDERS_OF_ONE_PROCESS.indexOf(b))
+    .map((name) => ({
+      name,
+      files: tests.filter((_, i) => batchNames[i] === name).map(compiled),
+      testTimeoutMs: SUITES[suiteOf(name)]!.testTimeoutMs,
+    }));
 }
 
 await main(process.argv.slice(2));

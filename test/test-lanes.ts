@@ -15,11 +15,12 @@ import type { TestResult } from "./run-files.ts";
 export interface Batch {
   readonly name: string;
   readonly files: readonly string[];
+  readonly testTimeoutMs: number;
 }
 
 export interface Lanes {
   readonly count: number;
-  /** Runs the files that are appended to its arguments, and sends their results. TEST_LANE has its lane. */
+  /** Gets the time limit and the files as further arguments, and sends results. TEST_LANE has its lane. */
   readonly command: PlacedCommand;
   /** Its reason says why all processes end at once. */
   readonly stop: AbortSignal;
@@ -35,9 +36,11 @@ export async function runInLanes(batches: readonly Batch[], lanes: Lanes): Promi
   const lane = async (number: number): Promise<void> => {
     while (queue.length > 0 && !lanes.stop.aborted) {
       const batch = queue.shift()!;
+      const startedAtMs = Date.now();
       const { output, trouble, ...end } = await runBatch(batch, lanes, number);
       ended += 1;
-      process.stdout.write(`\n-- ${batch.name} (${ended} of ${batches.length})\n${output.trimEnd()}\n`);
+      const progress = `${ended} of ${batches.length}, ${Math.round((Date.now() - startedAtMs) / 1_000)} s`;
+      process.stdout.write(`\n-- ${batch.name} (${progress})\n${output.trimEnd()}\n`);
       results.push(...end.results);
       if (trouble !== undefined) results.push(failure(`${batch.name}: ${trouble}`));
     }
@@ -61,7 +64,7 @@ interface BatchEnd {
 }
 
 async function runBatch(
-  { files }: Batch,
+  { files, testTimeoutMs }: Batch,
   { command, stop }: Lanes,
   lane: number,
 ): Promise<BatchEnd & { readonly output: string }> {
@@ -70,7 +73,7 @@ async function runBatch(
     // A file, not a pipe: a process that a test forgot may hold the other end of a pipe for ever.
     const output = openSync(join(folder, "output"), "a");
     // A process group of its own: `killGroup` also ends processes that a test started and forgot.
-    const child = spawn(command.file, [...command.args, ...files], {
+    const child = spawn(command.file, [...command.args, String(testTimeoutMs), ...files], {
       stdio: ["ignore", output, output, "ipc"],
       detached: true,
       env: { ...command.env, TEST_LANE: String(lane) },

@@ -71,7 +71,7 @@ describe("tidy: the runner of the suites", function () {
     expect(lines[lines.indexOf("the slowest tests:") + 1]).to.match(/^ +0\.2 s {2}is slow$/);
   });
 
-  it("runs files at once, and prints the output of each in one piece", () => {
+  it("runs suites at once, and prints the output of each in one piece", () => {
     // Each test ends only while the other one runs.
     const meet = (own: string, other: string): string => `
       import { existsSync, writeFileSync } from "node:fs";
@@ -82,9 +82,9 @@ describe("tidy: the runner of the suites", function () {
           console.log("${own} says", step);
         }
       });`;
-    addTest("paper", "a", meet("a", "b"));
+    addTest("unit", "a", meet("a", "b"));
     addTest("paper", "b", meet("b", "a"));
-    const { last, lines } = run("paper");
+    const { last, lines } = run("unit", "paper");
     expect(last).to.equal("2 passed, 0 failed");
     for (const name of ["a", "b"])
       expect(lines.indexOf(`${name} says 2`)).to.equal(lines.indexOf(`${name} says 1`) + 1);
@@ -93,12 +93,12 @@ describe("tidy: the runner of the suites", function () {
   it("ends all tests when it is interrupted, and names those that did not run", () => {
     const interrupt = `process.kill(process.ppid, "SIGINT"); return new Promise(() => {});`;
     addTest("unit", "a", `it("a", () => {}); it("hangs", () => { ${interrupt} });`);
-    addTest("paper", "b", `it("b", () => {});`);
-    const { status, lines } = run("unit", "paper");
+    addTest("kubernetes", "b", `it("b", () => {});`);
+    const { status, lines } = run("unit", "kubernetes");
     expect(status).to.equal(1);
     expect(lines.slice(-3)).to.deep.equal([
-      "FAILED: unit/a: interrupted",
-      "FAILED: paper/b: did not run: interrupted",
+      "FAILED: unit: interrupted",
+      "FAILED: kubernetes/b: did not run: interrupted",
       "0 passed, 2 failed",
     ]);
   });
