@@ -9,7 +9,7 @@
  *
  * Usage: node dist/test/run-suites.js [--quick] SUITE[/FOLDER or FILE]…
  * For example, `unit cluster/bad-input` runs one suite and one file of another one.
- * With `--quick`, files that end in `.long.test.ts` are left out, because each of them takes many seconds.
+ * With `--quick`, files that end in `.long.test.ts` run only if they are named. Each takes many seconds.
  * Property tests draw fewer values (`quick-properties.ts`).
  */
 import { existsSync, readdirSync } from "node:fs";
@@ -77,13 +77,13 @@ const SUITES: Readonly<Record<string, Suite>> = {
  */
 const FOLDERS_OF_ONE_PROCESS = [
   "unit/node/core",
-  "unit/node/adapters/storage",
+  "unit/operator",
   "unit/node/http",
   "unit/client",
   "simulator",
-  "unit/operator",
-  "unit/node",
+  "unit/node/adapters",
   "tidy",
+  "unit/node",
   "unit",
   "paper",
 ];
@@ -179,7 +179,7 @@ function isWanted(
   test: string,
   { names, quick }: { readonly names: readonly string[]; readonly quick: boolean },
 ): boolean {
-  if (quick && test.endsWith(".long")) return false;
+  if (quick && test.endsWith(".long")) return names.includes(test);
   return names.some((name) => isIn(test, name));
 }
 

@@ -132,10 +132,11 @@ describe("tidy: the runner of the suites", function () {
     expect(run("unit/c").status).to.equal(2);
   });
 
-  it("leaves out long tests where it is told to be quick", () => {
+  it("leaves out long tests where it is told to be quick, unless they are named", () => {
     addTest("unit", "a", `it("a", () => {});`);
     addTest("unit", "a.long", `it("b", () => { throw new Error("ran"); });`);
     expect(run("--quick", "unit")).to.deep.include({ status: 0, last: "1 passed, 0 failed" });
+    expect(run("--quick", "unit/a.long")).to.deep.include({ status: 1, last: "0 passed, 1 failed" });
     expect(run("unit")).to.deep.include({ status: 1, last: "1 passed, 1 failed" });
   });
 
