@@ -29,26 +29,49 @@ export interface LineImport {
 
 /** Keys that are imported at once. */
 const PARALLEL = 32;
+/** No further line is read while those under way have more. Each is in memory several times. */
+const BYTES_AT_ONCE = 8 * 1024 * 1024;
 
 /** Writes the keys of an export or a backup. Rejects with the first error that stays. */
 export async function importLines(client: DynamoClient, order: LineImport): Promise<void> {
   const { lines, from, progress } = order;
   const answers = new BucketAnswers(client);
   let number = 0;
-  const work = async (): Promise<void> => {
-    // All workers take from one generator. If one of them fails, its loop ends the generator for the others
-    // too.
+  const underWay = new Set<Promise<void>>();
+  const errors: unknown[] = [];
+  let heldBytes = 0;
+  let onRoom = (): void => undefined;
+  const isFull = (): boolean => underWay.size >= PARALLEL || heldBytes >= BYTES_AT_ONCE;
+  const begin = (entry: Entry, length: number, end: number): void => {
+    const work = outcomeOf(client, { entry, answers }, order)
+      .then((outcome) => {
+        progress.add(outcome, { end });
+        order.onLine();
+      })
+      .catch((error: unknown) => void errors.push(error))
+      .finally(() => {
+        underWay.delete(work);
+        heldBytes -= length;
+        if (!isFull()) onRoom();
+      });
+    underWay.add(work);
+    heldBytes += length;
+  };
+  const room = (): Promise<void> => new Promise((resolve) => (onRoom = resolve));
+  try {
     for await (const { bytes, end } of lines) {
+      if (errors.length > 0) break;
       number += 1;
       const entry = entryOf(parseJson(bytes));
       if (entry === undefined) throw notOfExport(from, number);
-      progress.add(await outcomeOf(client, { entry, answers }, order), { end });
-      order.onLine();
+      begin(entry, bytes.length, end);
+      if (isFull()) await room();
     }
-  };
-  // The others end what they have begun before the import fails.
-  const ends = await Promise.allSettled(Array.from({ length: PARALLEL }, work));
-  for (const end of ends) if (end.status === "rejected") throw end.reason;
+  } finally {
+    // What has begun is ended before the import fails.
+    await Promise.all(underWay);
+  }
+  if (errors.length > 0) throw errors[0];
 }
 
 async function outcomeOf(
