@@ -1,6 +1,8 @@
 import { randomBytes } from "node:crypto";
+import { setTimeout as pause } from "node:timers/promises";
 import type { AdminCluster } from "../../node/contract/cluster-types.ts";
 import type { AdminRing } from "../../node/contract/admin-types.ts";
+import { sharedLookMs } from "../../node/contract/shared-look.ts";
 import type { DynamoClient } from "../dynamo-client.ts";
 import { partPassed, placesAtStart, walkSegments } from "../export/segment-walk.ts";
 import { BackupCipher } from "./backup-cipher.ts";
@@ -8,7 +10,8 @@ import type { BackupPlace } from "./backup-place.ts";
 import { FileWriter } from "./file-writer.ts";
 import { dataFolder, type Manifest, manifestName, newManifest } from "./manifest.ts";
 import { OwnerPages } from "./owner-pages.ts";
-import { awaitHints, doubtsAboutSilent } from "./undelivered-hints.ts";
+import { SilentMembers } from "./silent-members.ts";
+import { awaitHints } from "./undelivered-hints.ts";
 import { withRests } from "./with-rests.ts";
 
 export interface BackupOrder {
@@ -28,11 +31,7 @@ export interface BackupProgress {
   readonly keys: number;
 }
 
-/**
- * A backup has time. Small pages, one at a time and with rests, delay other requests less. On a busy machine,
- * the 99th percentile of clients was 1.2 times the usual. With pages of 100 keys and no rests, it was 3.3
- * times.
- */
+/** A backup has time. Small pages, one at a time and with rests, delay other requests less. */
 const PAGE_KEYS = 50;
 const PAGES_AT_ONCE = 1;
 /** In a large cluster there can be thousands. These few lead to the reason. */
@@ -54,8 +53,8 @@ export async function takeBackup({
   const begun = new Date();
   const { clusterId, buckets, parameters } = ring;
   const id = `${begun.toISOString().replaceAll(/[-:.]/g, "")}-${randomBytes(3).toString("hex")}`;
-  const undelivered = await awaitHints(look);
   const cluster = await look();
+  const { undelivered, silent, lookAgain } = await watchMembers({ look, ring }, cluster);
   // After a recovery there can be fewer members than copies.
   const replicas = Math.min(
     parameters.replicas,
@@ -73,6 +72,7 @@ export async function takeBackup({
     withRests((page) => pages.read(page)),
     async (entries, segment) => {
       await writer.add(entries, { segment, isLast: places[segment] === null });
+      if (pages.fewest < replicas) await lookAgain();
       onPage({ part: partPassed(places), keys: writer.keys });
     },
     PAGES_AT_ONCE,
@@ -80,7 +80,7 @@ export async function takeBackup({
   const { files, keys } = writer;
   const doubts = [
     ...doubtsAbout(pages.fewest, { replicas, writeQuorum }),
-    ...doubtsAboutSilent(cluster, writeQuorum),
+    ...silent.doubts(writeQuorum),
     ...undelivered.slice(0, UNDELIVERED_TOLD_MAX),
   ];
   const manifest = newManifest({
@@ -98,6 +98,27 @@ export async function takeBackup({
   });
   await place.write(manifestName(manifest), Buffer.from(`${JSON.stringify(manifest, undefined, 1)}\n`));
   return manifest;
+}
+
+/** Waits for hints. Afterwards, call `lookAgain` while owners are missing: it notes who is silent then. */
+async function watchMembers({ look, ring }: Pick<BackupOrder, "look" | "ring">, { nodes }: AdminCluster) {
+  const hasStandIns = ring.members.length > ring.parameters.replicas;
+  const lookMs = sharedLookMs(nodes.length);
+  // A look that is older than the backup lacks the latest hints.
+  if (hasStandIns) await pause(lookMs);
+  const silent = new SilentMembers();
+  const undelivered = await awaitHints(async () => {
+    const cluster = await look();
+    silent.sawAtStart(cluster);
+    return cluster;
+  });
+  let lookedMs = -Infinity;
+  const lookAgain = async (): Promise<void> => {
+    if (!hasStandIns || performance.now() - lookedMs < lookMs) return;
+    silent.sawLater(await look());
+    lookedMs = performance.now();
+  };
+  return { undelivered, silent, lookAgain };
 }
 
 /** Of N owners, any N−W+1 have a write that W have. */

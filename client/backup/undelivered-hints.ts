@@ -27,22 +27,6 @@ export async function awaitHints(
   return open;
 }
 
-/**
- * A write that was acknowledged has W copies, each on its owner or on a stand-in. So if W members say
- * nothing, they may have all of them, even if other owners answer for each key.
- */
-export function doubtsAboutSilent({ nodes }: AdminCluster, writeQuorum: number): string[] {
-  const silent = nodes.filter(
-    ({ answered, member, state }) => member !== "none" && (!answered || state === "recovering"),
-  );
-  if (silent.length < writeQuorum) return [];
-  const names = silent.slice(0, SILENT_TOLD_MAX).map(({ name }) => name);
-  const others = silent.length > names.length ? ` and ${silent.length - names.length} others` : "";
-  return [`${names.join(", ")}${others} did not answer, and may keep writes for others`];
-}
-
-const SILENT_TOLD_MAX = 5;
-
 /** What a member keeps for one that is away is no matter: the other owners have it too. */
 export function undelivered({ nodes }: AdminCluster): string[] {
   const up = new Map(nodes.filter(({ answered }) => answered).map(({ id, name }) => [id, name]));

@@ -1,6 +1,7 @@
 import type { AdminCluster, ClusterNode, ClusterRing, Finding } from "../../contract/cluster-types.ts";
 import { verdictOf } from "../../contract/cluster-verdict.ts";
 import { NodeNames, sortedByName } from "../../contract/node-names.ts";
+import { sharedLookMs } from "../../contract/shared-look.ts";
 import type { AdminMember, NodeState } from "../../contract/admin-types.ts";
 import type { RingChangeProgress } from "../../contract/ring-change-types.ts";
 import type { NodeId } from "../../core/node-id.ts";
@@ -28,10 +29,6 @@ export interface ClusterViewParts {
 const ANSWER_MS_MAX = 800;
 /** A question that a person has asked may read the disk. */
 const PASSED_MS_MAX = 5_000;
-/** All callers share one look. So a hundred browsers cost the cluster as much as one. */
-const LOOK_MS = 1_000;
-const LARGE_LOOK_MS = 5_000;
-const LARGE_NODES = 100;
 
 /** The whole cluster, as this node sees it. It asks the others over the links that exist already. */
 export class ClusterView {
@@ -92,7 +89,7 @@ export class ClusterView {
     const { nowMs } = this.#parts;
     const atMs = nowMs();
     if (this.#last !== undefined) {
-      const freshMs = this.#last.nodes > LARGE_NODES ? LARGE_LOOK_MS : LOOK_MS;
+      const freshMs = sharedLookMs(this.#last.nodes);
       if (atMs - this.#last.atMs < freshMs) return this.#last.seen;
     }
     const present = this.#present();

@@ -1,5 +1,6 @@
 import { expect } from "chai";
-import { awaitHints, doubtsAboutSilent, undelivered } from "../../../../client/backup/undelivered-hints.ts";
+import { SilentMembers } from "../../../../client/backup/silent-members.ts";
+import { awaitHints, undelivered } from "../../../../client/backup/undelivered-hints.ts";
 import type { AdminCluster } from "../../../../node/contract/cluster-types.ts";
 
 /** By node: how many writes it keeps, by the id of their owner. Null: it does not answer. */
@@ -18,11 +19,22 @@ describe("writes that wait for their owners", () => {
   });
 
   it("may be with members that say nothing, if these are W", () => {
-    const cluster = clusterOf({ a: {}, b: null, c: null, d: {} });
-    expect(doubtsAboutSilent(cluster, 3)).to.deep.equal([]);
-    expect(doubtsAboutSilent(cluster, 2)).to.deep.equal([
-      "b, c did not answer, and may keep writes for others",
-    ]);
+    const silent = new SilentMembers();
+    silent.sawAtStart(clusterOf({ a: {}, b: null, c: null, d: {} }));
+    expect(silent.doubts(3)).to.deep.equal([]);
+    expect(silent.doubts(2)).to.deep.equal(["b, c did not answer, and may keep writes for others"]);
+  });
+
+  it("may be with one that says nothing at the start, and with another that does so later", () => {
+    const doubtsAfter = (atStart: AdminCluster): string[] => {
+      const silent = new SilentMembers();
+      silent.sawAtStart(atStart);
+      silent.sawLater(clusterOf({ a: null, b: {} }));
+      silent.sawLater(clusterOf({ a: {}, b: null }));
+      return silent.doubts(2);
+    };
+    expect(doubtsAfter(clusterOf({ a: null, b: {} }))).to.have.length(1);
+    expect(doubtsAfter(clusterOf({ a: {}, b: {} })), "nodes restart one by one").to.deep.equal([]);
   });
 
   it("are awaited until each node had none for each other once", async () => {
