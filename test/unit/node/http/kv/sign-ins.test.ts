@@ -1,6 +1,9 @@
+import { Socket } from "node:net";
 import { expect } from "chai";
 import { clusterPassword } from "../../../../../node/contract/cluster-user.ts";
 import { Access } from "../../../../../node/core/access/access.ts";
+import { plainRequest } from "../../../../../node/http/kv/plain-request.ts";
+import { connectionState } from "../../../../../node/http/server/connection-state.ts";
 import { OTHER_PASSWORD, PASSWORD, rulesFor, sha256 } from "../../core/access/access-rig.ts";
 import { CLUSTER_KEY, HttpRig } from "../http-rig.ts";
 import { errorCode, exchange, type RawAnswer, RawConnection, request } from "../raw-http.ts";
@@ -161,5 +164,26 @@ describe("sign-ins", () => {
     expect(await get("elsewhere", basic("nobody", PASSWORD))).to.equal(401);
     // A user has the rights that are written down, and no others.
     expect(await get("elsewhere", SHOP)).to.equal(403);
+  });
+
+  it("take at most 3 µs more for a request with a password, from its bytes to its rights", () => {
+    rig.access = new Access({ ...rules, anonymous: "write" });
+    const [socket, bucket] = [new Socket(), Buffer.from("prices")];
+    const microsecondsOf = (head: string[]): number => {
+      const bytes = Buffer.from(request("GET", "/v1/kv/prices/a", head));
+      const beganMs = performance.now();
+      for (let i = 0; i < 200; i++) {
+        const caller = rig.signIns.callerOf(plainRequest(bytes, socket)!.headers, connectionState(socket));
+        if (!("may" in caller) || !caller.may("read", bucket)) expect.fail("it was refused");
+      }
+      return ((performance.now() - beganMs) * 1_000) / 200;
+    };
+    // Other work on the machine can only make a turn longer. So the shortest ones count.
+    let [without, withPassword] = [Infinity, Infinity];
+    for (let turn = 0; turn < 200; turn++) {
+      without = Math.min(without, microsecondsOf([]));
+      withPassword = Math.min(withPassword, microsecondsOf([SHOP]));
+    }
+    expect(withPassword - without).to.be.at.most(3);
   });
 });
