@@ -41,6 +41,11 @@ export interface PutOptions extends WriteOptions {
   readonly ttlSeconds?: number;
   /** How far renewals can go, counted from this put. At least `ttlSeconds`. By default as the bucket says. */
   readonly maxAgeSeconds?: number;
+  /**
+   * Only in a bucket that shows the latest value: when a copied value was first written. Newer writes of the
+   * same moment win then. `ttlSeconds` and `maxAgeSeconds` count from this time.
+   */
+  readonly modified?: Date | undefined;
 }
 
 export interface RenewOptions extends ReadOptions, WriteOptions {
@@ -75,4 +80,5 @@ const OPTIONS: Readonly<Record<keyof (PutOptions & ReadOptions), true>> = {
   contentType: true,
   ttlSeconds: true,
   maxAgeSeconds: true,
+  modified: true,
 };

@@ -322,7 +322,7 @@ export class DynamoClient {
     const { method, body, contentType, target } = write;
     const { bucket, key, context } = target;
     const { w, pw, ttlSeconds: ttl_s, maxAgeSeconds: max_age_s } = options;
-    const query = queryOf({ w, pw, ttl_s, max_age_s });
+    const query = queryOf({ w, pw, ttl_s, max_age_s, modified_ms: options.modified?.getTime() });
     const headers = {
       ...(context === "" ? {} : { [CONTEXT_HEADER]: context }),
       ...(contentType === undefined ? {} : { "Content-Type": contentType }),

@@ -347,6 +347,7 @@ function serversOf(
   const signIns = new SignIns({ access: () => node.access.current, clusterKeys, nowMs, observer });
   const clients = new ClientServer({
     service: node,
+    nowMs,
     signIns,
     routingTable: () => routingTable.read(),
     limits,

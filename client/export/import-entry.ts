@@ -71,7 +71,8 @@ export async function importEntry(
   const nowMs = Date.now();
   const all = entry.siblings.filter(({ expires }) => expires === undefined || expires.getTime() > nowMs);
   if (all.length === 0) return "expired";
-  const living = all.length > 1 && (await answers.showsLatest(entry)) ? [latestOf(all)] : all;
+  const showsLatest = await answers.showsLatest(entry);
+  const living = showsLatest ? [latestOf(all)] : all;
   const found = await patiently(() => client.get(bucket, key));
   const fate = fateOf(living, found, { replace, isDeleted: await answers.isDeleted(found) });
   // An earlier import may have been ended between two values of this key.
@@ -83,7 +84,9 @@ export async function importEntry(
   if (isDry) return "stored";
   // Where nothing was found, a context says so. Then a delete that comes now beats this write.
   const context = replace || !found.exists ? found.context : "";
-  await Promise.all(living.map((sibling) => putAgain(client, { bucket, key, context }, sibling)));
+  // With the present time, the old value would hide what a client has written since the get.
+  const modified = showsLatest ? latestOf([...living, ...found.siblings]).modified : undefined;
+  await Promise.all(living.map((sibling) => putAgain(client, { bucket, key, context }, sibling, modified)));
   return "stored";
 }
 
@@ -100,19 +103,26 @@ async function putAgain(
   client: DynamoClient,
   target: Pick<Entry, "bucket" | "key" | "context">,
   sibling: Sibling,
+  modified: Date | undefined,
 ): Promise<void> {
   const { bytes, contentType, expires } = sibling;
   const requestId = nameOfWrite(target, sibling);
   await patiently(() => {
-    const ttlSeconds = secondsLeft(expires, Date.now());
-    return client.put(target, bytes, { contentType, ttlSeconds, requestId, attempt: LATER_ATTEMPT });
+    const ttlSeconds = secondsLeft(expires, Math.min(modified?.getTime() ?? Infinity, Date.now()));
+    return client.put(target, bytes, {
+      contentType,
+      ttlSeconds,
+      modified,
+      requestId,
+      attempt: LATER_ATTEMPT,
+    });
   });
 }
 
 /** 0 says that the value is eternal. Otherwise the default of its bucket could end it. */
-function secondsLeft(expires: Date | undefined, nowMs: number): number {
+function secondsLeft(expires: Date | undefined, sinceMs: number): number {
   if (expires === undefined) return 0;
-  return Math.min(TTL_SECONDS_MAX, Math.max(1, Math.ceil((expires.getTime() - nowMs) / 1_000)));
+  return Math.min(TTL_SECONDS_MAX, Math.max(1, Math.ceil((expires.getTime() - sinceMs) / 1_000)));
 }
 
 function nameOfWrite({ bucket, key }: Pick<Entry, "bucket" | "key">, sibling: Sibling): string {

@@ -83,6 +83,11 @@ const MAX_AGE = query("max_age_s", "Seconds from the put, beyond which no renewa
   minimum: 1,
   maximum: TTL_SECONDS_MAX,
 });
+const FIRST_WRITTEN = query(
+  "modified_ms",
+  "In a bucket that shows the latest value: when this one was first written, in milliseconds since 1970.",
+  { minimum: 1 },
+);
 const REQUEST_ID: Parameter = {
   ...header(REQUEST_ID_HEADER, "Names the request. A retry with the same name is the same write."),
   schema: Type.String({ pattern: `^[!-~]{1,${REQUEST_ID_LENGTH_MAX}}$` }),
@@ -161,7 +166,7 @@ const put: Operation = {
   summary: "Write a value",
   description:
     "A put without a context replaces nothing: the value becomes a sibling of those that are there.",
-  parameters: [BUCKET, KEY, W, PW, TTL, MAX_AGE, TIMEOUT, ...OF_WRITES],
+  parameters: [BUCKET, KEY, W, PW, TTL, MAX_AGE, FIRST_WRITTEN, TIMEOUT, ...OF_WRITES],
   requestBody: { required: true, content: VALUE },
   responses: {
     204: { description: "W replicas have it on stable storage.", headers: { ...NEW_CONTEXT, ...EXPIRES } },

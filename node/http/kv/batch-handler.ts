@@ -104,6 +104,8 @@ export class BatchHandler {
     if (query instanceof BadRequest) return query;
     if (Object.keys(query.timeToLive).length > 0)
       return new BadRequest(400, "invalid_ttl", "say ttlSeconds in each operation of a batch");
+    if (query.modifiedMs !== undefined)
+      return new BadRequest(400, "invalid_query", "modified_ms is for one key, not for a batch");
     const attempt = attemptOf(request.headers);
     if (attempt instanceof BadRequest) return attempt;
     if (attempt.failedContext !== undefined)

@@ -55,6 +55,8 @@ export interface ClientServerOptions {
   /** For requests that name no timeout. */
   readonly requestTimeoutMs: number;
   readonly requestTimeoutMsMax: number;
+  /** Cluster time, in milliseconds since 1970. */
+  readonly nowMs: () => number;
   readonly observer: HttpObserver;
 }
 

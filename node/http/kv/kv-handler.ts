@@ -37,6 +37,8 @@ export interface KvHandlerOptions {
   readonly requestTimeoutMs: number;
   /** A longer timeout_ms is cut to this. */
   readonly requestTimeoutMsMax: number;
+  /** Cluster time, in milliseconds since 1970. */
+  readonly nowMs: () => number;
   readonly observer: HttpObserver;
 }
 
@@ -228,7 +230,7 @@ export class KvHandler {
 
   #put(exchange: Exchange, target: KvTarget, query: KvQuery): void {
     const { request } = exchange;
-    const { options, timeToLive } = query;
+    const { options, timeToLive, modifiedMs } = query;
     const context = contextOf(request.headers);
     const contentType = contentTypeOf(request);
     const attempt = attemptOf(request.headers);
@@ -249,7 +251,7 @@ export class KvHandler {
       if (exchange.expectsContinue && "writeContinue" in exchange.response) exchange.response.writeContinue();
       this.#readValue(request, footprint, (body) => {
         const what = { contentType, timeToLive, attempt, context: context ?? NO_CONTEXT };
-        const head = { target, options, ...what, footprint };
+        const head = { target, options, modifiedMs, ...what, footprint };
         if (typeof body === "string") this.#notReceived(exchange, footprint, body);
         else this.#received(exchange, head, body);
       });
@@ -282,7 +284,9 @@ export class KvHandler {
     }
     const { bucket, key } = target;
     const { requestId } = exchange;
-    const what = { value, contentType, timeToLive };
+    // A time to come would let this value hide later ones.
+    const stampMs = head.modifiedMs && Math.min(head.modifiedMs, this.#options.nowMs());
+    const what = { value, contentType, timeToLive, stampMs };
     this.#turns.work(exchange, "write", footprint, {
       options: head.options,
       ask: (timed) =>
@@ -303,6 +307,7 @@ interface PutHead {
   readonly options: RequestOptions;
   readonly contentType: string;
   readonly timeToLive: AskedTimeToLive;
+  readonly modifiedMs: number | undefined;
   readonly attempt: Attempt;
   readonly context: Uint8Array;
   readonly footprint: Footprint;

@@ -3,14 +3,16 @@ import type { AskedTimeToLive, RequestOptions } from "../../core/coordinator/req
 import { BadRequest, type BadRequestCode } from "../server/bad-request.ts";
 
 /**
- * The query of a key-value request: r, w, pr, pw, timeout_ms, ttl_s, max_age_s. Each comes at most once, and
- * each is a plain decimal integer. An unknown name is refused, because a misspelt `w=3` that is ignored is a
- * durability bug. The coordinator checks whether a quorum fits N, and whether the value can live as long as
- * asked: N and the settings of the bucket are in the ring.
+ * The query of a key-value request: r, w, pr, pw, timeout_ms, ttl_s, max_age_s, modified_ms. Each comes at
+ * most once, and each is a plain decimal integer. An unknown name is refused, because a misspelt `w=3` that
+ * is ignored is a durability bug. The coordinator checks whether a quorum fits N, and whether the value can
+ * live as long as asked: N and the settings of the bucket are in the ring.
  */
 export interface KvQuery {
   readonly options: RequestOptions;
   readonly timeToLive: AskedTimeToLive;
+  /** When the value of a put was first written. */
+  readonly modifiedMs?: number | undefined;
 }
 
 const noQuery: KvQuery = {
@@ -28,6 +30,7 @@ export function parseKvQuery(query: string, timeoutMsMax: number): KvQuery | Bad
   if (query === "") return noQuery;
   const options: Writable<RequestOptions> = { ...noQuery.options };
   const timeToLive: Writable<AskedTimeToLive> = {};
+  let modifiedMs: number | undefined;
   for (const part of query.split("&")) {
     const equals = part.indexOf("=");
     const name = equals === -1 ? part : part.slice(0, equals);
@@ -42,9 +45,14 @@ export function parseKvQuery(query: string, timeoutMsMax: number): KvQuery | Bad
       timeToLive[field] = 1_000 * seconds;
       continue;
     }
+    if (name === "modified_ms") {
+      if (modifiedMs !== undefined || !parseInteger(text)) return BAD_MODIFIED;
+      modifiedMs = Number(text);
+      continue;
+    }
     const field = fieldOf(name);
     if (field === undefined) {
-      const known = "r, w, pr, pw, timeout_ms, ttl_s, max_age_s";
+      const known = "r, w, pr, pw, timeout_ms, ttl_s, max_age_s, modified_ms";
       return new BadRequest(
         400,
         "invalid_query",
@@ -63,8 +71,14 @@ export function parseKvQuery(query: string, timeoutMsMax: number): KvQuery | Bad
     }
     options[field] = field === "timeoutMs" ? Math.min(value, timeoutMsMax) : value;
   }
-  return { options, timeToLive };
+  return { options, timeToLive, modifiedMs };
 }
+
+const BAD_MODIFIED = new BadRequest(
+  400,
+  "invalid_query",
+  "modified_ms is not one time, in milliseconds since 1970",
+);
 
 /** The timeout in a target that was not checked yet: enough to refuse it. Undefined if it gives none. */
 export function timeoutIn(target: string): number | undefined {

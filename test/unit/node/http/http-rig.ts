@@ -47,6 +47,7 @@ export class HttpRig {
     });
     this.server = new ClientServer({
       service: this.service,
+      nowMs: () => this.nowMs,
       signIns: this.signIns,
       routingTable: () => this.routingTable && JSON.stringify(this.routingTable),
       limits: { ...defaultHttpLimits, ...limits },

@@ -64,6 +64,8 @@ describe("dynamokv export and import", () => {
     expect(to.store.shown()).to.deep.equal({ "sessions/in": ["second"] });
     const put = to.store.server.seen.findLast(({ method }) => method === "PUT");
     expect(put?.headers["x-dynamo-context"], "a delete in between beats it").to.equal("nothing");
+    const writtenMs = Date.parse(from.store.rows.get("sessions/in")!.siblings[1]!.modified!);
+    expect(put?.target, "so does a put").to.include(`modified_ms=${writtenMs}`);
     expect((await to.run("import", file)).out).to.match(/^imported 0 keys\n1 were there already/);
   });
 

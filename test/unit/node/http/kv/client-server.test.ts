@@ -150,6 +150,13 @@ describe("client port", () => {
     );
   });
 
+  it("takes the time at which a value was first written, but no time to come", async () => {
+    const put = (time: string) => send(request("PUT", `/v1/kv/b/old?modified_ms=${time}`, [], "v"));
+    for (const time of ["1000", "999999999999999"]) await put(time);
+    expect(rig.service.puts.slice(-2).map(({ stampMs }) => stampMs)).to.deep.equal([1_000, rig.nowMs]);
+    for (const time of ["", "0", "-1", "1&modified_ms=1"]) expect((await put(time)).status).to.equal(400);
+  });
+
   it("says when a value expires, of several the earliest, and renews it", async () => {
     const written = await send(request("PUT", "/v1/kv/b/session?ttl_s=60&max_age_s=3600", [], "v"));
     expect(written.headers.get("x-dynamo-expires")).to.equal("2023-11-14T22:14:20.123Z");

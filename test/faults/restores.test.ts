@@ -1,0 +1,131 @@
+import { once } from "node:events";
+import http from "node:http";
+import type { AddressInfo } from "node:net";
+import path from "node:path";
+import { expect } from "chai";
+import { DynamoClient } from "../../client/dynamo-client.ts";
+import { dynamokv, expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { readBack, Workload } from "./rig/workload.ts";
+
+/** The table of docs/how-to/backups.md, and the history checker. A backup of three nodes goes into five. */
+describe("faults: restores", function () {
+  this.timeout(240_000);
+  const [three, five] = [new LocalClusterRig(), new LocalClusterRig()];
+  const [older, newer] = [three.nodes(3), five.nodes(5)].map((nodes) =>
+    nodes.map(({ client }) => `http://${client}`),
+  ) as [string[], string[]];
+  const place = path.join(three.directory, "backups");
+  const pace = { clients: 4, thinkMsMax: 40, retries: 0, timeoutMs: 30_000, loaded: 500 };
+  const first = new Workload({ name: "first", endpoints: older, ...pace });
+  const source = new DynamoClient({ endpoints: older, timeoutMs: 30_000 });
+  const target = new DynamoClient({ endpoints: newer, timeoutMs: 30_000 });
+  const KEYS = ["unknown", "changed", "deleted", "raced"];
+  const CELLS = ["siblings", "latest"].flatMap((kind) =>
+    [false, true].map((replaces) => ({
+      bucket: `${kind}-${replaces}`,
+      isLatest: kind === "latest",
+      replaces,
+    })),
+  );
+  let puts = 0;
+
+  /** Between the restore's get and its put, a client writes the key `raced`. */
+  const relay = http.createServer((request, response) => {
+    const { method, url = "", headers } = request;
+    const raced = method === "PUT" ? /^\/v1\/kv\/([^/]+)\/raced/.exec(url)?.[1] : undefined;
+    if (method === "PUT") puts += 1;
+    void Promise.resolve(raced && target.update(raced, "raced", () => "new")).then(() => {
+      const sent = http.request(newer[0]! + url, { method, headers, agent: false }, (answer) =>
+        answer.pipe(response.writeHead(answer.statusCode!, answer.headers)),
+      );
+      request.pipe(sent.on("error", () => response.destroy()));
+    });
+  });
+
+  function restore(more: readonly string[], killWhen = (): boolean => false) {
+    const endpoint = `http://127.0.0.1:${(relay.address() as AddressInfo).port}`;
+    const at = ["--endpoint", endpoint, "--admin", `http://${five.nodes(1)[0]!.admin}`];
+    return dynamokv(["restore", "--from", place, "-o", "json", ...at, ...more], { killWhen });
+  }
+
+  const valuesOf = async (bucket: string, key: string): Promise<string[]> =>
+    (await target.get(bucket, key)).siblings.map((sibling) => sibling.text()).sort();
+
+  before(async () => {
+    await once(relay.listen(0, "127.0.0.1"), "listening");
+    expectCode(await three.up(), 0);
+    expectCode(await five.up("--nodes", "5"), 0);
+    for (const { bucket, isLatest } of CELLS) {
+      for (const key of KEYS) await source.putBlind(bucket, key, "old", { ttlSeconds: 3_600 });
+      if (isLatest) expectCode(await five.command(5, ["bucket", "set", bucket, "--conflicts", "latest"]), 0);
+      else await source.putBlind(bucket, "unknown", "old too");
+    }
+    await first.load();
+    first.start();
+    await first.runFor(300);
+    await first.stop();
+    expectCode(await three.command(3, ["backup", "--to", place]), 0);
+  });
+  after(async () => {
+    relay.close().closeAllConnections();
+    for (const client of [source, target]) client.close();
+    await Promise.all([three.remove(), five.remove()]);
+  });
+
+  for (const { bucket, isLatest, replaces } of CELLS)
+    it(`the table holds ${replaces ? "with --replace" : "by default"}, where readers see ${isLatest ? "the latest value" : "siblings"}`, async () => {
+      await target.putBlind(bucket, "changed", "new");
+      await target.delete(await target.putBlind(bucket, "deleted", "new"));
+      if (replaces) await target.putBlind(bucket, "raced", "between");
+      const order = ["--bucket", bucket, ...(replaces ? ["--replace"] : [])];
+      // The second time, the keys have had these writes before.
+      for (let round = 1; round <= 2; round++) {
+        expectCode(await restore(order), 0);
+        expect(await Promise.all(KEYS.map((key) => valuesOf(bucket, key))), `round ${round}`).to.deep.equal([
+          isLatest ? ["old"] : ["old", "old too"],
+          replaces ? ["old"] : ["new"],
+          replaces ? ["old"] : [],
+          isLatest ? ["new"] : ["new", "old"],
+        ]);
+        await target.update(bucket, "changed", () => "new");
+        await target.delete(await target.get(bucket, "deleted"));
+      }
+      const endOf = async (client: DynamoClient): Promise<number> =>
+        (await client.get(bucket, "unknown")).siblings
+          .find((each) => each.text() === "old")!
+          .expires!.getTime();
+      expect(await endOf(target)).to.be.closeTo(await endOf(source), 3_000);
+    });
+
+  it("one that is killed three times under load loses no write, of the backup or of the clients", async () => {
+    const second = new Workload({ name: "second", endpoints: newer, ...pace, loaded: 0 });
+    second.start();
+    try {
+      for (const more of [1, 100, 200]) {
+        const enough = puts + more;
+        expect((await restore(["--bucket", "faults"], () => puts >= enough)).code).to.equal(null);
+      }
+      expectCode(await restore(["--bucket", "faults"]), 0);
+    } finally {
+      await second.stop();
+    }
+    for (const { history } of [first, second]) expect(await readBack(history, newer)).to.deep.equal([]);
+  });
+
+  it("one into the living cluster loses and revives nothing, while clients change the same keys", async () => {
+    const load = new Workload({ name: "living", endpoints: older, ...pace, loaded: 100 });
+    const own = path.join(three.directory, "living");
+    await load.load();
+    load.start();
+    try {
+      expectCode(await three.command(3, ["backup", "--to", own]), 0);
+      await load.runFor(400);
+      const { out } = expectCode(await three.command(3, ["restore", "--from", own, "-o", "json"]), 0);
+      const { changed, deleted } = JSON.parse(out) as { changed: number; deleted: number };
+      expect(Math.min(changed, deleted), out).to.be.greaterThan(0);
+    } finally {
+      await load.stop();
+    }
+    expect([...load.violations, ...(await readBack(load.history, older))]).to.deep.equal([]);
+  });
+});
