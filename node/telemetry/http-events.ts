@@ -28,6 +28,7 @@ export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info
     "connections that the node closed, on both ports",
     "code",
   );
+  const opened = tally("dynamokv_http_connections_total", "new connections to the client port");
   const failures = tally("dynamokv_http_handler_failures_total", "requests answered with 500: each is a bug");
   return {
     answered: (method, status, durationMs, requestId) => {
@@ -44,6 +45,7 @@ export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info
     shed: (reason) => shed.add(reason),
     letInAnonymously: () => anonymous.add(),
     denied: (code) => denied.add(code),
+    connected: () => opened.add(),
     connectionRefused: (code) => connections.add(code),
     handlerFailed: (error, requestId) => {
       failures.add();

@@ -74,7 +74,9 @@ describe("cluster: closed ports", function () {
 
   it("answer probes and Prometheus without TLS, and nobody else there", async () => {
     expect((await bodyOf(`http://${at(5)}/readyz`))[0]).to.equal(200);
-    expect((await bodyOf(`http://${at(5)}/metrics`))[1]).to.contain("dynamokv_node_ready 1");
+    expect((await bodyOf(`http://${at(5)}/metrics`))[1])
+      .to.contain("dynamokv_node_ready 1")
+      .and.to.match(/^dynamokv_http_connections_total [1-9]/m);
     for (const other of ["/admin/v1/status", "/v1/kv/carts", "/console/", "/metrics/../admin/v1/ring"]) {
       const [status, text] = await bodyOf(`http://${at(5)}${other}`);
       expect([status, text.includes("tls_required")], other).to.deep.equal([403, true]);

@@ -146,11 +146,12 @@ function adminApp(options: AdminServerOptions): Express {
   const { status, admin, ringChanges, keys, data, metrics, observer } = options;
   const app = createApp({ versioned: [ACCESS_PATH] });
   addProbes(app, status);
-  app.use(readGate());
+  // What strangers may read has places of its own. So they cannot keep the operator out.
+  app.use(["/console", "/openapi.json", METRICS_PATH], readGate());
   addConsole(app);
   addOpenApi(app, adminDocument);
   addMetrics(app, metrics);
-  app.use(requireToken(keys));
+  app.use(requireToken(keys), readGate());
   addCluster(app, options.cluster);
   addDocuments(app, status);
   app.use(

@@ -11,6 +11,7 @@ import type {
   WriteOutcome,
 } from "../../core/coordinator/requests.ts";
 import type { ByteBudget, Footprint } from "../../core/coordinator/footprint.ts";
+import { whenOver } from "../server/answer-end.ts";
 import { BadRequest } from "../server/bad-request.ts";
 import { readBody } from "../server/body-reader.ts";
 import { statusOf } from "../server/error-response.ts";
@@ -151,7 +152,7 @@ function parseWrite(
 
 function heldFor(response: Response, budget: ByteBudget): Footprint {
   const footprint = budget.open();
-  response.once("close", () => footprint.release());
+  whenOver(response, () => footprint.release());
   return footprint;
 }
 

@@ -93,6 +93,7 @@ export class ClientServer {
       serve: (request, answer) => this.#handle(request, answer, false),
     });
     this.#connections = connectionsOf(server, options);
+    server.on("connection", () => observer.connected());
     server.on("request", (request, response) => this.#dispatch(request, response, false));
     server.on("checkContinue", (request, response) => this.#dispatch(request, response, true));
     server.on("checkExpectation", (request, response) => this.#dispatch(request, response, true));

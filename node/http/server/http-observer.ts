@@ -11,6 +11,8 @@ export interface HttpObserver {
   letInAnonymously(): void;
   /** A request, or an operation of a batch, was refused because of who sent it. */
   denied(code: "unauthenticated" | "forbidden"): void;
+  /** A connection to the client port was opened. */
+  connected(): void;
   /** A connection was closed because of its input, or because there are too many. */
   connectionRefused(code: string): void;
   /** A handler threw an error. This is a bug, and is answered with 500. */

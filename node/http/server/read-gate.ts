@@ -1,4 +1,5 @@
 import type { NextFunction, Request, Response } from "express";
+import { whenOver } from "./answer-end.ts";
 import { sendError } from "./express-conventions.ts";
 
 /**
@@ -18,7 +19,7 @@ export function readGate(): (request: Request, response: Response, next: NextFun
       sendError(response, { status: 503, code: "overloaded", message: TOO_MANY });
     } else {
       reads += 1;
-      response.once("close", () => setImmediate(() => (reads -= 1)));
+      whenOver(response, () => setImmediate(() => (reads -= 1)));
       next();
     }
   };

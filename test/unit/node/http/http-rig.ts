@@ -35,6 +35,7 @@ export class HttpRig {
       answered: (method, status) => this.observed.push(`${method} ${status}`),
       shed: (reason) => this.observed.push(`shed ${reason}`),
       letInAnonymously: () => void (this.anonymousRequests += 1),
+      connected: () => undefined,
       denied: (code) => this.observed.push(`denied ${code}`),
       connectionRefused: (code) => this.observed.push(`refused ${code}`),
       handlerFailed: (error) => this.observed.push(`failed ${String(error)}`),

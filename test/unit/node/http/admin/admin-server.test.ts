@@ -23,6 +23,7 @@ describe("admin port", () => {
   const service = new MemoryKeyValueService();
   const target = { host: "127.0.0.1", port: 0 };
   const failures: string[] = [];
+  let scrape = (): Promise<void> => Promise.resolve();
   const server = new AdminServer({
     status: admin,
     admin,
@@ -44,12 +45,14 @@ describe("admin port", () => {
       budget: new ByteBudget(1_000_000),
       requestTimeoutMsMax: 60_000,
     },
-    metrics: () => Promise.resolve({ contentType: "text/plain; version=0.0.4", text: "dynamokv_x 1\n" }),
+    metrics: () =>
+      scrape().then(() => ({ contentType: "text/plain; version=0.0.4", text: "dynamokv_x 1\n" })),
     limits: adminHttpLimits,
     observer: {
       answered: () => {},
       shed: () => {},
       letInAnonymously: () => {},
+      connected: () => {},
       denied: () => {},
       connectionRefused: () => {},
       handlerFailed: (error) => failures.push(String(error)),
@@ -73,6 +76,28 @@ describe("admin port", () => {
       request("POST", "/admin/v1/ring/form", ["Content-Type: application/json", ...headers], text),
     );
   }
+
+  it("frees the places of reads that waited behind the last answer of their connection", async () => {
+    const refused = request("GET", "/metrics").replace("localhost", "evil.example");
+    expect((await exchange(target, refused + request("GET", "/metrics").repeat(16))).status).to.equal(421);
+    for (let tries = 1; (await get("/metrics")).status !== 200; tries++) {
+      expect(tries).to.be.below(200);
+      await delay(10);
+    }
+  });
+
+  it("shows its status while strangers hold all places for metrics", async () => {
+    const usual = scrape;
+    const held: (() => void)[] = [];
+    scrape = () => new Promise((resolve) => held.push(resolve));
+    const scrapes = Array.from({ length: 16 }, () => get("/metrics"));
+    while (held.length < 16) await delay(5);
+    scrape = usual;
+    const statuses = [(await get("/metrics")).status, (await get("/admin/v1/status")).status];
+    for (const answer of held) answer();
+    await Promise.all(scrapes);
+    expect(statuses).to.deep.equal([503, 200]);
+  });
 
   it("lists the keys of a bucket as the client port does, for those who have the token", async () => {
     expect(errorCode(await get("/v1/kv/carts"))).to.equal("unauthorized");
