@@ -20,7 +20,7 @@ export function redisServer({
   readonly clients: ClientServer;
   readonly signIns: SignIns;
   readonly limits: Pick<HttpLimits, "valueBytesMax" | "connectionsMax">;
-  readonly settings: Pick<NodeSettings, "readQuorum" | "requestTimeoutMsMax">;
+  readonly settings: Pick<NodeSettings, "readQuorum" | "writeQuorum" | "requestTimeoutMsMax">;
   readonly address: string | undefined;
   readonly observer: RedisObserver;
 }): RedisServer {
@@ -30,7 +30,11 @@ export function redisServer({
       service: node,
       change: (request) => node.change(request),
       admission: clients.admission,
-      readQuorum: settings.readQuorum,
+      ownersNeeded: () => {
+        // All partitions have the same number of owners. A small ring has fewer than N.
+        const owners = node.ring.current() === undefined ? 0 : node.ring.routes(0).read.owners.length;
+        return { pr: Math.min(settings.readQuorum, owners), pw: Math.min(settings.writeQuorum, owners) };
+      },
       valueBytesMax: limits.valueBytesMax,
       walkMsMax: settings.requestTimeoutMsMax,
       nowMs,
@@ -39,6 +43,10 @@ export function redisServer({
     servesRing: () => node.ring.current() !== undefined,
     nowMs,
     address,
+    isCutOff: () => {
+      const members = node.ring.current()?.members ?? [];
+      return 2 * members.filter(({ id }) => node.membership.isHealthy(id)).length <= members.length;
+    },
     observer,
     connectionsMax: limits.connectionsMax,
   });

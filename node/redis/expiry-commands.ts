@@ -1,5 +1,5 @@
 import { type Command, integerOf, ONE_KEY, syntaxError, wordOf } from "./command.ts";
-import { busy, type Keys, type Seen, type Value } from "./keys.ts";
+import { type Keys, type Seen, type Value } from "./keys.ts";
 import { ETERNAL, isTimeOption, lifeSince, ttlIn } from "./life.ts";
 import { RedisError, type Reply } from "./reply.ts";
 
@@ -27,10 +27,7 @@ async function liveFor(
   if (leftMs >= ttlMs && leftMs <= ttlMs * (1 + RESERVE)) return true;
   if (leftMs < ttlMs) {
     const renewedMs = await keys.renew(key, ttlMs);
-    // A renewal may ask stand-ins, which do not know each value. A read asks owners.
-    if (renewedMs === 0 && !isThere(await keys.read(key))) return false;
-    if (renewedMs === 0)
-      throw busy("the owners of this key do not answer, and others cannot renew its value");
+    if (renewedMs === 0) return false;
     if (renewedMs >= nowMs + ttlMs) return true;
   }
   await keys.write(key, value, { life: lifeSince(modifiedMs, ttlMs, nowMs), seen, stampMs: modifiedMs });

@@ -22,8 +22,8 @@ export interface NodeBehind {
   readonly change: (request: AskedChange) => Promise<ChangeOutcome>;
   /** Requests of the door and those over HTTP share its places. */
   readonly admission: Pick<Admission, "openFootprint" | "closedTo" | "enter" | "isTight">;
-  /** How many owners must say that a key is not there. */
-  readonly readQuorum: number;
+  /** How many owners of a key must answer a read, and have a write. */
+  readonly ownersNeeded: () => Pick<RequestOptions, "pr" | "pw">;
   readonly valueBytesMax: number;
   /** For commands that walk through a database. */
   readonly walkMsMax: number;
@@ -66,6 +66,7 @@ export interface KeyPage {
 /** Rails gives up after a second. Each key of a command has this time. */
 const KEY_MS = 800;
 const RETRY_MS = 20;
+const READ_AGAIN_MS = 100;
 const KEY_BYTES_MAX = 1_024;
 const CONTENT_TYPE = "application/octet-stream";
 /** Redis clients cannot send a context. Such a write replaces what it finds. */
@@ -74,6 +75,9 @@ const BLIND = new Uint8Array(0);
 /**
  * The keys of one database, for one command. Trouble never looks like "not there": a session that seems to be
  * missing logs a user out. So each method returns what is true, or throws a RedisError.
+ *
+ * Stand-ins never count. With them, the small side of a netsplit would show a session after its logout. It
+ * would also take a login that the owners do not know.
  */
 export class Keys {
   readonly node: NodeBehind;
@@ -113,18 +117,19 @@ export class Keys {
   async read(key: Uint8Array): Promise<Seen> {
     const untilMs = performance.now() + KEY_MS;
     for (;;) {
-      const outcome = await this.#ask("read", { key, untilMs }, (request) => this.node.service.get(request));
-      const [shown] = outcome.siblings;
-      if (shown !== undefined) {
-        const { value, modifiedMs, lifetime } = shown;
-        return { value: { value, modifiedMs, expiresAtMs: lifetime.expiresAtMs }, context: outcome.context };
+      let outcome;
+      try {
+        outcome = await this.#ask("read", { key, untilMs }, (request) => this.node.service.get(request));
+      } catch (error) {
+        if (!(error instanceof OwnersMissing) || performance.now() + 2 * READ_AGAIN_MS >= untilMs)
+          throw error;
+        await pause(READ_AGAIN_MS);
+        continue;
       }
-      // Stand-ins have only what was written while they stood in.
-      if (outcome.ownersAnswered >= Math.min(this.node.readQuorum, outcome.ownersTotal))
-        return { value: undefined, context: outcome.context };
-      if (performance.now() + RETRY_MS >= untilMs)
-        throw busy(`only ${outcome.ownersAnswered} owners of this key answer, and others may have a value`);
-      await pause(RETRY_MS);
+      const [shown] = outcome.siblings;
+      if (shown === undefined) return { value: undefined, context: outcome.context };
+      const { value, modifiedMs, lifetime } = shown;
+      return { value: { value, modifiedMs, expiresAtMs: lifetime.expiresAtMs }, context: outcome.context };
     }
   }
 
@@ -216,7 +221,8 @@ export class Keys {
     let failed = true;
     try {
       const timeoutMs = Math.max(1, Math.round(untilMs - performance.now()));
-      const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs };
+      const { pr, pw } = this.node.ownersNeeded();
+      const options = { r: undefined, w: undefined, pr, pw, timeoutMs };
       const requestId = randomUUID();
       const outcome = await ask({ bucket: this.#bucket, key, requestId, options, footprint });
       if (isFailure(outcome)) throw asRedisError(outcome);
@@ -267,7 +273,10 @@ function isFailure(outcome: { readonly kind: string }): outcome is Failure {
   return outcome.kind === "failed";
 }
 
+class OwnersMissing extends RedisError {}
+
 function asRedisError({ code, message }: Failure): RedisError {
+  if (code === "quorum_unreachable") return new OwnersMissing("LOADING", message);
   return new RedisError(CODES.get(code) ?? "LOADING", message);
 }
 

@@ -18,7 +18,11 @@ const SETTLE_MS = 500;
 
 /** `askedMs`: when the client asked for such messages. */
 export function isTimeToMove({ unreadyMs, serveMs }: Stop, askedMs: number, nowMs: number): boolean {
-  return nowMs >= Math.max(unreadyMs + serveMs * NOTICE_SHARE, askedMs + SETTLE_MS);
+  return nowMs >= unreadyMs + serveMs * NOTICE_SHARE && mayMoveAgain(askedMs, nowMs);
+}
+
+export function mayMoveAgain(askedMs: number, nowMs: number): boolean {
+  return nowMs >= askedMs + SETTLE_MS;
 }
 
 /** Clients ignore a `number` that they have just seen, also from another node. They keep the `address`. */

@@ -4,6 +4,7 @@ import { CLIENT_LIMITS, CommandReader, ProtocolError, STRANGER_LIMITS } from "./
 import { checkRights, commandFor, describeCommands, keysOf, labelOf } from "./command-table.ts";
 import { KeyOrder } from "./key-order.ts";
 import { Keys, type NodeBehind } from "./keys.ts";
+import { mayMoveAgain, movingMessage } from "./moving.ts";
 import { encodePush, encodeReply, RedisError, type Reply } from "./reply.ts";
 import { BEFORE_SIGN_IN, checkTalk, isSmallTalk, Session, type SessionParts } from "./session.ts";
 import { type Asked, Transaction } from "./transaction.ts";
@@ -20,6 +21,8 @@ export interface RedisObserver {
 export interface ConnectionParts extends SessionParts {
   readonly node: NodeBehind;
   readonly observer: RedisObserver;
+  /** Whether this node reaches no majority of the members. */
+  readonly isCutOff: () => boolean;
 }
 
 /** Commands of one connection that have no answer yet. If there are more, it is not read. */
@@ -31,6 +34,9 @@ const UNTAKEN_BYTES_MAX = 1024 * 1024;
 const UNCOUNTED_BYTES_MAX = 16 * 1024;
 /** While there is no room for the rest of a command, the connection is not read. */
 const ROOM_AGAIN_MS = 20;
+
+/** The time that a client is given to leave a node that is cut off. */
+const LEAVE_MS = 5_000;
 
 /** All others wait for EXEC. */
 const ENDS_TRANSACTION: ReadonlySet<string> = new Set(["QUIT", "RESET"]);
@@ -96,7 +102,8 @@ export class RedisConnection {
   sendAway(message: readonly Reply[]): void {
     this.session.askedForMovingMs = Infinity;
     if (this.#isOver || this.session.version !== 3) return;
-    this.#answers.push({ parts: encodePush(message), release: () => undefined });
+    // It overtakes the answers that wait, so that the client sends no more commands here.
+    this.#answers.unshift({ parts: encodePush(message), release: () => undefined });
     this.#send();
   }
 
@@ -267,8 +274,19 @@ export class RedisConnection {
         const outcome = said instanceof RedisError ? said.code.toLowerCase() : "ok";
         this.#parts.observer.answered(labelOf(name), outcome, performance.now() - startMs);
         answer.parts = encodeReply(said, version);
+        if (outcome === "loading") this.#leaveIfCutOff();
         this.#send();
       });
+  }
+
+  /**
+   * A node on the small side of a netsplit stays ready, but serves few keys or none. An application with one
+   * connection would fail until the links are back.
+   */
+  #leaveIfCutOff(): void {
+    const { address, isCutOff, nowMs } = this.#parts;
+    if (address !== undefined && mayMoveAgain(this.session.askedForMovingMs, performance.now()) && isCutOff())
+      this.sendAway(movingMessage(Math.floor(nowMs()), LEAVE_MS, address));
   }
 
   #errorOf(error: unknown, name: string): RedisError {

@@ -12,6 +12,7 @@ export class RedisRig {
   readonly observed: string[] = [];
   readonly #clients: RedisSocket[] = [];
   #port = 0;
+  isCutOff = false;
 
   constructor(options: { heldBytesMax?: number; connectionsMax?: number; address?: string } = {}) {
     this.http = new HttpRig({}, options);
@@ -21,7 +22,7 @@ export class RedisRig {
         service: this.http.service,
         change: () => Promise.reject(new Error("the store in memory decides nothing")),
         admission: this.http.server.admission,
-        readQuorum: 2,
+        ownersNeeded: () => ({ pr: 2, pw: 2 }),
         valueBytesMax: 1024 * 1024,
         walkMsMax: 10_000,
         nowMs,
@@ -30,6 +31,7 @@ export class RedisRig {
       servesRing: () => true,
       nowMs,
       address: options.address,
+      isCutOff: () => this.isCutOff,
       observer: {
         answered: (command, outcome) => this.observed.push(`${command} ${outcome}`),
         connectionRefused: (code) => this.observed.push(`refused ${code}`),

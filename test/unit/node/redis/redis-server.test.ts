@@ -107,13 +107,25 @@ describe("the port for Redis clients", () => {
     await expectText(client, `+OK\r\n${queued}*501\r\n${"+OK\r\n".repeat(501)}$1\r\nv\r\n+OK\r\n$-1\r\n`);
   });
 
-  it("never says that a key is gone if only stand-ins do not know it", async () => {
+  it("counts only owners, for reads and for writes", async () => {
     await start();
     const client = await rig.connect();
-    rig.http.service.renew = () => Promise.resolve(failed("key_not_found", "nothing to renew"));
-    client.send(["SET", "a", "v", "EX", "10"], ["EXPIRE", "a", "20"], ["EXPIRE", "b", "20"]);
-    await until("three answers", () => client.text.split("\r\n").length === 4);
-    expect(client.text).to.match(/^\+OK\r\n-LOADING .*\r\n:0\r\n$/);
+    client.send(["SET", "a", "v"], ["DEL", "a"]);
+    await expectText(client, "+OK\r\n:1\r\n");
+    const { puts, gets, deletes } = rig.http.service;
+    for (const [first] of [puts, gets, deletes]) expect(first!.options).to.include({ pr: 2, pw: 2 });
+  });
+
+  it("sends a client away after an error, but only if the node is cut off", async () => {
+    await start({ address: "demo:6379" });
+    const client = await rig.connect();
+    rig.http.service.failure = failed("quorum_unreachable", "no owner");
+    client.send(["HELLO", "3"], ["CLIENT", "MAINT_NOTIFICATIONS", "ON"], ["GET", "a"]);
+    await until("the error", () => client.text.includes("-LOADING"));
+    expect(client.text).to.not.include("MOVING");
+    rig.isCutOff = true;
+    client.send(["GET", "a"]);
+    await until("MOVING", () => client.text.includes("MOVING"));
   });
 
   it("refuses a transaction without an end", async () => {
