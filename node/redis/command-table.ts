@@ -1,8 +1,9 @@
 import type { Caller } from "../core/access/access.ts";
-import { REDIS_DATABASES, redisBucket } from "../core/ring/bucket-settings.ts";
+import { REDIS_DATABASES } from "../core/ring/bucket-settings.ts";
 import { checkArity, type Command, type KeyPlaces } from "./command.ts";
 import { CONDITIONAL_COMMANDS } from "./conditional-commands.ts";
 import { EXPIRY_COMMANDS } from "./expiry-commands.ts";
+import { BUCKETS } from "./keys.ts";
 import { RedisError, type Reply } from "./reply.ts";
 import { isSmallTalk } from "./session.ts";
 import { STRING_COMMANDS } from "./string-commands.ts";
@@ -36,7 +37,7 @@ export function checkRights(
   const rights = command.alsoReads?.(args) === true ? (["read", "write"] as const) : command.rights;
   const databases = isForAllDatabases ? Array.from({ length: REDIS_DATABASES }, (_, i) => i) : [database];
   for (const each of databases) {
-    const right = rights.find((one) => caller?.may(one, Buffer.from(redisBucket(each))) !== true);
+    const right = rights.find((one) => caller?.may(one, BUCKETS[each]!) !== true);
     if (right !== undefined) throw new RedisError("NOPERM", `this user may not ${right} in database ${each}`);
   }
 }

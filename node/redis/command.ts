@@ -10,6 +10,13 @@ export interface KeyPlaces {
   readonly step: number;
 }
 
+/** What a command brings to a write that it shares with its neighbours (joined-writes.ts). */
+export type WritePart =
+  | { readonly kind: "set" }
+  | { readonly kind: "add"; readonly amount: bigint }
+  /** `isForEternal`: only a value without an end gets this life. */
+  | { readonly kind: "expire"; readonly ttlMs: number; readonly isForEternal: boolean };
+
 /** A command about keys. The table of them is in command-table.ts. */
 export interface Command {
   /** With the name, as Redis counts them. A negative number means "at least". */
@@ -22,6 +29,8 @@ export interface Command {
   readonly rights: readonly ("read" | "write")[];
   /** Whether these arguments ask for a value too. */
   readonly alsoReads?: (args: readonly Buffer[]) => boolean;
+  /** Undefined if it must run alone with these arguments. It never throws. */
+  readonly asPart?: (args: readonly Buffer[]) => WritePart | undefined;
   /** `args`: without the name. It may throw a RedisError, which is the answer then. */
   readonly run: (keys: Keys, args: readonly Buffer[]) => Promise<Reply>;
 }
@@ -61,7 +70,11 @@ const AT_ONCE = 16;
  * Runs a step for each item, some at a time. The results have the order of the items. After a failure no step
  * begins. It rejects when the last one has ended: a write must not go on behind the answer to its command.
  */
-export async function forEachOf<I, O>(items: readonly I[], step: (item: I) => Promise<O>): Promise<O[]> {
+export async function forEachOf<I, O>(
+  items: readonly I[],
+  step: (item: I) => Promise<O>,
+  atOnce = AT_ONCE,
+): Promise<O[]> {
   const results: O[] = Array.from({ length: items.length });
   const failures: unknown[] = [];
   let next = 0;
@@ -75,7 +88,7 @@ export async function forEachOf<I, O>(items: readonly I[], step: (item: I) => Pr
       }
     }
   };
-  await Promise.all(Array.from({ length: Math.min(AT_ONCE, items.length) }, work));
+  await Promise.all(Array.from({ length: Math.min(atOnce, items.length) }, work));
   if (failures.length > 0) throw failures[0];
   return results;
 }

@@ -1,5 +1,6 @@
 import { type Command, ONE_KEY } from "./command.ts";
 import type { Keys } from "./keys.ts";
+import { lifeOf } from "./life.ts";
 import { RedisError, type Reply } from "./reply.ts";
 
 const NOT_AN_INTEGER = "value is not an integer or out of range";
@@ -14,6 +15,44 @@ function add(amountOf: (argument: Buffer | undefined) => bigint): Command["run"]
     const isNumber = before === undefined || INTEGER.test(textOf(before));
     throw new RedisError("ERR", isNumber ? "increment or decrement would overflow" : NOT_AN_INTEGER);
   };
+}
+
+/** The longest MULTI of such amounts has a sum of 64 bits. */
+const SMALL_INTEGER = /^-?[1-9]\d{0,11}$/;
+
+function counting(amountOf: (argument: Buffer | undefined) => bigint): Pick<Command, "run" | "asPart"> {
+  return {
+    run: add(amountOf),
+    asPart: ([, argument]) =>
+      argument === undefined || SMALL_INTEGER.test(textOf(argument))
+        ? { kind: "add", amount: amountOf(argument) }
+        : undefined,
+  };
+}
+
+export interface Sums {
+  /** The number after each amount. Empty if nothing was added: the value is no number, or would overflow. */
+  readonly numbers: readonly bigint[];
+  /** The key was not there, and has the life that was asked for. */
+  readonly isNew: boolean;
+}
+
+/** Adds all amounts in one write. `ttlMs`: the life of a counter that is new. */
+export async function addAll(
+  keys: Keys,
+  key: Buffer,
+  amounts: readonly bigint[],
+  ttlMs: number | undefined,
+): Promise<Sums> {
+  const sum = amounts.reduce((total, each) => total + each);
+  const from = (number: bigint): bigint[] => amounts.map((each) => (number += each));
+  if (ttlMs !== undefined) {
+    const first = { kind: "create", value: Buffer.from(String(sum)), timeToLive: lifeOf(ttlMs) } as const;
+    if ((await keys.change(key, first, { isOnce: true })).isWritten)
+      return { numbers: from(0n), isNew: true };
+  }
+  const { isWritten, after } = await keys.change(key, { kind: "add", amount: String(sum) });
+  return { numbers: isWritten ? from(BigInt(textOf(after)) - sum) : [], isNew: false };
 }
 
 function amountIn(argument: Buffer | undefined): bigint {
@@ -46,8 +85,8 @@ export const CONDITIONAL_COMMANDS: Readonly<Record<string, Command>> = {
   SETNX: { ...CHANGES, arity: 3, run: create },
   GETSET: { ...CHANGES, arity: 3, run: replace },
   GETDEL: { ...CHANGES, arity: 2, run: take },
-  INCR: { ...CHANGES, arity: 2, run: add(() => 1n) },
-  DECR: { ...CHANGES, arity: 2, run: add(() => -1n) },
-  INCRBY: { ...CHANGES, arity: 3, run: add(amountIn) },
-  DECRBY: { ...CHANGES, arity: 3, run: add((argument) => -amountIn(argument)) },
+  INCR: { ...CHANGES, arity: 2, ...counting(() => 1n) },
+  DECR: { ...CHANGES, arity: 2, ...counting(() => -1n) },
+  INCRBY: { ...CHANGES, arity: 3, ...counting(amountIn) },
+  DECRBY: { ...CHANGES, arity: 3, ...counting((argument) => -amountIn(argument)) },
 };

@@ -55,6 +55,15 @@ function expire(name: string, unitMs: number, isMoment: boolean): Command["run"]
   };
 }
 
+function asPart(unitMs: number): NonNullable<Command["asPart"]> {
+  return ([, amount, ...options]) => {
+    const text = wordOf(amount);
+    const isForEternal = options.length === 1 && wordOf(options[0]) === "NX";
+    if (!/^[1-9]\d{0,11}$/.test(text) || (options.length > 0 && !isForEternal)) return undefined;
+    return { kind: "expire", ttlMs: Number(text) * unitMs, isForEternal };
+  };
+}
+
 /** The options NX, XX, GT and LT: whether an end may replace another one. */
 function conditionOf(options: readonly string[]): (oldMs: number, newMs: number) => boolean {
   const unknown = options.find((option) => !CONDITIONS.has(option));
@@ -114,8 +123,8 @@ export const EXPIRY_COMMANDS: Readonly<Record<string, Command>> = {
   PTTL: { ...READS, run: end(1, false) },
   EXPIRETIME: { ...READS, run: end(1_000, true) },
   PEXPIRETIME: { ...READS, run: end(1, true) },
-  EXPIRE: { ...WRITES, run: expire("expire", 1_000, false) },
-  PEXPIRE: { ...WRITES, run: expire("pexpire", 1, false) },
+  EXPIRE: { ...WRITES, asPart: asPart(1_000), run: expire("expire", 1_000, false) },
+  PEXPIRE: { ...WRITES, asPart: asPart(1), run: expire("pexpire", 1, false) },
   EXPIREAT: { ...WRITES, run: expire("expireat", 1_000, true) },
   PEXPIREAT: { ...WRITES, run: expire("pexpireat", 1, true) },
   PERSIST: { arity: 2, keys: ONE_KEY, rights: ["write"], run: persist },

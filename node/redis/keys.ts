@@ -6,11 +6,10 @@ import type {
   AskedTimeToLive,
   Failure,
   FailureCode,
-  ListedRecord,
   RequestOptions,
   ShownSibling,
 } from "../core/coordinator/requests.ts";
-import { redisBucket } from "../core/ring/bucket-settings.ts";
+import { REDIS_DATABASES, redisBucket } from "../core/ring/bucket-settings.ts";
 import type { Admission, Operation } from "../http/kv/admission.ts";
 import type { KeyValueService } from "../http/kv/kv-service.ts";
 import { type ErrorCode, RedisError } from "./reply.ts";
@@ -59,9 +58,16 @@ export interface HowToWrite {
 
 export interface KeyPage {
   readonly keys: readonly Uint8Array[];
+  /** The bucket of each key. */
+  readonly buckets: readonly Uint8Array[];
   /** The position up to which the walk has come. Undefined at its end. */
   readonly next: Uint8Array | undefined;
 }
+
+/** Of each database. */
+export const BUCKETS: readonly Buffer[] = Array.from({ length: REDIS_DATABASES }, (_, database) =>
+  Buffer.from(redisBucket(database)),
+);
 
 /** Rails gives up after a second. Each key of a command has this time. */
 const KEY_MS = 800;
@@ -89,7 +95,7 @@ export class Keys {
   constructor(node: NodeBehind, database: number) {
     this.node = node;
     this.#database = database;
-    this.#bucket = Buffer.from(redisBucket(database));
+    this.#bucket = BUCKETS[database]!;
   }
 
   /** The answer has left, or there will be none. What was read for it no longer counts. */
@@ -143,8 +149,8 @@ export class Keys {
   }
 
   /** `seen`: what is deleted; by default whatever is there. */
-  async remove(key: Uint8Array, seen?: Seen): Promise<void> {
-    await this.#ask("write", { key, untilMs: performance.now() + KEY_MS }, (request) =>
+  async remove(key: Uint8Array, seen?: Seen, timeoutMs = KEY_MS): Promise<void> {
+    await this.#ask("write", { key, untilMs: performance.now() + timeoutMs }, (request) =>
       this.node.service.delete({ ...request, context: seen?.context, attempt: 1 }),
     );
   }
@@ -163,10 +169,13 @@ export class Keys {
     return outcome.expiresAtMs ?? Infinity;
   }
 
-  /** A write that depends on the value that is there. */
-  async change(key: Uint8Array, change: KeyChange): Promise<Exclude<ChangeOutcome, Failure>> {
+  /** A write that depends on the value that is there. `isOnce`: a client must not repeat it blindly. */
+  async change(
+    key: Uint8Array,
+    change: KeyChange,
+    { isOnce = change.kind !== "create" } = {},
+  ): Promise<Exclude<ChangeOutcome, Failure>> {
     this.#checkValue("value" in change ? change.value.length : 0);
-    const isOnce = change.kind !== "create";
     return this.#ask("write", { key, untilMs: performance.now() + KEY_MS }, async (request) => {
       const timeoutMs = request.options.timeoutMs!;
       const outcome = await this.node.change({
@@ -187,9 +196,14 @@ export class Keys {
   }
 
   /** The next keys in the order of positions, perhaps none. `after`: undefined to begin. */
-  async page(after: Uint8Array | undefined, limit: number, untilMs: number): Promise<KeyPage> {
+  async page(
+    after: Uint8Array | undefined,
+    limit: number,
+    untilMs: number,
+    { isOfAllBuckets = false } = {},
+  ): Promise<KeyPage> {
     const question = {
-      bucket: this.#bucket,
+      bucket: isOfAllBuckets ? undefined : this.#bucket,
       prefix: new Uint8Array(0),
       after,
       limit,
@@ -198,7 +212,8 @@ export class Keys {
     const outcome = await this.#ask("scan", { key: undefined, untilMs }, ({ options, footprint }) =>
       this.node.service.page({ ...question, options, footprint }),
     );
-    return { keys: outcome.records.map(({ key }: ListedRecord) => key), next: outcome.next };
+    const { records, next } = outcome;
+    return { keys: records.map(({ key }) => key), buckets: records.map(({ bucket }) => bucket), next };
   }
 
   /** Waits for a place, and asks the coordinator. It refuses nothing before the time is up. */

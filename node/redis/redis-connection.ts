@@ -2,6 +2,7 @@ import type { Socket } from "node:net";
 import type { Footprint } from "../core/coordinator/footprint.ts";
 import { CLIENT_LIMITS, CommandReader, ProtocolError, STRANGER_LIMITS } from "./command-reader.ts";
 import { checkRights, commandFor, describeCommands, keysOf, labelOf } from "./command-table.ts";
+import { JoinedWrites } from "./joined-writes.ts";
 import { KeyOrder } from "./key-order.ts";
 import { Keys, type NodeBehind } from "./keys.ts";
 import { mayMoveAgain, movingMessage } from "./moving.ts";
@@ -53,6 +54,7 @@ export class RedisConnection {
   readonly #parts: ConnectionParts;
   readonly #reader = new CommandReader();
   readonly #order = new KeyOrder();
+  readonly #joined = new JoinedWrites();
   readonly #answers: Answer[] = [];
   /** The commands since MULTI. */
   #transaction: Transaction | undefined;
@@ -118,7 +120,10 @@ export class RedisConnection {
     if (this.#socket.destroyed) return;
     if (this.#socket.writableLength === 0 && !this.#socket.writableEnded) this.#tookMs = performance.now();
     let hasMore = !this.#isOver;
+    const wasCrowded = this.#isCrowded;
     while (hasMore && !this.#isCrowded) hasMore = this.#takeNext();
+    // The limit must not part a write from the EXPIRE behind it.
+    if (hasMore && !wasCrowded && this.#joined.endsWithWrite) hasMore = this.#takeNext();
     const hasRoom = this.#countUnfinished();
     if (hasMore || !hasRoom) this.#socket.pause();
     else this.#socket.resume();
@@ -227,7 +232,7 @@ export class RedisConnection {
     footprints.push(keys);
     const named = keysOf(command, args);
     const places = named === "all" ? named : named.map((key) => `${database} ${key.toString("latin1")}`);
-    return this.#order.run(places, () => command.run(keys, args));
+    return this.#order.run(places, this.#joined.workOf({ command, args, keys, places }));
   }
 
   #begin(): Reply {

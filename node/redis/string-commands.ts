@@ -75,13 +75,23 @@ function setFor(name: string, unitMs: number): Command["run"] {
   };
 }
 
-async function setMany(keys: Keys, args: readonly Buffer[]): Promise<Reply> {
+/** `ttlsMs`: the lives of some of the keys. */
+export async function setMany(
+  keys: Keys,
+  args: readonly Buffer[],
+  ttlsMs?: ReadonlyMap<string, number>,
+): Promise<Reply> {
   if (args.length % 2 === 1) throw wrongCount("MSET");
   // Of a key that is named twice, the last value stays.
   const values = new Map<string, readonly [key: Buffer, value: Buffer]>();
   for (let at = 0; at < args.length; at += 2)
     values.set(args[at]!.toString("latin1"), [args[at]!, args[at + 1]!]);
-  await forEachOf([...values.values()], ([key, value]) => keys.briefly((own) => own.write(key, value)));
+  await forEachOf([...values], ([name, [key, value]]) => {
+    const ttlMs = ttlsMs?.get(name);
+    return keys.briefly((own) =>
+      own.write(key, value, { life: ttlMs === undefined ? undefined : lifeOf(ttlMs) }),
+    );
+  });
   return "OK";
 }
 
@@ -126,11 +136,18 @@ export const STRING_COMMANDS: Readonly<Record<string, Command>> = {
     keys: ONE_KEY,
     rights: ["write"],
     alsoReads: (args) => args.slice(2).some((option) => wordOf(option) === "GET"),
+    asPart: (args) => (args.length === 2 ? { kind: "set" } : undefined),
     run: set,
   },
   SETEX: { arity: 4, keys: ONE_KEY, rights: ["write"], run: setFor("setex", 1_000) },
   PSETEX: { arity: 4, keys: ONE_KEY, rights: ["write"], run: setFor("psetex", 1) },
-  MSET: { arity: -3, keys: { first: 1, last: -1, step: 2 }, rights: ["write"], run: setMany },
+  MSET: {
+    arity: -3,
+    keys: { first: 1, last: -1, step: 2 },
+    rights: ["write"],
+    asPart: () => ({ kind: "set" }),
+    run: setMany,
+  },
   DEL: { arity: -2, keys: ALL_ARGUMENTS, rights: ["write"], run: remove },
   UNLINK: { arity: -2, keys: ALL_ARGUMENTS, rights: ["write"], run: remove },
   RENAME: { arity: 3, keys: { first: 1, last: 2, step: 1 }, rights: ["read", "write"], run: rename },

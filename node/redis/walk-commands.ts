@@ -1,13 +1,16 @@
-import { REDIS_DATABASES } from "../core/ring/bucket-settings.ts";
 import { type Command, forEachOf, integerOf, syntaxError, wordOf } from "./command.ts";
 import { matchingOf } from "./glob.ts";
-import { busy, type KeyPage, type Keys } from "./keys.ts";
+import { BUCKETS, busy, type KeyPage, type Keys } from "./keys.ts";
 import { LongAnswer } from "./long-answer.ts";
 import { RedisError, type Reply } from "./reply.ts";
 
 /** Each page asks other nodes. So it has some keys at least, however few the client asks for. */
 const PAGE_KEYS_MIN = 100;
 const PAGE_KEYS = 1_000;
+/** For a page or a delete of a long walk. One slow moment must not end it. */
+const STEP_MS = 5_000;
+/** They share their syncs to disk. */
+const DELETES_AT_ONCE = 64;
 const POSITION_BYTES = 16;
 const CURSORS = 2n ** 53n;
 
@@ -81,7 +84,8 @@ function scanOptions(options: readonly Buffer[]): {
 async function walk(
   keys: Keys,
   advice: () => string,
-  visit: (found: KeyPage["keys"]) => Promise<void>,
+  visit: (page: KeyPage) => Promise<void>,
+  scope = { isOfAllBuckets: false },
 ): Promise<void> {
   const untilMs = performance.now() + keys.node.walkMsMax;
   let after: Uint8Array | undefined;
@@ -89,8 +93,8 @@ async function walk(
     if (performance.now() >= untilMs)
       throw busy(`${keys.node.walkMsMax} ms are not enough for this database: ${advice()}`);
     const from = after;
-    const page = await keys.briefly((own) => own.page(from, PAGE_KEYS, untilMs));
-    await visit(page.keys);
+    const page = await keys.briefly((own) => own.page(from, PAGE_KEYS, performance.now() + STEP_MS, scope));
+    await visit(page);
     after = page.next;
   } while (after !== undefined);
 }
@@ -101,7 +105,7 @@ async function listKeys(keys: Keys, [pattern]: readonly Buffer[]): Promise<Reply
   await walk(
     keys,
     () => "use SCAN",
-    async (some) => {
+    async ({ keys: some }) => {
       const matching = await matchingOf(some, pattern);
       const bytes = matching.reduce((sum, { length }) => sum + length, 0);
       answer.grow(bytes);
@@ -117,38 +121,41 @@ async function countKeys(keys: Keys): Promise<Reply> {
   await walk(
     keys,
     () => "use `dynamokv count`",
-    async (some) => void (count += some.length),
+    async ({ keys: some }) => void (count += some.length),
   );
   return count;
 }
 
-/** What is written meanwhile may stay. */
-async function flush(keys: Keys, args: readonly Buffer[]): Promise<Reply> {
-  if (args.length > 1 || (args.length === 1 && !["ASYNC", "SYNC"].includes(wordOf(args[0]))))
-    throw syntaxError();
-  let deleted = 0;
-  await walk(
-    keys,
-    () => `${deleted} keys are deleted, send it again for the rest`,
-    async (some) => {
-      await forEachOf(some, (key) => keys.briefly((own) => own.remove(key)));
-      deleted += some.length;
-    },
-  );
-  return "OK";
-}
-
-/** Touches no bucket but the databases. */
-async function flushAll(keys: Keys, args: readonly Buffer[]): Promise<Reply> {
-  for (let database = 0; database < REDIS_DATABASES; database++)
-    await keys.briefly((own) => flush(own, args), database);
-  return "OK";
+/** Touches no bucket but the databases. What is written meanwhile may stay. */
+function flush(scope: { isOfAllBuckets: boolean }): Command["run"] {
+  return async (keys, args) => {
+    if (args.length > 1 || (args.length === 1 && !["ASYNC", "SYNC"].includes(wordOf(args[0]))))
+      throw syntaxError();
+    let deleted = 0;
+    const remove = ({ key, database }: { key: Uint8Array; database: number }): Promise<void> =>
+      keys.briefly((own) => own.remove(key, undefined, STEP_MS), database);
+    const removeAll = async (page: KeyPage): Promise<void> => {
+      const found = page.keys
+        .map((key, at) => ({ key, database: BUCKETS.findIndex((each) => each.equals(page.buckets[at]!)) }))
+        .filter(({ database }) => database >= 0);
+      await forEachOf(found, remove, DELETES_AT_ONCE);
+      deleted += found.length;
+    };
+    await walk(keys, () => `${deleted} keys are deleted, send it again for the rest`, removeAll, scope);
+    return "OK";
+  };
 }
 
 export const WALK_COMMANDS: Readonly<Record<string, Command>> = {
   SCAN: { arity: -2, keys: "all", rights: ["read"], run: scan },
   KEYS: { arity: 2, keys: "all", rights: ["read"], run: listKeys },
   DBSIZE: { arity: 1, keys: "all", rights: ["read"], run: countKeys },
-  FLUSHDB: { arity: -1, keys: "all", rights: ["write"], run: flush },
-  FLUSHALL: { arity: -1, keys: "all", isForAllDatabases: true, rights: ["write"], run: flushAll },
+  FLUSHDB: { arity: -1, keys: "all", rights: ["write"], run: flush({ isOfAllBuckets: false }) },
+  FLUSHALL: {
+    arity: -1,
+    keys: "all",
+    isForAllDatabases: true,
+    rights: ["write"],
+    run: flush({ isOfAllBuckets: true }),
+  },
 };

@@ -128,6 +128,38 @@ describe("the port for Redis clients", () => {
     await until("MOVING", () => client.text.includes("MOVING"));
   });
 
+  it("makes one write of a SET and the EXPIRE behind it, also in a long pipeline", async () => {
+    await start();
+    const client = await rig.connect();
+    const pairs = Array.from({ length: 100 }, (_, i) => [
+      ["SET", `k${i}`, "v"],
+      ["EXPIRE", `k${i}`, "60"],
+    ]);
+    client.send(["PING"], ...pairs.flat());
+    await expectText(client, `+PONG\r\n${"+OK\r\n:1\r\n".repeat(100)}`);
+    expect(rig.http.service.puts.map(({ timeToLive }) => timeToLive?.ttlMs)).to.deep.equal(
+      pairs.map(() => 60_000),
+    );
+  });
+
+  it("gives each key of an MSET the life of its own EXPIRE", async () => {
+    await start();
+    const client = await rig.connect();
+    client.send(
+      ["MULTI"],
+      ["MSET", "a", "1", "b", "2", "c", "3"],
+      ["PEXPIRE", "c", "7"],
+      ["EXPIRE", "a", "5"],
+      ["EXEC"],
+    );
+    await expectText(client, `+OK\r\n${"+QUEUED\r\n".repeat(3)}*3\r\n+OK\r\n:1\r\n:1\r\n`);
+    expect(rig.http.service.puts.map(({ timeToLive }) => timeToLive?.ttlMs)).to.deep.equal([
+      5_000,
+      undefined,
+      7,
+    ]);
+  });
+
   it("refuses a transaction without an end", async () => {
     await start();
     const client = await rig.connect();
@@ -160,6 +192,22 @@ describe("the port for Redis clients", () => {
       client,
       `${"+OK\r\n".repeat(3)}-NOPERM this user may not write in database 0\r\n${"+OK\r\n".repeat(2)}`,
     );
+  });
+
+  it("empties all databases in one walk", async () => {
+    await start();
+    const client = await rig.connect();
+    client.send(
+      ["SET", "a", "v"],
+      ["SELECT", "15"],
+      ["SET", "b", "v"],
+      ["FLUSHALL"],
+      ["GET", "b"],
+      ["SELECT", "0"],
+      ["GET", "a"],
+    );
+    await expectText(client, `${"+OK\r\n".repeat(4)}$-1\r\n+OK\r\n$-1\r\n`);
+    expect(rig.http.service.pages).to.have.length(1);
   });
 
   it("asks again whether the cluster's secret is still good", async () => {
