@@ -1,6 +1,6 @@
 import type { Socket } from "node:net";
 import type { Footprint } from "../core/coordinator/footprint.ts";
-import { CLIENT_LIMITS, CommandReader, ProtocolError, STRANGER_LIMITS } from "./command-reader.ts";
+import { BUFFER_BYTES, CLIENT_LIMITS, CommandReader, ProtocolError, STRANGER_LIMITS } from "./command-reader.ts";
 import { checkRights, commandFor, describeCommands, keysOf, labelOf } from "./command-table.ts";
 import { JoinedWrites } from "./joined-writes.ts";
 import { KeyOrder } from "./key-order.ts";
@@ -134,7 +134,8 @@ export class RedisConnection {
 
   /** The rest of an unfinished command is awaited, unless the client has closed its end. */
   get #mayClose(): boolean {
-    return this.#isOver || (this.#isEnding && (this.#reader.heldBytes === 0 || this.#socket.readableEnded));
+    const isBetween = this.#reader.heldBytes === 0 && this.#transaction === undefined;
+    return this.#isOver || (this.#isEnding && (isBetween || this.#socket.readableEnded));
   }
 
   /** Returns whether there may be another one. */
@@ -190,7 +191,7 @@ export class RedisConnection {
   /** A command takes user, database and version as they are when it comes. The next ones may change them. */
   #take(asked: Asked): void {
     const own = this.#parts.node.admission.openFootprint();
-    own.grow(asked.args.reduce((sum, { length }) => sum + length, 0));
+    own.grow(asked.args.reduce((sum, { length }) => sum + length + BUFFER_BYTES, 0));
     if (asked.name === "EXEC") own.grow(this.#queuedBytes);
     const footprints: Pick<Footprint, "release">[] = [own];
     this.#answer(this.#run(asked, footprints), asked.name, () => {
@@ -243,6 +244,8 @@ export class RedisConnection {
 
   #queue(asked: Asked, transaction: Transaction): Reply {
     try {
+      // Its answer is a hundred times as long as the question, and nothing would count it.
+      if (asked.name === "COMMAND") throw new RedisError("UNSUPPORTED", "COMMAND is not served in a MULTI");
       if (isSmallTalk(asked.name)) checkTalk(asked.name, asked.args);
       else commandFor(asked.name, asked.args);
     } catch (error) {

@@ -291,6 +291,19 @@ describe("the port for Redis clients", () => {
     });
   });
 
+  it("counts what waits for EXEC, and empty arguments", async () => {
+    await start();
+    const [waiting, empty] = [await rig.connect(), await rig.connect()];
+    waiting.send(["MULTI"], ["SET", "a", Buffer.alloc(500_000)], ["PING"]);
+    await expectText(waiting, "+OK\r\n+QUEUED\r\n+QUEUED\r\n");
+    expect(rig.heldBytes).to.be.above(500_000);
+    waiting.send(["COMMAND"]);
+    await until("COMMAND is refused", () => waiting.text.includes("-UNSUPPORTED"));
+    await expectNothingHeld();
+    empty.socket.write(`*20000\r\n${"$0\r\n\r\n".repeat(10_000)}`);
+    await until("the arguments count", () => rig.heldBytes >= 1_000_000);
+  });
+
   it("awaits the rest of long commands only while it has room", async () => {
     await start({ heldBytesMax: 1024 * 1024 });
     const command = encoded(["SET", "a", Buffer.alloc(900_000, "v")]);
