@@ -56,7 +56,7 @@ function keptIn(storage: Storage): { keys: number; bytes: number; volumeFreeByte
 
 export function nodeStatus(
   { self, settings, node, transport, storage, timers, secret, hash }: AdministeredNode,
-  { isDraining, history }: Pick<StatusParts, "isDraining" | "history">,
+  { isDraining, history, unserved }: Pick<StatusParts, "isDraining" | "history" | "unserved">,
 ): NodeStatus {
   return new NodeStatus({
     self,
@@ -73,6 +73,7 @@ export function nodeStatus(
     readOnlyReason: () => storage.readOnlyReason(),
     isDraining,
     history,
+    unserved,
     hints: () => {
       const { hintsByOwner, hintMarkers, hintBytesUsed } = storage.stats();
       const pending = Object.fromEntries(hintsByOwner);

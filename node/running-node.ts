@@ -16,6 +16,7 @@ import { startPeerTransport } from "./adapters/peers/peer-transport.ts";
 import { registerGauges } from "./telemetry/gauges.ts";
 import { History } from "./telemetry/history.ts";
 import { redisEvents } from "./telemetry/redis-events.ts";
+import { UnservedAsks } from "./telemetry/unserved-asks.ts";
 import { httpEvents } from "./telemetry/http-events.ts";
 import type { Log } from "./telemetry/log.ts";
 import { TelemetryObserver } from "./telemetry/observer.ts";
@@ -164,6 +165,7 @@ function logStart(
 /** One member, and the parts that it runs on. */
 interface Member extends AdministeredNode {
   readonly status: NodeStatus;
+  readonly unserved: UnservedAsks;
   readonly answerQuestion: AnswerQuestion;
   readonly registry: ReturnType<typeof createRegistry>;
   readonly certificates: NodeCertificates;
@@ -231,11 +233,12 @@ async function openMember(
   });
   const parts = { self, settings, secret, hash, storage, timers, transport, node };
   const history = new History({ registry, timers, clock: wallClock }).start();
-  const status = nodeStatus(parts, { isDraining, history: () => history.read() });
+  const unserved = new UnservedAsks();
+  const status = nodeStatus(parts, { isDraining, unserved, history: () => history.read() });
   const answerQuestion = answersOf(status, () => void node.antiEntropy.compareNow(COMPARE_MS));
   node.start();
   ring = () => node.ring.current();
-  return { ...parts, status, answerQuestion, registry, certificates, setAside: before };
+  return { ...parts, status, unserved, answerQuestion, registry, certificates, setAside: before };
 }
 
 function openRingStore(dataDir: string, random: CryptoRandom): Promise<FileRingStore> {
@@ -366,7 +369,7 @@ function serversOf(
       limits,
       settings: config.settings,
       address: config.redisAddress,
-      observer: redisEvents(registry, log),
+      observer: redisEvents(registry, log, member.unserved),
     }),
     administration: new AdminServer({
       status,

@@ -269,6 +269,9 @@ export const AdminStatus = Type.Object(
           "Ids of members that must serve before obsolete databases are set aside. Otherwise empty.",
       }),
     }),
+    redisUnsupported: Type.Optional(
+      Type.Array(Type.String(), { description: "What Redis clients asked for in vain in the last hour." }),
+    ),
     uptimeSeconds: Type.Number(),
   },
   { title: "AdminStatus" },

@@ -55,6 +55,18 @@ export function labelOf(name: string): string {
   return COMMANDS.has(name) || UNSERVED.has(name) || isSmallTalk(name) ? name.toLowerCase() : "other";
 }
 
+export type CommandGroup = "read" | "write" | "expiry" | "conditional" | "database" | "transaction" | "other";
+
+/** For metrics: commands that take a like time. */
+export function groupOf(name: string): CommandGroup {
+  const command = COMMANDS.get(name);
+  if (command === undefined) return name === "EXEC" ? "transaction" : "other";
+  if (command.keys === "all") return "database";
+  if (!command.rights.includes("write")) return "read";
+  if (name in EXPIRY_COMMANDS) return "expiry";
+  return name in CONDITIONAL_COMMANDS ? "conditional" : "write";
+}
+
 /** Answers COMMAND, which some clients ask to learn where the keys of a command are. */
 export function describeCommands([what, ...names]: readonly Buffer[]): Reply {
   const asked = what?.toString("latin1").toUpperCase();

@@ -1,7 +1,21 @@
 import type { Socket } from "node:net";
 import type { Footprint } from "../core/coordinator/footprint.ts";
-import { BUFFER_BYTES, CLIENT_LIMITS, CommandReader, ProtocolError, STRANGER_LIMITS } from "./command-reader.ts";
-import { checkRights, commandFor, describeCommands, keysOf, labelOf } from "./command-table.ts";
+import {
+  BUFFER_BYTES,
+  CLIENT_LIMITS,
+  CommandReader,
+  ProtocolError,
+  STRANGER_LIMITS,
+} from "./command-reader.ts";
+import {
+  checkRights,
+  commandFor,
+  type CommandGroup,
+  describeCommands,
+  groupOf,
+  keysOf,
+  labelOf,
+} from "./command-table.ts";
 import { JoinedWrites } from "./joined-writes.ts";
 import { KeyOrder } from "./key-order.ts";
 import { Keys, type NodeBehind } from "./keys.ts";
@@ -9,11 +23,14 @@ import { mayMoveAgain, movingMessage } from "./moving.ts";
 import { encodePush, encodeReply, RedisError, type Reply } from "./reply.ts";
 import { BEFORE_SIGN_IN, checkTalk, isSmallTalk, Session, type SessionParts } from "./session.ts";
 import { type Asked, Transaction } from "./transaction.ts";
+import { UNSERVED } from "./unserved.ts";
 
 /** What the door tells metrics and logs. */
 export interface RedisObserver {
   /** `outcome`: "ok", or the code of the error in small letters. */
-  answered(command: string, outcome: string, durationMs: number): void;
+  answered(command: string, outcome: string, durationMs: number, group: CommandGroup): void;
+  /** A client wants a command of Redis that is not served. */
+  askedInVain(command: string, client: string): void;
   connectionRefused(code: string): void;
   /** A command threw an error that is no answer. This is a bug. */
   commandFailed(error: unknown, command: string): void;
@@ -280,7 +297,9 @@ export class RedisConnection {
       .catch((error: unknown) => this.#errorOf(error, name))
       .then((said) => {
         const outcome = said instanceof RedisError ? said.code.toLowerCase() : "ok";
-        this.#parts.observer.answered(labelOf(name), outcome, performance.now() - startMs);
+        this.#parts.observer.answered(labelOf(name), outcome, performance.now() - startMs, groupOf(name));
+        if (outcome === "unsupported" && UNSERVED.has(name))
+          this.#parts.observer.askedInVain(name, this.session.description);
         answer.parts = encodeReply(said, version);
         if (outcome === "loading") this.#leaveIfCutOff();
         this.#send();

@@ -25,6 +25,8 @@ export class Session {
   version: ProtocolVersion = 2;
   database = 0;
   name = "";
+  /** As the client names it. */
+  library = "";
   /** When the client asked to hear of a planned stop. Infinity if it has not, or has heard of it. */
   askedForMovingMs = Infinity;
   #signedIn:
@@ -69,6 +71,12 @@ export class Session {
   /** Whether somebody has signed in here, even if the password has ended since. */
   get hasUser(): boolean {
     return this.#signedIn !== undefined;
+  }
+
+  /** For people, such as "checkout.shop (ioredis)". */
+  get description(): string {
+    const user = this.#signedIn?.name ?? "a client without a user";
+    return this.library === "" ? user : `${user} (${this.library})`;
   }
 
   reset(): void {
@@ -139,7 +147,7 @@ function reset(session: Session): Reply {
   return "RESET";
 }
 
-function client(session: Session, [what, argument]: readonly Buffer[], parts: SessionParts): Reply {
+function client(session: Session, [what, argument, value]: readonly Buffer[], parts: SessionParts): Reply {
   switch (wordOf(what)) {
     case "SETNAME":
       session.name = nameOf(argument);
@@ -147,6 +155,8 @@ function client(session: Session, [what, argument]: readonly Buffer[], parts: Se
     case "GETNAME":
       return session.name === "" ? null : Buffer.from(session.name);
     case "SETINFO":
+      if (wordOf(argument) === "LIB-NAME") session.library = nameOf(value);
+      return "OK";
     case "NO-EVICT":
     case "NO-TOUCH":
       return "OK";

@@ -73,8 +73,20 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
   },
   writes_refused: foundByMost("writes_refused"),
   request_errors: {
-    fires: [{ [REQUESTS]: "0+98x200", 'dynamokv_http_requests_total{cluster="c",status="503"}': "0+2x200" }],
-    quiet: [{ [REQUESTS]: "0+998x200", 'dynamokv_http_requests_total{cluster="c",status="503"}': "0+2x200" }],
+    fires: [
+      {
+        'dynamokv_redis_commands_total{cluster="c",outcome="ok"}': "0+98x200",
+        'dynamokv_redis_commands_total{cluster="c",outcome="loading"}': "0+2x200",
+      },
+      { [REQUESTS]: "0+98x200", 'dynamokv_http_requests_total{cluster="c",status="503"}': "0+2x200" },
+    ],
+    quiet: [
+      {
+        'dynamokv_redis_commands_total{cluster="c",outcome="ok"}': "0+98x200",
+        'dynamokv_redis_commands_total{cluster="c",outcome="noperm"}': "0+2x200",
+      },
+      { [REQUESTS]: "0+998x200", 'dynamokv_http_requests_total{cluster="c",status="503"}': "0+2x200" },
+    ],
   },
   data_lost: counted('dynamokv_antientropy_corrupt_rows_total{instance="a",result="lost"}'),
   hints_refused: {

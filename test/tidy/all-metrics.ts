@@ -2,6 +2,7 @@ import type { Registry } from "prom-client";
 import { type GaugeParts, registerGauges } from "../../node/telemetry/gauges.ts";
 import { httpEvents } from "../../node/telemetry/http-events.ts";
 import { redisEvents } from "../../node/telemetry/redis-events.ts";
+import { UnservedAsks } from "../../node/telemetry/unserved-asks.ts";
 import { TelemetryObserver } from "../../node/telemetry/observer.ts";
 import { createRegistry } from "../../node/telemetry/readings.ts";
 import { type HealthSources, metricsOf } from "../../operator/controller/health-server.ts";
@@ -26,7 +27,7 @@ function nodeRegistry(): Registry {
   const log = (): void => undefined;
   new TelemetryObserver(registry, log);
   httpEvents(registry, log);
-  redisEvents(registry, log);
+  redisEvents(registry, log, new UnservedAsks());
   registerGauges(registry, { version: "1.2.3" } as GaugeParts);
   return registry;
 }

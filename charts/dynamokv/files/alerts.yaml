@@ -45,6 +45,8 @@ groups:
         expr: >-
           sum by (namespace, cluster) (rate(dynamokv_http_requests_total{status=~"5.."}[5m]))
           > 0.01 * sum by (namespace, cluster) (rate(dynamokv_http_requests_total[5m]))
+          or sum by (namespace, cluster) (rate(dynamokv_redis_commands_total{outcome=~"loading|uncertain"}[5m]))
+          > 0.01 * sum by (namespace, cluster) (rate(dynamokv_redis_commands_total[5m]))
         for: 5m
         labels: { severity: critical }
         annotations:

@@ -133,6 +133,11 @@ function doctorText(
   if (told.length > 0) sections.push(told.join(""));
   if (new Set(statuses.map(({ secret }) => JSON.stringify(secret))).size > 1)
     sections.push(`${SECRETS_DIFFER}\n${secretTable(statuses, names)}`);
+  const unsupported = new Set(statuses.flatMap(({ redisUnsupported = [] }) => redisUnsupported));
+  if (unsupported.size > 0)
+    sections.push(
+      `Redis clients in the last hour:\n${[...unsupported].map((each) => `- ${each}\n`).join("")}`,
+    );
   const hints = statuses.flatMap((status) => hintRows(status, names));
   if (hints.length > 0)
     sections.push(`Writes that wait:\n${formatTable(["KEPT BY", "FOR", "WRITES"], hints)}`);

@@ -45,6 +45,7 @@ export interface StatusParts extends PeerSources {
   readonly readOnlyReason: () => string;
   readonly isDraining: () => boolean;
   readonly history: () => AdminHistory;
+  readonly unserved: { recent(nowMs: number): string[] };
   readonly recovery: Pick<Recovery, "isRecovering" | "partitionsLeft"> & {
     readonly copies: Pick<Recovery["copies"], "isObsolete" | "waitsFor">;
   };
@@ -117,6 +118,7 @@ export class NodeStatus {
       storage: storage(),
       misplaced: this.#misplaced(),
       recovery: this.#recovery(),
+      redisUnsupported: this.#parts.unserved.recent(performance.now()),
       uptimeSeconds: Math.floor((nowMs() - startedMs) / 1_000),
     };
   }

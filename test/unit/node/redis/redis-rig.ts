@@ -34,6 +34,7 @@ export class RedisRig {
       isCutOff: () => this.isCutOff,
       observer: {
         answered: (command, outcome) => this.observed.push(`${command} ${outcome}`),
+        askedInVain: (command) => this.observed.push(`unserved ${command}`),
         connectionRefused: (code) => this.observed.push(`refused ${code}`),
         commandFailed: (error) => this.observed.push(`failed ${String(error)}`),
       },
