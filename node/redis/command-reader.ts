@@ -91,7 +91,7 @@ export class CommandReader {
 
   /** Undefined if the line is not complete. */
   #number(sign: "*" | "$", max: number, what: string): number | undefined {
-    const line = this.#bytes.subarray(this.#at, this.#at + LINE_BYTES_MAX).toString("latin1");
+    const line = this.#bytes.toString("latin1", this.#at, this.#at + LINE_BYTES_MAX);
     if (line !== "" && line[0] !== sign)
       throw new ProtocolError(`expected '${sign}', got ${JSON.stringify(line[0])}`);
     const end = line.indexOf("\r\n");
@@ -117,7 +117,8 @@ export class CommandReader {
   }
 
   #join(): void {
-    this.#bytes = Buffer.concat([this.#bytes.subarray(this.#at), ...this.#pieces]);
+    const isOnePiece = this.#at === this.#bytes.length && this.#pieces.length === 1;
+    this.#bytes = isOnePiece ? this.#pieces[0]! : Buffer.concat([this.#bytes.subarray(this.#at), ...this.#pieces]);
     this.#at = 0;
     this.#pieces = [];
     this.#pieceBytes = 0;

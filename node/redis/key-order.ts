@@ -10,23 +10,22 @@ export class KeyOrder {
   readonly #places = new Places(AT_ONCE);
 
   /** `keys`: "all" for a command about the whole database. Databases need different names. */
-  async run<T>(keys: readonly string[] | "all", work: () => Promise<T>): Promise<T> {
-    const own = keys === "all" ? [...this.#last.values()] : keys.flatMap((key) => this.#last.get(key) ?? []);
-    const earlier = this.#lastOnAll === undefined ? own : [this.#lastOnAll, ...own];
+  run<T>(keys: readonly string[] | "all", work: () => Promise<T>): Promise<T> {
+    const earlier = this.#lastOnAll === undefined ? [] : [this.#lastOnAll];
+    for (const key of keys === "all" ? this.#last.keys() : keys) {
+      const last = this.#last.get(key);
+      if (last !== undefined) earlier.push(last);
+    }
     const begin = (): Promise<T> => this.#places.run(work);
     const result = earlier.length === 0 ? begin() : Promise.all(earlier).then(begin);
-    const over = result.then(nothing, nothing);
+    const forget = (): void => {
+      if (this.#lastOnAll === over) this.#lastOnAll = undefined;
+      if (keys !== "all") for (const key of keys) if (this.#last.get(key) === over) this.#last.delete(key);
+    };
+    const over = result.then(forget, forget);
     if (keys === "all") this.#lastOnAll = over;
     else for (const key of keys) this.#last.set(key, over);
-    try {
-      return await result;
-    } finally {
-      if (keys === "all") {
-        if (this.#lastOnAll === over) this.#lastOnAll = undefined;
-      } else {
-        for (const key of keys) if (this.#last.get(key) === over) this.#last.delete(key);
-      }
-    }
+    return result;
   }
 }
 
@@ -54,5 +53,3 @@ class Places {
     }
   }
 }
-
-function nothing(): void {}

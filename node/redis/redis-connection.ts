@@ -211,7 +211,13 @@ export class RedisConnection {
     own.grow(asked.args.reduce((sum, { length }) => sum + length + BUFFER_BYTES, 0));
     if (asked.name === "EXEC") own.grow(this.#queuedBytes);
     const footprints: Pick<Footprint, "release">[] = [own];
-    this.#answer(this.#run(asked, footprints), asked.name, () => {
+    let reply;
+    try {
+      reply = this.#run(asked, footprints);
+    } catch (error) {
+      reply = this.#errorOf(error, asked.name);
+    }
+    this.#answer(Promise.resolve(reply), asked.name, () => {
       for (const each of footprints) each.release();
     });
     if (asked.name === "RESET") this.#transaction = undefined;
@@ -227,7 +233,7 @@ export class RedisConnection {
     }
   }
 
-  async #run(asked: Asked, footprints: Pick<Footprint, "release">[]): Promise<Reply> {
+  #run(asked: Asked, footprints: Pick<Footprint, "release">[]): Reply | Promise<Reply> {
     const { name } = asked;
     if (!BEFORE_SIGN_IN.has(name)) this.session.letIn();
     if (name === "MULTI") return this.#begin();
@@ -239,7 +245,7 @@ export class RedisConnection {
   }
 
   /** Nothing is awaited before the command has its place behind the earlier ones. */
-  async #runAlone({ name, args }: Asked, footprints: Pick<Footprint, "release">[]): Promise<Reply> {
+  #runAlone({ name, args }: Asked, footprints: Pick<Footprint, "release">[]): Reply | Promise<Reply> {
     if (name === "COMMAND") return describeCommands(args);
     const said = this.session.answer(name, args);
     if (said !== undefined) return said;
@@ -284,7 +290,7 @@ export class RedisConnection {
     const waited = this.#transaction;
     this.#transaction = undefined;
     if (waited === undefined) throw new RedisError("ERR", "EXEC without MULTI");
-    const replies = waited.commands().map((asked) => this.#runAlone(asked, footprints));
+    const replies = waited.commands().map(async (asked) => this.#runAlone(asked, footprints));
     return Promise.all(replies.map((reply) => reply.catch((error: unknown) => this.#errorOf(error, "EXEC"))));
   }
 
@@ -293,9 +299,7 @@ export class RedisConnection {
     const { version } = this.session;
     const answer: Answer = { parts: undefined, release };
     this.#answers.push(answer);
-    void reply
-      .catch((error: unknown) => this.#errorOf(error, name))
-      .then((said) => {
+    const say = (said: Reply): void => {
         const outcome = said instanceof RedisError ? said.code.toLowerCase() : "ok";
         this.#parts.observer.answered(labelOf(name), outcome, performance.now() - startMs, groupOf(name));
         if (outcome === "unsupported" && UNSERVED.has(name))
@@ -303,7 +307,8 @@ export class RedisConnection {
         answer.parts = encodeReply(said, version);
         if (outcome === "loading") this.#leaveIfCutOff();
         this.#send();
-      });
+      };
+    void reply.then(say, (error: unknown) => say(this.#errorOf(error, name)));
   }
 
   /**
@@ -328,13 +333,14 @@ export class RedisConnection {
   /** Sends the answers whose turn has come. What was read for them counts until they have left. */
   #send(): void {
     const socket = this.#socket;
-    socket.cork();
+    const hasSeveral = this.#answers.length > 1 || (this.#answers[0]?.parts?.length ?? 0) > 1;
+    if (hasSeveral) socket.cork();
     for (let first = this.#answers[0]; first?.parts !== undefined; first = this.#answers[0]) {
       this.#answers.shift();
       if (socket.destroyed) first.release();
       else writeAll(socket, first.parts, first.release);
     }
-    socket.uncork();
+    if (hasSeveral) socket.uncork();
     this.#goOn();
   }
 }
