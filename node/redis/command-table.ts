@@ -37,7 +37,7 @@ export function checkRights(
   const rights = command.alsoReads?.(args) === true ? (["read", "write"] as const) : command.rights;
   const databases = isForAllDatabases ? Array.from({ length: REDIS_DATABASES }, (_, i) => i) : [database];
   for (const each of databases) {
-    const right = rights.find((one) => caller?.may(one, BUCKETS[each]!) !== true);
+    const right = rights.find((one) => caller?.may(one, BUCKETS[each]) !== true);
     if (right !== undefined) throw new RedisError("NOPERM", `this user may not ${right} in database ${each}`);
   }
 }

@@ -6,6 +6,7 @@ import type {
   AskedTimeToLive,
   Failure,
   FailureCode,
+  ListedRecord,
   RequestOptions,
   ShownSibling,
 } from "../core/coordinator/requests.ts";
@@ -56,10 +57,15 @@ export interface HowToWrite {
   readonly stampMs?: number | undefined;
 }
 
+export interface WalkScope {
+  readonly isOfAllBuckets?: boolean;
+  readonly shows?: "keys" | "outlines";
+}
+
 export interface KeyPage {
   readonly keys: readonly Uint8Array[];
-  /** The bucket of each key. */
-  readonly buckets: readonly Uint8Array[];
+  /** The same keys. They have their contexts if the scope shows outlines. */
+  readonly records: readonly ListedRecord[];
   /** The position up to which the walk has come. Undefined at its end. */
   readonly next: Uint8Array | undefined;
 }
@@ -149,7 +155,7 @@ export class Keys {
   }
 
   /** `seen`: what is deleted; by default whatever is there. */
-  async remove(key: Uint8Array, seen?: Seen, timeoutMs = KEY_MS): Promise<void> {
+  async remove(key: Uint8Array, seen?: Pick<Seen, "context">, timeoutMs = KEY_MS): Promise<void> {
     await this.#ask("write", { key, untilMs: performance.now() + timeoutMs }, (request) =>
       this.node.service.delete({ ...request, context: seen?.context, attempt: 1 }),
     );
@@ -200,20 +206,20 @@ export class Keys {
     after: Uint8Array | undefined,
     limit: number,
     untilMs: number,
-    { isOfAllBuckets = false } = {},
+    { isOfAllBuckets = false, shows = "keys" }: WalkScope = {},
   ): Promise<KeyPage> {
     const question = {
       bucket: isOfAllBuckets ? undefined : this.#bucket,
       prefix: new Uint8Array(0),
       after,
       limit,
-      shows: "keys",
+      shows,
     } as const;
     const outcome = await this.#ask("scan", { key: undefined, untilMs }, ({ options, footprint }) =>
       this.node.service.page({ ...question, options, footprint }),
     );
     const { records, next } = outcome;
-    return { keys: records.map(({ key }) => key), buckets: records.map(({ bucket }) => bucket), next };
+    return { keys: records.map(({ key }) => key), records, next };
   }
 
   /** Waits for a place, and asks the coordinator. It refuses nothing before the time is up. */

@@ -1,6 +1,6 @@
 import { type Command, forEachOf, integerOf, syntaxError, wordOf } from "./command.ts";
 import { matchingOf } from "./glob.ts";
-import { BUCKETS, busy, type KeyPage, type Keys } from "./keys.ts";
+import { BUCKETS, busy, type KeyPage, type Keys, type WalkScope } from "./keys.ts";
 import { LongAnswer } from "./long-answer.ts";
 import { RedisError, type Reply } from "./reply.ts";
 
@@ -85,7 +85,7 @@ async function walk(
   keys: Keys,
   advice: () => string,
   visit: (page: KeyPage) => Promise<void>,
-  scope = { isOfAllBuckets: false },
+  scope: WalkScope = {},
 ): Promise<void> {
   const untilMs = performance.now() + keys.node.walkMsMax;
   let after: Uint8Array | undefined;
@@ -127,21 +127,24 @@ async function countKeys(keys: Keys): Promise<Reply> {
 }
 
 /** Touches no bucket but the databases. What is written meanwhile may stay. */
-function flush(scope: { isOfAllBuckets: boolean }): Command["run"] {
+function flush(scope: WalkScope): Command["run"] {
   return async (keys, args) => {
     if (args.length > 1 || (args.length === 1 && !["ASYNC", "SYNC"].includes(wordOf(args[0]))))
       throw syntaxError();
     let deleted = 0;
-    const remove = ({ key, database }: { key: Uint8Array; database: number }): Promise<void> =>
-      keys.briefly((own) => own.remove(key, undefined, STEP_MS), database);
-    const removeAll = async (page: KeyPage): Promise<void> => {
-      const found = page.keys
-        .map((key, at) => ({ key, database: BUCKETS.findIndex((each) => each.equals(page.buckets[at]!)) }))
-        .filter(({ database }) => database >= 0);
-      await forEachOf(found, remove, DELETES_AT_ONCE);
-      deleted += found.length;
+    // With the context of the page, a delete needs no read of its own.
+    const remove = async (record: KeyPage["records"][number]): Promise<void> => {
+      const database = BUCKETS.findIndex((each) => each.equals(record.bucket));
+      if (database === -1) return;
+      await keys.briefly((own) => own.remove(record.key, record, STEP_MS), database);
+      deleted += 1;
     };
-    await walk(keys, () => `${deleted} keys are deleted, send it again for the rest`, removeAll, scope);
+    await walk(
+      keys,
+      () => `${deleted} keys are deleted, send it again for the rest`,
+      async ({ records }) => void (await forEachOf(records, remove, DELETES_AT_ONCE)),
+      { ...scope, shows: "outlines" },
+    );
     return "OK";
   };
 }
