@@ -2,7 +2,7 @@
 # Try `make up` first.
 
 .DEFAULT_GOAL := help
-.PHONY: help up down wipe status build check test test-faults test-kubernetes image demo demo-down sim faults bench bench-overload fmt clean
+.PHONY: help up down wipe status build check test test-faults test-redis test-kubernetes image demo demo-down sim faults bench bench-overload fmt clean
 
 # Nodes of the local cluster, 1 to 9. If unset: as stored, else 3.
 NODES ?=
@@ -46,6 +46,10 @@ test: node_modules/.package-lock.json ## Install what is missing, and run all te
 test-faults: node_modules/.package-lock.json ## Kill, cut off and damage real nodes, and look whether anything is lost
 	@./install.sh test-tools || true
 	@npm run --silent test:faults
+
+test-redis: node_modules/.package-lock.json ## Run Redis clients and web frameworks against real nodes, with faults
+	@./install.sh redis-clients
+	@npm run --silent test:redis
 
 test-kubernetes: node_modules/.package-lock.json ## Run the tests that need a Kubernetes: KUBECONFIG's, else a throwaway one
 	@npm run --silent test:kubernetes

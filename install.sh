@@ -4,6 +4,7 @@
 #   ./install.sh packages     the packages of package-lock.json, and compilers if SQLite must be compiled
 #   ./install.sh build-tools  the compilers
 #   ./install.sh test-tools   what the cluster tests need: to cut real nodes off, Python, a browser, an S3 server
+#   ./install.sh redis-clients  the libraries and frameworks that `make test-redis` runs
 #   ./install.sh ci-tools     what .ci/run needs besides
 #
 # Tools come from apt, as root or with sudo without a password. Otherwise the command to type is printed.
@@ -64,6 +65,17 @@ test_tools() {
   install_tools cc:gcc nft:nftables ip:iproute2 unshare:util-linux mount:mount python3:python3 chromium:chromium
 }
 
+redis_clients() {
+  test_tools && install_tools haproxy:haproxy mvn:maven javac:default-jdk-headless || return 1
+  command -v go >/dev/null || install_program go 1.26 go-redis https://go.dev/dl
+  # Libraries have no command to look for.
+  python3 -c 'import ensurepip' 2>/dev/null || install_tools :python3-venv || return 1
+  ruby -e 'gem "railties"; gem "redis"' 2>/dev/null || install_tools :ruby-railties :ruby-redis || return 1
+  php -r 'require "Illuminate/autoload.php"; new Redis;' >/dev/null 2>&1 ||
+    install_tools :php-cli :php-redis :php-laravel-framework || return 1
+  test/redis/install.sh
+}
+
 ci_tools() {
   install_tools ccache:ccache pip3:python3-pip zsh:zsh fish:fish nginx:nginx-light haproxy:haproxy && install_promtool
 }
@@ -105,6 +117,7 @@ case "${1:-}" in
   packages) install_packages ;;
   build-tools) build_tools ;;
   test-tools) test_tools ;;
+  redis-clients) redis_clients ;;
   ci-tools) ci_tools ;;
-  *) sed -n '2,9s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
+  *) sed -n '2,10s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
 esac

@@ -12,6 +12,7 @@ import session from "express-session";
 import { Redis } from "ioredis";
 import { createClient } from "redis";
 
+import { untilAnswered } from "../../bench/servers.ts";
 import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
 import { REDIS_CASES } from "./redis-cases.ts";
 
@@ -99,6 +100,18 @@ describe("Redis clients", function () {
       await client.close();
     });
 
+  it("empty the databases with FLUSHALL, and no other bucket", async () => {
+    const clients = [0, 15].map((db) => connect(portOf(1), { db }));
+    const others = ["carts", "redis.16"].map(
+      (bucket) => `http://${rig.nodes(1)[0]!.client}/v1/kv/${bucket}/a`,
+    );
+    for (const client of clients) await client.set("a", "tea");
+    for (const url of others) await fetch(url, { method: "PUT", body: "tea" });
+    await clients[0]!.flushall();
+    for (const client of clients) expect(await client.dbsize()).to.equal(0);
+    for (const url of others) expect(await (await fetch(url)).text()).to.equal("tea");
+  });
+
   it("write in a third of the time where many commands travel together", async () => {
     const client = connect(portOf(1));
     await Promise.all(Array.from({ length: 200 }, (_, i) => client.set(`warm-${i}`, "v", "EX", 60)));
@@ -111,6 +124,45 @@ describe("Redis clients", function () {
     expect(eachMs).to.be.below(oneMs / 3);
   });
 
+  it("count in few writes where INCRs wait, and each gets its own number", async () => {
+    const client = connect(portOf(1));
+    const writes = async (): Promise<number> => {
+      const counts = await Promise.all(
+        rig.nodes(3).map(async ({ admin }) => {
+          const metrics = await (await fetch(`http://${admin}/metrics`)).text();
+          return Number(/^dynamokv_storage_commit_duration_seconds_count (\d+)/m.exec(metrics)![1]);
+        }),
+      );
+      return Math.max(...counts);
+    };
+    const numbers = Array.from({ length: 500 }, (_, i) => i + 1);
+    const earlier = await writes();
+    expect(await Promise.all(numbers.map(() => client.incr("many")))).to.deep.equal(numbers);
+    // Scrapes within a second share their figures.
+    await untilAnswered(async () => expect(await writes()).to.be.above(earlier));
+    expect((await writes()) - earlier).to.be.at.most(100);
+  });
+
+  it("get the same answers from counts that travel together", async () => {
+    const client = connect(portOf(1));
+    const together = async (...lines: string[]): Promise<unknown[]> => {
+      const answers = await client.pipeline(lines.map((line) => line.split(" "))).exec();
+      return answers!.map(([error, answer]) => error?.message.split(" ")[0] ?? answer);
+    };
+    const limited = ["incrby limit 2", "incr limit", "expire limit 100 NX"];
+    expect(await together(...limited, ...limited, "decr limit")).to.deep.equal([2, 3, 1, 5, 6, 0, 5]);
+    expect(await client.ttl("limit")).to.be.within(90, 100);
+    const full = await together("set n 9223372036854775806", "incr n", "incr n", "get n");
+    expect(full.slice(2)).to.deep.equal(["ERR", "9223372036854775807"]);
+    expect(await together("set n 1", "ttl n", "expire n 100")).to.deep.equal(["OK", -1, 1]);
+  });
+
+  it("are named by doctor if they ask for what is not served", async () => {
+    await said(connect(portOf(2)), "LPUSH", ["jobs", "1"]);
+    const { out } = await rig.command(1, ["doctor"]);
+    expect(out).to.include("- a client without a user (ioredis) asks for LPUSH, which is not served");
+  });
+
   it("are told of trouble, and never that a key is not there", async () => {
     const client = connect(portOf(1));
     await client.set("session", "user");
@@ -121,7 +173,7 @@ describe("Redis clients", function () {
       expect(await said(client, "GET", [key]), key).to.match(/^LOADING /);
     for (const node of ["node-2", "node-3"]) await rig.local("start", node);
     const againMs = performance.now() + 30_000;
-    while (typeof (await said(client, "GET", ["session"])) !== "string" && performance.now() < againMs)
+    while ((await said(client, "GET", ["session"])) !== "user" && performance.now() < againMs)
       await pause(100);
     expect(await client.get("session")).to.equal("user");
   });
@@ -185,7 +237,9 @@ describe("Redis clients", function () {
     expect(await said(connect(portOf(1)), "AUTH", ["sessions", "wrong"])).to.match(/^WRONGPASS /);
     const gone = once(client, "close");
     expectCode(await rig.command(1, ["user", "remove", "sessions"]), 0);
+    const removedMs = performance.now();
     await gone;
+    expect(performance.now() - removedMs).to.be.below(5_000);
   });
 });
 

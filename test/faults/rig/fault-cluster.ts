@@ -105,10 +105,11 @@ export class FaultCluster {
     this.#members = memberIds.map((id) => this.byId(id));
   }
 
-  /** Starts all nodes and forms their ring, N=3. */
-  async form(): Promise<void> {
+  /** Starts all nodes and forms their ring, N=3. `env`: more variables for each node. */
+  async form(env: FaultNode["env"] = {}): Promise<void> {
     await this.network.open();
     this.#prepareDisks();
+    for (const node of this.nodes) node.env = { ...node.env, ...env };
     await ensureClusterSecret(this.#secretFile);
     this.#token = await adminTokenFrom(this.#secretFile);
     for (const node of this.nodes) node.spawn();

@@ -5,6 +5,7 @@ import { fileURLToPath } from "node:url";
 import type { LocalNode } from "../../../client/local/local-layout.ts";
 import { logTail } from "../../../client/local/node-process.ts";
 import type { AdminStatus, Readiness } from "../../../node/contract/admin-types.ts";
+import { ENV } from "../../../node/contract/pod-contract.ts";
 
 /**
  * One real node process on its own address, so that a packet filter can tell nodes apart. It is a child of
@@ -69,7 +70,6 @@ export class FaultNode implements LocalNode {
       "redis-listen": this.redis,
       seeds: peers.join(","),
       "cluster-secret-file": secretFile,
-      "shutdown-serve-ms": "0",
     };
     this.#flags = Object.entries(flags).flatMap(([name, value]) => [`--${name}`, value]);
     mkdirSync(this.dataDir, { recursive: true });
@@ -85,7 +85,7 @@ export class FaultNode implements LocalNode {
     const log = openSync(this.logFile, "a");
     try {
       this.#child = spawn(process.execPath, [NODE_MAIN, ...this.#flags], {
-        env: { ...process.env, ...this.env },
+        env: { ...process.env, [ENV.shutdownServeMs]: "0", ...this.env },
         stdio: ["ignore", log, log],
       });
     } finally {

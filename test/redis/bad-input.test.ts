@@ -1,0 +1,114 @@
+import { randomBytes, randomInt } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { connect } from "node:net";
+import { setTimeout as pause } from "node:timers/promises";
+import { expect } from "chai";
+import { chromium } from "playwright-core";
+import { usageOf } from "../../bench/contender.ts";
+import { median } from "../../bench/median.ts";
+import { REDIS_CASES } from "../cluster/redis-cases.ts";
+import { PORTS } from "../faults/rig/fault-node.ts";
+import { encoded } from "../unit/node/redis/redis-rig.ts";
+import { BalancedCluster } from "./rig/balanced-cluster.ts";
+import { report, sized } from "./rig/run-size.ts";
+
+const SECONDS = sized(30, 600);
+const COMMANDS = REDIS_CASES.flatMap(({ commands }) => commands);
+const ODD_WORDS = ["", "-1", "0", "9".repeat(19), "-9223372036854775808", "NX", "\r\n", "*a".repeat(600)];
+const pick = <T>(items: readonly T[]): T => items[randomInt(items.length)]!;
+
+function oddCommands(): Buffer {
+  const odd = (word: string): string => (randomInt(5) === 0 ? pick(ODD_WORDS) : word);
+  return Buffer.concat(Array.from({ length: 5 }, () => encoded(pick(COMMANDS).map(odd))));
+}
+
+const BROKEN: readonly (() => Uint8Array | string)[] = [
+  oddCommands,
+  () => oddCommands().map((byte) => (randomInt(40) === 0 ? randomInt(256) : byte)),
+  () => oddCommands().subarray(0, randomInt(100)),
+  () => randomBytes(1 + randomInt(2_000)),
+  () => `*${pick(ODD_WORDS)}\r\n$${pick(ODD_WORDS)}\r\n`,
+];
+
+/** How each begins, and what follows again and again. */
+const ENDLESS: readonly (readonly [Buffer | string, Buffer | string])[] = [
+  ["*", "1".repeat(60_000)],
+  ["*2\r\n$4\r\nECHO\r\n$16000000\r\n", Buffer.alloc(200_000)],
+  ["*100000\r\n", "$0\r\n\r\n".repeat(1_000)],
+  [encoded(["MULTI"]), encoded(["SET", "a", Buffer.alloc(200_000)])],
+  ["", encoded(["ECHO", Buffer.alloc(200_000)])],
+];
+
+describe("redis: bad input", () => {
+  const cluster = new BalancedCluster(3);
+  const node = cluster.nodes[0]!;
+  before(() => cluster.start());
+  after(() => cluster.remove());
+
+  it("a page in a browser that posts FLUSHALL does nothing", async () => {
+    const client = await cluster.connect();
+    await client.set("kept", "tea");
+    const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] });
+    try {
+      const page = await browser.newPage({ bypassCSP: true });
+      await page.goto(`http://${node.admin}/readyz`);
+      for (const body of ["FLUSHALL\r\n", encoded(["FLUSHALL"]).toString()]) {
+        const post = JSON.stringify({ method: "POST", mode: "no-cors", body });
+        await page.evaluate(`fetch("http://${node.redis}/", ${post}).catch(() => 0)`);
+      }
+    } finally {
+      await browser.close();
+    }
+    const metrics = await (await fetch(`http://${node.admin}/metrics`)).text();
+    expect(metrics).to.match(/redis_connections_refused_total\{code="not_redis"\} [2-9]/);
+    expect(await client.get("kept")).to.equal("tea");
+  });
+
+  it(`${SECONDS} s of broken and endless input leave memory level, and another client is served`, async () => {
+    const client = await cluster.connect(node.redis, 12);
+    const usage = usageOf([{ pid: Number(readFileSync(node.pidFile, "utf8")), dataDir: node.dataDir }]);
+    const endMs = performance.now() + SECONDS * 1_000;
+    const sent = { connections: 0, bytes: 0 };
+    const [mib, tookMs]: [number[], number[]] = [[], []];
+    /** It reads no answer. */
+    const send = async (first: Uint8Array | string, again: Buffer | string, times: number): Promise<void> => {
+      const socket = connect(PORTS.redis, node.host).on("error", () => undefined);
+      socket.write(first);
+      for (let i = 0; i < times && socket.writable; i++) {
+        if (socket.writableLength === 0) socket.write(again);
+        await pause(100);
+      }
+      sent.connections += 1;
+      sent.bytes += socket.bytesWritten;
+      socket.destroy();
+    };
+    const useWell = async (): Promise<void> => {
+      const startMs = performance.now();
+      await client.set("good", startMs, "EX", 60);
+      expect(await client.get("good")).to.equal(String(startMs));
+      tookMs.push(performance.now() - startMs);
+      mib.push(usage.memory()[0]!.anonymousMib);
+      await pause(500);
+    };
+    const loops = [useWell, () => send(pick(BROKEN)(), "", 1), () => send(...pick(ENDLESS), 110)];
+    await Promise.all(
+      loops.map(async (step) => {
+        while (performance.now() < endMs) await step();
+      }),
+    );
+    const thirds = [0, 1, 2].map((i) =>
+      Math.round(median(mib.slice((i * mib.length) / 3, ((i + 1) * mib.length) / 3))),
+    );
+    const slowestMs = Math.round(Math.max(...tookMs));
+    report("fuzzer", {
+      ...sent,
+      mibInThirds: thirds,
+      goodPairs: tookMs.length,
+      medianMs: Math.round(median(tookMs)),
+      slowestMs,
+    });
+    // One long command is in memory twice while it is put together.
+    expect(thirds[2]).to.be.below(thirds[1]! + 48);
+    expect(readFileSync(node.logFile, "utf8")).to.not.include('"level":"error"');
+  });
+});

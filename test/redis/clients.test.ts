@@ -1,0 +1,158 @@
+import { setTimeout as pause } from "node:timers/promises";
+import { expect } from "chai";
+import { Redis } from "ioredis";
+import { createClient } from "redis";
+import { untilAnswered } from "../../bench/servers.ts";
+import { REDIS_CASES } from "../cluster/redis-cases.ts";
+import { slowDown } from "../faults/rig/node-disks.ts";
+import { BalancedCluster, REDIS_URL } from "./rig/balanced-cluster.ts";
+import { CACHE_MANAGER, CACHES } from "./rig/frameworks.ts";
+import { type Command, INSTALLED, PYTHON } from "./rig/programs.ts";
+import { report, sized } from "./rig/run-size.ts";
+
+const REAL_REDIS = "127.0.0.1:16379";
+const CACHED_KEYS = sized(1_000, 100_000);
+
+const LIBRARIES = {
+  ioredis: [process.execPath, "dist/test/redis/libraries/node-cases.js", "ioredis"],
+  "node-redis": [process.execPath, "dist/test/redis/libraries/node-cases.js", "node-redis"],
+  "redis-py": [PYTHON, "test/redis/libraries/redis_py_cases.py"],
+  "go-redis": [`${INSTALLED}/go-redis`],
+  Jedis: ["java", "-cp", `${INSTALLED}/jars/*:${INSTALLED}/classes`, "JedisCases"],
+};
+
+describe("redis: libraries and frameworks", () => {
+  const cluster = new BalancedCluster(3);
+  const slowDisks = (syncMs: number): void => cluster.nodes.forEach((node) => slowDown(node, syncMs));
+
+  before(async () => {
+    cluster.run({ words: ["redis-server", "--bind", "127.0.0.1", "--port", "16379", "--save", ""] });
+    await cluster.start();
+    await cluster.connect(REAL_REDIS);
+  });
+  afterEach(() => slowDisks(0));
+  after(() => cluster.remove());
+
+  const steps = REDIS_CASES.flatMap(({ commands, differs = {} }) => [
+    { words: ["FLUSHDB"], isSame: true },
+    ...commands.map((words, number) => ({ words, isSame: !(number in differs) })),
+  ]);
+
+  for (const [library, words] of Object.entries(LIBRARIES))
+    it(`${library} gets the answers of a Redis`, async () => {
+      const input = steps.map((step) => `${step.words.join("\t")}\n`).join("");
+      const answersOf = async (url: string): Promise<string[]> => {
+        const lines = (await cluster.run({ words }, { REDIS_URL: url }).output(input)).split("\n");
+        // Errors quote the command in different ways.
+        return lines.map((line) => (line.startsWith("error ") ? line.split("'")[0]! : line));
+      };
+      const [real, ours] = [await answersOf(`redis://${REAL_REDIS}`), await answersOf(REDIS_URL)];
+      expect(ours).to.have.length(steps.length);
+      const wrong = steps.flatMap(({ words: asked, isSame }, i) => {
+        // Each server cuts its pages in its own way. test/cluster/redis.test.ts follows a SCAN to its end.
+        const isPage = asked[0] === "SCAN" && ![real[i]!, ours[i]!].some((line) => line.startsWith("error "));
+        return isPage || (real[i] === ours[i]) === isSame
+          ? []
+          : [`${asked.join(" ")}: ${ours[i]}, Redis: ${real[i]}`];
+      });
+      expect(wrong).to.deep.equal([]);
+    });
+
+  function run(command: Command, argument: string, database: number): Promise<string> {
+    const words = [...command.words, argument];
+    return cluster.run({ ...command, words }, { REDIS_URL: `${REDIS_URL}/${database}` }).output();
+  }
+
+  for (const [database, framework, command, printed] of [
+    [1, "cache-manager", CACHE_MANAGER, "green gone"],
+    [2, "Django", CACHES.Django, "green gone 2"],
+    [3, "Rails", CACHES.Rails, "green gone 2 ada nobody"],
+    [4, "Laravel", CACHES.Laravel, "green gone 2 ada nobody"],
+  ] as const)
+    it(`the example for ${framework} works`, async () => {
+      expect(await run(command, "use", database)).to.equal(printed);
+      expect(await (await cluster.connect(undefined, database)).keys("*tea")).to.have.length(1);
+    });
+
+  it("no call of ioredis, node-redis and redis-py fails in a rolling restart", async () => {
+    // So calls are under way at any moment, and the load is small.
+    slowDisks(50);
+    const ioredis = new Redis(REDIS_URL, { maxRetriesPerRequest: 0 }).on("error", () => undefined);
+    const nodeRedis = await createClient({ url: REDIS_URL })
+      .on("error", () => undefined)
+      .connect();
+    const python = cluster.run({ words: [PYTHON, "test/redis/libraries/redis_py_load.py"] });
+    const restart = { isOver: false };
+    const load = async (library: string, call: (...words: [string, ...string[]]) => Promise<unknown>) => {
+      const seen = { calls: 0, failures: [] as string[] };
+      const work = async (key: string): Promise<void> => {
+        while (!restart.isOver) {
+          const value = String((seen.calls += 2));
+          await Promise.all([call("SET", key, value, "EX", "60"), call("GET", key)])
+            .then((answers) => expect(answers).to.deep.equal(["OK", value]))
+            .catch((error: unknown) => seen.failures.push(String(error)));
+          await pause(Math.random() * 20);
+        }
+      };
+      await Promise.all(Array.from({ length: 10 }, (_, i) => work(`${library}-${i}`)));
+      return seen;
+    };
+    const loads = Promise.all([
+      load("ioredis", (command, ...args) => ioredis.call(command, ...args)),
+      load("node-redis", (...words) => nodeRedis.sendCommand(words)),
+    ]);
+    try {
+      for (const node of cluster.nodes) await pause(3_000).then(() => cluster.restart(node, "SIGTERM"));
+    } finally {
+      restart.isOver = true;
+      await loads;
+      ioredis.disconnect();
+      nodeRedis.destroy();
+    }
+    const all = [...(await loads), JSON.parse(await python.output()) as Awaited<ReturnType<typeof load>>];
+    report(
+      "calls",
+      all.map(({ calls }) => calls),
+    );
+    expect(all.map(({ failures }) => failures)).to.deep.equal([[], [], []]);
+    for (const { calls } of all) expect(calls).to.be.above(200);
+  });
+
+  async function fill(client: Redis, count: number): Promise<void> {
+    for (let first = 0; first < count; first += 1_000)
+      await untilAnswered(() =>
+        Promise.all(Array.from({ length: 1_000 }, (_, i) => client.set(`k${first + i}`, "v", "EX", 3_600))),
+      );
+  }
+
+  for (const [number, [framework, command]] of Object.entries(CACHES).entries())
+    it(`${framework} clears a cache of ${CACHED_KEYS} keys, and the carts stay`, async () => {
+      const cart = `http://${cluster.nodes[0]!.client}/v1/kv/carts/${framework}`;
+      await fetch(cart, { method: "PUT", body: "tea" });
+      const client = await cluster.connect(undefined, 5 + number);
+      await fill(client, CACHED_KEYS);
+      expect(await client.dbsize()).to.equal(CACHED_KEYS);
+      const startMs = performance.now();
+      await run(command, "clear", 5 + number);
+      report("seconds", Math.round((performance.now() - startMs) / 1_000));
+      expect(await client.dbsize()).to.equal(0);
+      expect(await (await fetch(cart)).text()).to.equal("tea");
+    });
+
+  it("1,000 SETs take less than a tenth of the time in one pipeline, if a sync takes 5 ms", async () => {
+    const client = await cluster.connect();
+    await fill(client, 10_000);
+    const shareWith = async (syncMs: number): Promise<number> => {
+      slowDisks(syncMs);
+      const startMs = performance.now();
+      await fill(client, 1_000);
+      const togetherMs = Math.round(performance.now() - startMs);
+      for (let i = 0; i < 1_000; i++) await client.set(`k${i}`, "v", "EX", 3_600);
+      const oneByOneMs = Math.round(performance.now() - startMs - togetherMs);
+      report(`with ${syncMs} ms more for a sync`, { togetherMs, oneByOneMs });
+      return togetherMs / oneByOneMs;
+    };
+    await shareWith(0);
+    expect(await shareWith(5)).to.be.below(0.1);
+  });
+});

@@ -1,0 +1,113 @@
+import { randomInt, randomUUID } from "node:crypto";
+import { setTimeout as pause } from "node:timers/promises";
+import { expect } from "chai";
+import type { Redis } from "ioredis";
+import type { FaultNode } from "../faults/rig/fault-node.ts";
+import { between } from "../faults/rig/packet-filter.ts";
+import { BalancedCluster, hostsOf } from "./rig/balanced-cluster.ts";
+import { LockTakers } from "./rig/lock-takers.ts";
+import { expectSessionsRight, type OpenShop, openShops } from "./rig/open-shops.ts";
+import { report, sized } from "./rig/run-size.ts";
+
+const SECONDS = sized(100, 600);
+const FAULT_MS = sized(5_000, 8_000);
+
+describe(`redis: five nodes are killed, frozen, restarted and parted for ${SECONDS} s`, () => {
+  const cluster = new BalancedCluster(5);
+  const { network } = cluster.faults;
+  const locks = new LockTakers();
+  const cache = { deleted: 0, reads: 0, shownAfterDelete: 0 };
+  const deletedValues = new Set<string>();
+  let shops: OpenShop[];
+  let clients: Redis[];
+  let endMs = 0;
+
+  const forAWhile = (cut: Promise<void>): Promise<void> =>
+    cut.then(() => pause(FAULT_MS)).then(() => network.heal());
+  const faults: readonly ((nodes: readonly FaultNode[]) => Promise<unknown>)[] = [
+    (nodes) => forAWhile(cluster.part(nodes.slice(0, 2))),
+    ([node]) => cluster.restart(node!, "SIGKILL", FAULT_MS),
+    (nodes) => forAWhile(cluster.part(nodes.slice(0, 1))),
+    async ([node]) => {
+      node!.signal("SIGSTOP");
+      await pause(FAULT_MS);
+      node!.signal("SIGCONT");
+    },
+    // One node sees both sides.
+    (nodes) => forAWhile(network.cut(between(hostsOf(nodes.slice(0, 2)), hostsOf(nodes.slice(3))), "drop")),
+    ([node]) => cluster.restart(node!, "SIGTERM"),
+    (nodes) =>
+      forAWhile(network.cut([{ from: hostsOf(nodes.slice(0, 2)), to: hostsOf(nodes.slice(2)) }], "drop")),
+    (nodes) => forAWhile(cluster.part(nodes.slice(0, 2), "reject")),
+  ];
+
+  const anyNode = (): Redis => clients[randomInt(clients.length)]!;
+  const about = (ms: number): Promise<void> => pause(randomInt(2 * ms));
+
+  function repeat(count: number, step: (number: number) => Promise<unknown>): Promise<void>[] {
+    return Array.from({ length: count }, async (_, number) => {
+      while (performance.now() < endMs) await step(number);
+    });
+  }
+
+  async function readEverywhere(key: string): Promise<void> {
+    for (const read of await Promise.allSettled(clients.map((client) => client.get(key)))) {
+      if (read.status === "rejected") continue;
+      cache.reads += 1;
+      if (deletedValues.has(read.value ?? "")) cache.shownAfterDelete += 1;
+    }
+  }
+
+  /** A SET that has failed may take effect after the DEL. So only values with two answers count. */
+  async function fillAndDelete(number: number): Promise<void> {
+    const [key, value] = [`cached-${number}`, randomUUID()];
+    const stored = await anyNode()
+      .set(key, value, "EX", 3_600)
+      .catch(() => undefined);
+    await about(3_000);
+    const removed = await anyNode()
+      .del(key)
+      .catch(() => undefined);
+    if (stored !== undefined && removed !== undefined) cache.deleted = deletedValues.add(value).size;
+    await readEverywhere(key);
+  }
+
+  before(async () => {
+    await cluster.start();
+    [shops, clients] = await Promise.all([openShops(cluster), cluster.connectToEach()]);
+    endMs = performance.now() + SECONDS * 1_000;
+    let done = 0;
+    await Promise.all([
+      ...repeat(200, (user) =>
+        about(5_000).then(() => shops[user % shops.length]!.shoppers.shop(() => about(8_000))),
+      ),
+      ...repeat(10, fillAndDelete),
+      // All clients ask at the same moment.
+      ...repeat(20, () => pause(1_000 - (performance.now() % 1_000)).then(() => locks.takeTurn(anyNode()))),
+      ...repeat(1, async () => {
+        await pause(FAULT_MS);
+        const left = [...cluster.nodes];
+        await faults[done++ % faults.length]!(
+          cluster.nodes.flatMap(() => left.splice(randomInt(left.length), 1)),
+        );
+      }),
+    ]);
+    report("faults", done);
+  });
+  after(() => cluster.remove());
+
+  it("200 users lose no session, and no logout is undone", () => expectSessionsRight(cluster, shops));
+
+  it("no node shows a value of a cache after it was deleted", async () => {
+    for (let number = 0; number < 10; number++) await readEverywhere(`cached-${number}`);
+    report("cache", cache);
+    expect(cache.deleted).to.be.above(SECONDS / 2);
+    expect(cache.shownAfterDelete).to.equal(0);
+  });
+
+  it("20 clients take turns with a lock, and never two hold it", () => {
+    report("lock", locks.counts);
+    expect(locks.counts.held).to.be.above(SECONDS / 4);
+    expect(locks.counts.twoAtOnce).to.equal(0);
+  });
+});

@@ -1,0 +1,13 @@
+#!/bin/sh
+# Installs the Redis clients of Python, Go and Java below .local/redis-clients. A second run finds them there.
+# `./install.sh redis-clients` installs the languages first, and then runs this.
+set -eu
+cd "$(dirname "$0")"
+home=$(cd ../.. && pwd)/.local/redis-clients
+mkdir -p "$home"
+python3 -m venv "$home/python"
+"$home/python/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement requirements.txt
+(cd libraries/go-redis && CGO_ENABLED=0 go build -buildvcs=false -o "$home/go-redis" .)
+mvn --batch-mode --quiet --file libraries/pom.xml \
+  org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies "-DoutputDirectory=$home/jars"
+javac -cp "$home/jars/*" -d "$home/classes" libraries/JedisCases.java

@@ -1,0 +1,20 @@
+/** Sends each line as a command, and prints a line for its answer. Tabs part the words. */
+import { text } from "node:stream/consumers";
+import { Redis } from "ioredis";
+import { createClient } from "redis";
+
+const url = process.env["REDIS_URL"]!;
+const client = process.argv[2] === "ioredis" ? new Redis(url) : await createClient({ url }).connect();
+for (const line of (await text(process.stdin)).split("\n").slice(0, -1)) {
+  const [command = "", ...args] = line.split("\t");
+  const answer: Promise<unknown> =
+    client instanceof Redis ? client.call(command, ...args) : client.sendCommand([command, ...args]);
+  console.log(
+    await answer.then(
+      (said) => JSON.stringify(said),
+      (error: Error) => `error ${error.message}`,
+    ),
+  );
+}
+if (client instanceof Redis) client.disconnect();
+else client.destroy();

@@ -1,0 +1,44 @@
+import { setTimeout as pause } from "node:timers/promises";
+import { expect } from "chai";
+import { BalancedCluster } from "./rig/balanced-cluster.ts";
+import { expectSessionsRight, openShops } from "./rig/open-shops.ts";
+import { report, sized } from "./rig/run-size.ts";
+
+const LOGINS = sized(400, 10_000);
+const USERS_OF_SHOP = 10;
+const THINK_MS = sized(1_500, 500);
+
+describe("redis: logins and logouts on three nodes", () => {
+  const cluster = new BalancedCluster(3);
+  before(() => cluster.start());
+  after(() => cluster.remove());
+
+  it(`${LOGINS} outlast a kill, a restart and a netsplit, and a second try cures each failure`, async () => {
+    const shops = await openShops(cluster);
+    const run = { isOver: false, rounds: 0 };
+    const users = shops.flatMap(({ shoppers }) =>
+      Array.from({ length: USERS_OF_SHOP }, async () => {
+        for (let i = 0; i < LOGINS / shops.length / USERS_OF_SHOP; i++)
+          await shoppers.shop(() => pause(Math.random() * 2 * THINK_MS));
+      }),
+    );
+    const disturb = async (): Promise<void> => {
+      for (; !run.isOver; run.rounds++) {
+        const [first, second, third] = [0, 1, 2].map((i) => cluster.nodes[(run.rounds + i) % 3]!);
+        await pause(3_000);
+        await cluster.restart(first!, "SIGKILL", 5_000);
+        await pause(3_000);
+        await cluster.restart(second!, "SIGTERM");
+        await pause(3_000);
+        await cluster.part([third!]);
+        await pause(15_000);
+        await cluster.faults.network.heal();
+        await pause(sized(15_000, 30_000));
+      }
+    };
+    await Promise.all([Promise.all(users).finally(() => (run.isOver = true)), disturb()]);
+    report("rounds of faults", run.rounds);
+    await expectSessionsRight(cluster, shops);
+    for (const { framework, shoppers } of shops) expect(shoppers.counts.failedAgain, framework).to.equal(0);
+  });
+});

@@ -1,0 +1,40 @@
+/** Applications that are set up by the examples of the how-to page, word for word. */
+import { type Command, exampleOf, PYTHON } from "./programs.ts";
+
+const FOLDER = "test/redis/applications";
+
+function python(file: string, heading: string): Command {
+  return { words: [PYTHON, `${FOLDER}/${file}`], env: { EXAMPLE: exampleOf("Python") + exampleOf(heading) } };
+}
+
+function node(heading: string, rest: string): Command {
+  return { words: [process.execPath, "--input-type=module", "--eval", exampleOf(heading) + rest] };
+}
+
+/** Servers with the pages /login/USER, /name, /visit and /logout. */
+export const SHOPS = {
+  Express: node("Express", `import { serveShop } from "./dist/${FOLDER}/express-shop.js"; serveShop(app);`),
+  Django: python("django_shop.py", "Django"),
+  "django-redis": python("django_shop.py", "django-redis"),
+  Flask: python("flask_shop.py", "Flask"),
+};
+
+const laravelSettings = exampleOf("Laravel").trim().split("\n");
+
+/** Programs that take the argument `use` or `clear`. */
+export const CACHES = {
+  Django: SHOPS.Django,
+  Rails: {
+    words: ["ruby", `${FOLDER}/rails_shop.rb`],
+    env: { EXAMPLE: exampleOf("Rails"), RAILS_ENV: "production" },
+  },
+  Laravel: { words: ["env", ...laravelSettings, "php", `${FOLDER}/laravel_shop.php`] },
+} satisfies Record<string, Command>;
+
+export const CACHE_MANAGER = node(
+  "Nest, cache-manager and Keyv",
+  `await cache.mset([{ key: "tea", value: "green" }, { key: "jam", value: "red" }]);
+   await cache.del("jam");
+   console.log(await cache.get("tea"), (await cache.get("jam")) ?? "gone");
+   await cache.disconnect();`,
+);

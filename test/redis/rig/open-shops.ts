@@ -1,0 +1,42 @@
+import { expect } from "chai";
+import { convergedAfter } from "../../faults/rig/convergence.ts";
+import type { BalancedCluster } from "./balanced-cluster.ts";
+import { SHOPS } from "./frameworks.ts";
+import { report } from "./run-size.ts";
+import { Shoppers } from "./shoppers.ts";
+
+export interface OpenShop {
+  readonly framework: string;
+  readonly shoppers: Shoppers;
+  /** The session of a user who never logs out. */
+  readonly staying: string;
+}
+
+export function openShops(cluster: BalancedCluster): Promise<OpenShop[]> {
+  return Promise.all(
+    Object.entries(SHOPS).map(async ([framework, command]) => {
+      const shoppers = new Shoppers(await cluster.serve(command));
+      return { framework, shoppers, staying: await shoppers.stay() };
+    }),
+  );
+}
+
+/** Waits until all copies are equal, and asks each node for each session. */
+export async function expectSessionsRight(
+  cluster: BalancedCluster,
+  shops: readonly OpenShop[],
+): Promise<void> {
+  await convergedAfter(cluster.faults, 120_000);
+  const nodes = await cluster.connectToEach();
+  for (const { framework, shoppers, staying } of shops) {
+    for (const node of nodes) {
+      expect(await node.exists(staying), staying).to.equal(1);
+      await shoppers.lookForOldSessions(node);
+    }
+    report(framework, shoppers.counts);
+  }
+  for (const { framework, shoppers } of shops) {
+    expect(shoppers.counts, framework).to.include({ sessionsLost: 0, logoutsUndone: 0 });
+    expect(shoppers.counts.logins, framework).to.be.above(0);
+  }
+}

@@ -1,0 +1,37 @@
+/** A node loads this before its own code. It then has the bug that the file PLANTED_BUG names, if any. */
+import { readFileSync } from "node:fs";
+import { Keys } from "../../../node/redis/keys.ts";
+import { lifeOf } from "../../../node/redis/life.ts";
+import { EXPIRY_COMMANDS } from "../../../node/redis/expiry-commands.ts";
+import { RedisError } from "../../../node/redis/reply.ts";
+
+export type PlantedBug = "stand-ins count" | "EXPIRE is a plain put" | "ERR for trouble";
+
+const isPlanted = (bug: PlantedBug): boolean => readFileSync(process.env["PLANTED_BUG"]!, "utf8") === bug;
+
+function withStandIns(keys: Keys): Keys {
+  if (!isPlanted("stand-ins count")) return keys;
+  return Object.assign(keys, { node: { ...keys.node, ownersNeeded: () => ({ pr: 0, pw: 0 }) } });
+}
+
+const { read, write } = Keys.prototype;
+Keys.prototype.write = function (...args) {
+  return write.apply(withStandIns(this), args);
+};
+Keys.prototype.read = function (key) {
+  return read.call(withStandIns(this), key).catch((error: Error) => {
+    throw isPlanted("ERR for trouble") ? new RedisError("ERR", error.message) : error;
+  });
+};
+
+const expire = EXPIRY_COMMANDS["EXPIRE"]!;
+const { run } = expire;
+Object.assign(expire, {
+  run: async (keys: Keys, args: readonly Buffer[]) => {
+    if (!isPlanted("EXPIRE is a plain put")) return run(keys, args);
+    const { value } = await keys.read(args[0]!);
+    if (value === undefined) return 0;
+    await keys.write(args[0]!, value.value, { life: lifeOf(Number(args[1]) * 1_000) });
+    return 1;
+  },
+});
