@@ -186,7 +186,7 @@ async function openMember(
   const timers = new LifeTimers();
   const secret = await openSecret(config.clusterSecretFile, { timers, log });
   const certificates = await openCertificates(config, { timers, log });
-  const registry = createRegistry(logLinesDropped);
+  const [registry, unserved] = [createRegistry(logLinesDropped), new UnservedAsks()];
   const observer = new TelemetryObserver(registry, log);
   const hash = new KeyedHash(secret);
   const settings = await settingsOf(config);
@@ -233,7 +233,6 @@ async function openMember(
   });
   const parts = { self, settings, secret, hash, storage, timers, transport, node };
   const history = new History({ registry, timers, clock: wallClock }).start();
-  const unserved = new UnservedAsks();
   const status = nodeStatus(parts, { isDraining, unserved, history: () => history.read() });
   const answerQuestion = answersOf(status, () => void node.antiEntropy.compareNow(COMPARE_MS));
   node.start();

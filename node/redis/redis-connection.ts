@@ -19,7 +19,7 @@ import {
 import { JoinedWrites } from "./joined-writes.ts";
 import { KeyOrder } from "./key-order.ts";
 import { Keys, type NodeBehind } from "./keys.ts";
-import { mayMoveAgain, movingMessage } from "./moving.ts";
+import { LEAVE_MS, mayMoveAgain, movingMessage } from "./moving.ts";
 import { encodePush, encodeReply, RedisError, type Reply } from "./reply.ts";
 import { BEFORE_SIGN_IN, checkTalk, isSmallTalk, Session, type SessionParts } from "./session.ts";
 import { type Asked, Transaction } from "./transaction.ts";
@@ -52,9 +52,6 @@ const UNTAKEN_BYTES_MAX = 1024 * 1024;
 const UNCOUNTED_BYTES_MAX = 16 * 1024;
 /** While there is no room for the rest of a command, the connection is not read. */
 const ROOM_AGAIN_MS = 20;
-
-/** The time that a client is given to leave a node that is cut off. */
-const LEAVE_MS = 5_000;
 
 /** All others wait for EXEC. */
 const ENDS_TRANSACTION: ReadonlySet<string> = new Set(["QUIT", "RESET"]);
@@ -300,14 +297,14 @@ export class RedisConnection {
     const answer: Answer = { parts: undefined, release };
     this.#answers.push(answer);
     const say = (said: Reply): void => {
-        const outcome = said instanceof RedisError ? said.code.toLowerCase() : "ok";
-        this.#parts.observer.answered(labelOf(name), outcome, performance.now() - startMs, groupOf(name));
-        if (outcome === "unsupported" && UNSERVED.has(name))
-          this.#parts.observer.askedInVain(name, this.session.description);
-        answer.parts = encodeReply(said, version);
-        if (outcome === "loading") this.#leaveIfCutOff();
-        this.#send();
-      };
+      const outcome = said instanceof RedisError ? said.code.toLowerCase() : "ok";
+      this.#parts.observer.answered(labelOf(name), outcome, performance.now() - startMs, groupOf(name));
+      if (outcome === "unsupported" && UNSERVED.has(name))
+        this.#parts.observer.askedInVain(name, this.session.description);
+      answer.parts = encodeReply(said, version);
+      if (outcome === "loading") this.#leaveIfCutOff();
+      this.#send();
+    };
     void reply.then(say, (error: unknown) => say(this.#errorOf(error, name)));
   }
 

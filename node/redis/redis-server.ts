@@ -2,7 +2,7 @@ import { once } from "node:events";
 import net, { type AddressInfo, type Server, type Socket } from "node:net";
 import { BACKLOG, Listener } from "../listener/listener.ts";
 import { acceptTls, type Certificate, showing } from "../listener/tls-socket.ts";
-import { isTimeToMove, movingMessage, type Stop } from "./moving.ts";
+import { isTimeToMove, LEAVE_MS, movingMessage, sendAwayIfSilent, type Stop } from "./moving.ts";
 import { type ConnectionParts, RedisConnection } from "./redis-connection.ts";
 
 export interface RedisServerOptions extends ConnectionParts {
@@ -109,6 +109,13 @@ export class RedisServer {
     socket.once("close", () => this.#open.delete(socket));
     socket.once("data", (piece: Buffer) => this.#begin(socket, piece));
     socket.once("end", () => socket.end());
+    if (this.#port.isPlainAllowed) this.#awaitFirstWord(socket);
+  }
+
+  #awaitFirstWord(stream: Socket): void {
+    const { address, nowMs } = this.#options;
+    if (address !== undefined)
+      sendAwayIfSilent(stream, () => movingMessage(Math.floor(nowMs()), LEAVE_MS, address));
   }
 
   #begin(socket: Socket, piece: Buffer): void {
@@ -119,6 +126,7 @@ export class RedisServer {
     if (piece[0] === TLS_RECORD && certificate !== undefined) {
       const secure = acceptTls(socket, showing(certificate));
       secure.on("error", () => secure.destroy());
+      secure.once("secure", () => this.#awaitFirstWord(secure));
       this.#serve(socket, secure);
     } else if (piece[0] === COMMAND && isPlainAllowed) {
       this.#serve(socket, socket);

@@ -42,6 +42,10 @@ export class RedisRig {
     });
   }
 
+  get port(): number {
+    return this.#port;
+  }
+
   get heldBytes(): number {
     return this.http.server.load().heldBytes;
   }
