@@ -14,7 +14,7 @@ const PAGES = {
   "docs/tutorials/cart-in-nodejs.md": /^\["bread","honey","jam","milk","tea"\]$/,
   "docs/tutorials/cart-in-python.md": /^\["bread","honey","jam","milk","tea"\]$/,
   "docs/how-to/backups.md": /^\["book"\]$/,
-  "docs/how-to/data-in-and-out.md": /^errors: none$|^This computer was the limit/,
+  "docs/how-to/data-in-and-out.md": /^The load itself took \d+ %/,
   "docs/how-to/redis-clients.md": /^DYNAMOKV_PASSWORD=\S+$/,
   "docs/how-to/sessions.md": /^404$/,
   "docs/how-to/users.md": /^Clients without a password may do nothing\.$/,

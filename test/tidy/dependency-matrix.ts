@@ -156,7 +156,7 @@ export const MATRIX: Readonly<Record<string, Zone>> = {
     packages: ["node:url"],
     loads: "node/main.js or operator/main.js, to become that process",
   },
-  bench: { may: ["node/contract", "client"], packages: ["node:*"] },
+  bench: { may: ["node/contract", "client"], packages: ["node:*", "playwright-core"] },
   // The operator. `kube/` and `controller/` act. The folders that observe, plan and report are pure.
   "operator/main.ts": {
     // The operator logs, and outlives the reader of its log, with the same code as a node.

@@ -1,3 +1,4 @@
+import { availableParallelism } from "node:os";
 import { InvalidArgumentError, Option, type Command } from "commander";
 import type { Latencies } from "../../bench/latencies.ts";
 import { type LoadOrder, type LoadResult, runLoad } from "../../bench/client-load.ts";
@@ -45,9 +46,8 @@ Examples:
       const client = openClient(options);
       try {
         const result = await runLoad(client, options);
-        io.out(options.output === "json" ? `${JSON.stringify(jsonOf(result))}\n` : textOf(result));
-        if (elsewhere.length === 0)
-          io.err("The load took its part of this computer. So the cluster had less of it.\n");
+        const text = textOf(result) + (elsewhere.length === 0 ? sharingText(result) : "");
+        io.out(options.output === "json" ? `${JSON.stringify(jsonOf(result))}\n` : text);
         exit(result.errors.size === 0 ? EXIT.ok : EXIT.failed);
       } finally {
         client.close();
@@ -77,6 +77,12 @@ function jsonOf({ gets, puts, errors, seconds, ownCores }: LoadResult): unknown 
   });
   const limitedByThisComputer = ownCores > OWN_CORES_MAX;
   return { gets: of(gets), puts: of(puts), errors: Object.fromEntries(errors), limitedByThisComputer };
+}
+
+/** Why a lighter generator, such as that of `make bench`, gets more from nodes on this computer. */
+function sharingText({ ownCores }: LoadResult): string {
+  const share = Math.round((100 * ownCores) / availableParallelism());
+  return `The load itself took ${share} % of this computer's cores. Nodes on this computer can do more without it.\n`;
 }
 
 function textOf({ gets, puts, errors, seconds, ownCores }: LoadResult): string {
