@@ -20,7 +20,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any, Literal, TypeAlias, overload
 
 from ._binding import find_binding
@@ -83,8 +83,8 @@ class Operation:
     context: str | None = None
     """Of the entry that is replaced or deleted. Without it, a put replaces nothing."""
     content_type: str | None = None
-    ttl: int | None = None
-    max_age: int | None = None
+    ttl: int | timedelta | None = None
+    max_age: int | timedelta | None = None
 
 
 class DynamoClient:
@@ -99,7 +99,7 @@ class DynamoClient:
 
     Options of the methods: `r` replicas must answer a read. `w` replicas must have a write on stable storage.
     `pr` and `pw` of them must be owners of the key. A value is shown for `ttl` seconds, or for ever. Renewals go
-    as far as `max_age` seconds from the put, by default `ttl`. Both are whole numbers.
+    as far as `max_age` seconds from the put, by default `ttl`. Both are whole numbers, or a `timedelta`.
     """
 
     def __init__(self, endpoints: str | Iterable[str], *, timeout: float = 5, retries: int = 4,
@@ -136,7 +136,7 @@ class DynamoClient:
             raise DynamoError(f"not the answer of a DynamoKV node: {error!r}", "bad_answer") from error
 
     def put(self, entry: Entry, value: Value, *, content_type: str | None = None,
-            ttl: int | None = None, max_age: int | None = None,
+            ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
             w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry:
         """Replaces what `entry` has seen. Values that were written since stay beside the new one.
 
@@ -144,26 +144,27 @@ class DynamoClient:
         """
         new = _encoded(value, content_type)
         headers = {"X-Dynamo-Context": entry.context, "Content-Type": new.content_type}
-        query = {"w": w, "pw": pw, "ttl_s": ttl, "max_age_s": max_age}
+        query = {"w": w, "pw": pw, "ttl_s": _seconds(ttl), "max_age_s": _seconds(max_age)}
         answer = self._call("PUT", path_of(entry.bucket, entry.key), query, headers, new.value, timeout)
         written = replace(new, expires=_time(answer.headers.get("X-Dynamo-Expires")))
         return Entry(entry.bucket, entry.key, (written,), answer.headers.get("X-Dynamo-Context", _NOTHING_SEEN))
 
     def put_blind(self, bucket: Name, key: Name, value: Value, *, content_type: str | None = None,
-                  ttl: int | None = None, max_age: int | None = None,
+                  ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
                   w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry:
         """A put that replaces nothing: the value stands beside any other. For keys that are surely new."""
         unseen = Entry(bucket, key, (), _NOTHING_SEEN)
         return self.put(unseen, value, content_type=content_type, ttl=ttl, max_age=max_age, w=w, pw=pw,
                         timeout=timeout)
 
-    def renew(self, bucket: Name, key: Name, *, ttl: int | None = None, r: int | None = None, pr: int | None = None,
+    def renew(self, bucket: Name, key: Name, *, ttl: int | timedelta | None = None,
+              r: int | None = None, pr: int | None = None,
               w: int | None = None, pw: int | None = None, timeout: float | None = None) -> datetime | None:
         """Lets what is shown live at least `ttl` seconds from now on, as far as its `max_age` allows.
 
         Without `ttl`, it takes the one of the bucket's settings. Returns when the value expires now. Raises `key_not_found` if it has expired or was deleted.
         """
-        query = {"r": r, "pr": pr, "w": w, "pw": pw, "ttl_s": ttl}
+        query = {"r": r, "pr": pr, "w": w, "pw": pw, "ttl_s": _seconds(ttl)}
         answer = self._call("PATCH", path_of(bucket, key), query, {}, None, timeout)
         return _time(answer.headers.get("X-Dynamo-Expires"))
 
@@ -183,7 +184,7 @@ class DynamoClient:
         return Entry(bucket, key, (), answer.headers.get("X-Dynamo-Context", _NOTHING_SEEN))
 
     def update(self, bucket: Name, key: Name, merge: Callable[[Sequence[Sibling]], Value | None], *,
-               content_type: str | None = None, ttl: int | None = None, max_age: int | None = None,
+               content_type: str | None = None, ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
                r: int | None = None, w: int | None = None, timeout: float | None = None) -> Entry:
         """Reads a key, lets `merge` make one value of all siblings, and writes it.
 
@@ -282,6 +283,8 @@ class DynamoClient:
                 wait = self._wait(error, tried)
                 if wait is None or time.monotonic() + wait >= ends:
                     if error.code != "unreachable" or said is None:
+                        if len(set(tried)) > 1:
+                            error.message += f" (after {len(tried)} attempts at {len(set(tried))} nodes)"
                         raise
                     # What a node said tells more than that another one is down.
                     said.maybe_applied, said.context = maybe_applied, context
@@ -358,8 +361,8 @@ def _shown(operation: Operation) -> dict[str, Any]:
         "value": new and base64.b64encode(new.value).decode(),
         "contentType": new and new.content_type,
         "context": operation.context,
-        "ttlSeconds": operation.ttl,
-        "maxAgeSeconds": operation.max_age,
+        "ttlSeconds": _seconds(operation.ttl),
+        "maxAgeSeconds": _seconds(operation.max_age),
     }
     return {name: field for name, field in fields.items() if field is not None}
 
@@ -383,6 +386,11 @@ def _result(operation: Operation, result: Mapping[str, Any]) -> Entry | datetime
 def _sibling(shown: Mapping[str, str]) -> Sibling:
     value = base64.b64decode(shown["value"])
     return Sibling(value, shown["contentType"], _time(shown["modified"]), _time(shown.get("expires")))
+
+
+def _seconds(span: int | timedelta | None) -> int | None:
+    """A `timedelta` is at least one second, because 0 would mean for ever."""
+    return max(1, round(span.total_seconds())) if isinstance(span, timedelta) else span
 
 
 def _time(text: str | None) -> datetime | None:

@@ -8,7 +8,7 @@ import json
 import sys
 import traceback
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 
 sys.path.insert(0, sys.argv[1])
 
@@ -57,7 +57,7 @@ def take(step, client, bucket, target):
     if step["do"] == "deleteKey":
         return client.delete(bucket, key)
     if step["do"] == "renew":
-        assert client.renew(bucket, key, ttl=step["ttl"]) > datetime.now(timezone.utc)
+        assert client.renew(bucket, key, ttl=timedelta(seconds=step["ttl"])) > datetime.now(timezone.utc)
         return client.get(bucket, key)
     if step["do"] == "keys":
         found = client.keys(bucket, prefix=key)
