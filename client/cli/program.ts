@@ -51,6 +51,8 @@ async function addCommands(program: Command, args: readonly string[], ...rest: R
     program.commandsGroup(heading);
     (await load())(program, ...rest);
   }
+  for (const command of program.commands)
+    command.showHelpAfterError(`Usage: dynamokv ${command.name()} ${command.usage()} (see --help)`);
   // Beside the last of them.
   program.helpCommand(true);
 }

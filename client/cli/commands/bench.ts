@@ -69,6 +69,10 @@ function isHere(endpoint: string): boolean {
 /** From here on, this process limits what it measures. */
 const OWN_CORES_MAX = 0.9;
 
+const WARMING = "Nodes are slower in their first seconds under load. If they were idle, run this again.\n";
+const COSTLY_PUTS =
+  "These puts cost more than those of `make bench`: they expire, and each key is written through all nodes.\n";
+
 function jsonOf({ gets, puts, errors, seconds, ownCores }: LoadResult): unknown {
   const of = (calls: Latencies): unknown => ({
     perSecond: calls.count / seconds,
@@ -99,5 +103,5 @@ function textOf({ gets, puts, errors, seconds, ownCores }: LoadResult): string {
     ownCores > OWN_CORES_MAX
       ? "This computer was the limit: the cluster can do more than it could ask for.\n"
       : "";
-  return `${table}errors: ${failed === "" ? "none" : failed}\n${limit}`;
+  return `${table}errors: ${failed === "" ? "none" : failed}\n${limit}${WARMING}${puts.count > 0 ? COSTLY_PUTS : ""}`;
 }

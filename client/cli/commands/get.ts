@@ -134,7 +134,9 @@ function conflictText({ bucket, key, siblings }: Entry): string {
 function preview(sibling: Sibling): string {
   const shown = Buffer.from(sibling.bytes.subarray(0, PREVIEW_BYTES)).toString("utf8");
   const more = sibling.bytes.length > PREVIEW_BYTES ? "…" : "";
-  return `${JSON.stringify(shown)}${more}  (${sibling.bytes.length} bytes, ${sibling.contentType})`;
+  // Quotes would make JSON hard to read. But what cannot be seen needs them.
+  const readable = /^[[{]\P{C}*$/u.test(shown) ? shown : JSON.stringify(shown);
+  return `${readable}${more}  (${sibling.bytes.length} bytes, ${sibling.contentType})`;
 }
 
 function shellWord(text: string): string {

@@ -159,7 +159,7 @@ export class KvHandler {
         this.#delete(exchange, target, query);
         break;
       default: {
-        const message = `${exchange.method} is not a method of /v1/kv/{bucket}/{key}`;
+        const message = `${exchange.method} is not a method of /v1/kv/{bucket}/{key}; PUT stores a value`;
         answerBadRequest(exchange, new BadRequest(405, "method_not_allowed", message));
       }
     }

@@ -53,7 +53,7 @@ export function refuseBody(request: Request, response: Response, next: NextFunct
 /** Comes after the last route. It answers what no route took, and what a route threw. */
 export function addFallbacks(app: Express, onFailure: (error: unknown, requestId: string) => void): void {
   app.use((request: Request, response: Response) => {
-    const message = `nothing is served at ${request.method} ${request.path.slice(0, 200)} on this port`;
+    const message = `nothing is served at ${request.method} ${request.path.slice(0, 200)} on this port; GET /openapi.json lists what is`;
     sendError(response, { status: 404, code: "not_found", message });
   });
   app.use((error: unknown, _request: Request, response: Response, _next: NextFunction) => {
