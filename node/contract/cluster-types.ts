@@ -27,6 +27,24 @@ export const ClusterRing = Type.Object(
 );
 export type ClusterRing = Shape<typeof ClusterRing>;
 
+export const NodeTrends = Type.Object(
+  {
+    refusedShare: Type.Number({
+      description: "Part of the last minute's requests that it refused for load. 0 after a mere burst.",
+    }),
+    fullInMs: Type.Union([Type.Number(), Type.Null()], {
+      description: "When its disk is full, if it fills as in the last hour. Null if it does not.",
+    }),
+    siblings: Type.Number({ description: "The greatest p99 of values in a get, in the last minute." }),
+    clockOffsetSeconds: Type.Number({ description: "How far it is ahead of the median of the members." }),
+    certificateDays: Type.Union([Type.Number(), Type.Null()], {
+      description: "Days until its certificate for clients ends. Null without one.",
+    }),
+  },
+  { title: "NodeTrends" },
+);
+export type NodeTrends = Shape<typeof NodeTrends>;
+
 /** What a node says of itself to the one that was asked. It is made from memory, and has at most 4 KiB. */
 export const NodeReport = Type.Object(
   {
@@ -48,6 +66,7 @@ export const NodeReport = Type.Object(
     }),
     accessProblem: Type.String({ description: "Why it lets no client in. Empty if it does." }),
     uptimeSeconds: Type.Number(),
+    trends: Type.Optional(NodeTrends),
   },
   { title: "NodeReport" },
 );

@@ -25,7 +25,10 @@ export function verdictOf(picture: ClusterPicture): ClusterVerdict {
   const [worst] = findings;
   if (worst === undefined || worst.level === "ok")
     return { level: "ok", headline: "Every key is served by all of its owners.", findings };
-  if (worst.level === "down") return { level: "down", headline: worst.text, findings };
+  // Who hears only of reads believes that writes go on.
+  const alsoWrites = findings.slice(1).some(({ code }) => code === "writes_refused");
+  if (worst.level === "down")
+    return { level: "down", headline: worst.text + (alsoWrites ? " Nothing can be written." : ""), findings };
   return { level: "degraded", headline: `Every key is served. ${worst.text}`, findings };
 }
 
@@ -34,6 +37,9 @@ const LEVELS: readonly VerdictLevel[] = ["down", "degraded", "ok"];
 const NAMED_MAX = 3;
 /** What is normal in the first moments of a node is no finding. */
 const STARTING_SECONDS = 30;
+/** Both as in the alerts of the same names. */
+const REFUSED_SHARE_MAX = 0.01;
+const FULL_IN_MS_MIN = 86_400_000;
 
 type Found = Omit<Finding, "level">;
 type Rule = (picture: ClusterPicture) => Found[];
@@ -219,6 +225,28 @@ const copiesDiffer: Rule = ({ nodes }) => {
   ];
 };
 
+const overloaded: Rule = ({ nodes }) =>
+  nodes
+    .filter(({ report }) => (report?.trends?.refusedShare ?? 0) > REFUSED_SHARE_MAX)
+    .map(({ name, report }) => ({
+      code: "overloaded",
+      nodes: [name],
+      text: `${name} refused ${Math.round(100 * report!.trends!.refusedShare)} % of the requests of the last minute.`,
+      next: "Add nodes, or give them more CPU. Check whether one client sends far more than the others.",
+    }));
+
+const diskFills: Rule = ({ nodes }) =>
+  nodes
+    .filter(
+      ({ state, report }) => state !== "read_only" && (report?.trends?.fullInMs ?? Infinity) < FULL_IN_MS_MIN,
+    )
+    .map(({ name, report }) => ({
+      code: "disk_fills",
+      nodes: [name],
+      text: `The disk of ${name} is full in ${shownDuration(report!.trends!.fullInMs!)}, if it fills as in the last hour.`,
+      next: "Enlarge the volume, or add nodes.",
+    }));
+
 const writesWait: Rule = ({ nodes }) =>
   nodes
     .filter(({ writesWaiting }) => writesWaiting > 0)
@@ -242,13 +270,14 @@ const ringChanges: Rule = ({ change, nodes }) => {
   const names = new Map(nodes.map(({ id, name }) => [id, name]));
   const [movers, verb] = change.joining.length > 0 ? [change.joining, "join"] : [change.leaving, "leave"];
   const moving = movers.map((id) => names.get(id) ?? id);
+  const orBack = change.phase === "transfer" ? ", or take it back with `dynamokv ring cancel`" : "";
   const waits = change.waitsFor === "" ? "" : ` It waits: ${change.waitsFor}.`;
   return [
     {
       code: "ring_changes",
       nodes: moving,
       text: `${listed(moving)} ${moving.length === 1 ? `${verb}s` : verb}: ${change.moved} of ${change.total} copies are there.${waits}`,
-      next: "",
+      next: nodes.some(isAway) ? `Start the nodes that it waits for${orBack}.` : "",
     },
   ];
 };
@@ -266,6 +295,8 @@ const RULES: readonly Rule[] = [
   clientsRefused,
   fewCopies,
   copiesDiffer,
+  overloaded,
+  diskFills,
   writesWait,
   nodeStarting,
   ringChanges,

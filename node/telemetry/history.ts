@@ -9,6 +9,8 @@ import { type Buckets, quantile, risen } from "./quantile.ts";
  */
 const STEP_MS = 10_000;
 const STEPS_MAX = 360;
+const STEPS_OF_MINUTE = 6;
+const DAY_MS = 86_400_000;
 
 export interface HistoryParts {
   readonly registry: Registry;
@@ -21,7 +23,8 @@ type Step = { readonly [Series in keyof AdminHistory]: AdminHistory[Series][numb
 export class History {
   readonly #parts: HistoryParts;
   readonly #steps: Step[] = [];
-  #last: Reading | undefined;
+  /** Of the last minute, the oldest first. */
+  readonly #readings: Reading[] = [];
 
   constructor(parts: HistoryParts) {
     this.#parts = parts;
@@ -38,9 +41,9 @@ export class History {
 
   async step(): Promise<void> {
     const now = await this.#read();
-    if (this.#last !== undefined) this.#steps.push(stepOf(this.#last, now, this.#parts.clock.wallMs()));
+    if (this.#readings.length > 0) this.#steps.push(stepOf(this.#readings, now, this.#parts.clock.wallMs()));
     if (this.#steps.length > STEPS_MAX) this.#steps.shift();
-    this.#last = now;
+    if (this.#readings.push(now) > STEPS_OF_MINUTE) this.#readings.shift();
   }
 
   read(): AdminHistory {
@@ -56,12 +59,14 @@ export class History {
       commitP99Ms: list("commitP99Ms"),
       siblingsP99: list("siblingsP99"),
       waiting: list("waiting"),
+      clockOffsetSeconds: list("clockOffsetSeconds"),
+      certificateDays: list("certificateDays"),
       freeBytes: list("freeBytes"),
     };
   }
 
   async #read(): Promise<Reading> {
-    const [answers, shed, requests, commits, siblings, hints, free] = await Promise.all(
+    const [answers, shed, requests, commits, siblings, hints, free, offset, certificate] = await Promise.all(
       [
         "dynamokv_http_requests_total",
         "dynamokv_http_requests_shed_total",
@@ -70,6 +75,8 @@ export class History {
         "dynamokv_coordinator_get_siblings",
         "dynamokv_handoff_hints_pending",
         "dynamokv_storage_free_bytes",
+        "dynamokv_clock_offset_seconds",
+        "dynamokv_certificate_end_seconds",
       ].map((name) => this.#valuesOf(name)),
     );
     return {
@@ -82,6 +89,8 @@ export class History {
       siblings: bucketsOf(siblings!),
       waiting: sum(hints!),
       freeBytes: sum(free!),
+      clockOffsetSeconds: sum(offset!),
+      certificateEndMs: 1_000 * sum(certificate!),
     };
   }
 
@@ -96,7 +105,7 @@ interface Value {
   readonly value: number;
 }
 
-/** Totals since the process started, except the last two. */
+/** Totals since the process started, except the last four. */
 interface Reading {
   readonly atMs: number;
   readonly answers: number;
@@ -107,12 +116,17 @@ interface Reading {
   readonly siblings: Buckets;
   readonly waiting: number;
   readonly freeBytes: number;
+  readonly clockOffsetSeconds: number;
+  /** 0 without a certificate. */
+  readonly certificateEndMs: number;
 }
 
-function stepOf(from: Reading, to: Reading, wallMs: number): Step {
+function stepOf(before: readonly Reading[], to: Reading, wallMs: number): Step {
+  const from = before.at(-1)!;
   const perSecond = (total: "answers" | "errors" | "refused"): number =>
     short((to[total] - from[total]) / ((to.atMs - from.atMs) / 1_000))!;
-  const requests = risen(from.requests, to.requests);
+  // Ten seconds often have too few requests for a p99.
+  const requests = risen(before[0]!.requests, to.requests);
   return {
     atMs: Math.round(wallMs),
     requests: perSecond("answers"),
@@ -124,6 +138,8 @@ function stepOf(from: Reading, to: Reading, wallMs: number): Step {
     siblingsP99: whole(quantile(0.99, risen(from.siblings, to.siblings))),
     waiting: to.waiting,
     freeBytes: to.freeBytes,
+    clockOffsetSeconds: short(to.clockOffsetSeconds),
+    certificateDays: to.certificateEndMs === 0 ? null : short((to.certificateEndMs - wallMs) / DAY_MS),
   };
 }
 

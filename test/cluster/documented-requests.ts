@@ -51,6 +51,7 @@ export async function askAdminPort(port: DocumentedAnswers): Promise<void> {
   const ring = (await get("/admin/v1/ring")) as { epoch: number; generation: number };
   await get("/admin/v1/partitions");
   await get("/admin/v1/ring/changes/current");
+  await get("/v1/scan", "/v1/scan?values=false");
   await get("/v1/kv/{bucket}", "/v1/kv/documented");
   const target = "/v1/kv/documented/c";
   for (const [method, body] of [

@@ -166,6 +166,8 @@ function historyOf(i: number): AdminHistory {
     p99Ms: wave(6, 3),
     commitP99Ms: wave(3, 1.5),
     siblingsP99: steps.map(() => 1),
+    clockOffsetSeconds: steps.map(() => 0),
+    certificateDays: steps.map(() => null),
     waiting: steps.map(() => 0),
     freeBytes: steps.map((step) => (41 - i / 3) * GIB - step * 2 ** 20),
   };

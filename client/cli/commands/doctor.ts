@@ -1,7 +1,7 @@
 import type { Command } from "commander";
 import type { AdminStatus } from "../../../node/contract/admin-types.ts";
 import type { AdminCluster, ClusterNode, Finding } from "../../../node/contract/cluster-types.ts";
-import { isAway, withLevel } from "../../../node/contract/cluster-verdict.ts";
+import { isAway } from "../../../node/contract/cluster-verdict.ts";
 import { shownDuration } from "../../../node/contract/duration-text.ts";
 import { NodeNames, sortedByName } from "../../../node/contract/node-names.ts";
 import type { AdminClient } from "../../admin-client.ts";
@@ -9,9 +9,10 @@ import { askAny } from "../../ask-admins.ts";
 import { DynamoError } from "../../dynamo-error.ts";
 import type { CliIo } from "../cli-io.ts";
 import type { ExitCode } from "../exit-code.ts";
+import { furtherFindings } from "../further-findings.ts";
 import { globalOptions, openAdmins } from "../global-options.ts";
 import { formatTable } from "../table.ts";
-import { clusterSeenBy, EXIT_OF } from "./status.ts";
+import { clusterSeenBy, EXIT_OF, viewsOf } from "./status.ts";
 
 /** `dynamokv doctor` lists all that is wrong with a cluster, each with what to do, and how repair goes on. */
 export function addDoctorCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
@@ -23,8 +24,8 @@ export function addDoctorCommand(program: Command, io: CliIo, exit: (code: ExitC
       const admins = await openAdmins(options);
       try {
         const cluster = await clusterSeenBy(admins);
-        const cutOff = await cutOffNodes(cluster, admins);
-        const findings = [...cluster.verdict.findings, ...furtherFindings(cluster, cutOff)];
+        const [cutOff, views] = await Promise.all([cutOffNodes(cluster, admins), viewsOf(admins)]);
+        const findings = [...cluster.verdict.findings, ...furtherFindings(cluster, cutOff, views)];
         const statuses = await statusesOf(cluster, admins);
         io.out(
           options.output === "json"
@@ -36,45 +37,6 @@ export function addDoctorCommand(program: Command, io: CliIo, exit: (code: ExitC
         for (const admin of admins) admin.close();
       }
     });
-}
-
-/** What hurts nobody now, but surprises people later. */
-function furtherFindings(
-  { askedNode, ring, nodes }: AdminCluster,
-  cutOff: readonly ClusterNode[],
-): Finding[] {
-  const found: Omit<Finding, "level">[] = [];
-  const versions = [...new Set(nodes.flatMap(({ answered, version }) => (answered ? [version] : [])))];
-  if (versions.length > 1)
-    found.push({
-      code: "versions_differ",
-      nodes: [],
-      text: `The nodes run ${versions.length} versions: ${versions.toSorted().join(", ")}.`,
-      next: "Finish the update.",
-    });
-  if (ring !== null && ring.readQuorum + ring.writeQuorum <= ring.replicas)
-    found.push({
-      code: "reads_miss_writes",
-      nodes: [],
-      text: `R + W is ${ring.readQuorum + ring.writeQuorum}, not more than N = ${ring.replicas}, so a get can miss the latest put.`,
-      next: "Raise the quorums, unless speed matters more to you.",
-    });
-  for (const { name, believed, suspectedBy } of nodes)
-    if (believed !== "down" && suspectedBy.length > 0)
-      found.push({
-        code: "links_broken",
-        nodes: [name, ...suspectedBy],
-        text: `${suspectedBy.join(", ")} cannot reach ${name}, but others can.`,
-        next: "Check the network between them. `dynamokv members --all` shows each broken link.",
-      });
-  for (const { name } of cutOff)
-    found.push({
-      code: "links_broken",
-      nodes: [name, askedNode],
-      text: `${name} runs, but ${askedNode} cannot reach it.`,
-      next: "Mend the network between them. Then both sides exchange what they missed by themselves.",
-    });
-  return found.map(withLevel);
 }
 
 /**
@@ -130,7 +92,8 @@ function doctorText(
     next === "" ? `- ${code}: ${text}\n` : `- ${code}: ${text}\n  Next: ${next}\n`,
   );
   const sections = [`${verdict.headline}\n`];
-  if (told.length > 0) sections.push(told.join(""));
+  if (told.length > 0)
+    sections.push(`${told.join("")}More on each: docs/how-to/troubles.md#${findings[0]!.code}\n`);
   if (new Set(statuses.map(({ secret }) => JSON.stringify(secret))).size > 1)
     sections.push(`${SECRETS_DIFFER}\n${secretTable(statuses, names)}`);
   const unsupported = new Set(statuses.flatMap(({ redisUnsupported = [] }) => redisUnsupported));

@@ -16,12 +16,18 @@ export function addStatusCommand(program: Command, io: CliIo, exit: (code: ExitC
   program
     .command("status")
     .description("say whether every key is served, and show each node; exit code 1 or 6 if not all is well")
+    .option("--all", "ask each node of --admin, and say where they judge differently", false)
     .action(async (_: unknown, command: Command) => {
       const options = globalOptions(command);
       const admins = await openAdmins(options);
       try {
         const cluster = await clusterSeenBy(admins);
-        io.out(options.output === "json" ? `${JSON.stringify(cluster)}\n` : statusText(cluster, options));
+        const { all } = command.opts<{ all: boolean }>();
+        const views = all ? await viewsOf(admins) : [];
+        const verdicts = views.map(({ askedNode, verdict }) => ({ askedNode, verdict }));
+        if (options.output === "json")
+          io.out(`${JSON.stringify({ ...cluster, ...(all && { verdicts }) })}\n`);
+        else io.out(statusText(cluster, options) + (all ? dissentText(cluster, views) : ""));
         exit(EXIT_OF[cluster.verdict.level]);
       } finally {
         for (const admin of admins) admin.close();
@@ -52,6 +58,26 @@ export async function clusterSeenBy(admins: readonly AdminClient[]): Promise<Adm
   }
 }
 
+/** The cluster as each of these nodes sees it. One that does not answer is left out. */
+export async function viewsOf(admins: readonly AdminClient[]): Promise<AdminCluster[]> {
+  const answers = await Promise.allSettled(admins.map((admin) => admin.cluster()));
+  return answers.flatMap((answer) => (answer.status === "fulfilled" ? [answer.value] : []));
+}
+
+/** In a netsplit, each side is right for itself. */
+function dissentText(cluster: AdminCluster, views: readonly AdminCluster[]): string {
+  const others = views.filter((view) => troublesIn(view) !== troublesIn(cluster));
+  const lines = others.map(({ askedNode, verdict }) => `${askedNode} says: ${verdict.headline}\n`);
+  return `\n${views.length - others.length} of ${views.length} nodes that answer say so.\n${lines.join("")}`;
+}
+
+/** Without the texts, because times in them differ from node to node. */
+function troublesIn({ verdict }: AdminCluster): string {
+  return verdict.findings
+    .flatMap(({ level, code, nodes }) => (level === "ok" ? [] : [code, ...nodes]))
+    .join();
+}
+
 function statusText({ verdict, nodes }: AdminCluster, options: { readonly verbose: boolean }): string {
   const columns = ["STATE", "KEYS", "DISK FREE", "WAITS FOR IT", "UP"];
   const rows = nodes.map((node) => ({
@@ -72,6 +98,6 @@ function cellsOf(node: ClusterNode): string[] {
     report === null ? "-" : String(report.keys),
     report === null ? "-" : shownBytes(report.freeBytes),
     String(writesWaiting),
-    report === null ? "-" : shownDuration(report.uptimeSeconds * 1_000),
+    report === null ? "-" : shownDuration(Math.max(1, report.uptimeSeconds) * 1_000),
   ];
 }

@@ -27,7 +27,7 @@ import {
   RingPlan,
 } from "../ring-change-types.ts";
 import { Type, closed } from "../schema.ts";
-import { BUCKET, CONTEXT, KEY, LIST_KEYS, VALUE } from "./client-api.ts";
+import { BUCKET, CONTEXT, KEY, LIST_KEYS, SCAN, VALUE } from "./client-api.ts";
 import { Siblings } from "./client-schemas.ts";
 import { type Api, json, openApiDocument, type Operation, type Parameter } from "./document.ts";
 
@@ -227,6 +227,7 @@ export const adminApi: Api = {
         ],
       },
     },
+    "/v1/scan": { get: { ...SCAN, needsToken: true } },
     "/v1/kv/{bucket}": { get: { ...LIST_KEYS, needsToken: true } },
     "/v1/kv/{bucket}/{key}": {
       get: { ...reads("showKey", "Show a key in one shape", Siblings, [BUCKET, KEY]), needsToken: true },

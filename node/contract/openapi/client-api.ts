@@ -216,7 +216,7 @@ export const LIST_KEYS: Operation = {
   responses: { 200: { description: "A page.", content: json(KeyPage) } },
 };
 
-const scan: Operation = {
+export const SCAN: Operation = {
   operationId: "scan",
   summary: "Read all records",
   description:
@@ -261,7 +261,7 @@ export const clientApi: Api = {
   paths: {
     "/v1/kv/{bucket}/{key}": { get, put, patch: renew, delete: remove },
     "/v1/kv/{bucket}": { get: LIST_KEYS },
-    "/v1/scan": { get: scan },
+    "/v1/scan": { get: SCAN },
     "/v1/batch": { post: batch },
     "/v1/ring": { get: ring },
   },

@@ -19,6 +19,8 @@ const MODULES: Readonly<Record<string, string>> = {
 };
 /** Two folders of this project: the console, and the contract that it shares with the node. */
 const COMPILED = /^(?:console|contract)\/[a-z-]+\.js$/;
+/** Comments that begin a line. One of them names a source map, which is not served. */
+const FOR_DEVELOPERS = /^ *(?:\/\*\*[^]*?\*\/|\/\/.*)\n?/gm;
 const STYLE = new URL("../../console/console.css", import.meta.url);
 
 const IMPORT_MAP = JSON.stringify({
@@ -72,11 +74,11 @@ export function addConsole(app: Express): void {
       sendError(response, { status: 404, code: "not_found", message: "the console has no such file" });
       return;
     }
-    const text = await readFile(fileURLToPath(file));
+    const text = await readFile(fileURLToPath(file), "utf8");
     response
       .set(HEADERS)
       .type(name.endsWith(".css") ? "css" : "js")
-      .end(text);
+      .end(text.replaceAll(FOR_DEVELOPERS, ""));
   });
 }
 

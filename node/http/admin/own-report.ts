@@ -1,5 +1,7 @@
 import type { AdminStatus, NodeState } from "../../contract/admin-types.ts";
 import type { NodeReport } from "../../contract/cluster-types.ts";
+import type { AdminHistory } from "../../contract/history-types.ts";
+import { trendsOf } from "./node-trends.ts";
 
 /** What one node says of itself to the node that was asked about the cluster. */
 export interface OwnReport {
@@ -14,7 +16,7 @@ const UNEQUAL_MAX = 8;
 const EQUAL_AGO_MS_MAX = 60 * 60_000;
 
 /** At most 4 KiB, however large the cluster is. */
-export function ownReport(status: AdminStatus): OwnReport {
+export function ownReport(status: AdminStatus, history: AdminHistory): OwnReport {
   const {
     state,
     stateReason,
@@ -47,6 +49,7 @@ export function ownReport(status: AdminStatus): OwnReport {
       partitionsLeft: recovery.recovering ? recovery.partitionsLeft : 0,
       unequal: unequal.slice(0, UNEQUAL_MAX),
       accessProblem: access.problem,
+      trends: trendsOf(history),
       uptimeSeconds,
     },
   };

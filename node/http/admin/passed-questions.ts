@@ -27,7 +27,7 @@ export function answersOf(
   compare: () => void,
 ): AnswerQuestion {
   return async (question) => {
-    if (question === REPORT_QUESTION) return ownReport(status.status());
+    if (question === REPORT_QUESTION) return ownReport(status.status(), status.history());
     if (question === STATUS) return status.status();
     if (question === MEMBERS) return status.members();
     if (question === COMPARE) {

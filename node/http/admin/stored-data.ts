@@ -19,7 +19,7 @@ import { sendError } from "../server/express-conventions.ts";
 import { contentTypeOf, contextOf } from "../kv/kv-headers.ts";
 import { parseKvQuery } from "../kv/kv-query.ts";
 import { parseBucketAndKey, parseKvTarget } from "../kv/kv-target.ts";
-import { keysText } from "../kv/page-answer.ts";
+import { keysText, recordsText } from "../kv/page-answer.ts";
 import { parsePageTarget } from "../kv/page-target.ts";
 import { siblingsText } from "../kv/siblings-body.ts";
 
@@ -39,10 +39,10 @@ export interface StoredData {
 }
 
 /** Not `:bucket`: Express would refuse a bucket that is no UTF-8. */
-export const KEY_LIST_PATH = /^\/v1\/kv\/[^/]+$/;
+export const KEY_LIST_PATH = /^\/v1\/(?:scan|kv\/[^/]+)$/;
 export const KEY_PATH = /^\/v1\/kv\/[^/]+\/[^/]+$/;
 
-/** `GET /v1/kv/{bucket}` */
+/** `GET /v1/kv/{bucket}` and `GET /v1/scan` */
 export function listsKeys({ page, budget, requestTimeoutMsMax }: StoredData) {
   return async (request: Request, response: Response): Promise<void> => {
     const target = parsePageTarget(request.originalUrl, requestTimeoutMsMax);
@@ -51,8 +51,10 @@ export function listsKeys({ page, budget, requestTimeoutMsMax }: StoredData) {
       return;
     }
     const outcome = await page({ ...target, footprint: heldFor(response, budget) });
-    if (outcome.kind === "page") response.type("json").end(keysText(outcome));
-    else refuse(response, outcome);
+    const withValues = target.shows === "records";
+    if (outcome.kind !== "page") refuse(response, outcome);
+    else if (target.shows === "keys") response.type("json").end(keysText(outcome));
+    else response.type("json").end([...recordsText(outcome, { withValues })].join(""));
   };
 }
 

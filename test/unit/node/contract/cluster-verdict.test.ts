@@ -73,6 +73,27 @@ describe("the verdict on a cluster", () => {
     expect(verdict.headline).to.include("node-3 and node-4 cannot be read");
   });
 
+  it("says so if writes fail as well as reads", () => {
+    expect(verdictOf(pictureOf({ 2: away, 3: away, 4: away })).headline).to.match(
+      /^Reads .* Nothing can be written\.$/,
+    );
+  });
+
+  it("warns of a disk that is full within a day", () => {
+    const filling = (hours: number): ClusterPicture => {
+      const trends = {
+        refusedShare: 0,
+        fullInMs: hours * 3_600_000,
+        siblings: 1,
+        clockOffsetSeconds: 0,
+        certificateDays: null,
+      };
+      return pictureOf({ 2: { report: { ...report, trends } } });
+    };
+    expect(verdictOf(filling(5)).headline).to.include("The disk of node-2 is full in 5 h");
+    expect(codes(filling(25))).to.deep.equal([]);
+  });
+
   it("needs no more owners than the ring has members", () => {
     const alone = { nodes: [nodeNamed(1)], owners: [[0]], ring: { ...ring, members: 1 } };
     expect(codes(pictureOf({}, alone))).to.deep.equal(["few_copies"]);

@@ -36,11 +36,15 @@ describe("the last hour of a node", () => {
       atMs: [1_010_000, 1_020_000],
       requests: [10, 0],
       errors: [0.1, 0],
-      p50Ms: [10, null],
-      p99Ms: [19.8, null],
+      p50Ms: [10, 10],
+      p99Ms: [19.8, 19.8],
       siblingsP99: [null, null],
       freeBytes: [7, 7],
+      clockOffsetSeconds: [0, 0],
+      certificateDays: [null, null],
     });
+    for (let i = 0; i < 5; i++) await history.step();
+    expect(history.read().p99Ms.slice(-2), "after a minute").to.deep.equal([19.8, null]);
   });
 
   it("goes on after a step that failed", async () => {

@@ -7,7 +7,7 @@ import { ScriptedAdmin } from "./scripted-admin.ts";
 
 describe("one node's view of the whole cluster", () => {
   const admin = new ScriptedAdmin();
-  const report = ownReport(admin.status());
+  const report = ownReport(admin.status(), admin.history());
   let asked: string[] = [];
   let nowMs = 0;
   let ringMembers = 3;

@@ -31,6 +31,8 @@ const EMPTY_HISTORY = {
   siblingsP99: [],
   waiting: [],
   freeBytes: [],
+  clockOffsetSeconds: [],
+  certificateDays: [],
 };
 
 type Answer<Method extends keyof NodeAdmin | keyof NodeStatus> = Awaited<
