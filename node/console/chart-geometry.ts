@@ -5,7 +5,10 @@ export const CHART_WIDTH = 600;
 export const CHART_HEIGHT = 120;
 
 /** A young node has few values. They should not hide at the right edge. */
-const SPAN_MS_MIN = 5 * 60_000;
+const SPAN_MS_MIN = 60_000;
+
+/** A node measures each ten seconds. */
+const VALUE_AGE_MS_MAX = 25_000;
 
 /** The time that all charts of a page show: it ends at `nowMs`. */
 export interface Span {
@@ -54,8 +57,8 @@ export function topOf(values: readonly number[]): number {
   return [1, 2, 3, 4, 5, 6, 8, 10].map((step) => step * power).find((top) => top >= greatest)!;
 }
 
-/** The value that was measured last before that moment. Null without one. */
+/** The value that was measured last before that moment. Null if the node was silent by then. */
 export function valueAt(atMs: readonly number[], values: readonly Measured[], momentMs: number): Measured {
   const i = atMs.findLastIndex((at) => at <= momentMs);
-  return values[i] ?? null;
+  return i < 0 || momentMs - atMs[i]! > VALUE_AGE_MS_MAX ? null : (values[i] ?? null);
 }

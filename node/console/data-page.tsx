@@ -1,10 +1,14 @@
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { ask, isSignedIn } from "./ask.tsx";
+import { BucketChoice } from "./bucket-choice.tsx";
 import { KeyView } from "./key-view.tsx";
 import { type KeyPage, nameShown } from "./stored-key.ts";
 
 /** What the page keeps of a list. The rest of a large bucket is for `dynamokv list`. */
 const KEYS_MAX = 10_000;
+/** A page can be short or empty before the end. So a few more follow by themselves. */
+const PAGES_UNASKED_MAX = 10;
+const KEYS_ENOUGH = 100;
 
 interface Listed {
   readonly bucket: string;
@@ -16,32 +20,44 @@ interface Listed {
 
 /** What is in it? */
 export function DataPage() {
-  const [bucket, setBucket] = useState("carts");
+  const [bucket, setBucket] = useState("");
   const [prefix, setPrefix] = useState("");
   const [listed, setListed] = useState<Listed>();
-  const [chosen, setChosen] = useState<string>();
+  const [chosen, setChosen] = useState<{ readonly bucket: string; readonly key: string }>();
   const [problem, setProblem] = useState("");
+  /** An answer to an earlier question is dropped. */
+  const latest = useRef<Listed | undefined>(undefined);
   if (!isSignedIn()) return <SignIn problem={problem} />;
 
-  const more = async (from: Listed): Promise<void> => {
+  const more = async (from: Listed, pages = 1): Promise<void> => {
+    latest.current = from;
     const after = from.next === undefined ? "" : `&after=${from.next}`;
     const start = from.prefix === "" ? "" : `&prefix=${encodeURIComponent(from.prefix)}`;
     const page = await ask<KeyPage>(`/v1/kv/${encodeURIComponent(from.bucket)}?limit=1000${start}${after}`);
+    if (latest.current !== from) return;
     if ("error" in page) return setProblem(page.error);
     setProblem("");
     const keys = [...from.keys, ...page.keys].toSorted((a, b) => nameShown(a).localeCompare(nameShown(b)));
-    setListed({ ...from, keys, scanned: page.scanned, next: page.next });
+    const now = { ...from, keys, scanned: page.scanned, next: page.next };
+    setListed(now);
+    if (now.next !== undefined && keys.length < KEYS_ENOUGH && pages < PAGES_UNASKED_MAX)
+      await more(now, pages + 1);
+  };
+  const open = (name: string): void => {
+    setBucket(name);
+    setChosen(undefined);
+    void more({ bucket: name, prefix, keys: [], scanned: 0, next: undefined });
   };
   const list = (event: Event): void => {
     event.preventDefault();
-    setChosen(undefined);
-    void more({ bucket, prefix, keys: [], scanned: 0, next: undefined });
+    open(bucket);
   };
   return (
     <main class="data-page">
       <div class="side">
         <section class="card">
           <h2>Keys of a bucket</h2>
+
           <form onSubmit={list}>
             <label>
               Bucket
@@ -52,15 +68,25 @@ export function DataPage() {
               />
             </label>
             <label>
-              Beginning
+              Key, or its start
               <input
                 value={prefix}
                 onInput={({ currentTarget }) => setPrefix(currentTarget.value)}
                 placeholder="any"
               />
             </label>
-            <button type="submit">List</button>
+            <span class="buttons">
+              <button type="submit">List</button>
+              <button
+                type="button"
+                disabled={bucket === "" || prefix === ""}
+                onClick={() => setChosen({ bucket, key: encodeURIComponent(prefix) })}
+              >
+                Open
+              </button>
+            </span>
           </form>
+          <BucketChoice choose={open} />
           {problem !== "" && (
             <p class="trouble" role="alert">
               {problem}
@@ -72,7 +98,11 @@ export function DataPage() {
           <ul class="keys">
             {listed.keys.map((key) => (
               <li key={key}>
-                <button type="button" aria-pressed={key === chosen} onClick={() => setChosen(key)}>
+                <button
+                  type="button"
+                  aria-pressed={key === chosen?.key}
+                  onClick={() => setChosen({ bucket: listed.bucket, key })}
+                >
                   {nameShown(key)}
                 </button>
               </li>
@@ -80,11 +110,11 @@ export function DataPage() {
           </ul>
         )}
       </div>
-      {listed !== undefined && chosen !== undefined ? (
+      {chosen !== undefined ? (
         <KeyView
-          key={`${listed.bucket}/${chosen}`}
-          bucket={encodeURIComponent(listed.bucket)}
-          name={chosen}
+          key={`${chosen.bucket}/${chosen.key}`}
+          bucket={encodeURIComponent(chosen.bucket)}
+          name={chosen.key}
         />
       ) : (
         <p class="empty">Choose a key to see its values.</p>
@@ -106,7 +136,9 @@ function Progress({ listed, more }: { readonly listed: Listed; readonly more: ()
           Go on
         </button>
       ) : (
-        "For more, use `dynamokv list`."
+        <>
+          For more, use <code>dynamokv list</code>.
+        </>
       )}
     </p>
   );

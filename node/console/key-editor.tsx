@@ -3,6 +3,8 @@ import { replaceKey } from "./ask.tsx";
 import { proposedValue } from "./shown-value.ts";
 import type { StoredKey } from "./stored-key.ts";
 
+const ROWS_MAX = 16;
+
 interface KeyEditorProps {
   readonly path: string;
   readonly stored: StoredKey;
@@ -36,7 +38,11 @@ export function KeyEditor({ path, stored: { siblings, context }, changed }: KeyE
       <form onSubmit={write}>
         <label class="wide">
           New value
-          <textarea rows={6} value={text} onInput={({ currentTarget }) => setText(currentTarget.value)} />
+          <textarea
+            rows={Math.min(ROWS_MAX, text.split("\n").length + 1)}
+            value={text}
+            onInput={({ currentTarget }) => setText(currentTarget.value)}
+          />
         </label>
         <button type="submit">{many ? "Write in place of all" : "Write"}</button>
         {siblings.length > 0 &&
@@ -55,6 +61,9 @@ export function KeyEditor({ path, stored: { siblings, context }, changed }: KeyE
             </button>
           ))}
       </form>
+      {many && (
+        <p class="note">Only lists are joined for you. Of other values, this begins as the newest one.</p>
+      )}
       {newest?.expires !== undefined && (
         <p class="note">A value that you write here lives as long as the settings of its bucket say.</p>
       )}

@@ -3,7 +3,7 @@ import type { AdminPreferenceList } from "../contract/admin-types.ts";
 import type { AdminReplica } from "../contract/copies-types.ts";
 import { ask } from "./ask.tsx";
 import { KeyEditor } from "./key-editor.tsx";
-import { shownValue } from "./shown-value.ts";
+import { differences, shownValue } from "./shown-value.ts";
 import { nameShown, type StoredKey } from "./stored-key.ts";
 
 interface KeyViewProps {
@@ -14,7 +14,7 @@ interface KeyViewProps {
 
 interface Copy {
   readonly node: string;
-  /** Names the versions that this owner has. Undefined if it has none or does not answer. */
+  /** Names the versions that this owner has. Empty if it has none, undefined if it does not answer. */
   readonly versions: string | undefined;
   /** The same for people, or why there is none. */
   readonly text: string;
@@ -27,15 +27,19 @@ export function KeyView({ bucket, name }: KeyViewProps) {
   const [problem, setProblem] = useState("");
   const path = `/v1/kv/${bucket}/${name}`;
   const load = async (): Promise<void> => {
+    // A browser takes these for folders, however they are written.
+    if (/^\.\.?$/.test(nameShown(name)))
+      return setProblem("A browser cannot ask for this key: use dynamokv get.");
+    // First, because a get repairs the copies.
+    const before = await copiesOf(bucket, name);
     const found = await ask<StoredKey>(path);
     setProblem("error" in found ? found.error : "");
-    if ("error" in found) return;
-    setStored(found);
-    setCopies(await copiesOf(bucket, name));
+    setCopies(before);
+    if (!("error" in found)) setStored(found);
   };
   useEffect(() => void load(), []);
-  const newest = copies.find(({ versions }) => versions !== undefined)?.versions;
-  const areEqual = copies.every(({ versions }) => versions === newest);
+  const values = stored?.siblings.map(shownValue) ?? [];
+  const pieces = differences(values.map(({ text }) => text));
   return (
     <section class="key-view">
       <h2>{nameShown(name)}</h2>
@@ -45,11 +49,15 @@ export function KeyView({ bucket, name }: KeyViewProps) {
         <p class="trouble">{stored.siblings.length} values, written without knowing of one another.</p>
       )}
       <div class="values">
-        {stored?.siblings.map((sibling) => {
-          const { text, about } = shownValue(sibling);
+        {stored?.siblings.map((sibling, i) => {
+          const { about } = values[i]!;
           return (
             <article class="card" key={sibling.modified + sibling.value.slice(0, 64)}>
-              <pre tabIndex={0}>{text}</pre>
+              <pre tabIndex={0}>
+                {pieces[i]!.map(({ text, differs }, line) =>
+                  differs ? <mark key={line}>{text}</mark> : text,
+                )}
+              </pre>
               <p class="note">
                 {about}
                 <br />
@@ -62,8 +70,8 @@ export function KeyView({ bucket, name }: KeyViewProps) {
       </div>
       {stored !== undefined && <KeyEditor key={stored.context} {...{ path, stored }} changed={load} />}
       {copies.length > 0 && (
-        <section>
-          <h2>{areEqual ? "All owners have the same" : "The owners differ"}</h2>
+        <section class="card">
+          <h2>{agreementOf(copies)}</h2>
           <table>
             <thead>
               <tr>
@@ -75,7 +83,7 @@ export function KeyView({ bucket, name }: KeyViewProps) {
               {copies.map(({ node, versions, text }) => (
                 <tr key={node}>
                   <th scope="row">{node}</th>
-                  <td class={versions === undefined ? "trouble" : ""}>{text}</td>
+                  <td class={(versions ?? "") === "" ? "trouble" : ""}>{text}</td>
                 </tr>
               ))}
             </tbody>
@@ -86,13 +94,20 @@ export function KeyView({ bucket, name }: KeyViewProps) {
   );
 }
 
+function agreementOf(copies: readonly Copy[]): string {
+  const known = copies.flatMap(({ versions }) => versions ?? []);
+  if (new Set(known).size > 1) return "The owners differed before this read";
+  if (known.length === copies.length) return "All owners have the same";
+  return `${known.length} of ${copies.length} owners answered`;
+}
+
 async function copiesOf(bucket: string, name: string): Promise<Copy[]> {
   const list = await ask<AdminPreferenceList>(`/admin/v1/preference-list/${bucket}/${name}`);
   if ("error" in list) return [];
   return Promise.all(
     list.owners.map(async ({ id, name: node }) => {
       const copy = await ask<AdminReplica>(`/admin/v1/replica/${bucket}/${name}?node=${id}`);
-      if ("error" in copy) return { node, versions: undefined, text: copy.error };
+      if ("error" in copy) return { node, versions: copy.status === 404 ? "" : undefined, text: copy.error };
       const text = copy.dots.map(
         ({ modified, tombstone }) => `${tombstone ? "deleted" : "written"} ${shownTime(modified)}`,
       );

@@ -79,14 +79,15 @@ function Console() {
       </header>
       {problem !== "" && (
         <p class="problem" role="alert">
-          {problem}
+          <strong>{problem}</strong>{" "}
+          {seen !== undefined && "What you see below is old. Open the console of another node."}
         </p>
       )}
       {seen === undefined ? (
         <p class="empty">Asking the nodes…</p>
       ) : (
         <>
-          <VerdictBanner verdict={seen.cluster.verdict} />
+          {problem === "" && <VerdictBanner verdict={seen.cluster.verdict} />}
           {page === "ring" && <RingPage {...seen} />}
           {page === "nodes" && <NodesPage cluster={seen.cluster} />}
           {page === "data" && <DataPage />}
@@ -113,7 +114,7 @@ function usePage(): Page {
 
 function pageInAddress(): Page {
   const name = window.location.hash.slice(1);
-  return name in PAGES ? (name as Page) : "ring";
+  return Object.hasOwn(PAGES, name) ? (name as Page) : "ring";
 }
 
 /** The owners are a long list. So they are asked for only if ring or nodes have changed. */

@@ -59,9 +59,12 @@ export function MetricsPage({ cluster }: { readonly cluster: AdminCluster }) {
   );
   /** The moment that the pointer shows, in all charts at once. */
   const [momentMs, setMomentMs] = useState<number>();
-  // Colours tell the chosen nodes apart, so they do not depend on how many others there are.
   const shown = nodes.filter(({ id }) => chosen.includes(id));
-  const colours = nodeColours(shown);
+  // A node has its colour of the other pages, unless there are too many to tell apart.
+  const colours =
+    nodes.length <= NODES_APART_MAX
+      ? nodeColours(nodes).filter((_, i) => shown.includes(nodes[i]!))
+      : nodeColours(shown);
   const lines = shown.flatMap((node, i): Line[] => {
     const history = histories.get(node.id);
     return history === undefined ? [] : [{ node, colour: colours[i]!, history }];
@@ -141,7 +144,7 @@ function Chart({ measure, lines, span, momentMs, setMomentMs }: ChartProps) {
     <section class="card chart">
       <header>
         <h2>{title}</h2>
-        <span class="scale">{text(top)}</span>
+        <span class="scale">0 to {text(top)}</span>
       </header>
       <svg
         viewBox={`0 0 ${CHART_WIDTH} ${CHART_HEIGHT}`}
@@ -174,12 +177,15 @@ function Chart({ measure, lines, span, momentMs, setMomentMs }: ChartProps) {
             Each node <span class="number">{values[0]}</span>
           </li>
         ) : (
-          lines.map(({ node, colour }, i) => (
-            <li key={node.id}>
-              <NodeChip name={node.name} colour={colour} />
-              <span class="number">{values[i]}</span>
-            </li>
-          ))
+          lines.map(
+            ({ node, colour }, i) =>
+              (momentMs !== undefined || values[i] !== shown(null)) && (
+                <li key={node.id}>
+                  <NodeChip name={node.name} colour={colour} />
+                  <span class="number">{values[i]}</span>
+                </li>
+              ),
+          )
         )}
       </ul>
     </section>

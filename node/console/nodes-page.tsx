@@ -65,6 +65,9 @@ function NodeCard({ node, colour }: { readonly node: ClusterNode; readonly colou
         </h2>
         <span class={isWell(node) ? "state" : "state trouble"}>{stateShown(node)}</span>
       </header>
+      {isAway(node) && node.downSince !== null && (
+        <p class="note">since {new Date(node.downSince).toLocaleString()}</p>
+      )}
       {node.stateReason !== "" && <p class="note">{node.stateReason}</p>}
       <dl>
         {FACTS.map(({ title, of }) => {
@@ -90,7 +93,7 @@ function NodeTable({
   readonly colours: Colours;
 }) {
   return (
-    <div class="scroll">
+    <div class="scroll" tabIndex={0}>
       <table class="dense">
         <thead>
           <tr>

@@ -20,7 +20,7 @@ export function ReachTable({
   return (
     <section class="card">
       <h2>Who reaches whom?</h2>
-      <div class="scroll">
+      <div class="scroll" tabIndex={0}>
         <table class="matrix">
           <thead>
             <tr>

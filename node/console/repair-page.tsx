@@ -45,11 +45,13 @@ export function RepairPage({ cluster }: { readonly cluster: AdminCluster }) {
         </p>
         <CompareNow />
         {nodes.length <= NODES_APART_MAX && pairs.length > 0 && (
-          <PairMatrix ids={nodes.map(({ id }) => id)} pairs={pairs} chip={chip} />
+          <PairMatrix ids={nodes.map(({ id }) => id)} pairs={pairs} away={away} chip={chip} />
         )}
         {notable.length > 0 && <PairTable pairs={notable.slice(0, PAIRS_SHOWN_MAX)} chip={chip} />}
         {notable.length > PAIRS_SHOWN_MAX && (
-          <p class="note">Those that were equal longest ago. `dynamokv doctor` lists all.</p>
+          <p class="note">
+            Those that were equal longest ago. <code>dynamokv doctor</code> lists all.
+          </p>
         )}
       </section>
     </main>
@@ -66,15 +68,17 @@ function isEqual({ equalAgoMs }: PairComparison): boolean {
 function PairMatrix({
   ids,
   pairs,
+  away,
   chip,
 }: {
   ids: readonly string[];
   pairs: readonly PairComparison[];
+  away: ReadonlySet<string>;
   chip: Chip;
 }) {
   const found = new Map(pairs.map((pair) => [pair.nodes.join(), pair]));
   return (
-    <div class="scroll">
+    <div class="scroll" tabIndex={0}>
       <table class="matrix">
         <thead>
           <tr>
@@ -94,7 +98,10 @@ function PairMatrix({
                 const pair = found.get([id, other].toSorted().join());
                 if (pair === undefined) return <td key={other} />;
                 return (
-                  <td key={other} class={isEqual(pair) ? "well" : "down"}>
+                  <td
+                    key={other}
+                    class={away.has(id) || away.has(other) ? "unknown" : isEqual(pair) ? "well" : "down"}
+                  >
                     {pair.equalAgoMs === null ? "not yet" : shownDuration(pair.equalAgoMs)}
                   </td>
                 );
@@ -110,38 +117,40 @@ function PairMatrix({
 /** Pairs that were not equal when they last met. */
 function PairTable({ pairs, chip }: { readonly pairs: readonly PairComparison[]; readonly chip: Chip }) {
   return (
-    <table>
-      <thead>
-        <tr>
-          <th scope="col">Nodes</th>
-          <th scope="col">Last equal</th>
-          <th scope="col">Last comparison</th>
-          <th scope="col" class="number">
-            Keys copied
-          </th>
-        </tr>
-      </thead>
-      <tbody>
-        {pairs.map((pair) => {
-          const { nodes, last, equalAgoMs } = pair;
-          return (
-            <tr key={nodes.join()}>
-              <th scope="row">
-                {chip(nodes[0])}
-                {chip(nodes[1])}
-              </th>
-              <td class={isEqual(pair) ? "" : "trouble"}>
-                {equalAgoMs === null ? "not since start" : `${shownDuration(equalAgoMs)} ago`}
-              </td>
-              <td class={last.outcome === "failed" ? "trouble" : ""}>
-                {last.outcome}, {shownDuration(last.agoMs)} ago{last.reason !== "" && `: ${last.reason}`}
-              </td>
-              <td class="number">{last.recordsMoved}</td>
-            </tr>
-          );
-        })}
-      </tbody>
-    </table>
+    <div class="scroll" tabIndex={0}>
+      <table>
+        <thead>
+          <tr>
+            <th scope="col">Nodes</th>
+            <th scope="col">Last equal</th>
+            <th scope="col">Last comparison</th>
+            <th scope="col" class="number">
+              Keys copied
+            </th>
+          </tr>
+        </thead>
+        <tbody>
+          {pairs.map((pair) => {
+            const { nodes, last, equalAgoMs } = pair;
+            return (
+              <tr key={nodes.join()}>
+                <th scope="row">
+                  {chip(nodes[0])}
+                  {chip(nodes[1])}
+                </th>
+                <td class={isEqual(pair) ? "" : "trouble"}>
+                  {equalAgoMs === null ? "not since start" : `${shownDuration(equalAgoMs)} ago`}
+                </td>
+                <td class={last.outcome === "failed" ? "trouble" : ""}>
+                  {last.outcome}, {shownDuration(last.agoMs)} ago{last.reason !== "" && `: ${last.reason}`}
+                </td>
+                <td class="number">{last.recordsMoved}</td>
+              </tr>
+            );
+          })}
+        </tbody>
+      </table>
+    </div>
   );
 }
 

@@ -73,7 +73,10 @@ export function seats(count: number, copies: number): Point[] {
 /** A curve from the place of a key to the seat of one of its owners. */
 export function chord(turn: number, copies: number, seat: Point): string {
   const { inner } = bandRadii(copies - 1);
-  return `M${text(pointAt(inner - 6, turn))}Q${CENTRE} ${CENTRE} ${text(seat)}`;
+  const start = pointAt(inner - 6, turn);
+  // It bends earlier for a near seat, or it would pass the seat and come back.
+  const bend = pointAt(inner - 0.7 * Math.hypot(seat[0] - start[0], seat[1] - start[1]), turn);
+  return `M${text(start)}Q${text(bend)} ${text(seat)}`;
 }
 
 export function text([x, y]: Point): string {

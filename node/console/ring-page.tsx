@@ -27,6 +27,8 @@ export function RingPage({ cluster, owners }: RingPageProps) {
         <figcaption class="note">
           Each step around the ring is a partition. The outer band shows its first owner, the inner ones the
           next. Faint: that node is away.
+          {cluster.verdict.findings.some(({ code }) => code === "quorum_lost") &&
+            " Red, inside: reads fail there."}
         </figcaption>
       </figure>
       <div class="side">

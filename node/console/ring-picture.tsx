@@ -71,16 +71,15 @@ export function RingPicture({ nodes, ring, owners, place, chosen, choose }: Ring
         <g class="place">
           <path class="outline" d={partitionOutline(place.partition, owners.length, replicas)} />
           <path class="needle" d={`M${text(pointAt(304, place.turn))}L${text(pointAt(318, place.turn))}`} />
-          {place.owners.map((id, copy) => {
+          {place.owners.map((id) => {
             const i = nodes.findIndex((node) => node.id === id);
             const point = points[seated.findIndex((seat) => seat.nodes.includes(i))];
             return point === undefined ? null : (
               <path
                 key={id}
-                class="chord"
+                class={isAway(nodes[i]!) ? "chord away" : "chord"}
                 d={chord(place.turn, replicas, point)}
                 stroke={colours[i]}
-                stroke-width={5 - copy}
               />
             );
           })}
@@ -90,14 +89,22 @@ export function RingPicture({ nodes, ring, owners, place, chosen, choose }: Ring
         const [x, y] = points[seat]!;
         const [first] = inside;
         const isEmpty = inside.every((i) => isAway(nodes[i]!));
+        const isApart = place !== undefined && !inside.some((i) => place.owners.includes(nodes[i]!.id));
         return (
           <g
             key={name}
             class={`seat ${isEmpty ? "away" : ""}`}
             onClick={() => inside.length === 1 && choose(nodes[first!]!.id)}
           >
-            <circle cx={x} cy={y} r="15" stroke={colours[first!]} fill={isEmpty ? "none" : colours[first!]} />
-            <text y={y + 19}>
+            <circle
+              cx={x}
+              cy={y}
+              r={isApart ? 5 : 15}
+              opacity={isApart ? 0.5 : 1}
+              stroke={colours[first!]}
+              fill={isEmpty ? "var(--page)" : colours[first!]}
+            />
+            <text y={y + (isApart ? 10 : 19)}>
               <tspan x={x} dy="1em">
                 {name}
               </tspan>

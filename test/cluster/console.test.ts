@@ -1,4 +1,4 @@
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { gzipSync } from "node:zlib";
 import { expect } from "chai";
@@ -7,17 +7,13 @@ import { DynamoClient } from "../../client/dynamo-client.ts";
 import type { AdminPreferenceList } from "../../node/contract/admin-types.ts";
 import { endAtOnce, signalAtOnce } from "../faults/rig/node-signals.ts";
 import { adminAnswer } from "./admin-answer.ts";
+import { AWAY, mergeConflict, seeConflict, seeNodeAway } from "./console-steps.ts";
 import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
 
 /** What a person sees of four real nodes, in a real browser. */
 const WAIT_MS = 60_000;
 const CHROMIUM = "/usr/bin/chromium";
 const CONSOLE_BYTES_MAX = 40 * 1_024;
-const TABS_MAX = 30;
-const AWAY = /Every key is served\. node-3 has been away/;
-interface Shown {
-  readonly siblings: readonly { readonly value: string }[];
-}
 const AXE = createRequire(import.meta.url).resolve("axe-core/axe.min.js");
 
 describe("cluster: the web console", function () {
@@ -63,6 +59,7 @@ describe("cluster: the web console", function () {
     const sizes = (await Promise.all(bodies)).map((body) => gzipSync(body).length);
     expect(sizes.length).to.be.greaterThan(10);
     expect(sizes.reduce((sum, size) => sum + size)).to.be.lessThan(CONSOLE_BYTES_MAX);
+    expect((await fetch(`${address}/console/console/none.js`)).status).to.equal(404);
   });
 
   it("shows a key at the nodes that keep it, by keyboard alone", async () => {
@@ -78,7 +75,7 @@ describe("cluster: the web console", function () {
   it("says who is away while a node is dead, as `status` and `doctor` do", async () => {
     await page.goto(`${address}/console/#nodes`);
     await endAtOnce([nodes[2]!], "SIGKILL");
-    await page.getByText(AWAY).waitFor();
+    await seeNodeAway(page);
     await page.getByRole("cell", { name: "down" }).first().waitFor();
     for (const command of ["status", "doctor"])
       expect(expectCode(await rig.command(4, [command]), 1).out, command).to.match(AWAY);
@@ -100,34 +97,28 @@ describe("cluster: the web console", function () {
   });
 
   it("shows keys and values to who signs in, as text", async () => {
+    expect((await fetch(`${address}/v1/scan`)).status).to.equal(401);
     await page.goto(`${address}/console/#data`);
     await page.getByRole("heading", { name: "Sign in to see keys and values" }).waitFor();
-    const html = "<img src=x onerror=alert(1)>";
-    for (const value of [html, "other"]) expectCode(await rig.command(4, ["put", "pages", "a/b", value]), 0);
     await page.goto(expectCode(await rig.command(4, ["console"]), 0).out.trim());
-    await page.getByLabel("Bucket").fill("pages");
-    await page.getByRole("button", { name: "List" }).click();
-    await page.getByRole("button", { name: "a/b" }).click();
-    await page.getByText("2 values, written without knowing of one another.").waitFor();
-    await page.getByText(html).waitFor();
+    await page.getByRole("button", { name: "missed" }).waitFor();
+    const client = clientOfOthers();
+    await seeConflict(page, client, "pages").finally(() => client.close());
+    await page.evaluate(readFileSync(AXE, "utf8"));
+    for (const colorScheme of ["dark", "light"] as const) {
+      await page.emulateMedia({ colorScheme });
+      const found = await page.evaluate(
+        "axe.run({ preload: false }).then(({ violations }) => violations.map(({ id }) => id))",
+      );
+      expect(found, colorScheme).to.deep.equal([]);
+    }
     await page.getByText("All owners have the same").waitFor();
     expect(page.url()).to.equal(`${address}/console/#data`);
   });
 
   it("merges the values that it shows into one by keyboard, and deletes it; a later write stays beside it", async () => {
-    // Written after the page has read the key.
-    expectCode(await rig.command(4, ["put", "pages", "a/b", "later"]), 0);
-    await page.getByRole("button", { name: "a/b" }).focus();
-    await tabTo("New value");
-    await page.keyboard.press("Control+A");
-    await page.keyboard.type("merged");
-    await tabTo("Write in place of all");
-    await page.keyboard.press("Enter");
-    await page.getByText("merged", { exact: true }).first().waitFor();
-    const values = async () =>
-      JSON.parse((await rig.command(4, ["get", "pages", "a/b", "-o", "json"])).out) as Shown;
-    const texts = (await values()).siblings.map(({ value }) => Buffer.from(value, "base64").toString());
-    expect(texts).to.have.members(["merged", "later"]);
+    const client = clientOfOthers();
+    await mergeConflict(page, client, "pages").finally(() => client.close());
     await page.getByRole("button", { name: "Delete…" }).click();
     await page.getByRole("button", { name: "Delete it now" }).click();
     await page.getByText("There is no value under this key now.").waitFor();
@@ -209,17 +200,5 @@ describe("cluster: the web console", function () {
   /** Of the nodes that no test kills. */
   function clientOfOthers(): DynamoClient {
     return new DynamoClient({ endpoints: [nodes[0]!, nodes[1]!].map((node) => `http://${node.client}`) });
-  }
-
-  /** Goes on with the key Tab until the element with this label or text has the focus. */
-  async function tabTo(name: string): Promise<void> {
-    for (let i = 0; i < TABS_MAX; i++) {
-      await page.keyboard.press("Tab");
-      const focused = await page.evaluate(
-        "(document.activeElement.labels?.[0] ?? document.activeElement).textContent",
-      );
-      if (String(focused).startsWith(name)) return;
-    }
-    throw new Error(`${TABS_MAX} times Tab did not lead to ${name}`);
   }
 });

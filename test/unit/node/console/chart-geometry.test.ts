@@ -12,11 +12,11 @@ import {
 const MINUTE_MS = 60_000;
 
 describe("the geometry of a chart", () => {
-  it("shows all moments, and at least five minutes", () => {
+  it("shows all moments, and at least a minute", () => {
     expect(spanOf([])).to.equal(undefined);
-    expect(spanOf([10 * MINUTE_MS, 9 * MINUTE_MS])).to.deep.equal({
+    expect(spanOf([10 * MINUTE_MS, 9.5 * MINUTE_MS])).to.deep.equal({
       nowMs: 10 * MINUTE_MS,
-      lengthMs: 5 * MINUTE_MS,
+      lengthMs: MINUTE_MS,
     });
     const span = spanOf([0, 60 * MINUTE_MS])!;
     expect([0, 30 * MINUTE_MS, 60 * MINUTE_MS].map((at) => placeOf(at, span))).to.deep.equal([
@@ -41,5 +41,6 @@ describe("the geometry of a chart", () => {
 
   it("tells the value at a moment: the last one before it", () => {
     expect([5, 10, 15, 99].map((at) => valueAt([10, 20], [1, null], at))).to.deep.equal([null, 1, 1, null]);
+    expect(valueAt([0], [1], 60_000), "of a node that fell silent").to.equal(null);
   });
 });

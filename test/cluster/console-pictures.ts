@@ -1,0 +1,132 @@
+/**
+ * `npm run pictures -- NODES FOLDER`: takes pictures of every page of the console, for people to look at.
+ * Up to nine nodes are real, and some of them are killed. For more nodes, the answers are made up.
+ */
+import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { chromium, type Page } from "playwright-core";
+import { ensureClusterSecret } from "../../client/cluster-secret.ts";
+import { DynamoClient } from "../../client/dynamo-client.ts";
+import { LOCAL_NODES_MAX } from "../../client/local/local-layout.ts";
+import { endAtOnce } from "../faults/rig/node-signals.ts";
+import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { serveMadeCluster } from "./made-cluster.ts";
+
+const WIDTHS = { wide: 1_360, narrow: 390 };
+const WAIT_MS_MAX = 60_000;
+const PAUSE_MS = 100;
+/** What each page has drawn last. */
+const PAGES = { ring: ".chord", nodes: "table", data: "table", repair: "text=/pairs of/", metrics: ".chart" };
+
+const [, , count = "3", folder = ".local/pictures"] = process.argv;
+const rig = new LocalClusterRig();
+const nodes = rig.nodes(Number(count));
+const client = new DynamoClient({
+  endpoints: nodes.slice(0, 2).map((node) => `http://${node.client}`),
+  timeoutMs: 30_000,
+});
+const ended = new AbortController();
+const browser = await chromium.launch({
+  executablePath: "/usr/bin/chromium",
+  args: ["--no-sandbox"],
+  handleSIGINT: false,
+});
+// What waits for the page then fails, and the nodes are ended.
+process.once("SIGINT", () => void browser.close());
+const isReal = nodes.length <= LOCAL_NODES_MAX;
+try {
+  const page = await browser.newPage({ reducedMotion: "reduce" });
+  page.setDefaultTimeout(WAIT_MS_MAX);
+  await (isReal ? ofRealNodes(page) : ofMadeNodes(page));
+} finally {
+  ended.abort();
+  client.close();
+  await browser.close();
+  await Promise.allSettled(nodes.map((node) => endAtOnce([node], "SIGKILL")));
+  await rig.remove();
+}
+
+async function ofMadeNodes(page: Page): Promise<void> {
+  for (const isInTrouble of [false, true]) {
+    const { server, address } = await serveMadeCluster({ nodes: nodes.length, isInTrouble });
+    server.unref();
+    await page.goto(address);
+    await takePictures(page, isInTrouble ? "trouble" : "healthy");
+  }
+}
+
+async function ofRealNodes(page: Page): Promise<void> {
+  await ensureClusterSecret(path.join(rig.directory, "cluster-secret"));
+  for (const [i, node] of nodes.entries()) {
+    rig.startAlone(node, nodes.slice(0, 3), { DYNAMOKV_ZONE: `zone-${"abc"[i % 3]}` });
+    await until(() =>
+      fetch(`http://${node.admin}/`).then(
+        ({ ok }) => ok,
+        () => false,
+      ),
+    );
+  }
+  await until(
+    async () => (await rig.command(nodes.length, ["ring", "form", "--cluster-id", "shop"])).code === 0,
+  );
+  await page.goto(expectCode(await rig.command(1, ["console"]), 0).out.trim());
+  await page.locator(".verdict.ok").waitFor();
+  for (const name of ["ada", "alan", "barbara", "bob", "edsger", "grace", "leslie"])
+    await client.putBlind("carts", name, { currency: "EUR", items: ["apples", "milk"] });
+  await client.putBlind("carts", "bob", { currency: "EUR", items: ["apples", "bread", "tea"] });
+  void keepBusy();
+  await takePictures(page, "healthy");
+  await endAtOnce(
+    nodes.filter((_, i) => i % 4 === 2),
+    "SIGKILL",
+  );
+  await page
+    .getByText(/[3-9]\d writes wait/)
+    .first()
+    .waitFor({ state: "attached" });
+  await takePictures(page, "trouble");
+}
+
+async function takePictures(page: Page, state: string): Promise<void> {
+  for (const [name, drawnLast] of Object.entries(PAGES)) {
+    if (name === "data" && !isReal) continue;
+    await page.locator(`nav a[href="#${name}"]`).click();
+    if (name === "ring") {
+      await page.getByLabel("Key", { exact: true }).fill("bob");
+      await page.getByRole("button", { name: "Show" }).click();
+    } else if (name === "data") {
+      await page.getByLabel("Bucket", { exact: true }).fill("carts");
+      await page.getByRole("button", { name: "List" }).click();
+      await page
+        .getByText(/^\d+ keys?\b/)
+        .or(page.getByRole("alert"))
+        .first()
+        .waitFor();
+      await page.getByLabel("Key, or its start").fill("bob");
+      await page.getByRole("button", { name: "Open" }).click();
+    }
+    await page.locator(`.${name}-page`).locator(drawnLast).first().waitFor();
+    await page.mouse.move(0, 0);
+    for (const [shape, width] of Object.entries(WIDTHS))
+      for (const colorScheme of ["light", "dark"] as const) {
+        await page.setViewportSize({ width, height: 860 });
+        await page.emulateMedia({ colorScheme });
+        const file = path.join(folder, `${count}-${state}-${name}-${shape}-${colorScheme}.png`);
+        await page.screenshot({ path: file, fullPage: true });
+      }
+  }
+}
+
+/** Failures belong to the picture. */
+async function keepBusy(): Promise<void> {
+  for (let i = 0; !ended.signal.aborted; i++)
+    await Promise.allSettled([client.update("sessions", `user-${i}`, () => i), sleep(PAUSE_MS)]);
+}
+
+async function until(isSo: () => Promise<boolean>): Promise<void> {
+  const deadlineMs = performance.now() + WAIT_MS_MAX;
+  while (!(await isSo())) {
+    if (performance.now() > deadlineMs) throw new Error(`the nodes have no ring after ${WAIT_MS_MAX} ms`);
+    await sleep(PAUSE_MS);
+  }
+}

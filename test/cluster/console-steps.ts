@@ -1,0 +1,53 @@
+import { expect } from "chai";
+import type { Page } from "playwright-core";
+import type { DynamoClient } from "../../client/dynamo-client.ts";
+
+/** What a person does in the console. test/faults/console.test.ts plants bugs that these steps must catch. */
+export const AWAY = /Every key is served\. node-3 has been away/;
+const HTML = "<img src=x onerror=alert(1)>";
+const TABS_MAX = 30;
+
+export async function seeNodeAway(page: Page): Promise<void> {
+  await page.getByText(AWAY).waitFor();
+}
+
+/** Makes a conflict in this bucket, and finds it by keyboard. One of its values is HTML. */
+export async function seeConflict(page: Page, client: DynamoClient, bucket: string): Promise<void> {
+  for (const value of [HTML, "other"]) await client.putBlind(bucket, "a/b", value, { w: 3 });
+  await page.getByLabel("Bucket").waitFor();
+  await tabTo(page, "Bucket");
+  await page.keyboard.type(`${bucket}\n`);
+  await page.getByRole("button", { name: "a/b" }).waitFor();
+  await tabTo(page, "a/b");
+  await page.keyboard.press("Enter");
+  await page.getByText("2 values, written without knowing of one another.").waitFor();
+  expect(await page.locator("pre").allTextContents(), "values as text").to.have.members([HTML, "other"]);
+}
+
+/** Merges it by keyboard, after somebody else has written once more. */
+export async function mergeConflict(page: Page, client: DynamoClient, bucket: string): Promise<void> {
+  await client.putBlind(bucket, "a/b", "later", { w: 3 });
+  await tabTo(page, "New value");
+  await page.keyboard.press("Control+A");
+  await page.keyboard.type("merged");
+  await tabTo(page, "Write in place of all");
+  await page.keyboard.press("Enter");
+  await page.locator("pre", { hasText: "merged" }).waitFor();
+  const { siblings } = await client.get(bucket, "a/b");
+  expect(
+    siblings.map((sibling) => sibling.text()),
+    "values after the merge",
+  ).to.have.members(["merged", "later"]);
+}
+
+/** Goes on with the key Tab until the element with this label or text has the focus. */
+async function tabTo(page: Page, name: string): Promise<void> {
+  for (let i = 0; i < TABS_MAX; i++) {
+    await page.keyboard.press("Tab");
+    const focused = await page.evaluate(
+      "(document.activeElement.labels?.[0] ?? document.activeElement).textContent",
+    );
+    if (String(focused).startsWith(name)) return;
+  }
+  throw new Error(`${TABS_MAX} times Tab did not lead to ${name}`);
+}
