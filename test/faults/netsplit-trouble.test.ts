@@ -6,6 +6,7 @@ import { dynamokv } from "../cluster/local-cluster-rig.ts";
 import { FaultCluster } from "./rig/fault-cluster.ts";
 import { assertFiring, canAskPrometheus } from "./rig/firing-alerts.ts";
 import { between } from "./rig/packet-filter.ts";
+import { assertAdvised } from "./rig/runbook.ts";
 
 /** What people hear of a netsplit, on both sides. The troubles of nodes and disks are in troubles.test.ts. */
 const WAIT_MS_MAX = 60_000;
@@ -26,7 +27,8 @@ describe("cluster: a netsplit that doctor and alerts tell from a dead node: four
     const { level, headline, findings } = await untilSaid((said) => has(said, "links_broken"));
     expect(level).to.equal("degraded");
     expect(headline).to.match(/^Every key is served\. node-4 has been away for/);
-    expect(find(findings, "node_away").next).to.include("mend the network if it runs");
+    assertAdvised(find(findings, "node_away"), /mend the network if it runs/);
+    assertAdvised(find(findings, "links_broken"), /mend the network between them/i);
     expect(find(findings, "links_broken").text).to.match(/^node-4 runs, but node-[123] cannot reach it\.$/);
   });
 
@@ -36,6 +38,18 @@ describe("cluster: a netsplit that doctor and alerts tell from a dead node: four
       "down",
       ["node-1", "node-2", "node-3"],
     ]);
+  });
+
+  it("`status --all` shows both sides", async () => {
+    const { out } = await dynamokv([
+      "status",
+      "--all",
+      "--admin",
+      `http://${first!.admin},http://${fourth!.admin}`,
+    ]);
+    expect(out).to.match(
+      /^Every key is served[^]*\n1 of 2 nodes that answer say so\.\nnode-4 says: Reads in/,
+    );
   });
 
   if (canAskPrometheus)

@@ -9,11 +9,11 @@ import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
 import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "./rig/node-disks.ts";
 import { assertFiring, canAskPrometheus } from "./rig/firing-alerts.ts";
 import { endAtOnce } from "./rig/node-signals.ts";
+import { assertAdvised } from "./rig/runbook.ts";
 
 /**
  * Each trouble is made on real nodes. `dynamokv doctor` names it, the metric of the alert names it too, and
- * what `doctor` advises mends it. A ring change that waits is in transfer.test.ts. Troubles that need more
- * than half a minute are only in the unit tests of the verdict.
+ * what `doctor` advises mends it. Those that take longer are in slow-troubles.test.ts.
  */
 const WAIT_MS_MAX = 60_000;
 const POLL_MS = 200;
@@ -48,9 +48,9 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
 
   it("a node that is away, and the writes that wait for it: `local start`", async () => {
     expectCode(await rig.local("stop", "node-3"), 0);
-    const { nodes: away, next } = await untilFound("node_away");
-    expect(away).to.deep.equal(["node-3"]);
-    expect(next).to.include("Start node-3 again");
+    const away = await untilFound("node_away");
+    expect(away.nodes).to.deep.equal(["node-3"]);
+    assertAdvised(away, /start (?:node-3|it) again/i);
     if (canAskPrometheus) await assertFiring([first, second], [{ alertname: "node_away", node: "node-3" }]);
     await putSome();
     expect((await untilFound("writes_wait")).text).to.match(/writes? waits? for node-3/);
@@ -83,8 +83,9 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
       await putSome();
       return (await findings()).some(({ code }) => code === "disk_full");
     });
-    const { nodes: full, next } = await untilFound("disk_full");
-    expect([full, next.split(" on ")[0]]).to.deep.equal([["node-3"], "Free space"]);
+    const full = await untilFound("disk_full");
+    expect(full.nodes).to.deep.equal(["node-3"]);
+    assertAdvised(full, /free space on its volume/i);
     if (canAskPrometheus) await assertFiring(nodes, [{ alertname: "disk_full", node: "node-3" }]);
     freeDisk(third);
     await untilWell();

@@ -30,18 +30,19 @@ export interface FiringAlert {
 export async function assertFiring(
   nodes: readonly { readonly admin: string }[],
   expected: readonly FiringAlert[],
+  minutes = LASTS_MINUTES,
 ): Promise<void> {
   const { groups } = load(readFileSync(RULES, "utf8")) as Rules;
   const used = new Set(
     groups.flatMap(({ rules }) => rules).flatMap(({ expr }) => expr.match(/dynamokv_\w+/g) ?? []),
   );
-  const series = (await Promise.all(nodes.map(({ admin }) => seriesOf(admin, used)))).flat();
+  const series = (await Promise.all(nodes.map(({ admin }) => seriesOf(admin, used, minutes)))).flat();
   const directory = mkdtempSync(path.join(tmpdir(), "dynamokv-firing-"));
   try {
     const file = path.join(directory, "scraped.yaml");
     const expectation = {
       expr: 'count by (alertname, node) (ALERTS{alertstate="firing"})',
-      eval_time: `${LASTS_MINUTES}m`,
+      eval_time: `${minutes}m`,
       exp_samples: expected.map((labels) => ({ labels: labelText(labels), value: 1 })),
     };
     const test = { interval: "1m", input_series: series, promql_expr_test: [expectation] };
@@ -63,11 +64,12 @@ function labelText(labels: FiringAlert): string {
 async function seriesOf(
   admin: string,
   used: ReadonlySet<string>,
+  minutes: number,
 ): Promise<{ series: string; values: string }[]> {
   const text = await (await fetch(`http://${admin}/metrics`)).text();
   return [...text.matchAll(/^(dynamokv_\w+)(?:\{(.*)\})? (\S+)$/gm)].flatMap(([, name, labels, value]) => {
     if (!used.has(name!)) return [];
     const all = [`instance="${admin}"`, ...(labels === undefined ? [] : [labels])];
-    return [{ series: `${name}{${all.join(",")}}`, values: `${value}x${LASTS_MINUTES}` }];
+    return [{ series: `${name}{${all.join(",")}}`, values: `${value}x${minutes}` }];
   });
 }

@@ -1,0 +1,162 @@
+import { cpSync, readdirSync, rmSync } from "node:fs";
+import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect } from "chai";
+import type { LocalNode } from "../../client/local/local-layout.ts";
+import type { AdminStatus } from "../../node/contract/admin-types.ts";
+import type {
+  AdminCluster,
+  ClusterVerdict,
+  Finding,
+  FindingCode,
+} from "../../node/contract/cluster-types.ts";
+import { adminAnswer } from "../cluster/admin-answer.ts";
+import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { assertFiring, canAskPrometheus } from "./rig/firing-alerts.ts";
+import { endAtOnce } from "./rig/node-signals.ts";
+import { assertAdvised } from "./rig/runbook.ts";
+
+/** Like troubles.test.ts, for troubles that take their time. */
+const ENV = {
+  DYNAMOKV_SEAL_INTERVAL_MS: "2000",
+  DYNAMOKV_SEAL_PAUSE_MS: "1000",
+  DYNAMOKV_REQUEST_TIMEOUT_MS_MAX: "2000",
+  DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "3000",
+  DYNAMOKV_SHUTDOWN_SERVE_MS: "0",
+};
+const WAIT_MS_MAX = 90_000;
+const POLL_MS = 1_000;
+/** Longer than the alert `ring_changes` waits. */
+const STUCK_MINUTES = 70;
+const MINUTE_AHEAD = "--import=data:text/javascript,const{now}=Date;Date.now=()=>now()+60000";
+
+describe("cluster: slow troubles that doctor names, and what mends them: three real nodes", function () {
+  this.timeout(300_000);
+  const rig = new LocalClusterRig();
+  const nodes = rig.nodes(3);
+  const [first, second, third] = nodes as [LocalNode, LocalNode, LocalNode];
+
+  before(() => up());
+  after(() => rig.remove());
+
+  it("an old copy while a co-owner is away: start that one", async () => {
+    const copy = path.join(rig.directory, "copy");
+    await send(first, "PUT", "gone?w=3");
+    await endAtOnce([third], "SIGTERM");
+    cpSync(third.dataDir, copy, { recursive: true });
+    await up();
+    await send(first, "DELETE", "gone?w=3");
+    await until(async () => {
+      const statuses = await Promise.all(nodes.map((node) => adminAnswer<AdminStatus>(node, "status")));
+      return statuses.every(({ storage, tombstones }) => storage.keys === 0 && !tombstones.inDoubt);
+    });
+    await endAtOnce([second, third], "SIGKILL");
+    rmSync(third.dataDir, { recursive: true });
+    cpSync(copy, third.dataDir, { recursive: true });
+    rig.startAlone(third, nodes, ENV);
+    assertAdvised(await untilFound("old_copies"), /start the(?:se)? nodes/i);
+    await mend();
+  });
+
+  it("lost databases while a co-owner is away: keep all others running", async () => {
+    await send(first, "PUT", "kept?w=3");
+    await endAtOnce([second, third], "SIGKILL");
+    for (const name of readdirSync(third.dataDir))
+      if (name.includes(".db")) rmSync(path.join(third.dataDir, name));
+    rig.startAlone(third, nodes, ENV);
+    assertAdvised(await untilFound("data_recovering"), /keep all other nodes running/);
+    await mend();
+  });
+
+  it("too much load, another R, a wrong clock and piles of siblings", async () => {
+    await endAtOnce([second, third], "SIGTERM");
+    rig.startAlone(second, nodes, { ...ENV, DYNAMOKV_READ_QUORUM: "3" });
+    await up({ DYNAMOKV_REQUESTS_MAX: "1", NODE_OPTIONS: MINUTE_AHEAD });
+    for (let i = 0; i < 20; i++) await send(first, "PUT", "pile");
+    await until(async ({ verdict }) => {
+      await Promise.all(Array.from({ length: 10 }, () => send(third, "GET", "pile")));
+      return verdict.headline.includes("node-3 refused");
+    });
+    const found = await doctor();
+    assertAdvised(found("overloaded"), /add nodes, or give them more CPU/i);
+    assertAdvised(found("siblings_pile_up"), /read, merge and write back/);
+    expect(found("settings_differ").text).to.include("node-2 has R=3 W=2");
+    expect(found("clock_wrong").text).to.match(/^The clock of node-3 is .* ahead\.$/);
+    await endAtOnce([second, third], "SIGTERM");
+    await mend();
+  });
+
+  it("a ring change that waits for a dead node: `ring cancel`", async () => {
+    const fourth = rig.nodes(4)[3]!;
+    // With two of three away there is no majority. So it is the new node that dies, while it lacks copies.
+    for (let i = 0; i < 40; i++) await send(first, "PUT", `large-${i}`, "x".repeat(200_000));
+    rig.startAlone(fourth, nodes, ENV);
+    await until((cluster) => cluster.nodes.filter(({ answered }) => answered).length === 4);
+    const join = rig.command(3, ["ring", "join", "node-4", "--yes"]);
+    await until(async () => "phase" in (await adminAnswer<object>(first, "ring/changes/current")), 20);
+    await endAtOnce([fourth], "SIGKILL");
+    await untilFound("node_away");
+    const change = await untilFound("ring_changes");
+    expect(change.text).to.match(/It waits: .*node-4/);
+    assertAdvised(change, /`dynamokv ring cancel`/);
+    if (canAskPrometheus)
+      await assertFiring(
+        nodes,
+        [{ alertname: "ring_changes" }, { alertname: "node_away", node: "node-4" }],
+        STUCK_MINUTES,
+      );
+    expectCode(await rig.command(3, ["ring", "cancel"]), 0);
+    expectCode(await join, 1);
+    await until((cluster) => cluster.verdict.level === "ok" && cluster.change === null);
+    if (canAskPrometheus) await assertFiring(nodes, [], STUCK_MINUTES);
+  });
+
+  it("a ring that was recovered with one node has too few copies", async () => {
+    await endAtOnce([second, third], "SIGKILL");
+    await untilFound("quorum_lost");
+    expectCode(await rig.command(1, ["ring", "recover", "--survivors", "node-1", "--yes"]), 0);
+    assertAdvised(await untilFound("few_copies"), /`dynamokv ring join`/);
+  });
+
+  async function up(env: Readonly<Record<string, string>> = {}): Promise<void> {
+    expectCode(await rig.upWith({ ...ENV, ...env }, "--nodes", "3"), 0);
+  }
+
+  async function mend(): Promise<void> {
+    await up();
+    await until(({ verdict }) => verdict.findings.length === 0);
+  }
+
+  async function doctor(): Promise<(code: FindingCode) => Finding> {
+    const { findings } = JSON.parse((await rig.command(3, ["doctor", "-o", "json"])).out) as ClusterVerdict;
+    return (code) =>
+      findings.find((each) => each.code === code) ?? expect.fail(`no ${code} in ${JSON.stringify(findings)}`);
+  }
+
+  async function untilFound(code: FindingCode): Promise<Finding> {
+    await until(({ verdict }) => verdict.findings.some((finding) => finding.code === code));
+    return (await doctor())(code);
+  }
+
+  async function until(
+    isSo: (cluster: AdminCluster) => boolean | Promise<boolean>,
+    pollMs = POLL_MS,
+  ): Promise<void> {
+    const deadlineMs = performance.now() + WAIT_MS_MAX;
+    for (;;) {
+      await sleep(pollMs);
+      const cluster = await adminAnswer<AdminCluster>(first, "cluster");
+      if (await isSo(cluster)) return;
+      if (performance.now() > deadlineMs)
+        throw new Error(`waited in vain: ${JSON.stringify(cluster.verdict)}`);
+    }
+  }
+});
+
+async function send(node: LocalNode, method: string, key: string, body = "x"): Promise<void> {
+  const answer = await fetch(`http://${node.client}/v1/kv/carts/${key}`, {
+    method,
+    ...(method === "PUT" && { body }),
+  });
+  await answer.arrayBuffer();
+}
