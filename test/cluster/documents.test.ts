@@ -10,10 +10,11 @@ const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 
 /** With the last line that their commands print. */
 const PAGES = {
-  "README.md": /^bread milk tea$/,
+  "README.md": /^Settle it: /,
   "docs/tutorials/cart-in-nodejs.md": /^\["bread","honey","jam","milk","tea"\]$/,
   "docs/tutorials/cart-in-python.md": /^\["bread","honey","jam","milk","tea"\]$/,
   "docs/how-to/backups.md": /^\["book"\]$/,
+  "docs/how-to/choose-r-and-w.md": /^on$/,
   "docs/how-to/data-in-and-out.md": /^The load itself took \d+ %/,
   "docs/how-to/redis-clients.md": /^DYNAMOKV_PASSWORD=\S+$/,
   "docs/how-to/sessions.md": /^404$/,
@@ -86,7 +87,7 @@ describe("the commands of a page run as they are written", function () {
         .replaceAll("make up", "./dynamokv local up")
         .replaceAll("make wipe", "echo && true")
         // This page shows a conflict, and 4 is the code for one.
-        .replaceAll("get carts bob\n", "get carts bob || [ $? = 4 ]\n");
+        .replaceAll("get carts bob\n", "get carts bob 2>&1 || [ $? = 4 ]\n");
       expect((await shell(commands)).trimEnd().split("\n").at(-1)).to.match(last);
     });
   }

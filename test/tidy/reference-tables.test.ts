@@ -2,6 +2,7 @@
  * Tables of the reference must say what the code says. The meaning of a metric is also its help text in
  * Prometheus, and the meaning of a setting is what `--help` shows.
  */
+import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { basename, join } from "node:path";
 
@@ -36,6 +37,11 @@ function read(page: string): string {
 }
 
 describe("tidy: tables of the reference", () => {
+  it("docs/reference/command-line.md has what `./dynamokv --help` prints", () => {
+    const help = execFileSync(join(projectRoot(), "dynamokv"), ["--help"], { encoding: "utf8" });
+    expect(/```text\n([^]*)```/.exec(read("docs/reference/command-line.md"))?.[1]).to.equal(help);
+  });
+
   it("docs/reference/metrics.md has every metric of nodes and operator, and no other", () => {
     const metrics = allMetrics().map(({ name, help, type, labelNames }) =>
       [name, type, labelNames.join(", "), help].join(" | "),
