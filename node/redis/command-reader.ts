@@ -118,7 +118,9 @@ export class CommandReader {
 
   #join(): void {
     const isOnePiece = this.#at === this.#bytes.length && this.#pieces.length === 1;
-    this.#bytes = isOnePiece ? this.#pieces[0]! : Buffer.concat([this.#bytes.subarray(this.#at), ...this.#pieces]);
+    this.#bytes = isOnePiece
+      ? this.#pieces[0]!
+      : Buffer.concat([this.#bytes.subarray(this.#at), ...this.#pieces]);
     this.#at = 0;
     this.#pieces = [];
     this.#pieceBytes = 0;

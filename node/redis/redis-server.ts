@@ -24,7 +24,7 @@ const STRANGER_MS_MAX = 10_000;
 const AWAITED_MS_MAX = 60_000;
 /** The same while clients make the node hold almost all that it may. */
 const TIGHT_MS_MAX = 5_000;
-/** Of all connections. So many may be honest clients that are about to sign in. */
+/** Of all connections. This share may be honest clients that are about to sign in. */
 const STRANGERS_SHARE = 1 / 8;
 const LOOK_EVERY_MS = 1_000;
 const SEND_AWAY_EVERY_MS = 100;

@@ -111,7 +111,7 @@ export const MATRIX: Readonly<Record<string, Zone>> = {
   },
   // The port for Redis clients. Their requests take the places of those over HTTP.
   "node/redis": {
-    may: ["node/listener", ...core("ring/bucket-settings.ts")],
+    may: ["node/contract", "node/listener", ...core("ring/bucket-settings.ts")],
     types: ["node/http/kv", ...core("access", "coordinator")],
     packages: ["node:*"],
   },
@@ -140,7 +140,7 @@ export const MATRIX: Readonly<Record<string, Zone>> = {
   "node/admin-parts.ts": { may: ["node"] },
   "node/node-certificates.ts": {
     may: ["node/adapters"],
-    types: ["node/config", "node/http", "node/telemetry"],
+    types: ["node/config", "node/listener", "node/telemetry"],
   },
   "node/redis-door.ts": { may: ["node/redis"], types: ["node"] },
   "node/open-ports.ts": { may: [], types: ["node"] },
