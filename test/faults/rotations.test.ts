@@ -75,7 +75,7 @@ describe("faults: no request fails under load while", function () {
         .finally(() => client.close());
     };
 
-  /** Each client reads at one node, and writes with that context at the next. Readers connect again and again. */
+  /** Each client reads at one node, and writes with that context at the next. Readers often reconnect. */
   async function underLoad(change: () => Promise<void>): Promise<void> {
     const failures: string[] = [];
     let requests = 0;

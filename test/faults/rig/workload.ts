@@ -213,7 +213,7 @@ function clientOf(options: Pick<WorkloadOptions, "endpoints" | "retries" | "time
   });
 }
 
-function shownBy(key: string, entry: Entry): Shown {
+export function shownBy(key: string, entry: Entry): Shown {
   const values = entry.siblings.map(({ bytes }) => decodeValue(bytes));
   const whole = values.filter((value) => value !== undefined);
   // A value that was written under another key counts as a value that no client wrote here.
