@@ -18,7 +18,8 @@ describe("the lines of an import", () => {
     }
     const silent = { onLine: () => undefined, onRefused: () => undefined };
     const order = { from: "file", replace: false, isDry: true, admins: [], progress, ...silent };
-    await importLines(client, { ...order, lines: lines() }).finally(() => stores.end());
+    await importLines(client, { ...order, lines: lines() });
+    await stores.end();
     expect([progress.keys, mostAtOnce]).to.deep.equal([6, 3]);
   });
 });

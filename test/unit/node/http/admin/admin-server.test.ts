@@ -13,6 +13,7 @@ import { ByteBudget } from "../../../../../node/core/coordinator/footprint.ts";
 import { failed, MemoryKeyValueService } from "../memory-key-value-service.ts";
 import { errorCode, exchange, type RawAnswer, RawConnection, request } from "../raw-http.ts";
 import { AccessRig } from "../../core/access/access-rig.ts";
+import { describeReadPlaces } from "./read-places.ts";
 import { ID, OTHER, ScriptedAdmin } from "./scripted-admin.ts";
 
 const SECRET = new Uint8Array(32).fill(9);
@@ -23,7 +24,7 @@ describe("admin port", () => {
   const service = new MemoryKeyValueService();
   const target = { host: "127.0.0.1", port: 0 };
   const failures: string[] = [];
-  let scrape = (): Promise<void> => Promise.resolve();
+  const metrics = { scrape: (): Promise<void> => Promise.resolve() };
   const server = new AdminServer({
     status: admin,
     admin,
@@ -46,7 +47,7 @@ describe("admin port", () => {
       requestTimeoutMsMax: 60_000,
     },
     metrics: () =>
-      scrape().then(() => ({ contentType: "text/plain; version=0.0.4", text: "dynamokv_x 1\n" })),
+      metrics.scrape().then(() => ({ contentType: "text/plain; version=0.0.4", text: "dynamokv_x 1\n" })),
     limits: adminHttpLimits,
     observer: {
       answered: () => {},
@@ -77,27 +78,7 @@ describe("admin port", () => {
     );
   }
 
-  it("frees the places of reads that waited behind the last answer of their connection", async () => {
-    const refused = request("GET", "/metrics").replace("localhost", "evil.example");
-    expect((await exchange(target, refused + request("GET", "/metrics").repeat(16))).status).to.equal(421);
-    for (let tries = 1; (await get("/metrics")).status !== 200; tries++) {
-      expect(tries).to.be.below(200);
-      await delay(10);
-    }
-  });
-
-  it("shows its status while strangers hold all places for metrics", async () => {
-    const usual = scrape;
-    const held: (() => void)[] = [];
-    scrape = () => new Promise((resolve) => held.push(resolve));
-    const scrapes = Array.from({ length: 16 }, () => get("/metrics"));
-    while (held.length < 16) await delay(5);
-    scrape = usual;
-    const statuses = [(await get("/metrics")).status, (await get("/admin/v1/status")).status];
-    for (const answer of held) answer();
-    await Promise.all(scrapes);
-    expect(statuses).to.deep.equal([503, 200]);
-  });
+  describeReadPlaces(target, metrics);
 
   it("lists the keys of a bucket as the client port does, for those who have the token", async () => {
     expect(errorCode(await get("/v1/kv/carts"))).to.equal("unauthorized");
