@@ -5,30 +5,29 @@ import { encodePush, type Reply } from "./reply.ts";
  * Before a planned stop, a node sends its clients away by the message MOVING. A client then connects again,
  * and awaits its last answers on the old connection. So it loses no call.
  */
-export interface Stop {
-  /** When the node became unready. */
-  readonly unreadyMs: number;
-  /** How long it goes on serving from then on. */
-  readonly serveMs: number;
+export interface Leaving {
+  /** From when on clients are told. */
+  readonly fromMs: number;
+  /** Until when they should be gone. */
+  readonly untilMs: number;
 }
 
 /** Load balancers get this share of the time to notice. Otherwise they would send the clients back. */
 const NOTICE_SHARE = 2 / 5;
 /** A client that comes back nevertheless is told again. But it must have finished its last move. */
 const SETTLE_MS = 1_000;
-/** If all nodes are cut off, clients move no more often than this. */
-const AGAIN_MS = 500;
 const SILENT_MS_MAX = 2_000;
 /** The time that a client is given to leave a node that does not stop. */
 export const LEAVE_MS = 5_000;
 
-/** `askedMs`: when the client asked for such messages. */
-export function isTimeToMove({ unreadyMs, serveMs }: Stop, askedMs: number, nowMs: number): boolean {
-  return nowMs >= unreadyMs + serveMs * NOTICE_SHARE && nowMs >= askedMs + SETTLE_MS;
+/** The node has just become unready, and stops in `serveMs`. */
+export function leavingBeforeStop(nowMs: number, serveMs: number): Leaving {
+  return { fromMs: nowMs + serveMs * NOTICE_SHARE, untilMs: nowMs + serveMs };
 }
 
-export function mayMoveAgain(askedMs: number, nowMs: number): boolean {
-  return nowMs >= askedMs + AGAIN_MS;
+/** `askedMs`: when the client asked for such messages. */
+export function isTimeToMove({ fromMs }: Leaving, askedMs: number, nowMs: number): boolean {
+  return nowMs >= Math.max(fromMs, askedMs + SETTLE_MS);
 }
 
 /** Clients ignore a `number` that they have just seen, also from another node. They keep the `address`. */

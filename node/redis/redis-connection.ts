@@ -19,7 +19,6 @@ import {
 import { JoinedWrites } from "./joined-writes.ts";
 import { KeyOrder } from "./key-order.ts";
 import { Keys, type NodeBehind } from "./keys.ts";
-import { LEAVE_MS, mayMoveAgain, movingMessage } from "./moving.ts";
 import { encodePush, encodeReply, RedisError, type Reply } from "./reply.ts";
 import { BEFORE_SIGN_IN, checkTalk, isSmallTalk, Session, type SessionParts } from "./session.ts";
 import { type Asked, Transaction } from "./transaction.ts";
@@ -39,8 +38,8 @@ export interface RedisObserver {
 export interface ConnectionParts extends SessionParts {
   readonly node: NodeBehind;
   readonly observer: RedisObserver;
-  /** Whether this node reaches no majority of the members. */
-  readonly isCutOff: () => boolean;
+  /** A command had no answer in time. */
+  readonly onLoading: () => void;
 }
 
 /** Commands of one connection that have no answer yet. If there are more, it is not read. */
@@ -302,20 +301,10 @@ export class RedisConnection {
       if (outcome === "unsupported" && UNSERVED.has(name))
         this.#parts.observer.askedInVain(name, this.session.description);
       answer.parts = encodeReply(said, version);
-      if (outcome === "loading") this.#leaveIfCutOff();
+      if (outcome === "loading") this.#parts.onLoading();
       this.#send();
     };
     void reply.then(say, (error: unknown) => say(this.#errorOf(error, name)));
-  }
-
-  /**
-   * A node on the small side of a netsplit stays ready, but serves few keys or none. An application with one
-   * connection would fail until the links are back.
-   */
-  #leaveIfCutOff(): void {
-    const { address, isCutOff, nowMs } = this.#parts;
-    if (address !== undefined && mayMoveAgain(this.session.askedForMovingMs, performance.now()) && isCutOff())
-      this.sendAway(movingMessage(Math.floor(nowMs()), LEAVE_MS, address));
   }
 
   #errorOf(error: unknown, name: string): RedisError {

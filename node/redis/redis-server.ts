@@ -2,10 +2,19 @@ import { once } from "node:events";
 import net, { type AddressInfo, type Server, type Socket } from "node:net";
 import { BACKLOG, Listener } from "../listener/listener.ts";
 import { acceptTls, type Certificate, showing } from "../listener/tls-socket.ts";
-import { isTimeToMove, LEAVE_MS, movingMessage, sendAwayIfSilent, type Stop } from "./moving.ts";
+import {
+  isTimeToMove,
+  LEAVE_MS,
+  movingMessage,
+  sendAwayIfSilent,
+  type Leaving,
+  leavingBeforeStop,
+} from "./moving.ts";
 import { type ConnectionParts, RedisConnection } from "./redis-connection.ts";
 
-export interface RedisServerOptions extends ConnectionParts {
+export interface RedisServerOptions extends Omit<ConnectionParts, "onLoading"> {
+  /** Whether this node reaches no majority of the members. */
+  readonly isCutOff: () => boolean;
   readonly connectionsMax: number;
 }
 
@@ -70,19 +79,37 @@ export class RedisServer {
 
   /** The node has become unready, and stops in `serveMs`. Until then it sends its clients to other nodes. */
   drain(serveMs: number): void {
-    const { address } = this.#options;
-    if (address === undefined || !this.listener.server.listening) return;
-    const stop = { unreadyMs: performance.now(), serveMs };
-    this.#sendsAway ??= setInterval(() => this.#sendAway(stop, address), SEND_AWAY_EVERY_MS).unref();
+    this.#sendAway(leavingBeforeStop(performance.now(), serveMs), () => false);
   }
 
-  #sendAway(stop: Stop, address: string): void {
-    const nowMs = performance.now();
-    const leftMs = stop.unreadyMs + stop.serveMs - nowMs;
-    const message = movingMessage(Math.floor(this.#options.nowMs()), leftMs, address);
-    for (const each of this.#open.values())
-      if (each instanceof RedisConnection && isTimeToMove(stop, each.session.askedForMovingMs, nowMs))
-        each.sendAway(message);
+  /**
+   * A node on the small side of a netsplit stays ready, but serves few keys or none. An application with one
+   * connection would fail until the links are back. A load balancer may send it here again, so this lasts.
+   */
+  #leaveIfCutOff(): void {
+    const { isCutOff } = this.#options;
+    if (this.#sendsAway !== undefined || !isCutOff()) return;
+    const fromMs = performance.now();
+    const untilMs = fromMs + LEAVE_MS;
+    this.#sendAway({ fromMs, untilMs }, () => performance.now() > untilMs || !isCutOff());
+  }
+
+  #sendAway(leaving: Leaving, isOver: () => boolean): void {
+    const { address } = this.#options;
+    if (address === undefined || !this.listener.server.listening) return;
+    clearInterval(this.#sendsAway);
+    this.#sendsAway = setInterval(() => {
+      if (isOver()) {
+        clearInterval(this.#sendsAway);
+        this.#sendsAway = undefined;
+        return;
+      }
+      const nowMs = performance.now();
+      const message = movingMessage(Math.floor(this.#options.nowMs()), leaving.untilMs - nowMs, address);
+      for (const each of this.#open.values())
+        if (each instanceof RedisConnection && isTimeToMove(leaving, each.session.askedForMovingMs, nowMs))
+          each.sendAway(message);
+    }, SEND_AWAY_EVERY_MS).unref();
   }
 
   /** Ends each connection when its commands are answered. Those still busy after `graceMs` are cut. */
@@ -139,7 +166,10 @@ export class RedisServer {
 
   #serve(socket: Socket, stream: Socket): void {
     this.#lastId += 1;
-    this.#open.set(socket, new RedisConnection(stream, this.#lastId, this.#options));
+    this.#open.set(
+      socket,
+      new RedisConnection(stream, this.#lastId, { ...this.#options, onLoading: () => this.#leaveIfCutOff() }),
+    );
     stream.resume();
   }
 

@@ -121,11 +121,15 @@ describe("the port for Redis clients", () => {
     const client = await rig.connect();
     rig.http.service.failure = failed("quorum_unreachable", "no owner");
     client.send(["HELLO", "3"], ["CLIENT", "MAINT_NOTIFICATIONS", "ON"], ["GET", "a"]);
-    await until("the error", () => client.text.includes("-LOADING"));
+    client.send(["GET", "a"]);
+    await until("both errors", () => client.text.split("-LOADING").length === 3);
     expect(client.text).to.not.include("MOVING");
     rig.isCutOff = true;
     client.send(["GET", "a"]);
     await until("MOVING", () => client.text.includes("MOVING"));
+    const back = await rig.connect();
+    back.send(["HELLO", "3"], ["CLIENT", "MAINT_NOTIFICATIONS", "ON"]);
+    await until("MOVING without another error", () => back.text.includes("MOVING"));
   });
 
   it("makes one write of a SET and the EXPIRE behind it, also in a long pipeline", async () => {
