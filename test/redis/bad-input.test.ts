@@ -70,6 +70,7 @@ describe("redis: bad input", () => {
     const endMs = performance.now() + SECONDS * 1_000;
     const sent = { connections: 0, bytes: 0 };
     const [mib, tookMs]: [number[], number[]] = [[], []];
+    const failures: string[] = [];
     /** It reads no answer. */
     const send = async (first: Uint8Array | string, again: Buffer | string, times: number): Promise<void> => {
       const socket = connect(PORTS.redis, node.host).on("error", () => undefined);
@@ -84,8 +85,12 @@ describe("redis: bad input", () => {
     };
     const useWell = async (): Promise<void> => {
       const startMs = performance.now();
-      await client.set("good", startMs, "EX", 60);
-      expect(await client.get("good")).to.equal(String(startMs));
+      try {
+        await client.set("good", startMs, "EX", 60);
+        expect(await client.get("good")).to.equal(String(startMs));
+      } catch (error) {
+        failures.push(`${new Date().toISOString()} ${String(error)}`);
+      }
       tookMs.push(performance.now() - startMs);
       mib.push(usage.memory()[0]!.anonymousMib);
       await pause(500);
@@ -110,5 +115,6 @@ describe("redis: bad input", () => {
     // One long command is in memory twice while it is put together.
     expect(thirds[2]).to.be.below(thirds[1]! + 48);
     expect(readFileSync(node.logFile, "utf8")).to.not.include('"level":"error"');
+    expect(failures).to.deep.equal([]);
   });
 });

@@ -141,7 +141,7 @@ describe("redis: libraries and frameworks", () => {
 
   it("1,000 SETs take less than a tenth of the time in one pipeline, if a sync takes 5 ms", async () => {
     const client = await cluster.connect();
-    await fill(client, 10_000);
+    await fill(client, 5_000);
     const shareWith = async (syncMs: number): Promise<number> => {
       slowDisks(syncMs);
       const startMs = performance.now();

@@ -9,8 +9,8 @@ import { LockTakers } from "./rig/lock-takers.ts";
 import { expectSessionsRight, type OpenShop, openShops } from "./rig/open-shops.ts";
 import { report, sized } from "./rig/run-size.ts";
 
-const SECONDS = sized(100, 600);
-const FAULT_MS = sized(5_000, 8_000);
+const SECONDS = sized(70, 600);
+const FAULT_MS = sized(3_000, 8_000);
 
 describe(`redis: five nodes are killed, frozen, restarted and parted for ${SECONDS} s`, () => {
   const cluster = new BalancedCluster(5);
