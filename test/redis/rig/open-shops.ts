@@ -12,13 +12,14 @@ export interface OpenShop {
   readonly staying: string;
 }
 
-export function openShops(cluster: BalancedCluster): Promise<OpenShop[]> {
-  return Promise.all(
-    Object.entries(SHOPS).map(async ([framework, command]) => {
-      const shoppers = new Shoppers(await cluster.serve(command));
-      return { framework, shoppers, staying: await shoppers.stay() };
-    }),
-  );
+/** One after the other, so that each has its whole time to start. */
+export async function openShops(cluster: BalancedCluster): Promise<OpenShop[]> {
+  const shops: OpenShop[] = [];
+  for (const [framework, command] of Object.entries(SHOPS)) {
+    const shoppers = new Shoppers(await cluster.serve(command));
+    shops.push({ framework, shoppers, staying: await shoppers.stay() });
+  }
+  return shops;
 }
 
 /** Waits until all copies are equal, and asks each node for each session. */
