@@ -1,5 +1,5 @@
+import type { NodeConfig } from "./config/node-config.ts";
 import type { DynamoNode } from "./core/dynamo-node.ts";
-import type { NodeSettings } from "./core/settings.ts";
 import type { ClientServer } from "./http/kv/client-server.ts";
 import type { SignIns } from "./http/kv/sign-ins.ts";
 import type { HttpLimits } from "./http/server/http-limits.ts";
@@ -12,16 +12,14 @@ export function redisServer({
   clients,
   signIns,
   limits,
-  settings,
-  address,
+  config: { settings, redisAddress: address },
   observer,
 }: {
   readonly node: DynamoNode;
   readonly clients: ClientServer;
   readonly signIns: SignIns;
   readonly limits: Pick<HttpLimits, "valueBytesMax" | "connectionsMax">;
-  readonly settings: Pick<NodeSettings, "readQuorum" | "writeQuorum" | "requestTimeoutMsMax">;
-  readonly address: string | undefined;
+  readonly config: Pick<NodeConfig, "settings" | "redisAddress">;
   readonly observer: RedisObserver;
 }): RedisServer {
   const nowMs = (): number => node.clusterClock.nowMs();

@@ -366,8 +366,7 @@ function serversOf(
       clients,
       signIns,
       limits,
-      settings: config.settings,
-      address: config.redisAddress,
+      config,
       observer: redisEvents(registry, log, member.unserved),
     }),
     administration: new AdminServer({
