@@ -1,4 +1,5 @@
 import type { KubernetesObject } from "@kubernetes/client-node";
+import { ROTATE_ANNOTATION } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/dynamo-cluster.ts";
 import type { DynamoUser } from "../api/v1alpha1/dynamo-user.ts";
 import { bindingSecret, type ClusterUser, clusterUsers, isAdmitted } from "../desired/cluster-users.ts";
@@ -30,7 +31,7 @@ export interface ClusterAccessParts {
 const APPLIED: UserOutcome = { reason: "Applied", message: "applications can use the Secret" };
 const PENDING: UserOutcome = {
   reason: "Pending",
-  message: "the nodes learn of the user. Then it gets a Secret",
+  message: "the nodes learn of the user and its rights. A new user gets its Secret then",
 };
 
 export class ClusterAccess {
@@ -82,7 +83,7 @@ export class ClusterAccess {
     const isSet = await this.#documents.keep(observed, access, ruled);
     let state: UsersState = isSet ? { kind: "set" } : { kind: "pending" };
     for (const [user, password] of held) {
-      const outcome = isSet ? await this.#bind(cluster, user, { password, access }) : before(password);
+      const outcome = isSet ? await this.#bind(cluster, user, { password, access }) : before(user, password);
       if (outcome === PENDING) state = { kind: "pending" };
       if (user.asked !== undefined) await this.#report(user.asked, outcome);
       else if (outcome.reason !== "Applied" && outcome !== PENDING)
@@ -108,7 +109,8 @@ export class ClusterAccess {
   ): Promise<UserOutcome> {
     if (user.asked?.spec.redis !== undefined && !cluster.spec.redis.enabled)
       return refusalOfRedis(clusterKey(cluster));
-    if (held.kind !== "drawn") return before(held);
+    if (held.kind === "refused") return held;
+    if (held.kind === "held") return held.ca?.includes(access.ca) === false ? formerAuthority(user) : APPLIED;
     const secret = bindingSecret(cluster, user, { password: held.password, ca: access.ca });
     try {
       await this.#passwords.get(clusterKey(cluster))!.create(user, secret, held.sha256);
@@ -131,9 +133,19 @@ export class ClusterAccess {
 }
 
 /** What is true of a user while the nodes may not have the latest document. */
-function before(held: HeldPassword): UserOutcome {
+function before({ asked }: ClusterUser, held: HeldPassword): UserOutcome {
   if (held.kind === "refused") return held;
-  return held.kind === "drawn" ? PENDING : APPLIED;
+  const ready = asked?.status?.conditions?.find(({ type }) => type === "Ready");
+  const wasApplied = ready?.status === "True" && ready.observedGeneration === asked?.metadata.generation;
+  return held.kind === "held" && wasApplied ? APPLIED : PENDING;
+}
+
+/** A DynamoUser and its Secret outlive their cluster. The operator has no right to change Secrets. */
+function formerAuthority({ secret: { namespace, name }, owner }: ClusterUser): UserOutcome {
+  const remove = `kubectl -n ${namespace} delete secret ${name}`;
+  const tell = `kubectl -n ${namespace} annotate ${owner.kind} ${owner.name} ${ROTATE_ANNOTATION}="$(date)" --overwrite`;
+  const message = `the cluster has another authority than Secret ${name}, so applications do not trust it. Run \`${remove} && ${tell}\`. Then restart them`;
+  return { reason: "AuthorityChanged", message };
 }
 
 function refusalOfRedis(key: string): UserOutcome {

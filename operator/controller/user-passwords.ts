@@ -1,6 +1,7 @@
 import { createHash, randomBytes } from "node:crypto";
 import type { V1Secret } from "@kubernetes/client-node";
 import { PASSWORD_LENGTH_MIN } from "../../node/contract/cluster-user.ts";
+import { CA_FIELD } from "../../node/contract/pod-contract.ts";
 import { USER_LABEL } from "../api/v1alpha1/annotations.ts";
 import type { ClusterUser } from "../desired/cluster-users.ts";
 import { ApiError, isNotFound } from "../kube/api-connection.ts";
@@ -9,8 +10,11 @@ import { RESOURCES } from "../kube/resource-path.ts";
 
 /** What is known of a user's password. */
 export type HeldPassword =
-  /** The Secret has a password with this hash. Undefined: it cannot be read now. */
-  | { readonly kind: "held"; readonly sha256: string | undefined }
+  /**
+   * The Secret has a password with this hash. Undefined: it cannot be read now. `ca`: the authority that
+   * the operator wrote into it, which may be that of an earlier cluster.
+   */
+  | { readonly kind: "held"; readonly sha256: string | undefined; readonly ca?: string | undefined }
   /** There is no Secret yet. It will have this password. */
   | { readonly kind: "drawn"; readonly sha256: string; readonly password: string }
   /** The Secret cannot be used. `message` says why, and what to do. */
@@ -73,7 +77,7 @@ export class UserPasswords {
   /** Creates the Secret with the password that `of` has drawn. Rejects with ApiError. */
   async create(user: ClusterUser, secret: V1Secret, sha256: string): Promise<void> {
     await this.#client.create(secret);
-    this.#remember(user, { kind: "held", sha256 });
+    this.#remember(user, { kind: "held", sha256, ca: secret.stringData?.[CA_FIELD] });
   }
 
   #remember(user: ClusterUser, held: HeldPassword): void {
@@ -102,8 +106,10 @@ export class UserPasswords {
     // It belongs to a deleted object of the same name, and is deleted with it soon.
     if (ownerReferences.some(({ kind, uid }) => kind === user.owner.kind && uid !== user.owner.uid))
       return undefined;
-    const password = Buffer.from(secret.data?.["password"] ?? "", "base64").toString("utf8");
-    if (password.length >= PASSWORD_LENGTH_MIN) return { kind: "held", sha256: hashOf(password) };
+    const textOf = (field: string): string => Buffer.from(secret.data?.[field] ?? "", "base64").toString();
+    const password = textOf("password");
+    const ca = ownerReferences.some(({ uid }) => uid === user.owner.uid) ? textOf(CA_FIELD) : undefined;
+    if (password.length >= PASSWORD_LENGTH_MIN) return { kind: "held", sha256: hashOf(password), ca };
     const message = `the password in Secret ${name} has ${password.length} characters, and needs ${PASSWORD_LENGTH_MIN}. Change it, or delete the Secret`;
     return { kind: "refused", reason: "Failed", message };
   }

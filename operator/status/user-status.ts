@@ -5,7 +5,14 @@ import type { DynamoUser, DynamoUserStatus } from "../api/v1alpha1/dynamo-user.t
  */
 export interface UserOutcome {
   readonly reason:
-    "Applied" | "Pending" | "NameTaken" | "NamespaceRefused" | "ClusterMissing" | "RedisClosed" | "Failed";
+    | "Applied"
+    | "Pending"
+    | "NameTaken"
+    | "NamespaceRefused"
+    | "ClusterMissing"
+    | "RedisClosed"
+    | "AuthorityChanged"
+    | "Failed";
   readonly message: string;
 }
 
@@ -16,12 +23,14 @@ export function userStatus(
   now: string,
 ): DynamoUserStatus {
   const isReady = reason === "Applied";
+  // Applications keep their Secret while rights change.
+  const isBound = isReady || (reason === "Pending" && status?.binding !== undefined);
   const before = status?.conditions?.find(({ type }) => type === "Ready");
   const is = isReady ? "True" : "False";
   return {
     observedGeneration: metadata.generation,
     username: `${metadata.name}.${metadata.namespace}`,
-    ...(isReady ? { binding: { name: metadata.name } } : {}),
+    ...(isBound ? { binding: { name: metadata.name } } : {}),
     conditions: [
       {
         type: "Ready",

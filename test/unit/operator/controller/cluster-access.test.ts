@@ -161,6 +161,37 @@ describe("operator: users of a cluster", () => {
     expect(second!.sha256).to.equal(hashOf(before));
   });
 
+  it("are told that their Secret is of an earlier cluster, and get another one", async () => {
+    ask("till", "checkout");
+    await rig.until("it is ready", () => reasonOf("till", "checkout") === "Applied");
+    await rig.stopOperator();
+    rig.api.objects.mergePatch("Secret", "till", "checkout", { data: { "ca.crt": btoa("earlier") } });
+    await rig.startOperator();
+    await rig.until("it is told", () => reasonOf("till", "checkout") === "AuthorityChanged");
+    rig.api.objects.delete("Secret", "till", "checkout");
+    const metadata = { annotations: { "dynamokv.io/rotate": "1" } };
+    rig.api.objects.mergePatch("DynamoUser", "till", "checkout", { metadata });
+    await rig.until("it is ready again", () => reasonOf("till", "checkout") === "Applied");
+    expect(fieldsOf("till", "checkout")!["ca.crt"]).to.equal(fieldsOf("shop", "demo-ca")!["ca.crt"]);
+  });
+
+  it("are not ready before the nodes show their new rights, and keep their Secret meanwhile", async () => {
+    ask("till", "checkout");
+    await rig.until("it is ready", () => reasonOf("till", "checkout") === "Applied");
+    let pending: StoredObject["status"];
+    rig.api.beforeWrite = () => {
+      if (reasonOf("till", "checkout") === "Pending")
+        pending = structuredClone(user("till", "checkout")!.status);
+    };
+    const spec = { buckets: [{ name: "prices", can: ["read"] }] };
+    rig.api.objects.mergePatch("DynamoUser", "till", "checkout", { spec });
+    await rig.until(
+      "it was pending",
+      () => pending !== undefined && reasonOf("till", "checkout") === "Applied",
+    );
+    expect(pending).to.deep.include({ binding: { name: "checkout" } });
+  });
+
   it("are as the operator says, also after a person has changed them at a node", async () => {
     const { version } = rig.pods.access;
     rig.pods.access = { version: version + 1, rules: { anonymous: "write", users: {} } };
