@@ -317,6 +317,7 @@ function againAfterMs(step: Step, { reports, users }: ObservedState): number {
   if (step.kind === "wait") return step.afterMs;
   if (step.kind !== "none") return AFTER_STEP_MS;
   if (users?.kind === "pending") return PENDING_MS;
+  if (users?.kind === "refused") return LASTING_MS;
   return reports.some((report) => report.answered && report.status.hints.count > 0)
     ? DELIVERING_MS
     : AT_REST_MS;

@@ -109,9 +109,9 @@ function ready(facts: Facts, others: readonly Judgement[]): Judgement {
       (MUST_HOLD.includes(type) && status === "False") || (type === "Degraded" && status === "True"),
   );
   if (blocking !== undefined) return no("Ready", blocking.reason, blocking.message);
-  // `kubectl wait` waits for the Secret of a new cluster too. Later users do not make it less ready.
-  if (facts.observed.users?.kind === "pending" && !wasReady(facts.observed))
-    return no("Ready", "UsersPending", messageOf(others, "Secured"));
+  // `kubectl wait` waits for the access that this spec asks for. Later users do not make it less ready.
+  const users = usersUnset(facts.observed);
+  if (users !== undefined && !wasReady(facts.observed)) return { ...users, type: "Ready" };
   const { outdated, nodes } = facts;
   if (outdated.length > 0) {
     const how = facts.paused ? "but the operator is paused" : "one at a time";
@@ -121,8 +121,9 @@ function ready(facts: Facts, others: readonly Judgement[]): Judgement {
   return yes("Ready", "AllNodesServe", `all ${facts.nodes.length} nodes serve`);
 }
 
-function wasReady({ cluster: { status } }: Facts["observed"]): boolean {
-  return status?.conditions?.some(({ type, status: is }) => type === "Ready" && is === "True") === true;
+function wasReady({ cluster: { status, metadata } }: Facts["observed"]): boolean {
+  if (status?.observedGeneration !== metadata.generation) return false;
+  return status.conditions?.some(({ type, status: is }) => type === "Ready" && is === "True") === true;
 }
 
 function available(facts: Facts): Judgement {
@@ -280,10 +281,10 @@ function reconciled({ failure }: Facts): Judgement {
 }
 
 /** A choice, not a fault: a cluster can be Ready without it. */
-function secured({ observed: { cluster, users } }: Facts): Judgement {
+function secured({ observed }: Facts): Judgement {
+  const { cluster, users } = observed;
   const { anonymous, plaintext } = cluster.spec.access;
-  if (users?.kind === "refused")
-    return no("Secured", "UsersRefused", `the users are not as you asked: ${users.message}`);
+  if (users?.kind === "refused") return usersUnset(observed)!;
   if (anonymous !== "none") {
     const what = anonymous === "write" ? "read and write" : "read";
     const remedy = "To close it, give the applications their Secrets, then set access.anonymous: none";
@@ -294,8 +295,18 @@ function secured({ observed: { cluster, users } }: Facts): Judgement {
       "port 8080 serves clients without TLS, so everyone on the way can read passwords and values";
     return no("Secured", "Plaintext", message);
   }
-  if (users?.kind === "pending") return no("Secured", "UsersPending", "the nodes learn of the users");
-  return yes("Secured", "Closed", "only users read and write, and only over TLS");
+  const before = cluster.status?.conditions?.find(({ type }) => type === "Secured");
+  if (users === undefined && before?.status === "False")
+    return no("Secured", "UsersPending", "the operator is paused or blocked, so access is as it was");
+  return usersUnset(observed) ?? yes("Secured", "Closed", "only users read and write, and only over TLS");
+}
+
+function usersUnset({ users }: Facts["observed"]): Judgement | undefined {
+  if (users?.kind === "refused")
+    return no("Secured", "UsersRefused", `the users are not as you asked: ${users.message}`);
+  return users?.kind === "pending"
+    ? no("Secured", "UsersPending", "the nodes learn of the users")
+    : undefined;
 }
 
 /** Backups do not decide whether a cluster is Ready: it serves without them. */

@@ -2,7 +2,10 @@ import { type Facts, isServing } from "./facts.ts";
 import { unservedPartitions, writersNeeded } from "../../node/contract/served-keys.ts";
 import { preferenceLists } from "../observe/preference-lists.ts";
 
-/** Judged as the nodes themselves do (node/contract/served-keys.ts). Owners with full disks answer reads. */
+/**
+ * Judged as the nodes themselves do (node/contract/served-keys.ts). Owners with full disks answer reads, and
+ * recovering ones take writes.
+ */
 export interface QuorumState {
   readonly held: boolean;
   /** Partitions with fewer than R owners that answer reads. */
@@ -20,8 +23,9 @@ export function quorumState({ ring, nodes, observed }: Facts): QuorumState {
   const owners = preferenceLists(ring);
   const quorums = { ...observed.cluster.spec.replication, replicas, members: members.length, owners };
   const partitionsWithout = unservedPartitions(quorums, (index) => ids.has(members[index]!.id));
+  const recovering = nodes.filter(({ report }) => report?.status.state === "recovering").length;
   return {
-    held: partitionsWithout === 0 && serving >= writersNeeded(quorums),
+    held: partitionsWithout === 0 && serving + recovering >= writersNeeded(quorums),
     partitionsWithout,
     serving,
   };

@@ -47,6 +47,16 @@ describe("operator: Ready", () => {
     ).to.deep.equal(["Paused"]);
   });
 
+  it("is False until the nodes have the access of a new spec, but not for later users", () => {
+    const same = after(statusOf(observedOf()), [{}, {}, {}]);
+    const metadata = { ...same.cluster.metadata, generation: same.cluster.metadata.generation + 1 };
+    const changed = { ...same, cluster: { ...same.cluster, metadata } };
+    for (const users of [{ kind: "pending" }, { kind: "refused", message: "quota" }] as const) {
+      expect(condition(statusOf({ ...same, users }), "Ready").status).to.equal("True");
+      expect(condition(statusOf({ ...changed, users }), "Ready").status).to.equal("False");
+    }
+  });
+
   it("is False while volumes grow and while something fails that may pass, which is no trouble", () => {
     const growing = observedOf(clusterOf(), [{ volume: "5Gi" }]);
     expect(condition(statusOf(growing), "Ready").reason).to.equal("Resizing");
@@ -84,6 +94,20 @@ describe("operator: trouble", () => {
     expect(statusOf({ ...gone, refusals }).message).to.include(
       "demo-2: Kubernetes cannot create its pod: exceeded",
     );
+  });
+
+  it("is an open cluster that was closed only in the spec, during a pause", () => {
+    const status = statusOf(
+      observedOf(clusterOf({ access: { anonymous: "write", plaintext: false, app: true } })),
+    );
+    const paused = observedOf({ ...clusterOf({ paused: true }), status });
+    expect(condition(statusOf(paused), "Secured").status).to.equal("False");
+  });
+
+  it("is no lost quorum while a recovering node takes the writes", () => {
+    const cluster = clusterOf({ replication: { factor: 3, readQuorum: 1, writeQuorum: 3 } });
+    const status = statusOf(observedOf(cluster, [{}, {}, { state: "recovering" }]));
+    expect(condition(status, "Available").status).to.equal("True");
   });
 
   it("is hidden neither by a pause nor by a rollout", () => {
