@@ -13,8 +13,9 @@ import type { ObservedState } from "../observe/observed-state.ts";
 import { clusterKey } from "./cluster-key.ts";
 import { isOwn } from "./name-check.ts";
 import type { ObjectApplier } from "./object-applier.ts";
+import { RefusedPods } from "./refused-pods.ts";
 
-type Backups = Pick<ObservedState, "backups" | "openBackup">;
+type Backups = Pick<ObservedState, "backups" | "openBackup" | "backupPodRefusal">;
 
 /**
  * What became of a cluster's backups. The API server is asked when the CronJob has changed, which it does
@@ -60,12 +61,17 @@ export class BackupJobs {
     if (version === undefined) return {};
     const key = clusterKey(cluster);
     const seen = this.#seen.get(key);
-    const runs = (live?.status?.active ?? []).length > 0;
-    if (seen?.version === version && !runs) return seen.found;
+    const [job] = live?.status?.active ?? [];
+    if (seen?.version === version && job === undefined) return seen.found;
     const labels = Object.entries(backupLabels(cluster)).map(([name, value]) => `${name}=${value}`);
     const { namespace } = cluster.metadata;
     const pods = await this.#client.list<V1Pod>(RESOURCES.pods, { namespace, labels: labels.join(",") });
-    const found = { backups: backupRuns(pods), openBackup: openPod(pods, BACKUP_CONTAINER) };
+    const openBackup = openPod(pods, BACKUP_CONTAINER);
+    const backupPodRefusal =
+      job?.uid === undefined || openBackup !== undefined
+        ? undefined
+        : await new RefusedPods(this.#client).ofJob(namespace, job.uid);
+    const found = { backups: backupRuns(pods), openBackup, backupPodRefusal };
     this.#seen.set(key, { version, found });
     return found;
   }

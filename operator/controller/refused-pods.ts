@@ -7,8 +7,8 @@ import { existingPods } from "../plan/existing-pods.ts";
 
 /**
  * Finds out why pods are missing: a quota, an admission policy, a security context that is not allowed.
- * Kubernetes reports this only in events of the StatefulSet. The operator reads them only while a pod is
- * missing.
+ * Kubernetes reports this only in events of the StatefulSet or Job. The operator reads them only while a pod
+ * is missing.
  */
 export class RefusedPods {
   readonly #client: KubeClient;
@@ -26,7 +26,10 @@ export class RefusedPods {
     const refusals = new Map<string, string>();
     if (missing.length === 0) return refusals;
     for (const { metadata } of observed.statefulSets) {
-      const events = await this.#eventsOf(metadata!.namespace!, metadata!.name!);
+      const events = await this.#eventsOf(
+        metadata!.namespace!,
+        `regarding.kind=StatefulSet,regarding.name=${metadata!.name}`,
+      );
       for (const pod of missing) {
         const refusal = lastRefusal(events, pod);
         if (refusal !== undefined) refusals.set(pod, refusal);
@@ -35,8 +38,14 @@ export class RefusedPods {
     return refusals;
   }
 
-  async #eventsOf(namespace: string, name: string): Promise<readonly EventsV1Event[]> {
-    const fields = `regarding.kind=StatefulSet,regarding.name=${name}`;
+  /** Why that Job has no pod. Undefined if none was refused since its last one. Rejects with ApiError. */
+  async ofJob(namespace: string, uid: string): Promise<string | undefined> {
+    const events = await this.#eventsOf(namespace, `regarding.uid=${uid}`);
+    const last = latest(events.filter(({ reason = "" }) => reason.endsWith("Create")));
+    return last?.reason === "FailedCreate" ? last.note : undefined;
+  }
+
+  async #eventsOf(namespace: string, fields: string): Promise<readonly EventsV1Event[]> {
     try {
       return await this.#client.list<EventsV1Event>(RESOURCES.events, { namespace, fields });
     } catch (error) {
@@ -49,9 +58,12 @@ export class RefusedPods {
 /** The refusal in the API server's words. Undefined if the pod was created since, or was never refused. */
 export function lastRefusal(events: readonly EventsV1Event[], pod: string): string | undefined {
   const ofPod = events.filter(({ note = "" }) => note.split(" ").includes(pod));
-  const last = ofPod.toSorted((a, b) => (timeOf(a) < timeOf(b) ? -1 : 1)).at(-1);
-  const [, refusal] = /failed error: (.*)/s.exec(last?.note ?? "") ?? [];
+  const [, refusal] = /failed error: (.*)/s.exec(latest(ofPod)?.note ?? "") ?? [];
   return refusal;
+}
+
+function latest(events: readonly EventsV1Event[]): EventsV1Event | undefined {
+  return events.toSorted((a, b) => (timeOf(a) < timeOf(b) ? -1 : 1)).at(-1);
 }
 
 /** As text, which is what the API server sends. */

@@ -13,6 +13,7 @@ import { ResourceWatcher } from "../kube/resource-watcher.ts";
 import { RESOURCES } from "../kube/resource-path.ts";
 import { endedPods, openPod } from "../observe/job-pods.ts";
 import { type ObservedRestore, planRestore, withoutJob } from "../plan/restore-run.ts";
+import { RefusedPods } from "./refused-pods.ts";
 import { WorkQueue, type WorkResult } from "./work-queue.ts";
 
 export interface RestoreControllerOptions {
@@ -144,13 +145,16 @@ export class RestoreController {
             namespace,
             labels: `batch.kubernetes.io/job-name=${name}`,
           });
+    const open = openPod(pods, RESTORE_CONTAINER);
+    const lacksPod = job !== undefined && open === undefined && restore.status?.phase === "Running";
     return {
       restore,
       cluster,
       hasPlace: cluster !== undefined && placeOfRestore(restore, cluster) !== undefined,
       job,
       endedPods: endedPods(pods, RESTORE_CONTAINER),
-      openPod: openPod(pods, RESTORE_CONTAINER),
+      openPod: open,
+      podRefusal: lacksPod ? await new RefusedPods(client).ofJob(namespace, job.metadata!.uid!) : undefined,
       now: `${new Date().toISOString().slice(0, 19)}Z`,
     };
   }

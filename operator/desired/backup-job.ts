@@ -92,14 +92,20 @@ export function backupJob(
 
 /** The pod of a Job that copies keys between a cluster and its backups. */
 export function jobPod(cluster: DynamoCluster, order: JobOrder): V1PodTemplateSpec {
-  const { imagePullSecrets = [] } = cluster.spec;
+  const { imagePullSecrets = [], pod } = cluster.spec;
   return {
-    metadata: { labels: { ...order.labels } },
+    metadata: {
+      labels: { ...order.labels },
+      annotations: { "kubectl.kubernetes.io/default-container": order.name },
+    },
     spec: {
       restartPolicy: "Never",
       serviceAccountName: order.serviceAccountName ?? serviceAccountName(cluster),
       enableServiceLinks: false,
       securityContext: podSecurity(cluster),
+      // Not the affinity: it often keeps pods away from the hosts of the nodes.
+      ...(pod.nodeSelector === undefined ? {} : { nodeSelector: { ...pod.nodeSelector } }),
+      ...(pod.tolerations === undefined ? {} : { tolerations: [...pod.tolerations] as object[] }),
       ...(imagePullSecrets.length === 0
         ? {}
         : { imagePullSecrets: imagePullSecrets.map((name) => ({ name })) }),

@@ -43,6 +43,8 @@ export interface ObservedState {
   readonly backups?: readonly BackupRun[] | undefined;
   /** Why the API server refuses the CronJob. Undefined if it does not. */
   readonly backupRefusal?: string | undefined;
+  /** Why the API server refuses the pod of the backup that is due. Undefined if it does not. */
+  readonly backupPodRefusal?: string | undefined;
   /** The backup that runs now. */
   readonly openBackup?: OpenPod | undefined;
   /** Clients wait until the cluster is restored from `spec.restoreFrom`. */

@@ -70,7 +70,7 @@ function changingStep(observed: ObservedState, nodes: readonly NodeView[]): Step
   return rollout?.kind === "restart_pod" ? rollout : (resizing ?? rollout);
 }
 
-export function isPaused({ cluster }: ObservedState): boolean {
+export function isPaused({ cluster }: Pick<ObservedState, "cluster">): boolean {
   return cluster.spec.paused || cluster.metadata.annotations?.[PAUSED_ANNOTATION] === "true";
 }
 

@@ -2,6 +2,7 @@ import type { V1Job } from "@kubernetes/client-node";
 import type { DynamoCluster } from "../api/v1alpha1/dynamo-cluster.ts";
 import type { DynamoRestore, DynamoRestoreStatus, RestorePhase } from "../api/v1alpha1/dynamo-restore.ts";
 import type { EndedPod, OpenPod } from "../observe/job-pods.ts";
+import { isPaused } from "./next-step.ts";
 
 /** What there is of one DynamoRestore. */
 export interface ObservedRestore {
@@ -15,6 +16,8 @@ export interface ObservedRestore {
   /** Of the Job, the newest first. */
   readonly endedPods: readonly EndedPod[];
   readonly openPod: OpenPod | undefined;
+  /** Why the API server refuses the pod of the Job. */
+  readonly podRefusal?: string | undefined;
   /** In the format of conditions. */
   readonly now: string;
 }
@@ -55,7 +58,7 @@ function obstacleOf({ restore, cluster, hasPlace }: ObservedRestore): string | u
   if (cluster === undefined) return `there is no DynamoCluster ${restore.spec.cluster} in this namespace`;
   if (!hasPlace)
     return "nobody says where the backups are: neither this spec nor spec.backup of the cluster. Make a DynamoRestore that names s3 or volumeClaim";
-  if (cluster.spec.paused) return "the cluster is paused";
+  if (isPaused({ cluster })) return "the cluster is paused";
   const available = cluster.status?.conditions?.find(({ type }) => type === "Available");
   if (available?.status !== "True")
     return `it waits until the cluster is available: ${available?.message ?? "nobody has looked at it yet"}`;
@@ -66,6 +69,7 @@ function statusOfJob(observed: ObservedRestore, job: V1Job): DynamoRestoreStatus
   const {
     endedPods: [last],
     openPod,
+    podRefusal,
     restore,
   } = observed;
   const ends = (type: string) =>
@@ -86,6 +90,11 @@ function statusOfJob(observed: ObservedRestore, job: V1Job): DynamoRestoreStatus
         : whyFailed(last, summary);
     return statusAs(observed, "Failed", { message: words, ended, ...counts });
   }
+  if (podRefusal !== undefined)
+    return statusAs(observed, "Running", {
+      message: `the API server refuses its pod: ${podRefusal}`,
+      started,
+    });
   if (openPod?.trouble !== undefined)
     return statusAs(observed, "Running", { message: `${openPod.pod}: ${openPod.trouble}`, started });
   const before = last === undefined ? "" : `. An earlier attempt failed: ${whyFailed(last, summary)}`;

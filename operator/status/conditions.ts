@@ -311,9 +311,11 @@ function usersUnset({ users }: Facts["observed"]): Judgement | undefined {
 
 /** Backups do not decide whether a cluster is Ready: it serves without them. */
 function backedUp({ observed }: Facts): Judgement {
-  const { backups: [latest] = [], backupRefusal, openBackup, cluster } = observed;
+  const { backups: [latest] = [], backupRefusal, backupPodRefusal, openBackup, cluster } = observed;
   if (backupRefusal !== undefined)
     return no("BackedUp", "Refused", `the API server refuses what spec.backup asks for: ${backupRefusal}`);
+  if (backupPodRefusal !== undefined)
+    return no("BackedUp", "Stuck", `the API server refuses the pod of the backup: ${backupPodRefusal}`);
   if (openBackup !== undefined && isStuck(openBackup, observed))
     return no(
       "BackedUp",

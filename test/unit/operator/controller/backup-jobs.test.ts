@@ -113,6 +113,22 @@ describe("operator: backups of a cluster", () => {
     expect(rig.status?.phase).to.equal("Ready");
   });
 
+  it("say why the API server refuses their pod", async () => {
+    rig.create({ backup: BACKUP });
+    await rig.startOperator();
+    await rig.untilReady();
+    rig.api.objects.create({
+      apiVersion: "events.k8s.io/v1",
+      kind: "Event",
+      metadata: { name: "refusal", namespace: "shop" },
+      reason: "FailedCreate",
+      note: "must specify limits.cpu",
+    });
+    rig.api.objects.mergePatch("CronJob", "shop", "demo-backup", { status: { active: [{ uid: "job" }] } });
+    await rig.until("it is stuck", () => rig.condition("BackedUp")?.reason === "Stuck");
+    expect(rig.condition("BackedUp")?.message).to.include("must specify limits.cpu");
+  });
+
   it("hold up nothing else if the API server refuses their schedule", async () => {
     rig.api.beforeWrite = (what) => {
       if (what.includes("cronjobs"))

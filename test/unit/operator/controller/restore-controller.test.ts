@@ -123,7 +123,7 @@ describe("operator: restores", () => {
     expect(rig.api.objects.list("Job")).to.have.length(1);
   });
 
-  it("say why the API server refuses their Job, and go on when it does not", async () => {
+  it("say why the API server refuses their Job or its pod", async () => {
     rig.create({});
     await rig.startOperator();
     await rig.untilReady();
@@ -134,6 +134,14 @@ describe("operator: restores", () => {
     expect((await untilPhase("again", "Pending")).message).to.include("exceeded quota: jobs");
     rig.api.beforeWrite = () => undefined;
     await untilPhase("again", "Running");
+    rig.api.objects.create({
+      apiVersion: "events.k8s.io/v1",
+      kind: "Event",
+      metadata: { name: "refusal", namespace: "shop" },
+      reason: "FailedCreate",
+      note: "must specify limits.cpu",
+    });
+    await rig.until("it is told", () => statusOf("again")?.message?.includes("limits.cpu") === true);
   });
 
   it("let no backup begin meanwhile: it would have half of the keys, and could replace the one that is read", async () => {

@@ -34,6 +34,14 @@ describe("operator: the CronJob of backups", () => {
       expect(variables[name]!.split(",")).to.have.length(3);
   });
 
+  it("runs on the hosts that the nodes may use", () => {
+    const hosts = { nodeSelector: { pool: "data" }, tolerations: [{ key: "data", operator: "Exists" }] };
+    const pod = { ...clusterOf().spec.pod, ...hosts };
+    const cluster = clusterOf({ pod, backup: { ...backup, to: { volumeClaim: "nas" } } });
+    const job = backupJob(cluster, { image: IMAGE, isSuspended: false })!;
+    expect(job.spec!.jobTemplate.spec!.template.spec).to.deep.include(hosts);
+  });
+
   it("has the cluster secret, and no key of the authority", () => {
     const files = JSON.stringify(podOf({ volumeClaim: "nas" }).spec.volumes![0]);
     expect(files).to.contain('"cluster-secret"').and.to.contain('"ca.crt"').and.to.not.contain("authority");

@@ -40,6 +40,11 @@ function ended(exitCode: number, message: string): EndedPod {
 describe("operator: the plan of a restore", () => {
   const running = restoreOf({}, { phase: "Running", started: STARTED });
 
+  it("waits while an annotation pauses the cluster", () => {
+    const metadata = { ...clusterOf().metadata, annotations: { "dynamokv.io/paused": "true" } };
+    expect(plan({ cluster: { ...clusterOf(), metadata } }).status.message).to.equal("the cluster is paused");
+  });
+
   it("makes one Job, and none after the end", () => {
     expect(plan({}).makesJob).to.equal(true);
     expect(plan({ job: jobWith() }).makesJob).to.equal(false);
