@@ -588,7 +588,7 @@ spec:
                       x-kubernetes-list-type: atomic
                 restoreFrom:
                   type: object
-                  description: A backup for a new cluster. Clients are admitted when it is restored. Fixed; you can only remove it.
+                  description: A backup for a new cluster. Clients are admitted when it is restored. You can correct it until then.
                   properties:
                     s3:
                       type: object
@@ -847,10 +847,11 @@ spec:
                         'DYNAMOKV_ADVERTISE_ADDRESS', 'DYNAMOKV_ADVERTISE_CLIENT_ADDRESS', 'DYNAMOKV_SEEDS',
                         'DYNAMOKV_ZONE', 'DYNAMOKV_CLUSTER_SECRET_FILE', 'DYNAMOKV_TLS_CERTIFICATE_FILE',
                         'DYNAMOKV_TLS_KEY_FILE', 'DYNAMOKV_TLS_AUTHORITY_FILE', 'DYNAMOKV_TLS_NAMES',
-                        'DYNAMOKV_PLAIN_CLIENT_LISTEN', 'DYNAMOKV_PROBE_LISTEN', 'DYNAMOKV_CONSOLE_LISTEN',
-                        'DYNAMOKV_ANONYMOUS', 'DYNAMOKV_READ_QUORUM', 'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL',
-                        'DYNAMOKV_REQUEST_TIMEOUT_MS', 'DYNAMOKV_VALUE_BYTES_MAX', 'DYNAMOKV_SIBLINGS_MAX',
-                        'DYNAMOKV_READ_CACHE_BYTES_MAX', 'DYNAMOKV_REQUESTS_MAX']))
+                        'DYNAMOKV_PLAIN_CLIENT_LISTEN', 'DYNAMOKV_REDIS_LISTEN', 'DYNAMOKV_PROBE_LISTEN',
+                        'DYNAMOKV_CONSOLE_LISTEN', 'DYNAMOKV_ANONYMOUS', 'DYNAMOKV_READ_QUORUM',
+                        'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL', 'DYNAMOKV_REQUEST_TIMEOUT_MS',
+                        'DYNAMOKV_VALUE_BYTES_MAX', 'DYNAMOKV_SIBLINGS_MAX', 'DYNAMOKV_READ_CACHE_BYTES_MAX',
+                        'DYNAMOKV_REQUESTS_MAX']))
                       message: >-
                         pod.env has a variable that the operator sets. If spec.settings or spec.replication has a field
                         for it, use that. Else it cannot be changed
@@ -885,10 +886,10 @@ spec:
                     with fewer zones
                 - rule: has(self.zones) == has(oldSelf.zones) && (!has(self.zones) || self.zones == oldSelf.zones)
                   message: zones cannot be changed, because nodes cannot move between zones. Create a new cluster
-                - rule: '!has(self.restoreFrom) || (has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom)'
+                - rule: '!has(self.restoreFrom) || has(oldSelf.restoreFrom)'
                   message: >-
-                    restoreFrom is for a new cluster, and cannot be added or changed later. To restore into this one,
-                    make a DynamoRestore
+                    restoreFrom is for a new cluster, and cannot be added later. To restore into this one, make a
+                    DynamoRestore
                 - rule: self.partitions == oldSelf.partitions
                   message: partitions cannot be changed. Create a new cluster, and copy the data
             status:
@@ -1224,6 +1225,9 @@ spec:
                         minLength: 1
                         maxLength: 255
                         pattern: ^[^*]*[*]?$
+                        x-kubernetes-validations:
+                          - rule: size(bytes(self)) <= 255
+                            message: a bucket's name has at most 255 bytes. Shorten it
                       can:
                         type: array
                         description: What the user may do there.
@@ -1257,6 +1261,15 @@ spec:
             status:
               type: object
               description: What the operator reports.
+              default:
+                conditions:
+                  - type: Ready
+                    status: Unknown
+                    reason: WaitingForOperator
+                    message: >-
+                      no operator has looked at this user yet. Check that it runs: kubectl get pods --all-namespaces -l
+                      app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
+                    lastTransitionTime: '1970-01-01T00:00:00Z'
               properties:
                 observedGeneration:
                   type: integer
@@ -1480,6 +1493,15 @@ spec:
             status:
               type: object
               description: What became of it.
+              default:
+                conditions:
+                  - type: Ready
+                    status: Unknown
+                    reason: WaitingForOperator
+                    message: >-
+                      no operator has looked at this restore yet. Check that it runs: kubectl get pods --all-namespaces
+                      -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
+                    lastTransitionTime: '1970-01-01T00:00:00Z'
               properties:
                 phase:
                   type: string
@@ -1514,7 +1536,7 @@ spec:
                   format: date-time
                 conditions:
                   type: array
-                  description: 'Succeeded: for `kubectl wait`.'
+                  description: 'Succeeded: for `kubectl wait`. Ready says the same, for Flux and Helm.'
                   maxItems: 8
                   items:
                     type: object
@@ -1574,9 +1596,9 @@ rules:
     resources: [dynamoclusters, dynamousers]
     verbs: [get, list, watch]
   - apiGroups: [dynamokv.io]
-    # Makes one for a new cluster with `restoreFrom`.
+    # Makes one for a new cluster with `restoreFrom`, and replaces it if that field is corrected.
     resources: [dynamorestores]
-    verbs: [get, list, watch, create]
+    verbs: [get, list, watch, create, delete]
   - apiGroups: [dynamokv.io]
     resources: [dynamoclusters/status, dynamousers/status, dynamorestores/status]
     verbs: [patch]

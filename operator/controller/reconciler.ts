@@ -11,6 +11,7 @@ import { desiredObjects, type OperatorItself } from "../desired/desired-objects.
 import { digestOf } from "../desired/digest.ts";
 import { clientServiceName, firstRestoreName, networkPolicyName } from "../desired/names.ts";
 import { ownerOf } from "../desired/owner.ts";
+import { firstRestore } from "../desired/restore-job.ts";
 import { holdsClients } from "../desired/services.ts";
 import { templateFor, templateHash } from "../desired/stateful-set.ts";
 import { zoneShares } from "../desired/zone-plan.ts";
@@ -205,6 +206,7 @@ export class Reconciler {
     const statefulSets = ofCluster(this.#parts.caches.statefulSets.list(), cluster).filter(
       ({ metadata }) => metadata?.deletionTimestamp === undefined,
     );
+    const restore = this.#parts.restores.find(namespace, firstRestoreName(cluster));
     const wanted = this.#templates(cluster, statefulSets);
     return {
       cluster,
@@ -218,7 +220,9 @@ export class Reconciler {
       refusals: new Map(),
       isHeld: holdsClients(cluster, services.get(namespace, clientServiceName(cluster))),
       isRestoring: this.#parts.restores.isRestoring(cluster),
-      firstRestore: this.#parts.restores.find(namespace, firstRestoreName(cluster)),
+      firstRestore: restore,
+      isRestoreOutdated:
+        restore !== undefined && digestOf(restore.spec) !== digestOf(firstRestore(cluster).spec),
       now: timestamp(0),
       recently: timestamp(RECENT_MS),
       yesterday: timestamp(DAY_MS),

@@ -58,6 +58,10 @@ export class StepTaker {
         return nodeAt(step.via).setBuckets({ epoch: step.epoch, buckets: step.buckets });
       case "begin_restore":
         return this.#beginRestore(cluster);
+      case "drop_restore":
+        return this.#client.delete(RESOURCES.dynamoRestores, nameIn(cluster, step.name), {
+          preconditions: { uid: step.uid },
+        });
       case "admit_clients":
         return this.#client.apply(clientService(cluster, { isHeld: false }));
       case "restart_pod":

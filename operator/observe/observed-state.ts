@@ -53,6 +53,8 @@ export interface ObservedState {
   readonly isRestoring: boolean;
   /** The restore that this cluster was made from. */
   readonly firstRestore?: DynamoRestore | undefined;
+  /** That restore is not what `spec.restoreFrom` asks for now. */
+  readonly isRestoreOutdated?: boolean;
   /** What the leave that is due would move (plan/size-change.ts). Undefined if no leave is due. */
   readonly preview?: LeavePreview | undefined;
   /** The API server has just refused to let a volume grow. */

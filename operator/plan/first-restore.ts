@@ -8,7 +8,7 @@ import type { Step } from "./step.ts";
  * cluster that took over the volumes of another one has its data, so it needs no backup.
  */
 export function firstRestoreStep(
-  { cluster, isHeld, firstRestore }: ObservedState,
+  { cluster, isHeld, firstRestore, isRestoreOutdated = false }: ObservedState,
   ring: AdminRing | undefined,
 ): Step | undefined {
   if (!isHeld || ring === undefined) return undefined;
@@ -25,6 +25,10 @@ export function firstRestoreStep(
     return { kind: "wait", reason: "Restoring", message, afterMs: 10_000 };
   }
   if (status?.phase === "Succeeded") return admit("the backup is restored, and clients are admitted");
+  if (isRestoreOutdated) {
+    const message = "restoreFrom has changed, so the restore begins again";
+    return { kind: "drop_restore", name: metadata.name, uid: metadata.uid, reason: "Restoring", message };
+  }
   if (status?.phase === "Failed")
     return { kind: "wait", reason: "RestoreFailed", message: remedy(firstRestore, cluster), afterMs: 10_000 };
   const message = `clients wait for the restore: ${status?.message ?? "it begins"}`;
@@ -49,5 +53,5 @@ function remedy(
 ): string {
   const again = `kubectl -n ${namespace} delete dynamorestore ${name}`;
   const accept = `kubectl -n ${namespace} patch dyn ${cluster.metadata.name} --type=json -p '[{"op": "remove", "path": "/spec/restoreFrom"}]'`;
-  return `the restore failed, and clients still wait: ${status?.message}. To try again, run \`${again}\`. To admit clients to what is there, run \`${accept}\``;
+  return `the restore failed, and clients still wait: ${status?.message}. If spec.restoreFrom is wrong, correct it. To try again, run \`${again}\`. To admit clients to what is there, run \`${accept}\``;
 }

@@ -159,7 +159,7 @@ function statusAs(
   more: Omit<DynamoRestoreStatus, "phase" | "conditions"> & { readonly message: string },
 ): DynamoRestoreStatus {
   const isDone = { Pending: "Unknown", Running: "Unknown", Succeeded: "True", Failed: "False" } as const;
-  const before = restore.status?.conditions?.[0];
+  const before = restore.status?.conditions?.find(({ type }) => type === "Succeeded");
   const condition = {
     type: "Succeeded",
     status: isDone[phase],
@@ -168,5 +168,5 @@ function statusAs(
     lastTransitionTime: before?.status === isDone[phase] ? before.lastTransitionTime : now,
     observedGeneration: restore.metadata.generation,
   };
-  return { phase, ...more, conditions: [condition] };
+  return { phase, ...more, conditions: [condition, { ...condition, type: "Ready" }] };
 }

@@ -100,6 +100,8 @@ export type StepAction =
     }
   /** Makes the DynamoRestore that fills a new cluster. */
   | { readonly kind: "begin_restore" }
+  /** Deletes that DynamoRestore with its Job, because the spec asks for another one. */
+  | { readonly kind: "drop_restore"; readonly name: string; readonly uid: string }
   /** Lets the Service lead clients to the nodes. */
   | { readonly kind: "admit_clients" }
   /** Notes on a claim that its node has left and handed everything over. This proof outlives the pod. */

@@ -206,7 +206,7 @@ const UNCHANGEABLE: readonly (readonly [string, object, string])[] = [
   [
     "a living cluster to one that is restored",
     { restoreFrom: { volumeClaim: "backups" } },
-    "restoreFrom is for a new cluster, and cannot be added or changed later",
+    "restoreFrom is for a new cluster, and cannot be added later",
   ],
   [
     "the storage class",

@@ -567,7 +567,7 @@ spec:
                       x-kubernetes-list-type: atomic
                 restoreFrom:
                   type: object
-                  description: A backup for a new cluster. Clients are admitted when it is restored. Fixed; you can only remove it.
+                  description: A backup for a new cluster. Clients are admitted when it is restored. You can correct it until then.
                   properties:
                     s3:
                       type: object
@@ -826,10 +826,11 @@ spec:
                         'DYNAMOKV_ADVERTISE_ADDRESS', 'DYNAMOKV_ADVERTISE_CLIENT_ADDRESS', 'DYNAMOKV_SEEDS',
                         'DYNAMOKV_ZONE', 'DYNAMOKV_CLUSTER_SECRET_FILE', 'DYNAMOKV_TLS_CERTIFICATE_FILE',
                         'DYNAMOKV_TLS_KEY_FILE', 'DYNAMOKV_TLS_AUTHORITY_FILE', 'DYNAMOKV_TLS_NAMES',
-                        'DYNAMOKV_PLAIN_CLIENT_LISTEN', 'DYNAMOKV_PROBE_LISTEN', 'DYNAMOKV_CONSOLE_LISTEN',
-                        'DYNAMOKV_ANONYMOUS', 'DYNAMOKV_READ_QUORUM', 'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL',
-                        'DYNAMOKV_REQUEST_TIMEOUT_MS', 'DYNAMOKV_VALUE_BYTES_MAX', 'DYNAMOKV_SIBLINGS_MAX',
-                        'DYNAMOKV_READ_CACHE_BYTES_MAX', 'DYNAMOKV_REQUESTS_MAX']))
+                        'DYNAMOKV_PLAIN_CLIENT_LISTEN', 'DYNAMOKV_REDIS_LISTEN', 'DYNAMOKV_PROBE_LISTEN',
+                        'DYNAMOKV_CONSOLE_LISTEN', 'DYNAMOKV_ANONYMOUS', 'DYNAMOKV_READ_QUORUM',
+                        'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL', 'DYNAMOKV_REQUEST_TIMEOUT_MS',
+                        'DYNAMOKV_VALUE_BYTES_MAX', 'DYNAMOKV_SIBLINGS_MAX', 'DYNAMOKV_READ_CACHE_BYTES_MAX',
+                        'DYNAMOKV_REQUESTS_MAX']))
                       message: >-
                         pod.env has a variable that the operator sets. If spec.settings or spec.replication has a field
                         for it, use that. Else it cannot be changed
@@ -864,10 +865,10 @@ spec:
                     with fewer zones
                 - rule: has(self.zones) == has(oldSelf.zones) && (!has(self.zones) || self.zones == oldSelf.zones)
                   message: zones cannot be changed, because nodes cannot move between zones. Create a new cluster
-                - rule: '!has(self.restoreFrom) || (has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom)'
+                - rule: '!has(self.restoreFrom) || has(oldSelf.restoreFrom)'
                   message: >-
-                    restoreFrom is for a new cluster, and cannot be added or changed later. To restore into this one,
-                    make a DynamoRestore
+                    restoreFrom is for a new cluster, and cannot be added later. To restore into this one, make a
+                    DynamoRestore
                 - rule: self.partitions == oldSelf.partitions
                   message: partitions cannot be changed. Create a new cluster, and copy the data
             status:

@@ -162,6 +162,15 @@ spec:
             status:
               type: object
               description: What became of it.
+              default:
+                conditions:
+                  - type: Ready
+                    status: Unknown
+                    reason: WaitingForOperator
+                    message: >-
+                      no operator has looked at this restore yet. Check that it runs: kubectl get pods --all-namespaces
+                      -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
+                    lastTransitionTime: '1970-01-01T00:00:00Z'
               properties:
                 phase:
                   type: string
@@ -196,7 +205,7 @@ spec:
                   format: date-time
                 conditions:
                   type: array
-                  description: 'Succeeded: for `kubectl wait`.'
+                  description: 'Succeeded: for `kubectl wait`. Ready says the same, for Flux and Helm.'
                   maxItems: 8
                   items:
                     type: object

@@ -104,6 +104,9 @@ spec:
                         minLength: 1
                         maxLength: 255
                         pattern: ^[^*]*[*]?$
+                        x-kubernetes-validations:
+                          - rule: size(bytes(self)) <= 255
+                            message: a bucket's name has at most 255 bytes. Shorten it
                       can:
                         type: array
                         description: What the user may do there.
@@ -137,6 +140,15 @@ spec:
             status:
               type: object
               description: What the operator reports.
+              default:
+                conditions:
+                  - type: Ready
+                    status: Unknown
+                    reason: WaitingForOperator
+                    message: >-
+                      no operator has looked at this user yet. Check that it runs: kubectl get pods --all-namespaces -l
+                      app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
+                    lastTransitionTime: '1970-01-01T00:00:00Z'
               properties:
                 observedGeneration:
                   type: integer

@@ -14,9 +14,9 @@ rules:
     resources: [dynamoclusters, dynamousers]
     verbs: [get, list, watch]
   - apiGroups: [dynamokv.io]
-    # Makes one for a new cluster with `restoreFrom`.
+    # Makes one for a new cluster with `restoreFrom`, and replaces it if that field is corrected.
     resources: [dynamorestores]
-    verbs: [get, list, watch, create]
+    verbs: [get, list, watch, create, delete]
   - apiGroups: [dynamokv.io]
     resources: [dynamoclusters/status, dynamousers/status, dynamorestores/status]
     verbs: [patch]

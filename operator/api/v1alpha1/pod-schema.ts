@@ -41,6 +41,7 @@ const SET_BY_OPERATOR: readonly SettingName[] = [
   "tlsAuthorityFile",
   "tlsNames",
   "plainClientListen",
+  "redisListen",
   "probeListen",
   "consoleListen",
   "anonymous",

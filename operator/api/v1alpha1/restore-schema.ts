@@ -1,6 +1,6 @@
 import { name, placeProperties, serviceAccountSchema, text } from "./backup-schema.ts";
 import type { Schema } from "./schema-type.ts";
-import { condition } from "./status-schema.ts";
+import { condition, unattended } from "./status-schema.ts";
 
 /** What a restore reads. */
 const source = {
@@ -16,7 +16,7 @@ const source = {
 export const restoreFromSchema = {
   type: "object",
   description:
-    "A backup for a new cluster. Clients are admitted when it is restored. Fixed; you can only remove it.",
+    "A backup for a new cluster. Clients are admitted when it is restored. You can correct it until then.",
   properties: source,
   "x-kubernetes-validations": [
     {
@@ -71,6 +71,7 @@ const count = (description: string) =>
 export const restoreStatusSchema = {
   type: "object",
   description: "What became of it.",
+  default: { conditions: [unattended("restore")] },
   properties: {
     phase: {
       type: "string",
@@ -85,7 +86,7 @@ export const restoreStatusSchema = {
     ended: { type: "string", description: "When its Job ended.", format: "date-time" },
     conditions: {
       type: "array",
-      description: "Succeeded: for `kubectl wait`.",
+      description: "Succeeded: for `kubectl wait`. Ready says the same, for Flux and Helm.",
       maxItems: 8,
       items: condition,
       "x-kubernetes-list-type": "map",

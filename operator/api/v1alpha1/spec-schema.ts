@@ -204,9 +204,9 @@ const rules: readonly ValidationRule[] = [
     message: "zones cannot be changed, because nodes cannot move between zones. Create a new cluster",
   },
   {
-    rule: "!has(self.restoreFrom) || (has(oldSelf.restoreFrom) && self.restoreFrom == oldSelf.restoreFrom)",
+    rule: "!has(self.restoreFrom) || has(oldSelf.restoreFrom)",
     message:
-      "restoreFrom is for a new cluster, and cannot be added or changed later. To restore into this one, make a DynamoRestore",
+      "restoreFrom is for a new cluster, and cannot be added later. To restore into this one, make a DynamoRestore",
   },
   {
     rule: "self.partitions == oldSelf.partitions",

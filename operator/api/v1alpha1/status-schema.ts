@@ -38,24 +38,25 @@ const node = {
   },
 } as const satisfies Schema;
 
-const UNATTENDED = {
-  reason: "WaitingForOperator",
-  message:
-    "no operator has looked at this cluster yet. Check that it runs: kubectl get pods --all-namespaces -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator",
-};
+/**
+ * The API server sets it by default, because an operator that does not run cannot report. Tools take a
+ * missing condition for a good one.
+ */
+export const unattended = (what: string) =>
+  ({
+    type: "Ready",
+    status: "Unknown",
+    reason: "WaitingForOperator",
+    message: `no operator has looked at this ${what} yet. Check that it runs: kubectl get pods --all-namespaces -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator`,
+    lastTransitionTime: "1970-01-01T00:00:00Z",
+  }) as const;
+
+const UNATTENDED = unattended("cluster");
 
 export const statusSchema = {
   type: "object",
   description: "What the cluster is.",
-  // The API server sets this default, because an operator that does not run cannot report. Tools take a
-  // missing condition for a good one.
-  default: {
-    phase: UNATTENDED.reason,
-    message: UNATTENDED.message,
-    conditions: [
-      { type: "Ready", status: "Unknown", ...UNATTENDED, lastTransitionTime: "1970-01-01T00:00:00Z" },
-    ],
-  },
+  default: { phase: UNATTENDED.reason, message: UNATTENDED.message, conditions: [UNATTENDED] },
   properties: {
     observedGeneration: count("The generation of the spec that this is about."),
     phase: text("The conditions in one word."),

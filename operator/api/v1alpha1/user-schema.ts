@@ -1,5 +1,5 @@
 import type { Schema } from "./schema-type.ts";
-import { condition } from "./status-schema.ts";
+import { condition, unattended } from "./status-schema.ts";
 
 export const userSpecSchema = {
   type: "object",
@@ -43,6 +43,13 @@ export const userSpecSchema = {
             minLength: 1,
             maxLength: 255,
             pattern: "^[^*]*[*]?$",
+            // Nodes would refuse the whole access document, with the changes of all other users.
+            "x-kubernetes-validations": [
+              {
+                rule: "size(bytes(self)) <= 255",
+                message: "a bucket's name has at most 255 bytes. Shorten it",
+              },
+            ],
           },
           can: {
             type: "array",
@@ -86,6 +93,7 @@ export const userSpecSchema = {
 export const userStatusSchema = {
   type: "object",
   description: "What the operator reports.",
+  default: { conditions: [unattended("user")] },
   properties: {
     observedGeneration: { type: "integer", description: "The generation of the spec that it is about." },
     username: { type: "string", description: "The name with which clients sign in." },

@@ -110,6 +110,17 @@ describe("operator: restores", () => {
     expect(selectorOfClients()).not.to.have.property("dynamokv.io/held");
   });
 
+  it("of a new cluster begin again when the spec is corrected", async () => {
+    rig.create({ restoreFrom: { volumeClaim: "typo" } });
+    await rig.startOperator();
+    const { conditions } = await untilPhase("demo-restore", "Running");
+    expect(conditions?.find(({ type }) => type === "Ready")?.status).to.equal("Unknown");
+    rig.change({ restoreFrom: NAS });
+    const restore = () => rig.api.objects.find("DynamoRestore", "shop", "demo-restore");
+    await rig.until("it reads the other place", () => restore()?.spec?.["volumeClaim"] === "nas");
+    expect(selectorOfClients()).to.include({ "dynamokv.io/held": "true" });
+  });
+
   it("go on where they were when the operator restarts, with one Job", async () => {
     rig.create({});
     await rig.startOperator();
