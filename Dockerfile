@@ -19,7 +19,7 @@ COPY node node
 COPY client client
 COPY operator operator
 RUN npm run --silent build && npm prune --omit=dev --no-audit --no-fund \
- && find dist -name '*.map' -o -name '*.d.ts' -o -name '*.tsbuildinfo' | xargs rm -f \
+ && find dist node_modules -type f \( -name '*.map' -o -name '*.d.ts' -o -name '*.d.mts' -o -name '*.tsbuildinfo' \) -delete \
  && rm -rf node_modules/better-sqlite3/deps node_modules/better-sqlite3/src node_modules/better-sqlite3/build/Release/obj*
 
 FROM ${NODE_SLIM_IMAGE}
