@@ -69,6 +69,17 @@ const SUITES: Readonly<Record<string, Suite>> = {
     testTimeoutMs: 300_000,
     suiteTimeoutMs: 60 * MINUTE_MS,
     lanes: KUBERNETES_LANES,
+    // The long ones. Before them comes at-rest, which measures an operator that has done nothing else.
+    first: [
+      "at-rest",
+      "loss",
+      "rollout",
+      "size",
+      "backup-drill",
+      "life",
+      "operator-killed",
+      "other-installs",
+    ],
     ...(KUBERNETES_LANES > 1 && { runner: "kubernetes/rig/in-lane.sh" }),
   },
 };

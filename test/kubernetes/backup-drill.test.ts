@@ -97,9 +97,7 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
   it("is deleted with its volumes, and a larger one gets everything before clients come in", async () => {
     await namespace.kubectl(["delete", "dyn", NAME, "--timeout=10s"]);
     await until("no volume of it", 90_000, async () =>
-      (await namespace.list("pvc", "--selector", `dynamokv.io/cluster=${NAME}`)).length === 0
-        ? true
-        : undefined,
+      (await namespace.labelled("pvc", `dynamokv.io/cluster=${NAME}`)).length === 0 ? true : undefined,
     );
     const restoreFrom = { volumeClaim: "backups", privateKeySecretName: "backup-key" };
     await namespace.applyCluster(NAME, { size: 4, storage: STORAGE, pod: QUICK_STOP, restoreFrom });

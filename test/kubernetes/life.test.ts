@@ -49,16 +49,16 @@ function withAdditions(): { pod: object; service: object } {
     name: "shipper",
     image: testImage(),
     command: ["node"],
-    args: ["--eval", "setInterval(() => {}, 60_000)"],
+    // The first process of a container ignores SIGTERM unless it listens, and each stop would take 30 s.
+    args: ["--eval", "setInterval(() => {}, 60_000); process.on('SIGTERM', () => process.exit())"],
     securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ["ALL"] } },
     volumeMounts,
   };
   const hosts = { topologyKey: "kubernetes.io/hostname", maxSkew: 1, whenUnsatisfiable: "DoNotSchedule" };
   return {
     pod: {
-      ...QUICK_STOP,
       securityContext: OF_PLATFORM,
-      env: [{ name: "TZ", value: "Asia/Tokyo" }],
+      env: [...QUICK_STOP.env, { name: "TZ", value: "Asia/Tokyo" }],
       volumes: [{ name: "shared", emptyDir: {} }],
       volumeMounts,
       containers: [shipper],
@@ -287,7 +287,7 @@ describe("kubernetes: the life of a cluster", function () {
 
   function podsOf(cluster: string): Promise<readonly V1Pod[]> {
     const labels = `app.kubernetes.io/component=node,dynamokv.io/cluster=${cluster}`;
-    return namespace.list<V1Pod>("pods", "--selector", labels);
+    return namespace.labelled<V1Pod>("pods", labels);
   }
 
   async function podUids(cluster: string): Promise<string[]> {
@@ -295,7 +295,7 @@ describe("kubernetes: the life of a cluster", function () {
   }
 
   function claimsOf(cluster: string): Promise<readonly V1PersistentVolumeClaim[]> {
-    return namespace.list("pvc", "--selector", `dynamokv.io/cluster=${cluster}`);
+    return namespace.labelled("pvc", `dynamokv.io/cluster=${cluster}`);
   }
 });
 

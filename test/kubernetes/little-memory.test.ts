@@ -53,7 +53,7 @@ describe("kubernetes: nodes with little memory", function () {
   it(`are not killed while ${CLIENTS} clients put and get values of 1 MB`, async () => {
     const counts = JSON.parse(await shell.program(NAME, LONG_VALUES)) as Record<string, number>;
     process.stdout.write(`      answers: ${JSON.stringify(counts)}\n`);
-    const pods = await namespace.list<V1Pod>("pods", "--selector", "app.kubernetes.io/component=node");
+    const pods = await namespace.labelled<V1Pod>("pods", "app.kubernetes.io/component=node");
     expect(pods).to.have.length(3);
     for (const { metadata, status } of pods) {
       const node = status?.containerStatuses?.[0];

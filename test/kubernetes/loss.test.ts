@@ -15,6 +15,7 @@ import { QUICK_STOP } from "./rig/quick-stop.ts";
 import { TestNamespace } from "./rig/test-namespace.ts";
 import { until } from "./rig/until.ts";
 import type { AdminPartitions } from "../../node/contract/copies-types.ts";
+import { isPodReady } from "../../operator/observe/node-view.ts";
 import { askNode, LoadPod, ShellPod } from "./workload/pods.ts";
 
 const NAME = "lossy";
@@ -31,8 +32,12 @@ describe("kubernetes: losses", function () {
     const storage = { size: "1Gi", reclaimPolicy: "Delete" };
     await namespace.applyCluster(NAME, { size: 3, storage, pod: QUICK_STOP });
     await Promise.all([shell.start(), namespace.untilSettled(NAME, 90_000)]);
-    for (let key = 0; key < KEYS; key++)
-      await shell.dynamokv(NAME, "put", "kept", `key-${key}`, `value ${key}`);
+    const puts = `
+      import { DynamoClient } from "/app/dist/client/dynamo-client.js";
+      const client = DynamoClient.fromBinding();
+      for (let key = 0; key < ${KEYS}; key++) await client.put(await client.get("kept", "key-" + key), "value " + key);
+      client.close();`;
+    await shell.program(NAME, puts);
   });
 
   after(async () => {
@@ -70,16 +75,18 @@ describe("kubernetes: losses", function () {
     const key = async (): Promise<string | undefined> =>
       (await namespace.get<V1Secret>("secret", `${NAME}-secret`))?.data?.["cluster-secret"];
     const before = await key();
+    const member = { id: await idOf(`${NAME}-0`), gone: await uidOf(`${NAME}-0`) };
     await namespace.kubectl(["delete", "secret", `${NAME}-secret`]);
     // The replacement of this pod needs the Secret to start.
     await namespace.kubectl(["delete", "pod", `${NAME}-0`, "--wait=false"]);
     await until("the Secret is back", 60_000, key);
     expect(await key()).to.equal(before);
-    await namespace.untilSettled(NAME, 120_000);
+    await untilMemberServes(`${NAME}-0`, member);
   });
 
   it("draws no other key where it does not know the old one, and says how to bring that back", async () => {
     const name = `${NAME}-secret`;
+    const member = { id: await idOf(`${NAME}-0`), gone: await uidOf(`${NAME}-0`) };
     await namespace.kubectl(["delete", "secret", name]);
     await killOperator();
     const { status } = await namespace.untilCondition(NAME, "Reconciled", "False", 60_000);
@@ -93,7 +100,7 @@ describe("kubernetes: losses", function () {
     await rm(directory, { recursive: true });
     await namespace.untilCondition(NAME, "Reconciled", "True", 60_000);
     await namespace.kubectl(["delete", "pod", `${NAME}-0`]);
-    await namespace.untilSettled(NAME, 120_000);
+    await untilMemberServes(`${NAME}-0`, member);
   });
 
   // Only the rig has hosts that a test may kill.
@@ -180,8 +187,9 @@ describe("kubernetes: losses", function () {
     { id, gone }: { readonly id: string; readonly gone: string | undefined },
   ): Promise<void> {
     await until(`${pod} serves as ${id}`, 240_000, async () => {
-      const uid = await uidOf(pod);
-      if (uid === undefined || uid === gone) return undefined;
+      const now = await namespace.get<V1Pod>("pod", pod);
+      // Before that, the status may still be about the old pod.
+      if (now === undefined || now.metadata?.uid === gone || !isPodReady(now)) return undefined;
       const found = (await namespace.cluster(NAME)).status?.nodes?.find((node) => node.pod === pod);
       return found?.id === id && found.state === "serving" && found.ready ? true : undefined;
     });

@@ -172,6 +172,6 @@ describe("kubernetes: an operator that is killed", function () {
   }
 
   function claimsOf(name: string): Promise<readonly V1PersistentVolumeClaim[]> {
-    return namespace.list("pvc", "--selector", `dynamokv.io/cluster=${name}`);
+    return namespace.labelled("pvc", `dynamokv.io/cluster=${name}`);
   }
 });

@@ -115,7 +115,7 @@ async function uids(namespace: TestNamespace): Promise<string[]> {
 }
 
 function pods(namespace: TestNamespace): Promise<readonly V1Pod[]> {
-  return namespace.list<V1Pod>("pods", "--selector", "app.kubernetes.io/component=node");
+  return namespace.labelled<V1Pod>("pods", "app.kubernetes.io/component=node");
 }
 
 async function readyPods(namespace: TestNamespace): Promise<number> {

@@ -115,7 +115,7 @@ describe("kubernetes: size", function () {
   }
 
   async function claims(): Promise<string[]> {
-    const all = await namespace.list<V1PersistentVolumeClaim>("pvc");
+    const all = await namespace.labelled<V1PersistentVolumeClaim>("pvc");
     return all.map(({ metadata }) => metadata!.uid!).sort();
   }
 

@@ -118,7 +118,7 @@ describe("kubernetes: users", function () {
 
   it("are not needed where the spec opens the cluster, and no pod restarts for that", async () => {
     const uids = async (): Promise<readonly unknown[]> =>
-      (await data.list<V1Pod>("pods")).map(({ metadata }) => metadata?.uid);
+      (await data.labelled<V1Pod>("pods")).map(({ metadata }) => metadata?.uid);
     const before = await uids();
     const asStranger = `
       const stranger = DynamoClient.fromBinding({ user: undefined, password: undefined });

@@ -47,7 +47,8 @@ start() {
   local name=$1
   shift
   if runs "$name"; then return; fi
-  setsid nohup "$@" >>"$DIR/log/$name.log" 2>&1 </dev/null &
+  # Most are Go programs. With more memory, they collect garbage less often.
+  GOGC=300 setsid nohup "$@" >>"$DIR/log/$name.log" 2>&1 </dev/null &
   echo "$! $(born $!)" >"$DIR/pid/$name"
 }
 

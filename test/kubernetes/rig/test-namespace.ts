@@ -3,7 +3,9 @@
  * restricted pod security standard, so a pod that asks for more never starts.
  */
 import type { DynamoCluster } from "../../../operator/api/v1alpha1/dynamo-cluster.ts";
-import { CommandFailed, firstLine, kubectl, type RunOptions } from "./kubectl.ts";
+import { isNotFound } from "../../../operator/kube/api-connection.ts";
+import { readApi } from "./api-reader.ts";
+import { firstLine, kubectl, type RunOptions } from "./kubectl.ts";
 import { until } from "./until.ts";
 
 export class TestNamespace {
@@ -59,13 +61,20 @@ export class TestNamespace {
   /** Undefined where there is none of that name. */
   async get<T>(kind: string, name: string): Promise<T | undefined> {
     try {
-      return JSON.parse(await this.kubectl(["get", kind, name, "--output", "json"])) as T;
+      return await readApi<T>(this.name, kind, `/${name}`);
     } catch (error) {
-      if (error instanceof CommandFailed && error.output.includes("NotFound")) return undefined;
+      if (isNotFound(error)) return undefined;
       throw error;
     }
   }
 
+  /** The objects of one kind that have these labels. It costs less than `list`, so use it to wait. */
+  async labelled<T>(kind: string, labels = ""): Promise<readonly T[]> {
+    const query = `?labelSelector=${encodeURIComponent(labels)}`;
+    return (await readApi<{ items: T[] }>(this.name, kind, query)).items;
+  }
+
+  /** As `kubectl get` with these arguments. */
   async list<T>(kind: string, ...args: string[]): Promise<readonly T[]> {
     const found = JSON.parse(await this.kubectl(["get", kind, "--output", "json", ...args])) as {
       items: T[];

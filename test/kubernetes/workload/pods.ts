@@ -5,6 +5,7 @@ import { readFile } from "node:fs/promises";
 
 import type { V1Secret } from "@kubernetes/client-node";
 
+import { readLog } from "../rig/api-reader.ts";
 import { testImage } from "../rig/installed-operator.ts";
 import type { RunOptions } from "../rig/kubectl.ts";
 import type { TestNamespace } from "../rig/test-namespace.ts";
@@ -168,7 +169,7 @@ export class LoadPod {
   }
 
   async #said(): Promise<string[]> {
-    const text = await this.#namespace.kubectl(["logs", this.#name]);
+    const text = await readLog(this.#namespace.name, this.#name);
     return text.split("\n").filter((line) => line.startsWith("{"));
   }
 }

@@ -1,0 +1,30 @@
+/**
+ * Reads from the API server over one connection. Tests look several times a second, and a kubectl for each
+ * look would take processor time from the pods that they wait for.
+ */
+import { text } from "node:stream/consumers";
+
+import { ApiConnection, loadKubeConfig } from "../../../operator/kube/api-connection.ts";
+import { collectionPath, RESOURCES } from "../../../operator/kube/resource-path.ts";
+
+const SHORT_NAMES: Readonly<Record<string, string>> = {
+  dyn: RESOURCES.dynamoClusters.plural,
+  pdb: RESOURCES.disruptionBudgets.plural,
+  pvc: RESOURCES.claims.plural,
+};
+
+const api = new ApiConnection(loadKubeConfig());
+
+/** `name`: of one kind, as kubectl takes it. `rest`: what follows the path of its collection. */
+export function readApi<T>(namespace: string, name: string, rest: string): Promise<T> {
+  const resource = Object.values(RESOURCES).find(({ kind, plural }) =>
+    [kind.toLowerCase(), plural].includes(SHORT_NAMES[name] ?? name),
+  );
+  if (resource === undefined) throw new TypeError(`the operator has no kind ${name}; ask kubectl for it`);
+  return api.json<T>({ method: "GET", path: collectionPath(resource, namespace) + rest });
+}
+
+export async function readLog(namespace: string, pod: string): Promise<string> {
+  const path = `${collectionPath(RESOURCES.pods, namespace)}/${pod}/log`;
+  return text(await api.open({ method: "GET", path, timeoutMs: 15_000 }));
+}
