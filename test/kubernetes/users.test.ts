@@ -142,6 +142,20 @@ describe("kubernetes: users", function () {
     expect(refused).to.contain("spec.cluster cannot be changed, because the Secret has its address");
   });
 
+  it("are refused if the nodes would refuse their bucket, and are not ready before an operator has looked", async () => {
+    const create = [
+      "create",
+      "--dry-run=server",
+      "--output=jsonpath={.status.conditions[0].reason}",
+      "-f",
+      "-",
+    ];
+    const input = USER.replace("checkout", "other");
+    expect(await shop.kubectl(create, { input })).to.equal("WaitingForOperator");
+    const long = { input: input.replace("carts-*", "ü".repeat(128)) };
+    expect(await shop.kubectl(create, long).catch(String)).to.contain("at most 255 bytes");
+  });
+
   it("need no operator that can list or change Secrets", async () => {
     const accounts = await kubectl(["get", "serviceaccounts", "-n", OPERATOR_NAMESPACE, "-o", "name"]);
     const account = accounts

@@ -7,7 +7,7 @@ import type { V1Secret } from "@kubernetes/client-node";
 
 import { readLog } from "../rig/api-reader.ts";
 import { testImage } from "../rig/installed-operator.ts";
-import type { RunOptions } from "../rig/kubectl.ts";
+import { run, type RunOptions } from "../rig/kubectl.ts";
 import type { TestNamespace } from "../rig/test-namespace.ts";
 import { until } from "../rig/until.ts";
 import type { LoadReport } from "./steady-load.ts";
@@ -28,11 +28,14 @@ export class ShellPod {
 
   /**
    * `binding`: a Secret that programs in the pod find by `DynamoClient.fromBinding`. The pod waits for it.
+   * `parts`: variables and volumes, in place of those of `binding`.
    */
-  async start({ binding }: { readonly binding?: string } = {}): Promise<void> {
+  async start({ binding, ...parts }: { readonly binding?: string } & MountedParts = {}): Promise<void> {
     this.#access.clear();
     const args = ["--eval", "setInterval(() => {}, 60_000)"];
-    await this.#namespace.apply(pod(this.#name, { args, ...(binding === undefined ? {} : bound(binding)) }));
+    await this.#namespace.apply(
+      pod(this.#name, { args, ...(binding === undefined ? {} : bound(binding)), ...parts }),
+    );
     await this.#namespace.kubectl(["wait", "--for=condition=Ready", "pod/shell", "--timeout=50s"]);
   }
 
@@ -85,15 +88,27 @@ export class ShellPod {
     return this.#untilConnected(() => this.run(...command));
   }
 
-  async #untilConnected(run: () => Promise<string>): Promise<string> {
+  async #untilConnected(attempt: () => Promise<string>): Promise<string> {
     const deadlineMs = performance.now() + SERVICE_MS_MAX;
     for (;;) {
       try {
-        return await run();
+        return await attempt();
       } catch (error) {
         if (!String(error).includes("ECONNREFUSED") || performance.now() > deadlineMs) throw error;
       }
     }
+  }
+
+  /** Copies files of this machine into a directory of the pod. `files`: arguments of tar. */
+  async copy(directory: string, ...files: string[]): Promise<void> {
+    const unpack = `sh -c 'mkdir -p ${directory} && tar -xC ${directory}'`;
+    const script = `tar -c "$@" | kubectl exec --stdin --namespace ${this.#namespace.name} ${this.#name} -- ${unpack}`;
+    await run("bash", ["-o", "pipefail", "-c", script, "bash", ...files], { timeoutMs: 120_000 });
+  }
+
+  /** The answer to a GET from inside the pod. */
+  fetch(url: string): Promise<string> {
+    return this.run("node", "--eval", `fetch("${url}").then((answer) => answer.text()).then(console.log)`);
   }
 
   run(...command: string[]): Promise<string> {
@@ -102,7 +117,7 @@ export class ShellPod {
 }
 
 /** As an operator of service bindings would do it. */
-function bound(secretName: string): Required<Pick<PodParts, "env" | "volumeMounts" | "volumes">> {
+function bound(secretName: string): Required<MountedParts> {
   return {
     env: [{ name: "SERVICE_BINDING_ROOT", value: "/bindings" }],
     volumeMounts: [{ name: "binding", mountPath: "/bindings/cluster" }],
@@ -173,6 +188,8 @@ export class LoadPod {
     return text.split("\n").filter((line) => line.startsWith("{"));
   }
 }
+
+export type MountedParts = Pick<PodParts, "env" | "volumeMounts" | "volumes">;
 
 interface PodParts {
   readonly args: readonly string[];

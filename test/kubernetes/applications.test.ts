@@ -1,0 +1,166 @@
+/**
+ * Applications in another namespace use a cluster by the documents alone. Manifests and programs come from
+ * the pages and examples. Only the names of the namespaces differ.
+ */
+import { readFileSync } from "node:fs";
+
+import type { CoreV1Event, V1Pod } from "@kubernetes/client-node";
+import { expect } from "chai";
+import { load } from "js-yaml";
+
+import { installOperator, projectFile } from "./rig/installed-operator.ts";
+import { kubectl } from "./rig/kubectl.ts";
+import { TestNamespace } from "./rig/test-namespace.ts";
+import { until } from "./rig/until.ts";
+import { LoadPod, type MountedParts, ShellPod } from "./workload/pods.ts";
+import { copyShopFiles, SHOP } from "./workload/shop-files.ts";
+
+const data = new TestNamespace("data");
+const shop = new TestNamespace("shop");
+const OPERATOR_PAGE = "docs/reference/operator.md";
+const REDIS_PAGE = "docs/how-to/redis-clients.md";
+
+/**
+ * Follows the page's Express application. Eight visitors count their requests in their sessions, and repeat
+ * none. They stop when the file `stop` is there.
+ */
+const VISITORS = `
+  import { existsSync, writeFileSync } from "node:fs";
+  app.get("/", (request, response) => response.json((request.session.count = (request.session.count ?? 0) + 1)));
+  const failures = [];
+  // A session that cannot be saved is reported here, after the answer has begun.
+  app.use((error, request, response, next) => (failures.push(String(error)), next(error)));
+  await new Promise((resolve) => app.listen(3000, resolve));
+  let requests = 0;
+  async function visit() {
+    let cookie = "";
+    for (let count = 1; !existsSync("stop"); count++) {
+      const answer = await fetch("http://127.0.0.1:3000/", { headers: { cookie } });
+      cookie = answer.headers.get("set-cookie")?.split(";")[0] ?? cookie;
+      const said = await answer.text();
+      if (said !== String(count)) throw new Error("request " + count + " got " + said);
+      if (++requests === 50) writeFileSync("begun", "");
+      await new Promise((resolve) => setTimeout(resolve, 100));
+    }
+  }
+  await Promise.all(Array.from({ length: 8 }, () => visit().catch((error) => failures.push(String(error)))));
+  process.stdout.write(JSON.stringify({ requests, failures }), () => process.exit());`;
+
+describe("kubernetes: applications in another namespace", function () {
+  this.timeout(400_000);
+  const pod = new ShellPod(shop);
+  const nodes = () => data.labelled<V1Pod>("pods", "app.kubernetes.io/component=node");
+
+  before(async () => {
+    await Promise.all([installOperator(), data.create(), shop.create()]);
+    const input = [OPERATOR_PAGE, REDIS_PAGE]
+      .map((page) => blockOf(page, "kind: DynamoUser"))
+      .join("---\n")
+      .replaceAll(/namespace: (data|dynamokv)\b/g, `namespace: ${data.name}`)
+      .replaceAll(/\bshop\b/g, shop.name);
+    await kubectl(["apply", "-f", "-"], { input });
+    await data.untilSettled("demo", 120_000);
+    await pod.start(documentedParts());
+    await copyShopFiles(pod);
+  });
+
+  after(() => Promise.all([data.delete(), shop.delete()]));
+
+  for (const [language, command, value] of [
+    ["Node.js", ["node", `${SHOP}/cart.mjs`], "apples"],
+    ["Python", [`${SHOP}/python/bin/python3`, `${SHOP}/cart.py`], "pears"],
+    ["Go", [`${SHOP}/cart-go`], "grapes"],
+  ] as const) {
+    it(`put and get with their Secret in ${language}`, async () => {
+      expect((await pod.connected(...command)).trim()).to.equal(value);
+    });
+  }
+
+  it("have no failed request while an open cluster is closed", async () => {
+    const withSecret = new LoadPod(data);
+    await letStrangers("write");
+    expect(await putsOfStranger()).to.equal("204 204 204");
+    await withSecret.start("demo");
+    const morePuts = async (): Promise<void> => {
+      const puts = await withSecret.puts();
+      await until("more puts", 60_000, async () =>
+        (await withSecret.puts()) > puts + 60 ? true : undefined,
+      );
+    };
+    await morePuts();
+    for (const { status } of await nodes()) {
+      const metrics = await pod.fetch(`http://${status!.podIP}:9080/metrics`);
+      expect(metrics, "the count stands still").to.match(/^dynamokv_http_anonymous_requests_total\S* 1$/m);
+    }
+    await letStrangers("none");
+    expect(await putsOfStranger()).to.equal("401 401 401");
+    await morePuts();
+    expect(await withSecret.stop()).to.deep.include({ failed: 0, failures: [], lost: [] });
+  });
+
+  it("keep the sessions of Express through a rolling update, with no failed request and no alarm", async () => {
+    const program = blockOf(REDIS_PAGE, "connect-redis") + VISITORS;
+    const node = ["env", "-C", SHOP, "SESSION_SECRET=any", "node", "--input-type=module", "--eval", program];
+    const visits = shop.kubectl(["exec", "shell", "--", ...node], { timeoutMs: 350_000 });
+    const [said, phases] = await Promise.all([visits, update()]);
+    const { requests, failures } = JSON.parse(said) as { requests: number; failures: string[] };
+    process.stdout.write(`      ${requests} requests; ${phases.join(", ")}\n`);
+    expect(failures).to.deep.equal([]);
+    expect(requests).to.be.above(500);
+    expect(["Updating", "Starting", "Ready"]).to.include.members(phases);
+    const warnings = ["--field-selector", "type=Warning,involvedObject.kind=DynamoCluster"];
+    expect((await data.list<CoreV1Event>("events", ...warnings)).map(({ message }) => message)).to.deep.equal(
+      [],
+    );
+  });
+
+  /** Replaces all pods, while the visitors come. Resolves with the phases on the way. */
+  async function update(): Promise<string[]> {
+    await pod.run("sh", "-c", `until [ -e ${SHOP}/begun ]; do sleep 0.2; done`);
+    const before = (await nodes()).map(({ metadata }) => metadata!.uid);
+    await data.patchCluster("demo", { settings: { logLevel: "warn" } });
+    const phases = new Set<string>();
+    const isOver = (phase: string): boolean => phases.add(phase).has("Updating") && phase === "Ready";
+    await data.firstSeen(["dyn", "demo"], "{.status.phase}", isOver, 240_000);
+    expect((await nodes()).filter(({ metadata }) => !before.includes(metadata!.uid))).to.have.length(3);
+    await pod.run("touch", `${SHOP}/stop`);
+    return [...phases];
+  }
+
+  async function letStrangers(anonymous: string): Promise<void> {
+    await data.patchCluster("demo", { access: { anonymous } });
+    await data.kubectl(["wait", "dyn/demo", "--for=condition=Ready", "--timeout=50s"]);
+  }
+
+  /** What each node answers to a put without a password. */
+  async function putsOfStranger(): Promise<string> {
+    const program = `
+      const url = (i) => "https://demo-" + i + ".demo-nodes.${data.name}.svc:8443/v1/kv/open/" + i;
+      const answers = await Promise.all([0, 1, 2].map((i) => fetch(url(i), { method: "PUT", body: "x" })));
+      console.log(answers.map(({ status }) => status).join(" "));`;
+    return (await pod.run("node", "--input-type=module", "--eval", program)).trim();
+  }
+});
+
+/** The first block of code on that page that has these words. */
+function blockOf(page: string, words: string): string {
+  const blocks = readFileSync(projectFile(page), "utf8").matchAll(/^```\w+\n([^]*?)^```/gm);
+  const found = [...blocks].find(([, code]) => code!.includes(words));
+  if (found === undefined) throw new Error(`${page} has no block with "${words}"`);
+  return found[1]!;
+}
+
+/** What both pages put into the pod of an application. */
+function documentedParts(): MountedParts {
+  const { spec } = load(
+    blockOf(OPERATOR_PAGE, "SERVICE_BINDING_ROOT").replace("demo-app", "checkout"),
+  ) as V1Pod;
+  const [, volumes = ""] = /`(volumes: .*?)`/.exec(readFileSync(projectFile(REDIS_PAGE), "utf8")) ?? [];
+  const redis = load(blockOf(REDIS_PAGE, "secretKeyRef") + volumes) as Required<MountedParts>;
+  const { env = [], volumeMounts = [] } = spec!.containers[0]!;
+  return {
+    env: [...env, ...redis.env],
+    volumeMounts: [...volumeMounts, ...redis.volumeMounts],
+    volumes: [...spec!.volumes!, ...redis.volumes],
+  };
+}

@@ -1,0 +1,37 @@
+/** What the image of an application would have: its programs, their packages, and a Python. */
+import { readFileSync } from "node:fs";
+
+import { fromEnvironment, projectFile } from "../rig/installed-operator.ts";
+import type { ShellPod } from "./pods.ts";
+
+export const SHOP = "/tmp/shop";
+const UNREAD = ["*.map", "*.d.ts", "*.a", "*.pyc", "libicu*", "libpython*", "libstdc++*"].map(
+  (name) => `--exclude=${name}`,
+);
+
+export async function copyShopFiles(pod: ShellPod): Promise<void> {
+  const sources = [
+    [projectFile("examples/binding"), "cart.mjs", "cart.py"],
+    [projectFile("client/python"), "dynamokv"],
+    [projectFile(""), ...withDependencies(["connect-redis", "express", "express-session", "redis"])],
+    [fromEnvironment("DYNAMOKV_TEST_MATERIAL"), "cart-go", "python/bin", "python/lib"],
+  ];
+  await pod.copy(SHOP, ...UNREAD, ...sources.flatMap((source) => ["-C", ...source]));
+  // Our image has the compiled files of the npm package.
+  await pod.copy(`${SHOP}/node_modules/dynamokv`, "-C", projectFile("client"), "package.json");
+  await pod.run("ln", "-s", "/app/dist", `${SHOP}/node_modules/dynamokv/dist`);
+}
+
+/** The folders of these packages, and of all that they need. */
+function withDependencies(names: readonly string[]): string[] {
+  const { packages } = JSON.parse(readFileSync(projectFile("package-lock.json"), "utf8")) as {
+    packages: Record<string, { dependencies?: object }>;
+  };
+  const folders = new Set(names.map((name) => `node_modules/${name}`));
+  for (const folder of folders) {
+    const inside = Object.entries(packages).filter(([path]) => `${path}/`.startsWith(`${folder}/`));
+    for (const name of inside.flatMap(([, { dependencies = {} }]) => Object.keys(dependencies)))
+      if (`node_modules/${name}` in packages) folders.add(`node_modules/${name}`);
+  }
+  return [...folders];
+}
