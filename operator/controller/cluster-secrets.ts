@@ -1,8 +1,8 @@
 import { randomBytes } from "node:crypto";
-import type { V1OwnerReference } from "@kubernetes/client-node";
 import { adminToken } from "../../node/contract/admin-token.ts";
 import { AUTHORITY_FIELD, CA_FIELD, SECRET_FIELD } from "../../node/contract/pod-contract.ts";
 import { parseSecretKeys, secretFileText } from "../../node/contract/secret-keys.ts";
+import type { DynamoCluster } from "../api/v1alpha1/dynamo-cluster.ts";
 import { authorityName, secretName } from "../desired/names.ts";
 import { secretGoesWith } from "../desired/kept-secret.ts";
 import type { KubeClient } from "../kube/kube-client.ts";
@@ -62,9 +62,9 @@ export class ClusterSecrets {
     const { cluster, pods } = observed;
     // Pods may be missing because they wait for a Secret. Or a person was told to change its owners.
     const isAwaited = !pods.every(isPodReady);
-    const isMended = secretGoesWith(cluster, this.ownersOf(clusterKey(cluster)));
+    const isMended = this.owned(cluster) !== undefined;
     const token = await this.#secret.read(observed, isAwaited || isMended);
-    return { token, ca: await this.#authority.read(observed, isAwaited) };
+    return { token, ca: await this.#authority.read(observed, isAwaited || isMended) };
   }
 
   /** What was read last. Undefined if anything of it is unknown. */
@@ -73,9 +73,13 @@ export class ClusterSecrets {
     return token === undefined || ca === undefined ? undefined : { token, ca };
   }
 
-  /** Of the cluster secret. Undefined if it has not been read. */
-  ownersOf(key: string): readonly V1OwnerReference[] | undefined {
-    return this.#secret.ownersOf(key);
+  /** The first Secret that would be deleted with the cluster, although the spec retains it. */
+  owned(cluster: DynamoCluster): ObservedState["ownedSecret"] {
+    const key = clusterKey(cluster);
+    return [
+      { name: secretName(cluster), owners: this.#secret.ownersOf(key) ?? [] },
+      { name: authorityName(cluster), owners: this.#authority.ownersOf(key) ?? [] },
+    ].find(({ owners }) => secretGoesWith(cluster, owners));
   }
 
   forget(key: string): void {

@@ -140,13 +140,13 @@ export class Reconciler {
     );
     const lostClaims = await this.#lostVolumes.of(seen);
     const refusals = await this.#refusedPods.of(seen);
-    const secretOwners = this.#secrets.ownersOf(key);
+    const ownedSecret = this.#secrets.owned(cluster);
     const backups = await this.#backups.of(cluster);
     const backupRefusal = this.#backups.refusalOf(cluster);
     const mayKeep = obstacle === undefined && access !== undefined && !isPaused(seen);
     const users = mayKeep ? await this.#access.keep(seen, access!) : undefined;
     const observed = await this.#withPreview(
-      { ...seen, users, lostClaims, refusals, secretOwners, ...backups, backupRefusal },
+      { ...seen, users, lostClaims, refusals, ownedSecret, ...backups, backupRefusal },
       access,
     );
     const { step, failure } =

@@ -35,8 +35,8 @@ export interface ObservedState {
   readonly isBlind?: boolean;
   /** Whether the nodes know the users that the cluster must have. Undefined if nobody has looked. */
   readonly users?: UsersState | undefined;
-  /** What the cluster's Secret is deleted with. Missing if the Secret has not been read. */
-  readonly secretOwners?: readonly V1OwnerReference[] | undefined;
+  /** A Secret that would be deleted with the cluster, although the spec retains it. */
+  readonly ownedSecret?: { readonly name: string; readonly owners: readonly V1OwnerReference[] } | undefined;
   /** Claims whose volumes can live only on hosts that Kubernetes no longer knows. */
   readonly lostClaims?: readonly string[] | undefined;
   /** The backups that have ended, the newest first. Undefined if there is no CronJob for them. */

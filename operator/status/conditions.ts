@@ -1,6 +1,5 @@
 import type { ClusterCondition } from "../api/v1alpha1/dynamo-cluster.ts";
-import { secretGoesWith } from "../desired/kept-secret.ts";
-import { backupJobName, secretName } from "../desired/names.ts";
+import { backupJobName } from "../desired/names.ts";
 import { type Facts, isServing } from "./facts.ts";
 import { type NodeView, whyUnwell } from "../observe/node-view.ts";
 import { isJustFormed, isStarting, wasFormed } from "./starting.ts";
@@ -202,13 +201,13 @@ function volumesKept({ doomed, observed }: Facts): Judgement {
   return no("VolumesKept", "ClaimsDeleted", message);
 }
 
-function secretKept({ observed: { cluster, secretOwners = [] } }: Facts): Judgement {
-  if (!secretGoesWith(cluster, secretOwners))
+function secretKept({ observed: { cluster, ownedSecret } }: Facts): Judgement {
+  if (ownedSecret === undefined)
     return yes("SecretKept", "AsAsked", "the Secret lives as long as the volumes");
   const { namespace, uid } = cluster.metadata;
-  const place = `/metadata/ownerReferences/${secretOwners.findIndex((owner) => owner.uid === uid)}`;
+  const place = `/metadata/ownerReferences/${ownedSecret.owners.findIndex((owner) => owner.uid === uid)}`;
   const patch = JSON.stringify([{ op: "remove", path: place }]);
-  const remedy = `kubectl -n ${namespace} patch secret ${secretName(cluster)} --type=json -p '${patch}'`;
+  const remedy = `kubectl -n ${namespace} patch secret ${ownedSecret.name} --type=json -p '${patch}'`;
   const message = `the volumes are retained, but their Secret would be deleted with the cluster, because the policy was Delete before. Run \`${remedy}\``;
   return no("SecretKept", "OwnedByCluster", message);
 }

@@ -102,6 +102,7 @@ describe("operator: the cluster secret", () => {
     };
     const ownerReferences = [{ uid: "1", kind: "ExternalSecret", name: "vault" }, owner];
     rig.api.objects.mergePatch("Secret", "shop", "demo-secret", { metadata: { ownerReferences } });
+    rig.api.objects.mergePatch("Secret", "shop", "demo-ca", { metadata: { ownerReferences: [owner] } });
     rig.change({ storage: { reclaimPolicy: "Delete" } });
     await rig.startOperator();
     await rig.untilReady();
@@ -116,6 +117,10 @@ describe("operator: the cluster secret", () => {
     rig.api.objects.mergePatch("Secret", "shop", "demo-secret", {
       metadata: { ownerReferences: ownerReferences.slice(0, 1) },
     });
+    await rig.until("the authority is next", () =>
+      rig.condition("SecretKept")!.message.includes("secret demo-ca"),
+    );
+    rig.api.objects.mergePatch("Secret", "shop", "demo-ca", { metadata: { ownerReferences: [] } });
     await rig.later(31_000);
     await rig.untilReady();
   });
