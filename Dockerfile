@@ -3,9 +3,16 @@
 ARG NODE_IMAGE=docker.io/library/node:24-bookworm
 ARG NODE_SLIM_IMAGE=docker.io/library/node:24-bookworm-slim
 
+# Without its scripts, package.json seldom changes. Each change compiles SQLite again, which takes two minutes.
+FROM ${NODE_IMAGE} AS packages
+WORKDIR /app
+COPY package.json ./
+RUN npm pkg delete scripts
+
 FROM ${NODE_IMAGE} AS build
 WORKDIR /app
-COPY package.json package-lock.json ./
+COPY --from=packages /app/package.json ./
+COPY package-lock.json ./
 # If an addon is compiled against the headers of Node.js 24.19 or later, it aborts the process when one of its
 # objects is collected outside a context (nodejs/node#65446). Compiled against older headers of 24, it runs on
 # all of them.
@@ -14,7 +21,7 @@ RUN cpu=$(node -p process.arch) \
  && mkdir /headers && (cd /headers && npm install --no-audit --no-fund --no-save --ignore-scripts "node-linux-$cpu@$NODE_HEADERS") \
  && npm_config_nodedir=/headers/node_modules/node-linux-$cpu npm_config_build_from_source=true npm ci --no-audit --no-fund \
  && rm -rf /headers
-COPY tsconfig.json tsconfig.base.json ./
+COPY package.json tsconfig.json tsconfig.base.json ./
 COPY node node
 COPY client client
 COPY operator operator
