@@ -1,9 +1,14 @@
-import { IssuedCertificate, watchIssued } from "./adapters/issued-certificate.ts";
+import type { IssuedCertificate } from "./adapters/issued-certificate.ts";
 import type { LifeTimers } from "./adapters/node-timers.ts";
 import { ServedCertificate, watchCertificate } from "./adapters/served-certificate.ts";
 import type { NodeConfig } from "./config/node-config.ts";
 import type { Certificate } from "./listener/tls-socket.ts";
 import type { Log } from "./telemetry/log.ts";
+
+interface Around {
+  readonly timers: LifeTimers;
+  readonly log: Log;
+}
 
 /** Undefined: the port speaks plain HTTP. */
 export interface NodeCertificates {
@@ -20,12 +25,11 @@ export interface NodeCertificates {
  */
 export async function openCertificates(
   { certificate: files, authority }: Pick<NodeConfig, "certificate" | "authority">,
-  around: { readonly timers: LifeTimers; readonly log: Log },
+  around: Around,
 ): Promise<NodeCertificates> {
   const served = files && (await ServedCertificate.open(files));
   if (served !== undefined) watchCertificate({ files: files!, certificate: served, ...around });
-  const issued = authority && (await IssuedCertificate.open(authority));
-  if (issued !== undefined) watchIssued({ certificate: issued, ...around });
+  const issued = authority && (await openIssued(authority, around));
   if (served === undefined || issued === undefined)
     return { clients: served ?? issued, administration: served ?? issued };
   const clients = {
@@ -39,4 +43,15 @@ export async function openCertificates(
     contextFor: (name: string) => (issued.hasName(name) ? issued : served).context,
   };
   return { clients, administration: issued };
+}
+
+/** The library that signs takes memory and time to load, so a node without an authority does without it. */
+async function openIssued(
+  authority: NonNullable<NodeConfig["authority"]>,
+  around: Around,
+): Promise<IssuedCertificate> {
+  const issuing = await import("./adapters/issued-certificate.ts");
+  const certificate = await issuing.IssuedCertificate.open(authority);
+  issuing.watchIssued({ certificate, ...around });
+  return certificate;
 }

@@ -32,7 +32,8 @@ const FULL: MemoryShares = {
   readCacheBytesMax: defaultSettings.readCacheBytesMax,
   writeQueueBytesMax: 64 * MEBIBYTE,
   writerCacheBytes: 16 * MEBIBYTE,
-  readerCacheBytes: 32 * MEBIBYTE,
+  // SQLite empties it after each commit of the writer. The kernel keeps the pages anyway.
+  readerCacheBytes: 2 * MEBIBYTE,
   connectionsMax: 8_192,
   tlsConnectionsMax: 2_048,
 };

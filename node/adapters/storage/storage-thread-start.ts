@@ -20,13 +20,20 @@ export interface StartThread {
   onFatal(error: Error): void;
 }
 
+/** Nearly all objects of a storage thread end with their batch. V8 would give each thread 48 MiB for them. */
+const RESOURCE_LIMITS = { maxYoungGenerationSizeMb: 12 };
 const ADVICE = "All acknowledged writes are on disk: start the node again";
 
 /** Resolves when the thread has opened its files. Rejects with DatabaseFailure if it cannot. */
 export async function startThread({ name, script, data, onFatal }: StartThread): Promise<StorageThread> {
   const { port1, port2 } = new MessageChannel();
   const workerData = { ...data, port: port2 };
-  const worker = new Worker(script, { name, workerData, transferList: [port2] });
+  const worker = new Worker(script, {
+    name,
+    workerData,
+    transferList: [port2],
+    resourceLimits: RESOURCE_LIMITS,
+  });
   const exited = new Promise<void>((resolve) => worker.once("exit", () => resolve()));
   const facts = await opened(worker, name);
   let closing = false;

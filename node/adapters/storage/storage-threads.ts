@@ -79,7 +79,7 @@ const DEFAULTS = {
   // SQLite walks the whole cache at nearly every commit. So more is slower until a file has 1 GiB
   // (docs/explanation/decisions/0016).
   writerCacheBytes: 16 * MEBIBYTE,
-  readerCacheBytes: 32 * MEBIBYTE,
+  readerCacheBytes: 2 * MEBIBYTE,
   writeQueueBytesMax: defaultStoreClientLimits.writes.bytesMax,
   checkpointPagesMin: 8_192,
 } as const;
