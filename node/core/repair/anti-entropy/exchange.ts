@@ -54,6 +54,16 @@ export interface ExchangeLimits extends TimeAllowed {
   readonly recheckMs: number | undefined;
 }
 
+interface DifferingRoots {
+  readonly partitions: readonly number[];
+  /** This node's rows in them. */
+  readonly keys: number;
+}
+
+/** The leaves of this many rows are compared sooner than the roots could be once more. */
+const CHEAP_KEYS_MAX = 2_048;
+const ROOT_LOOKS_MAX = 20;
+const ROOT_LOOK_PAUSE_MS = 250;
 /** Leaves whose rows are compared together. With 10 million rows on a node, these are about 10,000 rows. */
 const LEAVES_PER_STEP = 256;
 /** If leaves differ and their rows do not, at most this number of leaves are computed again. */
@@ -125,7 +135,7 @@ export class Exchange {
   }
 
   async #compare(): Promise<void> {
-    const { self, ring, merkle } = this.#parts;
+    const { self, ring } = this.#parts;
     const current = ring.current();
     if (current === undefined) throw new ExchangeStopped("postponed", "this node has no ring");
     const { partitions } = current.parameters;
@@ -135,19 +145,44 @@ export class Exchange {
     for (const partition of shared) this.#uncovered.add(partition);
     this.#shared = shared;
 
-    const roots = readOrStop(await merkle.partitionRoots(partitions)).partitions;
+    const first = await this.#rootsThatDiffer(partitions, questions);
+    this.#tally.partitionsCompared = shared.length;
+    this.#tally.partitionsDiffering = first.partitions.length;
+    const differing = await this.#lastingOf(first, () => this.#rootsThatDiffer(partitions, questions));
+    if (differing.length === 0) return;
+    this.#found = true;
+    await this.#compareLeaves(differing, partitions, questions);
+  }
+
+  /** Covers the partitions whose roots are equal now. Returns those that are still not covered. */
+  async #rootsThatDiffer(partitions: number, questions: PeerQuestions): Promise<DifferingRoots> {
+    const shared = this.#shared;
+    const roots = readOrStop(await this.#parts.merkle.partitionRoots(partitions)).partitions;
     const answer = await questions.ask({
       kind: "roots",
       partitions: this.#asked,
       roots: shared.map((p) => roots[p]!.root),
     });
-    this.#tally.partitionsCompared = shared.length;
     const differing = answer.differing.flatMap((index) => shared[index] ?? []);
-    this.#tally.partitionsDiffering = differing.length;
     this.#cover(shared.filter((partition) => !differing.includes(partition)));
-    if (differing.length === 0) return;
-    this.#found = true;
-    await this.#compareLeaves(differing, partitions, questions);
+    const left = differing.filter((partition) => this.#uncovered.has(partition));
+    return { partitions: left, keys: left.reduce((sum, partition) => sum + roots[partition]!.keys, 0) };
+  }
+
+  /**
+   * On a busy node, writes under way make most roots differ, but others at each moment. A look at all roots
+   * costs as much as the leaves of one partition. So it is repeated for as long as it saves some.
+   */
+  async #lastingOf(first: DifferingRoots, look: () => Promise<DifferingRoots>): Promise<readonly number[]> {
+    let left = first;
+    if (this.#limits.recheckMs === undefined) return left.partitions;
+    for (let looks = 1; looks < ROOT_LOOKS_MAX && left.keys > CHEAP_KEYS_MAX; looks++) {
+      const before = left.partitions.length;
+      await pause(ROOT_LOOK_PAUSE_MS, this.#parts.timers);
+      left = await look();
+      if (left.partitions.length === before) break;
+    }
+    return left.partitions;
   }
 
   async #compareLeaves(differing: readonly number[], partitions: number, questions: PeerQuestions) {

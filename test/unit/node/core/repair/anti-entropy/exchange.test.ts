@@ -147,6 +147,24 @@ describe("an exchange", () => {
     expect(result.exchanges[0]!.partitionsCovered.length).to.equal(256);
   });
 
+  it("reads no leaves of a large store where only writes under way make the roots differ", async () => {
+    const cluster = new ReplicaCluster({ nodes: 2, replicas: 2 });
+    const [a, b] = cluster.nodes as [ReplicaNode, ReplicaNode];
+    const names = Array.from({ length: 2_100 }, (_, i) => `late-${i}`);
+    await a.putAll([...names, "missed"], "value");
+    const compared = a.antiEntropy.compareNow(30_000);
+    await cluster.advance(100);
+    await copy(cluster, a, b, names);
+    const result = await cluster.finished(compared);
+    if (result.status !== "compared") throw new Error(result.status);
+    expect(result.exchanges[0]).to.include({ outcome: "repaired", recordsPushed: 1 });
+    const asked = b.events.filter(
+      (event) => event.kind === "antientropy_served" && event.question === "leaves",
+    );
+    expect(asked.length, "two looks at the partition of the missed write").to.equal(2);
+    expect(await b.roots()).to.deep.equal(await a.roots());
+  });
+
   it("moves what is too much for one answer in several, none much longer than 1 MiB", async function () {
     this.timeout(60_000);
     const cluster = new ReplicaCluster({ nodes: 2, replicas: 2, partitions: 8 });
