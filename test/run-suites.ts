@@ -64,6 +64,8 @@ const SUITES: Readonly<Record<string, Suite>> = {
   },
   // Its applications keep the cores busy, and some of its tests measure.
   redis: { testTimeoutMs: 20 * MINUTE_MS, suiteTimeoutMs: 90 * MINUTE_MS, lanes: 1, privateNetwork: true },
+  // Each file loads the whole machine, and some compare latencies.
+  volume: { testTimeoutMs: 40 * MINUTE_MS, suiteTimeoutMs: 90 * MINUTE_MS, lanes: 1, privateNetwork: true },
   // Each lane needs a real Kubernetes. `test/kubernetes/rig/with-cluster.sh` starts them.
   kubernetes: {
     testTimeoutMs: 300_000,

@@ -239,6 +239,7 @@ export const MATRIX: Readonly<Record<string, Zone>> = {
       "redis",
       "typebox",
       "typebox/schema",
+      "undici",
       "winston",
     ],
     loads: "copies of the compiled core with a bug planted in them (mutated-paxos.ts)",

@@ -1,0 +1,91 @@
+import { setTimeout as pause } from "node:timers/promises";
+import { Agent } from "undici";
+
+/** The tests' sizes are multiplied by this. `TEST_VOLUME=0.05` tries them in some minutes. */
+export const VOLUME = Number(process.env["TEST_VOLUME"] ?? 1);
+export const BATCH_OPERATIONS = 100;
+
+/** What a batch answers for one operation. */
+export interface Result {
+  readonly status: number;
+  readonly context?: string;
+  readonly expires?: string;
+  readonly siblings?: readonly unknown[];
+}
+
+interface Port {
+  readonly client: string;
+}
+
+const ATTEMPTS_MAX = 20;
+const RETRY_MS = 500;
+
+/** Plain HTTP for millions of operations. The test chooses the node, and sees each status. */
+export class BulkClient {
+  readonly #agent = new Agent({ headersTimeout: 60_000 });
+  #batches = 0;
+
+  async ask(
+    { client }: Port,
+    line: `${"GET" | "PUT" | "PATCH" | "DELETE" | "POST"} /${string}`,
+    more: { readonly body?: string; readonly headers?: Record<string, string> } = {},
+  ): Promise<{ readonly status: number; readonly text: string }> {
+    const [method, path] = line.split(" ") as [string, string];
+    const { statusCode, body } = await this.#agent.request({
+      origin: `http://${client}`,
+      method,
+      path,
+      ...more,
+    });
+    return { status: statusCode, text: await body.text() };
+  }
+
+  /** Sends the batch again while a part of it is answered with 503. Throws after `ATTEMPTS_MAX`. */
+  async batch(node: Port, operations: readonly object[]): Promise<readonly Result[]> {
+    const id = `batch-${this.#batches++}`;
+    for (let attempt = 1; ; attempt++) {
+      const { status, text } = await this.ask(node, "POST /v1/batch?timeout_ms=20000", {
+        body: JSON.stringify({ operations }),
+        headers: {
+          "content-type": "application/json",
+          "x-dynamo-request-id": id,
+          "x-dynamo-attempt": String(attempt),
+        },
+      });
+      const { results } = JSON.parse(text) as { results?: Result[] };
+      if (results?.every((result) => result.status !== 503) === true) return results;
+      if (attempt === ATTEMPTS_MAX)
+        throw new Error(`a batch was answered with ${status}: ${text.slice(0, 500)}`);
+      await pause(RETRY_MS);
+    }
+  }
+
+  /** Runs the operations 0 to `count` - 1 as fast as the nodes can. Throws unless each is answered with 204. */
+  async fill(nodes: readonly Port[], count: number, operation: (index: number) => object): Promise<void> {
+    await inParallel({ count: count / BATCH_OPERATIONS, atOnce: 8 * nodes.length }, async (batch) => {
+      const results = await this.batch(nodes[batch % nodes.length]!, indexesOf(batch).map(operation));
+      const failed = results.find(({ status }) => status !== 204);
+      if (failed !== undefined) throw new Error(`batch ${batch}: ${JSON.stringify(failed)}`);
+    });
+  }
+
+  close(): Promise<void> {
+    return this.#agent.destroy();
+  }
+}
+
+/** The numbers of the operations in this batch. */
+export function indexesOf(batch: number): number[] {
+  return Array.from({ length: BATCH_OPERATIONS }, (_, i) => batch * BATCH_OPERATIONS + i);
+}
+
+export async function inParallel(
+  { count, atOnce }: { readonly count: number; readonly atOnce: number },
+  run: (index: number) => Promise<void>,
+): Promise<void> {
+  let next = 0;
+  const lane = async (): Promise<void> => {
+    while (next < count) await run(next++);
+  };
+  await Promise.all(Array.from({ length: atOnce }, lane));
+}

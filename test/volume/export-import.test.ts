@@ -1,0 +1,106 @@
+import { existsSync, readFileSync } from "node:fs";
+import path from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
+import { expect } from "chai";
+import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { BulkClient } from "./bulk-client.ts";
+
+/** With fewer keys, the export could end before it has saved its progress once. */
+const KEYS = 20_000;
+/** An import rounds what is left of a life up to seconds, and that counts from when the put arrives. */
+const EXPIRY_MS = 10_000;
+
+interface Shown {
+  readonly value: string;
+  readonly contentType: string;
+  readonly expires?: string;
+}
+
+describe(`volume: ${KEYS} keys go from three nodes under load into five`, () => {
+  const [from, to] = [new LocalClusterRig(), new LocalClusterRig()];
+  const http = new BulkClient();
+  const file = path.join(from.directory, "store.jsonl");
+  const patient = ["--timeout-ms", "30000"];
+
+  before(async () => {
+    expectCode(await from.up("--nodes", "3"), 0);
+    const put = (contentType: string) => (index: number) => ({
+      op: "put",
+      bucket: "all",
+      key: `k${index}`,
+      value: btoa(`${contentType} ${index}`),
+      contentType,
+      ...(index % 3 === 0 && { ttlSeconds: 3_600 * contentType.length + index }),
+    });
+    await http.fill(from.nodes(3), KEYS, put("text/plain"));
+    await http.fill(from.nodes(3), KEYS / 10, put("text/csv"));
+  });
+  after(() => Promise.all([http.close(), from.remove(), to.remove()]));
+
+  async function contentsOf(rig: LocalClusterRig): Promise<Map<string, Shown[]>> {
+    const contents = new Map<string, Shown[]>();
+    for (let after = ""; ;) {
+      const { text } = await http.ask(rig.nodes(1)[0]!, `GET /v1/scan?bucket=all&timeout_ms=30000${after}`);
+      const { records, next } = JSON.parse(text) as {
+        records: { key: string; siblings: Shown[] }[];
+        next?: string;
+      };
+      for (const { key, siblings } of records)
+        contents.set(
+          key,
+          siblings.toSorted((a, b) => a.value.localeCompare(b.value)),
+        );
+      if (next === undefined) return contents;
+      after = `&after=${next}`;
+    }
+  }
+
+  it("the export is killed in the middle, and goes on", async () => {
+    const over = new AbortController();
+    const writers = from.nodes(3).map(async (node) => {
+      for (let i = 0; !over.signal.aborted; i++, await pause(10))
+        expect(
+          (await http.ask(node, `PUT /v1/kv/load/${node.name}-${i}?timeout_ms=30000`, { body: "v" })).status,
+        ).to.equal(204);
+    });
+    const saved = (): number =>
+      existsSync(`${file}.progress`)
+        ? (JSON.parse(readFileSync(`${file}.progress`, "utf8")) as { keys: number }).keys
+        : 0;
+    try {
+      await from.command(3, ["export", file, ...patient], { killWhen: () => saved() > 0 });
+      expect(saved()).to.be.within(1, KEYS - 1);
+      expectCode(await from.command(3, ["export", file, ...patient]), 0);
+    } finally {
+      over.abort();
+      await Promise.all(writers);
+    }
+    expect(readFileSync(file, "utf8").match(/"bucket":"all"/g)).to.have.length(KEYS);
+  });
+
+  it("so is the import, and then every sibling, content type and expiry is there", async () => {
+    expectCode(await to.up("--nodes", "5"), 0);
+    const lines = readFileSync(file, "utf8")
+      .split("\n")
+      .filter((line) => line.includes('"bucket":"all"'));
+    const middle = (JSON.parse(lines[KEYS / 2]!) as { key: string }).key;
+    let isThere = false;
+    const first = to.command(5, ["import", file, ...patient], { killWhen: () => isThere });
+    while (!isThere && (await Promise.race([first, pause(100)])) === undefined)
+      isThere = (await http.ask(to.nodes(1)[0]!, `GET /v1/kv/all/${middle}`)).status < 400;
+    expect((await first).code).to.equal(null);
+    expectCode(await to.command(5, ["import", file, ...patient]), 0);
+
+    const [original, moved] = await Promise.all([contentsOf(from), contentsOf(to)]);
+    expect([moved.size, [...moved.values()].flat().length]).to.deep.equal([KEYS, KEYS + KEYS / 10]);
+    for (const [key, siblings] of original)
+      for (const [i, { value, contentType, expires }] of siblings.entries()) {
+        const copy = moved.get(key)![i]!;
+        expect(copy, key).to.include({ value, contentType });
+        expect(new Date(copy.expires ?? 0).getTime(), key).to.be.closeTo(
+          new Date(expires ?? 0).getTime(),
+          EXPIRY_MS,
+        );
+      }
+  });
+});

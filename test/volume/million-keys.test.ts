@@ -1,0 +1,118 @@
+import { setTimeout as pause } from "node:timers/promises";
+import { Worker } from "node:worker_threads";
+import { once } from "node:events";
+import { expect } from "chai";
+import { median } from "../../bench/median.ts";
+import { AdminClient } from "../../client/admin-client.ts";
+import { FaultCluster } from "../faults/rig/fault-cluster.ts";
+import { ringOf } from "../faults/rig/ring-change-load.ts";
+import { BulkClient, VOLUME } from "./bulk-client.ts";
+import type { Turn } from "./other-clients.ts";
+
+const KEYS = 1_000_000 * VOLUME;
+const ROUNDS = 15;
+const TURN_SECONDS = 2;
+const P99_RATIO_MAX = 1.3;
+const value = Buffer.alloc(100, "v").toString("base64");
+
+describe(`volume: a scan of ${KEYS} keys while two nodes join three`, () => {
+  const cluster = new FaultCluster({ members: 3, spares: 2 });
+  const http = new BulkClient();
+  const timesSeen = new Uint8Array(KEYS);
+  const scan = { after: "", isOver: false, keys: 0, pages: 0, refused: 0 };
+
+  before(async () => {
+    await cluster.form();
+    await http.fill(cluster.members, KEYS, (index) => ({
+      op: "put",
+      bucket: "all",
+      key: String(index),
+      value,
+    }));
+  });
+  after(() => Promise.all([http.close(), cluster.remove()]));
+
+  async function scanWhile(goesOn: () => boolean): Promise<void> {
+    while (!scan.isOver && goesOn()) {
+      const node = cluster.members[scan.pages++ % cluster.members.length]!;
+      const { status, text } = await http.ask(node, `GET /v1/scan?bucket=all${scan.after}`);
+      if (status === 503 && scan.refused++ < 100) continue;
+      expect(status, text.slice(0, 300)).to.equal(200);
+      const { records, next } = JSON.parse(text) as { records: { key: string }[]; next?: string };
+      for (const { key } of records) timesSeen[Number(key)]! += 1;
+      scan.keys += records.length;
+      scan.after = `&after=${next}`;
+      scan.isOver = next === undefined;
+    }
+  }
+
+  /** The p99 of other clients with the scan, divided by that without it: the median of rounds in turns. */
+  async function costOfScan(): Promise<number> {
+    const others = new Worker(new URL("other-clients.js", import.meta.url));
+    const baseUrls = cluster.members.map(({ client }) => `http://${client}`);
+    const p99Ms = async (isScanning: boolean, seconds = TURN_SECONDS): Promise<number> => {
+      const endMs = Date.now() + seconds * 1_000;
+      others.postMessage({ baseUrls, seconds, keys: KEYS } satisfies Turn);
+      const [[answer]] = await Promise.all([
+        once(others, "message"),
+        scanWhile(() => isScanning && Date.now() < endMs),
+      ]);
+      return answer as number;
+    };
+    const rounds: { without: number; beside: number }[] = [];
+    const keysBefore = scan.keys;
+    try {
+      // The nodes compile their code meanwhile.
+      await p99Ms(true, 2 * TURN_SECONDS);
+      while (rounds.length < ROUNDS && !scan.isOver)
+        rounds.push({ without: await p99Ms(false), beside: await p99Ms(true) });
+    } finally {
+      await others.terminate();
+    }
+    const ratio = median(rounds.map(({ without, beside }) => beside / without));
+    const perSecond = Math.round((scan.keys - keysBefore) / ((rounds.length + 2) * TURN_SECONDS));
+    const pairs = rounds.map(({ without, beside }) => `${without.toFixed(0)}/${beside.toFixed(0)}`).join(" ");
+    process.stdout.write(
+      `      ratio ${ratio.toFixed(2)} at ${perSecond} keys a second; p99 in ms without/with: ${pairs}\n`,
+    );
+    return ratio;
+  }
+
+  const isMoving = async (): Promise<boolean> =>
+    (await ringOf(cluster.nodes[0]!))?.change?.phase === "transfer";
+
+  it("begins the join", async () => {
+    const [first] = cluster.nodes;
+    const admin = new AdminClient({
+      endpoint: `http://${first!.admin}`,
+      token: cluster.token,
+      timeoutMs: 30_000,
+    });
+    const joining = cluster.nodes.slice(3).map((node) => cluster.idOf(node));
+    const { epoch } = (await ringOf(first!))!;
+    await admin
+      .beginRingChange({ changeId: "join", type: "join", epoch, joining })
+      .finally(() => admin.close());
+    expect(await isMoving()).to.equal(true);
+  });
+
+  it(`leaves the p99 of other clients within ${P99_RATIO_MAX} times`, async () => {
+    expect(await costOfScan()).to.be.at.most(P99_RATIO_MAX);
+  });
+
+  it("shows every key once, though the owners change in the middle", async () => {
+    await scanWhile(() => scan.keys < 0.6 * KEYS);
+    while (await isMoving()) {
+      const { pages } = scan;
+      await scanWhile(() => scan.pages === pages && scan.keys < 0.9 * KEYS);
+      await pause(1_000);
+    }
+    const keysAtFlip = scan.keys;
+    await scanWhile(() => true);
+    process.stdout.write(
+      `      ${scan.pages} pages, ${scan.refused} refused; ${keysAtFlip} keys before the flip\n`,
+    );
+    expect(timesSeen.filter((times) => times !== 1).length).to.equal(0);
+    expect((await ringOf(cluster.nodes[0]!))?.members).to.have.length(5);
+  });
+});

@@ -1,0 +1,32 @@
+import { randomInt, randomUUID } from "node:crypto";
+import { parentPort } from "node:worker_threads";
+import { runOpenLoop } from "../../bench/overload/generator.ts";
+
+/**
+ * A thread with ordinary clients: half gets, half puts, in an open loop. It answers each turn with their p99
+ * in milliseconds, or with Infinity if a request failed. In the test's own thread, they would wait while it
+ * reads a page.
+ */
+export interface Turn {
+  readonly baseUrls: readonly string[];
+  readonly seconds: number;
+  /** The bucket `all` has the keys from 0 up to this number. */
+  readonly keys: number;
+}
+
+const PER_SECOND = 400;
+
+async function p99Of({ baseUrls, seconds, keys }: Turn): Promise<number> {
+  const nextRequest = (): string =>
+    randomInt(2) === 0
+      ? `GET /v1/kv/all/${randomInt(keys)} HTTP/1.1\r\nHost: localhost\r\n\r\n`
+      : `PUT /v1/kv/others/${randomUUID()} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nv`;
+  const { steps } = await runOpenLoop(
+    { baseUrls, connectionsMax: 256, deadlineMs: 5_000, nextRequest },
+    { steps: [{ ratePerSecond: PER_SECOND, seconds }], arrivals: "poisson", random: Math.random },
+  );
+  const { due, good, goodMs } = steps[0]!;
+  return good === due ? goodMs!.p99 : Infinity;
+}
+
+parentPort!.on("message", (turn: Turn) => void p99Of(turn).then((p99Ms) => parentPort!.postMessage(p99Ms)));
