@@ -1,8 +1,6 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { Agent } from "undici";
 
-/** The tests' sizes are multiplied by this. `TEST_VOLUME=0.05` tries them in some minutes. */
-export const VOLUME = Number(process.env["TEST_VOLUME"] ?? 1);
 export const BATCH_OPERATIONS = 100;
 
 /** What a batch answers for one operation. */

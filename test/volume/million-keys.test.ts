@@ -6,10 +6,10 @@ import { median } from "../../bench/median.ts";
 import { AdminClient } from "../../client/admin-client.ts";
 import { FaultCluster } from "../faults/rig/fault-cluster.ts";
 import { ringOf } from "../faults/rig/ring-change-load.ts";
-import { BulkClient, VOLUME } from "./bulk-client.ts";
+import { BulkClient } from "./bulk-client.ts";
 import type { Turn } from "./other-clients.ts";
 
-const KEYS = 1_000_000 * VOLUME;
+const KEYS = 1_000_000;
 const ROUNDS = 15;
 const TURN_SECONDS = 2;
 const P99_RATIO_MAX = 1.3;

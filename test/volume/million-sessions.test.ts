@@ -5,12 +5,12 @@ import { expect } from "chai";
 import { FaultCluster } from "../faults/rig/fault-cluster.ts";
 import type { FaultNode } from "../faults/rig/fault-node.ts";
 import { storedRows } from "../faults/stored-rows.ts";
-import { BATCH_OPERATIONS, BulkClient, indexesOf, inParallel, VOLUME } from "./bulk-client.ts";
+import { BATCH_OPERATIONS, BulkClient, indexesOf, inParallel } from "./bulk-client.ts";
 
-const SESSIONS = 1_000_000 * VOLUME;
+const SESSIONS = 1_000_000;
 const PER_SECOND = 1_500;
 const LIFE_S = 60;
-const AWAY_MS = 120_000 * VOLUME;
+const AWAY_MS = 120_000;
 const GONE_MS_MAX = 180_000;
 /** Of this many batches, one is read right after its end, and one more is renewed. */
 const WATCHED_EVERY = 40;

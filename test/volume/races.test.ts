@@ -2,11 +2,11 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import type { AdminReplica } from "../../node/contract/copies-types.ts";
 import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
-import { BATCH_OPERATIONS, BulkClient, indexesOf, inParallel, VOLUME } from "./bulk-client.ts";
+import { BATCH_OPERATIONS, BulkClient, indexesOf, inParallel } from "./bulk-client.ts";
 
-const LOGOUTS = 10_000 * VOLUME;
+const LOGOUTS = 10_000;
 const WRITERS = 100;
-const REFILL_MS = 60_000 * VOLUME;
+const REFILL_MS = 60_000;
 /** A coordinator leaves three at most, and a copy can be the merge of what three coordinators left. */
 const SIBLINGS_MAX = 9;
 
