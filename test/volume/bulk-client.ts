@@ -58,7 +58,7 @@ export class BulkClient {
     }
   }
 
-  /** Runs the operations 0 to `count` - 1 as fast as the nodes can. Throws unless each is answered with 204. */
+  /** Runs the operations 0 to `count` - 1 as fast as the nodes can. Throws unless each gets a 204. */
   async fill(nodes: readonly Port[], count: number, operation: (index: number) => object): Promise<void> {
     await inParallel({ count: count / BATCH_OPERATIONS, atOnce: 8 * nodes.length }, async (batch) => {
       const results = await this.batch(nodes[batch % nodes.length]!, indexesOf(batch).map(operation));
