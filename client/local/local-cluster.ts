@@ -80,7 +80,8 @@ function clusterOfFolders({ directory, nodes, portOffset = 0 }: LocalClusterOpti
   const last = possible.findLast((node) => existsSync(node.dataDir));
   if (last === undefined) return newCluster({ nodes: nodes ?? LOCAL_NODES_DEFAULT, portOffset });
   const ring = possible.map(keptRing).find((kept) => kept !== undefined);
-  const size = Math.max(last.index, ring?.members ?? 0);
+  // Folders without a ring decide nothing. One of them alone must not give each key a single copy.
+  const size = Math.max(last.index, ring?.members ?? nodes ?? LOCAL_NODES_DEFAULT);
   const cluster = newCluster({ nodes: size, portOffset });
   const ids = identitiesOf(possible.slice(0, size), []);
   return { ...cluster, replicas: ring?.replicas ?? cluster.replicas, ids };
