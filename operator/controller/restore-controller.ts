@@ -185,8 +185,9 @@ export class RestoreController {
   async #report(restore: DynamoRestore, status: DynamoRestoreStatus): Promise<void> {
     if (digestOf(status) === digestOf(restore.status)) return;
     const { apiVersion, kind, metadata } = restore;
-    const { namespace, name } = metadata;
-    const object = { apiVersion, kind, metadata: { namespace, name }, status } as KubernetesObject;
+    // With the uid, a late report cannot land on another restore of the same name.
+    const { namespace, name, uid } = metadata;
+    const object = { apiVersion, kind, metadata: { namespace, name, uid }, status } as KubernetesObject;
     await this.#options.client.applyStatus(object);
     const event = status.phase === restore.status?.phase ? undefined : EVENTS[status.phase!];
     if (event !== undefined) this.#options.events.record(restore, { ...event, note: status.message ?? "" });

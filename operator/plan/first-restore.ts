@@ -8,7 +8,7 @@ import type { Step } from "./step.ts";
  * cluster that took over the volumes of another one has its data, so it needs no backup.
  */
 export function firstRestoreStep(
-  { cluster, isHeld, firstRestore, isRestoreOutdated = false }: ObservedState,
+  { cluster, isHeld, reports, firstRestore, isRestoreOutdated = false }: ObservedState,
   ring: AdminRing | undefined,
 ): Step | undefined {
   if (!isHeld || ring === undefined) return undefined;
@@ -24,11 +24,17 @@ export function firstRestoreStep(
     const message = `DynamoRestore ${metadata.name} was not made for this cluster, but has the name that it needs. Delete it`;
     return { kind: "wait", reason: "Restoring", message, afterMs: 10_000 };
   }
-  if (status?.phase === "Succeeded") return admit("the backup is restored, and clients are admitted");
   if (isRestoreOutdated) {
+    // Another restore would keep these keys, and clients would get a mix of two backups.
+    if (reports.some((report) => report.answered && report.status.storage.keys > 0)) {
+      const goOn = `kubectl -n ${metadata.namespace} delete dynamorestore ${metadata.name}`;
+      const message = `restoreFrom has changed, but keys are restored already. If they are of the wrong backup, delete the cluster and its volumes. To keep them and go on, run \`${goOn}\``;
+      return { kind: "wait", reason: "RestoreFailed", message, afterMs: 10_000 };
+    }
     const message = "restoreFrom has changed, so the restore begins again";
     return { kind: "drop_restore", name: metadata.name, uid: metadata.uid, reason: "Restoring", message };
   }
+  if (status?.phase === "Succeeded") return admit("the backup is restored, and clients are admitted");
   if (status?.phase === "Failed")
     return { kind: "wait", reason: "RestoreFailed", message: remedy(firstRestore, cluster), afterMs: 10_000 };
   const message = `clients wait for the restore: ${status?.message ?? "it begins"}`;

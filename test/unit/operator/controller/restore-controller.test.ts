@@ -110,7 +110,21 @@ describe("operator: restores", () => {
     expect(selectorOfClients()).not.to.have.property("dynamokv.io/held");
   });
 
+  it("of a new cluster mix no two backups: if keys are there, a corrected spec waits for a person", async () => {
+    rig.create({ restoreFrom: { volumeClaim: "wrong" } });
+    await rig.startOperator();
+    await untilPhase("demo-restore", "Running");
+    rig.change({ restoreFrom: NAS });
+    const status = () => JSON.stringify(rig.api.objects.find("DynamoCluster", "shop", "demo")?.status);
+    await rig.until("it says why it waits", () => status().includes("keys are restored already"));
+    expect(rig.api.objects.find("DynamoRestore", "shop", "demo-restore")?.spec).to.include({
+      volumeClaim: "wrong",
+    });
+    expect(selectorOfClients()).to.include({ "dynamokv.io/held": "true" });
+  });
+
   it("of a new cluster begin again when the spec is corrected", async () => {
+    rig.pods.keysOfMember = 0;
     rig.create({ restoreFrom: { volumeClaim: "typo" } });
     await rig.startOperator();
     const { conditions } = await untilPhase("demo-restore", "Running");

@@ -50,6 +50,7 @@ export class PodsDouble {
   troubleWith: (image: string) => string | undefined = () => undefined;
   /** Whether there are such volumes. If not, the claim stays without one, and its pod is not scheduled. */
   hasVolumes: (storage: Storage) => boolean = () => true;
+  keysOfMember = 10;
   /** The hints that each node still has, by owner. */
   hints: Readonly<Record<string, number>> = {};
   /** A change ends after this number of looks at the ring. */
@@ -352,7 +353,7 @@ export class PodsDouble {
         bytes: 0,
         bytesMax: 1,
       },
-      storage: { keys: ring === undefined ? 0 : 10, bytes: 10_000, volumeFreeBytes: 2 ** 33 },
+      storage: { keys: ring === undefined ? 0 : this.keysOfMember, bytes: 10_000, volumeFreeBytes: 2 ** 33 },
       access: { ...this.#stamp, problem: "" },
       antiEntropy: {
         lastExchange: Object.fromEntries(others.map((other) => [other.id, { agoMs: 0, outcome: "equal" }])),
