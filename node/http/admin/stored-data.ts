@@ -138,6 +138,8 @@ function parseWrite(
   if (target instanceof BadRequest) return target;
   const query = parseKvQuery(target.query, timeoutMsMax);
   if (query instanceof BadRequest) return query;
+  if (query.modifiedMs !== undefined)
+    return new BadRequest(400, "invalid_query", "modified_ms works only on the client port");
   const context = contextOf(request.headers);
   if (context instanceof BadRequest) return context;
   if (context === undefined)

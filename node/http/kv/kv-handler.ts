@@ -243,6 +243,8 @@ export class KvHandler {
       answerBadRequest(exchange, contentType);
     } else if (declared instanceof BadRequest) {
       answerBadRequest(exchange, declared);
+    } else if (modifiedMs !== undefined && (context ?? NO_CONTEXT).length === 0) {
+      answerBadRequest(exchange, BLIND_COPY);
     } else {
       // A chunked body may become as long as the longest value, so this length counts.
       const bodyBytes = declared.bytes ?? this.#options.limits.valueBytesMax;
@@ -320,3 +322,9 @@ const OPERATIONS: ReadonlyMap<string, Operation> = new Map([
   ["PATCH", "write"],
   ["DELETE", "write"],
 ]);
+
+const BLIND_COPY = new BadRequest(
+  400,
+  "invalid_context",
+  "modified_ms needs a context, or the old value would replace a newer one: get the key first",
+);

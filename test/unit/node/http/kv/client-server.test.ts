@@ -151,7 +151,10 @@ describe("client port", () => {
   });
 
   it("takes the time at which a value was first written, but no time to come", async () => {
-    const put = (time: string) => send(request("PUT", `/v1/kv/b/old?modified_ms=${time}`, [], "v"));
+    const context = (await send(request("PUT", "/v1/kv/b/old", [], "v"))).headers.get("x-dynamo-context");
+    const put = (time: string, headers = [`X-Dynamo-Context: ${context}`]) =>
+      send(request("PUT", `/v1/kv/b/old?modified_ms=${time}`, headers, "v"));
+    expect((await put("1000", [])).status, "it would replace whatever is there").to.equal(400);
     for (const time of ["1000", "999999999999999"]) await put(time);
     expect(rig.service.puts.slice(-2).map(({ stampMs }) => stampMs)).to.deep.equal([1_000, rig.nowMs]);
     for (const time of ["", "0", "-1", "1&modified_ms=1"]) expect((await put(time)).status).to.equal(400);
