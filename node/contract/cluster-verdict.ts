@@ -73,10 +73,10 @@ const noRing: Rule = ({ ring, askedNode, nodes }) => {
 
 const twoRings: Rule = ({ ring, nodes }) => {
   if (ring === null) return [];
-  // A node that has not heard of a later epoch or of a recovery yet is only late.
+  // A node that has not heard of a later epoch or of a recovery yet is only late. Nodes outside this ring
+  // count too: if both sides of a netsplit were recovered, neither lists the other.
   const others = nodes.filter(
-    ({ report, member }) =>
-      member !== "none" &&
+    ({ report }) =>
       report?.ringGeneration === ring.generation &&
       report.ringEpoch === ring.epoch &&
       report.ringHash !== ring.hash,
@@ -89,7 +89,7 @@ const twoRings: Rule = ({ ring, nodes }) => {
       code: "two_rings",
       nodes: names,
       text: `${listed(names)} have different rings.`,
-      next: "Change nothing, and compare `dynamokv ring` on both sides.",
+      next: "Keep all volumes, and let clients write to one side only. Then follow the runbook.",
     },
   ];
 };

@@ -1,7 +1,8 @@
-import { cpSync, readdirSync, rmSync } from "node:fs";
+import { appendFileSync, cpSync, mkdirSync, readdirSync, rmSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
+import { untilAnswered } from "../../bench/servers.ts";
 import type { LocalNode } from "../../client/local/local-layout.ts";
 import type { AdminStatus } from "../../node/contract/admin-types.ts";
 import type {
@@ -11,9 +12,10 @@ import type {
   FindingCode,
 } from "../../node/contract/cluster-types.ts";
 import { adminAnswer } from "../cluster/admin-answer.ts";
-import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { dynamokv, expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
 import { assertFiring, canAskPrometheus } from "./rig/firing-alerts.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
+import { makeDiskSmall, removeSmallDisk } from "./rig/node-disks.ts";
+import { endAtOnce, signalAtOnce } from "./rig/node-signals.ts";
 import { assertAdvised } from "./rig/runbook.ts";
 
 /** Like troubles.test.ts, for troubles that take their time. */
@@ -28,6 +30,7 @@ const WAIT_MS_MAX = 90_000;
 const POLL_MS = 1_000;
 /** Longer than the alert `ring_changes` waits. */
 const STUCK_MINUTES = 70;
+const LEAPING_CLOCK = new URL("rig/leaping-clock.js", import.meta.url).href;
 const MINUTE_AHEAD = "--import=data:text/javascript,const{now}=Date;Date.now=()=>now()+60000";
 
 describe("cluster: slow troubles that doctor names, and what mends them: three real nodes", function () {
@@ -36,8 +39,41 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
   const nodes = rig.nodes(3);
   const [first, second, third] = nodes as [LocalNode, LocalNode, LocalNode];
 
-  before(() => up());
-  after(() => rig.remove());
+  before(() => {
+    mkdirSync(first.dataDir, { recursive: true });
+    makeDiskSmall(first);
+    return up();
+  });
+  after(async () => {
+    await rig.local("down");
+    removeSmallDisk(first);
+    await rig.remove();
+  });
+
+  it("has three copies of each key, though only one data directory was there at the start", async () => {
+    expect((await adminAnswer<AdminCluster>(first, "cluster")).ring).to.include({ replicas: 3 });
+  });
+
+  it("an hour in which a disk fills and nothing is compared: free space, and `repair`", async () => {
+    await endAtOnce(nodes, "SIGTERM");
+    await up({ NODE_OPTIONS: `--import=${LEAPING_CLOCK}`, DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "86400000" });
+    const filler = path.join(first.dataDir, "filler");
+    let looks = 0;
+    await until(async ({ verdict }) => {
+      appendFileSync(filler, Buffer.alloc(1_000_000));
+      // A node notes its free space every ten seconds.
+      if ([15, 25].includes(++looks)) await signalAtOnce(nodes, "SIGWINCH");
+      return verdict.findings.some(({ code }) => code === "disk_fills");
+    });
+    const found = await doctor();
+    assertAdvised(found("disk_fills"), /enlarge the volume/i);
+    assertAdvised(found("copies_differ"), /`dynamokv repair`/);
+    rmSync(filler);
+    expectCode(await rig.command(3, ["repair"]), 0);
+    await until(({ verdict }) => verdict.findings.length === 0);
+    await endAtOnce(nodes, "SIGTERM");
+    await up();
+  });
 
   it("an old copy while a co-owner is away: start that one", async () => {
     const copy = path.join(rig.directory, "copy");
@@ -118,6 +154,34 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     assertAdvised(await untilFound("few_copies"), /`dynamokv ring join`/);
   });
 
+  it("a second side that was recovered too: its nodes join again with empty disks", async () => {
+    await endAtOnce([first], "SIGKILL");
+    rig.startAlone(second, nodes, ENV);
+    const secret = ["--secret-file", path.join(rig.directory, "cluster-secret")];
+    const recover = [
+      "ring",
+      "recover",
+      "--survivors",
+      "node-2",
+      "--yes",
+      "--admin",
+      `http://${second.admin}`,
+    ];
+    await untilUp(second);
+    expectCode(await dynamokv([...recover, ...secret]), 0);
+    rig.startAlone(first, nodes, ENV);
+    await untilUp(first);
+    assertAdvised(await untilFound("two_rings"), /let clients write to one side only/);
+    await endAtOnce([second], "SIGKILL");
+    for (const node of [second, third]) {
+      rmSync(node.dataDir, { recursive: true });
+      rig.startAlone(node, nodes, ENV);
+    }
+    await until((cluster) => cluster.nodes.filter(({ state }) => state === "no_ring").length === 2);
+    expectCode(await rig.command(1, ["ring", "join", "node-2", "node-3", "--yes"]), 0);
+    await until(({ verdict }) => verdict.level === "ok");
+  });
+
   async function up(env: Readonly<Record<string, string>> = {}): Promise<void> {
     expectCode(await rig.upWith({ ...ENV, ...env }, "--nodes", "3"), 0);
   }
@@ -152,6 +216,10 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     }
   }
 });
+
+function untilUp(node: LocalNode): Promise<unknown> {
+  return untilAnswered(() => adminAnswer(node, "status"));
+}
 
 async function send(node: LocalNode, method: string, key: string, body = "x"): Promise<void> {
   const answer = await fetch(`http://${node.client}/v1/kv/carts/${key}`, {

@@ -1,0 +1,50 @@
+import { expect } from "chai";
+import { arePartitionsUnserved } from "../../node/contract/served-keys.ts";
+import { partitionOf, positionOf } from "../../node/core/ring/position.ts";
+import { ScaleWorld } from "./scale/scale-world.ts";
+import { BUCKET } from "./workload/bucket.ts";
+import { simulatedHash } from "./world/simulated-hash.ts";
+
+const NODES = 7;
+const PARTITIONS = 32;
+const R = 2;
+
+/** The rule behind the finding `quorum_lost`, against what whole nodes do. */
+describe("simulator: partitions that the verdict calls unserved", () => {
+  it("are exactly those in which a get from R owners fails, while one node after the other dies", async () => {
+    const world = new ScaleWorld({ nodes: NODES, seed: 1, partitions: PARTITIONS });
+    await world.boot();
+    await world.form();
+    const node = world.nodes[0]!;
+    const ids = world.hosts.map(({ id }) => id);
+    const keys = keyOfEachPartition();
+    const owners = keys.map((_, partition) =>
+      node.ring.preferenceList(partition).owners.map((id) => ids.indexOf(id)),
+    );
+    const quorums = { owners, members: NODES, replicas: 3, readQuorum: R, writeQuorum: 2 };
+    const options = { r: R, pr: R, w: undefined, pw: undefined, timeoutMs: undefined };
+    const counts: number[] = [];
+    for (const host of world.hosts.slice(1)) {
+      host.crash("power");
+      await world.rest(5_000);
+      const gets = keys.map((key) => node.get({ bucket: BUCKET, key, options, requestId: "" }));
+      await world.rest(5_000);
+      const failed = (await Promise.all(gets)).map(
+        (got) => got.kind === "failed" && got.code !== "key_not_found",
+      );
+      expect(failed).to.deep.equal(arePartitionsUnserved(quorums, (i) => node.membership.isHealthy(ids[i]!)));
+      counts.push(failed.filter(Boolean).length);
+    }
+    expect([counts[0], counts.at(-1)]).to.deep.equal([0, PARTITIONS]);
+    expect(counts[2]).to.be.within(1, PARTITIONS - 1);
+  });
+});
+
+function keyOfEachPartition(): Uint8Array[] {
+  const keys: Uint8Array[] = [];
+  for (let i = 0; Object.keys(keys).length < PARTITIONS; i++) {
+    const key = new TextEncoder().encode(`k${i}`);
+    keys[partitionOf(positionOf({ bucket: BUCKET, key }, simulatedHash), PARTITIONS)] = key;
+  }
+  return keys;
+}
