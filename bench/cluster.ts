@@ -48,7 +48,8 @@ export async function startCluster(
         syncsFirst: true,
       },
       warmups: 1,
-      ...usageOf(nodes),
+      // Older builds have another name for the data directory in their status.
+      ...usageOf(nodes.map(({ pid }, i) => ({ pid, dataDir: join(directory, `node-${i + 1}`, "data") }))),
       baseUrls,
       adminUrls: nodes.map(({ admin }) => admin),
       load: (phase, interrupted) => runLoad(wrk, baseUrls, phase, interrupted),
@@ -71,7 +72,6 @@ interface RunningNode {
   readonly client: string;
   readonly admin: string;
   readonly pid: number;
-  readonly dataDir: string;
 }
 
 async function dynamokv(dist: string, args: readonly string[]): Promise<string> {
