@@ -5,7 +5,6 @@ import { partitionOf, positionOf } from "../../client/position.ts";
 import type { AdminCluster } from "../../node/contract/cluster-types.ts";
 import { arePartitionsUnserved } from "../../node/contract/served-keys.ts";
 import { canRead } from "../../node/contract/cluster-verdict.ts";
-import { READS_AT_ONCE_MAX } from "../../node/http/server/read-gate.ts";
 import { endAtOnce, signalAtOnce } from "../faults/rig/node-signals.ts";
 import { projectRoot } from "../tidy/source-tree.ts";
 import { adminAnswer } from "./admin-answer.ts";
@@ -14,8 +13,7 @@ import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
 /** One node tells how the whole cluster is, and what it says is true. */
 const ANSWER_MS_MAX = 1_000;
 const WAIT_MS_MAX = 60_000;
-/** As many as a node answers at once. */
-const CALLERS = READS_AT_ONCE_MAX;
+const CALLERS = 100;
 const GETS_AT_ONCE = 16;
 
 describe("cluster: one node answers for all four, N=3 R=2 W=2", function () {

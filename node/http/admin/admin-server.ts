@@ -151,7 +151,10 @@ function adminApp(options: AdminServerOptions): Express {
   addConsole(app);
   addOpenApi(app, adminDocument);
   addMetrics(app, metrics);
-  app.use(requireToken(keys), readGate());
+  const [lookGate, otherGate] = [readGate(LOOKS_AT_ONCE_MAX), readGate()];
+  app.use(requireToken(keys), (request, response, next) =>
+    (request.path === "/admin/v1/cluster" ? lookGate : otherGate)(request, response, next),
+  );
   addCluster(app, options.cluster);
   addDocuments(app, status);
   app.use(
@@ -303,3 +306,6 @@ function parseTimeoutMs(url: string): number | undefined {
   const timeoutMs = Number(/^timeout_ms=(\d{1,7})$/.exec(url.slice(mark + 1))?.[1] ?? 0);
   return timeoutMs >= 1 && timeoutMs <= REPAIR_TIMEOUT_MS_MAX ? timeoutMs : undefined;
 }
+
+/** They share one collection, and all of them wait while a node is silent. So they have their own places. */
+const LOOKS_AT_ONCE_MAX = 128;

@@ -10,13 +10,16 @@ import { sendError } from "./express-conventions.ts";
  */
 export const READS_AT_ONCE_MAX = 16;
 
-export function readGate(): (request: Request, response: Response, next: NextFunction) => void {
+export function readGate(
+  readsMax = READS_AT_ONCE_MAX,
+): (request: Request, response: Response, next: NextFunction) => void {
+  const message = `this node answers at most ${readsMax} such reads at once: retry, or ask another node`;
   let reads = 0;
   return (request, response, next) => {
     if (request.method !== "GET" && request.method !== "HEAD") {
       next();
-    } else if (reads >= READS_AT_ONCE_MAX) {
-      sendError(response, { status: 503, code: "overloaded", message: TOO_MANY });
+    } else if (reads >= readsMax) {
+      sendError(response, { status: 503, code: "overloaded", message });
     } else {
       reads += 1;
       whenOver(response, () => setImmediate(() => (reads -= 1)));
@@ -24,5 +27,3 @@ export function readGate(): (request: Request, response: Response, next: NextFun
     }
   };
 }
-
-const TOO_MANY = `this node answers at most ${READS_AT_ONCE_MAX} such reads at once: retry, or ask another node`;
