@@ -23,7 +23,7 @@ export const accessEvents: EventTable<AccessEvent, undefined> = {
   access_not_stored: {
     log: ({ reason }) => ({
       level: "error",
-      message: `this node keeps the access document that it has, because it cannot store the next one: ${reason}`,
+      message: `this node cannot store the access document. After a restart, an earlier one counts until it meets another node: ${reason}`,
       advice: "check the volume: its space, and whether it is read-only",
       throttleBy: "",
     }),

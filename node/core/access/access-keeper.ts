@@ -21,7 +21,8 @@ import {
  * the later one. No majority is needed, so access can be taken away while most nodes are down. A node that is
  * cut off keeps its document until it is back.
  *
- * Invariant: a document is on stable storage before it counts here, and before any other node hears of it.
+ * Invariant: the node that takes a change has it on stable storage before it counts anywhere. The others do
+ * not wait for their disks. Otherwise a full or stalled disk would keep a removed user in.
  */
 export interface AccessKeeperParts extends Pick<World, "hash" | "random" | "observer"> {
   readonly store: AccessStore;
@@ -55,6 +56,9 @@ const CLOSED: AccessRules = { anonymous: "none", users: {} };
 export class AccessKeeper {
   readonly #parts: AccessKeeperParts;
   #kept: Kept | undefined;
+  /** What the file has. */
+  #stored: AccessDocument | undefined;
+  #isStoring = false;
   #current: Access;
   #problem = "";
   /** The last document that could not be read. It is not fetched again. */
@@ -72,7 +76,9 @@ export class AccessKeeper {
   load(): void {
     try {
       const bytes = this.#parts.store.load();
-      if (bytes !== undefined) this.#use(parseAccess(bytes));
+      if (bytes === undefined) return;
+      this.#stored = parseAccess(bytes);
+      this.#use(this.#stored);
     } catch (error) {
       this.#close(error instanceof Error ? error.message : "its file cannot be read");
       this.#parts.observer.event({ kind: "access_unusable", reason: this.#problem });
@@ -127,7 +133,14 @@ export class AccessKeeper {
       const { length } = accessBytes(document);
       if (length > ACCESS_BYTES_MAX)
         return refuse("invalid_request", `the document has ${length} bytes, more than ${ACCESS_BYTES_MAX}`);
-      return this.#keep(document);
+      const refusal = await this.#save(document);
+      if (refusal !== undefined) return refusal;
+      return this.#isLater(document)
+        ? this.#use(document)
+        : refuse(
+            "version_passed",
+            "another node has taken another change meanwhile: read the document again",
+          );
     });
     if (!("kind" in changed)) this.#parts.tellAll();
     return changed;
@@ -136,6 +149,7 @@ export class AccessKeeper {
   /** Gossip has brought news: fetches the document of a node that has a later one. */
   heard(): void {
     void this.#fetchLater();
+    void this.#storeKept();
   }
 
   /** Answers a message whose type starts with "access.". */
@@ -154,7 +168,7 @@ export class AccessKeeper {
     try {
       const { node, stamp } = later[this.#parts.random.below(later.length)]!;
       const answer = await this.#parts.calls.call(node, { type: "access.get" }, FETCH_TIMEOUT_MS);
-      if (answer !== undefined) await this.#take(answer, node, stamp);
+      if (answer !== undefined) this.#take(answer, node, stamp);
     } finally {
       this.#isFetching = false;
     }
@@ -173,15 +187,12 @@ export class AccessKeeper {
     return later.filter(({ stamp }) => later.every((other) => compareAccess(other.stamp, stamp) <= 0));
   }
 
-  async #take(answer: ControlMessage, from: NodeId, said: AccessStamp): Promise<void> {
+  #take(answer: ControlMessage, from: NodeId, said: AccessStamp): void {
     try {
       if (answer["document"] === null) return;
       const document = checkAccess(answer["document"]);
-      const stamp = stampOfAccess(document, this.#parts.hash);
-      await this.#oneByOne(async () => {
-        if (this.#kept === undefined || compareAccess(stamp, this.#kept.stamp) > 0)
-          await this.#keep(document);
-      });
+      if (this.#isLater(document)) this.#use(document);
+      void this.#storeKept();
     } catch (error) {
       if (!(error instanceof AccessInvalid)) throw error;
       this.#refused = said;
@@ -190,16 +201,30 @@ export class AccessKeeper {
     }
   }
 
-  /** Saves the document, then lets it count. Only for use within `#oneByOne`. Never rejects. */
-  async #keep(document: AccessDocument): Promise<AccessStamp | AccessRefusal> {
+  #isLater(document: AccessDocument): boolean {
+    const own = this.#kept?.stamp;
+    return own === undefined || compareAccess(stampOfAccess(document, this.#parts.hash), own) > 0;
+  }
+
+  /** Brings the file up to date. If that fails, the next gossip tries again. Never rejects. */
+  async #storeKept(): Promise<void> {
+    if (this.#isStoring || this.#stored === this.#kept?.document) return;
+    this.#isStoring = true;
+    await this.#oneByOne(() => this.#save(this.#kept!.document));
+    this.#isStoring = false;
+  }
+
+  /** Undefined if it is stored. Only for use within `#oneByOne`. Never rejects. */
+  async #save(document: AccessDocument): Promise<AccessRefusal | undefined> {
     try {
       await this.#parts.store.save(accessBytes(document));
+      this.#stored = document;
+      return undefined;
     } catch (error) {
       const reason = error instanceof Error ? error.message : "unknown error";
       this.#parts.observer.event({ kind: "access_not_stored", reason });
       return refuse("storage_failed", `this node could not store the access document: ${reason}`);
     }
-    return this.#use(document);
   }
 
   #use(document: AccessDocument): AccessStamp {

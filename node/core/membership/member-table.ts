@@ -165,7 +165,7 @@ export interface MemberEntry {
   readonly ring?: RingNumber | undefined;
   /** If not a member: whether it keeps copies or hints, or does not know yet. Undefined for members. */
   readonly keepsCopies?: boolean | undefined;
-  /** The access document that it has on its disk; undefined without one. */
+  /** The access document that counts there; undefined without one. */
   readonly access?: AccessStamp | undefined;
 }
 

@@ -117,7 +117,44 @@ describe("access keeper", () => {
     expect(await keeper.replace(prices, 1)).to.include({ version: 2 });
   });
 
-  it("changes nothing that it cannot store", async () => {
+  for (const trouble of ["full", "stalled"])
+    it(`takes rights away also where the disk is ${trouble}, and stores that when it can`, async () => {
+      const rig = new AccessRig();
+      const [one, troubled] = [rig.add(), rig.add()];
+      await one.keeper.replace(carts, 0);
+      await rig.settle();
+      let mend = (): void => void (troubled.store.fails = false);
+      if (trouble === "full") troubled.store.fails = true;
+      else troubled.store.stall = new Promise((resolve) => (mend = resolve));
+      for (const [seen, rules] of [prices, carts, prices].entries()) {
+        await one.keeper.replace(rules, seen + 1);
+        await rig.settle();
+        expect(letsShopRead(troubled)).to.equal(rules === carts);
+      }
+      mend();
+      await rig.settle();
+      troubled.restart();
+      expect(troubled.keeper.stamp()).to.deep.equal(one.keeper.stamp());
+    });
+
+  it("refuses a change that a later one overtakes while it is stored", async () => {
+    const rig = new AccessRig();
+    const [one, slow] = [rig.add(), rig.add()];
+    let mend = (): void => undefined;
+    slow.store.stall = new Promise((resolve) => (mend = resolve));
+    const overtaken = slow.keeper.replace(carts, 0);
+    await one.keeper.replace(prices, 0);
+    await one.keeper.replace(rulesFor([]), 1);
+    await rig.settle();
+    mend();
+    expect(await overtaken).to.include({ code: "version_passed" });
+    expect(letsShopRead(slow)).to.equal(false);
+    await rig.settle();
+    slow.restart();
+    expect(slow.keeper.stamp()).to.deep.equal(one.keeper.stamp());
+  });
+
+  it("takes no change that it cannot store", async () => {
     const { keeper, store, events } = new AccessRig().add();
     store.fails = true;
     expect(await keeper.replace(carts, 0)).to.include({ code: "storage_failed" });

@@ -27,6 +27,8 @@ export class MemoryAccessStore implements AccessStore {
   bytes: Uint8Array | undefined;
   damage: string | undefined;
   fails = false;
+  /** Saves wait for it. */
+  stall: Promise<void> | undefined;
 
   load(): Uint8Array | undefined {
     if (this.damage !== undefined) throw new Error(this.damage);
@@ -34,7 +36,7 @@ export class MemoryAccessStore implements AccessStore {
   }
 
   async save(bytes: Uint8Array): Promise<void> {
-    await Promise.resolve();
+    await this.stall;
     if (this.fails) throw new Error("no space left");
     this.bytes = bytes;
     this.damage = undefined;
