@@ -30,6 +30,16 @@ describe("a batch", () => {
   const base64 = (text: string): string => Buffer.from(text).toString("base64");
   const at = (key: string) => ({ bucket: "b", key });
 
+  it("is refused unread if it has far more parts than its operations can have", async () => {
+    const fields = Object.fromEntries(Array.from({ length: 5_000 }, (_, i) => [i, 0]));
+    const nested: unknown = JSON.parse("[".repeat(3_300) + "]".repeat(3_300));
+    for (const more of [fields, nested, Array.from({ length: 5_000 }, () => ({}))])
+      expect(errorCode(await post([{ op: "get", ...at('"\\'), more }]))).to.equal("invalid_batch");
+    const inText = { op: "put", value: "", contentType: '"[{,'.repeat(60), ttlSeconds: 9, maxAgeSeconds: 9 };
+    const full = await resultsOf(Array.from({ length: 100 }, (_, i) => ({ ...inText, ...at(`k${i}`) })));
+    expect(new Set(full.map(({ status }) => status))).to.deep.equal(new Set([204]));
+  });
+
   it("answers each operation as a request of its own, in their order", async () => {
     const [milk, bread] = await resultsOf([
       { op: "put", ...at("milk"), value: base64("1"), contentType: "text/plain" },
