@@ -28,11 +28,15 @@ export function createApp({ versioned = [] }: { readonly versioned?: readonly st
     const isVersioned = versioned.includes(request.url);
     const refusal = given instanceof BadRequest ? given : unsupportedIn(request, { isVersioned });
     if (refusal !== undefined) sendError(response, refusal);
+    else if (request.url.includes("#")) sendError(response, FRAGMENT);
     else if (isSafeMethod(request.method)) refuseBody(request, response, next);
     else next();
   });
   return app;
 }
+
+/** Express would read such a target by other rules than the checks and handlers do. */
+const FRAGMENT = new BadRequest(400, "invalid_target", "a request target has no #: write it as %23");
 
 /** Says in OpenAPI what the port serves. The text is made once, when somebody asks for it. */
 export function addOpenApi(app: Express, document: () => object): void {
