@@ -15,6 +15,8 @@ export class AccessDocuments {
   readonly #nodes: NodeInquiry;
   /** By cluster: what was wanted when the document was last looked at, and what the nodes call it. */
   readonly #kept = new Map<string, { readonly wanted: string; readonly stamp: AccessStamp }>();
+  /** By cluster. After each failure the next node is asked: one full disk must not keep a removed user in. */
+  readonly #failures = new Map<string, number>();
 
   constructor(nodes: NodeInquiry) {
     this.#nodes = nodes;
@@ -28,10 +30,14 @@ export class AccessDocuments {
   ): Promise<boolean> {
     const answered = reports.filter((report) => report.answered);
     const [latest] = answered.toSorted(laterFirst);
-    const pod = pods.find(({ metadata }) => metadata?.name === latest?.pod);
-    if (latest === undefined || pod === undefined) return false;
+    if (latest === undefined) return false;
     const key = clusterKey(cluster);
     const present = latest.status.access;
+    const takers = answered.filter(({ status }) => isSame(status.access, present));
+    const failures = this.#failures.get(key) ?? 0;
+    const taker = takers.toSorted((a, b) => (a.pod < b.pod ? -1 : 1))[failures % takers.length];
+    const pod = pods.find(({ metadata }) => metadata?.name === taker?.pod);
+    if (pod === undefined) return false;
     const wanted = digestOf({ anonymous: cluster.spec.access.anonymous, users });
     let kept = this.#kept.get(key);
     if (kept?.wanted !== wanted || !isSame(kept.stamp, present)) {
@@ -40,7 +46,12 @@ export class AccessDocuments {
       const [now, tomorrow] = [0, DAY_MS].map((laterMs) => new Date(Date.now() + laterMs).toISOString());
       const next = accessRules(cluster, users, { present: rules, now: now!, tomorrow: tomorrow! });
       const isThere = version === present.version && version > 0 && digestOf(next) === digestOf(rules);
-      const stamp = isThere ? present : await node.setAccess(next, version);
+      const stamp = isThere
+        ? present
+        : await node.setAccess(next, version).catch((error: unknown) => {
+            this.#failures.set(key, failures + 1);
+            throw error;
+          });
       kept = { wanted, stamp };
       this.#kept.set(key, kept);
     }
@@ -50,6 +61,7 @@ export class AccessDocuments {
 
   forget(key: string): void {
     this.#kept.delete(key);
+    this.#failures.delete(key);
   }
 }
 

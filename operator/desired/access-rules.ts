@@ -10,6 +10,10 @@ export type RuledUser = Pick<ClusterUser, "name" | "buckets"> & { readonly sha25
 
 /** A node takes eight. */
 const PASSWORDS_MAX = 8;
+/** For two passwords of each user there is always room (unfit-users.ts). */
+const PASSWORDS_OF_FULL_MAX = 2;
+/** Nodes take 1 MiB, with the version. */
+const RULES_BYTES_MAX = 1023 * 1024;
 
 /**
  * The access document of a cluster (node/contract/access-types.ts). `present`: the one that counts now. Times
@@ -32,7 +36,7 @@ export function accessRules(
       .map((password) => ({ sha256: password.sha256, until: password.until ?? tomorrow }))
       .filter(({ until }) => until > now);
   const sorted = users.toSorted((a, b) => (a.name < b.name ? -1 : 1));
-  return {
+  const rulesWith = (passwordsMax: number): AccessRules => ({
     anonymous: spec.access.anonymous,
     users: Object.fromEntries(
       sorted.flatMap(({ name, buckets, sha256 }) => {
@@ -41,8 +45,11 @@ export function accessRules(
         const rights = buckets.map((bucket) => ({ ...bucket }));
         return passwords.length === 0
           ? []
-          : [[name, { passwords: passwords.slice(0, PASSWORDS_MAX), buckets: rights }] as const];
+          : [[name, { passwords: passwords.slice(0, passwordsMax), buckets: rights }] as const];
       }),
     ),
-  };
+  });
+  const rules = rulesWith(PASSWORDS_MAX);
+  const fits = new TextEncoder().encode(JSON.stringify(rules)).length <= RULES_BYTES_MAX;
+  return fits ? rules : rulesWith(PASSWORDS_OF_FULL_MAX);
 }

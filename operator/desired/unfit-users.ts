@@ -1,14 +1,15 @@
 import { BUCKET_BYTES_MAX } from "../../node/contract/http-headers.ts";
 import type { ClusterUser } from "./cluster-users.ts";
 
-/** Nodes take 1 MiB. The rest is for users with more than two passwords. */
+/** Nodes take 1 MiB. The rest is for users with more than two passwords (access-rules.ts). */
 const USERS_BYTES_MAX = 960 * 1024;
 /** A password, and the one before it. */
 const PASSWORDS_BYTES = 210;
 
 /**
  * The users for which nodes would refuse the whole access document, each with the reason. They are left out.
- * Otherwise one DynamoUser could keep every other from being added or removed. Older users keep their place.
+ * Otherwise one DynamoUser could keep every other from being added or removed. Users that are in the document
+ * keep their place, unless they grow beyond the room that is left.
  */
 export function unfitUsers(users: readonly ClusterUser[]): ReadonlyMap<ClusterUser, string> {
   const unfit = new Map<ClusterUser, string>();
@@ -28,8 +29,12 @@ export function unfitUsers(users: readonly ClusterUser[]): ReadonlyMap<ClusterUs
 const NO_ROOM =
   "the cluster has no room for more users and rights. Delete some, or name many buckets with one `*`";
 
+/** First come those with a Secret and the same rights, then those with other rights, then the rest. */
 function rankOf({ asked, name }: ClusterUser): string {
-  return asked === undefined ? "" : `${asked.metadata.creationTimestamp} ${name}`;
+  if (asked === undefined) return "";
+  const { metadata, status } = asked;
+  const group = status?.binding === undefined ? 2 : status.observedGeneration === metadata.generation ? 0 : 1;
+  return `${group} ${metadata.creationTimestamp} ${name}`;
 }
 
 function bytesOf(text: string): number {

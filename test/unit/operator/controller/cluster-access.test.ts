@@ -78,16 +78,54 @@ describe("operator: users of a cluster", () => {
     await rig.until("the nodes forget the user", () => rules().users["checkout.till"] === undefined);
   });
 
-  it("are left out one by one if nodes would refuse the whole document for them", async () => {
-    const askFor = (name: string, names: readonly string[]): void => {
-      const buckets = names.map((each) => ({ name: each, can: ["read"] }));
-      const [metadata, spec] = [
-        { name, namespace: "shop" },
-        { cluster: { name: "demo" }, buckets },
-      ];
-      rig.api.objects.create({ apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata, spec });
+  const bucketsOf = (names: readonly string[]): object[] => names.map((name) => ({ name, can: ["read"] }));
+  const many = Array.from({ length: 256 }, (_, i) => String(i).padEnd(255, "x"));
+
+  function askFor(name: string, names: readonly string[]): void {
+    const [metadata, spec] = [
+      { name, namespace: "shop" },
+      { cluster: { name: "demo" }, buckets: bucketsOf(names) },
+    ];
+    rig.api.objects.create({ apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata, spec });
+  }
+
+  it("keep their place when an older one grows beyond the room that is left", async () => {
+    askFor("older", ["carts"]);
+    for (let i = 10; i <= 22; i++) askFor(`wide-${i}`, many);
+    await rig.until("all are served", () => reasonOf("shop", "wide-22") === "Applied");
+    rig.api.objects.mergePatch("DynamoUser", "shop", "older", { spec: { buckets: bucketsOf(many) } });
+    await rig.until("one is left out", () => Object.keys(rules().users).length === 14);
+    expect(rules().users).to.include.keys("wide-22.shop");
+    await rig.until("it is told", () => reasonOf("shop", "older") === "Failed");
+    // Nor does it get the place of one whose rights change later.
+    rig.api.objects.mergePatch("DynamoUser", "shop", "wide-22", {
+      spec: { buckets: bucketsOf(many.slice(1)) },
+    });
+    await rig.until("the nodes know that", () => rules().users["wide-22.shop"]?.buckets.length !== 256);
+    expect(rules().users).to.include.keys("wide-22.shop");
+  });
+
+  it("are removed also if the node that is asked first cannot store that", async () => {
+    let full: string | undefined;
+    rig.pods.storesAccess = (pod) => (full ??= pod) !== pod;
+    rig.change({ access: { anonymous: "none", app: false } });
+    await rig.until("the nodes forget the user", () => rules().users["app"] === undefined);
+  });
+
+  it("of another namespace do not trouble the cluster, even if their status cannot be written", async () => {
+    let refusals = 0;
+    rig.api.beforeWrite = (what) => {
+      if (!what.includes("/office/")) return;
+      refusals += 1;
+      throw new Refused(413, "RequestEntityTooLarge", "request is too large");
     };
-    const many = Array.from({ length: 256 }, (_, i) => String(i).padEnd(255, "x"));
+    ask("office", "stranger");
+    await rig.until("the API server has refused it", () => refusals > 0);
+    await rig.later(60_000);
+    expect(rig.condition("Secured")).to.include({ status: "True" });
+  });
+
+  it("are left out one by one if nodes would refuse the whole document for them", async () => {
     askFor("umlauts", ["ä".repeat(200)]);
     for (let i = 10; i <= 25; i++) askFor(`wide-${i}`, many);
     ask("till", "checkout");

@@ -1,5 +1,6 @@
 import { expect } from "chai";
 import type { AccessRules } from "../../../../node/contract/access-types.ts";
+import { parseAccess } from "../../../../node/core/access/access-check.ts";
 import { accessRules } from "../../../../operator/desired/access-rules.ts";
 import { clusterOf } from "../observed-cluster.ts";
 
@@ -27,6 +28,22 @@ describe("operator: the access document", () => {
       buckets: ALL,
     });
     expect(of(undefined, []), "a user without a password is no user").to.equal(undefined);
+  });
+
+  it("drops older passwords where nodes would refuse the whole document for them", () => {
+    const passwords = Array.from({ length: 8 }, (_, i) => ({ sha256: String(i).repeat(64) }));
+    const users = Array.from({ length: 2_000 }, (_, i) => ({
+      name: `u${i}`,
+      buckets: ALL,
+      ...passwords[0]!,
+    }));
+    const present: AccessRules = {
+      anonymous: "none",
+      users: Object.fromEntries(users.map(({ name }) => [name, { passwords, buckets: [] }])),
+    };
+    const rules = accessRules(clusterOf(), users, { present, now: NOW, tomorrow: TOMORROW });
+    const taken = parseAccess(Buffer.from(JSON.stringify({ version: 1, ...rules })));
+    expect(taken.users["u0"]!.passwords).to.deep.equal([passwords[0], { ...passwords[1], until: TOMORROW }]);
   });
 
   it("has no more passwords of a user than a node takes", () => {

@@ -60,6 +60,7 @@ export class PodsDouble {
     version: 0,
     rules: { anonymous: "none", users: {} },
   };
+  storesAccess = (_pod: string): boolean => true;
   #looks = 0;
   #context: SecureContext | undefined;
   #addresses = 0;
@@ -265,6 +266,8 @@ export class PodsDouble {
       case "/admin/v1/access":
         return { status: 200, body: this.access.rules };
       case "PUT /admin/v1/access":
+        if (!this.storesAccess(name))
+          return { status: 503, body: { error: { code: "storage_failed", message: "no space left" } } };
         this.access = { version: this.access.version + 1, rules: JSON.parse(body) as AccessRules };
         return { status: 200, body: this.#stamp };
       case "PUT /admin/v1/buckets": {
