@@ -1,4 +1,5 @@
 import type { PageRequest } from "../../core/coordinator/requests.ts";
+import { endOfShare } from "../../core/ring/position.ts";
 import { BadRequest } from "../server/bad-request.ts";
 import { parseInteger, parseKvQuery } from "./kv-query.ts";
 import { decodeBucket, decodePrefix } from "./kv-target.ts";
@@ -95,9 +96,13 @@ function placeOf(given: ReadonlyMap<Parameter, string>): Pick<PageRequest, "afte
   if (token === undefined) return { after: undefined, segment };
   if (!TOKEN.test(token)) return invalid("after is not the `next` of an earlier page");
   const after = Buffer.from(token, "hex");
-  if (segment !== undefined && Math.floor((after.readUInt16BE() * segment.of) / 65_536) !== segment.index)
+  if (segment !== undefined && !isIn(segment, after))
     return invalid("after is the `next` of another segment");
   return { after, segment };
+}
+
+function isIn({ index, of }: NonNullable<PageRequest["segment"]>, position: Buffer): boolean {
+  return position.compare(endOfShare(index - 1, of)) > 0 && position.compare(endOfShare(index, of)) <= 0;
 }
 
 const TOKEN = /^[0-9a-f]{32}$/;

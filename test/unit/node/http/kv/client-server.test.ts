@@ -82,6 +82,13 @@ describe("client port", () => {
     expect(Buffer.from(asked.bucket!).toString()).to.equal("carts");
   });
 
+  it("goes on from the very beginning of a segment, also if segments do not divide the ring evenly", async () => {
+    const statusOf = async (segment: number): Promise<number> =>
+      (await send(request("GET", `/v1/scan?segment=${segment}&segments=3&after=5555${"00".repeat(14)}`)))
+        .status;
+    expect([await statusOf(0), await statusOf(1)]).to.deep.equal([400, 200]);
+  });
+
   it("refuses a page that nobody can have meant", async () => {
     const refused = async (path: string, method = "GET"): Promise<unknown> =>
       errorCode(await send(request(method, path)));
