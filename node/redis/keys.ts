@@ -13,6 +13,7 @@ import type {
 import { REDIS_DATABASES, redisBucket } from "../core/ring/bucket-settings.ts";
 import type { Admission, Operation } from "../http/kv/admission.ts";
 import type { KeyValueService } from "../http/kv/kv-service.ts";
+import { withRoundEnd } from "../http/kv/page-end.ts";
 import { type ErrorCode, RedisError } from "./reply.ts";
 
 /** The node behind the door for Redis clients. */
@@ -215,8 +216,8 @@ export class Keys {
       limit,
       shows,
     } as const;
-    const outcome = await this.#ask("scan", { key: undefined, untilMs }, ({ options, footprint }) =>
-      this.node.service.page({ ...question, options, footprint }),
+    const outcome = await this.#ask("scan", { key: undefined, untilMs }, async ({ options, footprint }) =>
+      withRoundEnd(await this.node.service.page({ ...question, options, footprint }), question),
     );
     const { records, next } = outcome;
     return { keys: records.map(({ key }) => key), records, next };

@@ -22,6 +22,7 @@ import { type Attempt, attemptOf, contentTypeOf, contextOf, NO_CONTEXT } from ".
 import { bodyRefusal, requestIdOf, unsupportedIn } from "../server/request-headers.ts";
 import { type KvQuery, parseKvQuery, timeoutIn } from "./kv-query.ts";
 import type { KeyValueService } from "./kv-service.ts";
+import { withRoundEnd } from "./page-end.ts";
 import { isPageRequest, parsePageTarget } from "./page-target.ts";
 import { type AnyOutcome, RequestTurns, type Work } from "./request-turns.ts";
 import { FORBIDDEN } from "./sign-ins.ts";
@@ -187,7 +188,7 @@ export class KvHandler {
     this.#serve(exchange, "scan", {
       options: target.options,
       ask: (timed) => this.#options.service.page({ ...target, ...timed }),
-      answer: (outcome) => answerPage(exchange, outcome, target),
+      answer: (outcome) => answerPage(exchange, withRoundEnd(outcome, target), target),
     });
   }
 
