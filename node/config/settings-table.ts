@@ -131,7 +131,12 @@ const ROWS: Readonly<Record<SettingName, Row>> = {
     "most bytes of hints; if empty, a quarter of the volume, at most 4 GiB",
     [MEBIBYTE, 1024 * GIBIBYTE],
   ],
-  requestsMax: ["count", "1024", "most client reads at once, and most writes; more get 503", [1, 1_000_000]],
+  requestsMax: [
+    "count",
+    "1024",
+    "most reads of a user at once, and most writes; more get 503",
+    [1, 1_000_000],
+  ],
   heldBytesMax: [
     "bytes",
     "",

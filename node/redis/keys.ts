@@ -96,11 +96,13 @@ export class Keys {
   readonly node: NodeBehind;
   readonly #database: number;
   readonly #bucket: Uint8Array;
+  readonly #user: string;
   readonly #footprints: Footprint[] = [];
   #held: Footprint | undefined;
 
-  constructor(node: NodeBehind, database: number) {
+  constructor(node: NodeBehind, database: number, user: string) {
     this.node = node;
+    this.#user = user;
     this.#database = database;
     this.#bucket = BUCKETS[database]!;
   }
@@ -112,7 +114,7 @@ export class Keys {
 
   /** For a step whose values are not in the answer. What it reads counts only until its end. */
   async briefly<T>(step: (keys: Keys) => Promise<T>, database = this.#database): Promise<T> {
-    const keys = new Keys(this.node, database);
+    const keys = new Keys(this.node, database, this.#user);
     try {
       return await step(keys);
     } finally {
@@ -270,8 +272,8 @@ export class Keys {
     for (;;) {
       const timeoutMs = untilMs - performance.now();
       if (timeoutMs <= 0) throw busy("this node has too much to do");
-      if (admission.closedTo(operation, timeoutMs) === undefined) {
-        const stay = admission.enter(operation, footprint);
+      if (admission.closedTo(operation, timeoutMs, this.#user) === undefined) {
+        const stay = admission.enter(operation, footprint, this.#user);
         if (typeof stay !== "string") {
           const begins = new Promise<boolean>((resolve) =>
             stay.waitInLine({

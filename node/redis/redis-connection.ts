@@ -247,8 +247,9 @@ export class RedisConnection {
     if (said !== undefined) return said;
     const command = commandFor(name, args);
     const { database } = this.session;
-    checkRights(command, args, { caller: this.session.caller(), database });
-    const keys = new Keys(this.#parts.node, database);
+    const caller = this.session.caller();
+    checkRights(command, args, { caller, database });
+    const keys = new Keys(this.#parts.node, database, caller?.name ?? "");
     footprints.push(keys);
     const named = keysOf(command, args);
     const places = named === "all" ? named : named.map((key) => `${database} ${key.toString("latin1")}`);

@@ -12,6 +12,10 @@ import { type Waiter, WaitingLine } from "./waiting-line.ts";
  *
  * A request takes a place and room only for what has arrived. What a client declares costs it nothing. So
  * clients that declare much and send nothing cannot shut out others.
+ *
+ * No user has more than half of the places. Each kind has two halves, each with a line of its own. All users
+ * share the first half, until one of them crowds it. He is held to his half, and the others take the emptier
+ * one. So a user who is alone meets one line.
  */
 export type Operation = "read" | "write" | "scan";
 
@@ -21,7 +25,11 @@ export interface Demand {
   readonly bodyBytes: number;
   /** The time in which it must be answered. */
   readonly timeoutMs: number;
+  /** Empty for a request without credentials. */
+  readonly user: string;
 }
+
+type Halves = readonly [first: Places, second: Places];
 
 /** More of them would only take longer: each node reads one part of a scan at a time. */
 const SCANS_AT_ONCE = 2;
@@ -32,22 +40,31 @@ const TIGHT_SHARE = 0.75;
 export class Admission {
   readonly #eventLoop: EventLoopDelay;
   readonly #budget: ByteBudget;
-  readonly #places: Readonly<Record<Operation, Places>>;
+  readonly #halves: Readonly<Record<Operation, Halves>>;
+  readonly #places: readonly Places[];
 
   constructor(limits: HttpLimits, parts: { eventLoop: EventLoopDelay; budget: ByteBudget }) {
     this.#eventLoop = parts.eventLoop;
     this.#budget = parts.budget;
     const ofScans = { ...limits, requestsMax: limits.scansMax };
-    this.#places = {
-      read: new Places(limits),
-      write: new Places(limits),
-      scan: new Places(ofScans, SCANS_AT_ONCE),
+    this.#halves = {
+      read: [new Places(limits), new Places(limits)],
+      write: [new Places(limits), new Places(limits)],
+      scan: [new Places(ofScans, SCANS_AT_ONCE), new Places(ofScans, SCANS_AT_ONCE)],
     };
+    this.#places = Object.values(this.#halves).flat();
+  }
+
+  #placesFor(operation: Operation, user: string): Places {
+    const [first, second] = this.#halves[operation];
+    if (first.crowder === user) return first;
+    if (second.crowder === user) return second;
+    return first.crowder !== undefined && second.taken < first.taken ? second : first;
   }
 
   /** Why no request of this kind and time may come in now, however small. Undefined if it may. */
-  closedTo(operation: Operation, timeoutMs: number): ShedReason | undefined {
-    const { isFull, line } = this.#places[operation];
+  closedTo(operation: Operation, timeoutMs: number, user: string): ShedReason | undefined {
+    const { isFull, line } = this.#placesFor(operation, user);
     if (isFull) return "requests";
     if (line.isTooLongFor(timeoutMs)) return "delay";
     if (!this.#budget.hasRoomFor(1)) return "held_bytes";
@@ -56,8 +73,8 @@ export class Admission {
   }
 
   /** Why the request may not come in, by its head alone. Undefined if it may. */
-  refuses(operation: Operation, { bodyBytes, timeoutMs }: Demand): ShedReason | undefined {
-    const closed = this.closedTo(operation, timeoutMs);
+  refuses(operation: Operation, { bodyBytes, timeoutMs, user }: Demand): ShedReason | undefined {
+    const closed = this.closedTo(operation, timeoutMs, user);
     if (closed !== undefined) return closed;
     return this.#budget.hasRoomFor(bodyBytes) ? undefined : "held_bytes";
   }
@@ -68,9 +85,9 @@ export class Admission {
   }
 
   /** Call this when the whole request has arrived. Returns its stay, or the reason why it is refused. */
-  enter(operation: Operation, footprint: Footprint): Stay | ShedReason {
-    const places = this.#places[operation];
-    return places.isFull ? "requests" : places.take(footprint);
+  enter(operation: Operation, footprint: Footprint, user: string): Stay | ShedReason {
+    const places = this.#placesFor(operation, user);
+    return places.isFull ? "requests" : places.take(footprint, user);
   }
 
   /**
@@ -79,19 +96,20 @@ export class Admission {
    * for too long are refused. Call this often.
    */
   makeRoom(nowMs: number): void {
-    for (const places of Object.values(this.#places)) {
+    for (const places of this.#places) {
       places.stepAside(nowMs);
       places.line.expire(nowMs);
+      places.findCrowder();
     }
   }
 
   /** Learns from the requests that have finished lately. */
   adjust(nowMs: number): void {
-    for (const { line } of Object.values(this.#places)) line.adjust(nowMs);
+    for (const { line } of this.#places) line.adjust(nowMs);
   }
 
   requests(): number {
-    return Object.values(this.#places).reduce((sum, { taken }) => sum + taken, 0);
+    return this.#places.reduce((sum, { taken }) => sum + taken, 0);
   }
 
   heldBytes(): number {
@@ -103,7 +121,7 @@ export class Admission {
   }
 
   limit(operation: Operation): number {
-    return this.#places[operation].line.concurrency.limit;
+    return this.#halves[operation][0].line.concurrency.limit;
   }
 }
 
@@ -114,6 +132,8 @@ class Places {
   /** Those with a place, unordered: each knows its index. A set costs the collector more (connections.ts). */
   readonly #stays: Stay[] = [];
   #aside = 0;
+  /** The user with the most places, if these are more than half of what the node works on at once. */
+  crowder: string | undefined;
 
   constructor(limits: HttpLimits, atOnceMax = limits.requestsMax) {
     this.#limits = limits;
@@ -128,10 +148,19 @@ class Places {
     return this.#stays.length >= this.#limits.requestsMax;
   }
 
-  take(footprint: Footprint): Stay {
-    const stay = new Stay(footprint, this.line, () => this.#left(stay));
+  take(footprint: Footprint, user: string): Stay {
+    const stay = new Stay({ footprint, user }, this.line, () => this.#left(stay));
     stay.place = this.#stays.push(stay) - 1;
     return stay;
+  }
+
+  /** Counted now and then, so that a request costs nothing for it. */
+  findCrowder(): void {
+    const counts = new Map<string, number>();
+    for (const { user } of this.#stays) counts.set(user, (counts.get(user) ?? 0) + 1);
+    let most = this.line.concurrency.limit / 2;
+    this.crowder = undefined;
+    for (const [user, count] of counts) if (count > most) [this.crowder, most] = [user, count];
   }
 
   stepAside(nowMs: number): void {
@@ -166,6 +195,7 @@ class Places {
  */
 export class Stay {
   readonly footprint: Footprint;
+  readonly user: string;
   readonly enteredMs = performance.now();
   /** Its index among those that have a place. */
   place = 0;
@@ -174,8 +204,9 @@ export class Stay {
   #begunMs: number | undefined;
   #isAside = false;
 
-  constructor(footprint: Footprint, line: WaitingLine, left: () => void) {
+  constructor({ footprint, user }: Pick<Stay, "footprint" | "user">, line: WaitingLine, left: () => void) {
     this.footprint = footprint;
+    this.user = user;
     this.#line = line;
     this.#left = left;
   }

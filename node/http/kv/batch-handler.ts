@@ -73,7 +73,8 @@ export class BatchHandler {
     const timeoutMs = options.timeoutMs ?? requestTimeoutMs;
     // Which operations come is not known yet. Each is asked for again when its turn comes.
     const crowded = exchange.connection.pipeline.length > limits.pipelinedRequestsMax;
-    const refusal = crowded ? "pipeline" : admission.refuses("read", { bodyBytes, timeoutMs });
+    const demand = { bodyBytes, timeoutMs, user: caller.name };
+    const refusal = crowded ? "pipeline" : admission.refuses("read", demand);
     if (refusal !== undefined) {
       observer.shed(refusal);
       answerShed(exchange, refusal);
@@ -183,7 +184,7 @@ export class BatchHandler {
     const { admission, observer } = this.#options;
     const footprint = admission.openFootprint();
     footprints.push(footprint);
-    const stay = admission.enter(operation.op === "get" ? "read" : "write", footprint);
+    const stay = admission.enter(operation.op === "get" ? "read" : "write", footprint, batch.caller.name);
     if (typeof stay === "string") {
       observer.shed(stay);
       answer.shed(i, stay);

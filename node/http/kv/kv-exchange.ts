@@ -35,6 +35,8 @@ export class Exchange {
   readonly method: string;
   /** Every answer sends it back. It is set before anything can be answered. */
   requestId = "";
+  /** Whose places it takes. It is set before the request is let in. */
+  user = "";
   readonly expectsContinue: boolean;
   readonly #observer: HttpObserver;
   readonly #closesAfterwards: () => boolean;

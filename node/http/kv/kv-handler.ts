@@ -73,8 +73,9 @@ export class KvHandler {
   }
 
   handle(request: KvRequest, response: KvResponse, { caller, expectsContinue }: Arrival): void {
-    if (!expectsContinue && this.#refusedEarly(request, response)) return;
+    if (!expectsContinue && this.#refusedEarly(request, response, caller)) return;
     const exchange = this.#exchange(request, response, expectsContinue);
+    exchange.user = caller.name;
     const given = requestIdOf(request.headers);
     exchange.requestId = typeof given === "string" ? given : randomUUID();
     const refusal = given instanceof BadRequest ? given : unsupportedIn(request);
@@ -107,12 +108,12 @@ export class KvHandler {
   }
 
   /** Comes before any costly step. While no request of this kind may come in, its content does not matter. */
-  #refusedEarly(request: KvRequest, response: KvResponse): boolean {
+  #refusedEarly(request: KvRequest, response: KvResponse, { name }: Caller): boolean {
     const { method = "" } = request;
     const operation = OPERATIONS.get(method);
     if (operation === undefined || this.#draining) return false;
     const { admission, requestTimeoutMs, observer } = this.#options;
-    const reason = admission.closedTo(operation, timeoutIn(request.url ?? "") ?? requestTimeoutMs);
+    const reason = admission.closedTo(operation, timeoutIn(request.url ?? "") ?? requestTimeoutMs, name);
     if (reason === undefined || !hasSmallBody(request)) return false;
     const id = requestIdOf(request.headers);
     if (id instanceof BadRequest) return false;

@@ -53,7 +53,8 @@ export class RequestTurns {
     const { admission, limits, requestTimeoutMs } = this.#options;
     const timeoutMs = options.timeoutMs ?? requestTimeoutMs;
     const crowded = exchange.connection.pipeline.length > limits.pipelinedRequestsMax;
-    const refusal = crowded ? "pipeline" : admission.refuses(operation, { bodyBytes, timeoutMs });
+    const { user } = exchange;
+    const refusal = crowded ? "pipeline" : admission.refuses(operation, { bodyBytes, timeoutMs, user });
     if (refusal !== undefined) {
       this.shed(exchange, refusal);
       return undefined;
@@ -95,7 +96,7 @@ export class RequestTurns {
     work: (options: RequestOptions, stay: Stay) => void,
   ): void {
     const { admission, requestTimeoutMs, requestTimeoutMsMax } = this.#options;
-    const stay = admission.enter(operation, footprint);
+    const stay = admission.enter(operation, footprint, exchange.user);
     if (typeof stay === "string") {
       footprint.release();
       this.shed(exchange, stay);

@@ -5,7 +5,7 @@
 export interface HttpLimits {
   /** Longest value. */
   readonly valueBytesMax: number;
-  /** Reads in progress at once. The same number of writes may be in progress beside them. */
+  /** Reads of one user in progress at once, and as many writes. All users have twice as many (admission.ts). */
   readonly requestsMax: number;
   /** Pages of scans in progress, most of them in line. */
   readonly scansMax: number;

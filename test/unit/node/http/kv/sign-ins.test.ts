@@ -2,8 +2,10 @@ import { Socket } from "node:net";
 import { expect } from "chai";
 import { clusterPassword } from "../../../../../node/contract/cluster-user.ts";
 import { Access } from "../../../../../node/core/access/access.ts";
+import { LIMIT_AT_REST } from "../../../../../node/http/kv/concurrency-limit.ts";
 import { plainRequest } from "../../../../../node/http/kv/plain-request.ts";
 import { connectionState } from "../../../../../node/http/server/connection-state.ts";
+import { until } from "../../adapters/peers/peer-fixture.ts";
 import { OTHER_PASSWORD, PASSWORD, rulesFor, sha256 } from "../../core/access/access-rig.ts";
 import { CLUSTER_KEY, HttpRig } from "../http-rig.ts";
 import { errorCode, exchange, type RawAnswer, RawConnection, request } from "../raw-http.ts";
@@ -132,8 +134,8 @@ describe("sign-ins", () => {
     expect([await status(), await status()]).to.deep.equal([404, 404]);
     rig.access = new Access({ anonymous: "write", users: {} });
     expect(await status()).to.equal(401);
-    const until = new Date(rig.nowMs + 200).toISOString();
-    const shop = { ...rules.users["shop"]!, passwords: [{ sha256: sha256(PASSWORD), until }] };
+    const end = new Date(rig.nowMs + 200).toISOString();
+    const shop = { ...rules.users["shop"]!, passwords: [{ sha256: sha256(PASSWORD), until: end }] };
     rig.access = new Access({ anonymous: "none", users: { shop } });
     expect(await status()).to.equal(404);
     rig.nowMs += 200;
@@ -164,6 +166,29 @@ describe("sign-ins", () => {
     expect(await get("elsewhere", basic("nobody", PASSWORD))).to.equal(401);
     // A user has the rights that are written down, and no others.
     expect(await get("elsewhere", SHOP)).to.equal(403);
+  });
+
+  it("leaves places to other users while one has more requests than the node works on", async () => {
+    rig.access = new Access({ ...rules, anonymous: "read" });
+    let open = (): void => undefined;
+    rig.service.gate = new Promise((resolve) => (open = resolve));
+    const before = rig.service.gets.length;
+    const crowd = Array.from({ length: 2 * LIMIT_AT_REST }, () =>
+      send(request("GET", "/v1/kv/prices/a?timeout_ms=60000", [SHOP])),
+    );
+    try {
+      await until("all have come", () => rig.server.load().requests === crowd.length);
+      rig.server.admission.makeRoom(performance.now());
+      rig.service.gate = Promise.resolve();
+      expect(await get("prices")).to.equal(404);
+      const operations = [{ op: "get", bucket: "prices", key: "a" }];
+      const { body } = await send(request("POST", "/v1/batch", [], JSON.stringify({ operations })));
+      expect(body.toString()).to.include('"status":200');
+      expect(rig.service.gets.length - before, "the crowd stays in line").to.equal(LIMIT_AT_REST + 2);
+    } finally {
+      open();
+      await Promise.all(crowd);
+    }
   });
 
   it("take at most 3 µs more for a request with a password, from its bytes to its rights", () => {
