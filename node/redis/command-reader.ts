@@ -4,15 +4,20 @@
  */
 export interface CommandLimits {
   /** The name of the command counts. */
+  readonly argumentsMin: number;
   readonly argumentsMax: number;
   /** Of all arguments of one command. */
   readonly bytesMax: number;
 }
 
 /** Before a client has said who it is, nothing long is awaited from it. */
-export const STRANGER_LIMITS: CommandLimits = { argumentsMax: 10, bytesMax: 16 * 1024 };
+export const STRANGER_LIMITS: CommandLimits = { argumentsMin: 1, argumentsMax: 10, bytesMax: 16 * 1024 };
 /** Session stores list all their sessions in one command. */
-export const CLIENT_LIMITS: CommandLimits = { argumentsMax: 100_000, bytesMax: 16 * 1024 * 1024 };
+export const CLIENT_LIMITS: CommandLimits = {
+  argumentsMin: 0,
+  argumentsMax: 100_000,
+  bytesMax: 16 * 1024 * 1024,
+};
 
 /** What the client sends is no command. Nobody knows where the next one begins. */
 export class ProtocolError extends Error {}
@@ -59,6 +64,7 @@ export class CommandReader {
     while (this.#argumentsLeft === 0) {
       const count = this.#number("*", this.limits.argumentsMax, "arguments");
       if (count === undefined) return undefined;
+      if (count < this.limits.argumentsMin) throw new ProtocolError("a command has no name");
       // Redis, too, ignores an empty command.
       this.#argumentsLeft = count;
     }

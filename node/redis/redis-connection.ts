@@ -16,6 +16,7 @@ import {
   keysOf,
   labelOf,
 } from "./command-table.ts";
+import type { CommandTurns } from "./command-turns.ts";
 import { JoinedWrites } from "./joined-writes.ts";
 import { KeyOrder } from "./key-order.ts";
 import { Keys, type NodeBehind } from "./keys.ts";
@@ -38,6 +39,7 @@ export interface RedisObserver {
 export interface ConnectionParts extends SessionParts {
   readonly node: NodeBehind;
   readonly observer: RedisObserver;
+  readonly turns: CommandTurns;
   /** A command had no answer in time. */
   readonly onLoading: () => void;
 }
@@ -52,6 +54,11 @@ const UNCOUNTED_BYTES_MAX = 16 * 1024;
 /** While there is no room for the rest of a command, the connection is not read. */
 const ROOM_AGAIN_MS = 20;
 
+/** Clients sign in with one of their first commands. More would cost the node time, and memory for answers. */
+const STRANGER_COMMANDS_MAX = 32;
+/** A stranger's longest command fits, unless it comes in thousands of pieces. */
+const STRANGER_HELD_BYTES_MAX = 2 * STRANGER_LIMITS.bytesMax;
+
 /** All others wait for EXEC. */
 const ENDS_TRANSACTION: ReadonlySet<string> = new Set(["QUIT", "RESET"]);
 
@@ -65,7 +72,7 @@ export class RedisConnection {
   readonly session: Session;
   readonly #socket: Socket;
   readonly #parts: ConnectionParts;
-  readonly #reader = new CommandReader();
+  #reader = new CommandReader();
   readonly #order = new KeyOrder();
   readonly #joined = new JoinedWrites();
   readonly #answers: Answer[] = [];
@@ -79,6 +86,8 @@ export class RedisConnection {
   #unfinished: Footprint | undefined;
   #unfinishedSinceMs = Infinity;
   #looksForRoom = false;
+  /** Since the last command of a client that may do anything. */
+  #strangerCommands = 0;
   /** When the client last had nothing to take. */
   #tookMs = performance.now();
   /** When the last command of a client came that may do anything. At first, when it connected. */
@@ -129,20 +138,25 @@ export class RedisConnection {
   }
 
   /** Takes as many commands as may be under way. */
-  #goOn(): void {
+  readonly #goOn = (): void => {
     if (this.#socket.destroyed) return;
     if (this.#socket.writableLength === 0 && !this.#socket.writableEnded) this.#tookMs = performance.now();
     let hasMore = !this.#isOver;
-    const wasCrowded = this.#isCrowded;
-    while (hasMore && !this.#isCrowded) hasMore = this.#takeNext();
+    const waits = hasMore && (this.#isCrowded || !this.#hasTurn());
+    while (hasMore && !waits && !this.#isCrowded) hasMore = this.#takeNext();
     // The limit must not part a write from the EXPIRE behind it.
-    if (hasMore && !wasCrowded && this.#joined.endsWithWrite) hasMore = this.#takeNext();
+    if (hasMore && !waits && this.#joined.endsWithWrite) hasMore = this.#takeNext();
     const hasRoom = this.#countUnfinished();
     if (hasMore || !hasRoom) this.#socket.pause();
     else this.#socket.resume();
     if (hasMore || this.#answers.length > 0 || !this.#mayClose) return;
     this.#isOver = true;
     this.#socket.end();
+  };
+
+  /** A stranger has few commands, and must not make the node keep more of them. */
+  #hasTurn(): boolean {
+    return this.#reader.heldBytes === 0 || !this.isWelcome || this.#parts.turns.mayTake(this.#goOn);
   }
 
   /** The rest of an unfinished command is awaited, unless the client has closed its end. */
@@ -157,7 +171,9 @@ export class RedisConnection {
     this.#reader.limits = isWelcome ? CLIENT_LIMITS : STRANGER_LIMITS;
     try {
       const command = this.#reader.next();
+      if (!isWelcome) this.#boundStranger(command !== undefined);
       if (command === undefined) return false;
+      if (isWelcome) this.#strangerCommands = 0;
       if (this.#queuedBytes === 0) this.#unfinishedSinceMs = Infinity;
       // So strangers can neither stay, nor shut out clients that are idle.
       if (isWelcome) this.heardMs = performance.now();
@@ -165,10 +181,19 @@ export class RedisConnection {
     } catch (error) {
       if (!(error instanceof ProtocolError)) throw error;
       this.#isOver = true;
+      this.#reader = new CommandReader();
       this.#parts.observer.connectionRefused("protocol");
       this.#answer(Promise.resolve(new RedisError("ERR", `Protocol error: ${error.message}`)), "");
     }
     return !this.#isOver;
+  }
+
+  /** Throws ProtocolError. */
+  #boundStranger(hasCommand: boolean): void {
+    const isTooMuch = hasCommand
+      ? ++this.#strangerCommands > STRANGER_COMMANDS_MAX
+      : this.#reader.heldBytes > STRANGER_HELD_BYTES_MAX;
+    if (isTooMuch) throw new ProtocolError("too much without a user: send AUTH USER PASSWORD first");
   }
 
   get #isCrowded(): boolean {

@@ -10,9 +10,10 @@ import {
   type Leaving,
   leavingBeforeStop,
 } from "./moving.ts";
+import { CommandTurns } from "./command-turns.ts";
 import { type ConnectionParts, RedisConnection } from "./redis-connection.ts";
 
-export interface RedisServerOptions extends Omit<ConnectionParts, "onLoading"> {
+export interface RedisServerOptions extends Omit<ConnectionParts, "onLoading" | "turns"> {
   /** Whether this node reaches no majority of the members. */
   readonly isCutOff: () => boolean;
   readonly connectionsMax: number;
@@ -53,6 +54,7 @@ export class RedisServer {
   readonly #options: RedisServerOptions;
   readonly #open = new Map<Socket, RedisConnection | { readonly heardMs: number; readonly isIdle: true }>();
   #port: Omit<RedisPort, "host" | "port"> = { isPlainAllowed: true };
+  readonly #turns = new CommandTurns();
   #lastId = 0;
   #looks: NodeJS.Timeout | undefined;
   #sendsAway: NodeJS.Timeout | undefined;
@@ -166,10 +168,8 @@ export class RedisServer {
 
   #serve(socket: Socket, stream: Socket): void {
     this.#lastId += 1;
-    this.#open.set(
-      socket,
-      new RedisConnection(stream, this.#lastId, { ...this.#options, onLoading: () => this.#leaveIfCutOff() }),
-    );
+    const parts = { ...this.#options, turns: this.#turns, onLoading: () => this.#leaveIfCutOff() };
+    this.#open.set(socket, new RedisConnection(stream, this.#lastId, parts));
     stream.resume();
   }
 

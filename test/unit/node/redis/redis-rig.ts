@@ -13,6 +13,7 @@ export class RedisRig {
   readonly #clients: RedisSocket[] = [];
   #port = 0;
   isCutOff = false;
+  onAnswer = (): void => undefined;
 
   constructor(options: { heldBytesMax?: number; connectionsMax?: number; address?: string } = {}) {
     this.http = new HttpRig({}, options);
@@ -33,7 +34,10 @@ export class RedisRig {
       address: options.address,
       isCutOff: () => this.isCutOff,
       observer: {
-        answered: (command, outcome) => this.observed.push(`${command} ${outcome}`),
+        answered: (command, outcome) => {
+          this.observed.push(`${command} ${outcome}`);
+          this.onAnswer();
+        },
         askedInVain: (command) => this.observed.push(`unserved ${command}`),
         connectionRefused: (code) => this.observed.push(`refused ${code}`),
         commandFailed: (error) => this.observed.push(`failed ${String(error)}`),
