@@ -109,6 +109,9 @@ function readAll(reader: SettingReader, shares: MemoryShares): NodeConfig {
   const advertiseClient = reader.advertised("advertiseClientAddress", clientFallback);
   const authority = reader.authority(advertiseClient.host);
   const speaksTls = certificate !== undefined || authority !== undefined;
+  const plainClientListen = reader.sideAddress("plainClientListen", speaksTls);
+  const redisListen = reader.optionalAddress("redisListen");
+  const forClients = [clientListen, plainClientListen, redisListen];
   const connectionsMax = speaksTls ? shares.tlsConnectionsMax : shares.connectionsMax;
   return {
     name: reader.name(),
@@ -119,15 +122,15 @@ function readAll(reader: SettingReader, shares: MemoryShares): NodeConfig {
     clientListen,
     adminListen: reader.address("adminListen"),
     peerListen,
-    plainClientListen: reader.sideAddress("plainClientListen", speaksTls),
-    redisListen: reader.optionalAddress("redisListen"),
+    plainClientListen,
+    redisListen,
     redisAddress: reader.optionalAdvertised("redisAddress"),
     probeListen: reader.sideAddress("probeListen", speaksTls),
     consoleListen: reader.sideAddress("consoleListen", speaksTls),
     advertise,
     advertiseClient,
     hostNames: reader.value("hostNames", parseHostNames, []),
-    anonymous: reader.value("anonymous", parseAnonymous, "none") ?? loopbackOnly(clientListen.host),
+    anonymous: reader.value("anonymous", parseAnonymous, "none") ?? loopbackOnly(forClients),
     seeds: reader.value("seeds", parseAddresses, []),
     zone: reader.value("zone", parseZone, ""),
     logLevel: reader.value("logLevel", parseLogLevel, "info"),
@@ -314,8 +317,8 @@ function parseAnonymous(text: string): Parsed<NodeConfig["anonymous"] | undefine
 }
 
 /** Programs on this machine are trusted. Those that only reach it over a network are not. */
-function loopbackOnly(host: string): "none" | "write" {
-  return isLoopback(host) ? "write" : "none";
+function loopbackOnly(addresses: readonly NodeConfig["redisListen"][]): "none" | "write" {
+  return addresses.every((each) => each === undefined || isLoopback(each.host)) ? "write" : "none";
 }
 
 function parseLogLevel(text: string): Parsed<LogLevel> {

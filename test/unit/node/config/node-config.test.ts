@@ -137,6 +137,14 @@ describe("node config", () => {
     expect(config.seeds).to.deep.equal(["a.example:7080", "[fd00::2]:7080"]);
   });
 
+  it("lets nobody in without a password if any other port for clients is not on the loopback", () => {
+    const tls = { DYNAMOKV_CLIENT_LISTEN: "127.0.0.1:0", DYNAMOKV_TLS_AUTHORITY_FILE: "authority.pem" };
+    for (const name of ["DYNAMOKV_REDIS_LISTEN", "DYNAMOKV_PLAIN_CLIENT_LISTEN"]) {
+      expect(parse({ ...tls, [name]: "0.0.0.0:6379" }).anonymous, name).to.equal("none");
+      expect(parse({ ...tls, [name]: "127.0.0.1:6379" }).anonymous, name).to.equal("write");
+    }
+  });
+
   it("lets clients without a password in only on the loopback, unless told otherwise", () => {
     const anonymous = (listen: string, told = ""): string =>
       parse({ DYNAMOKV_CLIENT_LISTEN: listen, DYNAMOKV_ANONYMOUS: told }).anonymous;
