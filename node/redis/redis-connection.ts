@@ -49,6 +49,8 @@ const UNANSWERED_MAX = 64;
 /** Bytes of answers that the client has not taken yet. If there are more, it is not read. */
 const UNTAKEN_BYTES_MAX = 1024 * 1024;
 
+/** What an answer takes beside its bytes, until it has left. */
+const ANSWER_BYTES = 512;
 /** What has come of an unfinished command counts against the node's budget from this length on. */
 const UNCOUNTED_BYTES_MAX = 16 * 1024;
 /** While there is no room for the rest of a command, the connection is not read. */
@@ -85,7 +87,7 @@ export class RedisConnection {
   /** Of the command that has not come as a whole. */
   #unfinished: Footprint | undefined;
   #unfinishedSinceMs = Infinity;
-  #looksForRoom = false;
+  #nextLook: NodeJS.Timeout | undefined;
   /** Since the last command of a client that may do anything. */
   #strangerCommands = 0;
   /** When the client last had nothing to take. */
@@ -154,9 +156,15 @@ export class RedisConnection {
     this.#socket.end();
   };
 
-  /** A stranger has few commands, and must not make the node keep more of them. */
+  /**
+   * A stranger does not wait: he has few commands, and must not make the node keep more of them. While memory
+   * is short, a client first takes its answers.
+   */
   #hasTurn(): boolean {
-    return this.#reader.heldBytes === 0 || !this.isWelcome || this.#parts.turns.mayTake(this.#goOn);
+    if (this.#reader.heldBytes === 0 || !this.isWelcome) return true;
+    const mustTakeFirst = this.#socket.writableLength > 0 && this.#parts.node.admission.isTight;
+    if (mustTakeFirst) this.#lookAgainSoon();
+    return !mustTakeFirst && this.#parts.turns.mayTake(this.#goOn);
   }
 
   /** The rest of an unfinished command is awaited, unless the client has closed its end. */
@@ -217,24 +225,28 @@ export class RedisConnection {
     this.#unfinished = this.#parts.node.admission.openFootprint();
     this.#unfinished.grow(heldBytes);
     if (!this.#unfinished.isOver) return true;
-    if (!this.#looksForRoom)
-      setTimeout(() => {
-        this.#looksForRoom = false;
-        this.#goOn();
-      }, ROOM_AGAIN_MS).unref();
-    this.#looksForRoom = true;
+    this.#lookAgainSoon();
     return false;
+  }
+
+  #lookAgainSoon(): void {
+    this.#nextLook ??= setTimeout(() => {
+      this.#nextLook = undefined;
+      this.#goOn();
+    }, ROOM_AGAIN_MS).unref();
   }
 
   /** A command takes user, database and version as they are when it comes. The next ones may change them. */
   #take(asked: Asked): void {
     const own = this.#parts.node.admission.openFootprint();
-    own.grow(asked.args.reduce((sum, { length }) => sum + length + BUFFER_BYTES, 0));
+    own.grow(asked.args.reduce((sum, { length }) => sum + length + BUFFER_BYTES, ANSWER_BYTES));
     if (asked.name === "EXEC") own.grow(this.#queuedBytes);
     const footprints: Pick<Footprint, "release">[] = [own];
     let reply;
     try {
       reply = this.#run(asked, footprints);
+      // Other answers are short, or count as what was read for them.
+      if (asked.name === "COMMAND") own.grow(Array.isArray(reply) ? reply.length * ANSWER_BYTES : 0);
     } catch (error) {
       reply = this.#errorOf(error, asked.name);
     }

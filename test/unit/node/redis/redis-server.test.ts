@@ -1,5 +1,6 @@
 import { hash } from "node:crypto";
 import { once } from "node:events";
+import type { Socket } from "node:net";
 import { connect as secure } from "node:tls";
 import { expect } from "chai";
 import { clusterPassword } from "../../../../node/contract/cluster-user.ts";
@@ -273,6 +274,24 @@ describe("the port for Redis clients", () => {
     await until("the connection is gone", () => rig.server.connections === 0);
     await expectNothingHeld();
   });
+
+  for (const command of ["PING", "COMMAND"])
+    it(`counts the answers to ${command} that a client does not take, and then reads no more`, async () => {
+      await start({ heldBytesMax: 1024 * 1024 });
+      // As if the buffers of the kernel were full.
+      const connected = once(rig.server.listener.server, "connection") as Promise<[Socket]>;
+      const client = await rig.connect();
+      const [served] = await connected;
+      served.cork();
+      const count = command === "PING" ? 3_000 : 300;
+      client.send(...Array.from({ length: count }, () => [command]));
+      await until("memory is short", () => rig.http.server.admission.isTight);
+      await new Promise((resolve) => setTimeout(resolve, 50));
+      expect(rig.observed.length).to.be.below(command === "PING" ? 2_000 : 200);
+      served.uncork();
+      await until("the others are answered", () => rig.observed.length === count);
+      await expectNothingHeld();
+    });
 
   it("counts empty arguments against its budget", async () => {
     await start();
