@@ -56,7 +56,7 @@ const UNCOUNTED_BYTES_MAX = 16 * 1024;
 /** While there is no room for the rest of a command, the connection is not read. */
 const ROOM_AGAIN_MS = 20;
 
-/** Clients sign in with one of their first commands. More would cost the node time, and memory for answers. */
+/** Clients sign in with one of their first commands. More would cost the node time and memory. */
 const STRANGER_COMMANDS_MAX = 32;
 /** A stranger's longest command fits, unless it comes in thousands of pieces. */
 const STRANGER_HELD_BYTES_MAX = 2 * STRANGER_LIMITS.bytesMax;
@@ -87,7 +87,7 @@ export class RedisConnection {
   /** Of the command that has not come as a whole. */
   #unfinished: Footprint | undefined;
   #unfinishedSinceMs = Infinity;
-  #nextLook: NodeJS.Timeout | undefined;
+  #looksForRoom = false;
   /** Since the last command of a client that may do anything. */
   #strangerCommands = 0;
   /** When the client last had nothing to take. */
@@ -144,10 +144,11 @@ export class RedisConnection {
     if (this.#socket.destroyed) return;
     if (this.#socket.writableLength === 0 && !this.#socket.writableEnded) this.#tookMs = performance.now();
     let hasMore = !this.#isOver;
-    const waits = hasMore && (this.#isCrowded || !this.#hasTurn());
-    while (hasMore && !waits && !this.#isCrowded) hasMore = this.#takeNext();
-    // The limit must not part a write from the EXPIRE behind it.
-    if (hasMore && !waits && this.#joined.endsWithWrite) hasMore = this.#takeNext();
+    if (hasMore && !this.#isCrowded && this.#hasTurn()) {
+      while (hasMore && !this.#isCrowded) hasMore = this.#takeNext();
+      // The limit must not part a write from the EXPIRE behind it.
+      if (hasMore && this.#joined.endsWithWrite) hasMore = this.#takeNext();
+    }
     const hasRoom = this.#countUnfinished();
     if (hasMore || !hasRoom) this.#socket.pause();
     else this.#socket.resume();
@@ -230,8 +231,10 @@ export class RedisConnection {
   }
 
   #lookAgainSoon(): void {
-    this.#nextLook ??= setTimeout(() => {
-      this.#nextLook = undefined;
+    if (this.#looksForRoom) return;
+    this.#looksForRoom = true;
+    setTimeout(() => {
+      this.#looksForRoom = false;
       this.#goOn();
     }, ROOM_AGAIN_MS).unref();
   }

@@ -134,7 +134,7 @@ const OF_STORAGE: Readings<ReturnType<Storage["stats"]>> = {
 
 const OF_CLIENTS: Readings<ReturnType<ClientServer["load"]>> = {
   dynamokv_http_requests_active: [
-    "key-value requests under way or in line; DYNAMOKV_REQUESTS_MAX limits reads, and writes",
+    "key-value requests under way or in line; DYNAMOKV_REQUESTS_MAX limits those of a user",
     ({ requests }) => requests,
   ],
   dynamokv_http_reads_limit: ["how many reads the node works on at once", ({ readsLimit }) => readsLimit],

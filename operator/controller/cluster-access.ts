@@ -89,7 +89,7 @@ export class ClusterAccess {
       else if (outcome.reason !== "Applied" && outcome !== PENDING)
         state = { kind: "refused", message: outcome.message };
     }
-    // Anybody may make such a user, also one whose status cannot be written. That is no trouble of the cluster.
+    // Anybody may make such a user, also one whose status cannot be written. That must not harm the cluster.
     for (const user of asked.filter((each) => !isAdmitted(cluster, each)))
       await this.#report(user, refusalOfNamespace(key)).catch(() => undefined);
     return state;

@@ -105,13 +105,13 @@ export const MATRIX: Readonly<Record<string, Zone>> = {
     packages: ["node:*", "express"],
   },
   "node/http/kv": {
-    may: ["node/contract", "node/listener", "node/http/server"],
+    may: ["node/contract", "node/listener", "node/http/server", ...core("ring/position.ts")],
     types: core("access", "coordinator"),
     packages: ["node:*", "express"],
   },
   // The port for Redis clients. Their requests take the places of those over HTTP.
   "node/redis": {
-    may: ["node/contract", "node/listener", ...core("ring/bucket-settings.ts")],
+    may: ["node/contract", "node/listener", "node/http/kv/page-end.ts", ...core("ring/bucket-settings.ts")],
     types: ["node/http/kv", ...core("access", "coordinator")],
     packages: ["node:*"],
   },

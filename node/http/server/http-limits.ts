@@ -5,7 +5,7 @@
 export interface HttpLimits {
   /** Longest value. */
   readonly valueBytesMax: number;
-  /** Reads of one user in progress at once, and as many writes. All users have twice as many (admission.ts). */
+  /** Reads of one user in progress at once, and as many writes. All users have twice as many. */
   readonly requestsMax: number;
   /** Pages of scans in progress, most of them in line. */
   readonly scansMax: number;

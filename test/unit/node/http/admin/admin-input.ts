@@ -81,6 +81,21 @@ export function describeBadAdminInput(target: () => RawTarget, token: () => stri
     );
   });
 
+  it("a target with a fragment is refused, because Express would take it for another path", async () => {
+    for (const path of ["/v1/scan#x", "/v1/kv\\carts#", "/admin/v1/status#"])
+      await refuses(request("GET", path, headers()), 400, "invalid_target");
+  });
+
+  it("modified_ms is refused, because only the client port heeds it", async () => {
+    const put = request(
+      "PUT",
+      "/v1/kv/carts/old?modified_ms=1700000000000",
+      headers("X-Dynamo-Context: none"),
+      "1",
+    );
+    await refuses(put, 400, "invalid_query");
+  });
+
   it("heads are as strict as on the client port", async () => {
     const many = Array.from({ length: 1_100 }, (_, i) => `X-Other-${i}: ${i}`);
     await refuses(request("POST", FORM, [...many, ...headers()], "{}"), 431, "head_too_large");

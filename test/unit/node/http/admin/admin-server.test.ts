@@ -103,27 +103,6 @@ describe("admin port", () => {
     expect(errorCode(await exchange(target, keep))).to.equal("unauthorized");
   });
 
-  it("refuses a target with a fragment, which Express would take for another path", async () => {
-    for (const path of ["/v1/scan#x", "/v1/kv\\carts#", "/admin/v1/status#"]) {
-      const answer = await exchange(target, request("GET", path, [bearer(SECRET)]));
-      expect([answer.status, errorCode(answer)], path).to.deep.equal([400, "invalid_target"]);
-    }
-  });
-
-  it("takes no modified_ms, which only the client port would heed", async () => {
-    service.failure = undefined;
-    const put = (query: string) =>
-      exchange(
-        target,
-        request("PUT", `/v1/kv/carts/old${query}`, [bearer(SECRET), "X-Dynamo-Context: none"], "v"),
-      );
-    const before = service.puts.length;
-    const refused = await put("?modified_ms=1700000000000");
-    expect([refused.status, errorCode(refused)]).to.deep.equal([400, "invalid_query"]);
-    expect(service.puts).to.have.lengthOf(before);
-    expect((await put("")).status).to.equal(204);
-  });
-
   it("is live as long as it answers, and ready only when the node says so", async () => {
     expect((await get("/livez")).status).to.equal(200);
     expect((await get("/readyz")).status).to.equal(200);
