@@ -11,8 +11,10 @@ import type { RowDigest } from "../../core/ports/merkle-store.ts";
 import { type ConnectionOptions, openConnection } from "./sqlite-connection.ts";
 import { addTo } from "../../core/storage/row-counts.ts";
 import { compareBytes } from "../../core/version/record.ts";
+import { SideTable } from "./side-table.ts";
 import { SqliteDue } from "./sqlite-due.ts";
 import { SqliteIdentity } from "./sqlite-identity.ts";
+import { SqliteReplaced } from "./sqlite-replaced.ts";
 import { SqliteTree } from "./sqlite-tree.ts";
 import { damagedFile, isDamage, toDatabaseFailure } from "./sqlite-failure.ts";
 import { DROP_INDEXES, READ_DISPLACED, REBUILD_INDEXES } from "./sqlite-schema.ts";
@@ -31,6 +33,8 @@ import {
 export class SqliteDatabase implements Database {
   readonly tree: SqliteTree;
   readonly due: SqliteDue;
+  readonly replaced: SqliteReplaced;
+  readonly #sideTables: readonly SideTable[];
   readonly #file: string;
   readonly #connection: Sqlite.Database;
   readonly #begin: Sqlite.Statement;
@@ -111,12 +115,16 @@ export class SqliteDatabase implements Database {
       .pluck();
     this.#count = connection.prepare("SELECT count(*) FROM record INDEXED BY record_position").pluck();
     this.tree = new SqliteTree(connection, options.path);
-    this.due = new SqliteDue(connection, options.path, this.#isWriter);
+    const of = { file: options.path, isWriter: this.#isWriter };
+    const [due, replaced] = [new SideTable(connection, "due", of), new SideTable(connection, "replaced", of)];
+    this.#sideTables = [due, replaced];
+    this.due = new SqliteDue(connection, due);
+    this.replaced = new SqliteReplaced(connection, replaced);
   }
 
   begin(): void {
     this.#run(this.#begin);
-    if (this.due.isDamaged) this.#renewDue();
+    for (const table of this.#sideTables) if (table.isDamaged) this.#renew(table);
     if (!this.#areIndexesSuspect) return;
     this.#areIndexesSuspect = false;
     try {
@@ -129,14 +137,14 @@ export class SqliteDatabase implements Database {
     }
   }
 
-  #renewDue(): void {
+  #renew(table: SideTable): void {
     try {
-      this.due.renew();
+      table.renew();
     } catch (error) {
       this.rollback();
       if (!(error instanceof DatabaseFailure)) throw error;
       this.#run(this.#begin);
-      if (this.due.isDamaged) this.due.renew();
+      if (table.isDamaged) table.renew();
     }
   }
 

@@ -31,19 +31,28 @@ export const REBUILD_INDEXES = `
   ${INDEXES}
 `;
 
-/** It is clustered, because rows that go together lie together in it. */
-const CREATE_DUE = `
-  CREATE TABLE IF NOT EXISTS due (
-    minute INTEGER NOT NULL,
-    position BLOB NOT NULL,
-    PRIMARY KEY (minute, position)
-  ) STRICT, WITHOUT ROWID;
-`;
+/** A node can work without their content (side-table.ts). */
+const SIDE_TABLES = {
+  /** When a row can go (writer/due-rows.ts). It is clustered, because rows that go together lie together in it. */
+  due: `
+    CREATE TABLE IF NOT EXISTS due (
+      minute INTEGER NOT NULL,
+      position BLOB NOT NULL,
+      PRIMARY KEY (minute, position)
+    ) STRICT, WITHOUT ROWID;`,
+  /** See writer/replaced-log.ts. The constraint is an index without a name, so it leaves with its table. */
+  replaced: `
+    CREATE TABLE IF NOT EXISTS replaced (
+      id INTEGER PRIMARY KEY,
+      latest_ms REAL NOT NULL,
+      entries BLOB NOT NULL,
+      UNIQUE (latest_ms, id)
+    ) STRICT;`,
+};
+export type SideTableName = keyof typeof SIDE_TABLES;
+const CREATE_SIDE_TABLES = Object.values(SIDE_TABLES).join("");
 
-/**
- * The two tables in the middle are the Merkle tree of data.db (merkle/tree-writer.ts). In hints.db they are
- * empty. The last one says when a row can go (storage/writer/due-rows.ts).
- */
+/** The two tables in the middle are the Merkle tree of data.db (merkle/tree-writer.ts). In hints.db they are empty. */
 const CREATE = `
   CREATE TABLE record (
     id INTEGER PRIMARY KEY,
@@ -65,7 +74,7 @@ const CREATE = `
     seq INTEGER PRIMARY KEY,
     changes BLOB NOT NULL
   ) STRICT;
-  ${CREATE_DUE}
+  ${CREATE_SIDE_TABLES}
   PRAGMA user_version = ${SCHEMA_VERSION};
   PRAGMA application_id = ${APPLICATION_ID};
 `;
@@ -75,24 +84,27 @@ export function prepareSchema(connection: Sqlite.Database, file: string): void {
   if (isEmpty(connection)) connection.transaction(() => connection.exec(CREATE)).exclusive();
   else {
     checkSchema(connection, file);
-    // All of it follows from the rows. So a node starts without it, and the scrub lists them again.
-    connection.exec(CREATE_DUE);
+    connection.exec(CREATE_SIDE_TABLES);
   }
 }
 
 /**
- * Begins a new list of due rows, after a page of the old one was damaged. Call this in a transaction. If
- * SQLite cannot walk the old table to free its pages, set it aside: the file keeps them.
+ * Begins a new table, after a page of the old one was damaged. Call this in a transaction. If SQLite cannot walk
+ * the old table to free its pages, set it aside: the file keeps them.
  */
-export function renewDue(connection: Sqlite.Database, old: "drop" | "set_aside"): void {
+export function renewTable(
+  connection: Sqlite.Database,
+  name: SideTableName,
+  old: "drop" | "set_aside",
+): void {
   const page: unknown = connection
-    .prepare("SELECT rootpage FROM sqlite_schema WHERE name = 'due'")
+    .prepare("SELECT rootpage FROM sqlite_schema WHERE name = ?")
     .pluck()
-    .get();
+    .get(name);
   connection.exec(
-    old === "drop" ? "DROP TABLE due" : `ALTER TABLE due RENAME TO due_damaged_${Number(page)}`,
+    old === "drop" ? `DROP TABLE ${name}` : `ALTER TABLE ${name} RENAME TO ${name}_damaged_${Number(page)}`,
   );
-  connection.exec(CREATE_DUE);
+  connection.exec(SIDE_TABLES[name]);
 }
 
 /** Throws DatabaseFailure, for the same reason. */

@@ -28,7 +28,7 @@ export interface Retry {
  *
  * If the client was shown the first attempt, it goes on from there: this is another write, which replaces the
  * first one, and gets another name. Under the old name, a storage writer would take it for a late retry of a
- * replaced write, and drop it (storage/writer/replaced-writes.ts).
+ * replaced write, and drop it (version/replaced-attempts.ts).
  *
  * A context that names another write, or no write, is ignored. Otherwise two values could have one dot, and
  * they would be taken for the same value.

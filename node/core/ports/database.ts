@@ -63,6 +63,24 @@ export interface Database {
   /** The Merkle tree over the rows (merkle/tree-writer.ts): in the same transactions, empty in hints.db. */
   readonly tree: TreeTables;
   readonly due: DueTable;
+  readonly replaced: ReplacedTable;
+}
+
+/** The log of replaced attempts (writer/replaced-log.ts): in the transactions of the rows, empty in hints.db. */
+export interface ReplacedTable {
+  /** The entries that are in no page yet. */
+  tail(): Uint8Array;
+  writeTail(entries: Uint8Array): void;
+  /** Also removes the oldest pages beyond `pagesMax`. */
+  addPage(page: ReplacedPage, pagesMax: number): void;
+  /** The entries of the pages with latestMs > `afterMs` that have the bytes of `name` somewhere. */
+  pagesWith(name: Uint8Array, afterMs: number): Uint8Array[];
+}
+
+export interface ReplacedPage {
+  readonly entries: Uint8Array;
+  /** The latest time in its entries. */
+  readonly latestMs: number;
 }
 
 /** When a sweep must look at which row (writer/due-rows.ts). It changes in the transactions of the rows. */

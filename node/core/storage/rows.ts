@@ -4,6 +4,7 @@ import type { MissedByOwners } from "../ports/replica-store.ts";
 import type { Digester } from "../ports/world.ts";
 import { positionOf } from "../ring/position.ts";
 import { decodeRecord, encodeRecord, RECORD_VERSION } from "../version/record-codec.ts";
+import { carrying } from "../version/replaced-attempts.ts";
 import { compareBytes, type KeyRecord, merge } from "../version/record.ts";
 
 /**
@@ -132,7 +133,8 @@ export function owedRecord(hint: StoredRow, own: StoredRow | undefined, hash: Di
   }
   if (!ownIsSound || compareBytes(own.digest, hint.digest) === 0) return recordOf(hint);
   try {
-    const record = encodeRecord(merge(decodeRecord(own.record), decodeRecord(hint.record)));
+    const kept = decodeRecord(hint.record);
+    const record = encodeRecord(carrying(merge(decodeRecord(own.record), kept), kept.replaced ?? []));
     return { state: "record", record, digest: hash.md5(record) };
   } catch (error) {
     if (error instanceof MalformedBytes) return { state: "corrupt", database: "hints" };

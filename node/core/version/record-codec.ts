@@ -1,6 +1,8 @@
 import { compareDots, covers } from "./vector-clock.ts";
 import type { KeyRecord, Sibling, UnknownField } from "./record.ts";
 import { ETERNAL, type Lifetime } from "./expiry.ts";
+import type { ReplacedAttempt } from "./replaced-attempts.ts";
+import { isOfRetry } from "./retried-write.ts";
 import { ByteReader, MalformedBytes } from "../bytes/byte-reader.ts";
 import { ByteWriter, varintBytes } from "../bytes/byte-writer.ts";
 import { readCoverage, readDot, writeCoverage, writeDot } from "./vector-clock-codec.ts";
@@ -45,6 +47,9 @@ const TAG = {
   replacedUntilMs: 8,
 } as const;
 
+/** The one known field of a record. Its bytes: (dot of the retry, time)… */
+const REPLACED_TAG = 1;
+
 export function encodeRecord(record: KeyRecord): Uint8Array {
   let size = 64 + record.bucket.length + record.key.length + 24 * record.coverage.vector.size;
   for (const sibling of record.siblings) size += 128 + sibling.value.length;
@@ -53,7 +58,8 @@ export function encodeRecord(record: KeyRecord): Uint8Array {
   writeCoverage(writer, record.coverage);
   writer.varint(record.siblings.length);
   for (const sibling of record.siblings) writeSibling(writer, sibling);
-  writer.varint(record.unknownFields.length);
+  writer.varint(Number(record.replaced !== undefined) + record.unknownFields.length);
+  if (record.replaced !== undefined) writer.varint(REPLACED_TAG).bytes(encodeReplaced(record.replaced));
   writeFields(writer, record.unknownFields);
   return writer.finish();
 }
@@ -80,9 +86,31 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
     if (!covers(coverage, sibling.dot)) throw new MalformedBytes("a sibling's dot is not covered");
     siblings.push(sibling);
   }
-  const unknownFields = readFields(reader);
+  const fields = readFields(reader);
   reader.end();
-  return { bucket, key, coverage, siblings, unknownFields };
+  if (fields[0]?.tag !== REPLACED_TAG) return { bucket, key, coverage, siblings, unknownFields: fields };
+  const replaced = decodeReplaced(fields[0].bytes);
+  return { bucket, key, coverage, siblings, replaced, unknownFields: fields.slice(1) };
+}
+
+function encodeReplaced(attempts: readonly ReplacedAttempt[]): Uint8Array {
+  const writer = new ByteWriter(20 * attempts.length);
+  for (const { retry, replacedMs } of attempts) {
+    writeDot(writer, { actor: retry, n: 1 });
+    writer.varint(replacedMs);
+  }
+  return writer.finish();
+}
+
+function decodeReplaced(bytes: Uint8Array): ReplacedAttempt[] {
+  const reader = new ByteReader(bytes);
+  const attempts: ReplacedAttempt[] = [];
+  do {
+    const dot = readDot(reader);
+    if (!isOfRetry(dot) || dot.n !== 1) throw new MalformedBytes("a replaced attempt names no retry");
+    attempts.push({ retry: dot.actor, replacedMs: reader.varint() });
+  } while (reader.remaining > 0);
+  return attempts;
 }
 
 function writeSibling(writer: ByteWriter, sibling: Sibling): void {

@@ -12,6 +12,7 @@ import {
 } from "./vector-clock.ts";
 import { boundOfSibling, ETERNAL, type Expiry, laterLifetime, type Lifetime, lifetimeOf } from "./expiry.ts";
 import { besideWrite } from "./latest.ts";
+import type { ReplacedAttempt } from "./replaced-attempts.ts";
 import { withoutReplacedRetries } from "./retried-write.ts";
 
 /**
@@ -29,6 +30,8 @@ export interface KeyRecord {
   readonly coverage: Coverage;
   /** Ascending by dot, each dot once and covered. */
   readonly siblings: readonly Sibling[];
+  /** Only a hint has them, for its owners. `merge` and `put` leave them out. Never empty. */
+  readonly replaced?: readonly ReplacedAttempt[];
   /** Fields of a later version. This version does not know them, but keeps them and passes them on. */
   readonly unknownFields: readonly UnknownField[];
 }

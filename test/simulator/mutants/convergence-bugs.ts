@@ -41,8 +41,8 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/storage/writer/apply-write.ts",
-        search: "const merged = replaced.merge(incoming.position, before.record, arrived);",
-        replace: "const merged = arrived.siblings.length > 0 ? arrived : before.record;",
+        search: "const merged = merge(before.record, arrived);",
+        replace: "const merged = arrived.siblings.length > 0 ? arrived : merge(before.record, arrived);",
       },
     ],
   },
@@ -124,12 +124,12 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
         search:
           "    table.replace(row, applied.row, rewrite);\n" +
           '    const before = checked.state === "sound" ? checked.record : undefined;\n' +
-          "    table.recordChanged(applied.row.position, before, applied.after);\n",
+          "    table.recordChanged(position, before, applied.after);\n",
         replace:
           "    const isDead = applied.after.siblings.every(({ tombstone }) => tombstone);\n" +
           "    table.replace(row, isDead ? undefined : applied.row, rewrite);\n" +
           '    const before = checked.state === "sound" ? checked.record : undefined;\n' +
-          "    table.recordChanged(applied.row.position, before, isDead ? undefined : applied.after);\n",
+          "    table.recordChanged(position, before, isDead ? undefined : applied.after);\n",
       },
     ],
   },
@@ -205,8 +205,8 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/storage/writer/apply-write.ts",
-        search: "    after: merged,\n",
-        replace: "    after: before.record,\n",
+        search: "mine, keptFor }, after, toLog };",
+        replace: "mine, keptFor }, after: before.record, toLog };",
       },
     ],
   },

@@ -184,9 +184,20 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a node does not know a retry whose first attempt it has seen replaced",
     edits: [
       {
-        file: "node/core/storage/writer/replaced-writes.ts",
-        search: "if (siblings.length < 2 ||",
-        replace: "if (siblings.length > 0 ||",
+        file: "node/core/version/replaced-attempts.ts",
+        search: "if (siblings.length < 2)",
+        replace: "if (siblings.length > 0)",
+      },
+    ],
+  },
+  {
+    name: "replaced_attempts_not_logged",
+    breaks: "an owner knows of a replaced attempt only during the batch that replaces it",
+    edits: [
+      {
+        file: "node/core/storage/writer/batch.ts",
+        search: "    this.#replaced.flush();\n",
+        replace: "",
       },
     ],
   },
@@ -195,7 +206,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a node drops a delete that has itself replaced its first attempt",
     edits: [
       {
-        file: "node/core/storage/writer/replaced-writes.ts",
+        file: "node/core/version/replaced-attempts.ts",
         search: "return !tombstone && ",
         replace: "return (tombstone || !tombstone) && ",
       },

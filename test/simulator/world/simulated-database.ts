@@ -16,6 +16,7 @@ import {
 } from "./simulated-disk.ts";
 import { countKeptIn } from "./kept-counts.ts";
 import { SimulatedDue } from "./simulated-due.ts";
+import { SimulatedReplaced } from "./simulated-replaced.ts";
 import { OverlaidTree, treeOnDisk, type TreePart } from "./simulated-tree.ts";
 import type { VirtualThread } from "./virtual-thread.ts";
 
@@ -35,6 +36,7 @@ export interface DatabaseHooks {
 export class SimulatedDatabase implements Database {
   readonly tree: OverlaidTree;
   readonly due: SimulatedDue;
+  readonly replaced: SimulatedReplaced;
   readonly #file: DatabaseFile;
   readonly #disk: SimulatedDisk;
   readonly #thread: VirtualThread;
@@ -61,6 +63,7 @@ export class SimulatedDatabase implements Database {
       open: () => this.#open?.tree,
     });
     this.due = new SimulatedDue(this.tree);
+    this.replaced = new SimulatedReplaced(this.tree);
   }
 
   begin(): void {
@@ -220,12 +223,14 @@ interface OpenTransaction extends Transaction {
 export class SimulatedReaderDatabase implements Database {
   readonly tree: OverlaidTree;
   readonly due: SimulatedDue;
+  readonly replaced: SimulatedReplaced;
   readonly #file: DatabaseFile;
   readonly #thread: VirtualThread;
 
   constructor(file: DatabaseFile, thread: VirtualThread) {
     this.tree = treeOnDisk(file);
     this.due = new SimulatedDue(this.tree);
+    this.replaced = new SimulatedReplaced(this.tree);
     this.#file = file;
     this.#thread = thread;
   }

@@ -2,6 +2,7 @@ import { invariant } from "../../../node/core/invariant.ts";
 import {
   DatabaseFailure,
   type DueEntry,
+  type ReplacedPage,
   type StoreIdentity,
   type TreeBlock,
   type TreeBlockHead,
@@ -16,7 +17,9 @@ export type TreePart =
   /** Not part of the tree, but stored in the same way: what the file says about itself. */
   | { readonly kind: "identity"; readonly identity: StoreIdentity }
   /** The same for the list of due rows. */
-  | { readonly kind: "due"; readonly entry: DueEntry };
+  | { readonly kind: "due"; readonly entry: DueEntry }
+  /** The same for the log of replaced attempts. */
+  | { readonly kind: "replaced"; readonly tail: Uint8Array; readonly pages: readonly ReplacedPage[] };
 
 export type TreeByName = ReadonlyMap<string, TreePart>;
 /** Undefined if the part is removed. */

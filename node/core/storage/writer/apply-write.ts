@@ -4,9 +4,17 @@ import type { Digester } from "../../ports/world.ts";
 import type { StoredRow } from "../../ports/database.ts";
 import { ByteReader, MalformedBytes } from "../../bytes/byte-reader.ts";
 import { type CheckedRow, sameKey, union } from "../rows.ts";
-import { compareBytes, emptyRecord, type KeyRecord, put, siblingOfWrite } from "../../version/record.ts";
+import {
+  compareBytes,
+  emptyRecord,
+  type KeyRecord,
+  merge,
+  put,
+  siblingOfWrite,
+} from "../../version/record.ts";
 import { forgetAt } from "../../version/expiry.ts";
 import { decodeRecord, encodeRecord } from "../../version/record-codec.ts";
+import type { ReplacedAttempt } from "../../version/replaced-attempts.ts";
 import { isOfRetry } from "../../version/retried-write.ts";
 import {
   type ActorId,
@@ -19,8 +27,7 @@ import {
 } from "../../version/vector-clock.ts";
 import { positionOf } from "../../ring/position.ts";
 import { readCoverage } from "../../version/vector-clock-codec.ts";
-import type { DueRows } from "./due-rows.ts";
-import type { ReplacedWrites } from "./replaced-writes.ts";
+import { type HiddenRetryTools, settleRetries } from "./hidden-retries.ts";
 
 /**
  * How a write changes a row: the read-merge-write of Dynamo §4.4, as pure functions of the old row and the
@@ -47,24 +54,19 @@ export type Refused = {
   readonly message: string;
 };
 
-/** `row` is undefined if nothing has to be written. `after` is its record, decoded. */
-export type Coordinated =
-  | {
-      readonly outcome: "accepted";
-      readonly row: StoredRow | undefined;
-      readonly after: KeyRecord;
-      readonly record: Uint8Array;
-      readonly dot: Dot;
-    }
-  | Refused;
+interface Accepted {
+  readonly outcome: "accepted";
+  /** Undefined if nothing has to be written. */
+  readonly row: StoredRow | undefined;
+  /** Its record, decoded. */
+  readonly after: KeyRecord;
+  /** What goes into the log of replaced attempts, even if the row stays as it is. */
+  readonly toLog?: readonly ReplacedAttempt[];
+}
 
-export type MergedRow =
-  | {
-      readonly outcome: "accepted";
-      readonly row: StoredRow | undefined;
-      readonly after: KeyRecord;
-    }
-  | Refused;
+export type Coordinated = (Accepted & { readonly record: Uint8Array; readonly dot: Dot }) | Refused;
+
+export type MergedRow = Accepted | Refused;
 
 /** The answer to a write that comes after its `mintBeforeMs`. */
 export const tooLate: Refused = {
@@ -76,15 +78,13 @@ export const tooLate: Refused = {
 const nobody = new Uint8Array(0);
 const utf8 = new TextEncoder();
 
-export interface CoordinationTools {
-  readonly mint: ActorMint;
-  readonly limits: WriteLimits;
+export interface MergeTools extends HiddenRetryTools {
   readonly hash: Digester;
-  readonly due: Pick<DueRows, "overMs">;
 }
 
-export interface MergeTools extends Pick<CoordinationTools, "hash" | "due"> {
-  readonly replaced: Pick<ReplacedWrites, "merge">;
+export interface CoordinationTools extends MergeTools {
+  readonly mint: ActorMint;
+  readonly limits: WriteLimits;
 }
 
 /**
@@ -113,7 +113,8 @@ export function applyCoordinated(
   const dot = write.dot ?? tools.mint.nextDot({ mine, coverage: record.coverage, seen });
   const { seenUntilMs, isLatest } = write;
   const { overMs } = tools.due;
-  const after = put(record, { seen, seenUntilMs, dot, value: valueOf(write), overMs, isLatest });
+  const written = put(record, { seen, seenUntilMs, dot, value: valueOf(write), overMs, isLatest });
+  const { after, toLog } = settleRetries(written, { row: write, before: record, dot }, tools);
   const siblings = after.siblings.length;
   if (siblings > tools.limits.siblingsMax) return tooManySiblings(siblings, tools.limits);
   const bytes = encodeRecord(after);
@@ -124,6 +125,7 @@ export function applyCoordinated(
     outcome: "accepted",
     row: { ...row, mine: utf8.encode(write.dot === undefined ? dot.actor : mine) },
     after,
+    toLog,
     record: bytes,
     dot,
   };
@@ -163,33 +165,33 @@ function supersedesNothingElse({ siblings }: KeyRecord, seen: Coverage, earlier:
 export function applyIncoming(
   before: CheckedRow,
   incoming: Pick<IncomingRecord, "position" | "record" | "rewrite"> & Pick<StoredRow, "keptFor">,
-  { hash, due: { overMs }, replaced }: MergeTools,
+  tools: MergeTools,
 ): MergedRow {
+  const { hash, due } = tools;
   const arrived = decodeIncoming(incoming.record);
   if (arrived === undefined) return refused("invalid_record", "the record cannot be decoded");
   if (compareBytes(positionOf(arrived, hash), incoming.position) !== 0) return misplaced();
-  if (before.state === "absent" && forgetAt(arrived) <= overMs) return unmerged(undefined, arrived);
-  const digest = hash.md5(incoming.record);
+  if (before.state === "absent" && forgetAt(arrived) <= due.overMs) return unmerged(undefined, arrived);
+  const { position } = incoming;
   if (before.state !== "sound") {
+    const { after, toLog } = settleRetries(arrived, { row: incoming, arrived }, tools);
+    const record = after === arrived ? incoming.record : encodeRecord(after);
     const keptFor = union(ownersBefore(before), incoming.keptFor);
-    const row = { position: incoming.position, record: incoming.record, digest, mine: nobody, keptFor };
-    return { outcome: "accepted", row, after: arrived };
+    const row = { position, record, digest: hash.md5(record), mine: nobody, keptFor };
+    return { outcome: "accepted", row, after, toLog };
   }
   if (!sameKey(before.record, arrived)) return collision();
   const unchanged = incoming.rewrite === true ? before.row : undefined;
   const kept = withKeptFor(before.row, incoming.keptFor) ?? unchanged;
-  if (compareBytes(digest, before.row.digest) === 0) return unmerged(kept, before.record);
-  const merged = replaced.merge(incoming.position, before.record, arrived);
-  const record = encodeRecord(merged);
-  const mergedDigest = hash.md5(record);
-  if (compareBytes(mergedDigest, before.row.digest) === 0) return unmerged(kept, before.record);
+  if (compareBytes(incoming.record, before.row.record) === 0) return unmerged(kept, before.record);
+  const merged = merge(before.record, arrived);
+  const { after, toLog } = settleRetries(merged, { row: incoming, before: before.record, arrived }, tools);
+  const record = encodeRecord(after);
+  const digest = hash.md5(record);
+  if (compareBytes(digest, before.row.digest) === 0) return { ...unmerged(kept, before.record), toLog };
   const mine = isBehind(before, arrived) ? nobody : before.row.mine;
   const keptFor = kept?.keptFor ?? before.row.keptFor;
-  return {
-    outcome: "accepted",
-    row: { position: incoming.position, record, digest: mergedDigest, mine, keptFor },
-    after: merged,
-  };
+  return { outcome: "accepted", row: { position, record, digest, mine, keptFor }, after, toLog };
 }
 
 /** The row at this position belongs to another key. */
@@ -197,7 +199,7 @@ export function isCollision(applied: Coordinated | MergedRow): boolean {
   return applied.outcome === "refused" && applied.code === "key_collision";
 }
 
-function unmerged(row: StoredRow | undefined, after: KeyRecord): MergedRow {
+function unmerged(row: StoredRow | undefined, after: KeyRecord): Accepted {
   return { outcome: "accepted", row, after };
 }
 

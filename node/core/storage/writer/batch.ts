@@ -4,13 +4,14 @@ import type { Database, DueEntry, HintCounts, StoredRow } from "../../ports/data
 import { LEAF_COUNT } from "../../ports/merkle-store.ts";
 import type { Stored } from "../../ports/replica-store.ts";
 import type { Digester } from "../../ports/world.ts";
-import { isTombstone, type KeyRecord } from "../../version/record.ts";
+import { isTombstone, type KeyRecord, type Sibling } from "../../version/record.ts";
+import type { ReplacedAttempt } from "../../version/replaced-attempts.ts";
 import type { RowsDisplaced, SettledRun } from "../messages/write-replies.ts";
 import type { WriteCommand } from "../messages/writes.ts";
 import { addTo, noRows, type RowCounts, type RowRecount } from "../row-counts.ts";
 import { isMarker, isUnreadableHint } from "../rows.ts";
 import type { DueRows } from "./due-rows.ts";
-import type { ReplacedWrites } from "./replaced-writes.ts";
+import { ReplacedLog } from "./replaced-log.ts";
 import { isAstray, refileRow, refileRows, withDisplaced } from "./refile-rows.ts";
 import type { RowWatch } from "./row-watch.ts";
 import type { TombstoneCounter } from "./tombstone-counter.ts";
@@ -76,7 +77,6 @@ export function runsOf({ writes, results }: Batch): SettledRun[] {
 /** What learns of each changed row. */
 interface BatchFollowers {
   readonly due: DueRows;
-  readonly replaced: ReplacedWrites;
   readonly tree?: TreeWriter;
   readonly tombstones?: TombstoneCounter;
   readonly watch?: RowWatch;
@@ -108,12 +108,12 @@ export class BatchTable {
   readonly #tombstones: TombstoneCounter | undefined;
   readonly #watch: RowWatch | undefined;
   readonly #due: DueRows;
-  readonly #replaced: ReplacedWrites;
+  readonly #replaced: ReplacedLog;
 
   constructor(database: Database, followers: BatchFollowers) {
     this.database = database;
     this.#due = followers.due;
-    this.#replaced = followers.replaced;
+    this.#replaced = new ReplacedLog(database.replaced);
     this.#tree = followers.tree;
     this.#tombstones = followers.tombstones;
     this.#watch = followers.watch;
@@ -177,8 +177,16 @@ export class BatchTable {
   recordChanged(position: Uint8Array, before: KeyRecord | undefined, after: KeyRecord | undefined): void {
     this.#tombstones?.add(position, tombstonesIn(after) - tombstonesIn(before));
     this.#due.changed(this.database, position, { before, after }, this.#tree !== undefined);
-    if (before !== undefined && after !== undefined)
-      this.#replaced.changed(position, { before, after }, this.#due.overMs);
+  }
+
+  logReplaced(position: Uint8Array, attempt: ReplacedAttempt): void {
+    this.change();
+    this.#replaced.add(position, attempt);
+  }
+
+  /** See replaced-log.ts `has`. Call this after `read`. */
+  wasReplaced(position: Uint8Array, retry: Sibling): boolean {
+    return this.#replaced.has(position, retry);
   }
 
   dueThrough(minute: number, limit: number): DueEntry[] {
@@ -228,6 +236,7 @@ export class BatchTable {
       this.rowsDisplaced = rebuilt.displaced.length;
       this.#mustCount = true;
     }
+    this.#replaced.flush();
     if (this.#tree?.flush() === true) this.#tombstones?.doubt();
     if (this.#mustCount) this.counted = this.#countAll();
   }

@@ -27,7 +27,6 @@ import {
   type CoordinationTools,
   isCollision,
   type MergedRow,
-  type MergeTools,
   type Refused,
   type StorageLimits,
   tooLate,
@@ -40,7 +39,6 @@ import { DueRows } from "./due-rows.ts";
 import { HintBudget } from "./hint-budget.ts";
 import { HintChanges } from "./hint-changes.ts";
 import { invariant } from "../../invariant.ts";
-import { ReplacedWrites } from "./replaced-writes.ts";
 import { StoreLife } from "./store-life.ts";
 import { RowWatch } from "./row-watch.ts";
 import { TombstoneCounter } from "./tombstone-counter.ts";
@@ -83,14 +81,13 @@ export const BATCH_BYTES_MAX = 4 * 1024 * 1024;
 export class GroupCommit {
   readonly #parts: GroupCommitParts;
   readonly #mint: ActorMint;
-  readonly #tools: CoordinationTools & MergeTools;
+  readonly #tools: CoordinationTools;
   readonly #tree: TreeWriter;
   readonly #hintBudget: HintBudget;
   readonly #life: StoreLife;
   readonly #tombstones: TombstoneCounter;
   readonly #watch: RowWatch;
   readonly #due = new DueRows();
-  readonly #replaced = new ReplacedWrites();
   readonly #commandParts: CommandParts;
   /** Most writes of the next batch; below Infinity after a batch that met damage. */
   #writesMax = Infinity;
@@ -104,7 +101,9 @@ export class GroupCommit {
     this.#parts = parts;
     this.#mint = new ActorMint(drawId(parts.random));
     this.#tree = new TreeWriter(parts.data, parts.changesPerFold);
-    this.#tools = { ...parts, mint: this.#mint, due: this.#due, replaced: this.#replaced };
+    const wasReplaced: CoordinationTools["wasReplaced"] = (at, retry) =>
+      this.#open!.data.wasReplaced(at, retry);
+    this.#tools = { ...parts, mint: this.#mint, due: this.#due, wasReplaced };
     this.#life = new StoreLife(parts.data, parts.random, parts.hints);
     this.#tombstones = new TombstoneCounter(parts.data, this.#life.tombstonesFound);
     this.#watch = new RowWatch(() => drawId(parts.random));
@@ -170,7 +169,6 @@ export class GroupCommit {
       batch.isDataKept = true;
       batch.hints.commit();
       this.#life.hints.committed();
-      this.#replaced.committed();
     } catch (error) {
       this.#fail(batch, error);
       return;
@@ -198,7 +196,7 @@ export class GroupCommit {
     }
     const { data, hints, clock } = this.#parts;
     const startMs = clock.monotonicMs();
-    const followers = { due: this.#due, replaced: this.#replaced, watch: this.#watch };
+    const followers = { due: this.#due, watch: this.#watch };
     const tables = {
       data: new BatchTable(data, { ...followers, tree: this.#tree, tombstones: this.#tombstones }),
       hints: new BatchTable(hints, followers),
@@ -232,7 +230,7 @@ export class GroupCommit {
           arrived = applyIncoming(checked, command.incoming, this.#tools);
         }
         const applied = this.#withinBudget(batch, { table, row, applied: arrived });
-        batch.results.push(keep(table, { row, checked }, applied, command.incoming.rewrite));
+        batch.results.push(keep(table, { position, row, checked }, applied, command.incoming.rewrite));
         rowBytes += bytesOf(applied);
         continue;
       }
@@ -242,7 +240,7 @@ export class GroupCommit {
         coordinated = this.#coordinate(checked, command.write);
       }
       const applied = this.#withinBudget(batch, { table, row, applied: coordinated });
-      batch.results.push(keep(table, { row, checked }, applied));
+      batch.results.push(keep(table, { position, row, checked }, applied));
       rowBytes += bytesOf(applied);
       merged.push({ call, result: handedOut(applied) });
     }
@@ -346,7 +344,6 @@ export class GroupCommit {
     this.#mint.renew(drawId(this.#parts.random));
     this.#life.failed();
     this.#tombstones.failed();
-    this.#replaced.failed();
     this.#life.hints.failed();
   }
 
@@ -373,7 +370,7 @@ interface RowBefore {
 /** Writes the new row, if the command made one. */
 function keep(
   table: BatchTable,
-  { row, checked }: RowBefore,
+  { position, row, checked }: RowBefore & Pick<StoredRow, "position">,
   applied: Coordinated | MergedRow,
   rewrite = false,
 ): Stored {
@@ -381,8 +378,9 @@ function keep(
   if (applied.row !== undefined) {
     table.replace(row, applied.row, rewrite);
     const before = checked.state === "sound" ? checked.record : undefined;
-    table.recordChanged(applied.row.position, before, applied.after);
+    table.recordChanged(position, before, applied.after);
   }
+  for (const attempt of applied.toLog ?? []) table.logReplaced(position, attempt);
   return stored;
 }
 

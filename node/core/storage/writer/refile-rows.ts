@@ -4,7 +4,6 @@ import type { Digester } from "../../ports/world.ts";
 import { compareBytes } from "../../version/record.ts";
 import { positionOf } from "../../ring/position.ts";
 import { applyIncoming } from "./apply-write.ts";
-import { ReplacedWrites } from "./replaced-writes.ts";
 import { checkRow, hasSoundDigest, isMarker, isMisplaced, keyOfRecord, union } from "../rows.ts";
 
 /**
@@ -64,7 +63,7 @@ export function withDisplaced(
     return before === undefined ? displaced : { ...before, keptFor: union(before.keptFor, keptFor) };
   }
   // Nothing is over here: the next sweep decides what can go.
-  const tools = { hash, due: { overMs: 0 }, replaced: new ReplacedWrites() };
+  const tools = { hash, due: { overMs: 0 }, wasReplaced: () => false };
   const merged = applyIncoming(checkRow(before, hash), { position, record, keptFor }, tools);
   return merged.outcome === "accepted" ? merged.row : undefined;
 }

@@ -300,7 +300,13 @@ export function forwardedPut(text: string, options: Partial<RequestOptions> = {}
 function mergedCopy(write: CoordinatedWrite, databaseActor: string): Merged & { ok: true } {
   const limits = { siblingsMax: 100, recordBytesMax: 1_000_000 };
   const mint = new ActorMint(databaseActor);
-  const applied = applyCoordinated({ state: "absent" }, write, { mint, limits, hash, due: { overMs: 0 } });
+  const applied = applyCoordinated({ state: "absent" }, write, {
+    mint,
+    limits,
+    hash,
+    due: { overMs: 0 },
+    wasReplaced: () => false,
+  });
   if (applied.outcome === "refused") throw new Error(applied.message);
   return { ok: true, record: applied.record, dot: applied.dot };
 }

@@ -24,7 +24,7 @@ let actors = 0;
 function rowOf(name: string, value: string, more: Partial<CoordinatedWrite> = {}): StoredRow {
   const limits = { siblingsMax: 9, recordBytesMax: 9_999_999 };
   const actor = (++actors).toString(16).padStart(16, "0");
-  const tools = { mint: new ActorMint(actor), limits, hash, due: { overMs: 0 } };
+  const tools = { mint: new ActorMint(actor), limits, hash, due: { overMs: 0 }, wasReplaced: () => false };
   const write = writeOf(name, value, { requestId: value, ...more });
   const result = applyCoordinated({ state: "absent" }, write, tools);
   if (result.outcome === "refused") throw new Error(result.message);

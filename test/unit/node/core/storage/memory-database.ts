@@ -7,6 +7,7 @@ import type {
 import type { RowDigest } from "../../../../../node/core/ports/merkle-store.ts";
 import { countKeptIn } from "../../../../simulator/world/kept-counts.ts";
 import { SimulatedDue } from "../../../../simulator/world/simulated-due.ts";
+import { SimulatedReplaced } from "../../../../simulator/world/simulated-replaced.ts";
 import { OverlaidTree, type TreeByName, type TreePart } from "../../../../simulator/world/simulated-tree.ts";
 
 /** A database in memory. Committed rows survive a crash. A test can make calls fail. */
@@ -20,6 +21,7 @@ export class MemoryDatabase implements Database {
     open: () => this.#openTree,
   });
   readonly due = new SimulatedDue(this.tree);
+  readonly replaced = new SimulatedReplaced(this.tree);
   /** The next call of that name throws. */
   failNext: { at: "begin" | "read" | "write" | "commit"; failure: DatabaseFailure } | undefined;
   commits = 0;

@@ -34,9 +34,10 @@ function expectCanonicalOrRefused(bytes: Uint8Array): boolean {
 const FLIPS = [1, 2, 4, 8, 16, 32, 64, 128, 0x7f, 0xff, 0x03];
 
 describe("golden records", () => {
-  it("cover live values, siblings, tombstones, loose dots, unknown fields, expiry, text and bare coverage", () => {
+  it("cover live values, siblings, tombstones, loose dots, unknown fields, expiry, hints, text and bare coverage", () => {
     expect(goldens.map(({ name }) => name)).to.deep.equal([
       "record-expires",
+      "record-hint",
       "record-live",
       "record-loose-dots",
       "record-no-siblings",
@@ -144,13 +145,13 @@ describe("the record codec", () => {
 
   it("reads what a merge of records with as many unknown fields as a tag can name becomes", () => {
     const fields = (parity: number) =>
-      Array.from({ length: 255 }, (_, i) => i + 1)
+      Array.from({ length: 254 }, (_, i) => i + 2)
         .filter((tag) => tag % 2 === parity)
         .map((tag) => ({ tag, bytes: new Uint8Array([tag]) }));
     const odd = { ...emptyRecord(names), unknownFields: fields(1) };
     const even = { ...emptyRecord(names), unknownFields: fields(0) };
     const merged = merge(odd, even);
-    expect(merged.unknownFields).to.have.lengthOf(255);
+    expect(merged.unknownFields).to.have.lengthOf(254);
     expect(merge(even, odd)).to.deep.equal(merged);
     expect(decodeRecord(encodeRecord(merged))).to.deep.equal(merged);
   });

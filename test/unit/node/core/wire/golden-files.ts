@@ -34,6 +34,7 @@ export interface RecordMeaning extends CoverageMeaning {
   readonly bucket: string;
   readonly key: string;
   readonly siblings: readonly SiblingMeaning[];
+  readonly replaced?: readonly { readonly retry: string; readonly replacedMs: number }[];
   readonly unknownFields: Readonly<Record<string, string>>;
 }
 
@@ -68,6 +69,9 @@ export function recordOf(meaning: RecordMeaning): KeyRecord {
     key: bytesOf(meaning.key),
     coverage: coverageOf(meaning),
     siblings: meaning.siblings.map(siblingOf),
+    ...(meaning.replaced && {
+      replaced: meaning.replaced.map(({ retry, replacedMs }) => ({ retry: parseActorId(retry), replacedMs })),
+    }),
     unknownFields: fieldsOf(meaning.unknownFields),
   };
 }

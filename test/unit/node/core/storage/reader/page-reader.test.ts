@@ -19,7 +19,7 @@ function rowOf(
   { bucket = "carts", actor = "00000000000000aa" } = {},
 ): StoredRow {
   const limits = { siblingsMax: 9, recordBytesMax: 9_999_999 };
-  const tools = { mint: new ActorMint(actor), limits, hash, due: { overMs: 0 } };
+  const tools = { mint: new ActorMint(actor), limits, hash, due: { overMs: 0 }, wasReplaced: () => false };
   const named = { bucket: utf8.encode(bucket), key: utf8.encode(name) };
   const write = { ...writeOf(name, value), ...named, position: positionOf(named, hash) };
   const result = applyCoordinated({ state: "absent" }, write, tools);

@@ -17,7 +17,7 @@ const random = countingRandom(500);
 function rowOf(name: string, text: string, keptFor: (typeof OWNER_A)[] = []): StoredRow {
   const actor = Buffer.from(random.bytes(8)).toString("hex");
   const limits = { siblingsMax: 9, recordBytesMax: 9_999_999 };
-  const tools = { mint: new ActorMint(actor), limits, hash, due: { overMs: 0 } };
+  const tools = { mint: new ActorMint(actor), limits, hash, due: { overMs: 0 }, wasReplaced: () => false };
   const result = applyCoordinated({ state: "absent" }, writeOf(name, text, { keptFor }), tools);
   if (result.outcome === "refused") throw new Error(result.message);
   return result.row!;

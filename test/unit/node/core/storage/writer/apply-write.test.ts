@@ -1,6 +1,5 @@
 import { applyCoordinated, applyIncoming } from "../../../../../../node/core/storage/writer/apply-write.ts";
 import { keyNamed, OWNER_A, OWNER_B, seenBytes, writeOf } from "../sample-writes.ts";
-import { ReplacedWrites } from "../../../../../../node/core/storage/writer/replaced-writes.ts";
 import { ActorMint } from "../../../../../../node/core/version/actor.ts";
 import type { CoordinatedWrite } from "../../../../../../node/core/ports/replica-store.ts";
 import { checkRow } from "../../../../../../node/core/storage/rows.ts";
@@ -20,9 +19,10 @@ const DB = "00000000000000aa";
 const limits = { siblingsMax: 3, recordBytesMax: 4_096 };
 /** No sweep has run yet. */
 const due = { overMs: 0 };
+const wasReplaced = (): boolean => false;
 
 function coordinator(actor = DB) {
-  const tools = { mint: new ActorMint(actor), limits, hash, due };
+  const tools = { mint: new ActorMint(actor), limits, hash, due, wasReplaced };
   return (row: StoredRow | undefined, write: CoordinatedWrite) =>
     applyCoordinated(checkRow(row, hash), write, tools);
 }
@@ -40,7 +40,7 @@ function incoming(row: StoredRow | undefined, record: Uint8Array, keptFor: Coord
   const result = applyIncoming(
     checkRow(row, hash),
     { position: keyNamed("cart").position, record, keptFor },
-    { hash, due, replaced: new ReplacedWrites() },
+    { hash, due, wasReplaced },
   );
   if (result.outcome === "refused") throw new Error(`${result.code}: ${result.message}`);
   return result.row;
@@ -236,26 +236,18 @@ describe("applyIncoming", () => {
     const absent = checkRow(undefined, hash);
     const cut = record.subarray(0, record.length - 1);
     expect(
-      applyIncoming(
-        absent,
-        { position: cart, record: cut, keptFor: [] },
-        { hash, due, replaced: new ReplacedWrites() },
-      ),
+      applyIncoming(absent, { position: cart, record: cut, keptFor: [] }, { hash, due, wasReplaced }),
     ).to.include({
       code: "invalid_record",
     });
     const elsewhere = { position: keyNamed("other").position, record, keptFor: [] };
-    expect(applyIncoming(absent, elsewhere, { hash, due, replaced: new ReplacedWrites() })).to.include({
+    expect(applyIncoming(absent, elsewhere, { hash, due, wasReplaced })).to.include({
       code: "invalid_record",
     });
     const other = accept(coordinator()(undefined, writeOf("other", "a"))).row!;
     const planted = checkRow({ ...other, position: cart }, hash);
     expect(
-      applyIncoming(
-        planted,
-        { position: cart, record, keptFor: [] },
-        { hash, due, replaced: new ReplacedWrites() },
-      ),
+      applyIncoming(planted, { position: cart, record, keptFor: [] }, { hash, due, wasReplaced }),
     ).to.include({
       code: "key_collision",
     });

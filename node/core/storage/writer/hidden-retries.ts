@@ -1,0 +1,59 @@
+import type { StoredRow } from "../../ports/database.ts";
+import type { KeyRecord, Sibling } from "../../version/record.ts";
+import {
+  carrying,
+  hasDot,
+  type ReplacedAttempt,
+  replacedOf,
+  withoutHiddenRetries,
+} from "../../version/replaced-attempts.ts";
+import type { Dot } from "../../version/vector-clock.ts";
+import type { DueRows } from "./due-rows.ts";
+
+export interface HiddenRetryTools {
+  readonly due: Pick<DueRows, "overMs">;
+  /** Asks the log of data.db (replaced-log.ts `has`). */
+  readonly wasReplaced: (position: Uint8Array, retry: Sibling) => boolean;
+}
+
+/** What a changed record was made of. */
+interface Change {
+  /** It is a hint if it is kept for others. */
+  readonly row: Pick<StoredRow, "position" | "keptFor">;
+  readonly before?: KeyRecord;
+  /** The record of another node. */
+  readonly arrived?: KeyRecord;
+  /** The dot of a client's write. A retry may replace its own first attempt, and must stay then. */
+  readonly dot?: Dot;
+}
+
+/**
+ * The last step of each change of a record: it drops retries of replaced attempts, and notes the attempts that
+ * this change replaces (version/replaced-attempts.ts). A hint carries them. An owner's record does not, so that
+ * the owners' copies stay equal: they go into its log.
+ */
+export function settleRetries(
+  changed: KeyRecord,
+  { row, before, arrived, dot }: Change,
+  { due, wasReplaced }: HiddenRetryTools,
+): { readonly after: KeyRecord; readonly toLog: readonly ReplacedAttempt[] } {
+  const attempts: ReplacedAttempt[] = [];
+  for (const copy of [before, arrived]) {
+    for (const attempt of copy === undefined ? [] : replacedOf(copy, changed, due.overMs))
+      if (attempt.retry !== dot?.actor) attempts.push(attempt);
+  }
+  if (row.keptFor.length > 0) {
+    const after = withoutHiddenRetries(changed, attempts, () => false);
+    return { after: carrying(after, attempts), toLog: [] };
+  }
+  // A search can take milliseconds. So a retry is looked for once, when it arrives.
+  const isLogged = (retry: Sibling): boolean =>
+    (before === undefined || !hasDot(before, retry)) && wasReplaced(row.position, retry);
+  return { after: withoutHiddenRetries(withoutCarried(changed), attempts, isLogged), toLog: attempts };
+}
+
+function withoutCarried(record: KeyRecord): KeyRecord {
+  if (record.replaced === undefined) return record;
+  const { replaced: _, ...rest } = record;
+  return rest;
+}

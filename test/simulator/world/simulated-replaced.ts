@@ -1,0 +1,40 @@
+import type { ReplacedPage, ReplacedTable } from "../../../node/core/ports/database.ts";
+import type { OverlaidTree } from "./simulated-tree.ts";
+
+/** The log of replaced attempts as one connection to a simulated database sees it. It is stored beside the tree. */
+export class SimulatedReplaced implements ReplacedTable {
+  readonly #tree: OverlaidTree;
+
+  constructor(tree: OverlaidTree) {
+    this.#tree = tree;
+  }
+
+  tail(): Uint8Array {
+    return this.#log().tail;
+  }
+
+  writeTail(entries: Uint8Array): void {
+    this.#tree.write(NAME, { kind: "replaced", pages: this.#log().pages, tail: entries.slice() });
+  }
+
+  addPage({ latestMs, entries }: ReplacedPage, pagesMax: number): void {
+    const { tail, pages } = this.#log();
+    const all = [...pages, { latestMs, entries: entries.slice() }];
+    this.#tree.write(NAME, { kind: "replaced", tail, pages: all.slice(-pagesMax) });
+  }
+
+  pagesWith(name: Uint8Array, afterMs: number): Uint8Array[] {
+    return this.#log()
+      .pages.filter(
+        ({ latestMs, entries }) => latestMs > afterMs && Buffer.from(entries).includes(Buffer.from(name)),
+      )
+      .map(({ entries }) => entries);
+  }
+
+  #log(): { readonly tail: Uint8Array; readonly pages: readonly ReplacedPage[] } {
+    const part = this.#tree.part(NAME);
+    return part?.kind === "replaced" ? part : { tail: new Uint8Array(0), pages: [] };
+  }
+}
+
+const NAME = "replaced";

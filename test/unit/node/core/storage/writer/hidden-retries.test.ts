@@ -1,0 +1,224 @@
+import { closeSync, mkdtempSync, openSync, rmSync, writeSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import Sqlite from "better-sqlite3";
+import { expect } from "chai";
+import { SqliteDatabase } from "../../../../../../node/adapters/storage/sqlite-database.ts";
+import { type Database, DatabaseFailure } from "../../../../../../node/core/ports/database.ts";
+import type { NodeId } from "../../../../../../node/core/node-id.ts";
+import { ReplacedLog } from "../../../../../../node/core/storage/writer/replaced-log.ts";
+import {
+  emptyRecord,
+  type KeyRecord,
+  merge,
+  type NewValue,
+  put,
+} from "../../../../../../node/core/version/record.ts";
+import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/record-codec.ts";
+import { dotOfRetry } from "../../../../../../node/core/version/retried-write.ts";
+import {
+  type Coverage,
+  covers,
+  type Dot,
+  emptyCoverage,
+  parseActorId,
+} from "../../../../../../node/core/version/vector-clock.ts";
+import { MemoryDatabase } from "../memory-database.ts";
+import { keyNamed, OWNER_A, seenBytes, writeOf } from "../sample-writes.ts";
+import { StoreRig } from "../store-rig.ts";
+
+const { position, ...names } = keyNamed("eve");
+const nothing = emptyRecord(names);
+const dotOf = (digit: number, n = 1): Dot => ({ actor: parseActorId(`${`${digit}`.repeat(16)}#1`), n });
+
+function value(content: string, modifiedMs: number): NewValue {
+  const bytes = new TextEncoder().encode(content);
+  return {
+    tombstone: false,
+    value: bytes,
+    contentType: "text/plain",
+    modifiedMs,
+    requestId: `put-${content}`,
+  };
+}
+
+function written(content: string, modifiedMs: number, dot: Dot, seen: Coverage = emptyCoverage): KeyRecord {
+  return put(nothing, { seen, dot, value: value(content, modifiedMs) });
+}
+
+function shown({ siblings }: KeyRecord): string[] {
+  return siblings.map((sibling) => new TextDecoder().decode(sibling.value));
+}
+
+/** The first attempt, its retry, and what a reader of the first attempt wrote after that. */
+const attempt = written("old", 100, dotOf(1));
+const retry = written("old", 200, dotOfRetry(value("old", 200)));
+const later = written("new", 300, dotOf(2), attempt.coverage);
+
+/** A new process stores each record in a batch of its own. Returns what the database has then. */
+async function after(database: Database, records: KeyRecord[], keptFor: NodeId[] = []): Promise<KeyRecord> {
+  const rig = new StoreRig(
+    keptFor.length > 0 ? { data: new MemoryDatabase(), hints: database } : { data: database },
+  );
+  for (const record of records) {
+    const stored = await rig.until(rig.store.store({ position, record: encodeRecord(record), keptFor }));
+    expect(stored.ok).to.equal(true);
+  }
+  return decodeRecord(database.read(position)!.record);
+}
+
+describe("a retry that was hidden while its first attempt was replaced", () => {
+  let directory: string;
+  let data: SqliteDatabase;
+  const path = (): string => join(directory, "data.db");
+  const open = (): SqliteDatabase => new SqliteDatabase({ path: path(), role: "write", cacheBytes: 1 << 20 });
+
+  beforeEach(() => {
+    directory = mkdtempSync(join(tmpdir(), "dynamokv-retries-"));
+    data = open();
+  });
+
+  afterEach(() => {
+    data.close();
+    rmSync(directory, { recursive: true, force: true });
+  });
+
+  it("is dropped and covered, also after a restart", async () => {
+    await after(data, [attempt, later]);
+    data.close();
+    data = open();
+    const record = await after(data, [retry]);
+    expect(shown(record)).to.deep.equal(["new"]);
+    expect(covers(record.coverage, retry.siblings[0]!.dot)).to.equal(true);
+    // Another owner learns it from the coverage.
+    expect(shown(merge(merge(later, retry), record))).to.deep.equal(["new"]);
+  });
+
+  it("is dropped if a client's write has replaced the attempt on this node", async () => {
+    await after(data, [attempt]);
+    const rig = new StoreRig({ data });
+    await rig.until(
+      rig.store.coordinate(writeOf("eve", "new", { seen: seenBytes(attempt.coverage) })).durable,
+    );
+    expect(shown(await after(data, [retry]))).to.deep.equal(["new"]);
+  });
+
+  it("is dropped if it comes in the batch that replaces the attempt", async () => {
+    const rig = new StoreRig({ data });
+    const all = [attempt, later, retry].map(encodeRecord);
+    await rig.until(Promise.all(all.map((record) => rig.store.store({ position, record, keptFor: [] }))));
+    expect(shown(await after(data, []))).to.deep.equal(["new"]);
+  });
+
+  it("is dropped in whatever order the three records arrive", async () => {
+    const all = [attempt, later, retry];
+    for (const first of all)
+      for (const second of all.filter((each) => each !== first)) {
+        const order = [first, second, all.find((each) => each !== first && each !== second)!];
+        expect(shown(await after(new MemoryDatabase(), order))).to.deep.equal(["new"]);
+      }
+  });
+
+  it("is dropped by an owner that never had the attempt, because the hint tells of it", async () => {
+    const hint = await after(new MemoryDatabase(), [attempt, later], [OWNER_A]);
+    for (const order of [
+      [hint, retry],
+      [retry, hint],
+      [later, hint, retry],
+    ]) {
+      const record = await after(new MemoryDatabase(), order);
+      expect(shown(record)).to.deep.equal(["new"]);
+    }
+    // The owners' copies stay equal to the byte.
+    expect(encodeRecord(await after(data, [hint]))).to.deep.equal(encodeRecord(later));
+  });
+
+  it("is dropped by a stand-in, whose hint keeps the last 128 attempts", async () => {
+    const overwrites = [attempt, later];
+    for (let n = 2; n <= 129; n++)
+      overwrites.push(written(`new ${n}`, 300 + n, dotOf(2, n), overwrites.at(-1)!.coverage));
+    const hint = (records: KeyRecord[]) => after(new MemoryDatabase(), [...records, retry], [OWNER_A]);
+    expect(shown(await hint(overwrites.slice(0, -1)))).to.deep.equal(["new 128"]);
+    expect((await hint(overwrites)).replaced).to.have.lengthOf(128);
+  });
+
+  it("stays if it is later than what replaced the attempt", async () => {
+    const late = written("old", 400, dotOfRetry(value("old", 400)));
+    expect(shown(await after(data, [attempt, later, late]))).to.have.members(["old", "new"]);
+    expect(shown(await after(new MemoryDatabase(), [attempt, merge(later, late)]))).to.have.members([
+      "old",
+      "new",
+    ]);
+  });
+
+  it("stays if it has replaced the attempt itself, beside a later write", async () => {
+    await after(data, [attempt, written("other", 300, dotOf(3))]);
+    const rig = new StoreRig({ data });
+    const again = { ...value("old", 200), seen: seenBytes(attempt.coverage), dot: retry.siblings[0]!.dot };
+    await rig.until(rig.store.coordinate(writeOf("eve", "old", again)).durable);
+    expect(shown(await after(data, []))).to.have.members(["old", "other"]);
+  });
+
+  it("stays if it is a delete that read the key again, and so replaced its first attempt", async () => {
+    const deletion: NewValue = { ...value("", 100), tombstone: true };
+    const begun = put(nothing, { seen: emptyCoverage, dot: dotOf(1), value: deletion });
+    const again = { ...deletion, modifiedMs: 200 };
+    const done = put(begun, { seen: begun.coverage, dot: dotOfRetry(again), value: again });
+    const record = await after(data, [begun, merge(done, written("new", 300, dotOf(2)))]);
+    expect(record.siblings.map(({ tombstone }) => tombstone)).to.have.members([true, false]);
+  });
+
+  it("stays if the commit that replaced the attempt has failed", async () => {
+    const failing = new MemoryDatabase();
+    await after(failing, [attempt, written("other", 300, dotOf(3))]);
+    const rig = new StoreRig({ data: failing });
+    failing.failNext = { at: "commit", failure: new DatabaseFailure("io_error", "disk I/O error") };
+    const stored = await rig.until(rig.store.store({ position, record: encodeRecord(later), keptFor: [] }));
+    expect(stored.ok).to.equal(false);
+    expect(shown(await after(failing, [retry]))).to.have.members(["old", "old", "other"]);
+  });
+
+  describe("the log", () => {
+    const named = { retry: retry.siblings[0]!.dot.actor, replacedMs: 300 };
+    const isKnown = (at = position): boolean => new ReplacedLog(data.replaced).has(at, retry.siblings[0]!);
+
+    function add(at: Uint8Array, count: number): void {
+      const log = new ReplacedLog(data.replaced);
+      data.begin();
+      for (let i = 0; i < count; i++) log.add(at, named);
+      log.flush();
+      data.commit();
+    }
+
+    it("takes no retry of another key for this one", () => {
+      add(position, 1);
+      expect([isKnown(), isKnown(keyNamed("bob").position)]).to.deep.equal([true, false]);
+    });
+
+    it("has the last million attempts, in 17 MB", function () {
+      this.timeout(30_000);
+      const other = keyNamed("bob").position;
+      add(position, 1);
+      add(other, 999_999);
+      expect(isKnown()).to.equal(true);
+      add(other, 250);
+      expect(isKnown()).to.equal(false);
+      expect(data.usedBytes()).to.be.below(17_000_000);
+    });
+
+    it("begins anew if its page is damaged, and no write fails", async () => {
+      await after(data, [attempt]);
+      data.close();
+      const raw = new Sqlite(path());
+      const page = Number(
+        raw.prepare("SELECT rootpage FROM sqlite_schema WHERE name = 'replaced'").pluck().get(),
+      );
+      raw.close();
+      const file = openSync(path(), "r+");
+      writeSync(file, new Uint8Array(4_096).fill(0xa5), 0, 4_096, (page - 1) * 4_096);
+      closeSync(file);
+      data = open();
+      expect(shown(await after(data, [later, retry]))).to.deep.equal(["new"]);
+    });
+  });
+});
