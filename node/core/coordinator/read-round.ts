@@ -229,10 +229,25 @@ class ReadRound {
     return unknown;
   }
 
-  /** Asks these nodes for the whole record. If a node does not show it in time, its vote is removed. */
+  /**
+   * Asks these nodes for the whole record. A node may have stopped since its digest. So if it is slow, it has no
+   * vote until its record comes, and the round asks others meanwhile.
+   */
   async fetchRecords(nodes: readonly NodeId[]): Promise<void> {
-    const fetched = nodes.map(async (node) => this.#heard(node, await this.#read(node, "record")));
-    await beforeDeadline(Promise.all(fetched), this.#plan, this.#parts);
+    const awaited = new Set(nodes);
+    const fetched = nodes.map(async (node) => {
+      const read = await this.#read(node, "record");
+      awaited.delete(node);
+      await this.#heard(node, read);
+      this.#check();
+    });
+    const { clock, settings } = this.#parts;
+    const deadlineMs = Math.min(this.#plan.deadlineMs, clock.monotonicMs() + settings.hedgeDelayMsMax);
+    await beforeDeadline(Promise.all(fetched), { deadlineMs }, this.#parts);
+    for (const node of awaited) {
+      this.#tally.lost(node);
+      this.#tally.asked(node);
+    }
     if (remainingMs(this.#plan, this.#parts) > 0) return;
     for (let late = this.votersWithUnknownRecord(); late.length > 0; late = this.votersWithUnknownRecord())
       for (const node of late) this.#tally.lost(node);

@@ -149,6 +149,29 @@ describe("read round", () => {
     expect(rig.nowMs).to.be.below(400);
   });
 
+  it("asks another owner if one shows a digest and then falls silent", async () => {
+    const rig = new CoordinatorRig({ at: 0, members: membersOf(3) });
+    const get = rig.get();
+    await rig.show((await rig.sent())[0]!, shownCopy({ text: "v" }, "digest"));
+    expect((await rig.sent()).map(wantOf)).to.deep.equal(["record"]);
+    await rig.advance(300);
+    const others = await rig.sent();
+    expect(others.map(({ to }) => to)).to.deep.equal([rig.node(2)]);
+    await rig.show(others[0]!, { status: "not_found" });
+    expect(await get).to.include({ kind: "read", ownersAnswered: 2 });
+  });
+
+  it("takes a record that comes late, if no other owner answers", async () => {
+    const rig = new CoordinatorRig({ at: 0, members: membersOf(3) });
+    const get = rig.get();
+    await rig.show((await rig.sent())[0]!, shownCopy({ text: "v" }, "digest"));
+    const [record] = await rig.sent();
+    await rig.advance(900);
+    await rig.show(record!, shownCopy({ text: "v" }, "record"));
+    const outcome = await get;
+    expect(outcome.kind === "read" && outcome.siblings.length).to.equal(1);
+  });
+
   it("answers at the deadline where this node's own disk shows a digest and then no record", async () => {
     const rig = new CoordinatorRig({ at: 4, members: membersOf(5) });
     for (const i of [1, 2, 3]) rig.unreachable.add(rig.node(i));
