@@ -6,6 +6,7 @@
  * Arguments: `quick` or `whole`, the time limit of a test in milliseconds, then the compiled test files.
  */
 import { readFileSync } from "node:fs";
+import { inspect } from "node:util";
 
 import Mocha from "mocha";
 
@@ -18,7 +19,7 @@ export interface TestResult {
   readonly error?: string;
 }
 
-const ERROR_CHARACTERS_MAX = 400;
+const ERROR_CHARACTERS_MAX = 600;
 
 const [extent, timeoutMs, ...files] = process.argv.slice(2);
 if (extent === "quick") (await import("./quick-properties.ts")).shortenProperties();
@@ -50,5 +51,8 @@ function inOneLine(error: unknown): string {
   const place = /\(?([^\s(]*\btest\/[^\s)]+)/.exec(
     stack?.split("\n").find((line) => line.includes("test/")) ?? "",
   );
-  return `${message.replace(/\s+/g, " ").slice(0, ERROR_CHARACTERS_MAX)}${place ? ` (${place[1]})` : ""}`;
+  // Chai shortens a list to "[ Array(1) ]", and its content is often the reason.
+  const isShortened = error instanceof Error && "actual" in error && /Array\(\d+\)|…/.test(message);
+  const text = isShortened ? `${message}: ${inspect(error.actual, { depth: 3 })}` : message;
+  return `${text.replace(/\s+/g, " ").slice(0, ERROR_CHARACTERS_MAX)}${place ? ` (${place[1]})` : ""}`;
 }
