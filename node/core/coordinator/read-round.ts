@@ -231,7 +231,8 @@ class ReadRound {
 
   /**
    * Asks these nodes for the whole record. A node may have stopped since its digest. So if it is slow, it has no
-   * vote until its record comes, and the round asks others meanwhile.
+   * vote until its record comes, and the round asks others meanwhile. A recovering node has no vote, and may have the
+   * only copy: the round waits for it.
    */
   async fetchRecords(nodes: readonly NodeId[]): Promise<void> {
     const awaited = new Set(nodes);
@@ -242,8 +243,10 @@ class ReadRound {
       this.#check();
     });
     const { clock, settings } = this.#parts;
-    const deadlineMs = Math.min(this.#plan.deadlineMs, clock.monotonicMs() + settings.hedgeDelayMsMax);
-    await beforeDeadline(Promise.all(fetched), { deadlineMs }, this.#parts);
+    const leftMs = remainingMs(this.#plan, this.#parts);
+    const areVoters = nodes.every((node) => this.#tally.votes.has(node));
+    const soonMs = clock.monotonicMs() + Math.min(settings.hedgeDelayMsMax, leftMs / 2);
+    await beforeDeadline(Promise.all(fetched), areVoters ? { deadlineMs: soonMs } : this.#plan, this.#parts);
     for (const node of awaited) {
       this.#tally.lost(node);
       this.#tally.asked(node);

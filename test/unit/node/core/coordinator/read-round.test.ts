@@ -161,6 +161,28 @@ describe("read round", () => {
     expect(await get).to.include({ kind: "read", ownersAnswered: 2 });
   });
 
+  it("does so within a short timeout too", async () => {
+    const rig = new CoordinatorRig({ at: 0, members: membersOf(3) });
+    const get = rig.get({ timeoutMs: 200 });
+    await rig.show((await rig.sent())[0]!, shownCopy({ text: "v" }, "digest"));
+    await rig.advance(150);
+    await rig.show((await rig.sent()).at(-1)!, { status: "not_found" });
+    expect(await get).to.include({ kind: "read", ownersAnswered: 2 });
+  });
+
+  it("waits for the record of a recovering owner, which may be the only one", async () => {
+    const rig = new CoordinatorRig({ at: 0, members: membersOf(3) });
+    rig.recovering.add(rig.node(1));
+    const get = rig.get();
+    await rig.show((await rig.sent())[0]!, shownCopy({ text: "v" }, "digest"));
+    await rig.show((await rig.sent())[0]!, { status: "not_found" });
+    const [record] = await rig.sent();
+    await rig.advance(900);
+    await rig.show(record!, shownCopy({ text: "v" }, "record"));
+    const outcome = await get;
+    expect(outcome.kind === "read" && outcome.siblings.length).to.equal(1);
+  });
+
   it("takes a record that comes late, if no other owner answers", async () => {
     const rig = new CoordinatorRig({ at: 0, members: membersOf(3) });
     const get = rig.get();
