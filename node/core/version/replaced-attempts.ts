@@ -18,7 +18,10 @@ import { type ActorId, sameDot } from "./vector-clock.ts";
 export interface ReplacedAttempt {
   /** The actor that every retry of the write has. */
   readonly retry: ActorId;
-  /** When the attempt was replaced, in cluster time. A later retry is a new write, and stays. */
+  /**
+   * The attempt was replaced by then, in cluster time: the latest stamp of the record in which this node saw it.
+   * A later retry is a new write, and stays.
+   */
   readonly replacedMs: number;
 }
 
@@ -71,6 +74,13 @@ export function carrying(record: KeyRecord, attempts: readonly ReplacedAttempt[]
     .sort((a, b) => a.replacedMs - b.replacedMs || (a.retry < b.retry ? -1 : 1))
     .slice(-HINT_ATTEMPTS_MAX);
   return { ...record, replaced };
+}
+
+/** The record as owners have it. */
+export function withoutCarried(record: KeyRecord): KeyRecord {
+  if (record.replaced === undefined) return record;
+  const { replaced: _, ...rest } = record;
+  return rest;
 }
 
 export function hasDot({ siblings }: KeyRecord, { dot }: Sibling): boolean {

@@ -12,6 +12,7 @@ import {
 } from "../messages/reads.ts";
 import { hasSoundDigest, isMarker, keyOfRecord, sameKey } from "../rows.ts";
 import { decodeRecord, encodeRecord } from "../../version/record-codec.ts";
+import { withoutCarried } from "../../version/replaced-attempts.ts";
 import { MalformedBytes } from "../../bytes/byte-reader.ts";
 import { decode, encode, type Shape } from "../../bytes/message-shape.ts";
 import { answerMerkle } from "./merkle-reader.ts";
@@ -113,7 +114,7 @@ export class ReplicaReader {
     // A damaged hint does not affect this node's own copy. A hint cannot replace a damaged own copy.
     if (own === "corrupt" || (own === "absent" && kept === "corrupt")) return { status: "corrupt" };
     if (own === "absent" && kept === "absent") return { status: "not_found" };
-    if (own === "absent") return found(kept as StoredRow, query);
+    if (own === "absent") return this.#foundKept(kept as StoredRow, query);
     if (kept === "absent" || kept === "corrupt") return found(own, query);
     return this.#foundBoth(own, kept, query);
   }
@@ -124,6 +125,15 @@ export class ReplicaReader {
     this.#bytesRead += row.record.length;
     if (!hasSoundDigest(row, this.#parts.hash)) return "corrupt";
     return unlessMalformed(() => (sameKey(keyOfRecord(row.record), query) ? row : "collision"));
+  }
+
+  /** Without what the hint carries: it would differ from the owners' copies, and each get would repair it. */
+  #foundKept(kept: StoredRow, query: ReplicaQuery): ReplicaRead {
+    const decoded = unlessMalformed(() => decodeRecord(kept.record));
+    if (decoded === "corrupt") return { status: "corrupt" };
+    if (decoded.replaced === undefined) return found(kept, query);
+    const record = encodeRecord(withoutCarried(decoded));
+    return found({ ...kept, record, digest: this.#parts.hash.md5(record) }, query);
   }
 
   #foundBoth(own: StoredRow, kept: StoredRow, query: ReplicaQuery): ReplicaRead {

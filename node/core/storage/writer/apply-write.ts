@@ -14,7 +14,7 @@ import {
 } from "../../version/record.ts";
 import { forgetAt } from "../../version/expiry.ts";
 import { decodeRecord, encodeRecord } from "../../version/record-codec.ts";
-import type { ReplacedAttempt } from "../../version/replaced-attempts.ts";
+import { type ReplacedAttempt, withoutCarried } from "../../version/replaced-attempts.ts";
 import { isOfRetry } from "../../version/retried-write.ts";
 import {
   type ActorId,
@@ -117,10 +117,12 @@ export function applyCoordinated(
   const { after, toLog } = settleRetries(written, { row: write, before: record, dot }, tools);
   const siblings = after.siblings.length;
   if (siblings > tools.limits.siblingsMax) return tooManySiblings(siblings, tools.limits);
-  const bytes = encodeRecord(after);
+  // What a hint carries goes to its owners once, with its delivery.
+  const bytes = encodeRecord(withoutCarried(after));
   if (bytes.length > tools.limits.recordBytesMax) return tooLarge(bytes.length, tools.limits);
   const keptFor = union(ownersBefore(before), write.keptFor);
-  const row = { position: write.position, record: bytes, digest: tools.hash.md5(bytes), keptFor };
+  const kept = after.replaced === undefined ? bytes : encodeRecord(after);
+  const row = { position: write.position, record: kept, digest: tools.hash.md5(kept), keptFor };
   return {
     outcome: "accepted",
     row: { ...row, mine: utf8.encode(write.dot === undefined ? dot.actor : mine) },

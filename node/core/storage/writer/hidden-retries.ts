@@ -5,6 +5,7 @@ import {
   hasDot,
   type ReplacedAttempt,
   replacedOf,
+  withoutCarried,
   withoutHiddenRetries,
 } from "../../version/replaced-attempts.ts";
 import type { Dot } from "../../version/vector-clock.ts";
@@ -46,14 +47,9 @@ export function settleRetries(
     const after = withoutHiddenRetries(changed, attempts, () => false);
     return { after: carrying(after, attempts), toLog: [] };
   }
-  // A search can take milliseconds. So a retry is looked for once, when it arrives.
+  // A search of a full log takes some 50 ms. So a retry is looked for once, when it comes to a row. A row that is
+  // new here has replaced nothing here.
   const isLogged = (retry: Sibling): boolean =>
-    (before === undefined || !hasDot(before, retry)) && wasReplaced(row.position, retry);
+    before !== undefined && !hasDot(before, retry) && wasReplaced(row.position, retry);
   return { after: withoutHiddenRetries(withoutCarried(changed), attempts, isLogged), toLog: attempts };
-}
-
-function withoutCarried(record: KeyRecord): KeyRecord {
-  if (record.replaced === undefined) return record;
-  const { replaced: _, ...rest } = record;
-  return rest;
 }

@@ -14,51 +14,53 @@ import type { ActorId } from "../../version/vector-clock.ts";
  */
 export class ReplacedLog {
   readonly #table: ReplacedTable;
-  readonly #added: { readonly position: Uint8Array; readonly attempt: ReplacedAttempt }[] = [];
-  #tail: Uint8Array | undefined;
+  /** Read at the first need. */
+  #tail: { readonly page: Uint8Array; length: number } | undefined;
+  #isChanged = false;
 
   constructor(table: ReplacedTable) {
     this.#table = table;
   }
 
-  add(position: Uint8Array, attempt: ReplacedAttempt): void {
-    // If the table is damaged, the batch must learn it while it can still begin again.
-    this.#tail ??= this.#table.tail();
-    this.#added.push({ position, attempt });
+  /** It reads and adds pages at once. If the table is damaged, the batch learns it while it can begin again. */
+  add(position: Uint8Array, { retry, replacedMs }: ReplacedAttempt): void {
+    const tail = this.#read();
+    const view = viewOf(tail.page);
+    writeName(view, tail.length, position, retry);
+    view.setFloat64(tail.length + NAME_BYTES, replacedMs);
+    tail.length += ENTRY_BYTES;
+    this.#isChanged = true;
+    if (tail.length < PAGE_BYTES) return;
+    this.#table.addPage({ entries: tail.page, latestMs: latestMsOf(tail.page, undefined) }, PAGES_MAX);
+    tail.length = 0;
   }
 
   /** True if the first attempt of this retry was replaced after the retry was written. */
   has(position: Uint8Array, { dot, modifiedMs }: Sibling): boolean {
     const name = new Uint8Array(NAME_BYTES);
     writeName(viewOf(name), 0, position, dot.actor);
-    const lists = [this.#withAdded(), ...this.#table.pagesWith(name, modifiedMs)];
+    const lists = [this.#entries(), ...this.#table.pagesWith(name, modifiedMs)];
     return lists.some((entries) => latestMsOf(entries, name) > modifiedMs);
   }
 
-  /** Call this once, before the commit. */
+  /** Call this before the commit. */
   flush(): void {
-    if (this.#added.length === 0) return;
-    let tail = this.#withAdded();
-    for (; tail.length >= PAGE_BYTES; tail = tail.subarray(PAGE_BYTES)) {
-      const entries = tail.subarray(0, PAGE_BYTES);
-      this.#table.addPage({ entries, latestMs: latestMsOf(entries, undefined) }, PAGES_MAX);
-    }
-    this.#table.writeTail(tail);
+    if (this.#isChanged) this.#table.writeTail(this.#entries());
   }
 
-  #withAdded(): Uint8Array {
-    const tail = (this.#tail ??= this.#table.tail());
+  #entries(): Uint8Array {
+    const { page, length } = this.#read();
+    return page.subarray(0, length);
+  }
+
+  #read(): { readonly page: Uint8Array; length: number } {
+    if (this.#tail !== undefined) return this.#tail;
+    const stored = this.#table.tail();
     // The disk may have changed the length.
-    let at = tail.length - (tail.length % ENTRY_BYTES);
-    const entries = new Uint8Array(at + this.#added.length * ENTRY_BYTES);
-    entries.set(tail.subarray(0, at));
-    const view = viewOf(entries);
-    for (const { position, attempt } of this.#added) {
-      writeName(view, at, position, attempt.retry);
-      view.setFloat64(at + NAME_BYTES, attempt.replacedMs);
-      at += ENTRY_BYTES;
-    }
-    return entries;
+    const length = Math.min(stored.length - (stored.length % ENTRY_BYTES), PAGE_BYTES - ENTRY_BYTES);
+    const page = new Uint8Array(PAGE_BYTES);
+    page.set(stored.subarray(0, length));
+    return (this.#tail = { page, length });
   }
 }
 

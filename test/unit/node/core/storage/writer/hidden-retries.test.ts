@@ -6,6 +6,8 @@ import { expect } from "chai";
 import { SqliteDatabase } from "../../../../../../node/adapters/storage/sqlite-database.ts";
 import { type Database, DatabaseFailure } from "../../../../../../node/core/ports/database.ts";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
+import { md5Digester } from "../../../../../../node/adapters/md5.ts";
+import { owedRecord } from "../../../../../../node/core/storage/rows.ts";
 import { ReplacedLog } from "../../../../../../node/core/storage/writer/replaced-log.ts";
 import {
   emptyRecord,
@@ -142,6 +144,24 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
     expect((await hint(overwrites)).replaced).to.have.lengthOf(128);
   });
 
+  it("is named only in the delivery of a hint: reads and replicas get the record as owners have it", async () => {
+    const [own, hints] = [new MemoryDatabase(), new MemoryDatabase()];
+    await after(hints, [attempt], [OWNER_A]);
+    const rig = new StoreRig({ data: own, hints });
+    const write = writeOf("eve", "new", { seen: seenBytes(attempt.coverage), keptFor: [OWNER_A] });
+    const { merged, durable } = rig.store.coordinate(write);
+    const [handedOut] = await rig.until(Promise.all([merged, durable]));
+    const read = await rig.until(rig.store.read({ ...names, position, want: "record" }));
+    if (!handedOut.ok || read.status !== "found") throw new Error("not stored");
+    expect(decodeRecord(handedOut.record).replaced).to.equal(undefined);
+    expect([...read.digest]).to.deep.equal([...md5Digester.md5(handedOut.record)]);
+    await after(own, [written("other", 300, dotOf(3))]);
+    for (const row of [undefined, own.read(position)]) {
+      const owed = owedRecord(hints.read(position)!, row, md5Digester);
+      expect(owed.state === "record" && decodeRecord(owed.record).replaced).to.have.lengthOf(1);
+    }
+  });
+
   it("stays if it is later than what replaced the attempt", async () => {
     const late = written("old", 400, dotOfRetry(value("old", 400)));
     expect(shown(await after(data, [attempt, later, late]))).to.have.members(["old", "new"]);
@@ -206,19 +226,21 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
       expect(data.usedBytes()).to.be.below(17_000_000);
     });
 
-    it("begins anew if its page is damaged, and no write fails", async () => {
-      await after(data, [attempt]);
-      data.close();
-      const raw = new Sqlite(path());
-      const page = Number(
-        raw.prepare("SELECT rootpage FROM sqlite_schema WHERE name = 'replaced'").pluck().get(),
-      );
-      raw.close();
-      const file = openSync(path(), "r+");
-      writeSync(file, new Uint8Array(4_096).fill(0xa5), 0, 4_096, (page - 1) * 4_096);
-      closeSync(file);
-      data = open();
-      expect(shown(await after(data, [later, retry]))).to.deep.equal(["new"]);
-    });
+    for (const part of ["replaced", "sqlite_autoindex_replaced_1"])
+      it(`begins again if a page of ${part} is damaged, and no write fails`, async () => {
+        await after(data, [attempt]);
+        add(keyNamed("bob").position, 249);
+        data.close();
+        const raw = new Sqlite(path());
+        const page = Number(
+          raw.prepare("SELECT rootpage FROM sqlite_schema WHERE name = ?").pluck().get(part),
+        );
+        raw.close();
+        const file = openSync(path(), "r+");
+        writeSync(file, new Uint8Array(4_096).fill(0xa5), 0, 4_096, (page - 1) * 4_096);
+        closeSync(file);
+        data = open();
+        expect(shown(await after(data, [later, retry]))).to.deep.equal(["new"]);
+      });
   });
 });
