@@ -6,7 +6,6 @@
  * Arguments: `quick` or `whole`, the time limit of a test in milliseconds, then the compiled test files.
  */
 import { readFileSync } from "node:fs";
-import { inspect } from "node:util";
 
 import Mocha from "mocha";
 
@@ -51,8 +50,8 @@ function inOneLine(error: unknown): string {
   const place = /\(?([^\s(]*\btest\/[^\s)]+)/.exec(
     stack?.split("\n").find((line) => line.includes("test/")) ?? "",
   );
-  // Chai shortens a list to "[ Array(1) ]", and its content is often the reason.
+  // Chai shortens a list to "[ Array(1) ]", and its content is often the reason. Mocha has made a text of it.
   const isShortened = error instanceof Error && "actual" in error && /Array\(\d+\)|…/.test(message);
-  const text = isShortened ? `${message}: ${inspect(error.actual, { depth: 3 })}` : message;
+  const text = isShortened ? `${message}: ${String(error.actual)}` : message;
   return `${text.replace(/\s+/g, " ").slice(0, ERROR_CHARACTERS_MAX)}${place ? ` (${place[1]})` : ""}`;
 }

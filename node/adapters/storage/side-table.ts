@@ -3,8 +3,8 @@ import { isDamage, toDatabaseFailure } from "./sqlite-failure.ts";
 import { renewTable, type SideTableName } from "./sqlite-schema.ts";
 
 /**
- * A table beside the rows, whose damage must not stop the writes. If it is damaged, a reader finds nothing in it.
- * The writer begins a new one in its next transaction.
+ * A table beside the rows, whose damage must not stop the writes. If it is damaged, a reader finds nothing in
+ * it. The writer begins a new one in its next transaction.
  */
 export class SideTable {
   readonly #connection: Sqlite.Database;

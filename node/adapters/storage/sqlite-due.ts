@@ -3,7 +3,7 @@ import type { DueEntry, DueTable } from "../../core/ports/database.ts";
 import type { SideTable } from "./side-table.ts";
 import { isPosition } from "./sqlite-row.ts";
 
-/** The list of due rows behind the core's port. If it was damaged and is begun anew, the scrub fills it. */
+/** The list of due rows behind the core's port. If it was damaged and begins again, the scrub fills it. */
 export class SqliteDue implements DueTable {
   readonly #table: SideTable;
   readonly #add: Sqlite.Statement;

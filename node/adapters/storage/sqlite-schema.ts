@@ -33,7 +33,10 @@ export const REBUILD_INDEXES = `
 
 /** A node can work without their content (side-table.ts). */
 const SIDE_TABLES = {
-  /** When a row can go (writer/due-rows.ts). It is clustered, because rows that go together lie together in it. */
+  /**
+   * When a row can go (writer/due-rows.ts). It is clustered, because rows that go together lie together in
+   * it.
+   */
   due: `
     CREATE TABLE IF NOT EXISTS due (
       minute INTEGER NOT NULL,
@@ -52,7 +55,10 @@ const SIDE_TABLES = {
 export type SideTableName = keyof typeof SIDE_TABLES;
 const CREATE_SIDE_TABLES = Object.values(SIDE_TABLES).join("");
 
-/** The two tables in the middle are the Merkle tree of data.db (merkle/tree-writer.ts). In hints.db they are empty. */
+/**
+ * The two tables in the middle are the Merkle tree of data.db (merkle/tree-writer.ts). In hints.db they are
+ * empty.
+ */
 const CREATE = `
   CREATE TABLE record (
     id INTEGER PRIMARY KEY,
@@ -89,8 +95,8 @@ export function prepareSchema(connection: Sqlite.Database, file: string): void {
 }
 
 /**
- * Begins a new table, after a page of the old one was damaged. Call this in a transaction. If SQLite cannot walk
- * the old table to free its pages, set it aside: the file keeps them.
+ * Begins a new table, after a page of the old one was damaged. Call this in a transaction. If SQLite cannot
+ * walk the old table to free its pages, set it aside: the file keeps them.
  */
 export function renewTable(
   connection: Sqlite.Database,

@@ -230,9 +230,9 @@ class ReadRound {
   }
 
   /**
-   * Asks these nodes for the whole record. A node may have stopped since its digest. So if it is slow, it has no
-   * vote until its record comes, and the round asks others meanwhile. A recovering node has no vote, and may have the
-   * only copy: the round waits for it.
+   * Asks these nodes for the whole record. A node may have stopped since its digest. So if it is slow, it has
+   * no vote until its record comes, and the round asks others meanwhile. A recovering node has no vote, and
+   * may have the only copy: the round waits for it.
    */
   async fetchRecords(nodes: readonly NodeId[]): Promise<void> {
     const awaited = new Set(nodes);

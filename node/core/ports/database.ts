@@ -66,7 +66,9 @@ export interface Database {
   readonly replaced: ReplacedTable;
 }
 
-/** The log of replaced attempts (writer/replaced-log.ts): in the transactions of the rows, empty in hints.db. */
+/**
+ * The log of replaced attempts (writer/replaced-log.ts): in the transactions of the rows, empty in hints.db.
+ */
 export interface ReplacedTable {
   /** The entries that are in no page yet. */
   tail(): Uint8Array;

@@ -19,8 +19,8 @@ export interface ReplacedAttempt {
   /** The actor that every retry of the write has. */
   readonly retry: ActorId;
   /**
-   * The attempt was replaced by then, in cluster time: the latest stamp of the record in which this node saw it.
-   * A later retry is a new write, and stays.
+   * The attempt was replaced by then, in cluster time: the latest stamp of the record in which this node saw
+   * it. A later retry is a new write, and stays.
    */
   readonly replacedMs: number;
 }
@@ -30,7 +30,8 @@ const HINT_ATTEMPTS_MAX = 128;
 
 /**
  * What `copy` tells of replaced attempts: those that it carries, and its siblings that `after` lacks.
- * Tombstones do not count. They show nothing, and a delete that is sent again can replace its own first attempt.
+ * Tombstones do not count. They show nothing, and a delete that is sent again can replace its own first
+ * attempt.
  *
  * @param overMs a value that was over by then has ended by itself
  */

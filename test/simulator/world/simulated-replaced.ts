@@ -1,7 +1,10 @@
 import type { ReplacedPage, ReplacedTable } from "../../../node/core/ports/database.ts";
 import type { OverlaidTree } from "./simulated-tree.ts";
 
-/** The log of replaced attempts as one connection to a simulated database sees it. It is stored beside the tree. */
+/**
+ * The log of replaced attempts as one connection to a simulated database sees it. It is stored beside the
+ * tree.
+ */
 export class SimulatedReplaced implements ReplacedTable {
   readonly #tree: OverlaidTree;
 

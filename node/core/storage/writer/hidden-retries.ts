@@ -29,9 +29,9 @@ interface Change {
 }
 
 /**
- * The last step of each change of a record: it drops retries of replaced attempts, and notes the attempts that
- * this change replaces (version/replaced-attempts.ts). A hint carries them. An owner's record does not, so that
- * the owners' copies stay equal: they go into its log.
+ * The last step of each change of a record: it drops retries of replaced attempts, and notes the attempts
+ * that this change replaces (version/replaced-attempts.ts). A hint carries them. An owner's record does not,
+ * so that the owners' copies stay equal: they go into its log.
  */
 export function settleRetries(
   changed: KeyRecord,
@@ -47,8 +47,8 @@ export function settleRetries(
     const after = withoutHiddenRetries(changed, attempts, () => false);
     return { after: carrying(after, attempts), toLog: [] };
   }
-  // A search of a full log takes some 50 ms. So a retry is looked for once, when it comes to a row. A row that is
-  // new here has replaced nothing here.
+  // A search of a full log takes some 50 ms. So a retry is looked for once, when it comes to a row. A row
+  // that is new here has replaced nothing here.
   const isLogged = (retry: Sibling): boolean =>
     before !== undefined && !hasDot(before, retry) && wasReplaced(row.position, retry);
   return { after: withoutHiddenRetries(withoutCarried(changed), attempts, isLogged), toLog: attempts };

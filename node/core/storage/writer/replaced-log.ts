@@ -6,11 +6,12 @@ import type { ActorId } from "../../version/vector-clock.ts";
 /**
  * The first attempts that this owner has seen replaced (version/replaced-attempts.ts), within one batch.
  *
- * Each overwrite adds an entry, and nearly none is ever looked for. So the log is cheap to write and has no index
- * of names. A batch appends to the tail, in the transaction of its rows. A full tail becomes a page. A search
- * reads only the pages that were written after the retry.
+ * Each overwrite adds an entry, and nearly none is ever looked for. So the log is cheap to write and has no
+ * index of names. A batch appends to the tail, in the transaction of its rows. A full tail becomes a page. A
+ * search reads only the pages that were written after the retry.
  *
- * An entry has 16 bytes: a name of 8, which is made of the retry's actor and the key's position, and the time.
+ * An entry has 16 bytes: a name of 8, which is made of the retry's actor and the key's position, and the
+ * time.
  */
 export class ReplacedLog {
   readonly #table: ReplacedTable;
@@ -22,7 +23,9 @@ export class ReplacedLog {
     this.#table = table;
   }
 
-  /** It reads and adds pages at once. If the table is damaged, the batch learns it while it can begin again. */
+  /**
+   * It reads and adds pages at once. If the table is damaged, the batch learns it while it can begin again.
+   */
   add(position: Uint8Array, { retry, replacedMs }: ReplacedAttempt): void {
     const tail = this.#read();
     const view = viewOf(tail.page);
