@@ -5,6 +5,12 @@ import { RedisError, type Reply } from "./reply.ts";
 
 const NOT_AN_INTEGER = "value is not an integer or out of range";
 const INTEGER = /^(?:0|-?[1-9]\d{0,18})$/;
+const INTEGER_BYTES_MAX = 20;
+
+/** Whether INCR can add to this value. */
+export function isCounter(value: Uint8Array): boolean {
+  return value.length <= INTEGER_BYTES_MAX && INTEGER.test(textOf(value));
+}
 
 /** INCR and its like. `amountOf`: what the command adds, from its argument. */
 function add(amountOf: (argument: Buffer | undefined) => bigint): Command["run"] {
@@ -12,7 +18,7 @@ function add(amountOf: (argument: Buffer | undefined) => bigint): Command["run"]
     const amount = String(amountOf(argument));
     const { isWritten, before, after } = await keys.change(key!, { kind: "add", amount });
     if (isWritten) return BigInt(textOf(after));
-    const isNumber = before === undefined || INTEGER.test(textOf(before));
+    const isNumber = before === undefined || isCounter(before);
     throw new RedisError("ERR", isNumber ? "increment or decrement would overflow" : NOT_AN_INTEGER);
   };
 }

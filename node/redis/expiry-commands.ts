@@ -1,6 +1,8 @@
+import type { AskedTimeToLive } from "../core/coordinator/requests.ts";
 import { type Command, integerOf, ONE_KEY, syntaxError, wordOf } from "./command.ts";
+import { isCounter } from "./conditional-commands.ts";
 import { type Keys, type Seen, type Value } from "./keys.ts";
-import { ETERNAL, isTimeOption, lifeSince, ttlIn } from "./life.ts";
+import { ETERNAL, isTimeOption, lifeOf, lifeSince, ttlIn } from "./life.ts";
 import { RedisError, type Reply } from "./reply.ts";
 
 /** A renewal adds this share of the life. So a session that is touched each second is seldom written. */
@@ -25,6 +27,10 @@ async function liveFor(
   }
   const leftMs = expiresAtMs - nowMs;
   if (leftMs >= ttlMs && leftMs <= ttlMs * (1 + RESERVE)) return true;
+  if (isCounter(value)) {
+    const isTouch = leftMs < ttlMs && leftMs > ttlMs * (1 - RESERVE);
+    return counterLives(keys, key, lifeOf(isTouch ? Math.floor(ttlMs * (1 + RESERVE)) : ttlMs));
+  }
   if (leftMs < ttlMs) {
     const renewedMs = await keys.renew(key, ttlMs);
     if (renewedMs === 0) return false;
@@ -37,8 +43,17 @@ async function liveFor(
 async function liveForEver(keys: Keys, key: Buffer, seen: Seen & { value: Value }): Promise<boolean> {
   const { value, modifiedMs, expiresAtMs } = seen.value;
   if (expiresAtMs === Infinity) return false;
+  if (isCounter(value)) return counterLives(keys, key, ETERNAL);
   await keys.write(key, value, { life: ETERNAL, seen, stampMs: modifiedMs });
   return true;
+}
+
+/**
+ * The owner that counts gives a number its life, between two INCRs. Otherwise an INCR of the same moment
+ * would keep the old life, and a limit of a minute could last for ever.
+ */
+async function counterLives(keys: Keys, key: Buffer, timeToLive: AskedTimeToLive): Promise<boolean> {
+  return (await keys.change(key, { kind: "expire", timeToLive })).isWritten;
 }
 
 /** EXPIRE and its like. `isMoment`: the argument is a time since 1970. */

@@ -38,7 +38,12 @@ export type Value = Pick<ShownSibling, "value" | "modifiedMs"> & {
 
 /** See change-messages.ts. Without a `timeToLive`, the default of the database counts. */
 export type KeyChange =
-  | { readonly kind: "create" | "replace"; readonly value: Uint8Array; readonly timeToLive?: AskedTimeToLive }
+  | {
+      readonly kind: "create" | "update" | "replace";
+      readonly value: Uint8Array;
+      readonly timeToLive?: AskedTimeToLive;
+    }
+  | { readonly kind: "expire"; readonly timeToLive: AskedTimeToLive }
   | { readonly kind: "take" }
   | { readonly kind: "add"; readonly amount: string };
 
@@ -179,7 +184,7 @@ export class Keys {
   async change(
     key: Uint8Array,
     change: KeyChange,
-    { isOnce = change.kind !== "create" } = {},
+    { isOnce = change.kind !== "create" && change.kind !== "expire" } = {},
   ): Promise<Exclude<ChangeOutcome, Failure>> {
     this.#checkValue("value" in change ? change.value.length : 0);
     return this.#ask("write", { key, untilMs: performance.now() + KEY_MS }, async (request) => {

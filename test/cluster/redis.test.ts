@@ -157,6 +157,41 @@ describe("Redis clients", function () {
     expect(await together("set n 1", "ttl n", "expire n 100")).to.deep.equal(["OK", -1, 1]);
   });
 
+  describe("change a counter while another client counts", () => {
+    /** Does `change` to each of ten counters while it counts up from a million. Returns their keys. */
+    async function whileCounting(name: string, change: (key: string) => Promise<unknown>): Promise<string[]> {
+      const counter = connect(portOf(2));
+      const keys = Array.from({ length: 10 }, (_, i) => `${name}-${i}`);
+      for (const key of keys) {
+        await counter.set(key, 1_000_000, "EX", 1_000);
+        const run = { isOver: false };
+        const count = async (): Promise<void> => {
+          while (!run.isOver) await counter.incr(key);
+        };
+        const changed = pause(Math.random() * 20).then(() => change(key));
+        await Promise.all([count(), changed.finally(() => (run.isOver = true))]);
+      }
+      return keys;
+    }
+
+    it("a SET holds", async () => {
+      const client = connect(portOf(1));
+      const keys = await whileCounting("reset", (key) => client.set(key, 0));
+      for (const number of await client.mget(keys)) expect(Number(number)).to.be.below(1_000_000);
+    });
+
+    for (const [command, args, least, most] of [
+      ["EXPIRE", [100], 60, 100],
+      ["PEXPIRE", [1_500_000], 1_400, 1_600],
+      ["PERSIST", [], -1, -1],
+    ] as const)
+      it(`the life from ${command} holds`, async () => {
+        const client = connect(portOf(1));
+        const keys = await whileCounting(command, (key) => client.call(command, key, ...args));
+        for (const key of keys) expect(await client.ttl(key), key).to.be.within(least, most);
+      });
+  });
+
   it("are named by doctor if they ask for what is not served", async () => {
     await said(connect(portOf(2)), "LPUSH", ["jobs", "1"]);
     const { out } = await rig.command(1, ["doctor"]);

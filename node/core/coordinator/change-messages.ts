@@ -7,8 +7,8 @@ const NAME_BYTES_MAX = 64 * 1024;
 
 export type Change<Life = TimeToLive | undefined> =
   | {
-      /** "create": only if nothing is shown. "replace": always; the answer has what was there. */
-      readonly kind: "create" | "replace";
+      /** "create": only if nothing is shown. "update": only if something is. "replace": always. */
+      readonly kind: "create" | "update" | "replace";
       readonly value: Uint8Array;
       /** Undefined: for ever. */
       readonly timeToLive: Life;
@@ -16,7 +16,9 @@ export type Change<Life = TimeToLive | undefined> =
   /** Deletes, and answers with what was there. */
   | { readonly kind: "take" }
   /** To the number that is there, or to 0. It is a 64-bit integer as text, and keeps its life. */
-  | { readonly kind: "add"; readonly amount: string };
+  | { readonly kind: "add"; readonly amount: string }
+  /** Gives another life to the value that is there. */
+  | { readonly kind: "expire"; readonly timeToLive: Life };
 
 export interface ChangeRequest<Life = TimeToLive | undefined> extends KeyOfBucket {
   readonly requestId: string;
@@ -53,6 +55,8 @@ export const changeRequestShape = struct({
       replace: struct({ kind: literal("replace"), value, timeToLive }),
       take: struct({ kind: literal("take") }),
       add: struct({ kind: literal("add"), amount: text(20) }),
+      update: struct({ kind: literal("update"), value, timeToLive }),
+      expire: struct({ kind: literal("expire"), timeToLive }),
     },
     ({ kind }) => kind,
   ),

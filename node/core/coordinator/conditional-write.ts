@@ -59,7 +59,6 @@ export class ConditionalWrites {
     for (let attempt = 1; ; attempt++) {
       const planned = this.#plan(request, untilMs);
       if ("kind" in planned) return planned;
-      // The stamp is from before the read. So a plain write that comes after the read is newer.
       const beganMs = this.#parts.clusterTimeMs();
       const found = await this.#read(request, planned);
       if ("kind" in found) return found;
@@ -68,9 +67,12 @@ export class ConditionalWrites {
       if (next === undefined)
         return { kind: "changed", isWritten: false, before: shown?.value, after: shown?.value };
       const requestId = `${request.requestId}.${attempt}`;
-      // What is taken only ends. Any later value wins, and a tombstone would hide it.
-      const stampMs = change.kind === "take" ? seen.newestMs + 1 : Math.max(beganMs, seen.newestMs + 1);
-      const outcome = await this.#write({ ...request, requestId }, { ...next, seen, stampMs }, planned);
+      // A new value has a stamp from before the read. So a plain write that comes after the read is newer.
+      const isNew = shown === undefined || "value" in change;
+      const stamped = isNew
+        ? { ...next, stampMs: Math.max(beganMs, seen.newestMs + 1) }
+        : following(seen, next, beganMs);
+      const outcome = await this.#write({ ...request, requestId }, { ...stamped, seen }, planned);
       if (outcome.kind === "failed") return outcome;
       const own = { value: next.value, requestId, contentType: CONTENT_TYPE, tombstone: false };
       const kept = change.kind === "create" ? await this.#keep(request, own, untilMs) : true;
@@ -158,7 +160,7 @@ export class ConditionalWrites {
 /** What a change writes. */
 export interface Next {
   readonly value: Uint8Array;
-  /** From the stamp on. Undefined: for ever. "ended": it is never shown. */
+  /** Undefined: for ever. "ended": it is never shown. */
   readonly timeToLive: TimeToLive | "ended" | undefined;
 }
 
@@ -174,11 +176,15 @@ export function valueAfter(
 ): Next | undefined {
   switch (change.kind) {
     case "create":
+    case "update":
     case "replace":
-      if (change.kind === "create" && shown !== undefined) return undefined;
+      if (change.kind === (shown === undefined ? "update" : "create")) return undefined;
       return { value: change.value, timeToLive: change.timeToLive };
     case "take":
+      // It only ends. A tombstone would hide a value that somebody writes meanwhile.
       return shown && ENDED;
+    case "expire":
+      return shown && { value: shown.value, timeToLive: change.timeToLive };
     case "add": {
       const text = shown === undefined ? "0" : utf8.decode(shown.value);
       if (!/^(?:0|-?[1-9]\d{0,18})$/.test(text)) return undefined;
@@ -187,6 +193,18 @@ export function valueAfter(
       return { value: encoder.encode(String(sum)), timeToLive: lifeLeft(shown, nowMs) };
     }
   }
+}
+
+/**
+ * What is made of the old value gets the stamp right behind it. So it loses against each plain write that it
+ * has not seen. With the time as its stamp, a count would undo a write that was still on its way.
+ */
+function following(seen: Shown, { value, timeToLive }: Next, nowMs: number): Next & { stampMs: number } {
+  const stampMs = seen.newestMs + 1;
+  if (typeof timeToLive !== "object") return { value, timeToLive, stampMs };
+  const ageMs = nowMs - stampMs;
+  const sinceStamp = { ttlMs: ageMs + timeToLive.ttlMs, maxAgeMs: ageMs + timeToLive.maxAgeMs };
+  return { value, timeToLive: sinceStamp, stampMs };
 }
 
 function lifeLeft(shown: Pick<Sibling, "lifetime"> | undefined, nowMs: number): TimeToLive | undefined {
