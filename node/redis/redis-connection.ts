@@ -320,13 +320,16 @@ export class RedisConnection {
   #send(): void {
     const socket = this.#socket;
     const hasSeveral = this.#answers.length > 1 || (this.#answers[0]?.parts?.length ?? 0) > 1;
-    if (hasSeveral) socket.cork();
+    if (hasSeveral && socket.writableCorked === 0) {
+      // One sync to disk completes many commands. Their answers leave in one packet.
+      socket.cork();
+      process.nextTick(() => socket.uncork());
+    }
     for (let first = this.#answers[0]; first?.parts !== undefined; first = this.#answers[0]) {
       this.#answers.shift();
       if (socket.destroyed) first.release();
       else writeAll(socket, first.parts, first.release);
     }
-    if (hasSeveral) socket.uncork();
     this.#goOn();
   }
 }

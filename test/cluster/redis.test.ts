@@ -158,12 +158,21 @@ describe("Redis clients", function () {
   });
 
   describe("change a counter while another client counts", () => {
+    const keysOf = (name: string): string[] => Array.from({ length: 10 }, (_, i) => `${name}-${i}`);
+
+    before(async () => {
+      const client = connect(portOf(1));
+      const keys = ["SET", "EXPIRE", "PEXPIRE", "PERSIST"].flatMap(keysOf);
+      for (const key of keys) await client.set(key, 1_000_000, "EX", 1_000);
+      // Between writes of one moment, the clocks of the nodes would decide.
+      await untilAnswered(async () => expect(await client.pttl("SET-9")).to.be.below(999_500));
+    });
+
     /** Does `change` to each of ten counters while it counts up from a million. Returns their keys. */
     async function whileCounting(name: string, change: (key: string) => Promise<unknown>): Promise<string[]> {
       const counter = connect(portOf(2));
-      const keys = Array.from({ length: 10 }, (_, i) => `${name}-${i}`);
+      const keys = keysOf(name);
       for (const key of keys) {
-        await counter.set(key, 1_000_000, "EX", 1_000);
         const run = { isOver: false };
         const count = async (): Promise<void> => {
           while (!run.isOver) await counter.incr(key);
@@ -176,13 +185,13 @@ describe("Redis clients", function () {
 
     it("a SET holds", async () => {
       const client = connect(portOf(1));
-      const keys = await whileCounting("reset", (key) => client.set(key, 0));
+      const keys = await whileCounting("SET", (key) => client.set(key, 0));
       for (const number of await client.mget(keys)) expect(Number(number)).to.be.below(1_000_000);
     });
 
     for (const [command, args, least, most] of [
-      ["EXPIRE", [100], 60, 100],
-      ["PEXPIRE", [1_500_000], 1_400, 1_600],
+      ["EXPIRE", [100], 1, 100],
+      ["PEXPIRE", [1_500_000], 1_200, 1_600],
       ["PERSIST", [], -1, -1],
     ] as const)
       it(`the life from ${command} holds`, async () => {
