@@ -50,6 +50,15 @@ export function keysOf({ keys }: Command, args: readonly Buffer[]): readonly Buf
   );
 }
 
+/** Whether it writes one key, and answers with no value. */
+export function isShortWrite(
+  { rights, alsoReads }: Command,
+  args: readonly Buffer[],
+  keys: readonly Buffer[] | "all",
+): boolean {
+  return keys !== "all" && keys.length === 1 && !rights.includes("read") && alsoReads?.(args) !== true;
+}
+
 /** The name for metrics. Clients can send any name, so unknown ones share one. */
 export function labelOf(name: string): string {
   return COMMANDS.has(name) || UNSERVED.has(name) || isSmallTalk(name) ? name.toLowerCase() : "other";

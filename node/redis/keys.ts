@@ -21,7 +21,7 @@ export interface NodeBehind {
   /** For writes that depend on the value that is there. */
   readonly change: (request: AskedChange) => Promise<ChangeOutcome>;
   /** Requests of the door and those over HTTP share its places. */
-  readonly admission: Pick<Admission, "openFootprint" | "closedTo" | "enter" | "isTight">;
+  readonly admission: Pick<Admission, "openFootprint" | "closedTo" | "enter" | "isTight" | "requests">;
   /** How many owners of a key must answer a read, and have a write. */
   readonly ownersNeeded: () => Pick<RequestOptions, "pr" | "pw">;
   readonly valueBytesMax: number;
@@ -138,8 +138,7 @@ export class Keys {
       try {
         outcome = await this.#ask("read", { key, untilMs }, (request) => this.node.service.get(request));
       } catch (error) {
-        if (!(error instanceof OwnersMissing) || performance.now() + 2 * READ_AGAIN_MS >= untilMs)
-          throw error;
+        if (!(error instanceof Passing) || performance.now() + 2 * READ_AGAIN_MS >= untilMs) throw error;
         await pause(READ_AGAIN_MS);
         continue;
       }
@@ -251,11 +250,12 @@ export class Keys {
       const options = { r: undefined, w: undefined, pr, pw, timeoutMs };
       const requestId = randomUUID();
       const outcome = await ask({ bucket: this.#bucket, key, requestId, options, footprint });
-      if (isFailure(outcome)) throw asRedisError(outcome);
+      if (isFailure(outcome)) throw asRedisError(outcome, footprint);
       failed = false;
       return outcome as Exclude<O, Failure>;
     } finally {
       stay.leave({ failed });
+      if (failed) footprint.release();
     }
   }
 
@@ -299,10 +299,12 @@ function isFailure(outcome: { readonly kind: string }): outcome is Failure {
   return outcome.kind === "failed";
 }
 
-class OwnersMissing extends RedisError {}
+/** Owners or room are missing. A moment later they may be there. */
+class Passing extends RedisError {}
 
-function asRedisError({ code, message }: Failure): RedisError {
-  if (code === "quorum_unreachable") return new OwnersMissing("LOADING", message);
+function asRedisError({ code, message }: Failure, { isOver }: Footprint): RedisError {
+  if (code === "quorum_unreachable" || (code === "overloaded" && isOver))
+    return new Passing("LOADING", message);
   return new RedisError(CODES.get(code) ?? "LOADING", message);
 }
 

@@ -13,12 +13,14 @@ import {
   type CommandGroup,
   describeCommands,
   groupOf,
+  isShortWrite,
   keysOf,
   labelOf,
 } from "./command-table.ts";
-import { JoinedWrites } from "./joined-writes.ts";
-import { KeyOrder } from "./key-order.ts";
+import { CommandWindow } from "./command-window.ts";
+import { KeyCommands } from "./key-commands.ts";
 import { Keys, type NodeBehind } from "./keys.ts";
+import { LongAnswer } from "./long-answer.ts";
 import { encodePush, encodeReply, RedisError, type Reply } from "./reply.ts";
 import { BEFORE_SIGN_IN, checkTalk, isSmallTalk, Session, type SessionParts } from "./session.ts";
 import { type Asked, Transaction } from "./transaction.ts";
@@ -42,8 +44,6 @@ export interface ConnectionParts extends SessionParts {
   readonly onLoading: () => void;
 }
 
-/** Commands of one connection that have no answer yet. If there are more, it is not read. */
-const UNANSWERED_MAX = 64;
 /** Bytes of answers that the client has not taken yet. If there are more, it is not read. */
 const UNTAKEN_BYTES_MAX = 1024 * 1024;
 
@@ -52,11 +52,19 @@ const UNCOUNTED_BYTES_MAX = 16 * 1024;
 /** While there is no room for the rest of a command, the connection is not read. */
 const ROOM_AGAIN_MS = 20;
 
+/** A command about one key has ended by then. */
+const LONG_MS = 2_500;
+
 /** All others wait for EXEC. */
 const ENDS_TRANSACTION: ReadonlySet<string> = new Set(["QUIT", "RESET"]);
 
+type Footprints = Pick<Footprint, "release">[];
+
 interface Answer {
   parts: readonly (string | Uint8Array)[] | undefined;
+  readonly sinceMs: number;
+  /** Of its command. Undefined for a message that nobody has asked for. */
+  readonly askedBytes: number | undefined;
   readonly release: () => void;
 }
 
@@ -66,8 +74,8 @@ export class RedisConnection {
   readonly #socket: Socket;
   readonly #parts: ConnectionParts;
   readonly #reader = new CommandReader();
-  readonly #order = new KeyOrder();
-  readonly #joined = new JoinedWrites();
+  readonly #commands = new KeyCommands();
+  readonly #window: CommandWindow;
   readonly #answers: Answer[] = [];
   /** The commands since MULTI. */
   #transaction: Transaction | undefined;
@@ -88,10 +96,14 @@ export class RedisConnection {
     this.#socket = socket;
     this.#parts = parts;
     this.session = new Session(id, parts);
+    this.#window = new CommandWindow(parts.node.admission);
     socket.on("data", (piece) => this.#receive(piece));
     socket.on("drain", () => this.#goOn());
     socket.on("end", () => this.end());
-    socket.on("close", () => this.#unfinished?.release());
+    socket.on("close", () => {
+      this.#unfinished?.release();
+      this.#commands.abandon();
+    });
   }
 
   get isIdle(): boolean {
@@ -116,9 +128,24 @@ export class RedisConnection {
   /** Tells the client to connect again. It is served until it leaves. */
   sendAway(message: readonly Reply[]): void {
     this.session.askedForMovingMs = Infinity;
+    this.#push(message);
+  }
+
+  /**
+   * redis-py 8 gives up after 5 s of silence, and sends its command again. A long flush would never end for
+   * it. It passes over a message that it does not know, which other clients may not do.
+   */
+  showLife(nowMs: number): void {
+    const { knowsPushes, library } = this.session;
+    const isLong = nowMs - (this.#answers[0]?.sinceMs ?? nowMs) > LONG_MS;
+    if (isLong && knowsPushes && library.startsWith("redis-py")) this.#push([Buffer.from("WORKING")]);
+  }
+
+  /** The message overtakes the answers that wait. */
+  #push(message: readonly Reply[]): void {
     if (this.#isOver || this.session.version !== 3) return;
-    // It overtakes the answers that wait, so that the client sends no more commands here.
-    this.#answers.unshift({ parts: encodePush(message), release: () => undefined });
+    const parts = encodePush(message);
+    this.#answers.unshift({ parts, sinceMs: Infinity, askedBytes: undefined, release: () => undefined });
     this.#send();
   }
 
@@ -131,18 +158,22 @@ export class RedisConnection {
   /** Takes as many commands as may be under way. */
   #goOn(): void {
     if (this.#socket.destroyed) return;
-    if (this.#socket.writableLength === 0 && !this.#socket.writableEnded) this.#tookMs = performance.now();
+    this.#noteIfAllTaken();
     let hasMore = !this.#isOver;
     const wasCrowded = this.#isCrowded;
     while (hasMore && !this.#isCrowded) hasMore = this.#takeNext();
     // The limit must not part a write from the EXPIRE behind it.
-    if (hasMore && !wasCrowded && this.#joined.endsWithWrite) hasMore = this.#takeNext();
+    if (hasMore && !wasCrowded && this.#commands.awaitsExpire) hasMore = this.#takeNext();
     const hasRoom = this.#countUnfinished();
     if (hasMore || !hasRoom) this.#socket.pause();
     else this.#socket.resume();
     if (hasMore || this.#answers.length > 0 || !this.#mayClose) return;
     this.#isOver = true;
     this.#socket.end();
+  }
+
+  #noteIfAllTaken(): void {
+    if (this.#socket.writableLength === 0 && !this.#socket.writableEnded) this.#tookMs = performance.now();
   }
 
   /** The rest of an unfinished command is awaited, unless the client has closed its end. */
@@ -172,7 +203,7 @@ export class RedisConnection {
   }
 
   get #isCrowded(): boolean {
-    return this.#answers.length >= UNANSWERED_MAX || this.#socket.writableLength > UNTAKEN_BYTES_MAX;
+    return this.#window.isFull || this.#socket.writableLength > UNTAKEN_BYTES_MAX;
   }
 
   /** A long transaction counts like one unfinished command. A short one may be typed by a person. */
@@ -204,16 +235,18 @@ export class RedisConnection {
   /** A command takes user, database and version as they are when it comes. The next ones may change them. */
   #take(asked: Asked): void {
     const own = this.#parts.node.admission.openFootprint();
-    own.grow(asked.args.reduce((sum, { length }) => sum + length + BUFFER_BYTES, 0));
-    if (asked.name === "EXEC") own.grow(this.#queuedBytes);
-    const footprints: Pick<Footprint, "release">[] = [own];
+    const queuedBytes = asked.name === "EXEC" ? this.#queuedBytes : 0;
+    const askedBytes = asked.args.reduce((sum, { length }) => sum + length + BUFFER_BYTES, queuedBytes);
+    own.grow(askedBytes);
+    this.#window.enter(askedBytes);
+    const footprints: Footprints = [own];
     let reply;
     try {
       reply = this.#run(asked, footprints);
     } catch (error) {
       reply = this.#errorOf(error, asked.name);
     }
-    this.#answer(Promise.resolve(reply), asked.name, () => {
+    this.#answer(Promise.resolve(reply), asked.name, askedBytes, () => {
       for (const each of footprints) each.release();
     });
     if (asked.name === "RESET") this.#transaction = undefined;
@@ -229,7 +262,7 @@ export class RedisConnection {
     }
   }
 
-  #run(asked: Asked, footprints: Pick<Footprint, "release">[]): Reply | Promise<Reply> {
+  #run(asked: Asked, footprints: Footprints): Reply | Promise<Reply> {
     const { name } = asked;
     if (!BEFORE_SIGN_IN.has(name)) this.session.letIn();
     if (name === "MULTI") return this.#begin();
@@ -241,7 +274,7 @@ export class RedisConnection {
   }
 
   /** Nothing is awaited before the command has its place behind the earlier ones. */
-  #runAlone({ name, args }: Asked, footprints: Pick<Footprint, "release">[]): Reply | Promise<Reply> {
+  #runAlone({ name, args }: Asked, footprints: Footprints, whole?: LongAnswer): Reply | Promise<Reply> {
     if (name === "COMMAND") return describeCommands(args);
     const said = this.session.answer(name, args);
     if (said !== undefined) return said;
@@ -252,7 +285,8 @@ export class RedisConnection {
     footprints.push(keys);
     const named = keysOf(command, args);
     const places = named === "all" ? named : named.map((key) => `${database} ${key.toString("latin1")}`);
-    return this.#order.run(places, this.#joined.workOf({ command, args, keys, places }));
+    this.#window.endsWithWrite = whole === undefined && isShortWrite(command, args, named);
+    return this.#commands.run({ command, args, keys, places }, whole);
   }
 
   #begin(): Reply {
@@ -282,21 +316,24 @@ export class RedisConnection {
   }
 
   /** As a pipeline would: others see the steps, and one error does not stop the rest. */
-  async #execute(footprints: Pick<Footprint, "release">[]): Promise<Reply> {
+  async #execute(footprints: Footprints): Promise<Reply> {
     const waited = this.#transaction;
     this.#transaction = undefined;
     if (waited === undefined) throw new RedisError("ERR", "EXEC without MULTI");
-    const replies = waited.commands().map(async (asked) => this.#runAlone(asked, footprints));
+    const whole = new LongAnswer();
+    const replies = waited.commands().map(async (asked) => this.#runAlone(asked, footprints, whole));
     return Promise.all(replies.map((reply) => reply.catch((error: unknown) => this.#errorOf(error, "EXEC"))));
   }
 
-  #answer(reply: Promise<Reply>, name: string, release = (): void => undefined): void {
+  #answer(reply: Promise<Reply>, name: string, askedBytes?: number, release = (): void => undefined): void {
     const startMs = performance.now();
     const { version } = this.session;
-    const answer: Answer = { parts: undefined, release };
+    const answer: Answer = { parts: undefined, sinceMs: startMs, askedBytes, release };
     this.#answers.push(answer);
     const say = (said: Reply): void => {
-      const outcome = said instanceof RedisError ? said.code.toLowerCase() : "ok";
+      // Trouble in a transaction is trouble too.
+      const failure = name === "EXEC" && Array.isArray(said) ? (said as Reply[]).find(isError) : said;
+      const outcome = isError(failure) ? failure.code.toLowerCase() : "ok";
       this.#parts.observer.answered(labelOf(name), outcome, performance.now() - startMs, groupOf(name));
       if (outcome === "unsupported" && UNSERVED.has(name))
         this.#parts.observer.askedInVain(name, this.session.description);
@@ -319,6 +356,8 @@ export class RedisConnection {
   /** Sends the answers whose turn has come. What was read for them counts until they have left. */
   #send(): void {
     const socket = this.#socket;
+    // The time in which the node has worked does not count against the client.
+    this.#noteIfAllTaken();
     const hasSeveral = this.#answers.length > 1 || (this.#answers[0]?.parts?.length ?? 0) > 1;
     if (hasSeveral && socket.writableCorked === 0) {
       // One sync to disk completes many commands. Their answers leave in one packet.
@@ -327,11 +366,16 @@ export class RedisConnection {
     }
     for (let first = this.#answers[0]; first?.parts !== undefined; first = this.#answers[0]) {
       this.#answers.shift();
+      if (first.askedBytes !== undefined) this.#window.leave(first.askedBytes);
       if (socket.destroyed) first.release();
       else writeAll(socket, first.parts, first.release);
     }
     this.#goOn();
   }
+}
+
+function isError(reply: Reply | undefined): reply is RedisError {
+  return reply instanceof RedisError;
 }
 
 /** `left` is called when the kernel has all of it, or when the connection is closed. */

@@ -199,7 +199,7 @@ export class RedisServer {
 
   /**
    * Closes who may stay no longer: strangers, clients that are too slow, and users who have been removed.
-   * Call this often.
+   * Others may hear that their answer is coming. Call this often.
    */
   look(nowMs: number): void {
     const awaitedMsMax = this.#options.node.admission.isTight ? TIGHT_MS_MAX : AWAITED_MS_MAX;
@@ -211,6 +211,8 @@ export class RedisServer {
       } else if (nowMs - connection.awaitedSinceMs > awaitedMsMax) {
         this.#options.observer.connectionRefused("too_slow");
         socket.destroy();
+      } else {
+        connection.showLife(nowMs);
       }
     }
   }

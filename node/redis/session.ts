@@ -29,6 +29,8 @@ export class Session {
   library = "";
   /** When the client asked to hear of a planned stop. Infinity if it has not, or has heard of it. */
   askedForMovingMs = Infinity;
+  /** A client that asks for such messages can tell them from answers, whatever it was told. */
+  knowsPushes = false;
   #signedIn:
     (SignedIn & { readonly name: string; readonly sha256: string; readonly access: Access }) | undefined;
 
@@ -170,6 +172,7 @@ function client(session: Session, [what, argument, value]: readonly Buffer[], pa
 }
 
 function askForMoving(session: Session, word: string, { address }: SessionParts): Reply {
+  session.knowsPushes = true;
   // A Redis without these messages says ERR too. Clients then go on without them.
   if (address === undefined)
     throw new RedisError("ERR", "this node has no DYNAMOKV_REDIS_ADDRESS to which it could send clients");

@@ -40,12 +40,14 @@ async function set(keys: Keys, [key, value, ...options]: readonly Buffer[]): Pro
     await keys.write(key!, value!, { life, seen });
     return "OK";
   }
-  const kind = isNew ? "create" : "replace";
-  const { isWritten, before } = await keys.change(key!, {
-    kind,
+  // A DEL may have come since the read. So the owner that decides looks again.
+  const overOld = mustExist ? "update" : "replace";
+  const change = {
+    kind: isNew ? "create" : overOld,
     value: value!,
     ...(life && { timeToLive: life }),
-  });
+  } as const;
+  const { isWritten, before } = await keys.change(key!, change, { isOnce: getsOld });
   if (getsOld) return before ?? null;
   return isWritten ? "OK" : null;
 }

@@ -1,4 +1,5 @@
 import { type Command, forEachOf, integerOf, syntaxError, wordOf } from "./command.ts";
+import { BUFFER_BYTES } from "./command-reader.ts";
 import { matchingOf } from "./glob.ts";
 import { BUCKETS, busy, type KeyPage, type Keys, type WalkScope } from "./keys.ts";
 import { LongAnswer } from "./long-answer.ts";
@@ -10,7 +11,7 @@ const PAGE_KEYS = 1_000;
 /** For a page or a delete of a long walk. One slow moment must not end it. */
 const STEP_MS = 5_000;
 /** They share their syncs to disk. */
-const DELETES_AT_ONCE = 64;
+const DELETES_AT_ONCE = 256;
 const POSITION_BYTES = 16;
 const CURSORS = 2n ** 53n;
 
@@ -109,8 +110,9 @@ async function listKeys(keys: Keys, [pattern]: readonly Buffer[]): Promise<Reply
       const matching = await matchingOf(some, pattern);
       const bytes = matching.reduce((sum, { length }) => sum + length, 0);
       answer.grow(bytes);
-      keys.hold(bytes);
-      found.push(...matching);
+      keys.hold(bytes + matching.length * BUFFER_BYTES);
+      // A view would keep its whole page in memory.
+      found.push(...matching.map((key) => Buffer.from(key)));
     },
   );
   return found;

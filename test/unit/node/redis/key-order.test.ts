@@ -51,13 +51,14 @@ describe("the order of commands on one connection", () => {
     expect(begun).to.deep.equal(["set a", "flush", "set b"]);
   });
 
-  it("lets thousands of commands begin little by little", async () => {
-    for (let i = 0; i < 1_000; i++) run(`set ${i}`, [String(i)]);
-    expect(begun).to.have.length(64);
-    await end("set 3");
-    expect(begun).to.have.length(65);
-    for (const name of open.keys()) await end(name);
-    expect(new Set(begun)).to.have.property("size", 1_000);
+  it("makes no command about all keys wait for each key again", async () => {
+    const keys = Array.from({ length: 20_000 }, (_, i) => String(i));
+    run("mset", keys);
+    const before = process.memoryUsage().heapUsed;
+    for (let i = 0; i < 200; i++) run(`dbsize ${i}`, "all");
+    expect(process.memoryUsage().heapUsed - before).to.be.below(100 * 1024 * 1024);
+    await end("mset");
+    expect(begun).to.deep.equal(["mset", "dbsize 0"]);
   });
 
   it("goes on after a command that fails", async () => {

@@ -4,12 +4,15 @@ import { createSecureContext } from "node:tls";
 import { RedisServer } from "../../../../node/redis/redis-server.ts";
 import type { TestCertificate } from "../../../certificates.ts";
 import { HttpRig } from "../http/http-rig.ts";
+import { failed } from "../http/memory-key-value-service.ts";
 
 /** A port for Redis clients on the loopback, beside a client port. Both have one store in memory. */
 export class RedisRig {
   readonly http: HttpRig;
   readonly server: RedisServer;
   readonly observed: string[] = [];
+  /** The kinds of the conditional writes. Each of them stays in doubt. */
+  readonly changes: string[] = [];
   readonly #clients: RedisSocket[] = [];
   #port = 0;
   isCutOff = false;
@@ -20,7 +23,10 @@ export class RedisRig {
     this.server = new RedisServer({
       node: {
         service: this.http.service,
-        change: () => Promise.reject(new Error("the store in memory decides nothing")),
+        change: ({ change }) => {
+          this.changes.push(change.kind);
+          return Promise.resolve(failed("coordinator_lost", "the store in memory decides nothing", true));
+        },
         admission: this.http.server.admission,
         ownersNeeded: () => ({ pr: 2, pw: 2 }),
         valueBytesMax: 1024 * 1024,
