@@ -89,15 +89,20 @@ async function walk(
   scope: WalkScope = {},
 ): Promise<void> {
   const untilMs = performance.now() + keys.node.walkMsMax;
-  let after: Uint8Array | undefined;
-  do {
+  const read = (after: Uint8Array | undefined): Promise<KeyPage> =>
+    keys.briefly((own) => own.page(after, PAGE_KEYS, performance.now() + STEP_MS, scope));
+  let page = await read(undefined);
+  while (page.next !== undefined) {
+    // Nodes rest while they read a page. A flush deletes in that time.
+    const coming = read(page.next);
+    // Its failure counts when the visit has ended: no delete may go on behind the answer.
+    coming.catch(() => undefined);
+    await visit(page);
     if (performance.now() >= untilMs)
       throw busy(`${keys.node.walkMsMax} ms are not enough for this database: ${advice()}`);
-    const from = after;
-    const page = await keys.briefly((own) => own.page(from, PAGE_KEYS, performance.now() + STEP_MS, scope));
-    await visit(page);
-    after = page.next;
-  } while (after !== undefined);
+    page = await coming;
+  }
+  await visit(page);
 }
 
 async function listKeys(keys: Keys, [pattern]: readonly Buffer[]): Promise<Reply> {

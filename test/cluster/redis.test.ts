@@ -124,6 +124,14 @@ describe("Redis clients", function () {
     expect(eachMs).to.be.below(oneMs / 3);
   });
 
+  it("count and empty a database of several pages", async () => {
+    const client = connect(portOf(1), { db: 6 });
+    await untilAnswered(() => client.mset(Array.from({ length: 1_100 }, (_, i) => [`k${i}`, "v"]).flat()));
+    expect(await client.dbsize()).to.equal(1_100);
+    await client.flushdb();
+    expect(await client.dbsize()).to.equal(0);
+  });
+
   it("count in few writes where INCRs wait, and each gets its own number", async () => {
     const client = connect(portOf(1));
     const writes = async (): Promise<number> => {
