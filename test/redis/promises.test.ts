@@ -43,7 +43,13 @@ describe("redis: promises on five nodes, and planted bugs that break them", () =
     };
     await forEachOf(keys, logOut);
     await convergedAfter(cluster.faults, 120_000);
-    return clients[2]!.exists(keys);
+    let found = 0;
+    // One key that has no answer in time fails its whole command.
+    for (let first = 0; first < count; first += 100)
+      await untilAnswered(() =>
+        clients[2]!.exists(keys.slice(first, first + 100)).then((some) => (found += some)),
+      );
+    return found;
   }
 
   it(`${LOGOUTS} logouts stay, each beside ten touches of its session`, async () => {
