@@ -22,7 +22,7 @@ export interface NodeBehind {
   /** For writes that depend on the value that is there. */
   readonly change: (request: AskedChange) => Promise<ChangeOutcome>;
   /** Requests of the door and those over HTTP share its places. */
-  readonly admission: Pick<Admission, "openFootprint" | "closedTo" | "enter" | "isTight">;
+  readonly admission: Pick<Admission, "openFootprint" | "closedTo" | "enter" | "isTight" | "requests">;
   /** How many owners of a key must answer a read, and have a write. */
   readonly ownersNeeded: () => Pick<RequestOptions, "pr" | "pw">;
   readonly valueBytesMax: number;
@@ -39,7 +39,12 @@ export type Value = Pick<ShownSibling, "value" | "modifiedMs"> & {
 
 /** See change-messages.ts. Without a `timeToLive`, the default of the database counts. */
 export type KeyChange =
-  | { readonly kind: "create" | "replace"; readonly value: Uint8Array; readonly timeToLive?: AskedTimeToLive }
+  | {
+      readonly kind: "create" | "update" | "replace";
+      readonly value: Uint8Array;
+      readonly timeToLive?: AskedTimeToLive;
+    }
+  | { readonly kind: "expire"; readonly timeToLive: AskedTimeToLive }
   | { readonly kind: "take" }
   | { readonly kind: "add"; readonly amount: string };
 
@@ -136,8 +141,7 @@ export class Keys {
       try {
         outcome = await this.#ask("read", { key, untilMs }, (request) => this.node.service.get(request));
       } catch (error) {
-        if (!(error instanceof OwnersMissing) || performance.now() + 2 * READ_AGAIN_MS >= untilMs)
-          throw error;
+        if (!(error instanceof Passing) || performance.now() + 2 * READ_AGAIN_MS >= untilMs) throw error;
         await pause(READ_AGAIN_MS);
         continue;
       }
@@ -182,7 +186,7 @@ export class Keys {
   async change(
     key: Uint8Array,
     change: KeyChange,
-    { isOnce = change.kind !== "create" } = {},
+    { isOnce = change.kind !== "create" && change.kind !== "expire" } = {},
   ): Promise<Exclude<ChangeOutcome, Failure>> {
     this.#checkValue("value" in change ? change.value.length : 0);
     return this.#ask("write", { key, untilMs: performance.now() + KEY_MS }, async (request) => {
@@ -249,11 +253,12 @@ export class Keys {
       const options = { r: undefined, w: undefined, pr, pw, timeoutMs };
       const requestId = randomUUID();
       const outcome = await ask({ bucket: this.#bucket, key, requestId, options, footprint });
-      if (isFailure(outcome)) throw asRedisError(outcome);
+      if (isFailure(outcome)) throw asRedisError(outcome, footprint);
       failed = false;
       return outcome as Exclude<O, Failure>;
     } finally {
       stay.leave({ failed });
+      if (failed) footprint.release();
     }
   }
 
@@ -297,10 +302,12 @@ function isFailure(outcome: { readonly kind: string }): outcome is Failure {
   return outcome.kind === "failed";
 }
 
-class OwnersMissing extends RedisError {}
+/** Owners or room are missing. A moment later they may be there. */
+class Passing extends RedisError {}
 
-function asRedisError({ code, message }: Failure): RedisError {
-  if (code === "quorum_unreachable") return new OwnersMissing("LOADING", message);
+function asRedisError({ code, message }: Failure, { isOver }: Footprint): RedisError {
+  if (code === "quorum_unreachable" || (code === "overloaded" && isOver))
+    return new Passing("LOADING", message);
   return new RedisError(CODES.get(code) ?? "LOADING", message);
 }
 

@@ -13,15 +13,19 @@ import {
   type CommandGroup,
   describeCommands,
   groupOf,
+  isShortWrite,
   keysOf,
   labelOf,
 } from "./command-table.ts";
 import type { CommandTurns } from "./command-turns.ts";
-import { JoinedWrites } from "./joined-writes.ts";
-import { KeyOrder } from "./key-order.ts";
+import { CommandWindow } from "./command-window.ts";
+import { KeyCommands } from "./key-commands.ts";
 import { Keys, type NodeBehind } from "./keys.ts";
+import { LongAnswer } from "./long-answer.ts";
+import { ReadingPace } from "./reading-pace.ts";
 import { encodePush, encodeReply, RedisError, type Reply } from "./reply.ts";
 import { BEFORE_SIGN_IN, checkTalk, isSmallTalk, Session, type SessionParts } from "./session.ts";
+import { StrangerBounds } from "./stranger-bounds.ts";
 import { type Asked, Transaction } from "./transaction.ts";
 import { UNSERVED } from "./unserved.ts";
 
@@ -44,8 +48,6 @@ export interface ConnectionParts extends SessionParts {
   readonly onLoading: () => void;
 }
 
-/** Commands of one connection that have no answer yet. If there are more, it is not read. */
-const UNANSWERED_MAX = 64;
 /** Bytes of answers that the client has not taken yet. If there are more, it is not read. */
 const UNTAKEN_BYTES_MAX = 1024 * 1024;
 
@@ -53,19 +55,20 @@ const UNTAKEN_BYTES_MAX = 1024 * 1024;
 const ANSWER_BYTES = 512;
 /** What has come of an unfinished command counts against the node's budget from this length on. */
 const UNCOUNTED_BYTES_MAX = 16 * 1024;
-/** While there is no room for the rest of a command, the connection is not read. */
-const ROOM_AGAIN_MS = 20;
 
-/** Clients sign in with one of their first commands. More would cost the node time and memory. */
-const STRANGER_COMMANDS_MAX = 32;
-/** A stranger's longest command fits, unless it comes in thousands of pieces. */
-const STRANGER_HELD_BYTES_MAX = 2 * STRANGER_LIMITS.bytesMax;
+/** A command about one key has ended by then. */
+const LONG_MS = 2_500;
 
 /** All others wait for EXEC. */
 const ENDS_TRANSACTION: ReadonlySet<string> = new Set(["QUIT", "RESET"]);
 
+type Footprints = Pick<Footprint, "release">[];
+
 interface Answer {
   parts: readonly (string | Uint8Array)[] | undefined;
+  readonly sinceMs: number;
+  /** Of its command. Undefined for a message that nobody has asked for. */
+  readonly askedBytes: number | undefined;
   readonly release: () => void;
 }
 
@@ -75,8 +78,10 @@ export class RedisConnection {
   readonly #socket: Socket;
   readonly #parts: ConnectionParts;
   #reader = new CommandReader();
-  readonly #order = new KeyOrder();
-  readonly #joined = new JoinedWrites();
+  readonly #commands = new KeyCommands();
+  readonly #window: CommandWindow;
+  readonly #stranger = new StrangerBounds();
+  readonly #pace: ReadingPace;
   readonly #answers: Answer[] = [];
   /** The commands since MULTI. */
   #transaction: Transaction | undefined;
@@ -87,9 +92,6 @@ export class RedisConnection {
   /** Of the command that has not come as a whole. */
   #unfinished: Footprint | undefined;
   #unfinishedSinceMs = Infinity;
-  #looksForRoom = false;
-  /** Since the last command of a client that may do anything. */
-  #strangerCommands = 0;
   /** When the client last had nothing to take. */
   #tookMs = performance.now();
   /** When the last command of a client came that may do anything. At first, when it connected. */
@@ -98,11 +100,16 @@ export class RedisConnection {
   constructor(socket: Socket, id: number, parts: ConnectionParts) {
     this.#socket = socket;
     this.#parts = parts;
+    this.#pace = new ReadingPace(parts, this.#goOn);
     this.session = new Session(id, parts);
+    this.#window = new CommandWindow(parts.node.admission);
     socket.on("data", (piece) => this.#receive(piece));
     socket.on("drain", () => this.#goOn());
     socket.on("end", () => this.end());
-    socket.on("close", () => this.#unfinished?.release());
+    socket.on("close", () => {
+      this.#unfinished?.release();
+      this.#commands.abandon();
+    });
   }
 
   get isIdle(): boolean {
@@ -127,9 +134,24 @@ export class RedisConnection {
   /** Tells the client to connect again. It is served until it leaves. */
   sendAway(message: readonly Reply[]): void {
     this.session.askedForMovingMs = Infinity;
+    this.#push(message);
+  }
+
+  /**
+   * redis-py 8 gives up after 5 s of silence, and sends its command again. A long flush would never end for
+   * it. It passes over a message that it does not know, which other clients may not do.
+   */
+  showLife(nowMs: number): void {
+    const { knowsPushes, library } = this.session;
+    const isLong = nowMs - (this.#answers[0]?.sinceMs ?? nowMs) > LONG_MS;
+    if (isLong && knowsPushes && library.startsWith("redis-py")) this.#push([Buffer.from("WORKING")]);
+  }
+
+  /** The message overtakes the answers that wait. */
+  #push(message: readonly Reply[]): void {
     if (this.#isOver || this.session.version !== 3) return;
-    // It overtakes the answers that wait, so that the client sends no more commands here.
-    this.#answers.unshift({ parts: encodePush(message), release: () => undefined });
+    const parts = encodePush(message);
+    this.#answers.unshift({ parts, sinceMs: Infinity, askedBytes: undefined, release: () => undefined });
     this.#send();
   }
 
@@ -142,12 +164,14 @@ export class RedisConnection {
   /** Takes as many commands as may be under way. */
   readonly #goOn = (): void => {
     if (this.#socket.destroyed) return;
-    if (this.#socket.writableLength === 0 && !this.#socket.writableEnded) this.#tookMs = performance.now();
+    this.#noteIfAllTaken();
     let hasMore = !this.#isOver;
-    if (hasMore && !this.#isCrowded && this.#hasTurn()) {
+    // A stranger does not wait: he has few commands, and must not make the node keep more of them.
+    const mayWait = hasMore && this.#reader.heldBytes > 0 && this.isWelcome;
+    if (hasMore && !this.#isCrowded && (!mayWait || this.#pace.mayTake(this.#socket.writableLength))) {
       while (hasMore && !this.#isCrowded) hasMore = this.#takeNext();
       // The limit must not part a write from the EXPIRE behind it.
-      if (hasMore && this.#joined.endsWithWrite) hasMore = this.#takeNext();
+      if (hasMore && this.#commands.awaitsExpire) hasMore = this.#takeNext();
     }
     const hasRoom = this.#countUnfinished();
     if (hasMore || !hasRoom) this.#socket.pause();
@@ -157,15 +181,8 @@ export class RedisConnection {
     this.#socket.end();
   };
 
-  /**
-   * A stranger does not wait: he has few commands, and must not make the node keep more of them. While memory
-   * is short, a client first takes its answers.
-   */
-  #hasTurn(): boolean {
-    if (this.#reader.heldBytes === 0 || !this.isWelcome) return true;
-    const mustTakeFirst = this.#socket.writableLength > 0 && this.#parts.node.admission.isTight;
-    if (mustTakeFirst) this.#lookAgainSoon();
-    return !mustTakeFirst && this.#parts.turns.mayTake(this.#goOn);
+  #noteIfAllTaken(): void {
+    if (this.#socket.writableLength === 0 && !this.#socket.writableEnded) this.#tookMs = performance.now();
   }
 
   /** The rest of an unfinished command is awaited, unless the client has closed its end. */
@@ -180,9 +197,9 @@ export class RedisConnection {
     this.#reader.limits = isWelcome ? CLIENT_LIMITS : STRANGER_LIMITS;
     try {
       const command = this.#reader.next();
-      if (!isWelcome) this.#boundStranger(command !== undefined);
+      if (!isWelcome) this.#stranger.heard(command !== undefined, this.#reader.heldBytes);
       if (command === undefined) return false;
-      if (isWelcome) this.#strangerCommands = 0;
+      if (isWelcome) this.#stranger.reset();
       if (this.#queuedBytes === 0) this.#unfinishedSinceMs = Infinity;
       // So strangers can neither stay, nor shut out clients that are idle.
       if (isWelcome) this.heardMs = performance.now();
@@ -197,16 +214,8 @@ export class RedisConnection {
     return !this.#isOver;
   }
 
-  /** Throws ProtocolError. */
-  #boundStranger(hasCommand: boolean): void {
-    const isTooMuch = hasCommand
-      ? ++this.#strangerCommands > STRANGER_COMMANDS_MAX
-      : this.#reader.heldBytes > STRANGER_HELD_BYTES_MAX;
-    if (isTooMuch) throw new ProtocolError("too much without a user: send AUTH USER PASSWORD first");
-  }
-
   get #isCrowded(): boolean {
-    return this.#answers.length >= UNANSWERED_MAX || this.#socket.writableLength > UNTAKEN_BYTES_MAX;
+    return this.#window.isFull || this.#socket.writableLength > UNTAKEN_BYTES_MAX;
   }
 
   /** A long transaction counts like one unfinished command. A short one may be typed by a person. */
@@ -225,26 +234,18 @@ export class RedisConnection {
     if (heldBytes <= UNCOUNTED_BYTES_MAX) return true;
     this.#unfinished = this.#parts.node.admission.openFootprint();
     this.#unfinished.grow(heldBytes);
-    if (!this.#unfinished.isOver) return true;
-    this.#lookAgainSoon();
-    return false;
-  }
-
-  #lookAgainSoon(): void {
-    if (this.#looksForRoom) return;
-    this.#looksForRoom = true;
-    setTimeout(() => {
-      this.#looksForRoom = false;
-      this.#goOn();
-    }, ROOM_AGAIN_MS).unref();
+    if (this.#unfinished.isOver) this.#pace.lookForRoom();
+    return !this.#unfinished.isOver;
   }
 
   /** A command takes user, database and version as they are when it comes. The next ones may change them. */
   #take(asked: Asked): void {
     const own = this.#parts.node.admission.openFootprint();
-    own.grow(asked.args.reduce((sum, { length }) => sum + length + BUFFER_BYTES, ANSWER_BYTES));
-    if (asked.name === "EXEC") own.grow(this.#queuedBytes);
-    const footprints: Pick<Footprint, "release">[] = [own];
+    const queuedBytes = asked.name === "EXEC" ? this.#queuedBytes : 0;
+    const askedBytes = asked.args.reduce((sum, { length }) => sum + length + BUFFER_BYTES, queuedBytes);
+    own.grow(askedBytes + ANSWER_BYTES);
+    this.#window.enter(askedBytes);
+    const footprints: Footprints = [own];
     let reply;
     try {
       reply = this.#run(asked, footprints);
@@ -253,7 +254,7 @@ export class RedisConnection {
     } catch (error) {
       reply = this.#errorOf(error, asked.name);
     }
-    this.#answer(Promise.resolve(reply), asked.name, () => {
+    this.#answer(Promise.resolve(reply), asked.name, askedBytes, () => {
       for (const each of footprints) each.release();
     });
     if (asked.name === "RESET") this.#transaction = undefined;
@@ -269,7 +270,7 @@ export class RedisConnection {
     }
   }
 
-  #run(asked: Asked, footprints: Pick<Footprint, "release">[]): Reply | Promise<Reply> {
+  #run(asked: Asked, footprints: Footprints): Reply | Promise<Reply> {
     const { name } = asked;
     if (!BEFORE_SIGN_IN.has(name)) this.session.letIn();
     if (name === "MULTI") return this.#begin();
@@ -281,7 +282,7 @@ export class RedisConnection {
   }
 
   /** Nothing is awaited before the command has its place behind the earlier ones. */
-  #runAlone({ name, args }: Asked, footprints: Pick<Footprint, "release">[]): Reply | Promise<Reply> {
+  #runAlone({ name, args }: Asked, footprints: Footprints, whole?: LongAnswer): Reply | Promise<Reply> {
     if (name === "COMMAND") return describeCommands(args);
     const said = this.session.answer(name, args);
     if (said !== undefined) return said;
@@ -293,7 +294,8 @@ export class RedisConnection {
     footprints.push(keys);
     const named = keysOf(command, args);
     const places = named === "all" ? named : named.map((key) => `${database} ${key.toString("latin1")}`);
-    return this.#order.run(places, this.#joined.workOf({ command, args, keys, places }));
+    this.#window.endsWithWrite = whole === undefined && isShortWrite(command, args, named);
+    return this.#commands.run({ command, args, keys, places }, whole);
   }
 
   #begin(): Reply {
@@ -323,21 +325,24 @@ export class RedisConnection {
   }
 
   /** As a pipeline would: others see the steps, and one error does not stop the rest. */
-  async #execute(footprints: Pick<Footprint, "release">[]): Promise<Reply> {
+  async #execute(footprints: Footprints): Promise<Reply> {
     const waited = this.#transaction;
     this.#transaction = undefined;
     if (waited === undefined) throw new RedisError("ERR", "EXEC without MULTI");
-    const replies = waited.commands().map(async (asked) => this.#runAlone(asked, footprints));
+    const whole = new LongAnswer();
+    const replies = waited.commands().map(async (asked) => this.#runAlone(asked, footprints, whole));
     return Promise.all(replies.map((reply) => reply.catch((error: unknown) => this.#errorOf(error, "EXEC"))));
   }
 
-  #answer(reply: Promise<Reply>, name: string, release = (): void => undefined): void {
+  #answer(reply: Promise<Reply>, name: string, askedBytes?: number, release = (): void => undefined): void {
     const startMs = performance.now();
     const { version } = this.session;
-    const answer: Answer = { parts: undefined, release };
+    const answer: Answer = { parts: undefined, sinceMs: startMs, askedBytes, release };
     this.#answers.push(answer);
     const say = (said: Reply): void => {
-      const outcome = said instanceof RedisError ? said.code.toLowerCase() : "ok";
+      // Trouble in a transaction is trouble too.
+      const failure = name === "EXEC" && Array.isArray(said) ? (said as Reply[]).find(isError) : said;
+      const outcome = isError(failure) ? failure.code.toLowerCase() : "ok";
       this.#parts.observer.answered(labelOf(name), outcome, performance.now() - startMs, groupOf(name));
       if (outcome === "unsupported" && UNSERVED.has(name))
         this.#parts.observer.askedInVain(name, this.session.description);
@@ -360,16 +365,26 @@ export class RedisConnection {
   /** Sends the answers whose turn has come. What was read for them counts until they have left. */
   #send(): void {
     const socket = this.#socket;
+    // The time in which the node has worked does not count against the client.
+    this.#noteIfAllTaken();
     const hasSeveral = this.#answers.length > 1 || (this.#answers[0]?.parts?.length ?? 0) > 1;
-    if (hasSeveral) socket.cork();
+    if (hasSeveral && socket.writableCorked === 0) {
+      // One sync to disk completes many commands. Their answers leave in one packet.
+      socket.cork();
+      process.nextTick(() => socket.uncork());
+    }
     for (let first = this.#answers[0]; first?.parts !== undefined; first = this.#answers[0]) {
       this.#answers.shift();
+      if (first.askedBytes !== undefined) this.#window.leave(first.askedBytes);
       if (socket.destroyed) first.release();
       else writeAll(socket, first.parts, first.release);
     }
-    if (hasSeveral) socket.uncork();
     this.#goOn();
   }
+}
+
+function isError(reply: Reply | undefined): reply is RedisError {
+  return reply instanceof RedisError;
 }
 
 /** `left` is called when the kernel has all of it, or when the connection is closed. */

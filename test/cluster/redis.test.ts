@@ -124,6 +124,14 @@ describe("Redis clients", function () {
     expect(eachMs).to.be.below(oneMs / 3);
   });
 
+  it("count and empty a database of several pages", async () => {
+    const client = connect(portOf(1), { db: 6 });
+    await untilAnswered(() => client.mset(Array.from({ length: 1_100 }, (_, i) => [`k${i}`, "v"]).flat()));
+    expect(await client.dbsize()).to.equal(1_100);
+    await client.flushdb();
+    expect(await client.dbsize()).to.equal(0);
+  });
+
   it("count in few writes where INCRs wait, and each gets its own number", async () => {
     const client = connect(portOf(1));
     const writes = async (): Promise<number> => {
@@ -155,6 +163,50 @@ describe("Redis clients", function () {
     const full = await together("set n 9223372036854775806", "incr n", "incr n", "get n");
     expect(full.slice(2)).to.deep.equal(["ERR", "9223372036854775807"]);
     expect(await together("set n 1", "ttl n", "expire n 100")).to.deep.equal(["OK", -1, 1]);
+  });
+
+  describe("change a counter while another client counts", () => {
+    const keysOf = (name: string): string[] => Array.from({ length: 10 }, (_, i) => `${name}-${i}`);
+
+    before(async () => {
+      const client = connect(portOf(1));
+      const keys = ["SET", "EXPIRE", "PEXPIRE", "PERSIST"].flatMap(keysOf);
+      for (const key of keys) await client.set(key, 1_000_000, "EX", 1_000);
+      // Between writes of one moment, the clocks of the nodes would decide.
+      await untilAnswered(async () => expect(await client.pttl("SET-9")).to.be.below(999_500));
+    });
+
+    /** Does `change` to each of ten counters while it counts up from a million. Returns their keys. */
+    async function whileCounting(name: string, change: (key: string) => Promise<unknown>): Promise<string[]> {
+      const counter = connect(portOf(2));
+      const keys = keysOf(name);
+      for (const key of keys) {
+        const run = { isOver: false };
+        const count = async (): Promise<void> => {
+          while (!run.isOver) await counter.incr(key);
+        };
+        const changed = pause(Math.random() * 20).then(() => change(key));
+        await Promise.all([count(), changed.finally(() => (run.isOver = true))]);
+      }
+      return keys;
+    }
+
+    it("a SET holds", async () => {
+      const client = connect(portOf(1));
+      const keys = await whileCounting("SET", (key) => client.set(key, 0));
+      for (const number of await client.mget(keys)) expect(Number(number)).to.be.below(1_000_000);
+    });
+
+    for (const [command, args, least, most] of [
+      ["EXPIRE", [100], 1, 100],
+      ["PEXPIRE", [1_500_000], 1_200, 1_600],
+      ["PERSIST", [], -1, -1],
+    ] as const)
+      it(`the life from ${command} holds`, async () => {
+        const client = connect(portOf(1));
+        const keys = await whileCounting(command, (key) => client.call(command, key, ...args));
+        for (const key of keys) expect(await client.ttl(key), key).to.be.within(least, most);
+      });
   });
 
   it("are named by doctor if they ask for what is not served", async () => {
