@@ -12,7 +12,6 @@ import { dataFolder, type Manifest, manifestName, newManifest } from "./manifest
 import { OwnerPages } from "./owner-pages.ts";
 import { SilentMembers } from "./silent-members.ts";
 import { awaitHints } from "./undelivered-hints.ts";
-import { withRests } from "./with-rests.ts";
 
 export interface BackupOrder {
   /** Without retries of its own: this repeats what fails. */
@@ -31,8 +30,8 @@ export interface BackupProgress {
   readonly keys: number;
 }
 
-/** A backup has time. Small pages, one at a time and with rests, delay other requests less. */
-const PAGE_KEYS = 50;
+/** Nodes shorten the pages and rest while they have other clients (node/http/kv/scan-pace.ts). */
+const PAGE_KEYS = 200;
 const PAGES_AT_ONCE = 1;
 /** In a large cluster there can be thousands. These few lead to the reason. */
 const UNDELIVERED_TOLD_MAX = 5;
@@ -69,7 +68,7 @@ export async function takeBackup({
   const writer = new FileWriter(place, { folder: `${dataFolder(clusterId)}${id}/`, cipher: secret?.cipher });
   await walkSegments(
     places,
-    withRests((page) => pages.read(page)),
+    (page) => pages.read(page),
     async (entries, segment) => {
       await writer.add(entries, { segment, isLast: places[segment] === null });
       if (pages.fewest < replicas) await lookAgain();

@@ -33,6 +33,7 @@ export class Admission {
   readonly #eventLoop: EventLoopDelay;
   readonly #budget: ByteBudget;
   readonly #places: Readonly<Record<Operation, Places>>;
+  #latestRequestMs = -Infinity;
 
   constructor(limits: HttpLimits, parts: { eventLoop: EventLoopDelay; budget: ByteBudget }) {
     this.#eventLoop = parts.eventLoop;
@@ -70,7 +71,15 @@ export class Admission {
   /** Call this when the whole request has arrived. Returns its stay, or the reason why it is refused. */
   enter(operation: Operation, footprint: Footprint): Stay | ShedReason {
     const places = this.#places[operation];
-    return places.isFull ? "requests" : places.take(footprint);
+    if (places.isFull) return "requests";
+    const stay = places.take(footprint);
+    if (operation !== "scan") this.#latestRequestMs = stay.enteredMs;
+    return stay;
+  }
+
+  /** When the latest read or write of a key came in, at any port for clients. */
+  get latestRequestMs(): number {
+    return this.#latestRequestMs;
   }
 
   /**

@@ -24,6 +24,7 @@ import { type KvQuery, parseKvQuery, timeoutIn } from "./kv-query.ts";
 import type { KeyValueService } from "./kv-service.ts";
 import { isPageRequest, parsePageTarget } from "./page-target.ts";
 import { type AnyOutcome, RequestTurns, type Work } from "./request-turns.ts";
+import { pacedPage, type ScanPaceParts } from "./scan-pace.ts";
 import { FORBIDDEN } from "./sign-ins.ts";
 import { isSafeMethod } from "../server/pipeline.ts";
 import { isSiblingsBody, wrapperAsValue } from "./siblings-body.ts";
@@ -184,9 +185,15 @@ export class KvHandler {
       this.#forbid(exchange, "read");
       return;
     }
+    const { service, admission, requestTimeoutMs } = this.#options;
+    const parts: ScanPaceParts = {
+      read: (request) => service.page(request),
+      latestRequestMs: () => admission.latestRequestMs,
+      requestTimeoutMs,
+    };
     this.#serve(exchange, "scan", {
       options: target.options,
-      ask: (timed) => this.#options.service.page({ ...target, ...timed }),
+      ask: (timed) => pacedPage({ ...target, ...timed }, parts),
       answer: (outcome) => answerPage(exchange, outcome, target),
     });
   }

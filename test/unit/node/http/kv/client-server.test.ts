@@ -82,6 +82,15 @@ describe("client port", () => {
     expect(Buffer.from(asked.bucket!).toString()).to.equal("carts");
   });
 
+  it("shortens the pages of a scan once it has other clients, and a scan is none", async () => {
+    const own = new HttpRig();
+    await own.start();
+    for (const path of ["scan", "scan", "kv/carts/k", "scan"])
+      await (await fetch(`http://${own.host}:${own.port}/v1/${path}`)).text();
+    await own.stop();
+    expect(own.service.pages.map(({ limit }) => limit)).to.deep.equal([1_000, 1_000, 50]);
+  });
+
   it("refuses a page that nobody can have meant", async () => {
     const refused = async (path: string, method = "GET"): Promise<unknown> =>
       errorCode(await send(request(method, path)));
