@@ -3,18 +3,20 @@ import { AdminClient } from "../../client/admin-client.ts";
 import { takeBackup } from "../../client/backup/take-backup.ts";
 import { DynamoClient } from "../../client/dynamo-client.ts";
 import { ringOfOneCluster } from "../../client/ring/same-cluster.ts";
+import { BackupGate } from "./backup-gate.ts";
 
 /** A thread that takes one backup after the other. It drops the files, as if they went to another machine. */
 export interface EndlessBackups {
   readonly baseUrls: readonly string[];
   readonly adminUrls: readonly string[];
-  /** While it is 0, the backup stands still between two pages. */
-  readonly gate: Int32Array;
+  /** The memory of a BackupGate. */
+  readonly gate: SharedArrayBuffer;
   /** Counts the keys that were copied. */
   readonly copied: Int32Array;
 }
 
-const { baseUrls, adminUrls, gate, copied } = workerData as EndlessBackups;
+const { baseUrls, adminUrls, gate: memory, copied } = workerData as EndlessBackups;
+const gate = new BackupGate(memory);
 const client = new DynamoClient({ endpoints: baseUrls, retries: 0 });
 const admin = new AdminClient({ endpoint: adminUrls[0]!, timeoutMs: 5_000 });
 const ring = await ringOfOneCluster(client, [admin]);
@@ -31,7 +33,7 @@ for (;;) {
   const onPage = ({ keys }: { keys: number }): void => {
     Atomics.add(copied, 0, keys - before);
     before = keys;
-    Atomics.wait(gate, 0, 0);
+    gate.pass();
   };
   await takeBackup({ client, look: () => admin.cluster(), ring, place, encryptTo: [], onPage });
 }

@@ -2,12 +2,12 @@ import { randomBytes, randomInt } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { Worker } from "node:worker_threads";
-import { Latencies } from "../../client/bench/latencies.ts";
 import { DynamoClient } from "../../client/dynamo-client.ts";
 import type { Entry } from "../../client/entry.ts";
 import { type Cluster, OWN_DIST, startCluster } from "../cluster.ts";
 import { median } from "../median.ts";
 import { whileRunning } from "../run.ts";
+import { BackupGate } from "./backup-gate.ts";
 import type { EndlessBackups } from "./endless-backups.ts";
 
 /**
@@ -15,12 +15,13 @@ import type { EndlessBackups } from "./endless-backups.ts";
  * backup runs and stands still in turns, so other work on the machine disturbs both sides.
  */
 const { values } = parseArgs({
-  options: { rate: { type: "string", default: "500" }, rounds: { type: "string", default: "56" } },
+  options: { rate: { type: "string", default: "500" }, rounds: { type: "string", default: "45" } },
 });
-const KEYS = 5_000;
+const KEYS = 10_000;
 /** No divisor of a second, so that what nodes do each second meets both sides. */
-const TURN_MS = 430;
+const TURN_MS = 830;
 const WARM_UP_MS = 15_000;
+const ALONE_MS = 3_000;
 
 class SteadyLoad {
   readonly #client: DynamoClient;
@@ -39,61 +40,98 @@ class SteadyLoad {
     await Promise.all(Array.from({ length: 32 }, work));
   }
 
-  async run(ms: number, latencies: readonly Latencies[]): Promise<void> {
-    const calls: Promise<void>[] = [];
+  /** Returns how long each call took, from when it was due. So a late generator hides nothing. */
+  async run(goesOn: (sinceMs: number) => boolean): Promise<number[]> {
+    const calls: Promise<number>[] = [];
     const beganMs = performance.now();
-    for (let dueMs = beganMs; dueMs < beganMs + ms; dueMs += 1_000 / Number(values.rate)) {
+    for (let dueMs = beganMs; goesOn(dueMs - beganMs); dueMs += 1_000 / Number(values.rate)) {
       if (dueMs > performance.now()) await pause(dueMs - performance.now());
-      calls.push(this.#call(latencies));
+      calls.push(this.#call(Math.min(dueMs, performance.now())));
     }
-    await Promise.all(calls);
+    return Promise.all(calls);
   }
 
-  async #call(latencies: readonly Latencies[]): Promise<void> {
-    const [at, beganMs] = [randomInt(KEYS), performance.now()];
+  async #call(dueMs: number): Promise<number> {
+    const at = randomInt(KEYS);
     const entry = this.#entries[at]!;
     this.#entries[at] = await (randomInt(2) === 0
       ? this.#client.get("b", entry.key)
       : this.#client.put(entry, randomBytes(1_024)));
-    for (const each of latencies) each.add(performance.now() - beganMs);
+    return performance.now() - dueMs;
   }
+}
+
+/** The times of the calls in two turns. */
+interface Round {
+  readonly without: readonly number[];
+  readonly beside: readonly number[];
+}
+
+async function roundOf(load: SteadyLoad, gate: BackupGate, isBackupFirst: boolean): Promise<Round> {
+  const runWithout = (): Promise<number[]> => load.run((sinceMs) => sinceMs < TURN_MS);
+  const before = isBackupFirst ? undefined : await runWithout();
+  const beside = await runBeside(load, gate, TURN_MS);
+  return { beside, without: before ?? (await runWithout()) };
+}
+
+/** Ends when the backup stands still. So none of its work falls into the other turn. */
+function runBeside(load: SteadyLoad, gate: BackupGate, ms: number): Promise<number[]> {
+  gate.open();
+  return load.run((sinceMs) => {
+    if (sinceMs >= ms) gate.close();
+    return !gate.isClosed;
+  });
+}
+
+function quantileOf(rounds: readonly Round[], side: keyof Round, share: number): number {
+  const sorted = Float64Array.from(rounds.flatMap((round) => round[side])).sort();
+  return sorted[Math.floor(share * sorted.length)]!;
+}
+
+function report(rounds: readonly Round[]): void {
+  const ratioOf = (some: readonly Round[], share = 0.99): number =>
+    quantileOf(some, "beside", share) / quantileOf(some, "without", share);
+  for (const share of [0.5, 0.9, 0.99]) {
+    const both = (["without", "beside"] as const).map((side) => quantileOf(rounds, side, share).toFixed(1));
+    console.log(
+      `p${100 * share}: ${both.join(" ms, beside a backup ")} ms: ${ratioOf(rounds, share).toFixed(2)}`,
+    );
+  }
+  // One stall delays many calls. So whole rounds are drawn again, and not single calls.
+  const drawn = Array.from({ length: 100 }, () =>
+    ratioOf(rounds.map(() => rounds[randomInt(rounds.length)]!)),
+  );
+  const [least, most] = drawn.sort((a, b) => a - b).filter((_, i) => i === 5 || i === 94) as [number, number];
+  console.log(`ratio of p99, 90 % interval: ${least.toFixed(2)} to ${most.toFixed(2)}`);
+  console.log(`p99 within a round, median: ${median(rounds.map((round) => ratioOf([round]))).toFixed(2)}`);
 }
 
 async function measure({ baseUrls, adminUrls }: Cluster, interrupted: AbortSignal): Promise<void> {
   const client = new DynamoClient({ endpoints: baseUrls });
   const load = new SteadyLoad(client);
   await load.fill();
-  const shared = (): Int32Array => new Int32Array(new SharedArrayBuffer(4));
-  const workerData: EndlessBackups = { baseUrls, adminUrls, gate: shared().fill(1), copied: shared() };
+  const [gate, copied] = [new BackupGate(), new Int32Array(new SharedArrayBuffer(4))];
+  const workerData: EndlessBackups = { baseUrls, adminUrls, gate: gate.memory, copied };
   const backups = new Worker(new URL("endless-backups.js", import.meta.url), { workerData });
-  const all = [new Latencies(), new Latencies()] as const;
-  const ratios: number[] = [];
+  const takeCopied = (): number => Atomics.exchange(copied, 0, 0);
+  const rounds: Round[] = [];
   try {
-    await load.run(WARM_UP_MS, []);
-    Atomics.store(workerData.copied, 0, 0);
-    while (ratios.length < Number(values.rounds) && !interrupted.aborted) {
-      const round = [new Latencies(), new Latencies()] as const;
-      for (const runs of ratios.length % 2 === 0 ? [0, 1] : [1, 0]) {
-        Atomics.store(workerData.gate, 0, runs);
-        Atomics.notify(workerData.gate, 0);
-        await load.run(TURN_MS, [all[runs]!, round[runs]!]);
-      }
-      ratios.push(round[1].quantile(0.99)! / round[0].quantile(0.99)!);
-    }
+    await pause(ALONE_MS);
+    takeCopied();
+    await pause(ALONE_MS);
+    console.log(`keys copied a second, without clients: ${Math.round((1_000 * takeCopied()) / ALONE_MS)}`);
+    await runBeside(load, gate, WARM_UP_MS);
+    takeCopied();
+    while (rounds.length < Number(values.rounds) && !interrupted.aborted)
+      rounds.push(await roundOf(load, gate, rounds.length % 2 === 1));
   } finally {
     await backups.terminate();
     client.close();
   }
-  for (const share of [0.5, 0.9, 0.99]) {
-    const [without, beside] = all.map((each) => each.quantile(share)!) as [number, number];
-    console.log(
-      `p${100 * share}: ${without.toFixed(1)} ms, beside a backup ${beside.toFixed(1)} ms: ${(beside / without).toFixed(2)}`,
-    );
-  }
-  console.log(`p99 within a round, median: ${median(ratios).toFixed(2)}`);
-  console.log(
-    `keys copied a second: ${Math.round((1_000 * workerData.copied[0]!) / ratios.length / TURN_MS)}`,
-  );
+  const calls = rounds.reduce((sum, { beside }) => sum + beside.length, 0);
+  const perSecond = Math.round((takeCopied() * Number(values.rate)) / calls);
+  console.log(`keys copied a second, beside ${calls} calls: ${perSecond}`);
+  report(rounds);
 }
 
 await whileRunning(

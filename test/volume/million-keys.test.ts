@@ -9,7 +9,7 @@ import { ringOf } from "../faults/rig/ring-change-load.ts";
 import { BulkClient } from "./bulk-client.ts";
 import type { Turn } from "./other-clients.ts";
 
-const KEYS = 1_000_000;
+const KEYS = Number(process.env["SCAN_KEYS"] ?? "1000000");
 const ROUNDS = 15;
 const TURN_SECONDS = 2;
 const P99_RATIO_MAX = 1.3;
@@ -64,8 +64,12 @@ describe(`volume: a scan of ${KEYS} keys while two nodes join three`, () => {
     try {
       // The nodes compile their code meanwhile.
       await p99Ms(true, 2 * TURN_SECONDS);
-      while (rounds.length < ROUNDS && !scan.isOver)
-        rounds.push({ without: await p99Ms(false), beside: await p99Ms(true) });
+      while (rounds.length < ROUNDS && !scan.isOver) {
+        // The join changes the load as it goes on. So each side is the first in every other round.
+        const before = rounds.length % 2 === 0 ? await p99Ms(false) : undefined;
+        const beside = await p99Ms(true);
+        rounds.push({ beside, without: before ?? (await p99Ms(false)) });
+      }
     } finally {
       await others.terminate();
     }
