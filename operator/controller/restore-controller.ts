@@ -185,10 +185,17 @@ export class RestoreController {
   async #report(restore: DynamoRestore, status: DynamoRestoreStatus): Promise<void> {
     if (digestOf(status) === digestOf(restore.status)) return;
     const { apiVersion, kind, metadata } = restore;
-    // With the uid, a late report cannot land on another restore of the same name.
-    const { namespace, name, uid } = metadata;
-    const object = { apiVersion, kind, metadata: { namespace, name, uid }, status } as KubernetesObject;
-    await this.#options.client.applyStatus(object);
+    // With the version, a late report cannot land on another restore of the same name. A uid would not do:
+    // the API server ignores it where the status of a custom resource is written.
+    const { namespace, name, resourceVersion } = metadata;
+    const object = { apiVersion, kind, metadata: { namespace, name, resourceVersion }, status };
+    try {
+      await this.#options.client.applyStatus(object);
+    } catch (error) {
+      // The watch brings the newer one, and with it another pass.
+      if (isConflict(error)) return;
+      throw error;
+    }
     const event = status.phase === restore.status?.phase ? undefined : EVENTS[status.phase!];
     if (event !== undefined) this.#options.events.record(restore, { ...event, note: status.message ?? "" });
   }

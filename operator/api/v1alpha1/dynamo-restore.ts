@@ -18,6 +18,7 @@ export interface DynamoRestore {
     readonly name: string;
     readonly namespace: string;
     readonly uid: string;
+    readonly resourceVersion: string;
     readonly generation: number;
     readonly creationTimestamp: string;
     readonly deletionTimestamp?: string;

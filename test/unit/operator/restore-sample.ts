@@ -16,6 +16,7 @@ export function restoreOf(
       name: "back",
       namespace: "shop",
       uid: "u",
+      resourceVersion: "1",
       generation: 1,
       creationTimestamp: "2026-01-01T03:00:00Z",
     },

@@ -148,6 +148,28 @@ describe("operator: restores", () => {
     expect(rig.api.objects.list("Job")).to.have.length(1);
   });
 
+  it("get no late report that was meant for an earlier restore of the same name", async () => {
+    rig.create({});
+    await rig.startOperator();
+    await rig.untilReady();
+    make("again");
+    await untilPhase("again", "Running");
+    rig.api.beforeWrite = (what) => {
+      if (!what.endsWith("/dynamorestores/again/status")) return;
+      rig.api.beforeWrite = () => undefined;
+      rig.api.objects.delete("DynamoRestore", "shop", "again");
+      make("again", { cluster: "other" });
+    };
+    endJob("again", { exitCode: 0, message: JSON.stringify(SUMMARY) });
+    const spec = () => rig.api.objects.find("DynamoRestore", "shop", "again")?.spec;
+    await rig.until(
+      "the new one has a status",
+      () => spec()?.["cluster"] === "other" && statusOf("again") !== undefined,
+    );
+    expect(statusOf("again")?.phase).to.equal("Pending");
+    expect(rig.events).not.to.include("RestoreCompleted");
+  });
+
   it("say why the API server refuses their Job or its pod", async () => {
     rig.create({});
     await rig.startOperator();
