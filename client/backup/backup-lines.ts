@@ -13,6 +13,8 @@ interface Wanted {
   readonly buckets: readonly string[] | undefined;
   /** `end`: where the next file begins, in the long file. */
   readonly onDamaged: (damage: DamagedFile, file: BackupFile, end: number) => void;
+  /** Called at the end, with the wanted buckets that no line was of. */
+  readonly onAbsent: (buckets: readonly string[]) => void;
 }
 
 /**
@@ -22,18 +24,19 @@ interface Wanted {
 export async function* linesOfBackup(
   place: BackupPlace,
   { files }: Manifest,
-  { cipher, buckets, onDamaged }: Wanted,
+  { cipher, buckets, onDamaged, onAbsent }: Wanted,
 ): AsyncGenerator<Line, void, undefined> {
   // So the line of an entry begins (shown-record.ts).
-  const heads = buckets?.map((bucket) => Buffer.from(`{"bucket":${JSON.stringify(bucket)},`));
-  const isWanted = (line: Uint8Array): boolean =>
-    heads?.some((head) => head.equals(line.subarray(0, head.length))) ?? true;
+  const heads = buckets?.map((name) => ({ name, head: Buffer.from(`{"bucket":${JSON.stringify(name)},`) }));
+  const absent = new Set(buckets);
   let before = 0;
   for (const file of files) {
     const after = before + file.lineBytes;
     try {
       for await (const { bytes, end } of linesOfFile(place, file, cipher)) {
-        if (isWanted(bytes)) yield { bytes, end: before + end };
+        const bucket = heads?.find(({ head }) => head.equals(bytes.subarray(0, head.length)));
+        if (bucket !== undefined) absent.delete(bucket.name);
+        if (bucket !== undefined || heads === undefined) yield { bytes, end: before + end };
       }
     } catch (error) {
       if (!(error instanceof DamagedFile)) throw error;
@@ -41,6 +44,7 @@ export async function* linesOfBackup(
     }
     before = after;
   }
+  if (absent.size > 0) onAbsent([...absent]);
 }
 
 /** Rejects with DamagedFile if the file is missing, or is not as the manifest says. */

@@ -21,6 +21,9 @@ export class DirectoryPlace implements BackupPlace {
     try {
       await file.writeFile(bytes);
       await file.sync();
+    } catch (error) {
+      await rm(temporary, { force: true });
+      throw error;
     } finally {
       await file.close();
     }

@@ -46,6 +46,15 @@ export class FileWriter {
     await this.#write(open);
   }
 
+  /** Removes what was written. Never rejects: if the place fails, a later backup prunes the rest. */
+  async discard(): Promise<void> {
+    try {
+      for (const { name } of this.#files.splice(0)) await this.#place.remove(name);
+    } catch {
+      // The caller has a better error to tell.
+    }
+  }
+
   async #write(entries: PackedEntries): Promise<void> {
     this.#begun += 1;
     const ending = this.#cipher === undefined ? "jsonl.gz" : "jsonl.gz.encrypted";

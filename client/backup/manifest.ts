@@ -56,6 +56,12 @@ export function backupOf(name: string): string {
   return path.posix.basename(name, ".json");
 }
 
+/** When a backup began. NaN for what is not an id: such files are not ours. */
+export function timeOf(id: string): number {
+  const time = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(\d{3})Z-.*$/;
+  return time.test(id) ? Date.parse(id.replace(time, "$1-$2-$3T$4:$5:$6.$7Z")) : Number.NaN;
+}
+
 /** Where the files of a cluster's backups are. Each backup has a folder there, with its id as the name. */
 export function dataFolder(clusterId: string): string {
   return `data/${clusterId}/`;

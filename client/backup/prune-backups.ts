@@ -1,5 +1,5 @@
 import type { BackupPlace } from "./backup-place.ts";
-import { backupOf, dataFolder, type Manifest, manifestName, readManifests } from "./manifest.ts";
+import { backupOf, dataFolder, type Manifest, manifestName, readManifests, timeOf } from "./manifest.ts";
 
 /** No backup takes so long. Files without a manifest that are older are from one that was ended. */
 const UNFINISHED_MS_MAX = 7 * 24 * 3_600_000;
@@ -43,10 +43,4 @@ export function surplusOf<T extends Pick<Manifest, "id" | "complete">>(
 ): T[] {
   const latestComplete = newestFirst.find(({ complete }) => complete);
   return newestFirst.slice(keep).filter((each) => each !== latestComplete && each.id !== made);
-}
-
-/** When a backup began. NaN for what is not an id: such files are not ours. */
-function timeOf(id: string): number {
-  const time = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(\d{3})Z-.*$/;
-  return time.test(id) ? Date.parse(id.replace(time, "$1-$2-$3T$4:$5:$6.$7Z")) : Number.NaN;
 }

@@ -75,7 +75,11 @@ export async function takeBackup({
       onPage({ part: partPassed(places), keys: writer.keys });
     },
     PAGES_AT_ONCE,
-  );
+  ).catch(async (error: unknown) => {
+    // Only a backup that succeeds prunes. On a full volume, these files would let every later one fail.
+    await writer.discard();
+    throw error;
+  });
   const { files, keys } = writer;
   const doubts = [
     ...doubtsAbout(pages.fewest, { replicas, writeQuorum }),

@@ -1,5 +1,5 @@
 import type { DynamoClient } from "../dynamo-client.ts";
-import type { DynamoError } from "../dynamo-error.ts";
+import { DynamoError } from "../dynamo-error.ts";
 import { importLines, type LineImport } from "../export/import-lines.ts";
 import type { Counts } from "../export/import-progress.ts";
 import { shownBytes } from "../../node/contract/byte-text.ts";
@@ -33,6 +33,8 @@ export async function runImport(
   try {
     await importLines(client, { ...what, progress, replace, onLine, onRefused: refusalPrinter(io) });
   } catch (error) {
+    // The same command would fail in the same way, and the error says what to change.
+    if (error instanceof DynamoError && error.code === "invalid_argument") throw error;
     io.err("Not done. The same command looks at all keys again, and writes those that are missing.\n");
     throw error;
   } finally {

@@ -73,7 +73,7 @@ export async function importEntry(
   if (all.length === 0) return "expired";
   const showsLatest = await answers.showsLatest(entry);
   const living = showsLatest ? [latestOf(all)] : all;
-  const found = await patiently(() => client.get(bucket, key));
+  const found = await patiently(() => readFromOwners(client, entry));
   const fate = fateOf(living, found, { replace, isDeleted: await answers.isDeleted(found) });
   // An earlier import may have been ended between two values of this key.
   const isBegun =
@@ -88,6 +88,17 @@ export async function importEntry(
   const modified = showsLatest ? latestOf([...living, ...found.siblings]).modified : undefined;
   await Promise.all(living.map((sibling) => putAgain(client, { bucket, key, context }, sibling, modified)));
   return "stored";
+}
+
+/**
+ * While owners are away, stand-ins answer for them, and know nothing of the key. A deleted or changed key
+ * would pass for an unknown one, and its old value would come back. So most of the owners must answer.
+ */
+async function readFromOwners(client: DynamoClient, { bucket, key }: Entry): Promise<Entry> {
+  const found = await client.get(bucket, key);
+  if (found.owners === undefined) return found;
+  const most = Math.floor(found.owners.total / 2) + 1;
+  return found.owners.answered >= most ? found : client.get(bucket, key, { r: most, pr: most });
 }
 
 function latestOf(siblings: readonly Sibling[]): Sibling {

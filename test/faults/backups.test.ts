@@ -106,4 +106,30 @@ describe("faults: backups of five nodes under load", function () {
     }
     process.stdout.write(`    ${load.history.acknowledged} writes of ${load.history.keys().length} keys\n`);
   });
+
+  it("a restore waits while the owners of a deleted key are away, and does not bring it back", async () => {
+    await cluster.startAll();
+    const owners = await cluster.ownersOf("own", "gone");
+    const { client, admin } = cluster.nodes.find((node) => !owners.includes(node))!;
+    const at = ["--endpoint", `http://${client}`, "--admin", `http://${admin}`];
+    expectCode(await cli(["put", "own", "gone", "old", ...at]), 0);
+    const { id } = JSON.parse(expectCode(await cli([...backup, "-o", "json"]), 0).out) as Manifest;
+    expectCode(await cli(["delete", "own", "gone", ...at]), 0);
+    for (const owner of owners) await owner.end("SIGKILL");
+    const restore = cli([
+      "restore",
+      "--from",
+      folder,
+      "--backup",
+      id,
+      "--bucket",
+      "own",
+      "-o",
+      "json",
+      ...at,
+    ]);
+    await Promise.race([restore, load.runFor(20)]);
+    await cluster.startAll();
+    expect(JSON.parse(expectCode(await restore, 0).out)).to.include({ stored: 0, deleted: 1 });
+  });
 });

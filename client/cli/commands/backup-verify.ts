@@ -2,12 +2,12 @@ import type { Command } from "commander";
 import { shownBytes } from "../../../node/contract/byte-text.ts";
 import type { BackupCipher } from "../../backup/backup-cipher.ts";
 import { type BackupPlace, openPlace } from "../../backup/backup-place.ts";
-import { chooseBackup, type Manifest } from "../../backup/manifest.ts";
+import { chooseBackup, type Manifest, timeOf } from "../../backup/manifest.ts";
 import { verifyBackup } from "../../backup/verify-backup.ts";
 import type { CliIo } from "../cli-io.ts";
 import { EXIT, type ExitCode } from "../exit-code.ts";
 import { globalOptions } from "../global-options.ts";
-import { readBackups } from "../read-backups.ts";
+import { readBackups, tellIncomplete } from "../read-backups.ts";
 import { WalkProgress } from "../walk-progress.ts";
 import { cipherFor } from "./backup-key.ts";
 
@@ -22,7 +22,11 @@ export function addBackupVerifyCommand(backup: Command, io: CliIo, exit: (code: 
     .action(async (given: { from: string; backup?: string; key?: string }, command: Command) => {
       const place = await openPlace(given.from);
       try {
-        const manifest = chooseBackup(await readBackups(place, io), given.backup);
+        const leftOut: string[] = [];
+        const manifests = await readBackups(place, io, (each) => leftOut.push(each));
+        const manifest = chooseBackup(manifests, given.backup);
+        const isNamed = given.backup !== undefined;
+        tellIncomplete(manifests, { chosen: manifest, isNamed }, io);
         const cipher = cipherFor(manifest, given.key);
         const faults = await verify(place, { manifest, cipher }, io);
         const { id, keys, encryption } = manifest;
@@ -33,7 +37,10 @@ export function addBackupVerifyCommand(backup: Command, io: CliIo, exit: (code: 
         if (globalOptions(command).output === "json") io.out(`${JSON.stringify({ id, keys, faults })}\n`);
         else if (faults.length === 0) io.out(`${id} is whole: ${keys} keys\n`);
         else io.out(`${id} is damaged:\n${faults.map((fault) => `  ${fault}\n`).join("")}`);
-        exit(faults.length === 0 ? EXIT.ok : EXIT.failed);
+        // The question was about the latest backup. An older one that is whole is no answer.
+        const newer = isNamed ? undefined : leftOut.find((each) => timeOf(each) > timeOf(id));
+        if (newer !== undefined) io.err(`But ${newer} is newer, and its manifest cannot be read.\n`);
+        exit(faults.length === 0 && newer === undefined ? EXIT.ok : EXIT.failed);
       } finally {
         place.close();
       }

@@ -1,6 +1,7 @@
 import { type Command, InvalidArgumentError } from "commander";
+import type { BackupCipher } from "../../backup/backup-cipher.ts";
 import { type DamagedFile, linesOfBackup } from "../../backup/backup-lines.ts";
-import { openPlace } from "../../backup/backup-place.ts";
+import { type BackupPlace, openPlace } from "../../backup/backup-place.ts";
 import { otherSettings } from "../../backup/bucket-differences.ts";
 import { type BackupFile, chooseBackup, type Manifest } from "../../backup/manifest.ts";
 import { DynamoError } from "../../dynamo-error.ts";
@@ -11,7 +12,7 @@ import type { CliIo } from "../cli-io.ts";
 import type { ExitCode } from "../exit-code.ts";
 import { globalOptions, openAdmins, openClient } from "../global-options.ts";
 import { runImport } from "../import-run.ts";
-import { readBackups } from "../read-backups.ts";
+import { readBackups, tellIncomplete } from "../read-backups.ts";
 import { cipherFor } from "./backup-key.ts";
 
 interface Given {
@@ -52,23 +53,13 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         // Others are for a new cluster.
         const manifests = given.backup === undefined && own.some(({ complete }) => complete) ? own : all;
         const manifest = chooseBackup(manifests, given.backup);
-        const newer = given.backup === undefined ? manifests.indexOf(manifest) : 0;
-        if (newer > 0)
-          io.err(`Newer backups are not complete: ${newer}. To restore one, name it with --backup.\n`);
+        tellIncomplete(manifests, { chosen: manifest, isNamed: given.backup !== undefined }, io);
         const cipher = cipherFor(manifest, given.key);
         if (manifest.encryption !== undefined && cipher === undefined) throw needsKey(manifest);
         io.err(`Restoring ${manifest.id} of the cluster ${manifest.clusterId}.\n`);
         for (const name of otherSettings(manifest.buckets, ring.buckets))
           io.err(`The bucket ${name} has other settings here than in the backup: see \`dynamokv bucket\`.\n`);
-        const buckets = given.bucket?.map((name) => pathSegment(name, "bucket"));
-        const progress = new ImportProgress(
-          manifest.files.reduce((sum, { lineBytes }) => sum + lineBytes, 0),
-        );
-        const onDamaged = ({ message }: DamagedFile, { keys }: BackupFile, end: number): void => {
-          progress.add("damaged", { end, keys });
-          io.err(`${message}. Its ${keys} keys are not restored.\n`);
-        };
-        const lines = linesOfBackup(place, manifest, { cipher, buckets, onDamaged });
+        const { lines, progress } = linesToRestore(place, { manifest, cipher, bucket: given.bucket }, io);
         const { id } = manifest;
         const order = { client, admins, progress, lines, from: id, backup: id, isDry: given.dryRun } as const;
         exit(await runImport({ ...order, verb: "restore" }, options, io));
@@ -78,6 +69,32 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         place.close();
       }
     });
+}
+
+function linesToRestore(
+  place: BackupPlace,
+  {
+    manifest,
+    cipher,
+    bucket,
+  }: { manifest: Manifest; cipher: BackupCipher | undefined; bucket: Given["bucket"] },
+  io: CliIo,
+) {
+  const buckets = bucket?.map((name) => pathSegment(name, "bucket"));
+  const progress = new ImportProgress(manifest.files.reduce((sum, { lineBytes }) => sum + lineBytes, 0));
+  const onDamaged = ({ message }: DamagedFile, { keys }: BackupFile, end: number): void => {
+    progress.add("damaged", { end, keys });
+    io.err(`${message}. Its ${keys} keys are not restored.\n`);
+  };
+  const onAbsent = (absent: readonly string[]): void => {
+    // The keys may be in those files.
+    if (progress.counts.damaged > 0) return;
+    const message = `${manifest.id} has no key in the bucket ${absent.join(" or ")}: check the name, or choose another backup`;
+    // A mistyped name must not pass for a restore that is done.
+    if (absent.length === new Set(buckets).size) throw new DynamoError(message, { code: "invalid_argument" });
+    io.err(`${message}.\n`);
+  };
+  return { progress, lines: linesOfBackup(place, manifest, { cipher, buckets, onDamaged, onAbsent }) };
 }
 
 /** A backup that is named counts whatever its time. */

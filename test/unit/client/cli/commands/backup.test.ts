@@ -14,7 +14,7 @@ describe("dynamokv backup and restore", () => {
   beforeEach(() => {
     stores = new SmallStores();
     place = path.join(stores.folder, "backups");
-    // A restore keeps its progress in the current directory.
+    // Keys are made in the current directory, and nothing else may appear there.
     process.chdir(stores.folder);
   });
   afterEach(async () => {
@@ -69,9 +69,46 @@ describe("dynamokv backup and restore", () => {
     for (let i = 0; i < 2; i++) await run("backup", "--to", place);
     const latest = files("manifests").sort().at(-1)!;
     writeFileSync(latest, readFileSync(latest, "utf8").replace('"complete": true', '"complete": false'));
-    expect((await run("restore", "--from", place)).err).to.include("Newer backups are not complete: 1.");
     const id = path.basename(latest, ".json");
-    expect((await run("restore", "--from", place, "--backup", id)).err).not.to.include("not complete");
+    for (const command of [["restore"], ["backup", "verify"]]) {
+      expect((await run(...command, "--from", place)).err).to.include("Newer backups are not complete: 1.");
+      const { err } = await run(...command, "--from", place, "--backup", id);
+      expect(err).to.include(`${id} is not complete`).and.not.to.include("Newer");
+    }
+  });
+
+  it("a restore fails if the backup has none of the named buckets, and names each that it lacks", async () => {
+    const [from, to] = [await storeWithKeys(), await stores.start()];
+    await from.run("backup", "--to", place);
+    const none = await to.run("restore", "--from", place, "--bucket", "cart");
+    expect(none).to.include({ code: 2, out: "" });
+    expect(none.err).to.include("has no key in the bucket cart:").and.not.to.include("The same command");
+    const some = await to.run("restore", "--from", place, "--bucket", "cart", "carts");
+    expect(some).to.include({ code: 0, out: "restored 5 keys\n" });
+    expect(some.err).to.include("has no key in the bucket cart:");
+  });
+
+  it("a restore does not believe stand-ins that know nothing of a deleted key", async () => {
+    const { store, client, run } = await storeWithKeys();
+    await run("backup", "--to", place);
+    await client.delete(await client.get("carts", "k4"));
+    store.refuse = ({ method, target }) =>
+      method === "GET" && target.startsWith("/v1/kv/carts/k4?") && !target.includes("pr=2")
+        ? errorAnswer(404, { code: "key_not_found" }, { "X-Dynamo-Owners": "1/3" })
+        : undefined;
+    expect((await run("restore", "--from", place)).out).to.include("1 were deleted here");
+  });
+
+  it("verify fails if the manifest of the latest backup is damaged, though an older one is whole", async () => {
+    const { run } = await storeWithKeys();
+    for (let i = 0; i < 2; i++) await run("backup", "--to", place);
+    const [older, latest] = files("manifests").sort() as [string, string];
+    writeFileSync(latest, readFileSync(latest).subarray(0, 500));
+    const { code, err } = await run("backup", "verify", "--from", place);
+    expect(code).to.equal(1);
+    expect(err).to.include(`${path.basename(latest, ".json")} is newer`);
+    const named = await run("backup", "verify", "--from", place, "--backup", path.basename(older, ".json"));
+    expect(named.code).to.equal(0);
   });
 
   it("a restore can take the latest backup of an earlier time", async () => {
@@ -235,14 +272,16 @@ describe("dynamokv backup and restore", () => {
     expect(JSON.parse(out)).to.include({ keys: 20, complete: true });
   });
 
-  it("a backup that fails leaves no manifest, and costs no older one", async () => {
+  it("a backup that fails leaves no manifest and no file, and costs no older one", async () => {
     const { store, run } = await storeWithKeys();
     await run("backup", "--to", place);
+    const before = files("data");
     let pages = 0;
     store.refuse = ({ target }) =>
       target.startsWith("/v1/scan") && ++pages > 10 ? errorAnswer(400, { code: "invalid_query" }) : undefined;
     expect((await run("backup", "--to", place, "--keep", "1")).code).to.equal(1);
     expect(files("manifests")).to.have.length(1);
+    expect(files("data")).to.have.members(before);
   });
 
   it("--keep removes older backups with their files, and no other cluster's", async () => {
