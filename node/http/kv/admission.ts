@@ -42,6 +42,7 @@ export class Admission {
   readonly #budget: ByteBudget;
   readonly #halves: Readonly<Record<Operation, Halves>>;
   readonly #places: readonly Places[];
+  #latestRequestMs = -Infinity;
 
   constructor(limits: HttpLimits, parts: { eventLoop: EventLoopDelay; budget: ByteBudget }) {
     this.#eventLoop = parts.eventLoop;
@@ -87,7 +88,15 @@ export class Admission {
   /** Call this when the whole request has arrived. Returns its stay, or the reason why it is refused. */
   enter(operation: Operation, footprint: Footprint, user: string): Stay | ShedReason {
     const places = this.#placesFor(operation, user);
-    return places.isFull ? "requests" : places.take(footprint, user);
+    if (places.isFull) return "requests";
+    const stay = places.take(footprint, user);
+    if (operation !== "scan") this.#latestRequestMs = stay.enteredMs;
+    return stay;
+  }
+
+  /** When the latest read or write of a key came in, at any port for clients. */
+  get latestRequestMs(): number {
+    return this.#latestRequestMs;
   }
 
   /**
