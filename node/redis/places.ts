@@ -1,4 +1,4 @@
-/** Lets some work run at once, and the rest in its order. Work that has a place must not wait for other work. */
+/** Lets some work run at once, and the rest in its order. Work with a place must wait for no other. */
 export class Places {
   #free: number;
   readonly #waiting: (() => void)[] = [];

@@ -95,7 +95,7 @@ describe("commands that wait at the port for Redis clients", () => {
   it("do not wait for the room that the answer of their transaction takes", async () => {
     await storeLongValue();
     client.send(["MULTI"], ...times(40, () => ["GET", "long"]), ["SET", "long", "short"], ["EXEC"]);
-    await until("the answer", () => /fewer keys\r\n\+OK\r\n$/.test(client.text.slice(-20)));
+    await until("the answer", () => client.text.endsWith("fewer keys\r\n+OK\r\n"));
     expect(client.text).to.not.include("-LOADING");
     await until("all bytes are released", () => rig.heldBytes === 0);
   });
