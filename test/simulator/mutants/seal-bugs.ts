@@ -54,6 +54,12 @@ export const SEAL_BUGS: readonly PlantedBug[] = [
         replace:
           "return held.siblings.every(({ dot }) => dot.n > 0 || sealed.dots.some((each) => sameDot(each, dot)));",
       },
+      // A member also looks whether its own values have ended. That alone would keep the tombstone.
+      {
+        file: "node/core/version/sealed-record.ts",
+        search: " || (isOver(sealed) && endsAt(held) > overMs)) return false;",
+        replace: ") return false;",
+      },
     ],
   },
   {
