@@ -54,6 +54,8 @@ export class RedisServer {
   readonly #open = new Map<Socket, RedisConnection | { readonly heardMs: number; readonly isIdle: true }>();
   #port: Omit<RedisPort, "host" | "port"> = { isPlainAllowed: true };
   #lastId = 0;
+  /** When a command last had no answer in time. */
+  #loadingMs = -Infinity;
   #looks: NodeJS.Timeout | undefined;
   #sendsAway: NodeJS.Timeout | undefined;
 
@@ -80,6 +82,11 @@ export class RedisServer {
   /** The node has become unready, and stops in `serveMs`. Until then it sends its clients to other nodes. */
   drain(serveMs: number): void {
     this.#sendAway(leavingBeforeStop(performance.now(), serveMs), () => false);
+  }
+
+  #onLoading(): void {
+    this.#loadingMs = performance.now();
+    this.#leaveIfCutOff();
   }
 
   /**
@@ -168,7 +175,7 @@ export class RedisServer {
     this.#lastId += 1;
     this.#open.set(
       socket,
-      new RedisConnection(stream, this.#lastId, { ...this.#options, onLoading: () => this.#leaveIfCutOff() }),
+      new RedisConnection(stream, this.#lastId, { ...this.#options, onLoading: () => this.#onLoading() }),
     );
     stream.resume();
   }
@@ -202,6 +209,8 @@ export class RedisServer {
    * Others may hear that their answer is coming. Call this often.
    */
   look(nowMs: number): void {
+    // The first errors of a netsplit may come before the node knows that it is cut off.
+    if (nowMs - this.#loadingMs < LEAVE_MS) this.#leaveIfCutOff();
     const awaitedMsMax = this.#options.node.admission.isTight ? TIGHT_MS_MAX : AWAITED_MS_MAX;
     for (const [socket, connection] of this.#open) {
       if (!(connection instanceof RedisConnection)) {

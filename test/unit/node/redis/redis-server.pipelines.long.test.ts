@@ -100,6 +100,18 @@ describe("commands that wait at the port for Redis clients", () => {
     await until("all bytes are released", () => rig.heldBytes === 0);
   });
 
+  it("send their client away if they fail just before the node knows that it is cut off", async () => {
+    await rig.stop();
+    rig = new RedisRig({ address: "demo:6379" });
+    await rig.start();
+    client = await rig.connect();
+    rig.http.service.failure = failed("quorum_unreachable", "no owner");
+    client.send(["HELLO", "3"], ["CLIENT", "MAINT_NOTIFICATIONS", "ON"], ["SET", "a", "v"]);
+    await until("the error", () => client.text.includes("-LOADING"));
+    rig.isCutOff = true;
+    await until("MOVING", () => client.text.includes("MOVING"));
+  });
+
   it("count as trouble if one of a transaction fails", async () => {
     rig.http.service.failure = failed("overloaded", "too much");
     client.send(["MULTI"], ["PING"], ["SET", "a", "v"], ["EXEC"]);
