@@ -22,7 +22,7 @@ export interface NodeBehind {
   /** For writes that depend on the value that is there. */
   readonly change: (request: AskedChange) => Promise<ChangeOutcome>;
   /** Requests of the door and those over HTTP share its places. */
-  readonly admission: Pick<Admission, "openFootprint" | "closedTo" | "enter" | "isTight" | "requests">;
+  readonly admission: Pick<Admission, "openFootprint" | "closedTo" | "enter" | "isTight">;
   /** How many owners of a key must answer a read, and have a write. */
   readonly ownersNeeded: () => Pick<RequestOptions, "pr" | "pw">;
   readonly valueBytesMax: number;

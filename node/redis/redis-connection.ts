@@ -79,7 +79,7 @@ export class RedisConnection {
   readonly #parts: ConnectionParts;
   #reader = new CommandReader();
   readonly #commands = new KeyCommands();
-  readonly #window: CommandWindow;
+  readonly #window = new CommandWindow();
   readonly #stranger = new StrangerBounds();
   readonly #pace: ReadingPace;
   readonly #answers: Answer[] = [];
@@ -102,7 +102,6 @@ export class RedisConnection {
     this.#parts = parts;
     this.#pace = new ReadingPace(parts, this.#goOn);
     this.session = new Session(id, parts);
-    this.#window = new CommandWindow(parts.node.admission);
     socket.on("data", (piece) => this.#receive(piece));
     socket.on("drain", () => this.#goOn());
     socket.on("end", () => this.end());
@@ -375,7 +374,8 @@ export class RedisConnection {
     }
     for (let first = this.#answers[0]; first?.parts !== undefined; first = this.#answers[0]) {
       this.#answers.shift();
-      if (first.askedBytes !== undefined) this.#window.leave(first.askedBytes);
+      if (first.askedBytes !== undefined)
+        this.#window.leave(first.askedBytes, performance.now() - first.sinceMs);
       if (socket.destroyed) first.release();
       else writeAll(socket, first.parts, first.release);
     }

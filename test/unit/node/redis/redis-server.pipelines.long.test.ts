@@ -40,12 +40,10 @@ describe("commands that wait at the port for Redis clients", () => {
     client.text = "";
   }
 
-  it("are 256 writes of one connection, and 64 of the next", async () => {
+  it("are 64 writes of a new connection", async () => {
     shut();
     client.send(...sets(300));
-    await expectUnderWay(256);
-    (await rig.connect()).send(...sets(300));
-    await expectUnderWay(256 + 64);
+    await expectUnderWay(64);
     open();
   });
 
