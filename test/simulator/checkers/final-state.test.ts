@@ -143,6 +143,21 @@ describe("simulator: the checkers of what is left", () => {
     expect(found({ attempts: 1, answered: onlyOther })).to.deep.equal(["superseded_value_resurrected"]);
   });
 
+  it("judge a second dot by the time at which the value itself was read, not by later reads of its chain", () => {
+    const twice = { ...sibling(1), dot: dot(5) };
+    const answered: Coverage = { vector: new Map(), loose: new Map([[ACTOR, [5]]]) };
+    const found = (readMs: number): string[] => {
+      const writes = [
+        write(1, { attempts: 2, answered, answeredMs: 10 }),
+        write(2, { saw: ["w1"], seen: upTo(1), readMs, outcome: "unknown" }),
+        write(3, { saw: ["w2"], seen: upTo(2), readMs: 20 }),
+      ];
+      return kinds(resurrectedWrites(state(writes, [sibling(3), twice], { w1: [1, 5], w2: [2], w3: [3] })));
+    };
+    expect(found(5)).to.deep.equal([]);
+    expect(found(15)).to.deep.equal(["superseded_value_resurrected"]);
+  });
+
   it("see a write that was refused as leaving no trace", () => {
     const refused = write(1, { outcome: "refused" });
     expect(kinds(resurrectedWrites(state([refused], [sibling(1)])))).to.deep.equal(["refused_write_applied"]);

@@ -141,10 +141,15 @@ export function resurrectedWrites({ key, record, history, nowMs = 0 }: FinalStat
   for (const sibling of record.siblings) {
     if (!sibling.tombstone && sibling.lifetime.expiresAtMs <= nowMs) continue;
     const operation = history.writesOf(key).find(({ id }) => id === sibling.requestId);
+    const readers = history
+      .writesOf(key)
+      .filter((write) => write.saw.includes(sibling.requestId) && !mayHaveOtherDot(operation, write));
     for (const write of history.writesOf(key)) {
       if (write.id === sibling.requestId || !(write.outcome === "ok" || alive.has(write.id))) continue;
       const sawDot = write.seen !== undefined && covers(write.seen, sibling.dot);
-      const sawValue = shownTo.get(write.id)!.has(sibling.requestId) && !mayHaveOtherDot(operation, write);
+      // What counts is when the value itself was read, perhaps by an earlier author of the chain.
+      const chain = shownTo.get(write.id)!;
+      const sawValue = readers.some(({ id }) => id === write.id || chain.has(id));
       if (!sawDot && !sawValue) continue;
       const detail = `${key}: ${sibling.requestId} (${nameOf(sibling.dot)}) is there beside ${write.id}, which saw it`;
       found.push({ kind: "superseded_value_resurrected", detail });
