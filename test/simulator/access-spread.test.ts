@@ -21,6 +21,10 @@ describe("simulator: a change of users", function () {
       world.hosts.every(({ node }) => node === undefined || node.access.stamp()?.version === version);
     void world.nodes[0]!.access.replace(rules("first"), 0);
     await world.until("the first change", SPREADS_MS, hasVersion(1));
+    // It counts at once, and is on their disks a moment later.
+    await world.until("all disks", SPREADS_MS, () =>
+      world.hosts.every(({ disk }) => disk.access !== undefined),
+    );
     const away = world.hosts.slice(0, 20);
     for (const host of away) host.crash("power");
     void world.hosts[25]!.node!.access.replace(rules("second"), 1);
