@@ -57,6 +57,12 @@ export const EXPIRY_BUGS: readonly PlantedBug[] = [
         search: "      table.listAgain(position, found.record);\n",
         replace: "",
       },
+      // The scrub lists such a row again. That takes a real node up to a day, and a simulated one seconds.
+      {
+        file: "node/core/repair/anti-entropy/scrub.ts",
+        search: "if (mislisted.length > 0) {",
+        replace: "if (mislisted.length < 0) {",
+      },
     ],
   },
   {
