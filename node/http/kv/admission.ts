@@ -14,8 +14,8 @@ import { type Waiter, WaitingLine } from "./waiting-line.ts";
  * clients that declare much and send nothing cannot shut out others.
  *
  * No user has more than half of the places. Each kind has two halves, each with a line of its own. All users
- * share the first half, until one of them crowds it. He is held to his half, and the others take the emptier
- * one. So a user who is alone meets one line.
+ * share the first half, until one of them crowds it. That user is held to this half, and the others take the
+ * emptier one. So a single user meets one line.
  */
 export type Operation = "read" | "write" | "scan";
 

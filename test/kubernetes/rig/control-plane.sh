@@ -102,6 +102,7 @@ END
   start registry crane registry serve --address="$REGISTRY"
   printf '[[registry]]\nlocation = "%s"\ninsecure = true\n' $REGISTRY >"$DIR/conf/registries.conf"
   start coredns coredns -conf "$DIR/conf/Corefile"
+  # If kube-proxy fails to write its rules, it tries again after the sync period. By default that is 30 s.
   start kube-proxy kube-proxy --kubeconfig="$KUBECONFIG" --hostname-override="${HOSTS[0]}" --proxy-mode=iptables \
-    --cluster-cidr=$POD_NETWORK --conntrack-max-per-core=0
+    --cluster-cidr=$POD_NETWORK --conntrack-max-per-core=0 --iptables-sync-period=5s
 }

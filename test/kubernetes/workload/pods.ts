@@ -14,7 +14,11 @@ import type { LoadReport } from "./steady-load.ts";
 
 const LOAD_DIRECTORY = "/app/dist/test/kubernetes/workload";
 const LOAD_PROGRAM = "steady-load.js";
-const SERVICE_MS_MAX = 10_000;
+const SERVICE_MS_MAX = 45_000;
+/**
+ * A Service without pods refuses. One without rules has no route, and the client gives up before it has sent.
+ */
+const NOT_CONNECTED = /ECONNREFUSED|ENETUNREACH|sent: false/;
 
 /** A pod that sleeps, so that tests can run commands inside the cluster. */
 export class ShellPod {
@@ -81,7 +85,7 @@ export class ShellPod {
   }
 
   /**
-   * Retries for ten seconds while the connection is refused. A Service reaches a ready pod only after the
+   * Retries for a while if no connection is made. A Service reaches a ready pod only after the
    * host's kube-proxy has learned of the pod, and Kubernetes does not report that moment.
    */
   connected(...command: string[]): Promise<string> {
@@ -94,7 +98,7 @@ export class ShellPod {
       try {
         return await attempt();
       } catch (error) {
-        if (!String(error).includes("ECONNREFUSED") || performance.now() > deadlineMs) throw error;
+        if (!NOT_CONNECTED.test(String(error)) || performance.now() > deadlineMs) throw error;
       }
     }
   }
