@@ -1,7 +1,7 @@
 const COMMANDS_MAX = 64;
 /**
- * For a run of writes, while they are quick. They share their syncs to disk, so each takes less CPU. On a busy
- * node more of them would only wait until their time is over.
+ * For a run of writes, while they are quick. They share their syncs to disk, so each takes less CPU. On a
+ * busy node more of them would only wait until their time is over.
  */
 const WRITES_MAX = 256;
 /** A quarter of the time that a command has (keys.ts). */
