@@ -5,8 +5,8 @@ import { HttpRig } from "../http-rig.ts";
 import { exchange, RawConnection, request } from "../raw-http.ts";
 
 const get = request("GET", "/v1/kv/b/k");
-/** More than the kernel buffers for a client. */
-const VALUE_BYTES = 4 * 1024 * 1024;
+/** Far more than the kernel buffers for a client. That is about 4 MiB, and differs from run to run. */
+const VALUE_BYTES = 12 * 1024 * 1024;
 
 describe("plain answer", () => {
   let rig: HttpRig;
