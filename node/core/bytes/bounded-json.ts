@@ -6,11 +6,12 @@ export const JSON_DEPTH_MAX = 64;
 /**
  * Parses JSON from outside this process. `JSON.parse` accepts any depth. But a hundred thousand nested arrays
  * end the first recursion over them, such as a digest, with a RangeError. Throws MalformedBytes.
+ *
+ * @param partsMax of lists, objects and commas. `JSON.parse` makes an object of each pair of brackets. For
+ * 8 MiB of them it needs 600 MiB, and two seconds.
  */
-export function parseBoundedJson(bytes: Uint8Array): unknown {
-  const depth = deepestOf(bytes);
-  if (depth > JSON_DEPTH_MAX)
-    throw new MalformedBytes(`JSON nested ${depth} deep, more than ${JSON_DEPTH_MAX}`);
+export function parseBoundedJson(bytes: Uint8Array, partsMax = Infinity): unknown {
+  checkSize(bytes, partsMax);
   try {
     return JSON.parse(decodeUtf8(bytes));
   } catch (error) {
@@ -18,23 +19,27 @@ export function parseBoundedJson(bytes: Uint8Array): unknown {
   }
 }
 
-/** Depth of brackets outside strings. It is exact for valid JSON. Counting stops above the limit. */
-function deepestOf(bytes: Uint8Array): number {
+/** Counts brackets and commas outside strings. It is exact for valid JSON. */
+function checkSize(bytes: Uint8Array, partsMax: number): void {
   let depth = 0;
-  let deepest = 0;
+  let parts = 0;
   let inString = false;
-  for (let i = 0; i < bytes.length && deepest <= JSON_DEPTH_MAX; i++) {
+  for (let i = 0; i < bytes.length; i++) {
     const byte = bytes[i];
     if (inString) {
       if (byte === BACKSLASH) i += 1;
       else if (byte === QUOTE) inString = false;
     } else if (byte === QUOTE) inString = true;
-    else if (byte === OPEN_BRACKET || byte === OPEN_BRACE) deepest = Math.max(deepest, ++depth);
     else if (byte === CLOSE_BRACKET || byte === CLOSE_BRACE) depth -= 1;
+    else if (byte === OPEN_BRACKET || byte === OPEN_BRACE || byte === COMMA) {
+      if (byte !== COMMA && ++depth > JSON_DEPTH_MAX)
+        throw new MalformedBytes(`JSON nested ${depth} deep, more than ${JSON_DEPTH_MAX}`);
+      if (++parts > partsMax) throw new MalformedBytes(`JSON of more than ${partsMax} parts`);
+    }
   }
-  return deepest;
 }
 
+const COMMA = 0x2c;
 const QUOTE = 0x22;
 const BACKSLASH = 0x5c;
 const OPEN_BRACKET = 0x5b;

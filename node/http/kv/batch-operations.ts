@@ -1,4 +1,5 @@
 import { TTL_SECONDS_MAX } from "../../contract/http-headers.ts";
+import { parseBoundedJson } from "../../core/bytes/bounded-json.ts";
 import type { AskedTimeToLive, KeyOfBucket } from "../../core/coordinator/requests.ts";
 import { BadRequest } from "../server/bad-request.ts";
 import { contentTypeOf, contextOf, NO_CONTEXT } from "./kv-headers.ts";
@@ -54,9 +55,8 @@ export function parseBatch(
 type Fields = Readonly<Record<string, unknown>>;
 
 function listIn(body: Uint8Array): readonly unknown[] | undefined {
-  if (hasTooManyParts(body)) return undefined;
   try {
-    const batch: unknown = JSON.parse(asBuffer(body).toString("utf8"));
+    const batch = parseBoundedJson(body, PARTS_MAX);
     const list = isFields(batch) ? batch["operations"] : undefined;
     return Array.isArray(list) ? list : undefined;
   } catch {
@@ -66,29 +66,6 @@ function listIn(body: Uint8Array): readonly unknown[] | undefined {
 
 /** An operation has eight fields at most. The rest is room for mistakes, which get an answer of their own. */
 const PARTS_MAX = 32 * BATCH_OPERATIONS_MAX;
-
-/**
- * Counts lists, objects and commas outside of texts. `JSON.parse` makes an object of each pair of brackets.
- * For 8 MiB of them it needs 600 MiB, and two seconds.
- */
-function hasTooManyParts(json: Uint8Array): boolean {
-  let parts = 0;
-  let isInText = false;
-  for (let i = 0; i < json.length; i++) {
-    const byte = json[i];
-    if (byte === QUOTE) isInText = !isInText;
-    else if (byte === BACKSLASH) i += 1;
-    else if (isInText) continue;
-    else if ((byte === COMMA || byte === BRACKET || byte === BRACE) && ++parts > PARTS_MAX) return true;
-  }
-  return false;
-}
-
-const QUOTE = 0x22;
-const COMMA = 0x2c;
-const BRACKET = 0x5b;
-const BACKSLASH = 0x5c;
-const BRACE = 0x7b;
 
 /** Besides op, bucket and key. A misspelt name is refused: without its ttlSeconds a session would stay. */
 const FIELDS = {

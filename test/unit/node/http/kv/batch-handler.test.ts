@@ -89,7 +89,7 @@ describe("a batch", () => {
       { ...put, context: "?" },
       { ...put, ttlSecond: 1 },
       { ...put, ttlSeconds: 0.5 },
-      { ...put, contentType: "ä" },
+      { ...put, contentType: "text/\n" },
       { op: "renew", ...at("k") },
     ]);
     expect(results.map(({ status, error }) => error?.code ?? status)).to.deep.equal([
