@@ -1,4 +1,5 @@
 import type { KubernetesObject } from "@kubernetes/client-node";
+import type { Log } from "../../node/telemetry/log.ts";
 import { ROTATE_ANNOTATION } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/dynamo-cluster.ts";
 import type { DynamoUser } from "../api/v1alpha1/dynamo-user.ts";
@@ -26,6 +27,7 @@ export interface ClusterAccessParts {
   readonly caches: Pick<ClusterCaches, "users">;
   readonly nodes: NodeInquiry;
   readonly nowMs: () => number;
+  readonly log: Log;
 }
 
 const APPLIED: UserOutcome = { reason: "Applied", message: "applications can use the Secret" };
@@ -91,8 +93,20 @@ export class ClusterAccess {
     }
     // Anybody may make such a user, also one whose status cannot be written. That must not harm the cluster.
     for (const user of asked.filter((each) => !isAdmitted(cluster, each)))
-      await this.#report(user, refusalOfNamespace(key)).catch(() => undefined);
+      await this.#report(user, refusalOfNamespace(key)).catch((error: unknown) =>
+        this.#notReported(user, error),
+      );
     return state;
+  }
+
+  #notReported({ metadata }: DynamoUser, error: unknown): void {
+    const reason = error instanceof Error ? error.message : String(error);
+    this.#parts.log({
+      level: "warn",
+      event: "user_status_not_written",
+      message: `the DynamoUser ${metadata?.namespace}/${metadata?.name} is refused, and its status cannot say so: ${reason}`,
+      throttleBy: "",
+    });
   }
 
   #askedFor(key: string): readonly DynamoUser[] {
