@@ -1,9 +1,10 @@
 import { expect } from "chai";
 import { encodeRequest } from "../../../node/core/wire/messages.ts";
 import { FORMED } from "../../../node/core/ring/ring.ts";
-import { parseActorId } from "../../../node/core/version/vector-clock.ts";
+import { parseActorId, withDot } from "../../../node/core/version/vector-clock.ts";
 import { emptyRecord, type KeyRecord, put } from "../../../node/core/version/record.ts";
 import { encodeRecord } from "../../../node/core/version/record-codec.ts";
+import { dotOfRetry } from "../../../node/core/version/retried-write.ts";
 import { DotRegistry } from "./dot-registry.ts";
 import { decodeValue, encodeValue } from "./written-value.ts";
 
@@ -52,6 +53,20 @@ describe("simulator: dot registry", () => {
       registry.inventedBy("k", coverage),
       "the node minted it, and it was replaced at once",
     ).to.deep.equal([`${actor}:5`]);
+  });
+
+  it("knows a retry that was dropped before any node stored it, once a record covers it (seed 1610)", () => {
+    const registry = new DotRegistry(
+      () => 0,
+      () => undefined,
+    );
+    const first = recordOf("w1");
+    const coverage = withDot(first.coverage, dotOfRetry(first.siblings[0]!));
+    registry.stored(first);
+    expect(registry.inventedBy("k", coverage)).to.have.length(1);
+    registry.stored({ ...first, coverage });
+    expect(registry.inventedBy("k", coverage)).to.deep.equal([]);
+    expect(registry.dotsOf("w1")).to.have.length(2);
   });
 });
 

@@ -3,6 +3,7 @@ import { decodeMessage, KIND } from "../../../node/core/wire/messages.ts";
 import { type ActorId, type Coverage, covers, type Dot } from "../../../node/core/version/vector-clock.ts";
 import type { KeyRecord, Sibling } from "../../../node/core/version/record.ts";
 import { decodeRecord } from "../../../node/core/version/record-codec.ts";
+import { dotOfRetry, isOfRetry } from "../../../node/core/version/retried-write.ts";
 import type { Violation } from "../violation.ts";
 
 /** A dot as a node stored or sent it. */
@@ -23,6 +24,8 @@ export class DotRegistry {
   readonly #dots = new Map<string, Map<string, KnownDot>>();
   readonly #ofWrite = new Map<string, KnownDot[]>();
   readonly #named = new Set<string>();
+  /** What a retry of each known first attempt would be, by its actor. */
+  readonly #retries = new Map<ActorId, { readonly key: string; readonly retry: NamedValue }>();
   readonly #report: (violation: Omit<Violation, "atMs">) => void;
   readonly #nowMs: () => number;
 
@@ -88,7 +91,13 @@ export class DotRegistry {
   }
 
   #learn(record: KeyRecord): void {
-    for (const sibling of record.siblings) this.#learnDot(keyText(record.key), sibling);
+    const key = keyText(record.key);
+    for (const sibling of record.siblings) this.#learnDot(key, sibling);
+    // If its coordinator knows that the first attempt was replaced, a retry is never a sibling.
+    for (const actor of record.coverage.vector.keys()) {
+      const known = this.#retries.get(actor);
+      if (known?.key === key) this.#learnDot(key, known.retry);
+    }
   }
 
   #learnDot(key: string, sibling: NamedValue): void {
@@ -104,6 +113,9 @@ export class DotRegistry {
       const ofWrite = this.#ofWrite.get(writeId);
       if (ofWrite === undefined) this.#ofWrite.set(writeId, [learnt]);
       else ofWrite.push(learnt);
+      if (isOfRetry(dot)) return;
+      const retry = { ...sibling, dot: dotOfRetry(sibling) };
+      this.#retries.set(retry.dot.actor, { key, retry });
     } else if (known.fingerprint !== fingerprint) {
       const detail = `${key}: dot ${name} names ${known.fingerprint} and ${fingerprint}`;
       this.#report({ kind: "dot_reused", detail });
@@ -111,7 +123,7 @@ export class DotRegistry {
   }
 }
 
-type NamedValue = Pick<Sibling, "dot" | "tombstone" | "value" | "requestId">;
+type NamedValue = Pick<Sibling, "dot" | "tombstone" | "value" | "contentType" | "requestId">;
 
 export function nameOf(dot: Dot): string {
   return `${dot.actor}:${dot.n}`;
