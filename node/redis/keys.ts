@@ -155,16 +155,24 @@ export class Keys {
   async write(key: Uint8Array, value: Uint8Array, { life, seen, stampMs }: HowToWrite = {}): Promise<void> {
     this.#checkValue(value.length);
     const untilMs = performance.now() + KEY_MS;
-    const what = { value, contentType: CONTENT_TYPE, timeToLive: life, stampMs, attempt: 1 };
+    const context = seen?.context ?? BLIND;
     await this.#ask("write", { key, untilMs }, (request) =>
-      this.node.service.put({ ...request, ...what, context: seen?.context ?? BLIND }),
+      this.node.service.put({
+        value,
+        contentType: CONTENT_TYPE,
+        timeToLive: life,
+        stampMs,
+        attempt: 1,
+        context,
+        ...request,
+      }),
     );
   }
 
   /** `seen`: what is deleted; by default whatever is there. */
   async remove(key: Uint8Array, seen?: Pick<Seen, "context">, timeoutMs = KEY_MS): Promise<void> {
     await this.#ask("write", { key, untilMs: performance.now() + timeoutMs }, (request) =>
-      this.node.service.delete({ ...request, context: seen?.context, attempt: 1 }),
+      this.node.service.delete({ context: seen?.context, attempt: 1, ...request }),
     );
   }
 
@@ -175,7 +183,7 @@ export class Keys {
   async renew(key: Uint8Array, ttlMs: number): Promise<number> {
     const untilMs = performance.now() + KEY_MS;
     const outcome = await this.#ask("write", { key, untilMs }, async (request) => {
-      const renewed = await this.node.service.renew({ ...request, ttlMs });
+      const renewed = await this.node.service.renew({ ttlMs, ...request });
       const isGone = renewed.kind === "failed" && renewed.code === "key_not_found";
       return isGone ? { kind: "renewed" as const, expiresAtMs: 0 } : renewed;
     });

@@ -41,6 +41,7 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
       throttleBy: database,
     }),
   },
+  retries_dropped: { count: ({ droppedRetries }, { count }) => droppedRetries.increase(count) },
   rows_expired: { count: ({ expiredRows }, { rows }) => expiredRows.increase(rows) },
   indexes_rebuilt: {
     count: ({ indexRebuilds }, { database }) => indexRebuilds.add(database),
@@ -110,6 +111,10 @@ export function storageMetrics(registry: Registry) {
       "dynamokv_storage_commit_failures_total",
       "transactions that failed; their writes were not acknowledged",
       "code",
+    ),
+    droppedRetries: tally(
+      "dynamokv_storage_dropped_retries_total",
+      "retries that came after their first attempt was replaced",
     ),
     expiredRows: tally("dynamokv_storage_expired_rows_total", "rows of data.db that the clock has removed"),
     corruptRows: tally(

@@ -123,6 +123,17 @@ const utf8 = new TextEncoder();
  */
 const ASCII_LENGTH_MAX = 64;
 
+/** The UTF-8 form of a short text. It is a part of a slab, which saves most of what TextEncoder costs. */
+export function encodeUtf8(text: string): Uint8Array {
+  const bytes = allocate(text.length);
+  for (let i = 0; i < text.length; i++) {
+    const code = text.charCodeAt(i);
+    if (code >= 0x80) return utf8.encode(text);
+    bytes[i] = code;
+  }
+  return bytes;
+}
+
 /** How many bytes `varint` writes for this value. */
 export function varintBytes(value: number): number {
   let bytes = 1;

@@ -65,11 +65,11 @@ export class Coordinator {
   }
 
   put(request: PutRequest): Promise<WriteOutcome> {
-    return this.#write({ ...request, tombstone: false });
+    return this.#write({ tombstone: false, ...request });
   }
 
   delete(request: DeleteRequest): Promise<WriteOutcome> {
-    return this.#write({ ...request, tombstone: true, value: nothing, contentType: "" });
+    return this.#write({ tombstone: true, value: nothing, contentType: "", ...request });
   }
 
   async #write(asked: AskedWrite): Promise<WriteOutcome> {
@@ -93,7 +93,7 @@ export class Coordinator {
     const context = asked.context ?? (isLatest ? undefined : asked.failedContext);
     const isBlind = context === undefined || (isLatest && !asked.tombstone && context.length === 0);
     const opened = isBlind
-      ? await this.#readBefore({ ...asked, isLatest }, told, plan)
+      ? await this.#readBefore(asked, isLatest, told, plan)
       : this.#opened(context, plan);
     if ("kind" in opened) return opened;
     // Drawn once, however many nodes carry the write out.
@@ -102,8 +102,19 @@ export class Coordinator {
       : undefined;
     const { bucket, key, requestId, options, tombstone, value, contentType } = asked;
     const { coverage: seen, untilMs: seenUntilMs } = opened;
-    const what = { tombstone, value, contentType, timeToLive };
-    const sent = { bucket, key, requestId, options, ...what, seen, seenUntilMs, stampMs };
+    const sent = {
+      bucket,
+      key,
+      requestId,
+      options,
+      tombstone,
+      value,
+      contentType,
+      timeToLive,
+      seen,
+      seenUntilMs,
+      stampMs,
+    };
     // A write that reads first does so on each attempt, and finds its own retries. It is still one write.
     const reads = isBlind || asked.context === undefined;
     const write = reads && asked.attempt > 1 ? sent : namedAnew(sent);
@@ -125,13 +136,14 @@ export class Coordinator {
    * between.
    */
   async #readBefore(
-    asked: AskedWrite & { readonly isLatest: boolean },
+    asked: AskedWrite,
+    isLatest: boolean,
     told: OpenedContext & { ok: true },
     plan: RequestPlan,
   ): Promise<Shown | WriteOutcome> {
-    if (!asked.tombstone || (asked.isLatest && told.failed !== undefined))
+    if (!asked.tombstone || (isLatest && told.failed !== undefined))
       return readBeforeWrite(asked, told, plan, this.#parts);
-    const read = await readBeforeDelete(asked, plan, this.#parts);
+    const read = await readBeforeDelete({ isLatest, ...asked }, plan, this.#parts);
     return read.kind === "seen" ? this.#opened(read.context, plan) : read;
   }
 
@@ -140,9 +152,9 @@ export class Coordinator {
     return opened.ok ? opened : failure(opened.code, opened.message);
   }
 
-  #named(write: Write): HandedWrite {
+  #named(write: Omit<Write, "handed">): HandedWrite {
     const dot = this.#handedDots.next(write.seen);
-    return { ...write, handed: { dot, modifiedMs: this.#parts.clusterTimeMs() } };
+    return { handed: { dot, modifiedMs: this.#parts.clusterTimeMs() }, ...write };
   }
 
   async get(request: GetRequest): Promise<ReadOutcome> {
@@ -157,7 +169,7 @@ export class Coordinator {
 
   async #getBy(plan: RequestPlan, asked: GetRequest): Promise<ReadOutcome> {
     const isLatest = this.#buckets.find(asked.bucket, plan.ring.buckets)?.conflicts === "latest";
-    const request = isLatest ? { ...asked, isLatest } : asked;
+    const request = isLatest ? { isLatest, ...asked } : asked;
     let failed: Failure | undefined;
     if (this.#owns(plan)) {
       const outcome = await coordinateGet(request, plan, this.#parts);
@@ -257,7 +269,7 @@ export class Coordinator {
     if (forwarded.operation === "write" && ageMs > timing.beginWithinMs + AGE_ERROR_MS)
       return encodeOutcome(writeTooLate(ageMs));
     const waitedMs = this.#isBehind(planned) ? await this.#catchUp(from, planned) : 0;
-    const made = planRequest({ ...forwarded.request, footprint }, this.#parts);
+    const made = planRequest({ footprint, ...forwarded.request }, this.#parts);
     if (!made.ok) return encodeOutcome(made.failure);
     const deadlineMs = made.plan.deadlineMs - waitedMs;
     // What is no write does no harm if it runs twice. It is refused only if its client no longer waits.
@@ -267,7 +279,7 @@ export class Coordinator {
       return encodeOutcome(await this.#coordinate(forwarded, inTime));
     }
     const mintBeforeMs = Math.floor(nowMs - ageMs + MINT_WITHIN_MS);
-    const plan = { ...made.plan, deadlineMs, mintBeforeMs };
+    const plan = { mintBeforeMs, ...made.plan, deadlineMs };
     return encodeOutcome(await coordinatePut(forwarded.request, plan, this.#parts));
   }
 

@@ -69,9 +69,9 @@ export function decodeForwarded(bytes: Uint8Array): ForwardedRequest & { readonl
     options: readOptions(reader),
   };
   if (operation === OPERATION.get || operation === OPERATION.renew) {
-    const asked = { ...common, isLatest: reader.u8() === 1 };
+    const asked = { isLatest: reader.u8() === 1, ...common };
     if (operation === OPERATION.get) return { operation: "get", request: asked, timing };
-    return { operation: "renew", request: { ...asked, ttlMs: reader.varint() }, timing };
+    return { operation: "renew", request: { ttlMs: reader.varint(), ...asked }, timing };
   }
   if (operation !== OPERATION.put && operation !== OPERATION.delete)
     throw new MalformedBytes(`unknown forwarded operation ${operation}`);
@@ -84,7 +84,7 @@ export function decodeForwarded(bytes: Uint8Array): ForwardedRequest & { readonl
   const value = reader.raw(reader.remaining);
   const tombstone = operation === OPERATION.delete;
   const what = { tombstone, contentType, value, timeToLive };
-  return { operation: "write", request: { ...common, stampMs, handed, seen, seenUntilMs, ...what }, timing };
+  return { operation: "write", request: { stampMs, handed, seen, seenUntilMs, ...common, ...what }, timing };
 }
 
 const stampShape = optional(varint);

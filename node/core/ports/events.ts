@@ -277,6 +277,8 @@ export type AccessEvent =
 export type LossReason = "new_database" | "replaced_database" | "rolled_back" | "lost_ring" | "restarted";
 
 export type StorageEvent =
+  /** Writes came again after a client had replaced their first attempts (version/replaced-attempts.ts). */
+  | { readonly kind: "retries_dropped"; readonly count: number }
   /** Rows of data.db were removed, because the clock says that no node needs them. */
   | { readonly kind: "rows_expired"; readonly rows: number }
   | {

@@ -32,16 +32,16 @@ export const ETERNAL: Lifetime = {
   replacedUntilMs: Infinity,
 };
 
-const DELETED: Expiry = { expiresAtMs: 0, renewableUntilMs: 0 };
-
 /** @param replacedUntilMs the bound of everything that the write replaces; 0 if that is nothing */
 export function lifetimeOf(
   { tombstone, modifiedMs, expiry }: { tombstone: boolean; modifiedMs: number; expiry?: Expiry | undefined },
   replacedUntilMs: number,
 ): Lifetime {
-  if (tombstone) return { ...DELETED, replacedUntilMs: Math.max(replacedUntilMs, modifiedMs, 1) };
+  if (tombstone)
+    return { expiresAtMs: 0, renewableUntilMs: 0, replacedUntilMs: Math.max(replacedUntilMs, modifiedMs, 1) };
   if (expiry === undefined) return ETERNAL;
-  return { ...expiry, replacedUntilMs: Math.max(replacedUntilMs, expiry.expiresAtMs) };
+  const { expiresAtMs, renewableUntilMs } = expiry;
+  return { expiresAtMs, renewableUntilMs, replacedUntilMs: Math.max(replacedUntilMs, expiresAtMs) };
 }
 
 /** The lifetime of a dot of which two copies have these. Commutative, associative, idempotent. */

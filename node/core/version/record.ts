@@ -172,14 +172,15 @@ export function put(
   invariant(!covers(before, dot), `dot ${dot.actor}:${dot.n} is minted a second time`);
   const coverage = withDot(before, dot);
   const unseen = unseenSiblings(record, seen);
-  const beside = isLatest ? besideWrite(unseen, { dot, ...value }) : unseen;
+  const { modifiedMs, tombstone } = value;
+  const beside = isLatest ? besideWrite(unseen, { dot, modifiedMs, tombstone }) : unseen;
   const siblings = beside.filter((sibling) => boundOfSibling(sibling) > overMs);
   siblings.push({
     dot,
-    tombstone: value.tombstone,
+    tombstone,
     value: value.value,
     contentType: value.contentType,
-    modifiedMs: value.modifiedMs,
+    modifiedMs,
     requestId: value.requestId,
     lifetime: lifetimeOf(value, isEmptyCoverage(seen) ? 0 : seenUntilMs),
     unknownFields: [],
@@ -201,6 +202,7 @@ function answeringFor(
     if (sibling.lifetime === ETERNAL || !sameDot(sibling.dot, dot)) return sibling;
     const dropped = before.filter((each) => !kept.includes(each));
     const replacedUntilMs = Math.max(sibling.lifetime.replacedUntilMs, ...dropped.map(boundOfSibling));
+    if (replacedUntilMs === sibling.lifetime.replacedUntilMs) return sibling;
     return { ...sibling, lifetime: { ...sibling.lifetime, replacedUntilMs } };
   });
 }

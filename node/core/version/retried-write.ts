@@ -1,3 +1,4 @@
+import { encodeUtf8 } from "../bytes/byte-writer.ts";
 import { type ActorId, type Coverage, covers, type Dot, sameDot } from "./vector-clock.ts";
 import type { NamedValue, Sibling } from "./record.ts";
 
@@ -13,7 +14,7 @@ import type { NamedValue, Sibling } from "./record.ts";
  */
 export function dotOfRetry(write: NamedValue): Dot {
   const hash = new TwoLanes();
-  hash.add(utf8.encode(`${write.requestId}\n${write.tombstone ? "delete" : "put"}\n${write.contentType}\n`));
+  hash.add(encodeUtf8(`${write.requestId}\n${write.tombstone ? "delete" : "put"}\n${write.contentType}\n`));
   hash.add(write.value);
   return { actor: `${hash.hex()}${RETRIED}` as ActorId, n: 1 };
 }
@@ -83,8 +84,13 @@ class TwoLanes {
   }
 
   hex(): string {
-    return [this.#left, this.#right].map((lane) => (lane >>> 0).toString(16).padStart(8, "0")).join("");
+    return hexOf(this.#left) + hexOf(this.#right);
   }
+}
+
+/** Each overwrite comes here, and `toString(16)` of so large a number takes a microsecond. */
+function hexOf(lane: number): string {
+  return HEX[lane >>> 24]! + HEX[(lane >>> 16) & 0xff]! + HEX[(lane >>> 8) & 0xff]! + HEX[lane & 0xff]!;
 }
 
 /** Folds the high bits back, because a product only carries upwards. */
@@ -94,4 +100,4 @@ function mixed(lane: number, word: number): number {
 }
 
 const RETRIED = "#0";
-const utf8 = new TextEncoder();
+const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));

@@ -225,12 +225,12 @@ export class Stay {
   }
 
   /** Its turn on the connection has come. It begins as soon as the node can work on it. */
-  waitInLine({ begin, ...waiter }: Waiter): void {
+  waitInLine({ timeoutMs, isGone, begin, refuse }: Waiter): void {
     const begun = (): void => {
       this.#begunMs = performance.now();
       begin();
     };
-    this.#line.enter({ ...waiter, begin: begun }, performance.now());
+    this.#line.enter({ timeoutMs, isGone, begin: begun, refuse }, performance.now());
   }
 
   /** Gives up its place if it only waits for peers. Returns whether it did. */

@@ -261,8 +261,16 @@ export class KvHandler {
       if (footprint === undefined) return;
       if (exchange.expectsContinue && "writeContinue" in exchange.response) exchange.response.writeContinue();
       this.#readValue(request, footprint, (body) => {
-        const what = { contentType, timeToLive, attempt, context: context ?? NO_CONTEXT };
-        const head = { target, options, modifiedMs, ...what, footprint };
+        const head = {
+          target,
+          options,
+          modifiedMs,
+          contentType,
+          timeToLive,
+          attempt,
+          context: context ?? NO_CONTEXT,
+          footprint,
+        };
         if (typeof body === "string") this.#notReceived(exchange, footprint, body);
         else this.#received(exchange, head, body);
       });
@@ -297,11 +305,22 @@ export class KvHandler {
     const { requestId } = exchange;
     // A time to come would let this value hide later ones.
     const stampMs = head.modifiedMs && Math.min(head.modifiedMs, this.#options.nowMs());
-    const what = { value, contentType, timeToLive, stampMs };
     this.#turns.work(exchange, "write", footprint, {
       options: head.options,
-      ask: (timed) =>
-        this.#options.service.put({ bucket, key, context, ...what, requestId, ...attempt, ...timed }),
+      ask: ({ options }) =>
+        this.#options.service.put({
+          bucket,
+          key,
+          context,
+          value,
+          contentType,
+          timeToLive,
+          stampMs,
+          requestId,
+          options,
+          footprint,
+          ...attempt,
+        }),
       answer: (outcome) => answerWrite(exchange, outcome),
     });
   }

@@ -205,8 +205,8 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/storage/writer/apply-write.ts",
-        search: "mine, keptFor }, after, toLog };",
-        replace: "mine, keptFor }, after: before.record, toLog };",
+        search: "mine, keptFor }, after, retries };",
+        replace: "mine, keptFor }, after: before.record, retries };",
       },
     ],
   },

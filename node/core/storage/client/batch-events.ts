@@ -14,6 +14,8 @@ export function batchEvents(batch: BatchFacts, hintBytes: number): CoreEvent[] {
   const { writes, bytes, durationMs, failure } = batch;
   if (failure !== undefined) events.push({ kind: "commit_failed", ...failure });
   else events.push({ kind: "batch_committed", writes, bytes, durationMs });
+  if (failure === undefined && batch.retriesDropped > 0)
+    events.push({ kind: "retries_dropped", count: batch.retriesDropped });
   return events;
 }
 

@@ -167,11 +167,13 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
       bucket: bucket!,
       key: key!,
       bytes,
-      digest: Promise.resolve({ ...answer, record: undefined }),
+      digest: Promise.resolve({ record: undefined, ...answer }),
       record:
-        record && Promise.resolve({ ...answer, record, known: new KnownRecord(record, { isKept: true }) }),
+        record && Promise.resolve({ record, known: new KnownRecord(record, { isKept: true }), ...answer }),
     });
     this.#bytes += bytes;
+    // To find its first key, a Map walks over all entries that were deleted lately.
+    if (this.#bytes <= this.#bytesMax) return;
     for (const oldest of this.#entries.keys()) {
       if (this.#bytes <= this.#bytesMax) break;
       this.#drop(oldest);

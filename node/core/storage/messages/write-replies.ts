@@ -85,6 +85,8 @@ export interface BatchFacts {
   readonly hintRowsCorrupt: number;
   /** True if rows that no command wrote may now read differently (CacheableStore.onRowsRestored). */
   readonly areRowsRestored: boolean;
+  /** Retries whose first attempts had been replaced (writer/hidden-retries.ts). */
+  readonly retriesDropped: number;
   /** Copies and markers for other owners that were refused, because hints.db is at its limit. */
   readonly hintsRefused: number;
   /** Bytes in use in hints.db; undefined if the batch did not touch it. */
@@ -113,6 +115,7 @@ const batchShape: Shape<BatchFacts> = struct({
   dataRowsCorrupt: varint,
   hintRowsCorrupt: varint,
   areRowsRestored: bool,
+  retriesDropped: varint,
   hintsRefused: varint,
   hintBytes: optional(varint),
   tombstones: struct({ count: varint, inDoubt: bool }),

@@ -50,17 +50,19 @@ const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: Coor
     if (write.dot !== undefined) writeDot(writer, write.dot);
   },
   read: (reader) => {
-    const names = {
-      position: reader.raw(16),
-      keptFor: readOwners(reader),
-      bucket: reader.bytes(NAME_BYTES_MAX),
-      key: reader.bytes(NAME_BYTES_MAX),
-      seen: reader.bytes(RECORD_BYTES_MAX),
-    };
+    const position = reader.raw(16);
+    const keptFor = readOwners(reader);
+    const bucket = reader.bytes(NAME_BYTES_MAX);
+    const key = reader.bytes(NAME_BYTES_MAX);
+    const seen = reader.bytes(RECORD_BYTES_MAX);
     const flags = reader.u8();
     const kind = flags & ~LATEST;
     const write: CoordinatedWrite & { mintBeforeMs?: number; dot?: Dot } = {
-      ...names,
+      position,
+      keptFor,
+      bucket,
+      key,
+      seen,
       isLatest: (flags & LATEST) !== 0,
       tombstone: kind === TOMBSTONE,
       value: reader.bytes(RECORD_BYTES_MAX),

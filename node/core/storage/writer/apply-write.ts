@@ -3,6 +3,7 @@ import type { CoordinatedWrite, IncomingRecord, StoreFailureCode } from "../../p
 import type { Digester } from "../../ports/world.ts";
 import type { StoredRow } from "../../ports/database.ts";
 import { ByteReader, MalformedBytes } from "../../bytes/byte-reader.ts";
+import { encodeUtf8 } from "../../bytes/byte-writer.ts";
 import { type CheckedRow, sameKey, union } from "../rows.ts";
 import {
   compareBytes,
@@ -14,7 +15,7 @@ import {
 } from "../../version/record.ts";
 import { forgetAt } from "../../version/expiry.ts";
 import { decodeRecord, encodeRecord } from "../../version/record-codec.ts";
-import { type ReplacedAttempt, withoutCarried } from "../../version/replaced-attempts.ts";
+import { withoutCarried } from "../../version/replaced-attempts.ts";
 import { isOfRetry } from "../../version/retried-write.ts";
 import {
   type ActorId,
@@ -27,7 +28,7 @@ import {
 } from "../../version/vector-clock.ts";
 import { positionOf } from "../../ring/position.ts";
 import { readCoverage } from "../../version/vector-clock-codec.ts";
-import { type HiddenRetryTools, settleRetries } from "./hidden-retries.ts";
+import { type HiddenRetryTools, type SettledRetries, settleRetries } from "./hidden-retries.ts";
 
 /**
  * How a write changes a row: the read-merge-write of Dynamo §4.4, as pure functions of the old row and the
@@ -60,8 +61,8 @@ interface Accepted {
   readonly row: StoredRow | undefined;
   /** Its record, decoded. */
   readonly after: KeyRecord;
-  /** What goes into the log of replaced attempts, even if the row stays as it is. */
-  readonly toLog?: readonly ReplacedAttempt[];
+  /** They count even if the row stays as it is. */
+  readonly retries?: SettledRetries;
 }
 
 export type Coordinated = (Accepted & { readonly record: Uint8Array; readonly dot: Dot }) | Refused;
@@ -76,7 +77,6 @@ export const tooLate: Refused = {
 };
 
 const nobody = new Uint8Array(0);
-const utf8 = new TextEncoder();
 
 export interface MergeTools extends HiddenRetryTools {
   readonly hash: Digester;
@@ -114,7 +114,7 @@ export function applyCoordinated(
   const { seenUntilMs, isLatest } = write;
   const { overMs } = tools.due;
   const written = put(record, { seen, seenUntilMs, dot, value: valueOf(write), overMs, isLatest });
-  const { after, toLog } = settleRetries(written, { row: write, before: record, dot }, tools);
+  const { after, retries } = settleRetries(written, { row: write, before: record, dot }, tools);
   const siblings = after.siblings.length;
   if (siblings > tools.limits.siblingsMax) return tooManySiblings(siblings, tools.limits);
   // What a hint carries goes to its owners once, with its delivery.
@@ -122,12 +122,12 @@ export function applyCoordinated(
   if (bytes.length > tools.limits.recordBytesMax) return tooLarge(bytes.length, tools.limits);
   const keptFor = union(ownersBefore(before), write.keptFor);
   const kept = after.replaced === undefined ? bytes : encodeRecord(after);
-  const row = { position: write.position, record: kept, digest: tools.hash.md5(kept), keptFor };
+  const minted = encodeUtf8(write.dot === undefined ? dot.actor : mine);
   return {
     outcome: "accepted",
-    row: { ...row, mine: utf8.encode(write.dot === undefined ? dot.actor : mine) },
+    row: { position: write.position, record: kept, digest: tools.hash.md5(kept), mine: minted, keptFor },
     after,
-    toLog,
+    retries,
     record: bytes,
     dot,
   };
@@ -176,24 +176,24 @@ export function applyIncoming(
   if (before.state === "absent" && forgetAt(arrived) <= due.overMs) return unmerged(undefined, arrived);
   const { position } = incoming;
   if (before.state !== "sound") {
-    const { after, toLog } = settleRetries(arrived, { row: incoming, arrived }, tools);
+    const { after, retries } = settleRetries(arrived, { row: incoming, arrived }, tools);
     const record = after === arrived ? incoming.record : encodeRecord(after);
     const keptFor = union(ownersBefore(before), incoming.keptFor);
     const row = { position, record, digest: hash.md5(record), mine: nobody, keptFor };
-    return { outcome: "accepted", row, after, toLog };
+    return { outcome: "accepted", row, after, retries };
   }
   if (!sameKey(before.record, arrived)) return collision();
   const unchanged = incoming.rewrite === true ? before.row : undefined;
   const kept = withKeptFor(before.row, incoming.keptFor) ?? unchanged;
   if (compareBytes(incoming.record, before.row.record) === 0) return unmerged(kept, before.record);
   const merged = merge(before.record, arrived);
-  const { after, toLog } = settleRetries(merged, { row: incoming, before: before.record, arrived }, tools);
+  const { after, retries } = settleRetries(merged, { row: incoming, before: before.record, arrived }, tools);
   const record = encodeRecord(after);
   const digest = hash.md5(record);
-  if (compareBytes(digest, before.row.digest) === 0) return { ...unmerged(kept, before.record), toLog };
+  if (compareBytes(digest, before.row.digest) === 0) return { retries, ...unmerged(kept, before.record) };
   const mine = isBehind(before, arrived) ? nobody : before.row.mine;
   const keptFor = kept?.keptFor ?? before.row.keptFor;
-  return { outcome: "accepted", row: { position, record, digest, mine, keptFor }, after, toLog };
+  return { outcome: "accepted", row: { position, record, digest, mine, keptFor }, after, retries };
 }
 
 /** The row at this position belongs to another key. */

@@ -92,6 +92,8 @@ export class BatchTable {
   rowsCorrupt = 0;
   /** True if rows that no command named may now read differently. */
   areRowsRestored = false;
+  /** See hidden-retries.ts. */
+  retriesDropped = 0;
   rowsAdded = 0;
   markersAdded = 0;
   /** By owner; negative if more hints were removed than added. */

@@ -198,7 +198,7 @@ export class GroupCommit {
     const startMs = clock.monotonicMs();
     const followers = { due: this.#due, watch: this.#watch };
     const tables = {
-      data: new BatchTable(data, { ...followers, tree: this.#tree, tombstones: this.#tombstones }),
+      data: new BatchTable(data, { tree: this.#tree, tombstones: this.#tombstones, ...followers }),
       hints: new BatchTable(hints, followers),
     };
     this.#hintBudget.startBatch();
@@ -298,6 +298,7 @@ export class GroupCommit {
       dataRowsCorrupt: data.rowsCorrupt,
       hintRowsCorrupt: hints.rowsCorrupt,
       areRowsRestored: data.areRowsRestored || hints.areRowsRestored,
+      retriesDropped: data.retriesDropped + hints.retriesDropped,
       hintsRefused: batch.hintsRefused,
       hintBytes: batch.hintBytes,
       tombstones: this.#tombstones.kept,
@@ -380,7 +381,8 @@ function keep(
     const before = checked.state === "sound" ? checked.record : undefined;
     table.recordChanged(position, before, applied.after);
   }
-  for (const attempt of applied.toLog ?? []) table.logReplaced(position, attempt);
+  for (const attempt of applied.retries?.toLog ?? []) table.logReplaced(position, attempt);
+  table.retriesDropped += applied.retries?.dropped ?? 0;
   return stored;
 }
 

@@ -17,6 +17,13 @@ export interface HiddenRetryTools {
   readonly wasReplaced: (position: Uint8Array, retry: Sibling) => boolean;
 }
 
+export interface SettledRetries {
+  /** What goes into the log of replaced attempts. */
+  readonly toLog: readonly ReplacedAttempt[];
+  /** How many siblings were dropped. */
+  readonly dropped: number;
+}
+
 /** What a changed record was made of. */
 interface Change {
   /** It is a hint if it is kept for others. */
@@ -37,19 +44,23 @@ export function settleRetries(
   changed: KeyRecord,
   { row, before, arrived, dot }: Change,
   { due, wasReplaced }: HiddenRetryTools,
-): { readonly after: KeyRecord; readonly toLog: readonly ReplacedAttempt[] } {
+): { readonly after: KeyRecord; readonly retries: SettledRetries } {
   const attempts: ReplacedAttempt[] = [];
   for (const copy of [before, arrived]) {
     for (const attempt of copy === undefined ? [] : replacedOf(copy, changed, due.overMs))
       if (attempt.retry !== dot?.actor) attempts.push(attempt);
   }
-  if (row.keptFor.length > 0) {
-    const after = withoutHiddenRetries(changed, attempts, () => false);
-    return { after: carrying(after, attempts), toLog: [] };
-  }
+  const isHint = row.keptFor.length > 0;
   // A search of a full log takes some 50 ms. So a retry is looked for once, when it comes to a row. A row
   // that is new here has replaced nothing here.
   const isLogged = (retry: Sibling): boolean =>
     before !== undefined && !hasDot(before, retry) && wasReplaced(row.position, retry);
-  return { after: withoutHiddenRetries(withoutCarried(changed), attempts, isLogged), toLog: attempts };
+  const after = isHint
+    ? carrying(
+        withoutHiddenRetries(changed, attempts, () => false),
+        attempts,
+      )
+    : withoutHiddenRetries(withoutCarried(changed), attempts, isLogged);
+  const dropped = changed.siblings.length - after.siblings.length;
+  return { after, retries: { toLog: isHint ? [] : attempts, dropped } };
 }

@@ -27,6 +27,7 @@ const batch = {
   dataRowsCorrupt: 0,
   hintRowsCorrupt: 0,
   areRowsRestored: false,
+  retriesDropped: 0,
   hintsRefused: 0,
   hintBytes: undefined,
   tombstones: noTombstones,

@@ -138,6 +138,7 @@ describe("the writer's replies", () => {
       dataRowsCorrupt: 1,
       hintRowsCorrupt: 2,
       areRowsRestored: true,
+      retriesDropped: 2,
       hintsRefused: 3,
       hintBytes: 5_000_000_000,
       tombstones: { count: 5_000_000_000, inDoubt: true },

@@ -112,6 +112,16 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
     expect(shown(await after(data, []))).to.deep.equal(["new"]);
   });
 
+  it("is counted when it is dropped, and an ordinary overwrite is not", async () => {
+    const rig = new StoreRig({ data });
+    const counts = [];
+    for (const record of [attempt, later, retry].map(encodeRecord)) {
+      await rig.until(rig.store.store({ position, record, keptFor: [] }));
+      counts.push(rig.events.filter(({ kind }) => kind === "retries_dropped").length);
+    }
+    expect(counts).to.deep.equal([0, 0, 1]);
+  });
+
   it("is dropped in whatever order the three records arrive", async () => {
     const all = [attempt, later, retry];
     for (const first of all)
