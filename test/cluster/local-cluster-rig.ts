@@ -15,6 +15,12 @@ import { localNodes, type LocalNode } from "../../client/local/local-layout.ts";
 const MAIN = fileURLToPath(new URL("../../client/cli/main.js", import.meta.url));
 const LOOK_MS = 5;
 
+/**
+ * Below the ports that the system uses for outgoing connections. Each further rig of a process takes the next
+ * ten. Two drawn offsets would clash once in a hundred times: each node has four ports.
+ */
+let lastPortOffset = 10 * randomInt(1_000, 2_000);
+
 export interface CommandRun {
   readonly code: number | null;
   readonly out: string;
@@ -56,8 +62,7 @@ export function dynamokv(
 
 export class LocalClusterRig {
   readonly directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-cluster-"));
-  /** Below the ports that the system uses for outgoing connections. */
-  readonly portOffset = 10 * randomInt(1_000, 2_000);
+  readonly portOffset = (lastPortOffset += 10);
 
   up(...more: string[]): Promise<CommandRun> {
     return this.upWith({}, ...more);
