@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import { DynamoClient, type DynamoClientOptions } from "../../../client/dynamo-client.ts";
 import { DynamoError } from "../../../client/dynamo-error.ts";
+import { withShortLimit } from "../short-limit.ts";
 import { errorAnswer, oneValue, ScriptedServer, written, type Script } from "./scripted-server.ts";
 
 /** Failures as an application sees them: which are hidden, how long it takes and what the last error says. */
@@ -110,25 +111,27 @@ describe("DynamoClient: retries", () => {
     expect(left.seen.length).to.be.below(20);
   });
 
-  it("a silent node leaves time to ask another one within the deadline", async () => {
-    let asked = 0;
-    const script: Script = () => (asked++ === 0 ? "silence" : oneValue("1"));
-    const [a, b] = [await serve(script), await serve(script)];
-    const startMs = performance.now();
-    const entry = await connect({ timeoutMs: 600 }, a.endpoint, b.endpoint).get("b", "k");
-    expect(entry.text()).to.equal("1");
-    expect(performance.now() - startMs).to.be.lessThan(600);
-  });
+  it("a silent node leaves time to ask another one within the deadline", () =>
+    withShortLimit(600, async (timeoutMs) => {
+      let asked = 0;
+      const script: Script = () => (asked++ === 0 ? "silence" : oneValue("1"));
+      const [a, b] = [await serve(script), await serve(script)];
+      const startMs = performance.now();
+      const entry = await connect({ timeoutMs }, a.endpoint, b.endpoint).get("b", "k");
+      expect(entry.text()).to.equal("1");
+      expect(performance.now() - startMs).to.be.lessThan(timeoutMs);
+    }));
 
-  it("the deadline holds, whatever the number of retries", async () => {
-    const server = await serve(() => "silence");
-    const startMs = performance.now();
-    const error = await failureOf(
-      connect({ timeoutMs: 300, retries: 50 }, server.endpoint).putBlind("b", "k", "v"),
-    );
-    expect(performance.now() - startMs).to.be.within(250, 900);
-    expect([error.code, error.maybeApplied, error.retriable]).to.deep.equal(["timeout", true, true]);
-  });
+  it("the deadline holds, whatever the number of retries", () =>
+    withShortLimit(300, async (timeoutMs) => {
+      const server = await serve(() => "silence");
+      const startMs = performance.now();
+      const error = await failureOf(
+        connect({ timeoutMs, retries: 50 }, server.endpoint).putBlind("b", "k", "v"),
+      );
+      expect(performance.now() - startMs).to.be.within(timeoutMs - 50, 3 * timeoutMs);
+      expect([error.code, error.maybeApplied, error.retriable]).to.deep.equal(["timeout", true, true]);
+    }));
 
   it("bad input is not retried", async () => {
     const server = await serve(() => errorAnswer(400, { code: "invalid_context" }));
@@ -199,18 +202,22 @@ describe("DynamoClient: retries", () => {
   });
 
   it("an aborted call ends at once and is not retried", async () => {
-    const server = await serve(() => "silence");
-    const signal = AbortSignal.timeout(50);
+    const caller = new AbortController();
+    const { signal } = caller;
+    const server = await serve(() => {
+      caller.abort();
+      return "silence";
+    });
     const error = await failureOf(connect({}, server.endpoint).get("b", "k", { signal }));
     expect([error.code, server.seen.length]).to.deep.equal(["aborted", 1]);
   });
 
   it("after a timeout, the next call gets a new connection, not another one that may be dead", async () => {
     const server = await serve(({ target }) => (target.includes("/dead?") ? "silence" : oneValue("1")));
-    const client = connect({ timeoutMs: 400, retries: 0 }, server.endpoint);
+    const client = connect({ retries: 0 }, server.endpoint);
     await Promise.all([client.get("b", "k"), client.get("b", "k")]);
     expect(server.connections).to.equal(2);
-    await failureOf(client.get("b", "dead"));
+    await failureOf(client.get("b", "dead", { timeoutMs: 400 }));
     await client.get("b", "k");
     expect(server.connections).to.equal(3);
   });

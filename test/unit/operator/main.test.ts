@@ -1,8 +1,8 @@
 import { expect } from "chai";
 import { spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { closeSync, mkdtempSync, openSync, rmSync, writeFileSync } from "node:fs";
-import { createServer, type AddressInfo } from "node:net";
 import os from "node:os";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
@@ -14,7 +14,8 @@ const MAIN = fileURLToPath(new URL("../../../operator/main.js", import.meta.url)
 describe("the operator's process", () => {
   it("goes on while the disk of its log is full, and counts what it could not say", async () => {
     const scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-operator-"));
-    const [health, nobody] = [await freePort(), await freePort()];
+    // Both are below the ports that the system gives to other tests.
+    const [health, nobody] = [randomInt(20_000, 30_000), 2];
     const kubeConfig = path.join(scratch, "config");
     writeFileSync(kubeConfig, JSON.stringify(configOf(`http://127.0.0.1:${nobody}`)));
     const full = openSync("/dev/full", "a");
@@ -51,15 +52,6 @@ function textOf(url: string): Promise<string> {
     (answer) => answer.text(),
     () => "",
   );
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address() as AddressInfo;
-  server.close();
-  await once(server, "close");
-  return port;
 }
 
 function configOf(server: string): unknown {

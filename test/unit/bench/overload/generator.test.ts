@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import http, { type RequestListener, type Server } from "node:http";
+import http, { type RequestListener, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { type LoadTarget, runClosedLoop, runOpenLoop } from "../../../../bench/overload/generator.ts";
 
@@ -13,7 +13,7 @@ describe("load generator", () => {
     return {
       baseUrls: [`http://127.0.0.1:${port}`],
       connectionsMax: 100,
-      deadlineMs: 200,
+      deadlineMs: 10_000,
       nextRequest: () => "GET / HTTP/1.1\r\nHost: node\r\n\r\n",
     };
   }
@@ -29,18 +29,25 @@ describe("load generator", () => {
     random: Math.random,
   });
 
-  it("sends what is due although nothing is answered, and gives up at the deadline", async () => {
-    let asked = 0;
-    const target = await serve(() => (asked += 1));
+  it("sends what is due although nothing is answered", async () => {
+    const held: ServerResponse[] = [];
+    const target = await serve((_request, response) => {
+      if (held.push(response) === 49) for (const each of held) each.end("ok");
+    });
     const { steps, connectionsMax } = await runOpenLoop(target, open(100, 0.5));
-    expect(steps[0]).to.include({ due: 49, good: 0, timedOut: 49 });
-    expect(asked).to.equal(49);
-    expect(connectionsMax).to.be.above(10);
+    expect(steps[0]).to.include({ due: 49, good: 49 });
+    expect(connectionsMax).to.equal(49);
+  });
+
+  it("gives up at the deadline", async () => {
+    const target = await serve(() => undefined);
+    const { steps } = await runOpenLoop({ ...target, deadlineMs: 100 }, open(100, 0.1));
+    expect(steps[0]).to.include({ due: 9, good: 0, timedOut: 9 });
   });
 
   it("counts the time for which a request waited to be sent", async () => {
     const target = await serve((_request, response) => void setTimeout(() => response.end("ok"), 40));
-    const { steps } = await runOpenLoop({ ...target, connectionsMax: 1, deadlineMs: 5_000 }, open(100, 0.2));
+    const { steps } = await runOpenLoop({ ...target, connectionsMax: 1 }, open(100, 0.2));
     // Nineteen requests, one after the other, take at least 760 ms. The last of them was due after 190 ms.
     expect(steps[0]!.good).to.equal(19);
     expect(steps[0]!.goodMs!.max).to.be.above(500);
@@ -61,18 +68,24 @@ describe("load generator", () => {
   });
 
   it("asks in a closed loop only after an answer", async () => {
-    let underWay = 0;
-    let most = 0;
+    let [asked, underWay, most] = [0, 0, 0];
+    let begin = (): void => {};
+    const allHaveAsked = new Promise<void>((resolve) => (begin = resolve));
     const target = await serve((_request, response) => {
       most = Math.max(most, ++underWay);
-      setTimeout(() => {
+      if (++asked === 3) begin();
+      const answer = (): void => {
         underWay -= 1;
         response.end("ok");
-      }, 10);
+      };
+      void allHaveAsked.then(() => setTimeout(answer, 10));
     });
+    const startMs = performance.now();
     const perSecond = await runClosedLoop(target, { clients: 3, seconds: 0.3 });
+    const seconds = (performance.now() - startMs) / 1_000;
     expect(most).to.equal(3);
-    expect(perSecond).to.be.within(20, 300);
+    expect(seconds).to.be.within(0.3, 5);
+    expect(perSecond).to.be.within(asked / seconds, asked / 0.3);
   });
 
   it("survives a server that closes every connection", async () => {

@@ -15,7 +15,7 @@ describe("dynamokv at a terminal", () => {
     const server = await ScriptedServer.start(() => answer);
     try {
       const endpoints = ["--endpoint", server.endpoint, "--admin", server.endpoint];
-      return await cli([...args, ...endpoints, "--timeout-ms", "1000"], { atTerminal });
+      return await cli([...args, ...endpoints, "--timeout-ms", "10000"], { atTerminal });
     } finally {
       await server.stop();
     }

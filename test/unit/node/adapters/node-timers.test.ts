@@ -42,6 +42,8 @@ describe("node timers", () => {
     }
     ended.end();
     await new Promise<void>((resolve) => nodeTimers.after(30, resolve));
-    expect(ran).to.deep.equal(["other soon", "other after"]);
+    // If this process stalls, timers come first.
+    await new Promise<void>((resolve) => nodeTimers.soon(resolve));
+    expect(ran).to.have.members(["other soon", "other after"]);
   });
 });

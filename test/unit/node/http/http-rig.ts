@@ -20,6 +20,8 @@ export class HttpRig {
   clusterKeys: readonly Uint8Array[] = [CLUSTER_KEY];
   nowMs = 1_700_000_000_000;
   routingTable: RoutingTable | undefined;
+  /** A test may tighten those that the server reads at each use, after its own requests are through. */
+  readonly limits: { -readonly [Name in keyof HttpLimits]: HttpLimits[Name] };
   readonly server: ClientServer;
   readonly signIns: SignIns;
   /** If it is set before the start, the port speaks TLS. */
@@ -46,12 +48,13 @@ export class HttpRig {
       nowMs: () => this.nowMs,
       observer,
     });
+    this.limits = { ...defaultHttpLimits, ...limits };
     this.server = new ClientServer({
       service: this.service,
       nowMs: () => this.nowMs,
       signIns: this.signIns,
       routingTable: () => this.routingTable && JSON.stringify(this.routingTable),
-      limits: { ...defaultHttpLimits, ...limits },
+      limits: this.limits,
       budget: new ByteBudget(heldBytesMax),
       requestTimeoutMs: 2_000,
       requestTimeoutMsMax: 60_000,

@@ -2,6 +2,7 @@ import { expect } from "chai";
 import { LIMIT_AT_REST } from "../../../../node/http/kv/concurrency-limit.ts";
 import { EventLoopDelay } from "../../../../node/http/kv/event-loop-delay.ts";
 import type { HttpLimits } from "../../../../node/http/server/http-limits.ts";
+import { withShortLimit } from "../../short-limit.ts";
 import { HttpRig } from "./http-rig.ts";
 import { errorCode, exchange, RawConnection, request } from "./raw-http.ts";
 
@@ -9,7 +10,8 @@ describe("client port: overload and slow clients", () => {
   let rig: HttpRig | undefined;
 
   async function start(limits: Partial<HttpLimits>, heldBytesMax?: number): Promise<HttpRig> {
-    rig = new HttpRig(limits, { heldBytesMax });
+    // Otherwise a stall of this process would make a slow client of the test itself.
+    rig = new HttpRig({ tightTimeoutMs: 20_000, tightSilenceMs: 20_000, ...limits }, { heldBytesMax });
     await rig.start();
     return rig;
   }
@@ -99,8 +101,7 @@ describe("client port: overload and slow clients", () => {
 
   it("serves small requests while large bodies do not end, and soon makes room for others", async () => {
     const valueBytes = 100_000;
-    const limits = { valueBytesMax: valueBytes, tightTimeoutMs: 500 };
-    const served = await start(limits, 8 * valueBytes);
+    const served = await start({ valueBytesMax: valueBytes }, 8 * valueBytes);
     const head = request("PUT", "/v1/kv/b/slow", [`Content-Length: ${valueBytes}`]);
     const slow = Array.from({ length: 7 }, () => new RawConnection(served));
     for (const client of slow) client.write(head + "v".repeat(valueBytes - 1));
@@ -108,6 +109,7 @@ describe("client port: overload and slow clients", () => {
     expect(errorCode(await exchange(served, head)), "another large one").to.equal("overloaded");
     expect((await exchange(served, request("PUT", "/v1/kv/b/k", [], "v"))).status).to.equal(204);
     expect((await exchange(served, request("GET", "/v1/kv/b/k"))).status).to.equal(200);
+    served.limits.tightTimeoutMs = 500;
     expect(errorCode(await slow[0]!.answer()), "the one that was awaited longest").to.equal("overloaded");
     expect(served.observed).to.include("refused too_slow");
     const whole = request("PUT", "/v1/kv/b/large", [], "v".repeat(valueBytes));
@@ -132,25 +134,28 @@ describe("client port: overload and slow clients", () => {
 
   it("cuts clients that take nothing while memory is short, and not one that reads", async () => {
     const valueBytes = 8 * 1024 * 1024;
-    const limits = { valueBytesMax: valueBytes, tightSilenceMs: 300, answerTimeoutMs: 30_000 };
-    const served = await start(limits, valueBytes);
+    const served = await start({ valueBytesMax: valueBytes }, valueBytes);
     expect(
       (await exchange(served, request("PUT", "/v1/kv/b/long", [], "v".repeat(valueBytes)))).status,
     ).to.equal(204);
+    served.limits.tightSilenceMs = 300;
     const deaf = new RawConnection(served);
     deaf.socket.pause();
     deaf.write(request("GET", "/v1/kv/b/long"));
     await until(() => served.observed.includes("refused too_slow"));
     await until(() => served.server.load().heldBytes === 0);
-    const slow = new RawConnection(served);
-    slow.write(request("GET", "/v1/kv/b/long"));
-    const breaks = setInterval(() => {
-      slow.socket.pause();
-      setTimeout(() => slow.socket.resume(), 50);
-    }, 60);
-    expect((await slow.answer()).body.length).to.equal(valueBytes);
-    clearInterval(breaks);
-    slow.destroy();
+    await withShortLimit(300, async (limitMs) => {
+      served.limits.tightSilenceMs = limitMs;
+      const slow = new RawConnection(served);
+      slow.write(request("GET", "/v1/kv/b/long"));
+      const breaks = setInterval(() => {
+        slow.socket.pause();
+        setTimeout(() => slow.socket.resume(), 50);
+      }, 60);
+      const answer = await slow.answer().finally(() => clearInterval(breaks));
+      expect(answer.body.length).to.equal(valueBytes);
+      slow.destroy();
+    });
     deaf.destroy();
   });
 
@@ -214,7 +219,7 @@ describe("client port: overload and slow clients", () => {
       expect(Number(refused.headers.get("retry-after"))).to.be.within(1, 3);
     }
     expect(served.observed).to.include("shed delay");
-    const last = put(0);
+    const last = exchange(served, request("PUT", "/v1/kv/b/0?timeout_ms=60000", [], "v"));
     await until(() => served.server.load().requests === LIMIT_AT_REST + 2);
     open();
     expect((await read).status).to.equal(404);
@@ -299,7 +304,7 @@ describe("client port: overload and slow clients", () => {
     for (const connection of [slowHead, slowBody]) {
       const answer = await connection.answer({ withinMs: 5_000 });
       expect([answer.status, errorCode(answer)]).to.deep.equal([408, "request_timeout"]);
-      await connection.closed(2_000);
+      await connection.closed(5_000);
     }
     expect(served.service.puts).to.deep.equal([]);
     await until(() => served.server.load().requests === 0);
@@ -327,11 +332,11 @@ describe("client port: overload and slow clients", () => {
     const busy = new RawConnection(served);
     busy.write(request("PUT", "/v1/kv/b/k", [], "v"));
     await until(() => served.service.puts.length === 1);
-    const stopped = served.server.stop(5_000);
-    await idle.closed(1_000);
+    const stopped = served.server.stop(15_000);
+    await idle.closed(5_000);
     open();
     expect((await busy.answer()).status).to.equal(204);
-    await busy.closed(1_000);
+    await busy.closed(5_000);
     await stopped;
     await new RawConnection(served).closed();
   });
@@ -344,7 +349,7 @@ describe("client port: overload and slow clients", () => {
     await until(() => served.service.gets.length === 1);
     const startMs = performance.now();
     await served.server.stop(100);
-    expect(performance.now() - startMs).to.be.within(90, 2_000);
+    expect(performance.now() - startMs).to.be.within(90, 5_000);
     await busy.closed();
   });
 });

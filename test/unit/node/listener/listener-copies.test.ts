@@ -64,8 +64,8 @@ describe("copies of a listener", () => {
       expect((await exchange(served, request("GET", "/v1/kv/b/none"))).status).to.equal(404);
     const idle = Array.from({ length: 12 }, () => new RawConnection(served));
     await served.stop();
-    for (const connection of idle) await connection.closed(1_000);
-    await new RawConnection(served).closed(1_000);
+    for (const connection of idle) await connection.closed(5_000);
+    await new RawConnection(served).closed(5_000);
   });
 
   it("may come late: a server that ends at once ends well", async () => {

@@ -3,6 +3,7 @@ import os from "node:os";
 import path from "node:path";
 import { expect } from "chai";
 import { adminToken } from "../../../../../node/contract/admin-token.ts";
+import { withShortLimit } from "../../../short-limit.ts";
 import { ScriptedServer } from "../../scripted-server.ts";
 import { cli } from "../run-cli.ts";
 
@@ -18,7 +19,7 @@ describe("forming a ring", () => {
     scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-cli-"));
     const secret = path.join(scratch, "secret");
     writeFileSync(secret, `${KEY.toString("base64")}\n`);
-    args = ["ring", "form", "--cluster-id", "shop", "--secret-file", secret, "--timeout-ms", "300"];
+    args = ["ring", "form", "--cluster-id", "shop", "--secret-file", secret];
   });
 
   afterEach(async () => {
@@ -73,18 +74,23 @@ describe("forming a ring", () => {
     const form = [...args, "--admin", server.endpoint, "--replicas", "2", "--members"];
     expect((await cli([...form, "node-1,node-3"])).code).to.equal(0);
     expect(JSON.parse(server.seen.at(-1)!.body.toString())).to.deep.include({ members: [IDS[0], IDS[2]] });
-    const missing = await cli([...form, "node-1,node-4"]);
-    expect(missing.err).to.include("no node is called node-4");
-    expect(server.seen.filter(({ target }) => target.endsWith("/members")).length).to.be.greaterThan(2);
+    await withShortLimit(300, async (limitMs) => {
+      server.seen.length = 0;
+      const missing = await cli([...form, "node-1,node-4", "--timeout-ms", String(limitMs)]);
+      expect(missing.err).to.include("no node is called node-4");
+      expect(server.seen.filter(({ target }) => target.endsWith("/members")).length).to.be.greaterThan(1);
+    });
   });
 
   it("refuses fewer nodes than copies, and says what to do", async () => {
     const server = await nodeThatMet(1);
-    const run = await cli([...args, "--admin", server.endpoint]);
-    expect(run.code).to.equal(2);
-    expect(run.err).to.include(
-      "only node-1 is here, and 3 copies need 3 nodes. Start the others, or say --replicas 1.",
-    );
+    await withShortLimit(300, async (limitMs) => {
+      const run = await cli([...args, "--admin", server.endpoint, "--timeout-ms", String(limitMs)]);
+      expect(run.code).to.equal(2);
+      expect(run.err).to.include(
+        "only node-1 is here, and 3 copies need 3 nodes. Start the others, or say --replicas 1.",
+      );
+    });
     expect(server.seen.some(({ method }) => method === "POST")).to.equal(false);
     const alone = await cli([...args, "--admin", server.endpoint, "--replicas", "1"]);
     expect(alone.out).to.equal("formed ring shop: 1 node, 1 copy of each key\n");

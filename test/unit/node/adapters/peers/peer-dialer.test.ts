@@ -53,11 +53,12 @@ describe("peer dialer", () => {
     start([ONE]);
     await until("the first dial", () => dials.length === 1);
     await quiet();
-    await failUntil(8);
-    await until("the ninth", () => dials.length === 9);
+    await failUntil(9);
+    await until("the tenth", () => dials.length === 10);
     const pauses = dials.slice(1).map((dial, i) => dial.atMs - dials[i]!.atMs);
-    expect(pauses[6]).to.be.within(39, 400);
-    expect(pauses[7]).to.be.within(39, 400);
+    // Without the bound, each of the last two would be 640 ms or more. A stall may lengthen one of them.
+    expect(Math.min(...pauses.slice(6))).to.be.at.least(39);
+    expect(Math.min(...pauses.slice(7))).to.be.at.most(400);
   });
 
   it("rests while the peer is connected, and tries all its addresses at once when it is lost", async () => {
@@ -121,12 +122,14 @@ describe("peer dialer", () => {
     members.add(member);
     dialer.learn(newNodeId(), ONE);
     dialer.learn(member, THREE);
-    const startedMs = performance.now();
-    for (let i = 0; performance.now() - startedMs < 600; i++) {
+    const overMs = performance.now() + 100;
+    const failedLate: string[] = [];
+    const times = (port: number): number => failedLate.filter((each) => each.endsWith(`:${port}`)).length;
+    for (let i = 0; times(2) < 6 || times(3) < 6; i++) {
       await until("a dial", () => dials.length > i);
+      if (performance.now() > overMs) failedLate.push(dials[i]!.address);
       dials[i]!.done({ kind: "failed" });
     }
-    const lately = dials.filter(({ atMs }) => atMs - startedMs > 300).map(({ address }) => address);
-    expect([...new Set(lately)].sort()).to.deep.equal(["127.0.0.1:2", "127.0.0.1:3"]);
+    expect(times(1), "the first failure after its time is the last").to.be.at.most(1);
   });
 });

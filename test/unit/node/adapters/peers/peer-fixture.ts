@@ -39,8 +39,10 @@ export const QUICK = {
   silenceMs: 600,
   backoffMsMin: 20,
   backoffMsMax: 200,
-  handshakeMs: 500,
 };
+
+/** Longer times than in a deployment: both sides of a handshake are in this process, which may stall. */
+const PATIENT = { firstByteMs: 10_000, handshakeMs: 10_000 };
 
 export async function startNode(options: Partial<PeerTransportOptions> = {}): Promise<TestNode> {
   const id = options.self ?? newNodeId();
@@ -58,7 +60,7 @@ export async function startNode(options: Partial<PeerTransportOptions> = {}): Pr
     isMember: () => false,
     log: (line) => lines.push(line),
     ...options,
-    limits: { ...QUICK, ...options.limits },
+    limits: { ...QUICK, ...PATIENT, ...options.limits },
   });
   running.push(transport);
   const events: PeerEvent[] = [];

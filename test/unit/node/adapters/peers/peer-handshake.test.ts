@@ -2,11 +2,13 @@ import { expect } from "chai";
 import { createHmac } from "node:crypto";
 import { once } from "node:events";
 import type { Socket } from "node:net";
+import { setImmediate as turn } from "node:timers/promises";
 import { ClusterSecret } from "../../../../../node/adapters/cluster-secret.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { FRAME, linkFrame } from "../../../../../node/core/wire/frame.ts";
 import { encodeHello, type Hello } from "../../../../../node/core/wire/hello.ts";
 import * as exchange from "../../../../../node/core/wire/hello-exchange.ts";
+import { withShortLimit } from "../../../short-limit.ts";
 import {
   newNodeId,
   openSocket,
@@ -129,18 +131,19 @@ describe("peer handshake", () => {
     ]);
   });
 
-  it("closes a connection that says its hello too slowly", async () => {
-    const node = await startNode({ limits: { handshakeMs: 200 } });
-    const { socket } = await openTls(node.transport.listening);
-    const bytes = exchange.helloMessage(encodeHello(hello()));
-    let sent = 0;
-    const drip = setInterval(() => socket.write(bytes.subarray(sent, ++sent)), 20);
-    // Not `once`: it may learn of the end by an error, because it still writes.
-    await until("it is closed", () => socket.closed);
-    clearInterval(drip);
-    expect(sent).to.be.lessThan(bytes.length);
-    expect(refusals(node, "timeout")).to.equal(1);
-  });
+  it("closes a connection that says its hello too slowly", () =>
+    withShortLimit(200, async (handshakeMs) => {
+      const node = await startNode({ limits: { handshakeMs } });
+      const { socket } = await openTls(node.transport.listening);
+      const bytes = exchange.helloMessage(encodeHello(hello()));
+      let sent = 0;
+      const drip = setInterval(() => socket.write(bytes.subarray(sent, ++sent)), handshakeMs / 10);
+      // Not `once`: it may learn of the end by an error, because it still writes.
+      await until("it is closed", () => socket.closed);
+      clearInterval(drip);
+      expect(sent).to.be.lessThan(bytes.length);
+      expect(refusals(node, "timeout")).to.equal(1);
+    }));
 
   it("closes a connection whose first message is longer than that of any peer", async () => {
     const node = await startNode({ limits: { handshakeMs: 60_000 } });
@@ -160,7 +163,8 @@ describe("peer handshake", () => {
     await once(silent.socket, "close");
     expect(refusals(node, "timeout")).to.equal(1);
     const { socket } = await openSocket(node.transport.listening);
-    await until("it is taken in", () => node.transport.counters().strangers === 1);
+    // No timer runs between the turn that takes it in and the write.
+    while (node.transport.counters().strangers === 0 && !socket.closed) await turn();
     socket.write(Uint8Array.of(0x16));
     // When the time is up, the first byte is still in the kernel.
     const busyUntil = performance.now() + 100;

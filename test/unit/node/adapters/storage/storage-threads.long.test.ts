@@ -5,6 +5,7 @@ import { expect } from "chai";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { tmpdir } from "node:os";
+import { until } from "../peers/peer-fixture.ts";
 import { MEBIBYTE, put, threadedStorage, valuesOf } from "./threaded-storage.ts";
 
 describe("startStorage, under load and across restarts", () => {
@@ -115,8 +116,8 @@ describe("startStorage, under load and across restarts", () => {
     await Promise.all(Array.from({ length: 32 }, (_, first) => worker(first * 1_000)));
     await new Promise((resolve) => setTimeout(resolve, 1_100));
     clearInterval(watch);
-    const { dataLogBytes, dataBytes } = storage.stats();
-    expect(dataBytes, "most of it was checkpointed").to.be.greaterThan(16 * MEBIBYTE);
+    await until("most of it was checkpointed", () => storage.stats().dataBytes > 16 * MEBIBYTE);
+    const { dataLogBytes } = storage.stats();
     expect(Math.max(largest, dataLogBytes)).to.be.lessThan(30 * MEBIBYTE);
   });
 

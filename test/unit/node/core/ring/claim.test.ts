@@ -246,12 +246,13 @@ describe("claim", () => {
     expect(loadsOf(claim({ partitions: 8, replicas: 3, members: membersOf(2) }), 2)).to.deep.equal([4, 4]);
   });
 
-  it("plans a join to 1,000 members and 4,096 partitions within two seconds", () => {
+  it("plans a join to 1,000 members and 4,096 partitions within two seconds of processor time", () => {
     const settings = { partitions: 4096, replicas: 3 };
     const before = ownersOf(membersOf(1000, 3), settings);
-    const startedMs = performance.now();
+    const started = process.cpuUsage();
     const after = ownersOf(membersOf(1001, 3), { ...settings, before });
-    expect(performance.now() - startedMs).to.be.below(2_000);
+    const { user, system } = process.cpuUsage(started);
+    expect((user + system) / 1_000).to.be.below(2_000);
     expect(moves(before, after)).to.be.at.most(10);
   });
 

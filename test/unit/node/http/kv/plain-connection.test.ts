@@ -4,6 +4,7 @@ import { createServer } from "node:http";
 import { connect, type Socket } from "node:net";
 import { setImmediate as turn, setTimeout as pause } from "node:timers/promises";
 import { SIBLINGS_TYPE } from "../../../../../node/contract/http-headers.ts";
+import { until } from "../../adapters/peers/peer-fixture.ts";
 import { HttpRig } from "../http-rig.ts";
 import { errorCode, RawConnection, request } from "../raw-http.ts";
 
@@ -40,6 +41,13 @@ describe("plain connection", () => {
     connection.write(text);
     const { status } = await connection.answer();
     return [status, parsed === before ? "plain" : "parser"];
+  }
+
+  /** Resolves when the server has read the text. So what is written next is another piece. */
+  async function sendPiece(text: string): Promise<void> {
+    const bytes = served.bytesRead + text.length;
+    connection.write(text);
+    await until("the piece is read", () => served.bytesRead >= bytes);
   }
 
   function holdStore(): () => void {
@@ -87,8 +95,7 @@ describe("plain connection", () => {
   it("takes no body for a request, whatever it spells", async () => {
     await start();
     await send(put);
-    connection.write(openPut);
-    await pause(20);
+    await sendPiece(openPut);
     connection.write(get);
     expect((await connection.answer()).status).to.equal(204);
     expect(Buffer.from(rig.service.puts.at(-1)!.value).toString()).to.equal(get);
@@ -97,8 +104,7 @@ describe("plain connection", () => {
   it("takes no header's value for a request, wherever the network cuts the bytes", async () => {
     await start();
     await send(put);
-    connection.write("GET /v1/kv/b/k HTTP/1.1\r\nX-Dynamo-Request-Id: first\r\nX-A: ");
-    await pause(30);
+    await sendPiece("GET /v1/kv/b/k HTTP/1.1\r\nX-Dynamo-Request-Id: first\r\nX-A: ");
     connection.write("GET /v1/kv/b/other HTTP/1.1\r\nHost: localhost\r\n\r\n");
     expect((await connection.answer()).headers.get("x-dynamo-request-id")).to.equal("first");
     expect(await send(get)).to.deep.equal([200, "parser"]);
@@ -111,8 +117,7 @@ describe("plain connection", () => {
     const next = "GET /v1/kv/b/k HTTP/1.1\r\nX-Dynamo-Request-Id: next\r\nX-A: ";
     // Alone, this piece is one whole plain request. But its head is the last part of the body before it.
     const piece = request("PUT", "/v1/kv/b/k", [], inner + next);
-    connection.write(request("PUT", "/v1/kv/b/k", [`Content-Length: ${piece.indexOf(inner)}`]));
-    await pause(30);
+    await sendPiece(request("PUT", "/v1/kv/b/k", [`Content-Length: ${piece.indexOf(inner)}`]));
     connection.write(piece);
     expect([(await connection.answer()).status, (await connection.answer()).status]).to.deep.equal([
       204, 204,
@@ -126,10 +131,7 @@ describe("plain connection", () => {
     await send(put);
     const open = holdStore();
     const ids = ["1", "2", "3", "4"];
-    for (const id of ids) {
-      connection.write(request("GET", "/v1/kv/b/k", [`X-Dynamo-Request-Id: ${id}`]));
-      await pause(5);
-    }
+    for (const id of ids) await sendPiece(request("GET", "/v1/kv/b/k", [`X-Dynamo-Request-Id: ${id}`]));
     expect(rig.service.gets.length).to.equal(1);
     open();
     const seen: (string | undefined)[] = [];
@@ -194,18 +196,28 @@ describe("plain connection", () => {
     }
   });
 
-  it("closes idle connections at once when the node stops, and cuts the others after the grace time", async () => {
+  it("closes idle connections at once when the node stops", async () => {
     await start();
     await send(put);
     const open = holdStore();
     const busy = new RawConnection(rig);
     busy.write(get);
     while (rig.service.gets.length === 0) await turn();
-    const stopped = rig.server.stop(500);
-    await connection.closed(400);
+    const stopped = rig.server.stop(15_000);
+    await connection.closed(5_000);
+    open();
+    expect((await busy.answer()).status).to.equal(200);
     await stopped;
-    await busy.closed();
-    expect([busy.unread, parsed]).to.deep.equal(["", 0]);
+  });
+
+  it("cuts the other connections after the grace time", async () => {
+    await start();
+    const open = holdStore();
+    connection.write(get);
+    while (rig.service.gets.length === 0) await turn();
+    await rig.server.stop(100);
+    await connection.closed();
+    expect([connection.unread, parsed]).to.deep.equal(["", 0]);
     open();
   });
 

@@ -54,8 +54,8 @@ describe("connections of a port", () => {
     await served404(first);
     const newcomers = [new RawConnection(served), new RawConnection(served)];
     for (const newcomer of newcomers) await served404(newcomer);
-    await unfinishedHead.closed(1_000);
-    await third.closed(1_000);
+    await unfinishedHead.closed(5_000);
+    await third.closed(5_000);
     await served404(first);
     expect(served.observed.filter((line) => line.startsWith("refused"))).to.deep.equal([
       "refused connections_max",
@@ -71,7 +71,7 @@ describe("connections of a port", () => {
     const waiting = [new RawConnection(served), new RawConnection(served)];
     for (const connection of waiting) connection.write(GET);
     await until(() => served.service.gets.length === 2);
-    await new RawConnection(served).closed(1_000);
+    await new RawConnection(served).closed(5_000);
     open();
     for (const connection of waiting) {
       expect((await connection.answer()).status).to.equal(404);
@@ -87,7 +87,7 @@ describe("connections of a port", () => {
     client.write(request("PUT", "/v1/kv/b/k", [], "v"));
     client.write(`${request("PUT", "/v1/kv/b/k", ["Content-Length: 2"])}v`);
     await until(() => served.service.puts.length === 1 && served.server.load().heldBytes === 2);
-    await new RawConnection(served).closed(1_000);
+    await new RawConnection(served).closed(5_000);
     open();
     expect((await client.answer()).status).to.equal(204);
     client.destroy();

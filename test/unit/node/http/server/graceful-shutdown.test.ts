@@ -15,10 +15,14 @@ describe("graceful shutdown", () => {
     const rig = new HttpRig();
     await rig.start();
     const steps: string[] = [];
+    const startMs = performance.now();
     const done = shutDownGracefully({
       becomeUnready: () => steps.push("unready"),
       serveMs: 200,
       stopClients: async () => {
+        expect(performance.now() - startMs, "served on").to.be.at.least(190);
+        // After a stall of this process, the request may still be on its way.
+        expect((await served).status).to.equal(204);
         steps.push("stopping");
         await rig.server.stop(1_000);
         steps.push("stopped");
@@ -26,8 +30,7 @@ describe("graceful shutdown", () => {
       closeRest: () => Promise.resolve(void steps.push("rest")),
     });
     expect(steps).to.deep.equal(["unready"]);
-    const served = await exchange(rig, request("PUT", "/v1/kv/b/k", [], "still served"));
-    expect([served.status, steps]).to.deep.equal([204, ["unready"]]);
+    const served = exchange(rig, request("PUT", "/v1/kv/b/k", [], "still served"));
     await done;
     expect(steps).to.deep.equal(["unready", "stopping", "stopped", "rest"]);
     const late = new RawConnection(rig);
