@@ -1,4 +1,4 @@
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import { DynamoClient, type Entry } from "../../client/dynamo-client.ts";
@@ -60,7 +60,13 @@ describe("cluster: list, count, export, import and bench on real nodes", functio
   });
 
   it("an export that was killed goes on, and has every key once", async () => {
-    const killed = await run("from", ["export", file], { killWhen: () => existsSync(`${file}.part`) });
+    const kill = () => run("from", ["export", file], { killWhen: () => existsSync(`${file}.part`) });
+    let killed = await kill();
+    // If this process stalls, the export may be whole before the signal comes.
+    for (let tries = 1; tries < 5 && existsSync(file); tries++) {
+      rmSync(file);
+      killed = await kill();
+    }
     expect([killed.code, existsSync(file)]).to.deep.equal([null, false]);
     expectCode(await run("from", ["export", file]), 0);
     const names = readFileSync(file, "utf8")
@@ -74,7 +80,8 @@ describe("cluster: list, count, export, import and bench on real nodes", functio
   it("an import that was killed can be repeated: all values, types and expiries are there, and nothing twice", async () => {
     let isBegun = false;
     const looking = (async () => {
-      while (!isBegun) isBegun = (await clients.to.scan({ limit: 1 })).items.length > 0;
+      // A page with values would rest for the other client, until the import is over.
+      while (!isBegun) isBegun = (await clients.to.scanNames({ limit: 1 })).items.length > 0;
     })();
     const killed = await run("to", ["import", file], { killWhen: () => isBegun });
     await looking;

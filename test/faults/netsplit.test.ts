@@ -1,5 +1,6 @@
 import { expect } from "chai";
 import { DynamoClient } from "../../client/dynamo-client.ts";
+import { StallWatch } from "../stall-watch.ts";
 import { convergedAfter } from "./rig/convergence.ts";
 import { FaultCluster } from "./rig/fault-cluster.ts";
 import type { FaultNode } from "./rig/fault-node.ts";
@@ -44,9 +45,10 @@ describe("cluster: netsplit that drops: N=3 W=2 R=2, two of a key's three owners
   it(`takes every put within ${PUT_MS_MAX} ms, the first ones included`, async () => {
     const slow: string[] = [];
     for (const key of keys) {
-      const startedMs = performance.now();
+      const [startedMs, stalls] = [performance.now(), new StallWatch()];
       await client.putBlind(BUCKET, key, `the cart ${key} again`);
-      const tookMs = Math.round(performance.now() - startedMs);
+      // Time in which this process stood still says nothing about the nodes.
+      const tookMs = Math.round(performance.now() - startedMs - stalls.end());
       if (tookMs > PUT_MS_MAX) slow.push(`${key}: ${tookMs} ms`);
     }
     expect(slow).to.deep.equal([]);
