@@ -30,6 +30,8 @@ const GROWTH = 1.1;
 /** Used if requests take less than half of the target. */
 const GROWTH_FAST = 1.5;
 const SHRINK_MIN = 0.5;
+/** Late windows in a row. So many are no pause, such as for a crowd of new connections or a checkpoint. */
+const LASTING_WINDOWS = 8;
 
 export class ConcurrencyLimit {
   readonly #options: ConcurrencyLimitOptions;
@@ -41,7 +43,7 @@ export class ConcurrencyLimit {
   #floorMs: number | undefined;
   #underWay = 0;
   #mostUnderWay = 0;
-  #isLate = false;
+  #lateWindows = 0;
 
   constructor(options: ConcurrencyLimitOptions) {
     this.#options = options;
@@ -56,7 +58,7 @@ export class ConcurrencyLimit {
 
   /** Whether even the quickest of the last requests took long. */
   get isLate(): boolean {
-    return this.#isLate;
+    return this.#lateWindows > 0;
   }
 
   get isFull(): boolean {
@@ -93,15 +95,22 @@ export class ConcurrencyLimit {
     const targetMs = this.#targetMs();
     this.#durationsMs.length = 0;
     this.#samples = 0;
-    this.#isLate = delayMs > targetMs;
+    this.#lateWindows = delayMs > targetMs ? this.#lateWindows + 1 : 0;
     if (!isCrowded) this.#approachRest(most);
-    else if (this.#isLate) this.#multiply(Math.max(SHRINK_MIN, targetMs / delayMs));
-    else this.#multiply(delayMs * 2 < targetMs ? GROWTH_FAST : GROWTH);
+    else if (!this.isLate) this.#grow(delayMs * 2 < targetMs ? GROWTH_FAST : GROWTH);
+    else if (this.#lateWindows > 1) this.#shrink(delayMs, targetMs);
+  }
+
+  /** A low limit costs throughput, because few writes share a commit. So a pause alone does not lead there. */
+  #shrink(delayMs: number, targetMs: number): void {
+    const mayBePause = this.#lateWindows < LASTING_WINDOWS && delayMs <= DELAY_MS_MAX;
+    const least = mayBePause ? Math.min(this.#limit, this.#atRest) : this.#min;
+    this.#limit = Math.max(least, this.#limit * Math.max(SHRINK_MIN, targetMs / delayMs));
   }
 
   /** There are too few requests to learn from. */
   #rest(most: number): void {
-    this.#isLate = false;
+    this.#lateWindows = 0;
     this.#approachRest(most);
   }
 
@@ -111,8 +120,8 @@ export class ConcurrencyLimit {
     else if (most * 2 < this.#limit) this.#limit = Math.max(this.#atRest, this.#limit / GROWTH_FAST);
   }
 
-  #multiply(factor: number): void {
-    this.#limit = Math.max(this.#min, Math.min(this.#options.max, this.#limit * factor));
+  #grow(factor: number): void {
+    this.#limit = Math.min(this.#options.max, this.#limit * factor);
   }
 
   #targetMs(): number {

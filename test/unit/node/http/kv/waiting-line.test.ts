@@ -180,6 +180,12 @@ describe("waiting line and concurrency limit", () => {
     expect(seen.filter(({ tookMs }) => tookMs === undefined).length).to.equal(0);
   });
 
+  it("keeps its limit at rest through a slow second in an overload", () => {
+    const waitMs = (nowMs: number): number => (nowMs > 5_000 && nowMs < 6_000 ? 300 : 2);
+    const { seen } = run({ workMs: 1, waitMs, ratePerSecond: () => 2_000 }, { seconds: 8 });
+    expect(seen.filter(({ limit }) => limit < LIMIT_AT_REST).length).to.equal(0);
+  });
+
   it("is where it began a few quiet seconds after an overload", () => {
     const ratePerSecond = (nowMs: number): number => (nowMs < 10_000 ? 300 : 5);
     const { line, seen } = run({ workMs: 10, waitMs: quick, ratePerSecond }, { seconds: 15 });
