@@ -1,4 +1,5 @@
 import { readFileSync } from "node:fs";
+import { createRequire } from "node:module";
 import { hostname } from "node:os";
 import { ignoreSignals } from "./adapters/ignored-signals.ts";
 import { memoryLimitBytes } from "./adapters/memory-limit.ts";
@@ -6,7 +7,7 @@ import { UnusableFile } from "./adapters/watched-file.ts";
 import { openProcessLog } from "./telemetry/process-log.ts";
 import { parseNodeConfig } from "./config/node-config.ts";
 import { nodeHelp, readFlags } from "./config/node-flags.ts";
-import { startNode } from "./running-node.ts";
+import type * as RunningNode from "./running-node.ts";
 
 /** The node process. Reads flags and environment variables, and runs one member until SIGTERM or SIGINT. */
 
@@ -28,6 +29,7 @@ async function main(args: readonly string[]): Promise<void> {
   const problems = [...flags.problems, ...(parsed.ok ? [] : parsed.problems)];
   if (!parsed.ok || problems.length > 0) return refuse([...problems, "see dynamokv node --help"]);
   const { config, warnings } = parsed;
+  const { startNode } = await loadRunningNode();
   const { log, linesDropped, die } = openProcessLog({
     program: "dynamokv node",
     level: config.logLevel,
@@ -62,6 +64,15 @@ async function main(args: readonly string[]): Promise<void> {
     if (error instanceof UnusableFile) return refuse([error.message]);
     die("node_failed", "the node failed to start or to stop")(error);
   }
+}
+
+/**
+ * A node has hundreds of modules. `require` loads them with a third less processor time than `import`.
+ * Node.js 21 and the first versions of 22 cannot require them.
+ */
+async function loadRunningNode(): Promise<typeof RunningNode> {
+  if (!process.features.require_module) return import("./running-node.ts");
+  return createRequire(import.meta.url)("./running-node.js") as typeof RunningNode;
 }
 
 /** For mistakes of the person who starts the node: no stack, which would hide what to do. */
