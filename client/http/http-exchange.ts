@@ -1,6 +1,8 @@
 import { setMaxListeners } from "node:events";
 import type { IncomingHttpHeaders } from "node:http";
-import { type Dispatcher, Pool } from "undici";
+import type { Dispatcher } from "undici";
+// All of undici takes three times as long to load. It would also take over the program's own `fetch`.
+import Pool from "undici/lib/dispatcher/pool.js";
 
 /**
  * One HTTP request and its whole answer, within a time limit, over connections that are kept open. It knows
