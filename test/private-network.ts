@@ -30,9 +30,11 @@ export interface PlacedCommand {
 /** How to start the command in a private network, or in this network if the machine cannot make one. */
 export function placedInPrivateNetwork(file: string, args: readonly string[]): PlacedCommand {
   // The PATH of ordinary users lacks the folders of some tools.
-  const env = { ...process.env, PATH: `${process.env["PATH"]}:/usr/sbin:/sbin` };
+  const env: NodeJS.ProcessEnv = { ...process.env, PATH: `${process.env["PATH"]}:/usr/sbin:/sbin` };
   const refusal = refusalOf(env);
   if (refusal !== undefined) return { file, args, env: { ...env, [REFUSED]: refusal } };
+  // No server of the outside can be reached there. Yet every process would read its authorities at its start.
+  delete env["NODE_EXTRA_CA_CERTS"];
   const prefix = [...namespaceFlags(), "sh", "-c", 'ip link set lo up && exec "$@"', "sh", file, ...args];
   return { file: "unshare", args: prefix, env: { ...env, [HOST_NETWORK]: network() } };
 }
