@@ -52,7 +52,17 @@ const SUITES: Readonly<Record<string, Suite>> = {
     suiteTimeoutMs: 20 * MINUTE_MS,
     // The nodes and clients of a file keep about one core busy.
     lanes: availableParallelism(),
-    first: ["local-cluster", "documents", "one-answer", "console", "redis", "users", "data-in-and-out"],
+    first: [
+      "local-cluster",
+      "documents",
+      "one-answer",
+      "console",
+      "redis",
+      "users",
+      "data-in-and-out",
+      "long-records",
+      "stalled-disk",
+    ],
     privateNetwork: true,
   },
   // These files often wait, for nodes that notice a fault and for copies that become equal.

@@ -1,6 +1,7 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/dynamo-client.ts";
 import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
@@ -8,6 +9,8 @@ import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
 const KEYS = Number(process.env["DRILL_KEYS"] ?? "1000");
 /** Keys that an application counts up all the time. */
 const COUNTERS = 20;
+/** Between two counts of a key. Without it they keep all cores busy, and the backup gives way to them. */
+const PAUSE_MS = 200;
 
 /** The drill of docs/how-to/backups.md: a whole cluster is lost, and one of another size takes its place. */
 describe("cluster: a lost cluster comes back from its backup, in another size", function () {
@@ -40,6 +43,7 @@ describe("cluster: a lost cluster comes back from its backup, in another size", 
         const next = Math.max(0, ...entry.siblings.map((sibling) => Number(sibling.text()))) + 1;
         await client.put(entry, String(next));
         acknowledged[counter] = next;
+        await pause(PAUSE_MS);
       }
     };
     const counting = Promise.all(acknowledged.map((_, counter) => count(counter)));
@@ -53,15 +57,10 @@ describe("cluster: a lost cluster comes back from its backup, in another size", 
   it("has what was acknowledged before the backup, all siblings too, and applications go on", async () => {
     const first = await start(clusters[0], 3);
     const load = countUp(first);
-    let next = 0;
-    const write = async (): Promise<void> => {
-      while (next < KEYS) {
-        const i = next++;
-        await first.putBlind("kept", `k${i}`, `value ${i}`);
-        if (i % 50 === 0) await first.putBlind("kept", `k${i}`, `also ${i}`);
-      }
-    };
-    await Promise.all(Array.from({ length: 16 }, write));
+    await forEachKey(async (i) => {
+      await first.putBlind("kept", `k${i}`, `value ${i}`);
+      if (i % 50 === 0) await first.putBlind("kept", `k${i}`, `also ${i}`);
+    });
     const before = [...load.acknowledged];
     const taken = await clusters[0].command(3, ["backup", "--to", place, "-o", "json"]);
     expect(JSON.parse(expectCode(taken, 0).out)).to.include({ complete: true, keys: KEYS + COUNTERS });
@@ -71,11 +70,11 @@ describe("cluster: a lost cluster comes back from its backup, in another size", 
     const second = await start(clusters[1], 4);
     const restored = expectCode(await clusters[1].command(4, ["restore", "--from", place, "-o", "json"]), 0);
     expect(JSON.parse(restored.out)).to.include({ stored: KEYS + COUNTERS, refused: 0, damaged: 0 });
-    for (let i = 0; i < KEYS; i++) {
+    await forEachKey(async (i) => {
       const { siblings } = await second.get("kept", `k${i}`);
       const values = siblings.map((sibling) => sibling.text()).sort();
       expect(values).to.deep.equal(i % 50 === 0 ? [`also ${i}`, `value ${i}`] : [`value ${i}`]);
-    }
+    });
     const again = countUp(second);
     while (again.acknowledged.includes(0)) await second.get("counts", "c0");
     await again.stop();
@@ -83,3 +82,11 @@ describe("cluster: a lost cluster comes back from its backup, in another size", 
       expect(again.acknowledged[counter], `c${counter}`).to.be.greaterThan(count);
   });
 });
+
+async function forEachKey(visit: (i: number) => Promise<void>): Promise<void> {
+  let next = 0;
+  const work = async (): Promise<void> => {
+    while (next < KEYS) await visit(next++);
+  };
+  await Promise.all(Array.from({ length: 16 }, work));
+}

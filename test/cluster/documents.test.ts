@@ -86,6 +86,8 @@ describe("the commands of a page run as they are written", function () {
         .replaceAll("make wipe && ", "./dynamokv local wipe && ")
         .replaceAll("make up", "./dynamokv local up")
         .replaceAll("make wipe", "echo && true")
+        // A longer load shows no more here, and it keeps all cores busy.
+        .replaceAll("bench --seconds 10", "bench --seconds 2")
         // This page shows a conflict, and 4 is the code for one.
         .replaceAll("get carts bob\n", "get carts bob 2>&1 || [ $? = 4 ]\n");
       expect((await shell(commands)).trimEnd().split("\n").at(-1)).to.match(last);
