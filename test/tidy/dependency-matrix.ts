@@ -105,7 +105,12 @@ export const MATRIX: Readonly<Record<string, Zone>> = {
     packages: ["node:*", "express"],
   },
   "node/http/kv": {
-    may: ["node/contract", "node/listener", "node/http/server", ...core("ring/position.ts")],
+    may: [
+      "node/contract",
+      "node/listener",
+      "node/http/server",
+      ...core("ring/position.ts", "bytes/bounded-json.ts"),
+    ],
     types: core("access", "coordinator"),
     packages: ["node:*", "express"],
   },
