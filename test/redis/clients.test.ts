@@ -142,7 +142,8 @@ describe("redis: libraries and frameworks", () => {
 
   it("1,000 SETs take less than a tenth of the time in one pipeline, if a sync takes 5 ms", async () => {
     const client = await cluster.connect();
-    await fill(client, 15_000);
+    // Until the nodes have compiled their code for overwrites, the compiler takes a quarter of the cores.
+    for (let turn = 0; turn < 25; turn++) await fill(client, 1_000);
     const sets = Array.from({ length: 1_000 }, (_, i) => ["set", `k${i}`, "v", "EX", 3_600]);
     const shareWith = async (syncMs: number): Promise<number> => {
       slowDisks(syncMs);
@@ -157,7 +158,7 @@ describe("redis: libraries and frameworks", () => {
     };
     // On a quick disk the share depends on the cores that three nodes have. So it is only reported.
     const shares = [];
-    for (let turn = 0; turn < sized(1, 7); turn++) shares.push(await shareWith(0));
+    for (let turn = 0; turn < sized(1, 9); turn++) shares.push(await shareWith(0));
     report("median share", median(shares).toFixed(3));
     expect(await shareWith(5)).to.be.below(0.1);
   });
