@@ -254,7 +254,10 @@ export class Client {
     let failedContext: Uint8Array | undefined;
     for (let attempt = 1; attempt <= ATTEMPTS_MAX; attempt++) {
       const luck = call.luck.fork("attempt", attempt);
-      if (attempt > 1) marks.hit("request retried");
+      if (attempt > 1) {
+        marks.hit("request retried");
+        this.#cluster.registry.retried(id);
+      }
       operation.attempts += 1;
       // A delete without a context reads first.
       const reads = operation.seen === undefined;

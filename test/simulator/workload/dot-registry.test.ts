@@ -63,7 +63,9 @@ describe("simulator: dot registry", () => {
     const first = recordOf("w1");
     const coverage = withDot(first.coverage, dotOfRetry(first.siblings[0]!));
     registry.stored(first);
-    expect(registry.inventedBy("k", coverage)).to.have.length(1);
+    registry.stored({ ...first, coverage });
+    expect(registry.inventedBy("k", coverage), "no client has sent it").to.have.length(1);
+    registry.retried("w1");
     registry.stored({ ...first, coverage });
     expect(registry.inventedBy("k", coverage)).to.deep.equal([]);
     expect(registry.dotsOf("w1")).to.have.length(2);

@@ -26,6 +26,8 @@ export class DotRegistry {
   readonly #named = new Set<string>();
   /** What a retry of each known first attempt would be, by its actor. */
   readonly #retries = new Map<ActorId, { readonly key: string; readonly retry: NamedValue }>();
+  /** The writes that their clients have sent again. */
+  readonly #retried = new Set<string>();
   readonly #report: (violation: Omit<Violation, "atMs">) => void;
   readonly #nowMs: () => number;
 
@@ -56,6 +58,11 @@ export class DotRegistry {
   #handed(asked: ForwardedRequest): void {
     if (asked.operation === "write")
       this.#learnDot(keyText(asked.request.key), { ...asked.request, ...asked.request.handed });
+  }
+
+  /** Call this before a client sends a write again. Until then, no node may know the dot of its retries. */
+  retried(writeId: string): void {
+    this.#retried.add(writeId);
   }
 
   /** The dots that were minted for one write. A retry may have minted another one. */
@@ -96,7 +103,7 @@ export class DotRegistry {
     // If its coordinator knows that the first attempt was replaced, a retry is never a sibling.
     for (const actor of record.coverage.vector.keys()) {
       const known = this.#retries.get(actor);
-      if (known?.key === key) this.#learnDot(key, known.retry);
+      if (known?.key === key && this.#retried.has(known.retry.requestId)) this.#learnDot(key, known.retry);
     }
   }
 
