@@ -30,7 +30,7 @@ const BURST: WaitShares = { expected: 0.5, real: 0.7 };
  * For a line that stands for longer than `BURST_MS`. Its requests hold fewer connections, and who is refused
  * has time to ask another node.
  */
-const STANDING: WaitShares = { expected: 0.15, real: 0.22 };
+const STANDING: WaitShares = { expected: 0.2, real: 0.25 };
 const BURST_MS = 1_000;
 
 export class WaitingLine {

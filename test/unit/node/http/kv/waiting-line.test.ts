@@ -155,6 +155,12 @@ describe("waiting line and concurrency limit", () => {
     }
   });
 
+  it("refuses nobody in long bursts whose line takes less than a fifth of the timeout", () => {
+    const ratePerSecond = (nowMs: number): number => (nowMs % 3_500 < 1_500 ? 1_250 : 50);
+    const { seen } = run({ workMs: 1, waitMs: quick, ratePerSecond }, { seconds: 28 });
+    expect(seen.filter(({ tookMs }) => tookMs === undefined).length).to.equal(0);
+  });
+
   it("keeps what it lets in within its own time, also at the beginning of an overload", () => {
     for (const factor of [1.5, 2, 4]) {
       const ratePerSecond = (nowMs: number): number => 1_000 * (nowMs < 3_000 ? 0.8 : factor);
