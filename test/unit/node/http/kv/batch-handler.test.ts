@@ -75,6 +75,11 @@ describe("a batch", () => {
     await resultsOf(put, [origin, "Content-Type: application/json; charset=utf-8"]);
   });
 
+  it("is refused as a whole if it is not UTF-8", async () => {
+    // The rig sends one byte for each character.
+    expect(errorCode(await post([{ op: "get", ...at("ä") }]))).to.equal("invalid_batch");
+  });
+
   it("tells an operation's mistake to that operation alone", async () => {
     const put = { op: "put", ...at("k"), value: "" };
     const results = await resultsOf([
