@@ -56,13 +56,13 @@ test_programs() {
   rclone serve s3 --help 2>/dev/null | grep -q -- --auth-key ||
     install_program rclone 1.65 "backups to S3" https://rclone.org/install
   command -v redis-server >/dev/null ||
-    install_program redis-server 7.4 "what Redis clients see" https://redis.io/downloads &&
-    ln -sf /opt/redis-server/bin/redis-cli /usr/local/bin/redis-cli
+    install_program redis-server 7.4 "what Redis clients see" https://redis.io/downloads
 }
 
 test_tools() {
   test_programs
-  install_tools cc:gcc nft:nftables ip:iproute2 unshare:util-linux mount:mount python3:python3 chromium:chromium
+  install_tools cc:gcc nft:nftables ip:iproute2 unshare:util-linux mount:mount python3:python3 chromium:chromium \
+    curl:curl openssl:openssl redis-cli:redis-tools
 }
 
 redis_clients() {

@@ -19,7 +19,7 @@ import { fileURLToPath } from "node:url";
 
 import { placedInPrivateNetwork, refusalIn } from "./private-network.ts";
 import type { TestResult } from "./run-files.ts";
-import { type Batch, failure, runInLanes } from "./test-lanes.ts";
+import { type Batch, failure, type Lanes, runInLanes } from "./test-lanes.ts";
 
 interface Suite {
   readonly testTimeoutMs: number;
@@ -147,6 +147,7 @@ async function main(args: readonly string[]): Promise<void> {
     const results = await runSuites(suites, {
       isChosen: (test) => isWanted(test, { names, quick }),
       quick,
+      onLeftOut: (line) => leftOut.push(line),
     });
     if ("leftOut" in results) {
       leftOut.push(`left out: the suite ${name}, which needs a private network. ${results.leftOut}`);
@@ -208,9 +209,14 @@ function isWanted(
   return names.some((name) => isIn(test, name));
 }
 
+interface Choice extends Pick<Lanes, "onLeftOut"> {
+  readonly isChosen: (test: string) => boolean;
+  readonly quick: boolean;
+}
+
 async function runSuites(
   names: readonly string[],
-  { isChosen, quick }: { readonly isChosen: (test: string) => boolean; readonly quick: boolean },
+  { isChosen, quick, onLeftOut }: Choice,
 ): Promise<readonly TestResult[] | { readonly leftOut: string }> {
   // Suites that share their lanes differ only in their time limits.
   const name = names[0]!;
@@ -240,7 +246,7 @@ async function runSuites(
     late.abort(`still running after ${timeoutMs / MINUTE_MS} minutes; stopped`);
   }, timeoutMs);
   const stop = AbortSignal.any([interrupted.signal, late.signal]);
-  const lanes = { count: suite.lanes ?? SHARED_LANES, command, stop };
+  const lanes = { count: suite.lanes ?? SHARED_LANES, command, stop, onLeftOut };
   try {
     return [...empty, ...(await runInLanes(batchesOf(tests), lanes))];
   } finally {

@@ -24,6 +24,8 @@ export interface Lanes {
   readonly command: PlacedCommand;
   /** Its reason says why all processes end at once. */
   readonly stop: AbortSignal;
+  /** Gets each line that says which tests were left out (needed-tools.ts). */
+  readonly onLeftOut: (line: string) => void;
 }
 
 /** How long a process may live on after its last test. */
@@ -42,6 +44,7 @@ export async function runInLanes(batches: readonly Batch[], lanes: Lanes): Promi
       const progress = `${ended} of ${batches.length}, ${Math.round((Date.now() - startedAtMs) / 1_000)} s`;
       process.stdout.write(`\n-- ${batch.name} (${progress})\n${output.trimEnd()}\n`);
       results.push(...end.results);
+      for (const line of output.match(/^left out: .*/gm) ?? []) lanes.onLeftOut(line);
       if (trouble !== undefined) results.push(failure(`${batch.name}: ${trouble}`));
     }
   };

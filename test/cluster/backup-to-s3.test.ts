@@ -2,12 +2,9 @@ import { randomBytes } from "node:crypto";
 import { expect } from "chai";
 import { SmallStores } from "../unit/client/cli/small-stores.ts";
 import { hasS3Server, S3Server } from "./s3-server.ts";
+import { isTestable } from "../needed-tools.ts";
 
-const isTested = hasS3Server() || process.env["CI"] === "true";
-if (!isTested)
-  process.stdout.write(
-    "left out: backups to S3, because there is no rclone of 1.65 or newer; `./install.sh test-tools` installs it\n",
-  );
+const isTested = isTestable({ of: "backups to S3", tool: "rclone of 1.65 or newer", isThere: hasS3Server() });
 
 describe("cluster: backups in a real S3 server", function () {
   this.timeout(120_000);

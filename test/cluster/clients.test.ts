@@ -11,6 +11,7 @@ import { TypeScriptRunner } from "./clients/typescript-runner.ts";
 import { endAtOnce } from "../faults/rig/node-signals.ts";
 import { compared } from "./checked-answers.ts";
 import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { isTestable } from "../needed-tools.ts";
 
 /**
  * What applications see, on one cluster: one list of cases for all clients, and plain HTTP. The case that
@@ -23,11 +24,11 @@ const KILL_AFTER_MS = 100;
 const POLLS = 1_000;
 const POLLS_AT_ONCE = 50;
 
-const needsPython = hasPython() || process.env["CI"] === "true";
-if (!needsPython)
-  process.stdout.write(
-    "left out: the Python client, because there is no python3 of 3.10 or newer; `sudo ./install.sh test-tools` installs it\n",
-  );
+const needsPython = isTestable({
+  of: "the Python client",
+  tool: "python3 of 3.10 or newer",
+  isThere: hasPython(),
+});
 
 describe("cluster: clients: N=3 W=2 R=2, three real nodes", () => {
   const rig = new LocalClusterRig();

@@ -9,6 +9,7 @@ import { endAtOnce, signalAtOnce } from "../faults/rig/node-signals.ts";
 import { adminAnswer } from "./admin-answer.ts";
 import { AWAY, mergeConflict, seeConflict, seeNodeAway } from "./console-steps.ts";
 import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { isTestable } from "../needed-tools.ts";
 
 /** What a person sees of four real nodes, in a real browser. */
 const WAIT_MS = 60_000;
@@ -17,6 +18,7 @@ const CONSOLE_BYTES_MAX = 40 * 1_024;
 const AXE = createRequire(import.meta.url).resolve("axe-core/axe.min.js");
 
 describe("cluster: the web console", function () {
+  if (!isTestable({ of: "the web console", tool: CHROMIUM, isThere: existsSync(CHROMIUM) })) return;
   this.timeout(120_000);
   const rig = new LocalClusterRig();
   const nodes = rig.nodes(4);
@@ -28,7 +30,6 @@ describe("cluster: the web console", function () {
   let page: Page;
 
   before(async () => {
-    if (!existsSync(CHROMIUM)) throw new Error(`there is no ${CHROMIUM}: run ./install.sh test-tools`);
     expectCode(await rig.up("--nodes", "4"), 0);
     browser = await chromium.launch({ executablePath: CHROMIUM, args: ["--no-sandbox"] });
     page = await browser.newPage();

@@ -5,6 +5,7 @@ import os from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
+import { isTestable } from "../needed-tools.ts";
 
 const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 
@@ -20,6 +21,8 @@ const PAGES = {
   "docs/how-to/sessions.md": /^404$/,
   "docs/how-to/users.md": /^Clients without a password may do nothing\.$/,
 };
+/** Programs in the commands of a page that a fresh machine may lack. */
+const TOOLS = ["curl", "openssl", "python3", "redis-cli"];
 /** It needs three machines, so it has a test of its own: three-machines.test.ts. */
 const THREE_MACHINES = "docs/how-to/three-machines.md";
 /** The commands of these pages need a Kubernetes. */
@@ -78,6 +81,8 @@ describe("the commands of a page run as they are written", function () {
   });
 
   for (const [page, last] of Object.entries(PAGES)) {
+    const tools = TOOLS.filter((tool) => blocksOf(page).some((block) => block.includes(`${tool} `)));
+    if (!tools.every((tool) => isTestable({ of: `the commands of ${page}`, tool }))) continue;
     it(page, async () => {
       const commands = blocksOf(page)
         .join("")

@@ -1,4 +1,4 @@
-import { type ChildProcess, execFile, spawn, spawnSync } from "node:child_process";
+import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
@@ -7,15 +7,11 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/dynamo-client.ts";
+import { isTestable } from "../needed-tools.ts";
 import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
 
 const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 const run = promisify(execFile);
-
-/** With CI=true nothing is left out: then a missing program fails its test. */
-function isInstalled(program: string, ...args: string[]): boolean {
-  return process.env["CI"] === "true" || spawnSync(program, args).error === undefined;
-}
 
 /** What people copy into their own programs and machines, as it is in the repository. */
 describe("examples on a cluster of three nodes", function () {
@@ -23,6 +19,7 @@ describe("examples on a cluster of three nodes", function () {
   const rig = new LocalClusterRig();
   const nodes = rig.nodes(3);
   const endpoints = nodes.map(({ client }) => `http://${client}`).join();
+  const hasPython = isTestable({ of: "the examples in Python", tool: "python3" });
   const scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-examples-"));
 
   before(async () => {
@@ -43,8 +40,8 @@ describe("examples on a cluster of three nodes", function () {
     const commands: [file: string, ...args: string[]][] = [
       [process.execPath, path.join(scratch, "cart.mjs")],
     ];
-    if (isInstalled("python3", "--version")) commands.push(["python3", "-B", example("cart.py")]);
-    const hasGo = isInstalled("go", "version");
+    if (hasPython) commands.push(["python3", "-B", example("cart.py")]);
+    const hasGo = isTestable({ of: "the example in Go", tool: "go", part: "redis-clients" });
     if (hasGo) commands.push([path.join(scratch, "cart-in-go")]);
 
     before(async () => {
@@ -91,7 +88,7 @@ describe("examples on a cluster of three nodes", function () {
     });
   });
 
-  const withPython = isInstalled("python3", "--version") ? describe : (): void => undefined;
+  const withPython = hasPython ? describe : (): void => undefined;
   withPython("the service with sessions", () => {
     const apps: ChildProcess[] = [];
     afterEach(() => apps.splice(0).forEach((app) => app.kill()));
@@ -135,7 +132,7 @@ describe("examples on a cluster of three nodes", function () {
     afterEach(() => proxy?.kill());
 
     for (const [name, { endpoint, args }] of Object.entries(proxies)) {
-      if (!isInstalled(name, "-v")) continue;
+      if (!isTestable({ of: `the example for ${name}`, tool: name, part: "ci-tools" })) continue;
       it(`${name} passes everything on, also while a node is away`, async () => {
         const settings = nodes.reduce(
           (text, { index, client, admin }) =>

@@ -1,5 +1,5 @@
 /** Redis clients at real nodes. To them, the cluster is one plain server. */
-import { type ChildProcess, spawn, spawnSync } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -15,6 +15,7 @@ import { createClient } from "redis";
 import { untilAnswered } from "../../bench/servers.ts";
 import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
 import { REDIS_CASES } from "./redis-cases.ts";
+import { isTestable } from "../needed-tools.ts";
 
 const REDIS_PORT = 16_379;
 
@@ -26,11 +27,7 @@ interface ClientOptions {
   readonly maxRetriesPerRequest?: null;
 }
 
-const hasRedis = spawnSync("redis-server", ["--version"]).status === 0 || process.env["CI"] === "true";
-if (!hasRedis)
-  process.stdout.write(
-    "left out: a comparison with Redis, because there is no redis-server; `./install.sh test-tools` installs it\n",
-  );
+const hasRedis = isTestable({ of: "a comparison with Redis", tool: "redis-server" });
 
 describe("Redis clients", function () {
   this.timeout(120_000);

@@ -12,6 +12,7 @@ import { FINDING_LEVELS } from "../../node/contract/finding-levels.ts";
 import { ALERT_CASES, type Series } from "./alert-cases.ts";
 import { allMetrics } from "./all-metrics.ts";
 import { projectRoot } from "./source-tree.ts";
+import { isTestable } from "../needed-tools.ts";
 
 interface Alert {
   readonly alert: string;
@@ -59,8 +60,7 @@ describe("tidy: alerts", function () {
     expect(Object.keys(ALERT_CASES)).to.have.members(names);
   });
 
-  // Without promtool nobody knows. CI has it.
-  if (spawnSync("promtool", ["--version"]).error === undefined) {
+  if (isTestable({ of: "the rules of the alerts", tool: "promtool", part: "ci-tools" })) {
     it("Prometheus understands the dashboard, and its verdict is that of most nodes", () => {
       const queries = dashboardQueries().filter((query) => !query.startsWith("label_values"));
       const verdict = queries[0]!;

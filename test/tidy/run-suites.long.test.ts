@@ -43,6 +43,13 @@ describe("tidy: the runner of the suites", function () {
     expect(run("unit", "paper")).to.deep.include({ status: 0, last: "3 passed, 0 failed" });
   });
 
+  it("says in its last lines which tests were left out for a missing tool", () => {
+    addTest("unit", "a", `console.log("left out: b, because there is no c"); it("a", () => {});`);
+    const args = [join(project, "dist/test/run-suites.js"), "unit"];
+    const lines = spawnSync(process.execPath, args, { encoding: "utf8" }).stdout.trimEnd().split("\n");
+    expect(lines.slice(-2)).to.deep.equal(["left out: b, because there is no c", "1 passed, 0 failed"]);
+  });
+
   const failures: readonly { fact: string; code: string; last: string }[] = [
     { fact: "a failed test", code: `it("b", () => { throw new Error("no"); });`, last: "1 passed, 1 failed" },
     { fact: "a test without a body", code: `it("b");`, last: "1 passed, 1 failed" },

@@ -1,6 +1,7 @@
 import { spawnSync } from "node:child_process";
 import { expect } from "chai";
 import { cli } from "../run-cli.ts";
+import { isTestable } from "../../../../needed-tools.ts";
 
 /**
  * Each asks the real shell what may follow the words of `$line`. zsh completes only at a terminal. So there
@@ -15,8 +16,8 @@ const ASK = {
 };
 
 describe("completion in the shells that are installed", () => {
-  const installed = Object.entries(ASK).filter(
-    ([shell]) => process.env["CI"] === "true" || spawnSync(shell, ["-c", ""]).status === 0,
+  const installed = Object.entries(ASK).filter(([shell]) =>
+    isTestable({ of: `completion in ${shell}`, tool: shell, part: "ci-tools" }),
   );
 
   for (const [shell, ask] of installed) {
