@@ -56,7 +56,7 @@ describe("tidy: lockfile", () => {
     }
   });
 
-  it("the client's package has the same version as the repository and the chart, and allows the same undici", () => {
+  it("the client's package has the same version as the repository and the chart, and the same undici", () => {
     const { version, dependencies } = readJson("package.json") as LockedPackage;
     const client = readJson("client/package.json") as LockedPackage;
     const chart = readFileSync(join(projectRoot(), "charts/dynamokv/Chart.yaml"), "utf8");
@@ -66,6 +66,6 @@ describe("tidy: lockfile", () => {
       ...chart.match(/(?<=ersion: )\d+\.\d+\.\d+$/gm)!,
     ];
     expect(versions).to.deep.equal(Array(4).fill(version));
-    expect(client.dependencies).to.deep.equal({ undici: `^${dependencies!["undici"]}` });
+    expect(client.dependencies).to.deep.equal({ undici: dependencies!["undici"] });
   });
 });

@@ -30,7 +30,7 @@ const GROWTH = 1.1;
 /** Used if requests take less than half of the target. */
 const GROWTH_FAST = 1.5;
 const SHRINK_MIN = 0.5;
-/** Late windows in a row. So many are no pause, such as for a crowd of new connections or a checkpoint. */
+/** Late windows in a row. Fewer may be a pause, such as for a crowd of new connections or a checkpoint. */
 const LASTING_WINDOWS = 8;
 
 export class ConcurrencyLimit {
@@ -101,7 +101,7 @@ export class ConcurrencyLimit {
     else if (this.#lateWindows > 1) this.#shrink(delayMs, targetMs);
   }
 
-  /** A low limit costs throughput, because few writes share a commit. So a pause alone does not lead there. */
+  /** With a low limit, few writes share a commit. So a pause alone does not lead there. */
   #shrink(delayMs: number, targetMs: number): void {
     const mayBePause = this.#lateWindows < LASTING_WINDOWS && delayMs <= DELAY_MS_MAX;
     const least = mayBePause ? Math.min(this.#limit, this.#atRest) : this.#min;
