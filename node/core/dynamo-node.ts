@@ -88,6 +88,7 @@ export class DynamoNode {
     isSlow: (node: NodeId): boolean => this.membership.isSlow(node),
     isVoter: (node: NodeId): boolean =>
       this.recovery.isVoter(node) && (node !== this.#ports.self || this.ring.mayAcknowledge()),
+    hasOwnCopies: (node: NodeId): boolean => this.recovery.hasOwnCopies(node),
     probe: (node: NodeId): void => this.membership.probe(node),
     acknowledged: (node: NodeId, at: StorePoint): void => this.recovery.acknowledged(node, at),
     outdated: (node: NodeId, theirs: RingNumber): void => void this.ring.catchUp(node, theirs),
@@ -135,8 +136,8 @@ export class DynamoNode {
     const connected = { ...ports, ...this.#peers, ring: this.ring, calls: this.#calls };
     this.#coordinator = new Coordinator({ ...connected, store: this.cache, pages });
     const stores = { merkle: ports.store, tombstones: ports.store, store: this.cache };
-    const isRecovering = (): boolean => this.recovery.isRecovering;
-    this.antiEntropy = new AntiEntropy({ ...connected, ...stores, isRecovering });
+    const lacksOwnCopies = (): boolean => this.recovery.lacksOwnCopies;
+    this.antiEntropy = new AntiEntropy({ ...connected, ...stores, lacksOwnCopies });
     this.#handoff = this.#handoffOver(connected);
     this.transfers = new RingTransfers({
       ...connected,

@@ -9,9 +9,10 @@ const SEEDS_PER_TEST = 12;
 /**
  * Seeds for situations that the first ones miss. Choose other ones if scenarios are drawn in another way. In
  * 12215, a seal round begins after all copies have converged. In 16029, a paused node reads by an older ring,
- * and R + W ≤ N promises nothing.
+ * and R + W ≤ N promises nothing. In 1610, a retry is dropped before any node has stored it. In 6148, two
+ * recovering nodes both gain partitions, and the flip needs their copies.
  */
-const FURTHER_SEEDS = [105, 157, 208, 12215, 16029];
+const FURTHER_SEEDS = [105, 157, 208, 1610, 6148, 12215, 16029];
 
 describe("simulator: fixed seeds", function () {
   this.timeout(60_000);

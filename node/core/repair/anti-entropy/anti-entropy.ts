@@ -25,7 +25,7 @@ export interface AntiEntropyParts extends Omit<ExchangeParts, "ring" | "onCorrup
   readonly merkle: MerkleStore;
   readonly tombstones: TombstoneStore;
   /** See ExchangeServerParts. */
-  readonly isRecovering: () => boolean;
+  readonly lacksOwnCopies: () => boolean;
   readonly settings: Pick<NodeSettings, "antiEntropyIntervalMs" | "antiEntropyRecheckMs" | "scrubIntervalMs">;
 }
 

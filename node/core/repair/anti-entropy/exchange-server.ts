@@ -33,11 +33,11 @@ export interface ExchangeServerParts extends Pick<World, "self" | "clock" | "obs
   /** True if this node would begin to serve an exchange to that peer now. */
   readonly mayBegin: (peer: NodeId) => boolean;
   /**
-   * True if this node has lost data and has not got it back. Then it gives no copies to nodes that gain them.
-   * Such a peer may not have heard of the loss yet. The ring change would then rely on a comparison with less
-   * than was acknowledged.
+   * True if this node has lost partitions that it owns, and has not got them back. Then it gives no copies to
+   * nodes that gain them. Such a peer may not have heard of the loss yet. The ring change would then rely on
+   * a comparison with less than was acknowledged.
    */
-  readonly isRecovering: () => boolean;
+  readonly lacksOwnCopies: () => boolean;
   /** Called if a peer's roots are all equal to this node's. */
   readonly onEqual: (peer: NodeId, partitions: readonly number[]) => void;
   /** Called for each row of this node that failed its check. */
@@ -88,7 +88,7 @@ export class ExchangeServer {
   }
 
   #declines(from: NodeId, question: Question): Declined | undefined {
-    const { self, ring, mayBegin, isRecovering } = this.#parts;
+    const { self, ring, mayBegin, lacksOwnCopies } = this.#parts;
     const current = ring.current();
     if (current === undefined || ring.hash() !== question.ring.digest) {
       const message = `${nodeName(self)} is at epoch ${current?.epoch ?? 0} of the ring, and ${nodeName(from)} at epoch ${question.ring.epoch}`;
@@ -107,7 +107,7 @@ export class ExchangeServer {
       };
     const nowMs = this.#parts.clock.monotonicMs();
     if (question.kind === "roots" && question.partitions !== undefined) {
-      if (isRecovering()) return { status: "busy", message: `${nodeName(self)} is recovering lost data` };
+      if (lacksOwnCopies()) return { status: "busy", message: `${nodeName(self)} is recovering lost data` };
       if (!this.#transfers.admit(from, nowMs))
         return {
           status: "busy",

@@ -72,6 +72,12 @@ export class OwnRecovery {
     return this.isRecovering ? this.#left.count(this.#parts.ring) : 0;
   }
 
+  /** True if this node is recovering only until a ring change has moved further partitions to it. */
+  get awaitsFlip(): boolean {
+    const { ring } = this.#parts;
+    return this.isRecovering && ring.current() !== undefined && this.#left.peersLeft(ring).length === 0;
+  }
+
   /** Call it after the ring is loaded. Continues what an earlier process began, and checks `remembered`. */
   start(remembered: readonly StorePoint[]): void {
     const opened = this.#parts.store.opened();

@@ -36,6 +36,7 @@ type Standing = "unasked" | "unknown" | "recovering" | "whole";
 export class PeerStores {
   readonly #parts: PeerStoresParts;
   readonly #standings = new Map<NodeId, Standing>();
+  readonly #ownCopiesIn = new Map<NodeId, unknown>();
   /** The connection on which each peer is asked. A later one makes the earlier question useless. */
   readonly #connections = new Map<NodeId, symbol>();
 
@@ -54,7 +55,16 @@ export class PeerStores {
     return this.#parts.isConnected(peer) && this.#standings.get(peer) === "whole";
   }
 
+  /**
+   * The digest of a ring, if the recovering peer has got back all that it owns there. By a later ring it may
+   * own more.
+   */
+  hasOwnCopiesIn(peer: NodeId): unknown {
+    return this.#ownCopiesIn.get(peer);
+  }
+
   connected(peer: NodeId): void {
+    this.#ownCopiesIn.delete(peer);
     const isKnown = this.#parts.acknowledgements().pointsOf(peer).length > 0;
     this.#standings.set(peer, isKnown ? "unasked" : "unknown");
     const connection = Symbol(peer);
@@ -71,6 +81,7 @@ export class PeerStores {
     this.#parts.heard(peer, answer);
     const { recovering, now } = readAnswer(answer);
     this.#standings.set(peer, recovering ? "recovering" : "whole");
+    this.#ownCopiesIn.set(peer, answer["hasOwnCopiesIn"]);
     if (recovering) return this.#askAgain(peer, connection, RECOVERING_AGAIN_MS);
     if (now !== undefined) this.#parts.acknowledgements().answered(peer, told, now);
     this.#askAgain(peer, connection, WHOLE_AGAIN_MS);

@@ -90,7 +90,9 @@ export class Recovery {
     this.#own.told(storePoints(message["points"]));
     // If a peer hears "whole", it forgets what it remembers. So this node must first have written it down.
     const recovering = this.isRecovering || !this.#own.isKept || this.copies.isObsolete;
-    return { type: SEEN, recovering, now: this.#parts.store.point(), ...this.#about() };
+    const answer = { type: SEEN, recovering, now: this.#parts.store.point(), ...this.#about() };
+    const hasOwnCopies = this.#own.awaitsFlip && this.#own.isKept && !this.copies.isObsolete;
+    return hasOwnCopies ? { ...answer, hasOwnCopiesIn: this.#parts.ring.hash() } : answer;
   }
 
   /** This node holds all that the peer held in these partitions. */
@@ -107,6 +109,11 @@ export class Recovery {
     return this.#own.isRecovering;
   }
 
+  /** True for this node while it has not got back the partitions that it owns now. */
+  get lacksOwnCopies(): boolean {
+    return this.isRecovering && !this.#own.awaitsFlip;
+  }
+
   /** See RingKeeperOptions. Resolves to true when what this node knows of its loss is on stable storage. */
   beforeFirstRing(isLoss: boolean): Promise<boolean> {
     if (isLoss) this.#own.lostRing();
@@ -117,6 +124,14 @@ export class Recovery {
   /** True if the node's answers to reads count as votes. Also for this node itself. */
   isVoter(node: NodeId): boolean {
     return node === this.#parts.self ? !this.isRecovering : this.#peers.isVoter(node);
+  }
+
+  /**
+   * True if the peer has all of the partitions that it owns by this node's ring. So others may copy them from
+   * it. A peer that gains partitions recovers until the flip, and the flip may need it as a source.
+   */
+  hasOwnCopies(peer: NodeId): boolean {
+    return this.#peers.isVoter(peer) || this.#peers.hasOwnCopiesIn(peer) === this.#parts.ring.hash();
   }
 
   /** 0 if this node is not recovering; undefined without a ring. While recovering, checks every partition. */

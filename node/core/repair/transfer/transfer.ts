@@ -26,8 +26,8 @@ export interface TransferParts extends Pick<World, "self" | "clock" | "timers" |
   /** True if the node durably serves the begin of the change under way, or a later epoch. */
   readonly isFencing: (node: NodeId) => boolean;
   readonly isReachable: (peer: NodeId) => boolean;
-  /** False while the node has not got back what its disk lost. */
-  readonly isVoter: (node: NodeId) => boolean;
+  /** False while the peer has not got back the partitions that it owns, after its disk lost them. */
+  readonly hasOwnCopies: (peer: NodeId) => boolean;
   readonly exchange: (
     peer: NodeId,
     partitions: readonly number[],
@@ -146,7 +146,7 @@ export class Transfer {
     });
     const unreadable = new Set(report.partitionsUnreadable);
     const equal =
-      transfer.isBroken || !this.#parts.isVoter(source)
+      transfer.isBroken || !this.#parts.hasOwnCopies(source)
         ? []
         : report.partitionsCovered.filter((partition) => !unreadable.has(partition));
     this.#ledger.note(change, source, equal);
@@ -160,13 +160,13 @@ export class Transfer {
   #isSource(source: NodeId, partition: number): boolean {
     const { settings, isFencing } = this.#parts;
     const move = this.#moves.find((each) => each.partition === partition);
-    if (move === undefined || !this.#parts.isVoter(source)) return false;
+    if (move === undefined || !this.#parts.hasOwnCopies(source)) return false;
     return transferSources(move, { w: settings.writeQuorum, isFencing })?.includes(source) ?? false;
   }
 
   #isUsable(source: NodeId): boolean {
-    const { isReachable, isVoter, clock } = this.#parts;
-    if (!isReachable(source) || !isVoter(source)) return false;
+    const { isReachable, hasOwnCopies, clock } = this.#parts;
+    if (!isReachable(source) || !hasOwnCopies(source)) return false;
     if ([...this.#underWay].some((transfer) => transfer.source === source)) return false;
     return (this.#backoffs.get(source)?.notBeforeMs ?? 0) <= clock.monotonicMs();
   }

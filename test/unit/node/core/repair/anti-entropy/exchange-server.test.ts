@@ -48,7 +48,7 @@ class ServerRig {
       merkle: merkle as MerkleStore,
       observer: { event: () => undefined },
       mayBegin: () => this.mayBegin,
-      isRecovering: () => false,
+      lacksOwnCopies: () => false,
       onEqual: (peer) => this.equal.push(peer),
       onCorrupt: () => undefined,
       onRootsWrong: () => undefined,

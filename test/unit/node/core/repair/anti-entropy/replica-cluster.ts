@@ -129,7 +129,7 @@ export class ReplicaNode {
   /** True: messages to the writer wait. */
   writerHangs = false;
   /** True: the node knows that its disk lost data. */
-  isRecovering = false;
+  lacksOwnCopies = false;
   /** The ring that it serves. */
   ring: Ring;
   readonly ringState: KeepersRing = {
@@ -199,7 +199,7 @@ export class ReplicaNode {
         scrubIntervalMs: SCRUB_INTERVAL_MS,
       },
       isReachable: transport.isConnected,
-      isRecovering: () => this.isRecovering,
+      lacksOwnCopies: () => this.lacksOwnCopies,
     });
     this.#replica = new Replica({
       ring: {

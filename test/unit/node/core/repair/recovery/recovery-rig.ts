@@ -85,7 +85,12 @@ export class RecoveryNode {
     const recovery = new Recovery({
       self: this.id,
       store,
-      ring: { current, hash: () => "", preferenceList: (partition) => routes(partition).read, routes },
+      ring: {
+        current,
+        hash: () => `epoch ${this.ring.epoch}`,
+        preferenceList: (partition) => routes(partition).read,
+        routes,
+      },
       timers,
       random,
       observer,

@@ -1,7 +1,7 @@
 import { expect } from "chai";
-import { join } from "../../ring-change/change-scenes.ts";
+import { join, leave } from "../../ring-change/change-scenes.ts";
 import { changed } from "../../ring-change/changed-rings.ts";
-import { member, ringOf } from "../../ring-change/made-ring.ts";
+import { member, membersOf, nodeId, ringOf } from "../../ring-change/made-ring.ts";
 import { emptyImage } from "../../storage/memory-database.ts";
 import { writeOf } from "../../storage/sample-writes.ts";
 import { RecoveryCluster, type RecoveryNode } from "./recovery-rig.ts";
@@ -243,6 +243,23 @@ describe("Recovery", () => {
     expect(x.kinds.at(-1)).to.equal("recovery_finished");
     await cluster.advance(2_000);
     expect(y.recovery.isVoter(x.id), "its peers hear of it").to.equal(true);
+  });
+
+  it("lets others copy what it owns while it only waits for the flip, and not by a later ring", async () => {
+    const rings = changed(ringOf({ members: membersOf(4), partitions: 8 }), leave(member(3)));
+    for (const node of cluster.nodes) node.ring = rings.transfer;
+    await write();
+    await restart(x, () => x.data.restore(emptyImage));
+    const seen = async (): Promise<boolean[]> => {
+      await cluster.advance(2_000);
+      return [!x.recovery.lacksOwnCopies, y.recovery.hasOwnCopies(x.id), y.recovery.isVoter(x.id)];
+    };
+    for (const peer of [y.id, z.id]) x.comparedWith(peer);
+    expect(await seen()).to.deep.equal([false, false, false]);
+    x.comparedWith(nodeId(3));
+    expect(await seen()).to.deep.equal([true, true, false]);
+    y.ring = rings.flipped;
+    expect(y.recovery.hasOwnCopies(x.id)).to.equal(false);
   });
 
   it("goes on after a restart in the middle, and does not come again after its end", async () => {

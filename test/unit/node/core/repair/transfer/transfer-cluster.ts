@@ -54,7 +54,7 @@ export class TransferNode {
       observer: { event: (event: ReplicaNode["events"][number]) => void node.events.push(event) },
       isReachable: (peer: NodeId) => cluster.isConnected(node.id, peer),
       isFencing: (peer: NodeId) => peer === node.id || this.fencing.has(peer),
-      isVoter: (peer: NodeId) => !this.notVoting.has(peer),
+      hasOwnCopies: (peer: NodeId) => !this.notVoting.has(peer),
       onCorrupt: () => undefined,
       hasHints: () => node.store.hintOwners().length > 0,
       setCopiesAside: () => void this.setAside++,

@@ -90,14 +90,14 @@ describe("the transfer of copies to a node that joins", () => {
   it("does not count a source that has lost data either where nobody has told it of that yet", async () => {
     await cluster.fill(KEYS);
     cluster.nodes[0]!.node.loseDisk();
-    cluster.nodes[0]!.node.isRecovering = true;
+    cluster.nodes[0]!.node.lacksOwnCopies = true;
     cluster.serve(rings.transfer);
     await cluster.advance(60_000);
     expect(gained().some((partition) => joining.transfer.equalWith(partition).has(nodeId(0)))).to.equal(
       false,
     );
     expect(Math.min(...equalWith())).to.equal(2);
-    cluster.nodes[0]!.node.isRecovering = false;
+    cluster.nodes[0]!.node.lacksOwnCopies = false;
     await cluster.advance(60_000);
     expect(Math.min(...equalWith())).to.equal(3);
   });
