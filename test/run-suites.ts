@@ -177,7 +177,7 @@ function report(results: readonly TestResult[], leftOut: readonly string[]): voi
     ...results
       .filter(({ passed }) => !passed)
       .map(({ name, error }) => `FAILED: ${name}${error === undefined ? "" : `: ${error}`}`),
-    ...leftOut,
+    ...new Set(leftOut),
     countsOf(results),
   ];
   process.stdout.write(`${lines.join("\n")}\n`);
