@@ -32,6 +32,8 @@ const BURST: WaitShares = { expected: 0.5, real: 0.7 };
  */
 const STANDING: WaitShares = { expected: 0.2, real: 0.25 };
 const BURST_MS = 1_000;
+/** A long overload is remembered for three seconds. A node may keep up for a second in the middle of one. */
+const STANDING_MS_MAX = 6_000;
 
 export class WaitingLine {
   readonly concurrency: ConcurrencyLimit;
@@ -47,7 +49,7 @@ export class WaitingLine {
   #msEach: number | undefined;
   /**
    * For how long there was a line lately, less twice the time without one. 0: it is quiet. So the next burst
-   * meets nothing that the last one left, one second later.
+   * meets nothing that the last one left.
    */
   #standingMs = 0;
   /** When the line was empty last. */
@@ -95,7 +97,7 @@ export class WaitingLine {
     const windowMs = Math.max(0, nowMs - this.#adjustedMs);
     const isLine = this.#line.length > 0;
     const standingMs = this.#standingMs + (isLine ? windowMs : -2 * windowMs);
-    this.#standingMs = Math.max(0, Math.min(2 * BURST_MS, standingMs));
+    this.#standingMs = Math.max(0, Math.min(STANDING_MS_MAX, standingMs));
     this.#shares = this.#standingMs > BURST_MS ? STANDING : BURST;
     if (this.#standingMs === 0) this.#msEach = undefined;
     // A line that began in this window has not shown its pace yet.

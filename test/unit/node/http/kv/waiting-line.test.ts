@@ -180,6 +180,13 @@ describe("waiting line and concurrency limit", () => {
     expect(served(seen, 3_000, 15_000).length / 12).to.be.above(800);
   });
 
+  it("takes a long overload for the same one after a second and a half without a line", () => {
+    const ratePerSecond = (nowMs: number): number => (nowMs > 8_000 && nowMs < 9_700 ? 200 : 2_000);
+    const { seen } = run({ workMs: 1, waitMs: quick, ratePerSecond, timeoutMs: 1_000 }, { seconds: 12 });
+    const later = seen.filter(({ atMs }) => atMs > 9_700);
+    expect(Math.max(...later.map(({ answeredMs }) => answeredMs))).to.be.below(500);
+  });
+
   it("refuses nobody because the disk or the machine stood still for a moment", () => {
     const waitMs = (nowMs: number): number => 2 + Math.max(0, 300 - (nowMs % 2_000));
     const { seen } = run({ workMs: 2, waitMs, ratePerSecond: () => 350, timeoutMs: 1_000 }, { seconds: 20 });
@@ -213,7 +220,7 @@ describe("waiting line and concurrency limit", () => {
     expect([limit.limit, limit.isLate]).to.deep.equal([LIMIT_AT_REST, false]);
   });
 
-  it("has forgotten how slow it was a second after its line has ended", () => {
+  it("has forgotten how slow it was when it was quiet for half as long as its line had stood", () => {
     const line = new WaitingLine({ max: 1, delayMsTarget: 120 });
     const enterTen = (nowMs: number): void => {
       const waiter = { timeoutMs: 60_000, isGone: () => false, begin: () => {}, refuse: () => {} };
@@ -227,8 +234,8 @@ describe("waiting line and concurrency limit", () => {
     enterTen(2_500);
     expect(line.isTooLongFor(2_000), "each took 250 ms").to.equal(true);
     for (let i = 0; i < 11; i++) line.ended(2_500);
-    for (let nowMs = 2_500; nowMs <= 3_500; nowMs += 250) line.adjust(nowMs);
-    enterTen(3_500);
+    for (let nowMs = 2_500; nowMs <= 3_750; nowMs += 250) line.adjust(nowMs);
+    enterTen(3_750);
     expect(line.isTooLongFor(2_000)).to.equal(false);
   });
 
