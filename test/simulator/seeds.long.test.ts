@@ -10,9 +10,10 @@ const SEEDS_PER_TEST = 12;
  * Seeds for situations that the first ones miss. Choose other ones if scenarios are drawn in another way. In
  * 12215, a seal round begins after all copies have converged. In 16029, a paused node reads by an older ring,
  * and R + W ≤ N promises nothing. In 1610, a retry is dropped before any node has stored it. In 6148, two
- * recovering nodes both gain partitions, and the flip needs their copies.
+ * recovering nodes both gain partitions, and the flip needs their copies. In 6698, a node with a wrong clock
+ * has heard only one other. In 6986, the disk of a node that has left loses its last hint.
  */
-const FURTHER_SEEDS = [105, 157, 208, 1610, 6148, 12215, 16029];
+const FURTHER_SEEDS = [105, 157, 208, 1610, 6148, 6698, 6986, 12215, 16029];
 
 describe("simulator: fixed seeds", function () {
   this.timeout(60_000);

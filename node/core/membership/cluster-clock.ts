@@ -46,9 +46,14 @@ export class ClusterClock {
    */
   async settled(timers: Pick<World["timers"], "after">): Promise<void> {
     for (let looks = SETTLE_MS / LOOK_MS; looks > 0; looks--) {
-      if (this.#others().every((id) => this.#heard.has(id))) return;
+      if (this.hasHeardAll()) return;
       await pause(LOOK_MS, timers);
     }
+  }
+
+  /** Whether this process has heard the clock of each member. */
+  hasHeardAll(): boolean {
+    return this.#others().every((id) => this.#heard.has(id));
   }
 
   /** Whole milliseconds since 1970. */

@@ -56,12 +56,14 @@ export class EndLedger {
 
   /**
    * Whether also all running nodes have heard enough clocks. A node that starts has only its own. While
-   * others are away, half of the clocks that it hears can be wrong.
+   * others are away or not connected yet, half of the clocks that it hears can be wrong.
    */
   get isTimeKnown(): boolean {
     const running = this.#facts.hosts().flatMap((host) => (host.node === undefined ? [] : host));
     const isMostlyRight = 2 * running.filter(isWrong).length < running.length;
-    return isMostlyRight && this.isTimeSound && running.every(({ node }) => node!.clusterClock.isSure());
+    const clocks = running.map(({ node }) => node!.clusterClock);
+    if (!isMostlyRight || !this.isTimeSound || !clocks.every((clock) => clock.isSure())) return false;
+    return !this.#facts.hosts().some(isWrong) || clocks.every((clock) => clock.hasHeardAll());
   }
 
   isOver(record: KeyRecord): boolean {

@@ -2,6 +2,7 @@ import { invariant } from "../../../node/core/invariant.ts";
 import {
   type Database,
   DatabaseFailure,
+  type RebuiltIndexes,
   type StoredRow,
   type StoreIdentity,
 } from "../../../node/core/ports/database.ts";
@@ -45,6 +46,7 @@ export class SimulatedDatabase implements Database {
   #open: OpenTransaction | undefined;
   /** Commits of the running job. Their sync is over for this thread, and still to come for all others. */
   readonly #unsynced: Transaction[] = [];
+  #rebuilt: RebuiltIndexes | undefined;
 
   constructor(options: {
     file: DatabaseFile;
@@ -105,6 +107,7 @@ export class SimulatedDatabase implements Database {
   }
 
   rollback(): void {
+    this.#rebuilt = undefined;
     this.#open = undefined;
   }
 
@@ -149,16 +152,19 @@ export class SimulatedDatabase implements Database {
     return this.digests(after, before, limit).map(({ position }) => position);
   }
 
+  /** There are no indexes. But the writer counts its rows again after it, and so learns of a lost hint. */
   rebuildIndexes(): void {
-    // The simulated database has no indexes.
+    this.#rebuilt = { displaced: [] };
   }
 
   forgetPages(): void {
     // The simulated database has no cache of pages.
   }
 
-  takeRebuilt(): undefined {
-    return undefined;
+  takeRebuilt(): RebuiltIndexes | undefined {
+    const rebuilt = this.#rebuilt;
+    this.#rebuilt = undefined;
+    return rebuilt;
   }
 
   count(): number {
