@@ -62,7 +62,7 @@ export function whyLost({ lostClaims = [] }: ObservedState, { claim }: NodeView)
 /**
  * Whether the ring change under way waits for members whose volumes are lost. The flip needs N−W+1 of the
  * previous owners of each partition, and the end N−R+1 (docs/explanation/ring.md). A joining node does not
- * count.
+ * count. When members leave, the flip also needs each member that stays, because it gains their partitions.
  */
 export function isChangeStuck(
   observed: ObservedState,
@@ -75,6 +75,9 @@ export function isChangeStuck(
     ({ node, id }) =>
       owners.includes(id ?? "") && node.report === undefined && whyLost(observed, node) !== undefined,
   );
+  const isStaying = ({ id }: StandingNode): boolean =>
+    members.some((member) => member.id === id && member.state === "active");
+  if (change?.type === "leave" && change.phase === "transfer" && lost.some(isStaying)) return true;
   return lost.length >= (change?.phase === "flipped" ? readQuorum : writeQuorum);
 }
 

@@ -65,7 +65,7 @@ describe("operator: a volume that is lost with its host", () => {
       expect(step, why).to.include({ kind: "wait", reason: "WaitingForNodes" });
       expect(step).to.have.property("message").that.includes(why);
     }
-    expect(nextStep(lost({ members: [0, 1, 2], leaving: [2], size: 2 }))).to.include({
+    expect(nextStep(lost({ members: [0, 1, 2], leaving: [2], size: 2, phase: "flipped" }))).to.include({
       reason: "WaitingForRingChange",
     });
     const observed = resizing({ size: 3, pods: 3, members: [0, 1, 2], sketches: { 1: SILENT } });
@@ -151,6 +151,11 @@ describe("operator: a volume that is lost with its host", () => {
       pod: "demo-1",
     });
     expect(nextStep(lost({ ...join, phase: "flipped" }))).to.include({ reason: "WaitingForRingChange" });
+  });
+
+  it("takes a leave back if its node stays, because that node gains partitions", () => {
+    const leave = { size: 3, pods: 4, members: [0, 1, 2, 3], leaving: [3] };
+    expect(nextStep(lost(leave))).to.include({ kind: "cancel_change" });
   });
 
   it("is not replaced while its node answers, and not a second time while its claim goes", () => {
