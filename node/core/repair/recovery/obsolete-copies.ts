@@ -27,7 +27,7 @@ export interface ObsoleteCopiesParts extends Pick<World, "self" | "timers" | "ob
   readonly store: Pick<IdentityStore, "opened" | "rows" | "reachSeals">;
   readonly ring: KeepersRing;
   readonly writeQuorum: number;
-  /** True if the peer is connected, and says that it has lost nothing. */
+  /** True if the peer is connected, and says that it has all that it owns. */
   readonly isWhole: (peer: NodeId) => boolean;
   /** Stops this node in good order. It then starts again without these files. */
   readonly setCopiesAside: (parts: readonly VolumePart[]) => void;

@@ -50,17 +50,13 @@ export class PeerStores {
     return standing === "whole" || standing === "unknown";
   }
 
-  /** True if the peer is connected and has said that it is whole. */
-  isWhole(peer: NodeId): boolean {
-    return this.#parts.isConnected(peer) && this.#standings.get(peer) === "whole";
-  }
-
   /**
-   * The digest of a ring, if the recovering peer has got back all that it owns there. By a later ring it may
-   * own more.
+   * True if the peer is connected, and has said that it has all that it owns by the ring with this digest. A
+   * recovering peer says so for one ring only. By a later one it may own more.
    */
-  hasOwnCopiesIn(peer: NodeId): unknown {
-    return this.#ownCopiesIn.get(peer);
+  isWhole(peer: NodeId, ring: string): boolean {
+    const hasAll = this.#standings.get(peer) === "whole" || this.#ownCopiesIn.get(peer) === ring;
+    return hasAll && this.#parts.isConnected(peer);
   }
 
   connected(peer: NodeId): void {

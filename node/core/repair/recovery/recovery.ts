@@ -43,7 +43,10 @@ export class Recovery {
   constructor(parts: RecoveryParts) {
     this.#parts = parts;
     this.#own = new OwnRecovery(parts);
-    this.copies = new ObsoleteCopies({ ...parts, isWhole: (peer) => this.#peers.isWhole(peer) });
+    this.copies = new ObsoleteCopies({
+      ...parts,
+      isWhole: (peer) => this.#peers.isWhole(peer, parts.ring.hash()),
+    });
     this.#peers = new PeerStores({
       ...parts,
       acknowledgements: () => this.#memory,
@@ -131,7 +134,7 @@ export class Recovery {
    * it. A peer that gains partitions recovers until the flip, and the flip may need it as a source.
    */
   hasOwnCopies(peer: NodeId): boolean {
-    return this.#peers.isVoter(peer) || this.#peers.hasOwnCopiesIn(peer) === this.#parts.ring.hash();
+    return this.#peers.isVoter(peer) || this.#peers.isWhole(peer, this.#parts.ring.hash());
   }
 
   /** 0 if this node is not recovering; undefined without a ring. While recovering, checks every partition. */

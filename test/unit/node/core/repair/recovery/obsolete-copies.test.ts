@@ -1,6 +1,8 @@
 import { expect } from "chai";
 import { emptyImage } from "../../storage/memory-database.ts";
-import { membersOf, ringOf } from "../../ring-change/made-ring.ts";
+import { leave } from "../../ring-change/change-scenes.ts";
+import { changed } from "../../ring-change/changed-rings.ts";
+import { member, membersOf, nodeId, ringOf } from "../../ring-change/made-ring.ts";
 import { RecoveryCluster, type RecoveryNode } from "./recovery-rig.ts";
 
 /** Databases that were restored from a copy. Node x has the restored one. All three nodes own everything. */
@@ -69,6 +71,19 @@ describe("ObsoleteCopies", () => {
     await cluster.advance(1_000);
     expect(x.aside[0]).to.deep.equal(["data", "ring"]);
     expect([...y.aside, ...z.aside]).to.deep.equal([]);
+  });
+
+  it("does not wait for an owner that recovers only until the flip, which needs this node", async () => {
+    const copy = copyOf(x);
+    await seal(100);
+    const { transfer } = changed(ringOf({ members: membersOf(4), partitions: 8 }), leave(member(3)));
+    for (const node of cluster.nodes) node.ring = transfer;
+    await restore(y, { data: emptyImage, hints: emptyImage });
+    await restore(x, copy);
+    for (const peer of [z.id, nodeId(3)]) y.comparedWith(peer);
+    await cluster.advance(5_000);
+    expect(y.recovery.isRecovering).to.equal(true);
+    expect(x.recovery.copies.waitsFor).to.deep.equal([nodeId(3)]);
   });
 
   it("keeps a copy of after the last round, and one of before a round that nobody passed", async () => {
