@@ -40,10 +40,7 @@ import type { Trace } from "./world/trace.ts";
 
 const utf8 = new TextEncoder();
 
-/**
- * One simulated world: the hosts, the network, the virtual clock, and what is recorded of them. It decides
- * nothing. The nemesis breaks it, the clients use it, and the checkers look at it.
- */
+/** One simulated world. It decides nothing: the nemesis breaks it, clients use it, checkers look at it. */
 export class Cluster {
   readonly scenario: Scenario;
   readonly random: SeededRandom;
@@ -58,6 +55,7 @@ export class Cluster {
     host: (node) => this.host(node),
     hasLost: (node) => this.#destroyedMs.has(node),
     setsLately: (keeper, place) => this.#ringWatch.setsLately(keeper, place),
+    isOver: (record) => this.ends.isOver(record),
     violated: (kind, detail) => this.violated(kind, detail),
   });
   readonly #comparisons = new ComparisonLedger({

@@ -7,13 +7,17 @@ import { describe as describeScenario, scenarioOf } from "./scenario.ts";
 const FIXED_SEEDS = 60;
 const SEEDS_PER_TEST = 12;
 /**
- * Seeds for situations that the first ones miss. Choose other ones if scenarios are drawn in another way. In
- * 12215, a seal round begins after all copies have converged. In 16029, a paused node reads by an older ring,
- * and R + W ≤ N promises nothing. In 1610, a retry is dropped before any node has stored it. In 6148, two
- * recovering nodes both gain partitions, and the flip needs their copies. In 6698, a node with a wrong clock
- * has heard only one other. In 6986, the disk of a node that has left loses its last hint.
+ * Seeds for situations that the first ones miss. Choose other ones if scenarios are drawn in another way.
+ *
+ * - 1610: a retry is dropped before any node has stored it.
+ * - 6148: two recovering nodes both gain partitions, and the flip needs their copies.
+ * - 6698: a node with a wrong clock has heard only one other.
+ * - 6986: the disk of a node that has left loses its last hint.
+ * - 10647: most clocks are wrong, and a hint is over as soon as it is written.
+ * - 12215: a seal round begins after all copies have converged.
+ * - 16029: a paused node reads by an older ring, and R + W ≤ N promises nothing.
  */
-const FURTHER_SEEDS = [105, 157, 208, 1610, 6148, 6698, 6986, 12215, 16029];
+const FURTHER_SEEDS = [105, 157, 208, 1610, 6148, 6698, 6986, 10647, 12215, 16029];
 
 describe("simulator: fixed seeds", function () {
   this.timeout(60_000);

@@ -1,7 +1,8 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { isMarker } from "../../../node/core/storage/rows.ts";
-import { type Coverage, emptyCoverage, includes, join } from "../../../node/core/version/vector-clock.ts";
+import type { KeyRecord } from "../../../node/core/version/record.ts";
+import { emptyCoverage, includes, join } from "../../../node/core/version/vector-clock.ts";
 import type { Changes } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { soundRecord } from "./sound-record.ts";
@@ -15,6 +16,8 @@ export interface HintFacts {
    * has two sets: those before and after. Empty if the ring never changes.
    */
   setsLately(keeper: NodeId, place: string): readonly (readonly (readonly NodeId[])[])[];
+  /** Whether no node needs to store this record (ended-records.ts). */
+  isOver(record: KeyRecord): boolean;
   violated(kind: "hint_lost", detail: string): void;
 }
 
@@ -56,7 +59,7 @@ export class HintLedger {
       const before = keeper.disk.hints.rows.get(place);
       if (before === undefined) continue;
       if (row === undefined && !isMarker(before)) this.#removedMs.set(place, nowMs);
-      const owed = isMarker(before) ? this.#ownCopy(keeper, place) : soundRecord(before)?.coverage;
+      const owed = isMarker(before) ? this.#ownCopy(keeper, place) : soundRecord(before);
       for (const owner of before.keptFor) {
         if (owed === undefined || row?.keptFor.includes(owner) === true) continue;
         this.#struckOff(owed, { keeper, owner: this.#facts.host(owner as NodeId), place });
@@ -70,20 +73,20 @@ export class HintLedger {
   }
 
   #struckOff(
-    owed: Coverage,
+    owed: KeyRecord,
     { keeper, owner, place }: { keeper: SimulatedHost; owner: SimulatedHost; place: string },
   ): void {
     if (this.#facts.hasLost(keeper.id)) return;
     const lacks = (id: NodeId): boolean => {
       const host = this.#facts.host(id);
-      const copy = copyAt(host, place) ?? emptyCoverage;
-      const has = includes(join(copy, host.forgotten.get(place) ?? emptyCoverage), owed);
+      const copy = copyAt(host, place)?.coverage ?? emptyCoverage;
+      const has = includes(join(copy, host.forgotten.get(place) ?? emptyCoverage), owed.coverage);
       return !has && !this.#facts.hasLost(id);
     };
     const sets = this.#facts.setsLately(keeper.id, place);
     const demanded = sets.length === 0 ? [[owner.id]] : sets.map((each) => mustHave(owner.id, each));
     const lacking = demanded.map((nodes) => nodes.filter(lacks));
-    if (lacking.some((nodes) => nodes.length === 0)) return;
+    if (lacking.some((nodes) => nodes.length === 0) || this.#facts.isOver(owed)) return;
     const who = lacking
       .at(-1)!
       .map((id) => id.slice(-2))
@@ -96,13 +99,13 @@ export class HintLedger {
    * What the keeper's data held before the batch that removed the owner. This hint does not owe what the same
    * batch wrote later. A batch commits its data, and immediately after that its hints.
    */
-  #ownCopy(keeper: SimulatedHost, place: string): Coverage | undefined {
+  #ownCopy(keeper: SimulatedHost, place: string): KeyRecord | undefined {
     const last = this.#lastCommit.get(keeper.id);
     const isSameBatch =
       last !== undefined && Math.abs((this.#committingMs.get(keeper.id) ?? 0) - last.atMs) < SAME_BATCH_MS;
     if (!isSameBatch || !last.before.has(place)) return copyAt(keeper, place);
     const row = last.before.get(place);
-    return row === undefined ? undefined : soundRecord(row)?.coverage;
+    return row === undefined ? undefined : soundRecord(row);
   }
 }
 
@@ -133,7 +136,7 @@ function deliverableHints({ disk }: SimulatedHost): readonly StoredRow[] {
   return [...disk.hints.rows.values()].filter((row) => isMarker(row) || soundRecord(row) !== undefined);
 }
 
-function copyAt(host: SimulatedHost, place: string): Coverage | undefined {
+function copyAt(host: SimulatedHost, place: string): KeyRecord | undefined {
   const row = host.disk.data.rows.get(place);
-  return row === undefined ? undefined : soundRecord(row)?.coverage;
+  return row === undefined ? undefined : soundRecord(row);
 }
