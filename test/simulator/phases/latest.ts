@@ -93,10 +93,12 @@ async function check(cluster: Cluster, writes: readonly Asked[], luck: SeededRan
 function isUndone(cluster: Cluster, deleted: Asked, author: Asked, writes: readonly Asked[]): boolean {
   if (!deleted.tombstone || author.context === undefined) return false;
   if (deleted.beganMs <= author.context.atMs || deleted.ackedMs >= author.beganMs) return false;
-  const dots = cluster.registry.dotsOf(deleted.id);
-  return !writes.some(
-    ({ id, answered }) => id !== deleted.id && dots.some(({ dot }) => covers(answered!, dot)),
-  );
+  const replaces = ({ answered }: Asked, { id }: Asked): boolean =>
+    cluster.registry.dotsOf(id).some(({ dot }) => covers(answered!, dot));
+  if (writes.some((each) => each !== deleted && replaces(each, deleted))) return false;
+  // Of two tombstones only the newer one stays. So a put that replaces it replaces both.
+  const newer = writes.filter(({ tombstone, ackedMs }) => tombstone && ackedMs > deleted.beganMs);
+  return !writes.some((each) => !each.tombstone && newer.some((other) => replaces(each, other)));
 }
 
 /** Whether all members show the latest value of the bucket. */
