@@ -80,6 +80,7 @@ export class Cluster {
     isOver: (record) => this.ends.isOver(record),
     violated: (kind, detail) => this.violated(kind, detail),
     changesRing: () => this.changesRing,
+    destroyedAgoMs: ({ id }) => this.loop.nowMs - (this.#destroyedMs.get(id) ?? -Infinity),
     writtenAgain: () => this.marks.hit("key written after it was sealed"),
   });
   readonly rings = new RingLedger();

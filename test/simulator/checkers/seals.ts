@@ -22,6 +22,8 @@ export interface SealFacts {
   /** Whether the clock removes this record by now. Then no seal round is needed. */
   isOver(record: KeyRecord): boolean;
   changesRing(): boolean;
+  /** How long ago the disk lost its copies, or got old ones. Infinity if it never did. */
+  destroyedAgoMs(host: SimulatedHost): number;
   violated(kind: "sealed_too_early" | "sealed_value_resurrected", detail: string): void;
   /** A key is written after something of it was forgotten. */
   writtenAgain(): void;
@@ -98,6 +100,8 @@ export class SealLedger {
     this.#rounds += 1;
     forgetEverywhere(this.#facts.hosts(), place, forgotten.coverage);
     for (const host of this.#facts.hosts()) {
+      // An old copy may come back between two orders of a round. `#look` sees it if a row of it spreads.
+      if (this.#facts.destroyedAgoMs(host) < ORDERS_MS) continue;
       for (const { rows } of [host.disk.data, host.disk.hints]) {
         const row = rows.get(place);
         const record = row && soundRecord(row);
@@ -128,6 +132,9 @@ export class SealLedger {
     );
   }
 }
+
+/** The orders of one round are sent within this time. The next round pauses for longer before its own. */
+const ORDERS_MS = 30_000;
 
 interface Forgotten {
   readonly coverage: Coverage;
