@@ -22,6 +22,8 @@ export class ScanCheck {
   readonly #rings: ReadonlySet<string>;
   readonly #before: PromisedKeys;
   readonly #listed = new Set<string>();
+  /** Values that a node with a wrong time may have hidden. Later pages do not come back to them. */
+  readonly #hidden = new Set<string>();
   #after: Uint8Array = new Uint8Array(16);
 
   constructor(cluster: Cluster, r: number) {
@@ -86,9 +88,16 @@ export class ScanCheck {
     const union = unionOfCopies(cluster.hosts, key);
     return dots
       .filter(({ dot, tombstone }) => !tombstone && union?.siblings.some((each) => sameDot(each.dot, dot)))
-      .filter(({ writeId }) => !cluster.ends.mayHaveEnded(writeId))
+      .filter(({ writeId }) => !cluster.ends.mayHaveEnded(writeId) && !this.#mayBeHidden(writeId))
       .map(({ writeId }) => writeId)
       .join(" ");
+  }
+
+  /** As in a get: a node that has just started may have a wrong time (contexts.ts). */
+  #mayBeHidden(writeId: string): boolean {
+    const { history, ends } = this.#cluster;
+    if (history.write(writeId)?.ttlMs !== undefined && !ends.isTimeKnown) this.#hidden.add(writeId);
+    return this.#hidden.has(writeId);
   }
 }
 
