@@ -11,6 +11,8 @@ import { treeOnDisk } from "../world/simulated-tree.ts";
 /** A sweep comes each minute, and forgets what ended a minute before. The rest is for a busy disk. */
 const LEAVES_WITHIN_MS = 180_000;
 const MINUTE_MS = 60_000;
+/** A node that has heard only its own wrong clock may write an end that is weeks away (seed 15141). */
+const AWAITED_MS_MAX = 60 * MINUTE_MS;
 
 const SESSION = {
   bucket: BUCKET,
@@ -38,7 +40,8 @@ export async function expire(cluster: Cluster): Promise<void> {
     await endSession(cluster);
     await keepSession(cluster);
   }
-  const latestMs = Math.max(0, ...hosts.flatMap(({ disk }) => rowsOf(disk).map(endOf)));
+  const endsMs = hosts.flatMap(({ disk }) => rowsOf(disk).map(endOf));
+  const latestMs = Math.max(0, ...endsMs.filter((endMs) => endMs < ends.timeMs + AWAITED_MS_MAX));
   await loop.runUntil(loop.nowMs + Math.max(0, latestMs + LEAVES_WITHIN_MS - ends.timeMs));
   for (const { id, disk } of hosts) {
     const left = rowsOf(disk).find((row) => endOf(row) > 0 && endOf(row) + LEAVES_WITHIN_MS <= ends.timeMs);
