@@ -74,11 +74,11 @@ describe("forming a ring", () => {
     const form = [...args, "--admin", server.endpoint, "--replicas", "2", "--members"];
     expect((await cli([...form, "node-1,node-3"])).code).to.equal(0);
     expect(JSON.parse(server.seen.at(-1)!.body.toString())).to.deep.include({ members: [IDS[0], IDS[2]] });
-    await withShortLimit(300, async (limitMs) => {
+    await withShortLimit(700, async (limitMs) => {
       server.seen.length = 0;
       const missing = await cli([...form, "node-1,node-4", "--timeout-ms", String(limitMs)]);
       expect(missing.err).to.include("no node is called node-4");
-      expect(server.seen.filter(({ target }) => target.endsWith("/members")).length).to.be.greaterThan(1);
+      expect(server.seen.filter(({ target }) => target.endsWith("/members")).length).to.be.greaterThan(2);
     });
   });
 
