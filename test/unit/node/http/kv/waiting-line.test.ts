@@ -156,7 +156,7 @@ describe("waiting line and concurrency limit", () => {
   });
 
   it("refuses nobody in long bursts whose line takes less than a fifth of the timeout", () => {
-    const ratePerSecond = (nowMs: number): number => (nowMs % 3_500 < 1_500 ? 1_250 : 50);
+    const ratePerSecond = (nowMs: number): number => (nowMs % 3_500 < 1_500 ? 1_290 : 50);
     const { seen } = run({ workMs: 1, waitMs: quick, ratePerSecond }, { seconds: 28 });
     expect(seen.filter(({ tookMs }) => tookMs === undefined).length).to.equal(0);
   });
