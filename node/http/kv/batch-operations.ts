@@ -35,7 +35,7 @@ export function parseBatch(
   const list = listIn(body);
   if (list === undefined || list.length < 1 || list.length > BATCH_OPERATIONS_MAX) {
     const shape = `{"operations": […]} with 1 to ${BATCH_OPERATIONS_MAX} operations`;
-    return new BadRequest(400, "invalid_batch", `the body is not JSON such as ${shape}`);
+    return new BadRequest(400, "invalid_batch", `the body is not JSON in UTF-8 such as ${shape}`);
   }
   const operations = list.map((item) => parseOperation(item, valueBytesMax));
   const places = new Map<string, number>();

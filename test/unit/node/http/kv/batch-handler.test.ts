@@ -77,7 +77,9 @@ describe("a batch", () => {
 
   it("is refused as a whole if it is not UTF-8", async () => {
     // The rig sends one byte for each character.
-    expect(errorCode(await post([{ op: "get", ...at("ä") }]))).to.equal("invalid_batch");
+    const answer = await post([{ op: "get", ...at("ä") }]);
+    expect(errorCode(answer)).to.equal("invalid_batch");
+    expect(answer.body.toString()).to.include("UTF-8");
   });
 
   it("tells an operation's mistake to that operation alone", async () => {
