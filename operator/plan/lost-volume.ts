@@ -62,7 +62,7 @@ export function whyLost({ lostClaims = [] }: ObservedState, { claim }: NodeView)
 /**
  * Whether the ring change under way waits for members whose volumes are lost. The flip needs N−W+1 of the
  * previous owners of each partition, and the end N−R+1 (docs/explanation/ring.md). A joining node does not
- * count. When members leave, the flip also needs each member that stays, because it gains their partitions.
+ * count. When members leave, each one that stays may gain partitions. So it counts as needed for the flip.
  */
 export function isChangeStuck(
   observed: ObservedState,

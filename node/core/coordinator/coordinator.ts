@@ -65,6 +65,7 @@ export class Coordinator {
   }
 
   put(request: PutRequest): Promise<WriteOutcome> {
+    // A new field behind a spread is slow in Node.js 20 (docs/explanation/benchmarks.md).
     return this.#write({ tombstone: false, ...request });
   }
 

@@ -88,7 +88,7 @@ class TwoLanes {
   }
 }
 
-/** Each overwrite comes here, and `toString(16)` of so large a number takes a microsecond. */
+/** Each overwrite comes here, and `toString(16)` showed in profiles of the writer. */
 function hexOf(lane: number): string {
   return HEX[lane >>> 24]! + HEX[(lane >>> 16) & 0xff]! + HEX[(lane >>> 8) & 0xff]! + HEX[lane & 0xff]!;
 }
