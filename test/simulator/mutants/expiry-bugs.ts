@@ -49,6 +49,22 @@ export const EXPIRY_BUGS: readonly PlantedBug[] = [
     ],
   },
   {
+    name: "bound_without_renewals",
+    breaks: "a write is kept until what it has replaced expires, though another copy of that can be renewed",
+    edits: [
+      {
+        file: "node/core/version/expiry.ts",
+        search: "return Math.max(lifetime.renewableUntilMs, lifetime.replacedUntilMs);",
+        replace: "return lifetime.replacedUntilMs;",
+      },
+    ],
+  },
+  {
+    name: "no_sweep_while_read_only",
+    breaks: "a node with a full disk removes nothing that has expired, so the disk stays full",
+    edits: [{ file: "node/core/storage/client/write-lane.ts", search: '  "sweep",\n', replace: "" }],
+  },
+  {
     name: "renewed_row_not_listed_again",
     breaks: "a sweep that meets a renewed row too early takes it from the list, and does not come again",
     edits: [

@@ -28,6 +28,18 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     ],
   },
   {
+    name: "latest_drops_only_older_siblings",
+    breaks: "such a put drops only what is older than itself, though requests arrive out of order",
+    edits: [
+      {
+        file: "node/core/version/latest.ts",
+        search: "return unseen.filter((each) => each === value || each === tombstone);",
+        replace:
+          "return unseen.filter((each) => each === value || each === tombstone || isNewer(each, write));",
+      },
+    ],
+  },
+  {
     name: "latest_drops_unseen_tombstones",
     breaks: "such a put also drops a delete that its client has not seen",
     edits: [

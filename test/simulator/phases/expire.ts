@@ -31,18 +31,26 @@ const NEW_SESSION = {
 };
 const RENEWED_AFTER_MS = 60_000;
 const ANSWERED_WITHIN_MS = 10_000;
+const HEALED_WITHIN_MS = 30_000;
 
-/** All nodes are well. So what can expire must be gone from every disk, three minutes after its end. */
+/**
+ * All nodes are well. So what can expire must be gone from every disk, three minutes after its end. This is
+ * also true of a node that is read-only meanwhile: otherwise sessions could keep its disk full for ever.
+ */
 export async function expire(cluster: Cluster): Promise<void> {
   const { hosts, loop, ends, scenario } = cluster;
   if (!ends.isTimeKnown) return;
   if (scenario.expiry?.restMs === 0) {
     await endSession(cluster);
     await keepSession(cluster);
+    await endSessionInNetsplit(cluster);
   }
   const endsMs = hosts.flatMap(({ disk }) => rowsOf(disk).map(endOf));
   const latestMs = Math.max(0, ...endsMs.filter((endMs) => endMs < ends.timeMs + AWAITED_MS_MAX));
+  const full = hosts.find(({ disk }) => rowsOf(disk).some((row) => endOf(row) > 0));
+  full?.setReadOnly(true);
   await loop.runUntil(loop.nowMs + Math.max(0, latestMs + LEAVES_WITHIN_MS - ends.timeMs));
+  full?.setReadOnly(false);
   for (const { id, disk } of hosts) {
     const left = rowsOf(disk).find((row) => endOf(row) > 0 && endOf(row) + LEAVES_WITHIN_MS <= ends.timeMs);
     if (left !== undefined) cluster.violated("expired_row_left", `${id.slice(-2)} has a row that has ended`);
@@ -96,6 +104,32 @@ async function keepSession(cluster: Cluster): Promise<void> {
       cluster.violated(isShown ? "expired_too_early" : "expired_value_shown", "the renewed session");
     }
   }
+}
+
+/**
+ * An owner is cut off and renews a session, while the others delete it. The delete has not seen the renewal,
+ * and must be kept as long as the session can live (checkers/ended-records.ts).
+ */
+async function endSessionInNetsplit(cluster: Cluster): Promise<void> {
+  const { hosts, loop, network } = cluster;
+  const members = hosts.filter(({ node }) => node?.ring.isMember() === true);
+  const session = { key: new TextEncoder().encode("split"), options: { ...SESSION.options, r: 1, w: 1 } };
+  const put = members[0]!.node!.put({ ...NEW_SESSION, ...session });
+  await loop.runUntil(loop.nowMs + ANSWERED_WITHIN_MS);
+  const written = await put;
+  const has = (row: StoredRow): boolean => soundRecord(row)?.key.join() === session.key.join();
+  const [alone, other] = members.filter(({ disk }) => [...disk.data.rows.values()].some(has));
+  if (written.kind !== "written" || alone === undefined || other === undefined) return;
+  for (const { id } of hosts.filter((host) => host !== alone)) {
+    network.block(alone.id, id);
+    network.block(id, alone.id);
+  }
+  const renewal = alone.node!.renew({ ...SESSION, ...session, ttlMs: 2 * TTL_MS });
+  const deleted = other.node!.delete({ ...SESSION, ...session, context: written.context, attempt: 1 });
+  await loop.runUntil(loop.nowMs + TTL_MS);
+  await Promise.all([renewal, deleted]);
+  network.heal();
+  await loop.runUntil(loop.nowMs + HEALED_WITHIN_MS);
 }
 
 /** Each row that the clock will remove must be listed, at its minute or earlier. */

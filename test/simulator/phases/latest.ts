@@ -13,6 +13,9 @@ const PHASE_MS_MAX = 120_000;
 const WINDOW_MS = 400;
 /** All nodes are well, so hints reach their owners in this time. */
 const HANDOFF_MS_MAX = 30_000;
+/** In one of this many seeds, an import follows. */
+const IMPORTING_SEEDS = 50;
+const IMPORTED_VALUES = 16;
 const KEY = "hot";
 const utf8 = new TextEncoder();
 
@@ -68,6 +71,19 @@ async function run(cluster: Cluster, luck: SeededRandom): Promise<void> {
   const save = { id: "latest.save", tombstone: false, context: { bytes: read.context, atMs } };
   writes.push(await write(cluster, save, luck.fork("save")));
   await check(cluster, writes, luck.fork("after the logout"));
+  if (cluster.scenario.seed % IMPORTING_SEEDS === 0) await importOldValues(cluster, luck.fork("import"));
+}
+
+/** Imports bring their own stamps, so these arrive in any order. They must not pile up (checkers/latest.ts). */
+async function importOldValues(cluster: Cluster, luck: SeededRandom): Promise<void> {
+  const puts = Array.from({ length: IMPORTED_VALUES }, (_, i) => {
+    const id = `latest.imported.${i}`;
+    const value = encodeValue({ id, key: KEY, saw: [] }, 0);
+    const stampMs = IMPORTED_VALUES - i;
+    const put = { ...nameOf(id), attempt: 1, value, contentType: "", context: new Uint8Array(0), stampMs };
+    return call(cluster, luck.fork(id), (node) => node.put(put));
+  });
+  await Promise.all(puts);
 }
 
 async function check(cluster: Cluster, writes: readonly Asked[], luck: SeededRandom): Promise<void> {

@@ -54,6 +54,7 @@ export class SimulatedHost {
   readonly #parts: HostParts;
   #incarnation: Incarnation | undefined;
   #node: DynamoNode | undefined;
+  #store: StoreClient | undefined;
   #lives = 0;
   #pausedMs = 0;
   #pauses = 0;
@@ -93,6 +94,8 @@ export class SimulatedHost {
     );
     const about = { name: `node-${id.slice(-2)}`, address: `${id}:7080`, clientAddress: `${id}:8080` };
     const endpoint = network.attach(incarnation, { ...about, zone, version: "0.1.0" });
+    const rows = this.#rows();
+    const store = new StoreClient({ writer, readers, clock, timers, observer, opened, tombstones, rows });
     const node = new DynamoNode({
       self: id,
       zone,
@@ -106,16 +109,7 @@ export class SimulatedHost {
       observer,
       transport: endpoint,
       directory: endpoint,
-      store: new StoreClient({
-        writer,
-        readers,
-        clock,
-        timers,
-        observer,
-        opened,
-        tombstones,
-        rows: this.#rows(),
-      }),
+      store,
       acknowledgements: new SimulatedAcknowledgementStore(
         this.disk,
         loop,
@@ -131,6 +125,13 @@ export class SimulatedHost {
     node.start();
     this.#incarnation = incarnation;
     this.#node = node;
+    this.#store = store;
+  }
+
+  /** As a real node does while its disk is nearly full. It lasts for the current life at most. */
+  setReadOnly(isReadOnly: boolean): void {
+    const refusal = { ok: false, code: "read_only", message: "the disk is nearly full" } as const;
+    this.#store?.refuseWrites(isReadOnly ? refusal : undefined);
   }
 
   /** Ends the process. The next one finds these parts empty. */
