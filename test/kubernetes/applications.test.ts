@@ -119,7 +119,7 @@ describe("kubernetes: applications in another namespace", function () {
   it("go on after all commands of the page on operations, of which the last replace a volume", async () => {
     const volume = () => data.kubectl(["get", "pvc", "data-demo-1", "-o", "jsonpath={.metadata.uid}"]);
     const before = await volume();
-    // The page's `doctor` fails while hints of the rolling update are left.
+    // The page begins with a cluster that is well, and a rolling update has just ended.
     await until("all is well", 60_000, () => data.kubectl(["exec", "demo-0", "--", "dynamokv", "doctor"]));
     const commands = `
       own=$(mktemp -d) && trap 'rm -r "$own"' EXIT

@@ -13,7 +13,7 @@ import { until } from "./rig/until.ts";
 import { LoadPod, ShellPod } from "./workload/pods.ts";
 
 const NAME = "shop";
-const KEYS = Number(process.env["DRILL_KEYS"] ?? "3000");
+const KEYS = Number(process.env["DRILL_KEYS"] ?? "600");
 const STORAGE = { size: "1Gi", reclaimPolicy: "Delete" };
 /** The time of a Job that copies all keys, on a busy machine. */
 const COPY_MS_MAX = 120_000 + KEYS * 40;

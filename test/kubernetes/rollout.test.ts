@@ -4,6 +4,7 @@ import { expect } from "chai";
 
 import { installOperator, killOperator, nextTestImage, testImage } from "./rig/installed-operator.ts";
 import { CommandFailed } from "./rig/kubectl.ts";
+import { QUICK_STOP } from "./rig/quick-stop.ts";
 import { TestNamespace } from "./rig/test-namespace.ts";
 import { until } from "./rig/until.ts";
 import { LoadPod } from "./workload/pods.ts";
@@ -44,7 +45,8 @@ describe("kubernetes: a change that replaces every pod", function () {
 
   it("goes on where it was when the operator is killed at one stage after the other", async () => {
     await load.start(NAME);
-    await namespace.patchCluster(NAME, { settings: { logLevel: "warn" } });
+    // The pods that stop now still have the default. No client uses the new ones while they stop.
+    await namespace.patchCluster(NAME, { settings: { logLevel: "warn" }, pod: QUICK_STOP });
     for (let stage = 0; stage < 3; stage++) {
       const seen = await until("a pod is being replaced", 150_000, async () => {
         if ((await readyPods(namespace)) < 3) return "replacing";

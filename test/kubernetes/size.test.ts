@@ -69,23 +69,21 @@ describe("kubernetes: size", function () {
   });
 
   it("lets hosts be drained while a new pod finds no place, and takes that pod back unseen", async () => {
-    await scaleTo(3);
-    await untilSize(3);
     const hosts = (await kubectl(["get", "nodes", "--output", "name"])).trim().split("\n");
     try {
       for (const host of hosts) await kubectl(["cordon", host]);
-      await scaleTo(4);
+      await scaleTo(6);
       await until("the new pod finds no place, which the status says", 60_000, async () => {
         const { status } = await namespace.cluster(NAME);
         return status?.message?.includes("cannot be scheduled") === true ? true : undefined;
       });
       await until("a member may be drained", 30_000, async () => {
         const { status } = (await namespace.get<V1PodDisruptionBudget>("pdb", NAME))!;
-        return status?.expectedPods === 4 && status.disruptionsAllowed === 1 ? true : undefined;
+        return status?.expectedPods === 6 && status.disruptionsAllowed === 1 ? true : undefined;
       });
-      await scaleTo(3);
-      await untilSize(3);
-      await until("no trace of it", 60_000, async () => ((await claims()).length === 3 ? true : undefined));
+      await scaleTo(5);
+      await untilSize(5);
+      await until("no trace of it", 60_000, async () => ((await claims()).length === 5 ? true : undefined));
     } finally {
       for (const host of hosts) await kubectl(["uncordon", host]);
     }
