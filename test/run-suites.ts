@@ -61,7 +61,6 @@ const SUITES: Readonly<Record<string, Suite>> = {
       "users",
       "data-in-and-out",
       "long-records",
-      "stalled-disk",
     ],
     privateNetwork: true,
   },
@@ -70,6 +69,7 @@ const SUITES: Readonly<Record<string, Suite>> = {
     testTimeoutMs: 240_000,
     suiteTimeoutMs: 40 * MINUTE_MS,
     lanes: availableParallelism(),
+    first: ["replaced-values", "transfer"],
     privateNetwork: true,
   },
   // Its applications keep the cores busy, and some of its tests measure.

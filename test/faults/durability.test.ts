@@ -1,8 +1,8 @@
 import { randomInt } from "node:crypto";
 import { expect } from "chai";
-import { endAtOnce } from "../faults/rig/node-signals.ts";
-import { readBack, Workload } from "../faults/rig/workload.ts";
-import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { endAtOnce } from "./rig/node-signals.ts";
+import { readBack, Workload } from "./rig/workload.ts";
+import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
 
 const ROUNDS = 3;
 

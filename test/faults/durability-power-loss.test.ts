@@ -1,11 +1,11 @@
 import { randomInt } from "node:crypto";
 import { expect } from "chai";
-import type { History } from "../faults/rig/history.ts";
-import { endAtOnce } from "../faults/rig/node-signals.ts";
-import { VolatileDisks } from "../faults/rig/power-loss.ts";
-import type { Violation } from "../faults/rig/checker.ts";
-import { readBack, Workload } from "../faults/rig/workload.ts";
-import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import type { History } from "./rig/history.ts";
+import { endAtOnce } from "./rig/node-signals.ts";
+import { VolatileDisks } from "./rig/power-loss.ts";
+import type { Violation } from "./rig/checker.ts";
+import { readBack, Workload } from "./rig/workload.ts";
+import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
 
 const TITLE = "cluster: durability: N=3 W=2 R=2, power loss of all three nodes at once";
 const ROUNDS = 3;

@@ -3,8 +3,8 @@ import { readFileSync } from "node:fs";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/dynamo-client.ts";
-import { runNft } from "../faults/rig/packet-filter.ts";
-import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { runNft } from "./rig/packet-filter.ts";
+import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
 
 const CLIENT = new URL("../../client/dynamo-client.js", import.meta.url).href;
 
