@@ -16,17 +16,14 @@ export interface MutatedBuild {
   remove(): void;
 }
 
+/** Copies what is compiled already, and compiles only the files with edits. */
 export async function buildMutant(bug: Pick<PlantedBug, "edits">): Promise<MutatedBuild> {
   const folder = mkdtempSync(join(tmpdir(), "dynamokv-mutant-"));
-  for (const path of [
-    "node/core",
-    "test/simulator",
-    "test/tree-commit.ts",
-    "tsconfig.base.json",
-    "package.json",
-  ]) {
-    cpSync(join(ROOT, path), join(folder, path), { recursive: true });
-  }
+  const files = [...new Set(bug.edits.map(({ file }) => file))];
+  const compiled = ["dist/node/core", "dist/test/simulator", "dist/test/tree-commit.js"];
+  const filter = (path: string): boolean => !/\.(map|d\.ts)$/.test(path);
+  for (const path of [...compiled, ...files, "tsconfig.base.json", "package.json"])
+    cpSync(join(ROOT, path), join(folder, path), { recursive: true, filter });
   symlinkSync(join(ROOT, "node_modules"), join(folder, "node_modules"));
   for (const edit of bug.edits) {
     const path = join(folder, edit.file);
@@ -37,13 +34,14 @@ export async function buildMutant(bug: Pick<PlantedBug, "edits">): Promise<Mutat
     compilerOptions: {
       composite: false,
       lib: ["es2023"],
-      types: ["node", "mocha"],
+      types: [],
+      noResolve: true,
       rootDir: ".",
       outDir: "dist",
       noCheck: true,
       noEmitOnError: false,
     },
-    include: ["node/core/**/*.ts", "test/simulator/**/*.ts"],
+    files,
   };
   writeFileSync(join(folder, "tsconfig.json"), JSON.stringify(tsconfig));
   const tsc = join(ROOT, "node_modules/typescript/bin/tsc");
