@@ -9,7 +9,7 @@
  *
  * Usage: node dist/test/run-suites.js [--quick] SUITE[/FOLDER or FILE]…
  * For example, `unit cluster/bad-input` runs one suite and one file of another one.
- * With `--quick`, files that end in `.long.test.ts` run only if they are named. Each takes many seconds.
+ * With `--quick`, files that end in `.long.test.ts` run only if they are named. Each takes seconds.
  * Property tests draw fewer values (`quick-properties.ts`).
  */
 import { existsSync, readdirSync } from "node:fs";
@@ -97,17 +97,18 @@ const SUITES: Readonly<Record<string, Suite>> = {
 };
 /**
  * The files of each of these folders share a process, so their code is loaded and optimised once. A file
- * belongs to the deepest folder. The slowest folders come first. Every other file has its own process, and so
- * has every long one.
+ * belongs to the deepest folder. The slowest folders come first. Every other file has its own process.
  */
 const FOLDERS_OF_ONE_PROCESS = [
-  "unit/node/core",
   "unit/operator",
-  "unit/node/http",
-  "unit/client",
+  "unit/node/core",
   "simulator",
   "unit/node/adapters",
+  "simulator/mutants",
+  "unit/node/http",
+  "unit/client",
   "tidy",
+  "simulator/scale",
   "unit/node",
   "unit",
   "paper",
@@ -270,9 +271,7 @@ function compiled(test: string): string {
 
 function batchesOf(tests: readonly string[]): Batch[] {
   const deepestFirst = FOLDERS_OF_ONE_PROCESS.toSorted((a, b) => b.length - a.length);
-  const batchNames = tests.map((test) =>
-    test.endsWith(".long") ? test : (deepestFirst.find((folder) => isIn(test, folder)) ?? test),
-  );
+  const batchNames = tests.map((test) => deepestFirst.find((folder) => isIn(test, folder)) ?? test);
   return [...new Set(batchNames)]
     .toSorted((a, b) => FOLDERS_OF_ONE_PROCESS.indexOf(a) - FOLDERS_OF_ONE_PROCESS.indexOf(b))
     .map((name) => ({
