@@ -124,7 +124,7 @@ export interface StoreIdentity extends KeptIdentity {
   readonly seals: SealClock;
   /** In data.db only: true until an identity was kept in the file (OpenedStore); then left out. */
   readonly isNew?: boolean | undefined;
-  /** In data.db only: the least that hints.db had reached (writer/hints-life.ts). */
+  /** In data.db only: the least that hints.db had reached (writer/hints-db-life.ts). */
   readonly hints?: HintsPoint | undefined;
   /** In data.db only (writer/tombstone-counter.ts); undefined before the first write. */
   readonly tombstones?: TombstoneCount | undefined;

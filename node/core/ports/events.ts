@@ -97,7 +97,7 @@ export type HandoffEvent =
   | { readonly kind: "marker_dropped"; readonly peerId: string }
   /** A hint for this owner failed its check and was removed. "unknown": the owner cannot be read either. */
   | { readonly kind: "hint_lost"; readonly partition: number; readonly peerId: string }
-  /** hints.db was lost, replaced or rolled back, and hints for other nodes with it (writer/hints-life.ts). */
+  /** hints.db was lost, replaced or rolled back, with its hints for other nodes (writer/hints-db-life.ts). */
   | { readonly kind: "hints_database_lost"; readonly reason: "missing" | "replaced" | "rolled_back" };
 
 /** How an exchange ended that this node began (anti-entropy/exchange-report.ts explains the counts). */

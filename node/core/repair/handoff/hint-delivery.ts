@@ -13,7 +13,8 @@ import { keepersOf, type KeepersRing, type PartitionRoutes, type RingState } fro
 import { type AnswerFate, fateOfAnswer, fateOfAnswers, HANDOFF, type HintFate } from "../pace.ts";
 
 /**
- * Gives one hint to all nodes that must have it, and then removes its owner from the hint.
+ * Gives one hint to all nodes that must have it, and then removes its owner from the hint. The writer
+ * carries that out (storage/writer/hint-changes.ts).
  *
  * Invariant: an owner is removed from a hint only after each of its recipients (`recipientsOf`) has
  * acknowledged exactly that record from stable storage. If the ring has changed meanwhile and names others,

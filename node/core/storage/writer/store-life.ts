@@ -1,5 +1,5 @@
 import { drawId, type Random } from "../../ports/world.ts";
-import { HintsLife, writeNow } from "./hints-life.ts";
+import { HintsLife, writeNow } from "./hints-db-life.ts";
 import {
   type Database,
   type KeptIdentity,
