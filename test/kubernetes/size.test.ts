@@ -69,6 +69,8 @@ describe("kubernetes: size", function () {
   });
 
   it("lets hosts be drained while a new pod finds no place, and takes that pod back unseen", async () => {
+    await scaleTo(5);
+    await untilSize(5);
     const hosts = (await kubectl(["get", "nodes", "--output", "name"])).trim().split("\n");
     try {
       for (const host of hosts) await kubectl(["cordon", host]);

@@ -92,7 +92,7 @@ export function chosenOrSkippedTests(files: readonly SourceFile[]): string[] {
 
 /**
  * A reader finds a test from its source. `test/unit/` has the same folders as the sources. A test has the
- * name of its source, and may add one word after it. The end `.long` says that it takes many seconds. A test
+ * name of its source, and may add one word after it. The end `.long` says that it takes some seconds. A test
  * with another name is about how sources work together. It is in their folder or in the folder above, and
  * imports at least two of them.
  */
