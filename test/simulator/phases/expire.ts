@@ -51,6 +51,7 @@ export async function expire(cluster: Cluster): Promise<void> {
   full?.setReadOnly(true);
   await loop.runUntil(loop.nowMs + Math.max(0, latestMs + LEAVES_WITHIN_MS - ends.timeMs));
   full?.setReadOnly(false);
+  if (full !== undefined) cluster.marks.hit("rows expired at a read-only node");
   for (const { id, disk } of hosts) {
     const left = rowsOf(disk).find((row) => endOf(row) > 0 && endOf(row) + LEAVES_WITHIN_MS <= ends.timeMs);
     if (left !== undefined) cluster.violated("expired_row_left", `${id.slice(-2)} has a row that has ended`);
@@ -127,7 +128,8 @@ async function endSessionInNetsplit(cluster: Cluster): Promise<void> {
   const renewal = alone.node!.renew({ ...SESSION, ...session, ttlMs: 2 * TTL_MS });
   const deleted = other.node!.delete({ ...SESSION, ...session, context: written.context, attempt: 1 });
   await loop.runUntil(loop.nowMs + TTL_MS);
-  await Promise.all([renewal, deleted]);
+  if ((await renewal).kind === "renewed" && (await deleted).kind === "written")
+    cluster.marks.hit("session renewed and deleted in a netsplit");
   network.heal();
   await loop.runUntil(loop.nowMs + HEALED_WITHIN_MS);
 }

@@ -74,7 +74,7 @@ async function run(cluster: Cluster, luck: SeededRandom): Promise<void> {
   if (cluster.scenario.seed % IMPORTING_SEEDS === 0) await importOldValues(cluster, luck.fork("import"));
 }
 
-/** Imports bring their own stamps, so these arrive in any order. They must not pile up (checkers/latest.ts). */
+/** An import brings its own stamps, which arrive in any order. Its values must not pile up. */
 async function importOldValues(cluster: Cluster, luck: SeededRandom): Promise<void> {
   const puts = Array.from({ length: IMPORTED_VALUES }, (_, i) => {
     const id = `latest.imported.${i}`;
@@ -83,7 +83,8 @@ async function importOldValues(cluster: Cluster, luck: SeededRandom): Promise<vo
     const put = { ...nameOf(id), attempt: 1, value, contentType: "", context: new Uint8Array(0), stampMs };
     return call(cluster, luck.fork(id), (node) => node.put(put));
   });
-  await Promise.all(puts);
+  const outcomes = await Promise.all(puts);
+  if (outcomes.every((outcome) => outcome?.kind === "written")) cluster.marks.hit("old values imported");
 }
 
 async function check(cluster: Cluster, writes: readonly Asked[], luck: SeededRandom): Promise<void> {
