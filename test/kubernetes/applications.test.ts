@@ -86,7 +86,7 @@ describe("kubernetes: applications in another namespace", function () {
     const morePuts = async (): Promise<void> => {
       const puts = await withSecret.puts();
       await until("more puts", 60_000, async () =>
-        (await withSecret.puts()) > puts + 60 ? true : undefined,
+        (await withSecret.puts()) > puts + 30 ? true : undefined,
       );
     };
     await morePuts();

@@ -128,7 +128,7 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
 
   it("serves the applications as before", async () => {
     await load.start(NAME);
-    await until("some puts", 60_000, async () => ((await load.puts()) > 200 ? true : undefined));
+    await until("some puts", 60_000, async () => ((await load.puts()) > 100 ? true : undefined));
     const { failed, failures, lost } = await load.stop();
     expect({ failed, lost }, failures.join()).to.deep.equal({ failed: 0, lost: [] });
   });

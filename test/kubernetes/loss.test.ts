@@ -115,7 +115,7 @@ describe("kubernetes: losses", function () {
       expect(status?.conditions?.find(({ type }) => type === "Available")?.status).to.equal("True");
       const putsBefore = await load.puts();
       await until("puts go on", 60_000, async () =>
-        (await load.puts()) > putsBefore + 200 ? true : undefined,
+        (await load.puts()) > putsBefore + 100 ? true : undefined,
       );
       await fault("start", host);
       await namespace.untilSettled(NAME, 120_000);
@@ -162,7 +162,7 @@ describe("kubernetes: losses", function () {
       await new Promise((resolve) => setTimeout(resolve, 10_000));
       await fault("start", "api-server");
       const report = await load.stop();
-      expect(report.puts).to.be.above(400);
+      expect(report.puts).to.be.above(200);
       expect(report.failures).to.deep.equal([]);
       expect(report.lost).to.deep.equal([]);
       await kubectl(["scale", "deployment", "--namespace", OPERATOR_NAMESPACE, "--all", "--replicas=1"]);

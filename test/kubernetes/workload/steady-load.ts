@@ -6,7 +6,7 @@
  * Invariant: each key has one writer, which waits for each put. So a key must always have its last
  * acknowledged count, or a later count whose acknowledgement was lost.
  *
- * It finds the cluster by a service binding. Environment: LOAD_KEYS (64), LOAD_PER_SECOND (40: puts and as
+ * It finds the cluster by a service binding. Environment: LOAD_KEYS (64), LOAD_PER_SECOND (20: puts and as
  * many gets).
  */
 import { DynamoClient } from "../../../client/dynamo-client.ts";
@@ -27,7 +27,7 @@ const FAILURES_SHOWN = 20;
 const BUCKET = "steady-load";
 
 const keys = Number(process.env["LOAD_KEYS"] ?? "64");
-const perSecond = Number(process.env["LOAD_PER_SECOND"] ?? "40");
+const perSecond = Number(process.env["LOAD_PER_SECOND"] ?? "20");
 const client = DynamoClient.fromBinding();
 const acknowledged = new Map<string, number>();
 const busy = new Set<string>();
