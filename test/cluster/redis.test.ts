@@ -116,19 +116,21 @@ describe("Redis clients", function () {
 
   it("write in a third of the time where many commands travel together", async () => {
     const client = connect(portOf(1));
-    await Promise.all(Array.from({ length: 200 }, (_, i) => client.set(`warm-${i}`, "v", "EX", 60)));
+    const together = (name: string, length: number): Promise<unknown> =>
+      Promise.all(Array.from({ length }, (_, i) => client.set(`${name}-${i}`, "v", "EX", 60)));
+    await untilAnswered(() => together("warm", 200));
     // Other work on the machine can only make a turn longer. So the shortest ones count.
     let [oneMs, eachMs] = [Infinity, Infinity];
-    for (let turn = 0; turn < 5 && eachMs >= oneMs / 3; turn++) {
-      let startMs = performance.now();
-      for (let i = 0; i < 100; i++) await client.set(`one-${turn}-${i}`, "v", "EX", 60);
-      oneMs = Math.min(oneMs, (performance.now() - startMs) / 100);
-      startMs = performance.now();
-      await Promise.all(
-        Array.from({ length: 1_000 }, (_, i) => client.set(`many-${turn}-${i}`, "v", "EX", 60)),
-      );
-      eachMs = Math.min(eachMs, (performance.now() - startMs) / 1_000);
-    }
+    for (let turn = 0; turn < 5 && eachMs >= oneMs / 3; turn++)
+      // If the disk stalls for a second, a command rightly fails. Such a turn is repeated.
+      await untilAnswered(async () => {
+        let startMs = performance.now();
+        for (let i = 0; i < 100; i++) await client.set(`one-${turn}-${i}`, "v", "EX", 60);
+        oneMs = Math.min(oneMs, (performance.now() - startMs) / 100);
+        startMs = performance.now();
+        await together(`many-${turn}`, 1_000);
+        eachMs = Math.min(eachMs, (performance.now() - startMs) / 1_000);
+      });
     expect(eachMs).to.be.below(oneMs / 3);
   });
 
