@@ -120,18 +120,18 @@ describe("Redis clients", function () {
       Promise.all(Array.from({ length }, (_, i) => client.set(`${name}-${i}`, "v", "EX", 60)));
     await untilAnswered(() => together("warm", 200));
     // Other work on the machine can only make a turn longer. So the shortest ones count.
-    let [oneMs, eachMs] = [Infinity, Infinity];
-    for (let turn = 0; turn < 5 && eachMs >= oneMs / 3; turn++)
+    const best = { oneMs: Infinity, eachMs: Infinity };
+    for (let turn = 0; turn < 5 && best.eachMs >= best.oneMs / 3; turn++)
       // If the disk stalls for a second, a command rightly fails. Such a turn is repeated.
       await untilAnswered(async () => {
         let startMs = performance.now();
         for (let i = 0; i < 100; i++) await client.set(`one-${turn}-${i}`, "v", "EX", 60);
-        oneMs = Math.min(oneMs, (performance.now() - startMs) / 100);
+        best.oneMs = Math.min(best.oneMs, (performance.now() - startMs) / 100);
         startMs = performance.now();
         await together(`many-${turn}`, 1_000);
-        eachMs = Math.min(eachMs, (performance.now() - startMs) / 1_000);
+        best.eachMs = Math.min(best.eachMs, (performance.now() - startMs) / 1_000);
       });
-    expect(eachMs).to.be.below(oneMs / 3);
+    expect(best.eachMs).to.be.below(best.oneMs / 3);
   });
 
   it("count and empty a database of several pages", async () => {
