@@ -20,7 +20,7 @@ import { drawId, type Random } from "../../ports/world.ts";
  * - data.db is told only what is already on stable storage in hints.db. So no crash looks like a loss.
  * - data.db remembers a loss until `accept`. So a restart finds it again.
  */
-export class HintsLife {
+export class HintsDbLife {
   readonly loss: HintsLoss | undefined;
   readonly #hints: Database;
   #identity: StoreIdentity;

@@ -1,5 +1,5 @@
 import { drawId, type Random } from "../../ports/world.ts";
-import { HintsLife, writeNow } from "./hints-db-life.ts";
+import { HintsDbLife, writeNow } from "./hints-db-life.ts";
 import {
   type Database,
   type KeptIdentity,
@@ -31,13 +31,13 @@ export class StoreLife {
   #written: StoreIdentity | undefined;
   #point: StorePoint;
 
-  readonly #hints: HintsLife;
+  readonly #hints: HintsDbLife;
 
   /** Throws DatabaseFailure if a file cannot be read. */
   constructor(database: Database, random: Random, hintsDatabase: Database) {
     this.#database = database;
     const found = database.identity();
-    this.#hints = new HintsLife(hintsDatabase, found, random);
+    this.#hints = new HintsDbLife(hintsDatabase, found, random);
     this.tombstonesFound = found?.tombstones;
     this.#identity = found ?? {
       storeId: drawId(random),
@@ -67,7 +67,7 @@ export class StoreLife {
     if (found === undefined || !isKnown) writeNow(database, this.#identity);
   }
 
-  get hints(): HintsLife {
+  get hints(): HintsDbLife {
     return this.#hints;
   }
 

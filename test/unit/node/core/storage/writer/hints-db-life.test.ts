@@ -6,7 +6,7 @@ import { countingRandom } from "../sample-writes.ts";
 
 const random = countingRandom();
 
-describe("HintsLife", () => {
+describe("HintsDbLife", () => {
   let data: MemoryDatabase;
   let hints: MemoryDatabase;
 
