@@ -21,11 +21,14 @@ describe("cluster: deleted and replaced values: N=3 W=2 R=2 on five nodes", func
   this.timeout(240_000);
   const cluster = new FaultCluster({ members: 5, spares: 0 });
   let client: DynamoClient;
+  /** Mocha does not stop a test that has timed out. Its loops would keep the process alive. */
+  const suite = new AbortController();
 
   before(async () => {
     await cluster.form();
     client = new DynamoClient({ endpoints: cluster.nodes.map((node) => `http://${node.client}`) });
   });
+  after(() => suite.abort());
   after(() => client.close());
   after(() => cluster.remove());
 
@@ -35,7 +38,7 @@ describe("cluster: deleted and replaced values: N=3 W=2 R=2 on five nodes", func
     signal: AbortSignal,
   ): Promise<{ key: string; left: string[] }[]> {
     const done: { key: string; left: string[] }[] = [];
-    for (let n = 0; !signal.aborted; n++) {
+    for (let n = 0; !signal.aborted && !suite.signal.aborted; n++) {
       const key = `${name}-${n}`;
       try {
         await client.putBlind(BUCKET, key, "old");
@@ -65,7 +68,7 @@ describe("cluster: deleted and replaced values: N=3 W=2 R=2 on five nodes", func
     const done = (await Promise.all(clients)).flat();
     expect(done.length, "the clients were hardly served").to.be.above(CLIENTS);
     // Late values have reached all owners when all hints are delivered.
-    while (Object.keys(await cluster.hintsPending()).length > 0) await pause(200);
+    while (!suite.signal.aborted && Object.keys(await cluster.hintsPending()).length > 0) await pause(200);
     const wrong: string[] = [];
     for (let at = 0; at < done.length; at += 100) {
       await Promise.all(
