@@ -1,0 +1,78 @@
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import net from "node:net";
+import { expect } from "chai";
+import { runningPid } from "../../client/local/node-process.ts";
+import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+
+/**
+ * One stranger holds thousands of connections to a real node. Unit tests check the rules with small limits.
+ * These tests check that the default limits fit the process: its files and its memory.
+ */
+const LIVEZ = "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n";
+const GET = "GET /v1/kv/a/b HTTP/1.1\r\nHost: localhost\r\n\r\n";
+/** More than any port keeps. */
+const CONNECTIONS = 8_300;
+/** Fewer than the kernel's queue of new connections holds. */
+const AT_ONCE = 100;
+/** Heads of 100,000 bytes once made a node grow by 815 MiB. */
+const GROWTH_MIB_MAX = 450;
+
+describe("a stranger who holds thousands of connections", function () {
+  this.timeout(120_000);
+  const rig = new LocalClusterRig();
+  const node = rig.nodes(1)[0]!;
+  const held: net.Socket[] = [];
+
+  before(async () => {
+    expectCode(await rig.up("--nodes", "1"), 0);
+  });
+  afterEach(() => {
+    for (const socket of held.splice(0)) socket.destroy();
+  });
+  after(() => rig.remove());
+
+  /** Sends `text` on each connection, and closes none. */
+  async function hold(address: string, text: string): Promise<void> {
+    const { hostname, port } = new URL(`http://${address}`);
+    const bytes = Buffer.from(text);
+    const open = async (): Promise<void> => {
+      const socket = net.connect(Number(port), hostname).resume();
+      held.push(socket);
+      await once(socket, "connect");
+      // The node may reset the connection from now on.
+      socket.on("error", () => undefined);
+      await new Promise((resolve) => socket.write(bytes, resolve));
+    };
+    while (held.length < CONNECTIONS) await Promise.all(Array.from({ length: AT_ONCE }, open));
+  }
+
+  async function statusOfPut(key: string): Promise<number> {
+    const options = { method: "PUT", body: "milk", headers: { connection: "close" } };
+    return (await fetch(`http://${node.client}/v1/kv/carts/${key}`, options)).status;
+  }
+
+  async function memoryMib(field: "VmRSS" | "VmHWM"): Promise<number> {
+    const status = readFileSync(`/proc/${await runningPid(node)}/status`, "utf8");
+    return Number(new RegExp(`^${field}:\\s*(\\d+) kB`, "m").exec(status)![1]) / 1_024;
+  }
+
+  for (const bytes of [100_000, 24_000]) {
+    it(`does not fill the node's memory with unfinished heads of ${bytes} bytes`, async () => {
+      const before = await memoryMib("VmRSS");
+      await hold(node.client, `GET / HTTP/1.1\r\nHost: localhost\r\nX: ${"0".repeat(bytes)}`);
+      expect((await memoryMib("VmHWM")) - before).to.be.below(GROWTH_MIB_MAX);
+      expect(await statusOfPut(`head-${bytes}`)).to.equal(204);
+    });
+  }
+
+  it("does not lock out the kubelet's probes", async () => {
+    await hold(node.admin, LIVEZ);
+    expect((await fetch(`http://${node.admin}/livez`)).status).to.equal(200);
+  });
+
+  it("does not lock out clients", async () => {
+    await hold(node.client, GET);
+    expect(await statusOfPut("idle")).to.equal(204);
+  });
+});
