@@ -28,7 +28,8 @@ export function identitiesOf(nodes: readonly LocalNode[], remembered: readonly s
 export function keepIdentity(node: LocalNode, id: string): void {
   const file = identityFile(node);
   if (existsSync(file) && idIn(file) === id) return;
-  mkdirSync(node.dataDir, { recursive: true });
+  // Other users of this machine must not look into it.
+  mkdirSync(node.dataDir, { recursive: true, mode: 0o700 });
   writeWhole(file, nodeIdentityText(id, new Date().toISOString()));
 }
 

@@ -76,12 +76,12 @@ describe("local cluster of three nodes", function () {
   });
   after(() => rig.remove());
 
-  it("keeps everything of node i under node-i, and the secret for its owner only", () => {
+  it("keeps everything of node i under node-i, and secret and data for their owner only", () => {
     const secret = path.join(rig.directory, "cluster-secret");
     expect(statSync(secret).mode & 0o777).to.equal(0o600);
     expect(readFileSync(secret, "utf8")).to.match(/^\d{1,3} [A-Za-z0-9+/]{43}=\n$/);
     for (const node of nodes) {
-      expect(existsSync(path.join(rig.directory, `node-${node.index}`, "data"))).to.equal(true);
+      expect(statSync(path.join(rig.directory, `node-${node.index}`, "data")).mode & 0o777).to.equal(0o700);
       expect(pidOf(node)).to.be.greaterThan(1);
       expect(existsSync(node.logFile)).to.equal(true);
     }
