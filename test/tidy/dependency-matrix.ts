@@ -22,7 +22,15 @@ const CORE = "node/core/";
 const core = (...names: string[]): string[] => names.map((name) => CORE + name);
 
 /** All of the core may import these: bytes, identities and the ports themselves. */
-const GROUND = core("bytes", "invariant.ts", "node-id.ts", "node-name.ts", "ports", "waiting.ts");
+const GROUND = core(
+  "bytes",
+  "invariant.ts",
+  "node-id.ts",
+  "node-name.ts",
+  "pending-map.ts",
+  "ports",
+  "waiting.ts",
+);
 
 /** Imported for its types only, so tests of the pure parts load none of its code. */
 const KUBERNETES_TYPES = ["@kubernetes/client-node"];
@@ -34,6 +42,7 @@ export const MATRIX: Readonly<Record<string, Zone>> = {
   "node/core/invariant.ts": { may: [] },
   "node/core/node-id.ts": { may: [] },
   "node/core/node-name.ts": { may: [] },
+  "node/core/pending-map.ts": { may: [] },
   "node/core/refusal.ts": { may: [] },
   "node/core/settings.ts": { may: core("invariant.ts") },
   "node/core/waiting.ts": { may: [], types: core("ports") },

@@ -6,7 +6,9 @@
  * A part keeps its whole slab in memory. Code that keeps bytes for longer than a request copies them. A part
  * cannot be transferred to another thread either: see `ByteWriter.forTransfer`.
  */
-const SLAB_BYTES = 64 * 1024;
+
+/** A larger slab would be in use for so long that only a full collection frees it. */
+const SLAB_BYTES = 16 * 1024;
 /** Longer byte strings have a buffer of their own, because each slab ends with an unused rest. */
 const PART_BYTES_MAX = 4 * 1024;
 

@@ -1,4 +1,5 @@
 import type { NodeId } from "../node-id.ts";
+import { PendingMap } from "../pending-map.ts";
 import type { Observer } from "../ports/events.ts";
 import type { Lane, Transport } from "../ports/transport.ts";
 import type { Clock, Random, Timers } from "../ports/world.ts";
@@ -16,8 +17,8 @@ export class PeerCalls {
   readonly #callsPerPeerMax: number;
   readonly #watch: CallWatch | undefined;
   readonly #mayAsk: (peer: NodeId, request: PeerRequest) => boolean;
-  readonly #pending = new Map<number, PendingCall>();
-  readonly #pendingPerPeer = new Map<NodeId, number>();
+  readonly #pending = new PendingMap<number, PendingCall>();
+  readonly #pendingPerPeer = new PendingMap<NodeId, number>();
   readonly #latencies = {
     replicate: new LatencyWindow(),
     read: new LatencyWindow(),
@@ -92,7 +93,8 @@ export class PeerCalls {
   /** The connection is lost. The peer may or may not have carried out the calls that were under way. */
   disconnected(peer: NodeId): void {
     this.#heardMs.delete(peer);
-    for (const [call, pending] of this.#pending) if (pending.to === peer) this.#settle(call, pending, lost);
+    for (const [call, pending] of this.#pending.entries())
+      if (pending.to === peer) this.#settle(call, pending, lost);
   }
 
   /** The q-quantile of recent answer times of such calls in milliseconds; undefined before the first. */
@@ -134,7 +136,7 @@ export class PeerCalls {
     this.#timers.after(SWEEP_INTERVAL_MS, () => {
       this.#sweeping = false;
       const nowMs = this.#clock.monotonicMs();
-      for (const [call, pending] of this.#pending) {
+      for (const [call, pending] of this.#pending.entries()) {
         this.#noteLate(pending, nowMs);
         if (pending.deadlineMs > nowMs) continue;
         this.#observer.event({ kind: "peer_call_timed_out", peerId: pending.to });

@@ -24,22 +24,22 @@ import type { Quorum } from "./quorum.ts";
  */
 export class ReadTally {
   readonly #quorum: Pick<Quorum, "r" | "pr">;
-  readonly #owners: ReadonlySet<NodeId>;
-  readonly #healthyOwners: Set<NodeId>;
+  readonly #owners: readonly NodeId[];
+  #healthyOwners: readonly NodeId[];
   readonly #waiting = new Set<NodeId>();
   readonly #votes = new Map<NodeId, Vote>();
   /** Records of recovering nodes. They are part of the answer, but do not count for R. */
-  readonly #extras = new Map<NodeId, FoundVote>();
+  #extras: Map<NodeId, FoundVote> | undefined;
   /** Recovering nodes that have nothing under the key. They may have lost it. */
-  readonly #forgetful = new Set<NodeId>();
+  #forgetful: Set<NodeId> | undefined;
 
   constructor(
     quorum: Pick<Quorum, "r" | "pr">,
-    { owners, healthyOwners }: { owners: Iterable<NodeId>; healthyOwners: Iterable<NodeId> },
+    { owners, healthyOwners }: { owners: readonly NodeId[]; healthyOwners: readonly NodeId[] },
   ) {
     this.#quorum = quorum;
-    this.#owners = new Set(owners);
-    this.#healthyOwners = new Set(healthyOwners);
+    this.#owners = owners;
+    this.#healthyOwners = healthyOwners;
   }
 
   asked(node: NodeId): void {
@@ -54,13 +54,13 @@ export class ReadTally {
   /** A recovering node answered. `found` is undefined if it has nothing. */
   shown(node: NodeId, found: FoundVote | undefined): void {
     this.lost(node);
-    if (found === undefined) this.#forgetful.add(node);
-    else this.#extras.set(node, found);
+    if (found === undefined) (this.#forgetful ??= new Set()).add(node);
+    else (this.#extras ??= new Map()).set(node, found);
   }
 
   /** Stops waiting for owners that are now believed down. If one still answers, its vote counts. */
   dropUnhealthyOwners(isHealthy: (node: NodeId) => boolean): void {
-    for (const owner of this.#healthyOwners) if (!isHealthy(owner)) this.#healthyOwners.delete(owner);
+    this.#healthyOwners = this.#healthyOwners.filter((owner) => isHealthy(owner));
   }
 
   /**
@@ -69,7 +69,7 @@ export class ReadTally {
   lost(node: NodeId): void {
     this.#waiting.delete(node);
     this.#votes.delete(node);
-    this.#extras.delete(node);
+    this.#extras?.delete(node);
   }
 
   get reached(): boolean {
@@ -77,7 +77,7 @@ export class ReadTally {
     let ownerVotes = 0;
     let ignorant = 0;
     for (const [node, vote] of this.#votes) {
-      const isOwner = this.#owners.has(node);
+      const isOwner = this.#owners.includes(node);
       if (isOwner) ownerVotes += 1;
       if (isOwner || isHint(vote)) counted += 1;
       else ignorant += 1;
@@ -88,7 +88,7 @@ export class ReadTally {
 
   get ownersAnswered(): number {
     let count = 0;
-    for (const node of this.#votes.keys()) if (this.#owners.has(node)) count += 1;
+    for (const node of this.#votes.keys()) if (this.#owners.includes(node)) count += 1;
     return count;
   }
 
@@ -102,8 +102,8 @@ export class ReadTally {
 
   /** Every copy that was found, also those of recovering nodes. */
   forEachFound(visit: (node: NodeId, found: FoundVote) => void): void {
-    for (const [node, vote] of this.#votes) if (vote.kind === "found") visit(node, vote);
-    for (const [node, found] of this.#extras) visit(node, found);
+    this.#votes.forEach((vote, node) => vote.kind === "found" && visit(node, vote));
+    this.#extras?.forEach((found, node) => visit(node, found));
   }
 
   /**
@@ -111,14 +111,14 @@ export class ReadTally {
    */
   #allOwnersHeard(): boolean {
     for (const owner of this.#healthyOwners) {
-      if (this.#votes.has(owner) || this.#extras.has(owner)) continue;
-      if (!this.#forgetful.has(owner) || !this.#somethingIsFound()) return false;
+      if (this.#votes.has(owner) || this.#extras?.has(owner)) continue;
+      if (!this.#forgetful?.has(owner) || !this.#somethingIsFound()) return false;
     }
     return true;
   }
 
   #somethingIsFound(): boolean {
-    if (this.#extras.size > 0) return true;
+    if ((this.#extras?.size ?? 0) > 0) return true;
     for (const vote of this.#votes.values()) if (vote.kind === "found") return true;
     return false;
   }

@@ -59,5 +59,6 @@ const utf8 = new TextEncoder();
 
 /** One character for each byte: a bucket may be any bytes. */
 function keyOf(bucket: Uint8Array): string {
-  return String.fromCharCode(...bucket);
+  // A spread would run an iterator, at each request.
+  return Reflect.apply(String.fromCharCode, undefined, bucket) as string;
 }

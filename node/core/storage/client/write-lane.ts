@@ -5,6 +5,7 @@ import type { MessagePipe } from "../../ports/message-pipe.ts";
 import { type BatchFacts, writerReplyShape } from "../messages/write-replies.ts";
 import { commandShape, type WriteCommand, writesShape } from "../messages/writes.ts";
 import { invariant } from "../../invariant.ts";
+import { PendingMap } from "../../pending-map.ts";
 
 /**
  * The network thread's end of the pipe to the writer thread. The writes of a tick leave in one message. While
@@ -70,7 +71,7 @@ export const TAKEN_READ_ONLY: ReadonlySet<WriteCommand["kind"]> = new Set([
 export class WriteLane {
   readonly #parts: WriteLaneParts;
   /** Writes that are not settled, by call number and so by age. */
-  readonly #entries = new Map<number, Entry>();
+  readonly #entries = new PendingMap<number, Entry>();
   #gathered: Entry[] = [];
   #nextCall = 0;
   #bytes = 0;
@@ -92,8 +93,8 @@ export class WriteLane {
   }
 
   oldestAgeMs(): number {
-    for (const { sinceMs } of this.#entries.values()) return this.#parts.clock.monotonicMs() - sinceMs;
-    return 0;
+    const oldest = this.#entries.oldest();
+    return oldest === undefined ? 0 : this.#parts.clock.monotonicMs() - oldest.sinceMs;
   }
 
   /** False if the lane is full: nothing was sent, and no callback will be called. */
@@ -122,10 +123,10 @@ export class WriteLane {
 
   /** The writer thread is gone: answers all unanswered writes. Writes already sent may be on the disk. */
   fail(message: string): void {
-    const entries = [...this.#entries.values()];
+    const entries = this.#entries.entries();
     this.#entries.clear();
     this.#gathered = [];
-    for (const { merged, settled, message: sent } of entries) {
+    for (const [, { merged, settled, message: sent }] of entries) {
       const code = sent === undefined ? "storage_failed" : "storage_lost";
       const result = { ok: false, code, message } as const;
       merged?.(result);
