@@ -18,9 +18,10 @@ import type {
   ReplicaStore,
   Stored,
 } from "../../ports/replica-store.ts";
+import { PendingMap } from "../../pending-map.ts";
 import type { SealedRow } from "../../version/sealed-record.ts";
-import { KnownRecord } from "../../version/known-record.ts";
 import { compareBytes } from "../../version/record.ts";
+import { answerOf, type CacheEntry, costOf, entryOf } from "./cache-entry.ts";
 
 /**
  * Remembers the readers' answers for hot keys, so that a get of such a key needs no message to a thread. On a
@@ -36,7 +37,8 @@ import { compareBytes } from "../../version/record.ts";
  *   is rare, and hot keys may be among them.
  * - Copies that are kept for other owners are never cached.
  *
- * The size is bounded in bytes. The least recently used entry goes first.
+ * The size is bounded in bytes. The oldest entry goes first, but one that was used gets a second chance. An
+ * order by use would move an entry at each get, and the Map would leave a large table as garbage each second.
  *
  * If the same read is already under way, a second one gets its answer, however long the record is. The same
  * invariant allows that. So forty gets of one key at once are one read, and its bytes are in memory once.
@@ -44,12 +46,12 @@ import { compareBytes } from "../../version/record.ts";
 export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
   readonly #store: CachedStore;
   readonly #bytesMax: number;
-  /** In order of use, the most recently used last. */
-  readonly #entries = new Map<string, Entry>();
+  /** The oldest comes first. */
+  readonly #entries = new Map<string, CacheEntry>();
   /** Number of writes under way, by position. */
-  readonly #writes = new Map<string, number>();
+  readonly #writes = new PendingMap<string, number>();
   /** Reads under way whose answers may be cached, by position. */
-  readonly #fills = new Map<string, Fill>();
+  readonly #fills = new PendingMap<string, Fill>();
   #bytes = 0;
   #hits = 0;
   #misses = 0;
@@ -108,9 +110,8 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
     const answer = entry === undefined ? undefined : answerOf(entry, query);
     if (entry !== undefined && answer !== undefined) {
       this.#hits += 1;
-      this.#entries.delete(place);
-      this.#entries.set(place, entry);
-      return answer;
+      entry.wasUsed = true;
+      return Promise.resolve(answer);
     }
     const underWay = this.#fills.get(place);
     if (underWay !== undefined && isSame(underWay.query, query)) {
@@ -157,26 +158,22 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
 
   #keep(place: string, query: ReplicaQuery, found: ReplicaRead): void {
     if (found.status !== "found" || found.keptFor.length > 0) return;
-    const recordBytes = found.record?.length ?? 0;
-    if (recordBytes > RECORD_BYTES_MAX) return;
+    if ((found.record?.length ?? 0) > RECORD_BYTES_MAX) return;
     this.#drop(place);
-    const [bucket, key, digest, record] = copied([query.bucket, query.key, found.digest, found.record]);
-    const answer = { status: "found", digest: digest!, keptFor: [] } as const;
-    const bytes = ENTRY_BYTES + recordBytes + query.bucket.length + query.key.length;
-    this.#entries.set(place, {
-      bucket: bucket!,
-      key: key!,
-      bytes,
-      digest: Promise.resolve({ record: undefined, ...answer }),
-      record:
-        record && Promise.resolve({ record, known: new KnownRecord(record, { isKept: true }), ...answer }),
-    });
-    this.#bytes += bytes;
-    // To find its first key, a Map walks over all entries that were deleted lately.
-    if (this.#bytes <= this.#bytesMax) return;
-    for (const oldest of this.#entries.keys()) {
-      if (this.#bytes <= this.#bytesMax) break;
-      this.#drop(oldest);
+    const entry = entryOf(query, found);
+    this.#entries.set(place, entry);
+    this.#bytes += costOf(entry);
+    if (this.#bytes > this.#bytesMax) this.#makeRoom();
+  }
+
+  /** Frees the room of many entries: to find its first key, a Map walks over all that were deleted lately. */
+  #makeRoom(): void {
+    for (const [place, entry] of this.#entries) {
+      if (this.#bytes <= FULL_SHARE * this.#bytesMax) break;
+      this.#entries.delete(place);
+      if (entry.wasUsed) this.#entries.set(place, entry);
+      else this.#bytes -= costOf(entry);
+      entry.wasUsed = false;
     }
   }
 
@@ -191,7 +188,7 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
     const entry = this.#entries.get(place);
     if (entry === undefined) return;
     this.#entries.delete(place);
-    this.#bytes -= entry.bytes;
+    this.#bytes -= costOf(entry);
   }
 }
 
@@ -199,8 +196,7 @@ type CachedStore = ReplicaStore & MisplacedStore & Pick<SealStore, "seal"> & Swe
 
 /** Larger records are not cached: for them the message to a reader is worth its cost. */
 const RECORD_BYTES_MAX = 64 * 1024;
-/** Cost of an entry besides the bytes of record and key: its objects, the decoded record, and its context. */
-const ENTRY_BYTES = 2_048;
+const FULL_SHARE = 0.99;
 
 /** A read whose answer is on its way. */
 interface Fill {
@@ -208,41 +204,11 @@ interface Fill {
   readonly read: Promise<ReplicaRead>;
 }
 
-interface Entry {
-  readonly bucket: Uint8Array;
-  readonly key: Uint8Array;
-  readonly bytes: number;
-  readonly digest: Promise<ReplicaRead>;
-  /** Undefined if only the digest was asked for. */
-  readonly record: Promise<ReplicaRead> | undefined;
-}
-
-/**
- * Copies in one buffer. The bytes are views, and would keep a slab or a reader's whole message in memory. A
- * buffer for each would cost more than the bytes.
- */
-function copied(views: readonly (Uint8Array | undefined)[]): (Uint8Array | undefined)[] {
-  const buffer = new Uint8Array(views.reduce((sum, view) => sum + (view?.length ?? 0), 0));
-  let at = 0;
-  return views.map((view) => {
-    if (view === undefined) return undefined;
-    buffer.set(view, at);
-    at += view.length;
-    return buffer.subarray(at - view.length, at);
-  });
-}
-
-function answerOf(entry: Entry, query: ReplicaQuery): Promise<ReplicaRead> | undefined {
-  return isSameKey(entry, query) ? entry[query.want] : undefined;
-}
-
-function isSame(asked: ReplicaQuery, query: ReplicaQuery): boolean {
-  return asked.want === query.want && isSameKey(asked, query);
-}
-
 /** Two keys can share a position, because MD5 collisions can be made. So the key itself is compared. */
-function isSameKey(one: Pick<ReplicaQuery, "bucket" | "key">, other: ReplicaQuery): boolean {
-  return compareBytes(one.key, other.key) === 0 && compareBytes(one.bucket, other.bucket) === 0;
+function isSame(asked: ReplicaQuery, { want, key, bucket }: ReplicaQuery): boolean {
+  return (
+    asked.want === want && compareBytes(asked.key, key) === 0 && compareBytes(asked.bucket, bucket) === 0
+  );
 }
 
 /** The 16 bytes as text. One call with 16 arguments takes a sixth of the time of a loop over characters. */

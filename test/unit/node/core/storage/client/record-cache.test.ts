@@ -243,8 +243,8 @@ describe("record cache", () => {
     expect(store.reads).to.have.length(asked + 2);
   });
 
-  it("drops the least recently used when full, and holds nothing with no room at all", async () => {
-    cache = new RecordCache(store, 4_300);
+  it("drops the oldest entry that was not used when full, and holds nothing with no room at all", async () => {
+    cache = new RecordCache(store, 3_300);
     for (const key of ["a", "b"]) await fill(key, "v");
     await cache.read(query("a"));
     await fill("c", "v");
@@ -253,7 +253,7 @@ describe("record cache", () => {
     expect(store.reads.length).to.equal(before);
     void cache.read(query("b"));
     expect(store.reads.length).to.equal(before + 1);
-    expect(cache.counts().bytes).to.be.at.most(4_300);
+    expect(cache.counts().bytes).to.be.at.most(3_300);
     const none = new RecordCache(store, 0);
     void none.read(query("a"));
     void none.read(query("a"));
