@@ -1,6 +1,14 @@
 import { STATUS_CODES } from "node:http";
 import type { Socket } from "node:net";
 
+interface PlainAnswerOptions {
+  /** How long a client may take nothing of an answer. */
+  readonly answerTimeoutMs: number;
+  readonly keepAliveTimeoutMs: number;
+  /** Called once, when the kernel has the whole answer, or never will. */
+  readonly left: (isLast: boolean) => void;
+}
+
 /**
  * The answer to a plain request, written to the socket itself. It stands where Node's ServerResponse stands
  * otherwise: it has the same names, and sends the same bytes.
@@ -8,6 +16,7 @@ import type { Socket } from "node:net";
 export class PlainAnswer {
   readonly #socket: Socket;
   readonly #keepAlive: string;
+  readonly #answerTimeoutMs: number;
   readonly #left: (isLast: boolean) => void;
   #finished: (() => void) | undefined;
   #head = "";
@@ -17,13 +26,10 @@ export class PlainAnswer {
   headersSent = false;
   writableEnded = false;
 
-  /** `left` is called once, when the kernel has the whole answer, or never will. */
-  constructor(
-    socket: Socket,
-    { keepAliveTimeoutMs, left }: { keepAliveTimeoutMs: number; left: (isLast: boolean) => void },
-  ) {
+  constructor(socket: Socket, { answerTimeoutMs, keepAliveTimeoutMs, left }: PlainAnswerOptions) {
     this.#socket = socket;
     this.#keepAlive = `Connection: keep-alive\r\nKeep-Alive: timeout=${Math.floor(keepAliveTimeoutMs / 1_000)}`;
+    this.#answerTimeoutMs = answerTimeoutMs;
     this.#left = left;
   }
 
@@ -73,19 +79,25 @@ export class PlainAnswer {
       this.#socket.uncork();
     }
     this.writableEnded = true;
-    if (this.#socket.writableLength === 0) this.#finish();
+    if (this.#socket.writableLength === 0) return this.#finish();
+    this.#awaitClient();
     // The callback of an empty write runs after all that was written before.
-    else this.#socket.write("", () => this.#finish());
+    this.#socket.write("", () => this.#finish());
   }
 
   /** "finish": the kernel has the whole answer, or never will. It has one listener, and comes once. */
   once(event: "finish" | "drain", listener: () => void): void {
-    if (event === "drain") this.#socket.once("drain", listener);
-    else this.#finished = listener;
+    if (event === "finish") this.#finished = listener;
+    else this.#awaitClient().once("drain", listener);
   }
 
   destroy(): void {
     this.#socket.destroy();
+  }
+
+  /** Most answers leave at once. They are spared the timer. */
+  #awaitClient(): Socket {
+    return this.#socket.setTimeout(this.#answerTimeoutMs);
   }
 
   #finish(): void {

@@ -60,8 +60,8 @@ class PlainConnection {
     this.#parsers = parsers;
     this.#state = connectionState(socket);
     this.#state.hasParser = false;
-    const { headersTimeoutMs, keepAliveTimeoutMs } = service.limits;
-    this.#answerOptions = { keepAliveTimeoutMs, left: (isLast) => this.#left(isLast) };
+    const { answerTimeoutMs, headersTimeoutMs, keepAliveTimeoutMs } = service.limits;
+    this.#answerOptions = { answerTimeoutMs, keepAliveTimeoutMs, left: (isLast) => this.#left(isLast) };
     // A client that sends nothing has as long as one that sends a slow head.
     socket.setTimeout(headersTimeoutMs);
     socket.on("timeout", this.#timedOut);
@@ -86,8 +86,6 @@ class PlainConnection {
       this.#state.isAnswering = true;
       this.#state.heardMs = performance.now();
       this.#service.serve(request, new PlainAnswer(socket, this.#answerOptions));
-      // A refusal has left by now, and needs no timer.
-      if (this.#state.isAnswering) socket.setTimeout(this.#service.limits.answerTimeoutMs);
       return;
     }
     this.#parser ??= this.#openParser();
