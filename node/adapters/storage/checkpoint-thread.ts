@@ -8,6 +8,8 @@ import { workerData } from "node:worker_threads";
 export interface CheckpointThreadData {
   readonly dataDir: string;
   readonly pagesMin: number;
+  /** Of data.db and hints.db. They stay open until all threads have ended. */
+  readonly descriptors: { readonly data: number; readonly hints: number };
   /** See SHARED in storage-files.ts. */
   readonly shared: Int32Array;
 }
@@ -16,13 +18,19 @@ const BUSY_LOOK_MS = 50;
 /** Not 500 ms: in that time a fast disk wrote 37 MiB of log, before the first look at a burst. */
 const IDLE_LOOK_MS = 100;
 
-const { dataDir, pagesMin, shared } = workerData as CheckpointThreadData;
+const { dataDir, pagesMin, descriptors, shared } = workerData as CheckpointThreadData;
 
 serveThread(() => {
   const files = storageFiles(dataDir);
-  const ask = (word: number) => (): void => void Atomics.store(shared, word, 1);
-  const data = new Checkpointer({ path: files.data, pagesMin, askForRestart: ask(SHARED.restartData) });
-  const hints = new Checkpointer({ path: files.hints, pagesMin, askForRestart: ask(SHARED.restartHints) });
+  const open = (file: "data" | "hints", word: number): Checkpointer =>
+    new Checkpointer({
+      path: files[file],
+      descriptor: descriptors[file],
+      pagesMin,
+      askForRestart: () => void Atomics.store(shared, word, 1),
+    });
+  const data = open("data", SHARED.restartData);
+  const hints = open("hints", SHARED.restartHints);
   Atomics.store(shared, SHARED.freePages, data.freePages());
   let timer = setTimeout(look, IDLE_LOOK_MS);
 

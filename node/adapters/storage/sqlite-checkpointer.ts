@@ -1,3 +1,4 @@
+import { fdatasyncSync } from "node:fs";
 import Sqlite from "better-sqlite3";
 import { openConnection } from "./sqlite-connection.ts";
 
@@ -13,6 +14,8 @@ import { openConnection } from "./sqlite-connection.ts";
  */
 export interface CheckpointerOptions {
   readonly path: string;
+  /** Of the same file. It must stay open as long as any connection: closing it drops the process's locks. */
+  readonly descriptor: number;
   /** A copy is worth it when this many pages wait in the log. */
   readonly pagesMin: number;
   /** Called when the log should start again from its beginning. */
@@ -58,8 +61,27 @@ export class Checkpointer {
     if (waiting === 0) return this.#shrink();
     if (waiting < this.#options.pagesMin && !paused) return true;
     const after = this.#run("PASSIVE");
-    if (after.log >= this.#options.pagesMin) this.#options.askForRestart();
+    if (after.log >= this.#options.pagesMin) this.#prepareRestart();
     return true;
+  }
+
+  /**
+   * SQLite syncs the database only in the checkpoint that reaches the end of the log. That would be the
+   * writer's, and all puts would wait for these pages. The second round takes what came during the first.
+   */
+  #prepareRestart(): void {
+    this.#sync();
+    this.#run("PASSIVE");
+    this.#sync();
+    this.#options.askForRestart();
+  }
+
+  #sync(): void {
+    try {
+      fdatasyncSync(this.#options.descriptor);
+    } catch {
+      // Nothing relies on this sync. Linux reports the failure to SQLite's own one too.
+    }
   }
 
   /** Pages of the file that later writes use again; 0 if the file cannot be read. */

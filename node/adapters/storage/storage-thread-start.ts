@@ -21,7 +21,7 @@ export interface StartThread {
 }
 
 /** Nearly all objects of a storage thread end with their batch. V8 would give each thread 48 MiB for them. */
-const RESOURCE_LIMITS = { maxYoungGenerationSizeMb: 12 };
+const RESOURCE_LIMITS = { maxYoungGenerationSizeMb: 3 };
 const ADVICE = "All acknowledged writes are on disk: start the node again";
 
 /** Resolves when the thread has opened its files. Rejects with DatabaseFailure if it cannot. */

@@ -1,4 +1,4 @@
-import { mkdir, stat } from "node:fs/promises";
+import { type FileHandle, mkdir, open, stat } from "node:fs/promises";
 import { type StorageThread, startThread } from "./storage-thread-start.ts";
 import { type StorageMode, DiskWatermark } from "./disk-watermark.ts";
 import { defaultStoreClientLimits, StoreClient } from "../../core/storage/client/store-client.ts";
@@ -78,7 +78,7 @@ const DEFAULTS = {
   ballastBytes: 16 * MEBIBYTE,
   // SQLite walks the whole cache at nearly every commit. So more is slower until a file has 1 GiB
   // (docs/explanation/decisions/0016).
-  writerCacheBytes: 16 * MEBIBYTE,
+  writerCacheBytes: 6 * MEBIBYTE,
   readerCacheBytes: 2 * MEBIBYTE,
   writeQueueBytesMax: defaultStoreClientLimits.writes.bytesMax,
   checkpointPagesMin: 8_192,
@@ -93,22 +93,28 @@ export async function startStorage(options: StorageOptions): Promise<Storage> {
   const files = storageFiles(options.dataDir);
   const lock = new StorageLock(files.lock);
   const fatal = new FatalRelay(options.onFatal);
-  const threads: StorageThread[] = [];
+  const opened: Opened = { threads: [], handles: [] };
   try {
     const shared = new Int32Array(new SharedArrayBuffer(SHARED.words * Int32Array.BYTES_PER_ELEMENT));
-    await startThreads(options, { threads, shared }, (error) => fatal.raise(error));
-    return await Running.start(options, { files, lock, threads, shared, fatal });
+    await startThreads(options, { ...opened, shared }, (error) => fatal.raise(error));
+    return await Running.start(options, { ...opened, files, lock, shared, fatal });
   } catch (error) {
-    await closeAll(threads);
+    await closeAll(opened);
     lock.release();
     throw error;
   }
 }
 
+interface Opened {
+  readonly threads: StorageThread[];
+  /** For the syncs of the checkpoints. */
+  readonly handles: FileHandle[];
+}
+
 /** The writer starts first, because it creates the files that the others open. */
 async function startThreads(
   options: StorageOptions,
-  { threads, shared }: { readonly threads: StorageThread[]; readonly shared: Int32Array },
+  { threads, handles, shared }: Opened & { readonly shared: Int32Array },
   onFatal: (error: Error) => void,
 ): Promise<void> {
   const { dataDir, limits, fileBytesMax } = options;
@@ -122,12 +128,21 @@ async function startThreads(
   for (let i = 1; i <= settings.readers; i++) {
     await start(`reader-${i}`, "./reader-thread.js", { cacheBytes: settings.readerCacheBytes });
   }
-  await start("checkpoint", "./checkpoint-thread.js", { pagesMin: settings.checkpointPagesMin, shared });
+  const { data, hints } = storageFiles(dataDir);
+  for (const path of [data, hints]) handles.push(await open(path, "r+"));
+  const descriptors = { data: handles[0]!.fd, hints: handles[1]!.fd };
+  await start("checkpoint", "./checkpoint-thread.js", {
+    pagesMin: settings.checkpointPagesMin,
+    descriptors,
+    shared,
+  });
 }
 
 /** Closes in reverse order. The writer closes last, and leaves no log behind. */
-async function closeAll(threads: readonly StorageThread[]): Promise<void> {
+async function closeAll({ threads, handles }: Opened): Promise<void> {
   for (const thread of threads.toReversed()) await thread.close();
+  // Not earlier: the process loses all its locks on a file when it closes any handle of it.
+  for (const handle of handles) await handle.close();
 }
 
 /** Passes on the first fatal error, and fails every request that the store has not answered. */
@@ -148,10 +163,9 @@ class FatalRelay {
   }
 }
 
-interface Parts {
+interface Parts extends Opened {
   readonly files: StorageFiles;
   readonly lock: StorageLock;
-  readonly threads: readonly StorageThread[];
   /** See SHARED in storage-files.ts. */
   readonly shared: Int32Array;
   readonly fatal: FatalRelay;
@@ -224,13 +238,12 @@ class Running implements Storage {
   }
 
   async close(): Promise<void> {
-    const { threads, lock } = this.#parts;
     this.#watermark.stop();
     this.store.refuseWrites({ ok: false, code: "storage_failed", message: "this node is shutting down" });
     await this.#drained();
-    await closeAll(threads);
+    await closeAll(this.#parts);
     this.store.fail("this node is shutting down");
-    lock.release();
+    this.#parts.lock.release();
   }
 
   async #drained(): Promise<void> {

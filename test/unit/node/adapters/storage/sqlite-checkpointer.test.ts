@@ -1,4 +1,4 @@
-import { mkdtempSync, rmSync, statSync } from "node:fs";
+import { closeSync, mkdtempSync, openSync, rmSync, statSync } from "node:fs";
 import { Checkpointer } from "../../../../../node/adapters/storage/sqlite-checkpointer.ts";
 import { expect } from "chai";
 import { join } from "node:path";
@@ -16,18 +16,26 @@ describe("Checkpointer", () => {
   let writer: SqliteDatabase;
   let checkpointer: Checkpointer;
   let restarts: number;
+  let descriptor: number;
 
   beforeEach(() => {
     dir = mkdtempSync(join(tmpdir(), "dynamokv-checkpoint-"));
     const path = join(dir, "data.db");
     writer = new SqliteDatabase({ path, role: "write", cacheBytes: 1 << 20 });
     restarts = 0;
-    checkpointer = new Checkpointer({ path, pagesMin: PAGES_MIN, askForRestart: () => (restarts += 1) });
+    descriptor = openSync(path, "r+");
+    checkpointer = new Checkpointer({
+      path,
+      descriptor,
+      pagesMin: PAGES_MIN,
+      askForRestart: () => (restarts += 1),
+    });
   });
 
   afterEach(() => {
     checkpointer.close();
     writer.close();
+    closeSync(descriptor);
     rmSync(dir, { recursive: true });
   });
 
@@ -91,7 +99,13 @@ describe("Checkpointer", () => {
     it(`${shrinks ? "gives back" : "leaves alone"} what is free in a file that ${shrinks ? "shrinks" : "does not"}`, () => {
       const path = join(dir, "hints.db");
       const hints = new SqliteDatabase({ path, role: "write", cacheBytes: 1 << 20, shrinks });
-      const shrinking = new Checkpointer({ path, pagesMin: PAGES_MIN, askForRestart: () => undefined });
+      // Each sync of this descriptor fails. That must stop nothing.
+      const shrinking = new Checkpointer({
+        path,
+        descriptor: 1_000_000,
+        pagesMin: PAGES_MIN,
+        askForRestart: () => undefined,
+      });
       const kept = fill(hints, 4_000);
       while (shrinking.look());
       const full = statSync(path).size;
