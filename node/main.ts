@@ -1,6 +1,7 @@
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { hostname } from "node:os";
+import { tuneHeap } from "./adapters/heap-settings.ts";
 import { ignoreSignals } from "./adapters/ignored-signals.ts";
 import { memoryLimitBytes } from "./adapters/memory-limit.ts";
 import { UnusableFile } from "./adapters/watched-file.ts";
@@ -30,6 +31,7 @@ async function main(args: readonly string[]): Promise<void> {
   if (!parsed.ok || problems.length > 0) return refuse([...problems, "see dynamokv node --help"]);
   const { config, warnings } = parsed;
   const { startNode } = await loadRunningNode();
+  tuneHeap();
   const { log, linesDropped, die } = openProcessLog({
     program: "dynamokv node",
     level: config.logLevel,

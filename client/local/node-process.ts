@@ -11,7 +11,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { fileURLToPath } from "node:url";
-import { ENV } from "../../node/contract/pod-contract.ts";
+import { ENV, LEAN_ENVIRONMENT } from "../../node/contract/pod-contract.ts";
 import { commandLine, pidByCommand } from "./command-lines.ts";
 import type { LocalNode } from "./local-layout.ts";
 
@@ -37,7 +37,6 @@ async function isOf(node: LocalNode, pid: number): Promise<boolean> {
  * its pid.
  */
 export function startNode(node: LocalNode, flags: readonly string[]): number {
-  // The node makes its data directory itself, so that no other user can read it.
   mkdirSync(node.directory, { recursive: true });
   if (existsSync(node.logFile) && statSync(node.logFile).size > LOG_BYTES_MAX) {
     renameSync(node.logFile, `${node.logFile}.old`);
@@ -101,7 +100,9 @@ function nodeEnvironment(): NodeJS.ProcessEnv {
   const { advertiseAddress, advertiseClientAddress, tlsCertificateFile, tlsKeyFile } = ENV;
   for (const name of [advertiseAddress, advertiseClientAddress, tlsCertificateFile, tlsKeyFile])
     delete own[name];
-  return own;
+  // Of two equal options, the later one counts.
+  const NODE_OPTIONS = `${LEAN_ENVIRONMENT.NODE_OPTIONS} ${own["NODE_OPTIONS"] ?? ""}`;
+  return { ...LEAN_ENVIRONMENT, ...own, NODE_OPTIONS };
 }
 
 async function gone(node: LocalNode, pid: number, boundMs: number): Promise<boolean> {

@@ -5,7 +5,7 @@ import { fileURLToPath } from "node:url";
 import type { LocalNode } from "../../../client/local/local-layout.ts";
 import { logTail } from "../../../client/local/node-process.ts";
 import type { AdminStatus, Readiness } from "../../../node/contract/admin-types.ts";
-import { ENV } from "../../../node/contract/pod-contract.ts";
+import { ENV, LEAN_ENVIRONMENT } from "../../../node/contract/pod-contract.ts";
 
 /**
  * One real node process on its own address, so that a packet filter can tell nodes apart. It is a child of
@@ -85,7 +85,7 @@ export class FaultNode implements LocalNode {
     const log = openSync(this.logFile, "a");
     try {
       this.#child = spawn(process.execPath, [NODE_MAIN, ...this.#flags], {
-        env: { ...process.env, [ENV.shutdownServeMs]: "0", ...this.env },
+        env: { ...process.env, ...LEAN_ENVIRONMENT, [ENV.shutdownServeMs]: "0", ...this.env },
         stdio: ["ignore", log, log],
       });
     } finally {
