@@ -7,19 +7,17 @@ import { startServers, untilAnswered } from "./servers.ts";
 
 const PROTOTYPE = fileURLToPath(new URL("../../bench/ceiling/prototype.cjs", import.meta.url));
 
-/**
- * The bare prototype: quorum and fsync, and nothing else that a store needs. Its ports are fixed: 9000 to
- * 9002.
- */
+export const CEILING_URLS = [9000, 9001, 9002].map((port) => `http://127.0.0.1:${port}`);
+
+/** The bare prototype: quorum and fsync, and nothing else that a store needs. Its ports are fixed. */
 export async function startCeiling(directory: string): Promise<Contender> {
   const version = await commitOf(OWN_DIST);
   const commands = [0, 1, 2].map((index) => ({
     dataDir: join(directory, `ceiling-${index}`),
     command: [process.execPath, PROTOTYPE, String(index)] as const,
   }));
-  const baseUrls = [9000, 9001, 9002].map((port) => `http://127.0.0.1:${port}`);
   const servers = await startServers(commands, async () => {
-    for (const url of baseUrls) await untilAnswered(() => fetch(url));
+    for (const url of CEILING_URLS) await untilAnswered(() => fetch(url));
   });
   return {
     name: "ceiling",
@@ -30,7 +28,7 @@ export async function startCeiling(directory: string): Promise<Contender> {
     },
     warmups: 1,
     ...usageOf(servers.processes),
-    load: (phase, interrupted) => runLoad(wrk, baseUrls, phase, interrupted),
+    load: (phase, interrupted) => runLoad(wrk, CEILING_URLS, phase, interrupted),
     stop: servers.stop,
   };
 }

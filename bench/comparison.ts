@@ -43,11 +43,15 @@ export function compare({ starts, phases, command, values }: Comparison): Promis
   const turns = { phases, rounds: rounds!, seconds: seconds!, warmup: warmup!, progress };
   return whileRunning(starts, async (contenders, interrupted) => ({
     date: new Date().toISOString().slice(0, 10),
-    machine: `${availableParallelism()} × ${cpus()[0]?.model ?? "CPU"}, Node.js ${process.version}, load generators on the same cores`,
+    machine: machineText(),
     command,
     contenders: contenders.map(({ name, conditions }) => ({ name, conditions })),
     measurements: await measureInTurns(contenders, turns, interrupted),
   }));
+}
+
+export function machineText(): string {
+  return `${availableParallelism()} × ${cpus()[0]?.model ?? "CPU"}, Node.js ${process.version}, load generators on the same cores`;
 }
 
 export type Output = "text" | "json";

@@ -48,7 +48,7 @@ export class LoadSender {
       if (!sent.settled && sent.request.deadlineMs > nowMs) break;
       if (!sent.settled) giveUp(sent);
     }
-    if (this.#firstUnderWay < 4_096) return;
+    if (this.#firstUnderWay < this.#underWay.length / 2) return;
     this.#underWay = this.#underWay.slice(this.#firstUnderWay);
     this.#firstUnderWay = 0;
   }

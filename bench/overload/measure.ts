@@ -47,7 +47,8 @@ export interface MeasuredStep extends StepResult {
   readonly generatorCores: number;
 }
 
-const KEYS = 5_000;
+/** The number of keys that gets read. */
+export const KEYS = 5_000;
 
 export async function measureOverload(cluster: Cluster, plan: OverloadPlan): Promise<OverloadResult> {
   const { progress, seconds, percents, clients } = plan;
@@ -95,7 +96,8 @@ function dropAfterOverload(percents: readonly number[]): number | undefined {
   return index === -1 ? undefined : index;
 }
 
-async function preload(baseUrls: readonly string[], textOf: (index: number) => string): Promise<void> {
+/** Puts the keys that gets read. */
+export async function preload(baseUrls: readonly string[], textOf: (index: number) => string): Promise<void> {
   const sender = new LoadSender(baseUrls, { connectionsMax: PRELOAD_CONNECTIONS });
   const answers = Array.from({ length: KEYS }, (_, index) => {
     const node = index % baseUrls.length;

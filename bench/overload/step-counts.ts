@@ -32,6 +32,7 @@ export interface StepResult {
 export interface Quantiles {
   readonly p50: number;
   readonly p99: number;
+  readonly p999: number;
   readonly max: number;
 }
 
@@ -105,5 +106,5 @@ function record(histogramUs: RecordableHistogram, ms: number): void {
 function quantiles(histogramUs: RecordableHistogram): Quantiles | null {
   if (histogramUs.count === 0) return null;
   const ms = (percentile: number): number => histogramUs.percentile(percentile) / 1_000;
-  return { p50: ms(50), p99: ms(99), max: histogramUs.max / 1_000 };
+  return { p50: ms(50), p99: ms(99), p999: ms(99.9), max: histogramUs.max / 1_000 };
 }

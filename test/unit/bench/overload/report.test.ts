@@ -14,7 +14,7 @@ const FINE: OverloadResult = {
 };
 
 function step(percent: number, given: Partial<MeasuredStep>): MeasuredStep {
-  const quick = { p50: 1, p99: 5, max: 9 };
+  const quick = { p50: 1, p99: 5, p999: 9, max: 9 };
   return {
     percent,
     offeredPerSecond: 10 * percent,
@@ -55,7 +55,7 @@ describe("overload report", () => {
 
   it("names each criterion that did not hold", () => {
     expect(missedBy(withLast({ goodPerSecond: 790 }))).to.match(/goodput .* was 79.0 % of the peak/);
-    expect(missedBy(withLast({ refusedMs: { p50: 1, p99: 501, max: 600 } }))).to.match(
+    expect(missedBy(withLast({ refusedMs: { p50: 1, p99: 501, p999: 600, max: 600 } }))).to.match(
       /refusals took 501 ms/,
     );
     expect(missedBy(withLast({ refused: 10_700, timedOut: 300 }))).to.match(/neither good nor refused/);

@@ -1,0 +1,123 @@
+import { join } from "node:path";
+import { parseArgs } from "node:util";
+import { CEILING_URLS, startCeiling } from "./ceiling.ts";
+import { type Cluster, OWN_DIST, startCluster } from "./cluster.ts";
+import { comparisonOptions, machineText, parseOutput, printResult } from "./comparison.ts";
+import type { Contender } from "./contender.ts";
+import { median } from "./median.ts";
+import { seededRandom } from "./overload/arrivals.ts";
+import { type LoadTarget, runOpenLoop } from "./overload/generator.ts";
+import { KEYS, preload } from "./overload/measure.ts";
+import { RequestText } from "./overload/request-text.ts";
+import type { Quantiles, StepResult } from "./overload/step-counts.ts";
+import { CONNECTIONS } from "./phases.ts";
+import { isRound, line, whole } from "./report.ts";
+import { type Start, whileRunning } from "./run.ts";
+import { measureInTurns } from "./turns.ts";
+
+const LENGTHS = { rounds: "7", seconds: "5", warmup: "20" };
+
+const HELP = `usage: node dist/bench/half-load.js [OPTION…]
+
+Shows the latency of the bare prototype and of a cluster of three nodes at half of the rate that \`make bench\` finds,
+in turns. Requests come when they are due, and their latency counts from then. The prototype gets two loads: half of
+its own rate, and the same as the cluster. Needs wrk.
+
+  --rounds N      turns of each; the report gives medians (default ${LENGTHS.rounds})
+  --seconds N     length of a turn, and of the capacity's measurement (default ${LENGTHS.seconds})
+  --warmup N      seconds of each kind of load before that; a first round does not count (default ${LENGTHS.warmup})
+  --output NAME   text (default): a table in Markdown; json: all that was measured, with the table on stderr`;
+
+type Lengths = Readonly<Record<keyof typeof LENGTHS, number>>;
+
+interface Series {
+  readonly workload: "put" | "get";
+  readonly name: string;
+  readonly ratePerSecond: number;
+  readonly rounds: StepResult[];
+}
+
+const random = seededRandom(1);
+
+/** Half of the median of each contender's closed loop. This also warms them up. */
+async function halfRates(
+  contenders: readonly Contender[],
+  workload: Series["workload"],
+  lengths: Lengths,
+  interrupted: AbortSignal,
+): Promise<number[]> {
+  const turns = { ...lengths, rounds: 3, phases: [workload], progress: console.error };
+  const measured = (await measureInTurns(contenders, turns, interrupted)).filter(isRound);
+  return contenders.map(({ name }) => {
+    const own = measured.filter(({ contender }) => contender === name);
+    return median(own.map(({ requestsPerSecond }) => requestsPerSecond)) / 2;
+  });
+}
+
+/** It has the connections of the closed loop. A request that finds none free waits, and that time counts. */
+async function targetOf(baseUrls: readonly string[], workload: Series["workload"]): Promise<LoadTarget> {
+  const deadlineMs = 2_000;
+  const text = new RequestText({ workload, valueBytes: 1_024, deadlineMs, keys: KEYS, random });
+  if (workload === "get") await preload(baseUrls, (index) => text.preload(index));
+  return { baseUrls, connectionsMax: CONNECTIONS, deadlineMs, nextRequest: () => text.next() };
+}
+
+async function measure(
+  contenders: readonly Contender[],
+  workload: Series["workload"],
+  lengths: Lengths,
+  interrupted: AbortSignal,
+): Promise<Series[]> {
+  const ceiling = await targetOf(CEILING_URLS, workload);
+  const cluster = await targetOf((contenders[1] as Cluster).baseUrls, workload);
+  const [ofCeiling, ofCluster] = await halfRates(contenders, workload, lengths, interrupted);
+  const loads = [
+    { name: "ceiling, at its own half", target: ceiling, ratePerSecond: ofCeiling! },
+    { name: "ceiling, at the cluster's half", target: ceiling, ratePerSecond: ofCluster! },
+    { name: "dynamokv", target: cluster, ratePerSecond: ofCluster! },
+  ].map((load) => ({ ...load, workload, rounds: [] as StepResult[] }));
+  for (let round = 0; round <= lengths.rounds; round += 1) {
+    for (const { name, target, ratePerSecond, rounds } of round % 2 === 1 ? loads : loads.toReversed()) {
+      interrupted.throwIfAborted();
+      const steps = [{ ratePerSecond, seconds: lengths.seconds }];
+      const [step] = (await runOpenLoop(target, { steps, arrivals: "poisson", random })).steps;
+      if (round > 0) rounds.push(step!);
+      console.error(`${workload}, round ${round}, ${name}: p99 ${step!.goodMs?.p99.toFixed(1)} ms`);
+    }
+  }
+  return loads.map(({ name, ratePerSecond, rounds }) => ({ workload, name, ratePerSecond, rounds }));
+}
+
+function rowOf({ workload, name, ratePerSecond, rounds }: Series): string {
+  const ms = (quantile: keyof Quantiles): string => {
+    const all = rounds.map(({ goodMs }) => goodMs?.[quantile] ?? Infinity);
+    return `${median(all).toFixed(1)} (${Math.min(...all).toFixed(1)} to ${Math.max(...all).toFixed(1)})`;
+  };
+  const bad = rounds.reduce((sum, { due, good }) => sum + due - good, 0);
+  return line([workload, name, whole(ratePerSecond), ms("p50"), ms("p99"), ms("p999"), String(bad)]);
+}
+
+async function main(): Promise<void> {
+  const { values } = parseArgs({ options: comparisonOptions(LENGTHS) });
+  if (values.help) return console.log(HELP);
+  const output = parseOutput(values.output);
+  const lengths = { rounds: +values.rounds, seconds: +values.seconds, warmup: +values.warmup };
+  const start: Start = (directory) =>
+    startCluster(join(directory, "nodes"), { name: "dynamokv", dist: OWN_DIST });
+  const series: Series[] = [];
+  // Each load has servers of its own, because the warm-up of gets writes the keys of the puts again.
+  for (const workload of ["put", "get"] as const) {
+    await whileRunning([startCeiling, start], async (contenders, interrupted) => {
+      series.push(...(await measure(contenders, workload, lengths, interrupted)));
+    });
+  }
+  const table = [
+    `Measured on ${machineText()}.\n`,
+    line(["load", "who", "requests/s", "p50 ms", "p99 ms", "p99.9 ms", "bad answers"]),
+    line(["---", "---", "---:", "---:", "---:", "---:", "---:"]),
+    ...series.map(rowOf),
+  ];
+  printResult({ machine: machineText(), series }, table.join("\n"), output);
+}
+
+await main();
