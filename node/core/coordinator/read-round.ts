@@ -79,7 +79,7 @@ class ReadRound {
     const list = routes.read;
     const healthyOwners = list.owners.filter(parts.isHealthy);
     this.#tally = new ReadTally(quorum, { owners: list.owners, healthyOwners });
-    const owners = bestFirst(list.owners, plan, parts);
+    const owners = bestFirst(partnerFirst(list.owners, parts.self), plan, parts);
     this.#candidates = owners;
     this.#lacksOthers = owners.length === list.owners.length;
     if (this.#lacksOthers) return;
@@ -292,6 +292,17 @@ class ReadRound {
     });
     return found;
   }
+}
+
+/**
+ * Puts first the owner whose id follows this node's, in a circle. So an owner asks the same peer for most
+ * keys, and its questions leave together. A write to a socket costs more than the question in it.
+ */
+function partnerFirst(owners: readonly NodeId[], self: NodeId): readonly NodeId[] {
+  if (!owners.includes(self)) return owners;
+  const comesBefore = (a: NodeId, b: NodeId): boolean => (a > self === b > self ? a < b : a > self);
+  const partner = owners.reduce((first, node) => (comesBefore(node, first) ? node : first));
+  return partner === owners[0] ? owners : [partner, ...owners.filter((node) => node !== partner)];
 }
 
 interface FoundRecord {
