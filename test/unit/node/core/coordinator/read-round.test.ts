@@ -11,6 +11,21 @@ function wantOf({ request }: SentRequest): "record" | "digest" {
 }
 
 describe("read round", () => {
+  it("has each owner ask the one with the next id, so that the questions of many keys leave together", async () => {
+    const pairs: [string, string][] = [];
+    for (const at of [0, 1, 2]) {
+      const rig = new CoordinatorRig({ at, members: membersOf(3) });
+      void rig.get();
+      pairs.push([rig.node(at), (await rig.sent())[0]!.to]);
+    }
+    const [a, b, c] = membersOf(3).map(({ id }) => id);
+    expect(pairs).to.have.deep.members([
+      [a, b],
+      [b, c],
+      [c, a],
+    ]);
+  });
+
   it("asks one replica for the record, the others for a digest, and fetches the record that differs", async () => {
     const rig = new CoordinatorRig({ at: 0, members: membersOf(5) });
     const get = rig.get();

@@ -280,7 +280,7 @@ describe("a get while the ring changes", () => {
     await rig.refuse(early!, flipped);
     const late = await rig.sent();
     expect(late.map(epochOf)).to.deep.equal([flipped.epoch]);
-    expect(to(late)).to.deep.equal([JOINS]);
+    expect(to(late)).to.deep.equal([STAYS]);
     await rig.show(late[0]!, shownCopy({ text: "v" }, "digest"));
     expect(await get).to.include({ kind: "read", ownersAnswered: 2 });
   });
@@ -305,7 +305,7 @@ describe("a get while the ring changes", () => {
     const [record] = await rig.sent();
     await rig.refuse(record!, flipped);
     const [again] = await rig.sent();
-    expect([again!.to, epochOf(again!)]).to.deep.equal([JOINS, flipped.epoch]);
+    expect([again!.to, epochOf(again!)]).to.deep.equal([STAYS, flipped.epoch]);
     await rig.show(again!, shownCopy({ text: "v" }, "digest"));
     await rig.show((await rig.sent())[0]!, shownCopy({ text: "v" }, "record"));
     expect(await get).to.include({ kind: "read", ownersAnswered: 2 });
