@@ -8,18 +8,20 @@ import { runInNewContext } from "node:vm";
 export const HEAP_FLAGS = [
   // After a burst, V8 takes the objects of requests for long-lived. They then wait for a full collection.
   "--no-allocation-site-pretenuring",
-  // V8 would let a heap grow to four times what lives in it.
-  "--heap-growing-percent=30",
   // A small young generation is collected before a second thread has begun, above all on busy cores.
   "--no-parallel-scavenge",
   // The launcher's value is for the network thread. It would override the limits of the storage threads.
   "--max-semi-space-size=0",
+  // For the first full collection.
   "--expose-gc",
+  "--heap-growing-percent=30",
 ];
 
 /** Call this before any thread starts. */
 export function tuneHeap(): void {
   for (const flag of HEAP_FLAGS) setFlagsFromString(flag);
-  // The growth counts from the last full collection. Until the first one, the heap could double.
+  // V8 has measured nothing yet, and would let the heap grow to four times what lives in it.
   runInNewContext("gc()");
+  // From now on V8 decides. With a fixed share, an overloaded node would spend its time in collections.
+  setFlagsFromString("--heap-growing-percent=0");
 }

@@ -27,8 +27,8 @@ export const CONTAINER_SECRET_FILE = `${CONTAINER_SECRET_DIRECTORY}/${SECRET_FIE
 export const CONTAINER_TEMPORARY_DIRECTORY = "/tmp";
 
 /**
- * What a node cannot set by itself, because Node.js and the C library read it at the start. It saves a third
- * of the node's memory. The image and `dynamokv local up` set it.
+ * What a node cannot set by itself, because Node.js and the C library read it at the start. It bounds the
+ * garbage that a busy node keeps. The image and `dynamokv local up` set it.
  */
 export const LEAN_ENVIRONMENT = { NODE_OPTIONS: "--max-semi-space-size=4", MALLOC_ARENA_MAX: "2" } as const;
 
