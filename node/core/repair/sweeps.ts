@@ -9,6 +9,9 @@ import { pauseBetweenMs } from "./pace.ts";
  * writer looks at the rows that are due, some at a time. All nodes do this in the same seconds, so their
  * trees differ only for a moment.
  *
+ * A sweep rests between its steps, but only at first. Rests grow with the load, and so does the number of rows
+ * that are due. A sweep that always rested would fall behind the puts, and the disk would fill.
+ *
  * A node forgets later than it hides: a minute later, and only if it is sure of the time. So no clock that is
  * a little ahead takes a record away while another node still shows what the record has replaced.
  */
@@ -23,6 +26,7 @@ const MINUTE_MS = 60_000;
 const MARGIN_MS = 60_000;
 /** About 8 ms of the writer's time if records are small. */
 const ROWS_PER_SWEEP = 256;
+const RESTS_FOR_MS = 15_000;
 
 export class Sweeps {
   readonly #parts: SweepsParts;
@@ -51,19 +55,29 @@ export class Sweeps {
 
   async #sweep(): Promise<void> {
     const { clusterClock, clock, timers, store, observer } = this.#parts;
-    const nowMs = clusterClock.nowMs();
-    const overMs = Math.max(0, nowMs - (nowMs % MINUTE_MS) - MARGIN_MS);
-    for (let isDone = false; !isDone;) {
+    const restsUntilMs = clock.monotonicMs() + RESTS_FOR_MS;
+    // If the next minute begins meanwhile, its rows are taken too.
+    for (let isDone = false; !isDone || this.#overMs < this.#overByNow();) {
       if (!clusterClock.isSure()) return this.#takeBack();
       const startMs = clock.monotonicMs();
+      const overMs = this.#overByNow();
       const swept = await store.sweep({ overMs, rowsMax: ROWS_PER_SWEEP });
       // The disk fails. The next minute tries again.
       if (swept.status === "failed") return;
       this.#overMs = overMs;
       ({ isDone } = swept);
       if (swept.removed.length > 0) observer.event({ kind: "rows_expired", rows: swept.removed.length });
-      await pause(pauseBetweenMs(clock.monotonicMs() - startMs, store.oldestWriteAgeMs()), timers);
+      const nowMs = clock.monotonicMs();
+      await pause(
+        nowMs < restsUntilMs ? pauseBetweenMs(nowMs - startMs, store.oldestWriteAgeMs()) : 0,
+        timers,
+      );
     }
+  }
+
+  #overByNow(): number {
+    const nowMs = this.#parts.clusterClock.nowMs();
+    return Math.max(0, nowMs - (nowMs % MINUTE_MS) - MARGIN_MS);
   }
 
   /**

@@ -10,7 +10,7 @@ function sweeping(startMs = 10 * MINUTE_MS + 20_000) {
   const asked: Sweep[] = [];
   const events: CoreEvent[] = [];
   const due: { atMs: number; run: () => void }[] = [];
-  const rig = { nowMs: startMs, isSure: true, earlyMs: 0, answers: [] as Swept[] };
+  const rig = { nowMs: startMs, isSure: true, earlyMs: 0, writeAgeMs: 0, answers: [] as Swept[] };
   const sweeps = new Sweeps({
     clock: { monotonicMs: () => rig.nowMs, wallMs: () => 0 },
     clusterClock: { nowMs: () => rig.nowMs, isSure: () => rig.isSure },
@@ -27,7 +27,7 @@ function sweeping(startMs = 10 * MINUTE_MS + 20_000) {
         asked.push(sweep);
         return rig.answers.shift() ?? { status: "swept", removed: [], isDone: true };
       },
-      oldestWriteAgeMs: () => 0,
+      oldestWriteAgeMs: () => rig.writeAgeMs,
     },
   });
   const pass = async (ms: number): Promise<void> => {
@@ -73,6 +73,26 @@ describe("sweeps", () => {
     await pass(MINUTE_MS);
     expect(asked).to.have.length(2);
     expect(events).to.deep.equal([{ kind: "rows_expired", rows: 2 }]);
+  });
+
+  it("rest on a busy node, but not for so long that they fall behind", async () => {
+    const { rig, asked, pass } = sweeping(11 * MINUTE_MS - 1);
+    rig.writeAgeMs = 250;
+    rig.answers = Array.from({ length: 400 }, () => ({ status: "swept", removed: [], isDone: false }));
+    await pass(10_000);
+    expect(asked).to.have.length(10);
+    await pass(10_000);
+    expect(asked).to.have.length(401);
+  });
+
+  it("take the next minute too if it begins before they are done", async () => {
+    const { rig, asked, pass } = sweeping(11 * MINUTE_MS - 1);
+    rig.writeAgeMs = 250;
+    await pass(1);
+    // The process stands still during the rest.
+    rig.nowMs += MINUTE_MS;
+    await pass(1_000);
+    expect(asked.map(({ overMs }) => overMs)).to.deep.equal([10 * MINUTE_MS, 11 * MINUTE_MS]);
   });
 
   it("forget nothing while the node is not sure of the time, and take back what was over", async () => {
