@@ -9,8 +9,8 @@ import { pauseBetweenMs } from "./pace.ts";
  * writer looks at the rows that are due, some at a time. All nodes do this in the same seconds, so their
  * trees differ only for a moment.
  *
- * A sweep rests between its steps, but only at first. Rests grow with the load, and so does the number of rows
- * that are due. A sweep that always rested would fall behind the puts, and the disk would fill.
+ * A sweep rests between its steps, but only at first. Rests grow with the load, and so does the number of
+ * rows that are due. A sweep that always rested would fall behind the puts, and the disk would fill.
  *
  * A node forgets later than it hides: a minute later, and only if it is sure of the time. So no clock that is
  * a little ahead takes a record away while another node still shows what the record has replaced.
