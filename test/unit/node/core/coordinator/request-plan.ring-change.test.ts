@@ -273,6 +273,7 @@ describe("a get while the ring changes", () => {
 
   it("begins again by the ring of a replica that refuses its plan", async () => {
     const rig = at(transfer);
+    rig.unreachable.add(STAYS);
     rig.fetchable.push(flipped);
     rig.ownRead = async ({ want }) => shownCopy({ text: "v" }, want);
     const get = rig.get();
@@ -280,7 +281,7 @@ describe("a get while the ring changes", () => {
     await rig.refuse(early!, flipped);
     const late = await rig.sent();
     expect(late.map(epochOf)).to.deep.equal([flipped.epoch]);
-    expect(to(late)).to.deep.equal([STAYS]);
+    expect(to(late)).to.deep.equal([JOINS]);
     await rig.show(late[0]!, shownCopy({ text: "v" }, "digest"));
     expect(await get).to.include({ kind: "read", ownersAnswered: 2 });
   });
@@ -298,6 +299,7 @@ describe("a get while the ring changes", () => {
 
   it("begins again where a replica refuses the record after it had shown the digest", async () => {
     const rig = at(transfer);
+    rig.unreachable.add(STAYS);
     rig.fetchable.push(flipped);
     const get = rig.get();
     const [digest] = await rig.sent();
@@ -305,7 +307,7 @@ describe("a get while the ring changes", () => {
     const [record] = await rig.sent();
     await rig.refuse(record!, flipped);
     const [again] = await rig.sent();
-    expect([again!.to, epochOf(again!)]).to.deep.equal([STAYS, flipped.epoch]);
+    expect([again!.to, epochOf(again!)]).to.deep.equal([JOINS, flipped.epoch]);
     await rig.show(again!, shownCopy({ text: "v" }, "digest"));
     await rig.show((await rig.sent())[0]!, shownCopy({ text: "v" }, "record"));
     expect(await get).to.include({ kind: "read", ownersAnswered: 2 });
