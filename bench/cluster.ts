@@ -20,6 +20,8 @@ export interface Build {
 export interface Cluster extends Contender {
   readonly baseUrls: readonly string[];
   readonly adminUrls: readonly string[];
+  /** Resolves when the node serves again. `usageOf` does not follow it to its new process. */
+  restart(node: string): Promise<void>;
 }
 
 /**
@@ -53,6 +55,10 @@ export async function startCluster(
       baseUrls,
       adminUrls: nodes.map(({ admin }) => admin),
       load: (phase, interrupted) => runLoad(wrk, baseUrls, phase, interrupted),
+      restart: async (node) => {
+        await local("stop", node);
+        await local("start", node);
+      },
       stop,
     };
   } catch (error) {

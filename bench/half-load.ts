@@ -4,7 +4,7 @@ import { CEILING_URLS, startCeiling } from "./ceiling.ts";
 import { type Cluster, OWN_DIST, startCluster } from "./cluster.ts";
 import { comparisonOptions, machineText, parseOutput, printResult } from "./comparison.ts";
 import type { Contender } from "./contender.ts";
-import { median } from "./median.ts";
+import { median, rangeText } from "./median.ts";
 import { seededRandom } from "./overload/arrivals.ts";
 import { type LoadTarget, runOpenLoop } from "./overload/generator.ts";
 import { KEYS, preload } from "./overload/measure.ts";
@@ -89,10 +89,8 @@ async function measure(
 }
 
 function rowOf({ workload, name, ratePerSecond, rounds }: Series): string {
-  const ms = (quantile: keyof Quantiles): string => {
-    const all = rounds.map(({ goodMs }) => goodMs?.[quantile] ?? Infinity);
-    return `${median(all).toFixed(1)} (${Math.min(...all).toFixed(1)} to ${Math.max(...all).toFixed(1)})`;
-  };
+  const ms = (quantile: keyof Quantiles): string =>
+    rangeText(rounds.map(({ goodMs }) => goodMs?.[quantile] ?? Infinity));
   const bad = rounds.reduce((sum, { due, good }) => sum + due - good, 0);
   return line([workload, name, whole(ratePerSecond), ms("p50"), ms("p99"), ms("p999"), String(bad)]);
 }
