@@ -6,7 +6,7 @@ import { comparisonOptions, machineText, parseOutput, printResult } from "./comp
 import type { Contender } from "./contender.ts";
 import { median, rangeText } from "./median.ts";
 import { seededRandom } from "./overload/arrivals.ts";
-import { type LoadTarget, runOpenLoop } from "./overload/generator.ts";
+import { type LoadTarget, runClosedLoop, runOpenLoop } from "./overload/generator.ts";
 import { KEYS, preload } from "./overload/measure.ts";
 import { RequestText } from "./overload/request-text.ts";
 import type { Quantiles, StepResult } from "./overload/step-counts.ts";
@@ -26,6 +26,7 @@ its own rate, and the same as the cluster. Needs wrk.
   --rounds N      turns of each; the report gives medians (default ${LENGTHS.rounds})
   --seconds N     length of a turn, and of the capacity's measurement (default ${LENGTHS.seconds})
   --warmup N      seconds of each kind of load before that; a first round does not count (default ${LENGTHS.warmup})
+  --only LOAD     put or get (default: both)
   --output NAME   text (default): a table in Markdown; json: all that was measured, with the table on stderr`;
 
 type Lengths = Readonly<Record<keyof typeof LENGTHS, number>>;
@@ -71,6 +72,9 @@ async function measure(
   const ceiling = await targetOf(CEILING_URLS, workload);
   const cluster = await targetOf((contenders[1] as Cluster).baseUrls, workload);
   const [ofCeiling, ofCluster] = await halfRates(contenders, workload, lengths, interrupted);
+  // These are other keys than those of wrk, and the generator's own code is still cold.
+  for (const target of [ceiling, cluster])
+    await runClosedLoop(target, { clients: CONNECTIONS, seconds: lengths.seconds });
   const loads = [
     { name: "ceiling, at its own half", target: ceiling, ratePerSecond: ofCeiling! },
     { name: "ceiling, at the cluster's half", target: ceiling, ratePerSecond: ofCluster! },
@@ -96,15 +100,17 @@ function rowOf({ workload, name, ratePerSecond, rounds }: Series): string {
 }
 
 async function main(): Promise<void> {
-  const { values } = parseArgs({ options: comparisonOptions(LENGTHS) });
+  const { values } = parseArgs({ options: { ...comparisonOptions(LENGTHS), only: { type: "string" } } });
   if (values.help) return console.log(HELP);
   const output = parseOutput(values.output);
   const lengths = { rounds: +values.rounds, seconds: +values.seconds, warmup: +values.warmup };
   const start: Start = (directory) =>
     startCluster(join(directory, "nodes"), { name: "dynamokv", dist: OWN_DIST });
+  const workloads = (["put", "get"] as const).filter((name) => name === (values.only ?? name));
+  if (workloads.length === 0) throw new Error(`--only is put or get, not ${values.only}`);
   const series: Series[] = [];
   // Each load has servers of its own, because the warm-up of gets writes the keys of the puts again.
-  for (const workload of ["put", "get"] as const) {
+  for (const workload of workloads) {
     await whileRunning([startCeiling, start], async (contenders, interrupted) => {
       series.push(...(await measure(contenders, workload, lengths, interrupted)));
     });
