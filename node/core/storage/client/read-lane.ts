@@ -22,6 +22,9 @@ import {
  * client waits for it. Questions about the tree and parts of scans take longest. Only one of them is under
  * way at a time, so that another reader is free for gets. All questions together are bounded.
  *
+ * Queries that keep all readers busy go first only `PASSED_OVER_MAX` times. Otherwise no repair would run under
+ * such a load.
+ *
  * A bulk question fails after `bulkWaitMsMax`. Its caller works in turns, and a disk that does not answer
  * must not hold a turn for ever. The reader still owes its answer. Until that comes, gets go to another
  * reader if there is one.
@@ -67,6 +70,8 @@ interface ReaderEnd {
 
 const overloaded = { status: "failed", message: "too many reads wait for this node's disk: retry" } as const;
 
+const PASSED_OVER_MAX = 16;
+
 export class ReadLane {
   readonly #parts: ReadLaneParts;
   readonly #readers: readonly ReaderEnd[];
@@ -74,6 +79,8 @@ export class ReadLane {
   readonly #bulk: AskedBulk[] = [];
   #pending = 0;
   #turn = 0;
+  /** Messages of queries that left while a bulk question could have. */
+  #passedOver = 0;
   #flushScheduled = false;
   readonly #flushNow = (): void => {
     this.#flushScheduled = false;
@@ -149,6 +156,7 @@ export class ReadLane {
   }
 
   #flush(): void {
+    if (this.#passedOver >= PASSED_OVER_MAX) this.#sendBulk();
     if (this.#asked.length > 0) {
       const reader = this.#idlest();
       if (reader === undefined) return;
@@ -156,11 +164,17 @@ export class ReadLane {
       reader.unanswered.push(this.#asked);
       this.#asked = [];
       reader.pipe.post(message);
+      this.#passedOver = this.#nextBulk() < 0 ? 0 : this.#passedOver + 1;
     }
+    this.#sendBulk();
+  }
+
+  #sendBulk(): void {
     for (let next = this.#nextBulk(); next >= 0; next = this.#nextBulk()) {
       const reader = this.#idlest();
       if (reader === undefined) return;
       const [asked] = this.#bulk.splice(next, 1);
+      this.#passedOver = 0;
       reader.unanswered.push(asked!);
       reader.pipe.post(asked!.question.encode());
     }

@@ -128,6 +128,26 @@ describe("ReadLane", () => {
     expect(rig.lane.pending).to.equal(3);
   });
 
+  it("lets a bulk question leave although gets keep all readers busy, and then lets gets go first again", () => {
+    const rig = new Rig();
+    for (let i = 0; i < 4; i++) {
+      rig.get();
+      rig.tick();
+    }
+    rig.askTree();
+    rig.askTree();
+    const answerAmidGets = (messages: number): void => {
+      for (let i = 0; i < messages; i++) {
+        if (rig.lane.pending + rig.answers.length < 7) rig.get();
+        rig.answer(0);
+      }
+    };
+    answerAmidGets(10);
+    expect(rig.answers).to.deep.equal([]);
+    answerAmidGets(12);
+    expect(rig.answers).to.deep.equal(["read"]);
+  });
+
   it("fails bulk questions that a reader leaves unanswered, and drops the answers when they come", () => {
     const rig = new Rig({ readers: 1 });
     rig.askTree();
