@@ -48,7 +48,7 @@ export function tuneHeap(): void {
 
 /**
  * How the heap grows after a full collection like this one. Requests wait in an overloaded node, so their objects
- * grow old. Its time is then worth more than its memory.
+ * grow old. Its time is then worth more than its memory. V8 applies the flag at the next full collection.
  */
 export function growthFlag({ pauseMs, sinceLastMs }: { pauseMs: number; sinceLastMs: number }): string {
   return pauseMs > PAUSED_SHARE_MAX * sinceLastMs ? STEPS_OF_V8 : SMALL_STEPS;

@@ -31,9 +31,9 @@ const FULL: MemoryShares = {
   heldBytesMax: defaultSettings.heldBytesMax,
   readCacheBytesMax: defaultSettings.readCacheBytesMax,
   writeQueueBytesMax: 64 * MEBIBYTE,
-  writerCacheBytes: 4 * MEBIBYTE,
+  writerCacheBytes: 6 * MEBIBYTE,
   // SQLite empties it after each commit of the writer. The kernel keeps the pages anyway.
-  readerCacheBytes: 1 * MEBIBYTE,
+  readerCacheBytes: MEBIBYTE,
   connectionsMax: 8_192,
   tlsConnectionsMax: 2_048,
 };

@@ -179,7 +179,7 @@ const ROWS: Readonly<Record<SettingName, Row>> = {
     "how long the cluster waits for a node that left the ring with copies",
     [1_000, 365 * DAY_MS],
   ],
-  readers: ["count", "1", "threads that read the database; more help on a slow volume", [1, 64]],
+  readers: ["count", "2", "threads that read the database", [1, 64]],
   readCacheBytesMax: [
     "bytes",
     "",

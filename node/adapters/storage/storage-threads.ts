@@ -12,7 +12,7 @@ import type { TombstoneCount } from "../../core/ports/database.ts";
 import type { StorageLimits } from "../../core/storage/writer/apply-write.ts";
 
 /**
- * This node's storage: one writer thread, one or more reader threads and one checkpoint thread over data.db and
+ * This node's storage: one writer thread, some reader threads and one checkpoint thread over data.db and
  * hints.db. It also has the lock on their directory, and the watch on free space. The network thread touches
  * no database.
  */
@@ -73,13 +73,13 @@ export interface StorageStats {
 
 const MEBIBYTE = 1024 * 1024;
 const DEFAULTS = {
-  readers: 1,
+  readers: 2,
   freeBytesMin: 64 * MEBIBYTE,
   ballastBytes: 16 * MEBIBYTE,
   // SQLite walks the whole cache at nearly every commit. So more is slower until a file has 1 GiB
   // (docs/explanation/decisions/0016).
-  writerCacheBytes: 4 * MEBIBYTE,
-  readerCacheBytes: 1 * MEBIBYTE,
+  writerCacheBytes: 6 * MEBIBYTE,
+  readerCacheBytes: MEBIBYTE,
   writeQueueBytesMax: defaultStoreClientLimits.writes.bytesMax,
   checkpointPagesMin: 8_192,
 } as const;

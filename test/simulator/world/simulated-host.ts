@@ -43,7 +43,7 @@ export interface HostParts {
 
 /**
  * A machine: a disk, a clock, and one life of a node after another. It connects the core's own classes as
- * `node/running-node.ts` does: a network thread, one writer and the readers. Pipes join them.
+ * `node/running-node.ts` does: a network thread, one writer and two readers. Pipes join them.
  */
 export class SimulatedHost {
   readonly disk = new SimulatedDisk();

@@ -120,7 +120,7 @@ describe("node config", () => {
 
   it("lets a flag win over a variable, and an empty variable mean none", () => {
     const config = parse({ DYNAMOKV_ZONE: "from-env", DYNAMOKV_READERS: "" }, { "--zone": "from-flag" });
-    expect([config.zone, config.readers]).to.deep.equal(["from-flag", 1]);
+    expect([config.zone, config.readers]).to.deep.equal(["from-flag", 2]);
   });
 
   it("reads addresses, IPv6 too, and advertises what it listens on unless told otherwise", () => {
