@@ -10,7 +10,7 @@ import { runInNewContext } from "node:vm";
 /** A heap may grow by this much between two full collections. V8 alone allows up to 300 %. */
 const SMALL_STEPS = "--heap-growing-percent=20";
 const STEPS_OF_V8 = "--heap-growing-percent=0";
-/** Small steps are too dear if full collections stop the network thread for more than this share of the time. */
+/** Small steps cost too much if full collections stop the network thread for a larger share of the time. */
 const PAUSED_SHARE_MAX = 0.02;
 
 /**
@@ -47,8 +47,9 @@ export function tuneHeap(): void {
 }
 
 /**
- * How the heap grows after a full collection like this one. Requests wait in an overloaded node, so their objects
- * grow old. Its time is then worth more than its memory. V8 applies the flag at the next full collection.
+ * How the heap grows after a full collection like this one. Requests wait in an overloaded node, so their
+ * objects grow old. Its time is then worth more than its memory. V8 applies the flag at the next full
+ * collection, in all threads.
  */
 export function growthFlag({ pauseMs, sinceLastMs }: { pauseMs: number; sinceLastMs: number }): string {
   return pauseMs > PAUSED_SHARE_MAX * sinceLastMs ? STEPS_OF_V8 : SMALL_STEPS;

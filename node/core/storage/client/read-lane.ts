@@ -22,8 +22,8 @@ import {
  * client waits for it. Questions about the tree and parts of scans take longest. Only one of them is under
  * way at a time, so that another reader is free for gets. All questions together are bounded.
  *
- * Queries that keep all readers busy go first only `PASSED_OVER_MAX` times. Otherwise no repair would run under
- * such a load.
+ * Queries that keep all readers busy go first only `PASSED_OVER_MAX` times. Otherwise no repair would run
+ * under such a load.
  *
  * A bulk question fails after `bulkWaitMsMax`. Its caller works in turns, and a disk that does not answer
  * must not hold a turn for ever. The reader still owes its answer. Until that comes, gets go to another

@@ -19,7 +19,7 @@ describe("the settings of a node's heap", () => {
     const settings = new URL("../../../../node/adapters/heap-settings.js", import.meta.url);
     const greatestMib = (tuning: string): number => {
       const program = `
-        import { tuneHeap } from "${settings}";
+        const { tuneHeap } = await import(${JSON.stringify(settings)});
         const kept = Array.from({ length: 400_000 }, (_, i) => ({ i }));
         ${tuning}
         let greatest = 0;
