@@ -14,13 +14,16 @@ const SEEDS_PER_TEST = 12;
  * - 6698: a node with a wrong clock has heard only one other.
  * - 6986: the disk of a node that has left loses its last hint.
  * - 10647: most clocks are wrong, and a hint is over as soon as it is written.
+ * - 11369: an owner loses a row, and its log still says that an attempt in it was replaced.
  * - 11692: a put replaces the newer of two concurrent tombstones, and the older one was dropped before.
  * - 12215: a seal round begins after all copies have converged.
  * - 13402: an old copy comes back between two orders of one seal round.
  * - 14444: a node that has heard only its own wrong clock coordinates a scan.
  * - 16029: a paused node reads by an older ring, and R + W ≤ N promises nothing.
  */
-const FURTHER_SEEDS = [105, 157, 208, 1610, 6148, 6698, 6986, 10647, 11692, 12215, 13402, 14444, 16029];
+const FURTHER_SEEDS = [
+  105, 157, 208, 1610, 6148, 6698, 6986, 10647, 11369, 11692, 12215, 13402, 14444, 16029,
+];
 
 describe("simulator: fixed seeds", function () {
   this.timeout(60_000);

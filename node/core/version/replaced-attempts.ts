@@ -2,7 +2,7 @@ import { boundOfSibling } from "./expiry.ts";
 import { newestStamp } from "./latest.ts";
 import type { KeyRecord, Sibling } from "./record.ts";
 import { dotOfRetry, isOfRetry } from "./retried-write.ts";
-import { type ActorId, sameDot } from "./vector-clock.ts";
+import { type ActorId, type Dot, sameDot } from "./vector-clock.ts";
 
 /**
  * A first attempt that was replaced. Its retry must not bring the value back.
@@ -23,6 +23,8 @@ export interface ReplacedAttempt {
    * it. A later retry is a new write, and stays.
    */
   readonly replacedMs: number;
+  /** The attempt's own dot. A hint does not carry it. */
+  readonly dot?: Dot;
 }
 
 /** A hint keeps the latest ones, 16 bytes each. */
@@ -39,7 +41,7 @@ export function replacedOf(copy: KeyRecord, after: KeyRecord, overMs: number): R
   const attempts = [...(copy.replaced ?? [])];
   for (const sibling of copy.siblings) {
     if (mayBeRetried(sibling) && boundOfSibling(sibling) > overMs && !hasDot(after, sibling))
-      attempts.push({ retry: dotOfRetry(sibling).actor, replacedMs: newestStamp(after) });
+      attempts.push({ retry: dotOfRetry(sibling).actor, replacedMs: newestStamp(after), dot: sibling.dot });
   }
   return attempts;
 }
@@ -67,9 +69,9 @@ export function withoutHiddenRetries(
 export function carrying(record: KeyRecord, attempts: readonly ReplacedAttempt[]): KeyRecord {
   if (attempts.length === 0) return record;
   const latest = new Map<ActorId, ReplacedAttempt>();
-  for (const attempt of attempts) {
-    const known = latest.get(attempt.retry);
-    if (known === undefined || known.replacedMs < attempt.replacedMs) latest.set(attempt.retry, attempt);
+  for (const { retry, replacedMs } of attempts) {
+    const known = latest.get(retry);
+    if (known === undefined || known.replacedMs < replacedMs) latest.set(retry, { retry, replacedMs });
   }
   const replaced = [...latest.values()]
     .sort((a, b) => a.replacedMs - b.replacedMs || (a.retry < b.retry ? -1 : 1))

@@ -5,13 +5,13 @@ import { LEAF_COUNT } from "../../ports/merkle-store.ts";
 import type { Stored } from "../../ports/replica-store.ts";
 import type { Digester } from "../../ports/world.ts";
 import { isTombstone, type KeyRecord, type Sibling } from "../../version/record.ts";
-import type { ReplacedAttempt } from "../../version/replaced-attempts.ts";
+import type { Coverage } from "../../version/vector-clock.ts";
 import type { RowsDisplaced, SettledRun } from "../messages/write-replies.ts";
 import type { WriteCommand } from "../messages/writes.ts";
 import { addTo, noRows, type RowCounts, type RowRecount } from "../row-counts.ts";
 import { isMarker, isUnreadableHint } from "../rows.ts";
 import type { DueRows } from "./due-rows.ts";
-import { ReplacedLog } from "./replaced-log.ts";
+import { type LoggedAttempt, ReplacedLog } from "./replaced-log.ts";
 import { isAstray, refileRow, refileRows, withDisplaced } from "./refile-rows.ts";
 import type { RowWatch } from "./row-watch.ts";
 import type { TombstoneCounter } from "./tombstone-counter.ts";
@@ -181,14 +181,14 @@ export class BatchTable {
     this.#due.changed(this.database, position, { before, after }, this.#tree !== undefined);
   }
 
-  logReplaced(position: Uint8Array, attempt: ReplacedAttempt): void {
+  logReplaced(position: Uint8Array, attempt: LoggedAttempt): void {
     this.change();
     this.#replaced.add(position, attempt);
   }
 
   /** See replaced-log.ts `has`. Call this after `read`. */
-  wasReplaced(position: Uint8Array, retry: Sibling): boolean {
-    return this.#replaced.has(position, retry);
+  wasReplaced(position: Uint8Array, retry: Sibling, coverage: Coverage): boolean {
+    return this.#replaced.has(position, retry, coverage);
   }
 
   dueThrough(minute: number, limit: number): DueEntry[] {

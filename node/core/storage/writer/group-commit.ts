@@ -101,8 +101,8 @@ export class GroupCommit {
     this.#parts = parts;
     this.#mint = new ActorMint(drawId(parts.random));
     this.#tree = new TreeWriter(parts.data, parts.changesPerFold);
-    const wasReplaced: CoordinationTools["wasReplaced"] = (at, retry) =>
-      this.#open!.data.wasReplaced(at, retry);
+    const wasReplaced: CoordinationTools["wasReplaced"] = (at, retry, coverage) =>
+      this.#open!.data.wasReplaced(at, retry, coverage);
     this.#tools = { ...parts, mint: this.#mint, due: this.#due, wasReplaced };
     this.#life = new StoreLife(parts.data, parts.random, parts.hints);
     this.#tombstones = new TombstoneCounter(parts.data, this.#life.tombstonesFound);

@@ -8,18 +8,19 @@ import {
   withoutCarried,
   withoutHiddenRetries,
 } from "../../version/replaced-attempts.ts";
-import type { Dot } from "../../version/vector-clock.ts";
+import type { Coverage, Dot } from "../../version/vector-clock.ts";
 import type { DueRows } from "./due-rows.ts";
+import type { LoggedAttempt } from "./replaced-log.ts";
 
 export interface HiddenRetryTools {
   readonly due: Pick<DueRows, "overMs">;
   /** Asks the log of data.db (replaced-log.ts `has`). */
-  readonly wasReplaced: (position: Uint8Array, retry: Sibling) => boolean;
+  readonly wasReplaced: (position: Uint8Array, retry: Sibling, coverage: Coverage) => boolean;
 }
 
 export interface SettledRetries {
   /** What goes into the log of replaced attempts. */
-  readonly toLog: readonly ReplacedAttempt[];
+  readonly toLog: readonly LoggedAttempt[];
   /** How many siblings were dropped. */
   readonly dropped: number;
 }
@@ -54,7 +55,7 @@ export function settleRetries(
   // A search of a full log takes some 50 ms. So a retry is looked for once, when it comes to a row. A row
   // that is new here has replaced nothing here.
   const isLogged = (retry: Sibling): boolean =>
-    before !== undefined && !hasDot(before, retry) && wasReplaced(row.position, retry);
+    before !== undefined && !hasDot(before, retry) && wasReplaced(row.position, retry, changed.coverage);
   const after = isHint
     ? carrying(
         withoutHiddenRetries(changed, attempts, () => false),
@@ -62,5 +63,15 @@ export function settleRetries(
       )
     : withoutHiddenRetries(withoutCarried(changed), attempts, isLogged);
   const dropped = changed.siblings.length - after.siblings.length;
-  return { after, retries: { toLog: isHint ? [] : attempts, dropped } };
+  const toLog = isHint ? [] : attempts.flatMap((attempt) => witnessed(attempt, after));
+  return { after, retries: { toLog, dropped } };
+}
+
+/**
+ * A row that covers the attempt's dot has what replaced it. For an attempt that a hint has carried, the
+ * latest write stands in.
+ */
+function witnessed({ retry, replacedMs, dot }: ReplacedAttempt, { siblings }: KeyRecord): LoggedAttempt[] {
+  const witness = dot ?? siblings.toSorted((a, b) => b.modifiedMs - a.modifiedMs)[0]?.dot;
+  return witness === undefined ? [] : [{ retry, replacedMs, witness }];
 }

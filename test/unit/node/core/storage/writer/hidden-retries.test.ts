@@ -208,9 +208,19 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
     expect(shown(await after(failing, [retry]))).to.have.members(["old", "old", "other"]);
   });
 
+  it("stays if the row was lost with the only copy of what had replaced the attempt", async () => {
+    await after(data, [attempt, later]);
+    const raw = new Sqlite(path());
+    raw.prepare("DELETE FROM record").run();
+    raw.close();
+    const refilled = await after(data, [written("other", 50, dotOf(3)), retry]);
+    expect(shown(refilled)).to.have.members(["old", "other"]);
+  });
+
   describe("the log", () => {
-    const named = { retry: retry.siblings[0]!.dot.actor, replacedMs: 300 };
-    const isKnown = (at = position): boolean => new ReplacedLog(data.replaced).has(at, retry.siblings[0]!);
+    const named = { retry: retry.siblings[0]!.dot.actor, replacedMs: 300, witness: dotOf(1) };
+    const isKnown = (at = position): boolean =>
+      new ReplacedLog(data.replaced).has(at, retry.siblings[0]!, later.coverage);
 
     function add(at: Uint8Array, count: number): void {
       const log = new ReplacedLog(data.replaced);
@@ -225,21 +235,21 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
       expect([isKnown(), isKnown(keyNamed("bob").position)]).to.deep.equal([true, false]);
     });
 
-    it("has the last million attempts, in 17 MB", function () {
+    it("has the last million attempts, in 25 MB", function () {
       this.timeout(30_000);
       const other = keyNamed("bob").position;
       add(position, 1);
       add(other, 999_999);
       expect(isKnown()).to.equal(true);
-      add(other, 250);
+      add(other, 2 * 167);
       expect(isKnown()).to.equal(false);
-      expect(data.usedBytes()).to.be.below(17_000_000);
+      expect(data.usedBytes()).to.be.below(25_000_000);
     });
 
     for (const part of ["replaced", "sqlite_autoindex_replaced_1"])
       it(`begins again if a page of ${part} is damaged, and no write fails`, async () => {
         await after(data, [attempt]);
-        add(keyNamed("bob").position, 249);
+        add(keyNamed("bob").position, 166);
         data.close();
         const raw = new Sqlite(path());
         const page = Number(
