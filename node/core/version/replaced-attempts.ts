@@ -90,6 +90,11 @@ export function hasDot({ siblings }: KeyRecord, { dot }: Sibling): boolean {
   return siblings.some((each) => sameDot(each.dot, dot));
 }
 
+/** True if a first attempt of this retry is among the siblings. */
+export function hasFirstAttempt({ siblings }: KeyRecord, retry: Sibling): boolean {
+  return siblings.some((each) => mayBeRetried(each) && sameDot(dotOfRetry(each), retry.dot));
+}
+
 function mayBeRetried({ tombstone, requestId, dot }: Sibling): boolean {
   return !tombstone && requestId !== "" && !isOfRetry(dot);
 }

@@ -3,6 +3,7 @@ import type { KeyRecord, Sibling } from "../../version/record.ts";
 import {
   carrying,
   hasDot,
+  hasFirstAttempt,
   type ReplacedAttempt,
   replacedOf,
   withoutCarried,
@@ -53,9 +54,12 @@ export function settleRetries(
   }
   const isHint = row.keptFor.length > 0;
   // A search of a full log takes some 50 ms. So a retry is looked for once, when it comes to a row. A row
-  // that is new here has replaced nothing here.
+  // that is new here has replaced nothing here. If the first attempt is back, its replacement was lost.
   const isLogged = (retry: Sibling): boolean =>
-    before !== undefined && !hasDot(before, retry) && wasReplaced(row.position, retry, changed.coverage);
+    before !== undefined &&
+    !hasDot(before, retry) &&
+    wasReplaced(row.position, retry, changed.coverage) &&
+    !hasFirstAttempt(changed, retry);
   const after = isHint
     ? carrying(
         withoutHiddenRetries(changed, attempts, () => false),
@@ -63,13 +67,13 @@ export function settleRetries(
       )
     : withoutHiddenRetries(withoutCarried(changed), attempts, isLogged);
   const dropped = changed.siblings.length - after.siblings.length;
-  const toLog = isHint ? [] : attempts.flatMap((attempt) => witnessed(attempt, after));
+  const toLog = isHint ? [] : attempts.flatMap((attempt) => witnessed(attempt, arrived ?? after));
   return { after, retries: { toLog, dropped } };
 }
 
 /**
- * A row that covers the attempt's dot has what replaced it. For an attempt that a hint has carried, the
- * latest write stands in.
+ * A row has what replaced an attempt if it covers the attempt's dot, and lacks its sibling. A hint does not
+ * carry that dot, so its latest write stands in.
  */
 function witnessed({ retry, replacedMs, dot }: ReplacedAttempt, { siblings }: KeyRecord): LoggedAttempt[] {
   const witness = dot ?? siblings.toSorted((a, b) => b.modifiedMs - a.modifiedMs)[0]?.dot;

@@ -208,13 +208,33 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
     expect(shown(await after(failing, [retry]))).to.have.members(["old", "old", "other"]);
   });
 
-  it("stays if the row was lost with the only copy of what had replaced the attempt", async () => {
-    await after(data, [attempt, later]);
-    const raw = new Sqlite(path());
-    raw.prepare("DELETE FROM record").run();
-    raw.close();
-    const refilled = await after(data, [written("other", 50, dotOf(3)), retry]);
-    expect(shown(refilled)).to.have.members(["old", "other"]);
+  describe("if the row was lost with the only copy of what had replaced the attempt", () => {
+    const other = written("other", 400, dotOf(3));
+
+    function loseRow(): void {
+      const raw = new Sqlite(path());
+      raw.prepare("DELETE FROM record").run();
+      raw.close();
+    }
+
+    it("stays beside another write that fills the row again", async () => {
+      await after(data, [attempt, later]);
+      loseRow();
+      expect(shown(await after(data, [other, retry]))).to.have.members(["old", "other"]);
+    });
+
+    it("stays if the attempt itself fills the row again", async () => {
+      await after(data, [attempt, later]);
+      loseRow();
+      expect(shown(merge(await after(data, [attempt, retry]), attempt))).to.include("old");
+    });
+
+    it("stays if a hint had brought the replacement to a row with a later write", async () => {
+      const hint = await after(new MemoryDatabase(), [attempt, later], [OWNER_A]);
+      await after(data, [other, hint]);
+      loseRow();
+      expect(shown(await after(data, [other, retry]))).to.have.members(["old", "other"]);
+    });
   });
 
   describe("the log", () => {
