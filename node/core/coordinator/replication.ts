@@ -29,7 +29,10 @@ export interface ReplicatedWrite {
  * Sends one record to the nodes that are to keep it, and waits for W of them (Dynamo §4.5, §4.6). If a node
  * is lost, the next healthy stand-in replaces it at once. If a node stays silent for the hedge delay, the
  * next healthy stand-in is asked as well. A stand-in keeps the record with a hint for its owner. If a node's
- * window is full, the record is offered to it again after each hedge delay. No other node is asked twice.
+ * window is full, the record is offered to it again after each hedge delay.
+ *
+ * Two nodes that keep the record for the same owner count as one (write-tally.ts). If W is not reached then,
+ * the spare one is asked to keep it for another owner too. No other node is asked twice.
  *
  * After the answer, this node remembers each owner that missed the write (owner-marks.ts): neither the owner
  * nor a stand-in has the record, and no answer for it can come. This happens once for each owner, whether the
@@ -82,7 +85,8 @@ class Replication {
         resolve(this.#replanned ?? this.#tally);
         if (this.#replanned === undefined) this.#markMissed();
       };
-      this.#keepLocally();
+      const { keptFor, durable } = this.#write;
+      this.#keepLocally(keptFor, durable);
       for (const { node, standsInFor } of this.#write.members) {
         if (node === this.#parts.self) continue;
         this.#ask(node, standsInFor);
@@ -93,9 +97,8 @@ class Replication {
     });
   }
 
-  #keepLocally(): void {
+  #keepLocally(keptFor: NodeId | undefined, durable: Promise<Stored>): void {
     const { self } = this.#parts;
-    const { keptFor, durable } = this.#write;
     this.#ownerOf.set(self, keptFor ?? self);
     // This node is already that owner's stand-in. Another one would cover no further owner.
     if (keptFor !== undefined) this.#replaced.add(keptFor);
@@ -197,7 +200,26 @@ class Replication {
     }
   }
 
+  /** Without this, a write could fail although W nodes have it: all other nodes may be cut off. */
+  #reassign(spare: NodeId): void {
+    const [plan, parts, tally] = [this.#plan, this.#parts, this.#tally];
+    // If its owner is not covered, it was reassigned already, and is still awaited or has failed.
+    if (tally.isWaitingFor(spare) || !tally.isCovered(this.#ownerOf.get(spare)!)) return;
+    if (remainingMs(plan, parts) <= 0 || isFencedHere(plan, parts)) return;
+    const taken = tally.spares
+      .filter((node) => tally.isWaitingFor(node))
+      .map((node) => this.#ownerOf.get(node));
+    const owner = tally.wantedOwners.find((node) => !taken.includes(node));
+    if (owner === undefined) return;
+    this.#unsent.delete(spare);
+    if (spare !== parts.self) return this.#ask(spare, owner);
+    const { record } = this.#write;
+    this.#keepLocally(owner, parts.store.store({ position: plan.position, record, keptFor: [owner] }));
+  }
+
   #check(): void {
+    if (this.#finish !== undefined && !this.#tally.reached)
+      for (const spare of this.#tally.spares) this.#reassign(spare);
     const isOver = this.#tally.waitingCount === 0 && this.#unsent.size === 0;
     if (this.#finish === undefined) {
       if (isOver) this.#markMissed();

@@ -6,7 +6,8 @@ import type { Quorum } from "./quorum.ts";
  *
  * W counts owners whose copy is durable, at themselves or at a stand-in. If an owner and its stand-in both
  * acknowledge, they count as one. Their two copies become one when the hint is delivered, and W copies must
- * remain then. Stand-ins do not count for PW.
+ * remain then. That stand-in is spare: it counts again if it keeps the record for another owner too.
+ * Stand-ins do not count for PW.
  *
  * While a change moves copies, there are two sets of owners. The write needs W and PW in each of them
  * (ring/routes.ts). If a set is smaller than W, all of its owners must acknowledge. That happens when a
@@ -17,7 +18,9 @@ export class WriteTally {
   readonly #sets: readonly OwnerSet[];
   readonly #waiting = new Set<NodeId>();
   readonly #acked = new Set<NodeId>();
-  readonly #covered = new Set<NodeId>();
+  /** For each covered owner, the one node whose copy counts. */
+  readonly #keeperOf = new Map<NodeId, NodeId>();
+  #spares: Set<NodeId> | undefined;
 
   constructor(quorum: Pick<Quorum, "w" | "pw">, ownerSets: readonly (readonly NodeId[])[]) {
     this.#quorum = quorum;
@@ -31,10 +34,12 @@ export class WriteTally {
   /** The node has the record on stable storage, for itself or for `owner`. */
   acked(node: NodeId, owner = node): void {
     this.#waiting.delete(node);
-    if (this.#acked.has(node)) return;
+    if (this.#acked.has(node) && this.#spares?.delete(node) !== true) return;
     this.#acked.add(node);
-    const isFirst = !this.#covered.has(owner);
-    if (isFirst) this.#covered.add(owner);
+    const keeper = this.#keeperOf.get(owner);
+    const isFirst = keeper === undefined;
+    if (isFirst || node === owner) this.#keeperOf.set(owner, node);
+    if (!isFirst) (this.#spares ??= new Set()).add(node === owner ? keeper : node);
     for (const set of this.#sets) {
       if (isFirst && set.owners.includes(owner)) set.covered += 1;
       if (set.owners.includes(node)) set.acked += 1;
@@ -67,7 +72,18 @@ export class WriteTally {
 
   /** True if the owner's copy is durable, at the owner or at a stand-in. */
   isCovered(owner: NodeId): boolean {
-    return this.#covered.has(owner);
+    return this.#keeperOf.has(owner);
+  }
+
+  /** Owners whose copy would bring the write closer to W. Empty if only PW is missing. */
+  get wantedOwners(): NodeId[] {
+    const short = this.#sets.filter(({ covered }) => covered < this.#quorum.w);
+    return short.flatMap(({ owners }) => owners.filter((owner) => !this.isCovered(owner)));
+  }
+
+  /** Stand-ins that have the record, but do not count: another node keeps it for the same owner. */
+  get spares(): readonly NodeId[] {
+    return this.#spares === undefined ? nobody : [...this.#spares];
   }
 
   /** Nodes that have not answered yet, in the order in which they were asked. */
@@ -85,6 +101,8 @@ export class WriteTally {
     return Math.min(...this.#sets.map(({ acked }) => acked));
   }
 }
+
+const nobody: readonly NodeId[] = [];
 
 interface OwnerSet {
   readonly owners: readonly NodeId[];

@@ -101,6 +101,40 @@ describe("replication", () => {
     expect(decodeOutcome(await put).kind).to.equal("written");
   });
 
+  it("keeps its copy for another owner too, if the one it stands in for is the only node that answers", async () => {
+    const rig = new CoordinatorRig({ at: 4, members: membersOf(5) });
+    const put = rig.accept(rig.node(3), forwardedPut("v"));
+    const [owner] = await rig.sent();
+    await rig.ack(owner!);
+    expect(rig.ownStored.map((stored) => stored.keptFor)).to.deep.equal([[rig.node(1)]]);
+    expect(decodeOutcome(await put).kind).to.equal("written");
+  });
+
+  it("asks a stand-in for another owner too, if both keep the record for the same one", async () => {
+    const rig = new CoordinatorRig({ at: 4, members: membersOf(5) });
+    rig.unreachable.add(rig.node(0));
+    const put = rig.accept(rig.node(3), forwardedPut("v"));
+    await rig.ack((await rig.sent()).find(({ to }) => to === rig.node(3))!);
+    const again = await rig.sent();
+    expect(again.map((request) => [request.to, ...keptFor(request)])).to.deep.equal([
+      [rig.node(3), rig.node(1)],
+    ]);
+    await rig.ack(again[0]!);
+    expect(decodeOutcome(await put).kind).to.equal("written");
+  });
+
+  it("fails if the spare stand-in cannot keep the record for another owner, and asks it only once", async () => {
+    const rig = new CoordinatorRig({ at: 4, members: membersOf(5) });
+    rig.unreachable.add(rig.node(0));
+    const put = rig.accept(rig.node(3), forwardedPut("v"));
+    await rig.ack((await rig.sent()).find(({ to }) => to === rig.node(3))!);
+    expect(await rig.sent()).to.have.length(1);
+    rig.calls.disconnected(rig.node(3));
+    await rig.advance(1_100);
+    expect(await rig.sent()).to.deep.equal([]);
+    expect(decodeOutcome(await put)).to.include({ code: "quorum_unreachable" });
+  });
+
   it("asks a slow stand-in after the others", async () => {
     const rig = new CoordinatorRig({ at: 0, members: membersOf(5) });
     rig.slow.add(rig.node(3));

@@ -49,6 +49,20 @@ describe("write tally", () => {
     expect(tally.reached).to.equal(true);
   });
 
+  it("counts a spare stand-in for one other owner, whichever of the two acknowledged first", () => {
+    for (const order of [
+      [a, standIn],
+      [standIn, a],
+    ]) {
+      const tally = new WriteTally({ w: 3, pw: 0 }, [[a, b, c]]);
+      for (const node of order) tally.acked(node, a);
+      expect(tally.spares).to.deep.equal([standIn]);
+      tally.acked(standIn, b);
+      tally.acked(standIn, c);
+      expect([tally.ackedCount, tally.spares]).to.deep.equal([2, []]);
+    }
+  });
+
   it("waits for nobody who failed", () => {
     const tally = new WriteTally({ w: 1, pw: 0 }, [[a]]);
     tally.asked(a);
@@ -85,6 +99,18 @@ describe("write tally", () => {
     forBoth.acked(b);
     forBoth.acked(standIn, c);
     expect(forBoth.reached).to.equal(true);
+  });
+
+  it("wants the uncovered owners of the sets that lack W, and none for PW", () => {
+    const tally = new WriteTally({ w: 2, pw: 2 }, [
+      [a, b, c],
+      [a, c, joins],
+    ]);
+    tally.acked(a);
+    tally.acked(b);
+    expect(tally.wantedOwners).to.deep.equal([c, joins]);
+    tally.acked(standIn, joins);
+    expect([tally.wantedOwners, tally.reached]).to.deep.equal([[], false]);
   });
 
   it("needs PW in each of two sets of owners", () => {
