@@ -1,3 +1,5 @@
+import { latin1Of } from "../bytes/latin1.ts";
+
 /**
  * What later writes to a bucket get where they say nothing themselves. The ring document has these settings.
  * So every member has them on disk before it serves, and their changes have one order.
@@ -45,20 +47,14 @@ export class BucketTable {
       this.#buckets = buckets;
       this.#byName = tableOf(buckets ?? []);
     }
-    return this.#byName.get(keyOf(bucket));
+    return this.#byName.get(latin1Of(bucket));
   }
 }
 
 function tableOf(buckets: readonly BucketSettings[]): ReadonlyMap<string, BucketSettings> {
-  const table = new Map(redisBuckets.map((settings) => [keyOf(utf8.encode(settings.name)), settings]));
-  for (const settings of buckets) table.set(keyOf(utf8.encode(settings.name)), settings);
+  const table = new Map(redisBuckets.map((settings) => [latin1Of(utf8.encode(settings.name)), settings]));
+  for (const settings of buckets) table.set(latin1Of(utf8.encode(settings.name)), settings);
   return table;
 }
 
 const utf8 = new TextEncoder();
-
-/** One character for each byte: a bucket may be any bytes. */
-function keyOf(bucket: Uint8Array): string {
-  // A spread would run an iterator, at each request.
-  return Reflect.apply(String.fromCharCode, undefined, bucket) as string;
-}

@@ -1,3 +1,4 @@
+import { latin1Of, bytesOfLatin1 } from "../bytes/latin1.ts";
 import type { Hash } from "../ports/world.ts";
 import { type ContextScope, sealContext, shownBy } from "./context.ts";
 import { latestValue } from "./latest.ts";
@@ -13,16 +14,20 @@ export interface ShownRecord {
 }
 
 /**
- * The bytes of a record, and what a get shows of them. That is worked out once. The record cache keeps this
- * object, so a get of a hot key neither decodes nor hashes anything.
+ * The bytes of a record, and what a get shows of them. The record cache keeps this object with its context,
+ * so a get of a hot key hashes nothing. Each get decodes the record: its objects would take as much memory
+ * as a value of 1 KiB.
  */
 export class KnownRecord {
   readonly bytes: Uint8Array;
   readonly #isKept: boolean;
-  #shown: ShownRecord | undefined;
-  #shownUnder: Under | undefined;
+  /** The context as Latin-1, and what it depends on besides the record. Empty before the first get. */
+  #context = "";
+  #keyId = 0;
+  #clusterId = "";
+  #isLatest = false;
 
-  /** `isKept`: it outlives its request, and so must not refer to a slab (bytes/slab.ts). */
+  /** `isKept`: it outlives its request, so it remembers its context. Then `bytes` has 64 KiB at most. */
   constructor(bytes: Uint8Array, { isKept = false } = {}) {
     this.bytes = bytes;
     this.#isKept = isKept;
@@ -34,56 +39,29 @@ export class KnownRecord {
   }
 
   /**
-   * `scope` must be that of the record's key. `nowMs`: cluster time, which can be corrected either way. All
-   * of it is worked out again when other values are shown, or when the cluster secret has another key.
-   * `isLatest`: as a bucket with `conflicts: "latest"` shows it (latest.ts). Throws MalformedBytes.
+   * `scope` must be that of the record's key. `nowMs`: cluster time. `isLatest`: as a bucket with
+   * `conflicts: "latest"` shows it (latest.ts). Throws MalformedBytes.
    */
   show(scope: ContextScope, hash: Hash, nowMs: number, isLatest = false): ShownRecord {
-    const { clusterId } = scope;
-    const keyId = hash.currentKeyId();
-    const under = this.#shownUnder;
-    if (
-      this.#shown !== undefined &&
-      under?.keyId === keyId &&
-      under.clusterId === clusterId &&
-      under.isLatest === isLatest &&
-      nowMs >= under.fromMs &&
-      nowMs < under.untilMs
-    )
-      return this.#shown;
     const record = this.decode();
-    const context = sealContext(shownBy(record, isLatest), scope, hash);
-    const visible = isLatest ? latestValue(record, nowMs) : visibleSiblings(record, nowMs);
-    this.#shownUnder = { keyId, clusterId, isLatest, ...samePeriod(record, nowMs) };
-    this.#shown = {
-      siblings: visible.map(({ dot, value, contentType, modifiedMs, lifetime }) => ({
-        dot,
-        value,
-        contentType,
-        modifiedMs,
-        lifetime,
-      })),
-      context: this.#isKept ? new Uint8Array(context) : context,
+    return {
+      siblings: isLatest ? latestValue(record, nowMs) : visibleSiblings(record, nowMs),
+      context: this.#contextOf(record, scope, hash, isLatest),
       isDeleted: isTombstone(record),
     };
-    return this.#shown;
   }
-}
 
-interface Under {
-  readonly keyId: number;
-  readonly clusterId: string;
-  readonly isLatest: boolean;
-  readonly fromMs: number;
-  readonly untilMs: number;
-}
-
-/** The time around `nowMs` in which no value of the record expires. */
-function samePeriod({ siblings }: KeyRecord, nowMs: number): Pick<Under, "fromMs" | "untilMs"> {
-  let [fromMs, untilMs] = [0, Infinity];
-  for (const { expiresAtMs } of siblings.map(({ lifetime }) => lifetime)) {
-    if (expiresAtMs <= nowMs) fromMs = Math.max(fromMs, expiresAtMs);
-    else untilMs = Math.min(untilMs, expiresAtMs);
+  #contextOf(record: KeyRecord, scope: ContextScope, hash: Hash, isLatest: boolean): Uint8Array {
+    const keyId = hash.currentKeyId();
+    const isSame =
+      this.#keyId === keyId && this.#clusterId === scope.clusterId && this.#isLatest === isLatest;
+    if (this.#context !== "" && isSame) return bytesOfLatin1(this.#context);
+    const context = sealContext(shownBy(record, isLatest), scope, hash);
+    if (!this.#isKept) return context;
+    this.#context = latin1Of(context);
+    this.#keyId = keyId;
+    this.#clusterId = scope.clusterId;
+    this.#isLatest = isLatest;
+    return context;
   }
-  return { fromMs, untilMs };
 }

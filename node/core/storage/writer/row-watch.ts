@@ -1,3 +1,4 @@
+import { latin1Of } from "../../bytes/latin1.ts";
 import type { WatchMark } from "../../version/sealed-record.ts";
 
 /**
@@ -25,7 +26,7 @@ export class RowWatch {
     const before = this.#at;
     this.#at += 1;
     for (const position of positions) {
-      const place = placeOf(position);
+      const place = latin1Of(position);
       const known = this.#places.get(place);
       if (known !== undefined) this.#places.delete(place);
       else if (!this.#hasRoom(nowMs)) continue;
@@ -36,20 +37,20 @@ export class RowWatch {
   }
 
   isUnchangedSince(position: Uint8Array, { life, at }: WatchMark): boolean {
-    const watched = this.#places.get(placeOf(position));
+    const watched = this.#places.get(latin1Of(position));
     return watched !== undefined && life === this.#life && watched.changedAt < at;
   }
 
   /** Call this for each row that is written or removed. */
   changed(position: Uint8Array): void {
     if (this.#places.size === 0) return;
-    const watched = this.#places.get(placeOf(position));
+    const watched = this.#places.get(latin1Of(position));
     if (watched !== undefined) watched.changedAt = this.#at;
   }
 
   /** The round about this row is over: makes room for others. */
   release(position: Uint8Array): void {
-    this.#places.delete(placeOf(position));
+    this.#places.delete(latin1Of(position));
   }
 
   /** Rows may have changed without a write. */
@@ -76,7 +77,3 @@ interface Watched {
 const PLACES_MAX = 65_536;
 /** Longer than a round takes. When the table is full, older entries make room for new ones. */
 const WATCHED_MS_MIN = 900_000;
-
-function placeOf(position: Uint8Array): string {
-  return String.fromCharCode(...position);
-}

@@ -29,7 +29,7 @@ describe("known record", () => {
     value,
   });
 
-  it("shows the live values, and a context that covers them, and works them out once", () => {
+  it("shows the live values, and a context that covers them, and seals that once", () => {
     const known = new KnownRecord(encodeRecord(record), { isKept: true });
     const hash = hashWith(1);
     const shown = known.show(scope, hash, 0);
@@ -37,12 +37,12 @@ describe("known record", () => {
       ["text/plain", 5],
     ]);
     expect(openContext(shown.context, scope, hash)).to.deep.include({ ok: true, coverage: record.coverage });
-    expect(known.show(scope, hash, 0)).to.equal(shown);
-    expect(shown.context.buffer.byteLength, "keeps no slab").to.equal(shown.context.length);
+    hash.mac = () => expect.fail("the context was sealed again");
+    expect(known.show(scope, hash, 0)).to.deep.equal(shown);
   });
 
   it("seals a new context when the cluster's secret or the cluster is another one", () => {
-    const known = new KnownRecord(encodeRecord(record));
+    const known = new KnownRecord(encodeRecord(record), { isKept: true });
     known.show(scope, hashWith(1), 0);
     for (const [at, hash] of [
       [scope, hashWith(2)],
@@ -51,7 +51,16 @@ describe("known record", () => {
       expect(openContext(known.show(at, hash, 0).context, at, hash).ok).to.equal(true);
   });
 
-  it("no longer shows a value that has expired, though it was worked out before", () => {
+  it("seals a new context when the bucket begins or ceases to show only the latest value", () => {
+    const known = new KnownRecord(encodeRecord(record), { isKept: true });
+    const hash = hashWith(1);
+    for (const isLatest of [false, true, false]) {
+      const { context } = known.show(scope, hash, 0, isLatest);
+      expect(openContext(context, scope, hash)).to.include({ newestMs: isLatest ? value.modifiedMs : 0 });
+    }
+  });
+
+  it("no longer shows a value that has expired, though it was shown before", () => {
     const expiry = { expiresAtMs: 100, renewableUntilMs: 100 };
     const key = emptyRecord({ bucket: bytes("b"), key: bytes("k") });
     const expiring = put(key, { seen: emptyCoverage, dot, value: { ...value, expiry } });

@@ -244,7 +244,7 @@ describe("record cache", () => {
   });
 
   it("drops the oldest entry that was not used when full, and holds nothing with no room at all", async () => {
-    cache = new RecordCache(store, 3_300);
+    cache = new RecordCache(store, 1_500);
     for (const key of ["a", "b"]) await fill(key, "v");
     await cache.read(query("a"));
     await fill("c", "v");
@@ -253,7 +253,7 @@ describe("record cache", () => {
     expect(store.reads.length).to.equal(before);
     void cache.read(query("b"));
     expect(store.reads.length).to.equal(before + 1);
-    expect(cache.counts().bytes).to.be.at.most(3_300);
+    expect(cache.counts().bytes).to.be.at.most(1_500);
     const none = new RecordCache(store, 0);
     void none.read(query("a"));
     void none.read(query("a"));
