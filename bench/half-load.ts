@@ -17,11 +17,15 @@ import { measureInTurns } from "./turns.ts";
 
 const LENGTHS = { rounds: "7", seconds: "5", warmup: "20" };
 
+/** The generator opens its connections in the first 50 ms of a turn. These would decide the turn's p99. */
+const LEAD_IN_SECONDS = 1;
+
 const HELP = `usage: node dist/bench/half-load.js [OPTION…]
 
 Shows the latency of the bare prototype and of a cluster of three nodes at half of the rate that \`make bench\` finds,
 in turns. Requests come when they are due, and their latency counts from then. The prototype gets two loads: half of
-its own rate, and the same as the cluster. Needs wrk.
+its own rate, and the same as the cluster. Each turn has one more second at its beginning, in which the connections
+are opened. That second has a column of its own. Needs wrk.
 
   --rounds N      turns of each; the report gives medians (default ${LENGTHS.rounds})
   --seconds N     length of a turn, and of the capacity's measurement (default ${LENGTHS.seconds})
@@ -35,8 +39,10 @@ interface Series {
   readonly workload: "put" | "get";
   readonly name: string;
   readonly ratePerSecond: number;
-  readonly rounds: StepResult[];
+  readonly rounds: Round[];
 }
+
+type Round = StepResult & { readonly leadIn: StepResult };
 
 const random = seededRandom(1);
 
@@ -79,13 +85,13 @@ async function measure(
     { name: "ceiling, at its own half", target: ceiling, ratePerSecond: ofCeiling! },
     { name: "ceiling, at the cluster's half", target: ceiling, ratePerSecond: ofCluster! },
     { name: "dynamokv", target: cluster, ratePerSecond: ofCluster! },
-  ].map((load) => ({ ...load, workload, rounds: [] as StepResult[] }));
+  ].map((load) => ({ ...load, workload, rounds: [] as Round[] }));
   for (let round = 0; round <= lengths.rounds; round += 1) {
     for (const { name, target, ratePerSecond, rounds } of round % 2 === 1 ? loads : loads.toReversed()) {
       interrupted.throwIfAborted();
-      const steps = [{ ratePerSecond, seconds: lengths.seconds }];
-      const [step] = (await runOpenLoop(target, { steps, arrivals: "poisson", random })).steps;
-      if (round > 0) rounds.push(step!);
+      const steps = [LEAD_IN_SECONDS, lengths.seconds].map((seconds) => ({ ratePerSecond, seconds }));
+      const [leadIn, step] = (await runOpenLoop(target, { steps, arrivals: "poisson", random })).steps;
+      if (round > 0) rounds.push({ ...step!, leadIn: leadIn! });
       console.error(`${workload}, round ${round}, ${name}: p99 ${step!.goodMs?.p99.toFixed(1)} ms`);
     }
   }
@@ -93,10 +99,12 @@ async function measure(
 }
 
 function rowOf({ workload, name, ratePerSecond, rounds }: Series): string {
-  const ms = (quantile: keyof Quantiles): string =>
-    rangeText(rounds.map(({ goodMs }) => goodMs?.[quantile] ?? Infinity));
-  const bad = rounds.reduce((sum, { due, good }) => sum + due - good, 0);
-  return line([workload, name, whole(ratePerSecond), ms("p50"), ms("p99"), ms("p999"), String(bad)]);
+  const ms = (quantile: keyof Quantiles, steps: readonly StepResult[] = rounds): string =>
+    rangeText(steps.map(({ goodMs }) => goodMs?.[quantile] ?? Infinity));
+  const leadIns = rounds.map(({ leadIn }) => leadIn);
+  const bad = [...leadIns, ...rounds].reduce((sum, { due, good }) => sum + due - good, 0);
+  const latencies = [ms("p50"), ms("p99"), ms("p999"), ms("p99", leadIns)];
+  return line([workload, name, whole(ratePerSecond), ...latencies, String(bad)]);
 }
 
 async function main(): Promise<void> {
@@ -117,8 +125,17 @@ async function main(): Promise<void> {
   }
   const table = [
     `Measured on ${machineText()}.\n`,
-    line(["load", "who", "requests/s", "p50 ms", "p99 ms", "p99.9 ms", "bad answers"]),
-    line(["---", "---", "---:", "---:", "---:", "---:", "---:"]),
+    line([
+      "load",
+      "who",
+      "requests/s",
+      "p50 ms",
+      "p99 ms",
+      "p99.9 ms",
+      "first second: p99 ms",
+      "bad answers",
+    ]),
+    line(["---", "---", "---:", "---:", "---:", "---:", "---:", "---:"]),
     ...series.map(rowOf),
   ];
   printResult({ machine: machineText(), series }, table.join("\n"), output);
