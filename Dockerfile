@@ -32,7 +32,7 @@ RUN npm run --silent build && npm prune --omit=dev --no-audit --no-fund \
 FROM ${NODE_SLIM_IMAGE}
 ENV NODE_ENV=production PATH=/app/bin:$PATH
 # See LEAN_ENVIRONMENT in node/contract/pod-contract.ts.
-ENV NODE_OPTIONS=--max-semi-space-size=4 MALLOC_ARENA_MAX=2
+ENV NODE_OPTIONS="--max-semi-space-size=4 --v8-pool-size=1" MALLOC_ARENA_MAX="2"
 WORKDIR /app
 COPY --from=build /app/package.json ./
 COPY --from=build /app/node_modules node_modules

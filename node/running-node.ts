@@ -5,6 +5,7 @@ import { CryptoRandom } from "./adapters/crypto-random.ts";
 import { FileAccessStore } from "./adapters/file-access-store.ts";
 import { FileAcknowledgementStore } from "./adapters/file-acknowledgement-store.ts";
 import { FileRingStore } from "./adapters/file-ring-store.ts";
+import { tuneHeapFor } from "./adapters/heap-settings.ts";
 import { hintRoomIn } from "./adapters/storage/hint-room.ts";
 import { KeyedHash } from "./adapters/keyed-hash.ts";
 import { type NodeIdentity, openNodeIdentity } from "./adapters/node-identity.ts";
@@ -49,7 +50,7 @@ import type { NodeStatus } from "./http/admin/node-status.ts";
 import type { RedisServer } from "./redis/redis-server.ts";
 import { redisServer } from "./redis-door.ts";
 import { shutDownGracefully } from "./http/server/graceful-shutdown.ts";
-import { adminHttpLimits, defaultHttpLimits } from "./http/server/http-limits.ts";
+import { adminHttpLimits, defaultHttpLimits, type HttpLimits } from "./http/server/http-limits.ts";
 import { knownNames } from "./http/admin/known-peers.ts";
 import { answersOf } from "./http/admin/passed-questions.ts";
 import { RoutingTableText } from "./http/admin/routing-table.ts";
@@ -329,17 +330,20 @@ interface Faces {
   readonly log: Log;
 }
 
+function clientLimitsOf({ valueBytesMax, requestsMax, connectionsMax }: NodeConfig): HttpLimits {
+  return { ...defaultHttpLimits, valueBytesMax, requestsMax, connectionsMax };
+}
+
 function serversOf(
   member: Member,
   config: NodeConfig,
   { names, admin, log }: Faces,
 ): { clients: ClientServer; redis: RedisServer; administration: AdminServer; cluster: ClusterView } {
-  const { valueBytesMax, requestsMax, connectionsMax } = config;
-  const limits = { ...defaultHttpLimits, valueBytesMax, requestsMax, connectionsMax };
+  const limits = clientLimitsOf(config);
   const { self, node, status, secret, registry, transport } = member;
+  const { membership, ring, budget } = node;
   const observer = httpEvents(registry, log, config.logLevel);
   const { requestTimeoutMs, requestTimeoutMsMax } = config.settings;
-  const { membership, ring } = node;
   const routingTable = new RoutingTableText({ self, directory: transport, membership, ring });
   const ringChanges = ringAdmin(member);
   // All that the cluster still accepts. So a rotation locks no client out.
@@ -353,10 +357,11 @@ function serversOf(
     signIns,
     routingTable: () => routingTable.read(),
     limits,
-    budget: node.budget,
+    budget,
     requestTimeoutMs,
     requestTimeoutMsMax,
     observer,
+    onLine: tuneHeapFor,
   });
   return {
     cluster,
@@ -381,7 +386,7 @@ function serversOf(
         get: (request) => node.get(request),
         put: (request) => node.put(request),
         delete: (request) => node.delete(request),
-        budget: node.budget,
+        budget,
         requestTimeoutMsMax,
       },
       metrics: withPeerNames(sharedMetrics(registry), names),

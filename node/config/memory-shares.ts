@@ -31,7 +31,7 @@ const FULL: MemoryShares = {
   heldBytesMax: defaultSettings.heldBytesMax,
   readCacheBytesMax: defaultSettings.readCacheBytesMax,
   writeQueueBytesMax: 64 * MEBIBYTE,
-  writerCacheBytes: 6 * MEBIBYTE,
+  writerCacheBytes: 4 * MEBIBYTE,
   // SQLite empties it after each commit of the writer. The kernel keeps the pages anyway.
   readerCacheBytes: MEBIBYTE,
   connectionsMax: 8_192,

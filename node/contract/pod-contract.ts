@@ -28,9 +28,13 @@ export const CONTAINER_TEMPORARY_DIRECTORY = "/tmp";
 
 /**
  * What a node cannot set by itself, because Node.js and the C library read it at the start. It bounds the
- * garbage that a busy node keeps. The image and `dynamokv local up` set it.
+ * garbage that a busy node keeps, and the threads that V8 takes for itself. The image and
+ * `dynamokv local up` set it.
  */
-export const LEAN_ENVIRONMENT = { NODE_OPTIONS: "--max-semi-space-size=4", MALLOC_ARENA_MAX: "2" } as const;
+export const LEAN_ENVIRONMENT = {
+  NODE_OPTIONS: "--max-semi-space-size=4 --v8-pool-size=1",
+  MALLOC_ARENA_MAX: "2",
+} as const;
 
 /** What makes a container of the image a node. Its entry point is the dynamokv command. */
 export const NODE_COMMAND = "node";

@@ -78,7 +78,7 @@ const DEFAULTS = {
   ballastBytes: 16 * MEBIBYTE,
   // SQLite walks the whole cache at nearly every commit. So more is slower until a file has 1 GiB
   // (docs/explanation/decisions/0016).
-  writerCacheBytes: 6 * MEBIBYTE,
+  writerCacheBytes: 4 * MEBIBYTE,
   readerCacheBytes: MEBIBYTE,
   writeQueueBytesMax: defaultStoreClientLimits.writes.bytesMax,
   checkpointPagesMin: 8_192,

@@ -117,6 +117,11 @@ export class Admission {
     for (const { line } of this.#places) line.adjust(nowMs);
   }
 
+  /** True if reads or writes have stood in line lately. */
+  get hasLine(): boolean {
+    return [...this.#halves.read, ...this.#halves.write].some(({ line }) => !line.isQuiet);
+  }
+
   requests(): number {
     return this.#places.reduce((sum, { taken }) => sum + taken, 0);
   }

@@ -58,6 +58,8 @@ export interface ClientServerOptions {
   /** Cluster time, in milliseconds since 1970. */
   readonly nowMs: () => number;
   readonly observer: HttpObserver;
+  /** Called when requests begin to wait in line, and when that is over. */
+  readonly onLine?: (state: { readonly hasLine: boolean }) => void;
 }
 
 const ADJUST_EVERY_MS = 250;
@@ -72,6 +74,8 @@ export class ClientServer {
   readonly #signIns: ClientServerOptions["signIns"];
   readonly #admission: Admission;
   readonly #eventLoop: EventLoopDelay;
+  readonly #onLine: ClientServerOptions["onLine"];
+  #hasLine = false;
   #hosts = new ServedHosts("localhost");
   #timers: readonly NodeJS.Timeout[] = [];
 
@@ -84,6 +88,7 @@ export class ClientServer {
     this.#batches = new BatchHandler(parts, () => this.#handler.isDraining);
     this.#app = clientApp(options);
     this.#signIns = options.signIns;
+    this.#onLine = options.onLine;
     const server = createServer(limits);
     this.listener = new Listener(server, { allowHalfOpen: true });
     servePlainRequests(server, {
@@ -107,7 +112,7 @@ export class ClientServer {
     const taken = await listen(this.listener.server, address, options);
     this.#eventLoop.start();
     this.#timers = [
-      setInterval(() => this.#admission.adjust(performance.now()), ADJUST_EVERY_MS).unref(),
+      setInterval(() => this.#adjust(performance.now()), ADJUST_EVERY_MS).unref(),
       setInterval(() => this.#makeRoom(performance.now()), MAKE_ROOM_EVERY_MS).unref(),
     ];
     return taken;
@@ -124,6 +129,7 @@ export class ClientServer {
     await closeGracefully(this.listener, this.#connections, graceMs);
     this.#eventLoop.stop();
     for (const timer of this.#timers) clearInterval(timer);
+    this.#tellLine(false);
   }
 
   /** Other ports for clients share it. */
@@ -146,6 +152,16 @@ export class ClientServer {
       heldBytes: this.#admission.heldBytes(),
       eventLoopDelayMs: this.#eventLoop.delayMs(),
     };
+  }
+
+  #adjust(nowMs: number): void {
+    this.#admission.adjust(nowMs);
+    this.#tellLine(this.#admission.hasLine);
+  }
+
+  #tellLine(hasLine: boolean): void {
+    if (hasLine !== this.#hasLine) this.#onLine?.({ hasLine });
+    this.#hasLine = hasLine;
   }
 
   /** So that a few slow clients or a silent node do not shut out the others. */

@@ -60,6 +60,11 @@ export class WaitingLine {
     this.concurrency = new ConcurrencyLimit(options);
   }
 
+  /** True if no request has stood in line lately. `adjust` decides that. */
+  get isQuiet(): boolean {
+    return this.#standingMs === 0;
+  }
+
   /** Whether a request that comes now would wait too long, as far as is known. */
   isTooLongFor(timeoutMs: number): boolean {
     return this.#msEach !== undefined && this.#line.length * this.#msEach > timeoutMs * this.#shares.expected;
@@ -99,7 +104,7 @@ export class WaitingLine {
     const standingMs = this.#standingMs + (isLine ? windowMs : -2 * windowMs);
     this.#standingMs = Math.max(0, Math.min(STANDING_MS_MAX, standingMs));
     this.#shares = this.#standingMs > BURST_MS ? STANDING : BURST;
-    if (this.#standingMs === 0) this.#msEach = undefined;
+    if (this.isQuiet) this.#msEach = undefined;
     // A line that began in this window has not shown its pace yet.
     else if (isLine && this.#begun > 0 && this.#emptyMs < this.#adjustedMs)
       this.#learnPace(windowMs / this.#begun);

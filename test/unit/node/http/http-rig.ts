@@ -15,6 +15,8 @@ export const CLUSTER_KEY = new Uint8Array(32).fill(9);
 export class HttpRig {
   readonly service = new MemoryKeyValueService();
   readonly observed: string[] = [];
+  /** What the server has told about its line, in order. */
+  readonly lines: boolean[] = [];
   anonymousRequests = 0;
   access = new Access({ anonymous: "write", users: {} });
   clusterKeys: readonly Uint8Array[] = [CLUSTER_KEY];
@@ -59,6 +61,7 @@ export class HttpRig {
       requestTimeoutMs: 2_000,
       requestTimeoutMsMax: 60_000,
       observer,
+      onLine: ({ hasLine }) => this.lines.push(hasLine),
     });
   }
 

@@ -53,6 +53,27 @@ describe("client port: overload and slow clients", () => {
     expect(served.server.load()).to.include({ requests: 0, heldBytes: 0 });
   });
 
+  it("tells when requests begin to wait in line, and that this is over: by itself, or at its stop", async () => {
+    const served = await start({});
+    const put = request("PUT", "/v1/kv/b/k?timeout_ms=20000", [], "v");
+    const crowd = () =>
+      Promise.allSettled(Array.from({ length: 2 * LIMIT_AT_REST }, () => exchange(served, put)));
+    const open = hold(served);
+    const first = crowd();
+    await until(() => served.lines.length === 1);
+    open();
+    await first;
+    await until(() => served.lines.length === 2);
+    const openAgain = hold(served);
+    const second = crowd();
+    await until(() => served.lines.length === 3);
+    await served.stop();
+    rig = undefined;
+    expect(served.lines).to.deep.equal([true, false, true, false]);
+    openAgain();
+    await second;
+  });
+
   it("turns a body away before it is read while as many bytes as the limit are under way", async () => {
     const served = await start({ valueBytesMax: 100 }, 100);
     const slow = new RawConnection(served);
