@@ -1,9 +1,9 @@
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 
-/** V8 then packs the heap, and lets it grow by 15 % between full collections instead of up to 300 %. */
-const SMALL_HEAP = ["--optimize-for-size", "--heap-growing-percent=15"];
-const FREE_HEAP = ["--no-optimize-for-size", "--heap-growing-percent=0"];
+/** V8 then lets the heap grow by 15 % between full collections, instead of up to 300 %. */
+const SMALL_HEAP = "--heap-growing-percent=15";
+const FREE_HEAP = "--heap-growing-percent=0";
 
 const ALWAYS = [
   // After a burst, V8 takes the objects of requests for long-lived. They then wait for a full collection.
@@ -22,11 +22,11 @@ const ALWAYS = [
  * All that a node tells V8's garbage collector (docs/explanation/decisions/0018-memory.md). V8 reads these
  * flags again at each collection, or when a thread starts. So they need no launcher.
  */
-export const HEAP_FLAGS = [...ALWAYS, ...SMALL_HEAP, ...FREE_HEAP];
+export const HEAP_FLAGS = [...ALWAYS, SMALL_HEAP, FREE_HEAP];
 
 /** Call this before any thread starts. */
 export function tuneHeap(): void {
-  for (const flag of [...ALWAYS, ...SMALL_HEAP]) setFlagsFromString(flag);
+  for (const flag of [...ALWAYS, SMALL_HEAP]) setFlagsFromString(flag);
   // Only a full collection sets the heap's limit by these flags.
   runInNewContext("gc()");
 }
@@ -36,5 +36,5 @@ export function tuneHeap(): void {
  * node would spend a tenth of its time in full collections. So V8 decides while there is a line.
  */
 export function tuneHeapFor({ hasLine }: { readonly hasLine: boolean }): void {
-  for (const flag of hasLine ? FREE_HEAP : SMALL_HEAP) setFlagsFromString(flag);
+  setFlagsFromString(hasLine ? FREE_HEAP : SMALL_HEAP);
 }
