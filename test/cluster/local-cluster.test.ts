@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import http from "node:http";
 import net from "node:net";
 import path from "node:path";
@@ -227,8 +227,9 @@ describe("local cluster of three nodes", function () {
 
   it("a node whose folder was removed under it takes its place again, and is filled", async () => {
     const id = idOf(third);
-    // The node still writes there, so a file can appear while its folder is removed.
-    rmSync(third.directory, { recursive: true, maxRetries: 20, retryDelay: 10 });
+    // The node still writes there. A file that appears in the middle would make the removal fail.
+    renameSync(third.directory, `${third.directory}-gone`);
+    rmSync(`${third.directory}-gone`, { recursive: true });
     expectCode(await rig.up(), 0);
     expect(idOf(third)).to.equal(id);
     while ((await copyAt(third, "key-1")) !== 200) await new Promise((resolve) => setTimeout(resolve, 100));
