@@ -24,7 +24,8 @@ function hostsOf(nodes: readonly FaultNode[]): string[] {
 
 describe("cluster: netsplit that drops: N=3 W=2 R=2, two of a key's three owners are cut off", function () {
   this.timeout(180_000);
-  const cluster = new FaultCluster({ members: 5, spares: 0 });
+  // The bound is for disks that sync in 20 ms. Other tests stall the real disk. Small ones are in memory.
+  const cluster = new FaultCluster({ members: 5, spares: 0 }, "small");
   const earlier = Array.from({ length: 100 }, (_, i) => `earlier-${i}`);
   const keys = ["ada", ...Array.from({ length: 400 }, (_, i) => `key-${i}`)];
   let lost: FaultNode[];
