@@ -42,6 +42,7 @@ export function redisServer({
     nowMs,
     address,
     isCutOff: () => {
+      if (node.ring.standing() === "left") return true;
       const members = node.ring.current()?.members ?? [];
       return 2 * members.filter(({ id }) => node.membership.isHealthy(id)).length <= members.length;
     },

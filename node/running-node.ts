@@ -356,6 +356,7 @@ function serversOf(
     nowMs,
     signIns,
     routingTable: () => routingTable.read(),
+    hasLeft: () => ring.standing() === "left",
     limits,
     budget,
     requestTimeoutMs,

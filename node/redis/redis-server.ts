@@ -14,7 +14,7 @@ import { CommandTurns } from "./command-turns.ts";
 import { type ConnectionParts, RedisConnection } from "./redis-connection.ts";
 
 export interface RedisServerOptions extends Omit<ConnectionParts, "onLoading" | "turns"> {
-  /** Whether this node reaches no majority of the members. */
+  /** Whether this node reaches no majority of the members, or has left the ring. */
   readonly isCutOff: () => boolean;
   readonly connectionsMax: number;
 }

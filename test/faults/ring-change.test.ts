@@ -114,7 +114,8 @@ describe("a local cluster of three that grows and shrinks", function () {
     expect(writes.failures).to.deep.equal([]);
     // The node learns of the last epoch by the next gossip.
     while ((await adminAnswer<AdminStatus>(nodes[4]!, "status")).state !== "left") await delay(50);
-    expect((await fetch(`http://${nodes[4]!.client}/v1/kv/demo/old-1`)).status).to.equal(503);
+    const { status, headers } = await fetch(`http://${nodes[4]!.client}/v1/kv/demo/old-1`);
+    expect([status, headers.get("connection")]).to.deep.equal([503, "close"]);
     const { members } = await adminAnswer<AdminMembers>(nodes[0]!, "members");
     expect(members.filter(({ state }) => state === "active")).to.have.length(4);
     await expectAll(writes.acknowledged);

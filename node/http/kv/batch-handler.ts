@@ -45,11 +45,11 @@ interface Batch {
  */
 export class BatchHandler {
   readonly #options: KvHandlerOptions;
-  readonly #isDraining: () => boolean;
+  readonly #closesAfterwards: () => boolean;
 
-  constructor(options: KvHandlerOptions, isDraining: () => boolean) {
+  constructor(options: KvHandlerOptions, closesAfterwards: () => boolean) {
     this.#options = options;
-    this.#isDraining = isDraining;
+    this.#closesAfterwards = closesAfterwards;
   }
 
   /** Plain requests are never POSTs. */
@@ -62,7 +62,7 @@ export class BatchHandler {
     const exchange = new Exchange(request, response, {
       observer,
       expectsContinue,
-      closesAfterwards: this.#isDraining,
+      closesAfterwards: this.#closesAfterwards,
     });
     const head = this.#headOf(exchange);
     if (head instanceof BadRequest) {

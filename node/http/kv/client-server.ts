@@ -57,6 +57,8 @@ export interface ClientServerOptions {
   readonly requestTimeoutMsMax: number;
   /** Cluster time, in milliseconds since 1970. */
   readonly nowMs: () => number;
+  /** Whether the ring no longer lists this node. */
+  readonly hasLeft: () => boolean;
   readonly observer: HttpObserver;
   /** Called when requests begin to wait in line, and when that is over. */
   readonly onLine?: (state: { readonly hasLine: boolean }) => void;
@@ -85,7 +87,7 @@ export class ClientServer {
     this.#admission = new Admission(limits, { eventLoop: this.#eventLoop, budget: options.budget });
     const parts = { ...options, admission: this.#admission };
     this.#handler = new KvHandler(parts);
-    this.#batches = new BatchHandler(parts, () => this.#handler.isDraining);
+    this.#batches = new BatchHandler(parts, this.#handler.closesAfterwards);
     this.#app = clientApp(options);
     this.#signIns = options.signIns;
     this.#onLine = options.onLine;

@@ -41,6 +41,8 @@ export interface KvHandlerOptions {
   readonly requestTimeoutMsMax: number;
   /** Cluster time, in milliseconds since 1970. */
   readonly nowMs: () => number;
+  /** Whether the ring no longer lists this node. */
+  readonly hasLeft: () => boolean;
   readonly observer: HttpObserver;
 }
 
@@ -54,7 +56,11 @@ export class KvHandler {
   readonly #options: KvHandlerOptions;
   readonly #turns: RequestTurns;
   #draining = false;
-  readonly #closesAfterwards = (): boolean => this.#draining;
+  /**
+   * Whether an answer ends its connection now. A load balancer moves no open connection. So a client would
+   * ask a node that has left again and again, although that node is not ready.
+   */
+  readonly closesAfterwards = (): boolean => this.#draining || this.#options.hasLeft();
 
   constructor(options: KvHandlerOptions) {
     this.#options = options;
@@ -142,7 +148,7 @@ export class KvHandler {
     return new Exchange(request, response, {
       observer: this.#options.observer,
       expectsContinue,
-      closesAfterwards: this.#closesAfterwards,
+      closesAfterwards: this.closesAfterwards,
     });
   }
 

@@ -28,6 +28,7 @@ export class HttpRig {
   readonly signIns: SignIns;
   /** If it is set before the start, the port speaks TLS. */
   certificate: TestCertificate | undefined;
+  hasLeft = false;
   host = "127.0.0.1";
   port = 0;
 
@@ -56,6 +57,7 @@ export class HttpRig {
       nowMs: () => this.nowMs,
       signIns: this.signIns,
       routingTable: () => this.routingTable && JSON.stringify(this.routingTable),
+      hasLeft: () => this.hasLeft,
       limits: this.limits,
       budget: new ByteBudget(heldBytesMax),
       requestTimeoutMs: 2_000,
