@@ -343,6 +343,7 @@ function serversOf(
   const { self, node, status, secret, registry, transport } = member;
   const { membership, ring, budget } = node;
   const observer = httpEvents(registry, log, config.logLevel);
+  const redisObserver = redisEvents(registry, log, member.unserved);
   const { requestTimeoutMs, requestTimeoutMsMax } = config.settings;
   const routingTable = new RoutingTableText({ self, directory: transport, membership, ring });
   const ringChanges = ringAdmin(member);
@@ -367,14 +368,7 @@ function serversOf(
   return {
     cluster,
     clients,
-    redis: redisServer({
-      node,
-      clients,
-      signIns,
-      limits,
-      config,
-      observer: redisEvents(registry, log, member.unserved),
-    }),
+    redis: redisServer({ node, clients, signIns, limits, config, observer: redisObserver }),
     administration: new AdminServer({
       status,
       admin,

@@ -96,7 +96,7 @@ export class ClientServer {
     servePlainRequests(server, {
       limits,
       observer,
-      isOpen: () => !this.#handler.isDraining,
+      isOpen: () => !this.#handler.closesAfterwards(),
       serve: (request, answer) => this.#handle(request, answer, false),
     });
     this.#connections = connectionsOf(server, options);

@@ -75,10 +75,6 @@ export class KvHandler {
     this.#draining = true;
   }
 
-  get isDraining(): boolean {
-    return this.#draining;
-  }
-
   handle(request: KvRequest, response: KvResponse, { caller, expectsContinue }: Arrival): void {
     if (!expectsContinue && this.#refusedEarly(request, response, caller)) return;
     const exchange = this.#exchange(request, response, expectsContinue);
@@ -118,7 +114,7 @@ export class KvHandler {
   #refusedEarly(request: KvRequest, response: KvResponse, { name }: Caller): boolean {
     const { method = "" } = request;
     const operation = OPERATIONS.get(method);
-    if (operation === undefined || this.#draining) return false;
+    if (operation === undefined || this.closesAfterwards()) return false;
     const { admission, requestTimeoutMs, observer } = this.#options;
     const reason = admission.closedTo(operation, timeoutIn(request.url ?? "") ?? requestTimeoutMs, name);
     if (reason === undefined || !hasSmallBody(request)) return false;

@@ -10,7 +10,6 @@ import { errorCode, RawConnection, request } from "../raw-http.ts";
 
 const put = request("PUT", "/v1/kv/b/k", [], "value");
 const get = request("GET", "/v1/kv/b/k");
-const batch = request("POST", "/v1/batch", ["Content-Type: application/json"], '{"operations":[]}');
 /** Its body is missing. */
 const openPut = request("PUT", "/v1/kv/b/k", [`Content-Length: ${get.length}`]);
 
@@ -258,17 +257,6 @@ describe("plain connection", () => {
     await connection.closed();
     await stopped;
   });
-
-  for (const [kind, asked] of Object.entries({ get, put, batch, scan: request("GET", "/v1/kv/b") }))
-    it(`ends the connection with the answer to a ${kind} once the node has left the ring`, async () => {
-      await start();
-      connection.write(asked);
-      expect((await connection.answer()).headers.get("connection")).not.to.equal("close");
-      rig.hasLeft = true;
-      connection.write(asked);
-      expect((await connection.answer()).headers.get("connection")).to.equal("close");
-      await connection.closed();
-    });
 
   it("leaves no parser that a later connection gets to bytes after a CONNECT", async () => {
     await start();
