@@ -56,6 +56,9 @@ export interface CallerPorts {
   readonly endpointSilent: () => void;
 }
 
+/** A node that has left closes the connection, so a load balancer chooses again for each of these. */
+const QUICK_RETRIES = 3;
+
 export class RetryingCaller {
   readonly #ports: CallerPorts;
   readonly #limits: RetryLimits;
@@ -147,13 +150,14 @@ export class RetryingCaller {
 
   /**
    * If an endpoint cannot serve, another one is asked at once. The same endpoint is asked again only after
-   * the wait that it asked for.
+   * the wait that it asked for. But after `no_ring`, a load balancer may lead to a member at once.
    */
   #waitBeforeRetry(error: DynamoError, retry: number, tried: readonly string[]): number {
     const next = this.#ports.pool.hasUntried(tried);
     if (next && servesNobody(error)) return 0;
     const backoff = backoffMs(retry, this.#limits, Math.random);
-    return next ? backoff : Math.max(backoff, error.retryAfterMs ?? 0);
+    const mayMeetAnother = next || (error.code === "no_ring" && retry < QUICK_RETRIES);
+    return mayMeetAnother ? backoff : Math.max(backoff, error.retryAfterMs ?? 0);
   }
 
   #mayRetry(error: DynamoError): boolean {

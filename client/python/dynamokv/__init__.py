@@ -325,13 +325,15 @@ class DynamoClient:
         elif has_untried:
             return 0
         backoff = random.random() * min(1, 0.01 * 2.0 ** len(tried))
-        return backoff if has_untried else max(backoff, error.retry_after)
+        may_meet_another = has_untried or (error.code == "no_ring" and len(tried) <= _QUICK_RETRIES)
+        return backoff if may_meet_another else max(backoff, error.retry_after)
 
 
 _SIBLINGS = "application/vnd.dynamokv.siblings+json"
 _NOTHING_SEEN = "none"
 _CONTEXTS_MAX = 16 * 1024  # characters of both contexts of a retry, so that they fit into one head
 _RETRY_TOKENS_MAX = 200.0
+_QUICK_RETRIES = 3  # a node that has left closes the connection, so a load balancer chooses again
 _UPDATE_TRIES = 10
 
 

@@ -111,6 +111,18 @@ describe("DynamoClient: retries", () => {
     expect(left.seen.length).to.be.below(20);
   });
 
+  it("a load balancer that leads to nodes that have left is asked again without their long wait", async () => {
+    let asked = 0;
+    const left = errorAnswer(503, { code: "no_ring", maybeApplied: false }, { "Retry-After": "60" });
+    const balancer = await serve(() => (asked++ < 3 ? left : oneValue("1")));
+    expect((await connect({}, balancer.endpoint).get("b", "k")).text()).to.equal("1");
+    asked = -1;
+    const error = await connect({}, balancer.endpoint)
+      .get("b", "k")
+      .catch((thrown: unknown) => thrown);
+    expect(String(error)).to.include("after 4 attempts");
+  });
+
   it("a silent node leaves time to ask another one within the deadline", () =>
     withShortLimit(600, async (timeoutMs) => {
       let asked = 0;
