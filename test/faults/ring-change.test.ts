@@ -1,4 +1,5 @@
 import { existsSync } from "node:fs";
+import { connect } from "node:net";
 import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/dynamo-client.ts";
@@ -7,6 +8,8 @@ import type { AdminPartitions } from "../../node/contract/copies-types.ts";
 import type { RingPlan } from "../../node/contract/ring-change-types.ts";
 import { adminAnswer } from "../cluster/admin-answer.ts";
 import { type CommandRun, expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { until } from "../unit/node/adapters/peers/peer-fixture.ts";
+import { RedisSocket } from "../unit/node/redis/redis-rig.ts";
 
 /** Long enough for a machine that also runs other tests. */
 const REQUEST_MS_MAX = 30_000;
@@ -78,7 +81,8 @@ describe("a local cluster of three that grows and shrinks", function () {
 
   it("make up NODES=5 joins two new nodes under load: nothing fails, each has an even share", async () => {
     const writes = new SteadyWrites(client, "growing");
-    const up = expectCode(await writes.during(rig.up("--nodes", "5")), 0);
+    const behindBalancer = { DYNAMOKV_REDIS_ADDRESS: "balancer:6379" };
+    const up = expectCode(await writes.during(rig.upWith(behindBalancer, "--nodes", "5")), 0);
     expect(up.err).to.include("starting node-4").and.include("2 nodes join the ring");
     expect(writes.failures).to.deep.equal([]);
     expect(writes.acknowledged.length).to.be.greaterThan(20);
@@ -119,6 +123,16 @@ describe("a local cluster of three that grows and shrinks", function () {
     const { members } = await adminAnswer<AdminMembers>(nodes[0]!, "members");
     expect(members.filter(({ state }) => state === "active")).to.have.length(4);
     await expectAll(writes.acknowledged);
+  });
+
+  it("the node that left sends a Redis client away", async () => {
+    const redis = new RedisSocket(connect(Number(nodes[4]!.redis.split(":")[1]), "127.0.0.1"));
+    try {
+      redis.send(["HELLO", "3"], ["CLIENT", "MAINT_NOTIFICATIONS", "ON"], ["GET", "a"]);
+      await until("LOADING, then MOVING", () => /-LOADING.*MOVING/s.test(redis.text));
+    } finally {
+      redis.socket.destroy();
+    }
   });
 
   it("make up NODES=3 lets the rest leave, waits until they keep nothing, and deletes their files", async () => {
