@@ -144,7 +144,7 @@ describe("kubernetes: applications in another namespace", function () {
     await data.patchCluster("demo", { settings: { logLevel: "warn" } });
     const phases = new Set<string>();
     const isOver = (phase: string): boolean => phases.add(phase).has("Updating") && phase === "Ready";
-    await data.firstSeen(["dyn", "demo"], "{.status.phase}", isOver, 240_000);
+    await data.firstSeen({ kind: "dyn", name: "demo" }, "{.status.phase}", isOver, 240_000);
     expect((await nodes()).filter(({ metadata }) => !before.includes(metadata!.uid))).to.have.length(3);
     await pod.run("touch", `${SHOP}/stop`);
     return [...phases];

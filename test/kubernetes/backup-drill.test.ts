@@ -102,7 +102,7 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
     const restoreFrom = { volumeClaim: "backups", privateKeySecretName: "backup-key" };
     await namespace.applyCluster(NAME, { size: 4, storage: STORAGE, pod: QUICK_STOP, restoreFrom });
     const isRestoring = (line: string): boolean => line === "Restoring";
-    await namespace.firstSeen(["dyn", NAME], "{.status.phase}", isRestoring, 180_000);
+    await namespace.firstSeen({ kind: "dyn", name: NAME }, "{.status.phase}", isRestoring, 180_000);
     const service = await namespace.get<V1Service>("service", NAME);
     expect(service?.spec?.selector).to.have.property("dynamokv.io/held");
 

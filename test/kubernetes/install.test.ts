@@ -42,7 +42,7 @@ describe("kubernetes: a new user", function () {
       if (phase !== "" && phases.at(-1) !== phase) phases.push(phase);
       return phase === "Ready";
     };
-    const ready = namespace.firstSeen(["dyn"], "{.status.phase}", isReady, 2 * READY_MS_MAX);
+    const ready = namespace.firstSeen({ kind: "dyn" }, "{.status.phase}", isReady, 2 * READY_MS_MAX);
     const startedMs = performance.now();
     await namespace.apply(manifest);
     await ready;

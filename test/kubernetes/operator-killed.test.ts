@@ -9,7 +9,7 @@ import { expect } from "chai";
 import type { AdminRing } from "../../node/contract/admin-types.ts";
 import type { DynamoCluster } from "../../operator/api/v1alpha1/dynamo-cluster.ts";
 import { installOperator, killOperator, operatorRestarts } from "./rig/installed-operator.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
+import { TestNamespace, type Watched } from "./rig/test-namespace.ts";
 import { until } from "./rig/until.ts";
 import { askNode, ShellPod } from "./workload/pods.ts";
 
@@ -31,11 +31,11 @@ describe("kubernetes: an operator that is killed", function () {
 
   it("makes a cluster all the same, killed at its first object, its StatefulSet, its pods and its ring", async () => {
     const moments: readonly (readonly [what: string, seen: Promise<unknown>])[] = [
-      ["the Secret is there", seen(["secrets"], "{.metadata.name}", /^hardy-secret$/)],
-      ["the StatefulSet is there", seen(["statefulsets"], "{.metadata.name}", /^hardy$/)],
-      ["a node runs", seen(["pods", "--selector", NODES], "{.status.phase}", /^Running$/)],
+      ["the Secret is there", seen({ kind: "secrets" }, "{.metadata.name}", /^hardy-secret$/)],
+      ["the StatefulSet is there", seen({ kind: "statefulsets" }, "{.metadata.name}", /^hardy$/)],
+      ["a node runs", seen({ kind: "pods", labels: NODES }, "{.status.phase}", /^Running$/)],
       // The killed operator may have formed the ring without reporting it. So the later phases count too.
-      ["the ring is being formed", seen(["dyn"], "{.status.phase}", /^(Forming|Starting|Ready)$/)],
+      ["the ring is being formed", seen({ kind: "dyn" }, "{.status.phase}", /^(Forming|Starting|Ready)$/)],
     ];
     await namespace.applyCluster(NAME, { size: 3, storage: { size: "1Gi" } });
     const restarts = await operatorRestarts();
@@ -70,7 +70,7 @@ describe("kubernetes: an operator that is killed", function () {
 
   it("grows all volumes, killed when it has asked for the first", async () => {
     const grown = "{.spec.resources.requests.storage}";
-    const asked = seen(["pvc", "--selector", `dynamokv.io/cluster=${NAME}`], grown, /^2Gi$/);
+    const asked = seen({ kind: "pvc", labels: `dynamokv.io/cluster=${NAME}` }, grown, /^2Gi$/);
     await namespace.patchCluster(NAME, { storage: { size: "2Gi" } });
     await asked;
     await killOperator();
@@ -86,7 +86,7 @@ describe("kubernetes: an operator that is killed", function () {
     const before = (await namespace.cluster(NAME)).status;
     const old = (await namespace.get<V1Pod>("pod", pod))!.metadata!.uid!;
     const runs = seen(
-      ["pods", "--selector", NODES],
+      { kind: "pods", labels: NODES },
       "{.metadata.name} {.metadata.uid} {.status.phase}",
       (line) => {
         const [name, uid, phase] = line.split(" ");
@@ -144,7 +144,7 @@ describe("kubernetes: an operator that is killed", function () {
   });
 
   function seen(
-    what: readonly string[],
+    what: Watched,
     jsonpath: string,
     wanted: RegExp | ((line: string) => boolean),
   ): Promise<void> {

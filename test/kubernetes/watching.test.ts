@@ -125,7 +125,12 @@ describe("kubernetes: watching a cluster", function () {
     phase: string;
     available: number;
   }): Promise<void> {
-    await namespace.firstSeen(["dyn", NAME], "{.status.phase}", (phase) => phase === said.phase, 60_000);
+    await namespace.firstSeen(
+      { kind: "dyn", name: NAME },
+      "{.status.phase}",
+      (phase) => phase === said.phase,
+      60_000,
+    );
     await until(`all say ${said.code}`, 90_000, async () => {
       const [shown, told, doctor, { status }, [metrics]] = await Promise.all([
         askNode<AdminCluster>(namespace, `${NAME}-0`, "/admin/v1/cluster"),

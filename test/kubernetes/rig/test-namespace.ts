@@ -8,6 +8,13 @@ import { readApi } from "./api-reader.ts";
 import { firstLine, kubectl, type RunOptions } from "./kubectl.ts";
 import { until } from "./until.ts";
 
+/** The objects of one kind: all, the one of that name, or those with these labels. */
+export interface Watched {
+  readonly kind: string;
+  readonly name?: string;
+  readonly labels?: string;
+}
+
 export class TestNamespace {
   readonly name: string;
 
@@ -85,14 +92,19 @@ export class TestNamespace {
   /**
    * Resolves when `kubectl get --watch` shows an object whose fields, printed by that jsonpath, are wanted.
    * The first one that it looks at is the present one.
+   *
+   * It always watches a list. For a single object, kubectl drops the first event of its watch. So it would
+   * never show a change that came between its get and its watch.
    */
   async firstSeen(
-    what: readonly string[],
+    { kind, name, labels = "" }: Watched,
     jsonpath: string,
     wanted: (line: string) => boolean,
     timeoutMs: number,
   ): Promise<void> {
     const output = `jsonpath=${jsonpath}{"\\n"}`;
+    const fields = name === undefined ? "" : `metadata.name=${name}`;
+    const what = [kind, `--selector=${labels}`, `--field-selector=${fields}`];
     const args = ["--namespace", this.name, "get", ...what, "--watch", "--output", output];
     await firstLine("kubectl", args, { wanted, timeoutMs });
   }
