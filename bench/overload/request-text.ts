@@ -16,11 +16,13 @@ export interface RequestTextOptions {
   readonly random: () => number;
 }
 
+/** By all loads of this process, because one round after another uses the same cluster. */
+let keysWritten = 0;
+
 export class RequestText {
   readonly #options: RequestTextOptions;
   readonly #putTail: string;
   readonly #getTail: string;
-  #puts = 0;
 
   constructor(options: RequestTextOptions) {
     this.#options = options;
@@ -38,7 +40,7 @@ export class RequestText {
   next(): string {
     const { workload, random, keys } = this.#options;
     const puts = workload === "put" || (workload === "mixed" && random() < 0.5);
-    if (puts) return `PUT /v1/kv/overload/put-${this.#puts++}${this.#putTail}`;
+    if (puts) return `PUT /v1/kv/overload/put-${keysWritten++}${this.#putTail}`;
     return `GET /v1/kv/overload/read-${Math.floor(random() * keys)}${this.#getTail}`;
   }
 }
