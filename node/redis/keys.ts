@@ -291,7 +291,7 @@ export class Keys {
           const begins = new Promise<boolean>((resolve) =>
             stay.waitInLine({
               timeoutMs,
-              isGone: () => false,
+              socket: undefined,
               begin: () => resolve(true),
               refuse: () => resolve(false),
             }),

@@ -67,7 +67,7 @@ export class Admission {
   closedTo(operation: Operation, timeoutMs: number, user: string): ShedReason | undefined {
     const { isFull, line } = this.#placesFor(operation, user);
     if (isFull) return "requests";
-    if (line.isTooLongFor(timeoutMs)) return "delay";
+    if (line.turnsAway(timeoutMs)) return "delay";
     if (!this.#budget.hasRoomFor(1)) return "held_bytes";
     if (this.#eventLoop.overloaded()) return "event_loop";
     return undefined;
@@ -230,12 +230,12 @@ export class Stay {
   }
 
   /** Its turn on the connection has come. It begins as soon as the node can work on it. */
-  waitInLine({ timeoutMs, isGone, begin, refuse }: Waiter): void {
+  waitInLine({ timeoutMs, socket, begin, refuse }: Waiter): void {
     const begun = (): void => {
       this.#begunMs = performance.now();
       begin();
     };
-    this.#line.enter({ timeoutMs, isGone, begin: begun, refuse }, performance.now());
+    this.#line.enter({ timeoutMs, socket, begin: begun, refuse }, performance.now());
   }
 
   /** Gives up its place if it only waits for peers. Returns whether it did. */

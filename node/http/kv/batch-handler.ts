@@ -208,9 +208,9 @@ export class BatchHandler {
         });
       };
       const timeoutMs = deadlineMs - performance.now();
-      const isGone = (): boolean => exchange.request.socket.destroyed;
-      if (timeoutMs < 1 || isGone()) refuse();
-      else stay.waitInLine({ timeoutMs, isGone, begin, refuse });
+      const { socket } = exchange.request;
+      if (timeoutMs < 1 || socket.destroyed) refuse();
+      else stay.waitInLine({ timeoutMs, socket, begin, refuse });
     });
   }
 

@@ -116,7 +116,7 @@ export class RequestTurns {
     const waitInLine = (): void =>
       stay.waitInLine({
         timeoutMs: Math.min(leftMs(), timeoutMs ?? requestTimeoutMs),
-        isGone: () => exchange.request.socket.destroyed,
+        socket: exchange.request.socket,
         begin,
         refuse: () => refuse("delay"),
       });

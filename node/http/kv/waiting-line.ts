@@ -1,3 +1,4 @@
+import type { Socket } from "node:net";
 import { ConcurrencyLimit, type ConcurrencyLimitOptions } from "./concurrency-limit.ts";
 
 /**
@@ -10,8 +11,8 @@ import { ConcurrencyLimit, type ConcurrencyLimitOptions } from "./concurrency-li
 export interface Waiter {
   /** The time in which the client wants its answer. */
   readonly timeoutMs: number;
-  /** Whether the client has left. */
-  readonly isGone: () => boolean;
+  /** It shows whether the client has given up. Undefined: the request is served in any case. */
+  readonly socket: Pick<Socket, "destroyed" | "readableEnded"> | undefined;
   readonly begin: () => void;
   /** It has waited too long, or is gone. */
   readonly refuse: () => void;
@@ -31,6 +32,15 @@ const BURST: WaitShares = { expected: 0.5, real: 0.7 };
  * has time to ask another node.
  */
 const STANDING: WaitShares = { expected: 0.2, real: 0.25 };
+/**
+ * For a standing line in which requests have expired: its pace has misled. Now they get their turn even if
+ * the node becomes half as fast. So nearly all refusals come at once, and not after a wait.
+ */
+const UNSTEADY: WaitShares = { ...STANDING, expected: 0.1 };
+/** From the last expiry on. It must end, or one pause would cost a busy pool of clients refusals for ever. */
+const UNSTEADY_MS = 10_000;
+/** Even a short line is too long for a request with less time. So its refusal shows no overload. */
+const HASTY_MS = 400;
 const BURST_MS = 1_000;
 /** A long overload is remembered for three seconds. A node may keep up for a second in the middle of one. */
 const STANDING_MS_MAX = 6_000;
@@ -40,6 +50,9 @@ export class WaitingLine {
   readonly #line: { readonly waiter: Waiter; readonly latestMs: number }[] = [];
   /** Those that have begun since `adjust`. */
   #begun = 0;
+  /** Whether a request was turned away or has expired since `adjust`. The line may be empty by now. */
+  #wasTooLong = false;
+  #lastExpiryMs = -Infinity;
   /** Infinity: never yet. The time before that was no line. */
   #adjustedMs = Infinity;
   /**
@@ -65,9 +78,12 @@ export class WaitingLine {
     return this.#standingMs === 0;
   }
 
-  /** Whether a request that comes now would wait too long, as far as is known. */
-  isTooLongFor(timeoutMs: number): boolean {
-    return this.#msEach !== undefined && this.#line.length * this.#msEach > timeoutMs * this.#shares.expected;
+  /** Whether a request that comes now would wait too long, as far as is known. That counts as a refusal. */
+  turnsAway(timeoutMs: number): boolean {
+    const isTooLong =
+      this.#msEach !== undefined && this.#line.length * this.#msEach > timeoutMs * this.#shares.expected;
+    if (isTooLong && timeoutMs >= HASTY_MS) this.#wasTooLong = true;
+    return isTooLong;
   }
 
   /** Begins at once if it can. */
@@ -82,7 +98,8 @@ export class WaitingLine {
     this.concurrency.ended();
     while (this.#line.length > 0 && !this.concurrency.isFull) {
       const { waiter, latestMs } = this.#line.shift()!;
-      if (latestMs < nowMs || waiter.isGone()) waiter.refuse();
+      if (latestMs < nowMs) this.#refuseLate(waiter, nowMs);
+      else if (this.#hasGivenUp(waiter)) waiter.refuse();
       else this.#begin(waiter);
     }
   }
@@ -93,28 +110,52 @@ export class WaitingLine {
     const late = this.#line.filter(({ latestMs }) => latestMs < nowMs);
     const others = this.#line.filter(({ latestMs }) => latestMs >= nowMs);
     this.#line.splice(0, Infinity, ...others);
-    for (const { waiter } of late) waiter.refuse();
+    for (const { waiter } of late) this.#refuseLate(waiter, nowMs);
   }
 
   /** Learns from the requests that have begun and finished lately. Call this a few times a second. */
   adjust(nowMs: number): void {
     this.concurrency.adjust();
     const windowMs = Math.max(0, nowMs - this.#adjustedMs);
-    const isLine = this.#line.length > 0;
+    const isLine = this.#line.length > 0 || this.#wasTooLong;
     const standingMs = this.#standingMs + (isLine ? windowMs : -2 * windowMs);
     this.#standingMs = Math.max(0, Math.min(STANDING_MS_MAX, standingMs));
-    this.#shares = this.#standingMs > BURST_MS ? STANDING : BURST;
+    if (this.#standingMs <= BURST_MS) this.#shares = BURST;
+    else this.#shares = nowMs - this.#lastExpiryMs < UNSTEADY_MS ? UNSTEADY : STANDING;
     if (this.isQuiet) this.#msEach = undefined;
-    // A line that began in this window has not shown its pace yet.
-    else if (isLine && this.#begun > 0 && this.#emptyMs < this.#adjustedMs)
-      this.#learnPace(windowMs / this.#begun);
+    else if (this.#begun > 0) this.#learnPace(windowMs / this.#begun);
     this.#begun = 0;
+    this.#wasTooLong = false;
     this.#adjustedMs = nowMs;
   }
 
-  /** Half of it is what was known: a disk or a machine may stand still for a moment. */
+  /**
+   * Only a line that stood for the whole window shows how slow the node is. But any window can show that it
+   * is faster than was thought. Otherwise too slow a pace would stay: it keeps the line so short that each
+   * commit empties it.
+   */
   #learnPace(msEach: number): void {
+    const hasStood = this.#line.length > 0 && this.#emptyMs < this.#adjustedMs;
+    const isFaster = this.#msEach !== undefined && msEach < this.#msEach;
+    if (!hasStood && !isFaster) return;
+    // Half of it is what was known: a disk or a machine may stand still for a moment.
     this.#msEach = this.#msEach === undefined ? msEach : (this.#msEach + msEach) / 2;
+  }
+
+  /**
+   * If a client closes its connection, the node sees only the end of its bytes. A few clients still read
+   * after that. So they count as gone only while others expire in a standing line.
+   */
+  #hasGivenUp({ socket }: Waiter): boolean {
+    return socket !== undefined && (socket.destroyed || (this.#shares === UNSTEADY && socket.readableEnded));
+  }
+
+  #refuseLate(waiter: Waiter, nowMs: number): void {
+    if (waiter.timeoutMs >= HASTY_MS) {
+      this.#wasTooLong = true;
+      this.#lastExpiryMs = nowMs;
+    }
+    waiter.refuse();
   }
 
   #begin(waiter: Waiter): void {

@@ -31,7 +31,7 @@ describe("admission", () => {
       const footprint = admission.openFootprint();
       footprint.awaitPeers(true);
       const stay = admission.enter("write", footprint, "") as Stay;
-      stay.waitInLine({ timeoutMs: 2_000, isGone: () => false, begin: () => {}, refuse: () => {} });
+      stay.waitInLine({ timeoutMs: 2_000, socket: undefined, begin: () => {}, refuse: () => {} });
       return stay;
     };
     const requestsAfterAWhile = (): number => {

@@ -10,6 +10,8 @@ import { WaitingLine } from "../../../../../node/http/kv/waiting-line.ts";
 interface Model {
   /** Processor time for one request. The capacity is 1,000 / `workMs` requests a second. */
   readonly workMs: number;
+  /** How many times as long the work takes at that time. */
+  readonly slowdown?: (nowMs: number) => number;
   readonly waitMs: (nowMs: number, random: number) => number;
   readonly ratePerSecond: (nowMs: number) => number;
   /** The timeout of each request. */
@@ -40,16 +42,16 @@ function run(model: Model, { seconds }: { seconds: number }): { seen: Seen[]; li
     const atMs = nowMs;
     const request: Seen = { atMs, tookMs: undefined, answeredMs: 0, limit: line.concurrency.limit };
     seen.push(request);
-    if (line.isTooLongFor(timeoutMs)) return;
+    if (line.turnsAway(timeoutMs)) return;
     const begin = (): void => {
-      freeAtMs = Math.max(freeAtMs, nowMs) + model.workMs;
+      freeAtMs = Math.max(freeAtMs, nowMs) + model.workMs * (model.slowdown?.(nowMs) ?? 1);
       const endMs = freeAtMs + model.waitMs(nowMs, random());
       ends.push({ atMs: endMs, startMs: nowMs });
       ends.sort((a, b) => a.atMs - b.atMs);
       request.tookMs = request.answeredMs = endMs - atMs;
     };
     const refuse = (): void => void (request.answeredMs = nowMs - atMs);
-    line.enter({ timeoutMs, isGone: () => false, begin, refuse }, nowMs);
+    line.enter({ timeoutMs, socket: undefined, begin, refuse }, nowMs);
   };
   let arrivalMs = 0;
   let [adjustMs, expireMs] = [ADJUST_EVERY_MS, EXPIRE_EVERY_MS];
@@ -92,6 +94,22 @@ function served(seen: readonly Seen[], fromMs: number, toMs: number): number[] {
 
 function quantile(values: readonly number[], q: number): number {
   return [...values].sort((a, b) => a - b)[Math.floor(values.length * q)]!;
+}
+
+/** A line before a node that works on one request at a time. `seen` says what became of the others. */
+function handDriven() {
+  const line = new WaitingLine({ max: 1, delayMsTarget: 120 });
+  const seen: string[] = [];
+  const enter = (nowMs: number, { count = 1, timeoutMs = 1_000, readableEnded = false } = {}): void => {
+    const say = (what: string) => (): void => void seen.push(what);
+    const socket = { destroyed: false, readableEnded };
+    for (let i = 0; i < count; i++)
+      line.enter({ timeoutMs, socket, begin: say("begins"), refuse: say("is refused") }, nowMs);
+  };
+  line.adjust(0);
+  enter(0);
+  seen.length = 0;
+  return { line, enter, seen };
 }
 
 describe("waiting line and concurrency limit", () => {
@@ -180,6 +198,69 @@ describe("waiting line and concurrency limit", () => {
     expect(served(seen, 3_000, 15_000).length / 12).to.be.above(800);
   });
 
+  it("refuses at once, also if a neighbour takes half of the core every other second", () => {
+    const slowdown = (nowMs: number): number => (nowMs % 2_000 < 1_000 ? 1 : 2);
+    const model = { workMs: 1, slowdown, waitMs: quick, ratePerSecond: () => 1_500, timeoutMs: 1_000 };
+    const { seen } = run(model, { seconds: 21 });
+    const refused = seen.filter(({ atMs, tookMs }) => atMs > 4_000 && tookMs === undefined);
+    expect(refused.filter(({ answeredMs }) => answeredMs > 0).length / refused.length).to.be.below(0.02);
+    expect(served(seen, 4_000, 20_000).length / 16, "of 750 a second").to.be.above(725);
+  });
+
+  it("learns that it is fast again, although each commit empties the line", () => {
+    const { line, enter } = handDriven();
+    enter(0, { count: 4, timeoutMs: 60_000 });
+    for (let nowMs = 250; nowMs <= 750; nowMs += 250) {
+      line.ended(nowMs);
+      line.adjust(nowMs);
+    }
+    expect(line.turnsAway(200), "each took 250 ms").to.equal(true);
+    for (let nowMs = 755; nowMs <= 2_000; nowMs += 5) {
+      line.ended(nowMs);
+      enter(nowMs);
+      if (nowMs % 250 === 0) line.adjust(nowMs);
+    }
+    expect([line.isQuiet, line.turnsAway(200)]).to.deep.equal([false, false]);
+  });
+
+  it("does not take it for quiet if the whole line has expired, unless its clients were hasty", () => {
+    const isQuietAfter = (timeoutMs: number): boolean => {
+      const { line, enter } = handDriven();
+      enter(0, { count: 10, timeoutMs });
+      line.expire(1_000);
+      line.adjust(1_000);
+      return line.isQuiet;
+    };
+    expect([isQuietAfter(1_000), isQuietAfter(20)]).to.deep.equal([false, true]);
+  });
+
+  it("takes a line that turns requests away for an overload, although it is empty at each look", () => {
+    const { line, enter } = handDriven();
+    enter(0, { count: 3, timeoutMs: 60_000 });
+    for (let nowMs = 250; nowMs <= 5_000; nowMs += 250) {
+      if (nowMs > 750) enter(nowMs);
+      if (nowMs > 500) expect(line.turnsAway(400), `at ${nowMs} ms`).to.equal(true);
+      line.ended(nowMs);
+      line.adjust(nowMs);
+    }
+  });
+
+  it("takes a client that has closed its side for gone only for ten seconds after an expiry", () => {
+    const { line, enter, seen } = handDriven();
+    const fateAt = (nowMs: number): string | undefined => {
+      enter(nowMs, { readableEnded: true });
+      line.adjust(nowMs);
+      line.ended(nowMs);
+      return seen.at(-1);
+    };
+    expect([fateAt(100), fateAt(2_000)]).to.deep.equal(["begins", "begins"]);
+    enter(2_000);
+    line.expire(3_000);
+    expect(fateAt(3_000)).to.equal("is refused");
+    enter(3_000);
+    expect(fateAt(13_000)).to.equal("begins");
+  });
+
   it("takes a long overload for the same one after a second and a half without a line", () => {
     const ratePerSecond = (nowMs: number): number => (nowMs > 8_000 && nowMs < 9_700 ? 200 : 2_000);
     const { seen } = run({ workMs: 1, waitMs: quick, ratePerSecond, timeoutMs: 1_000 }, { seconds: 12 });
@@ -223,7 +304,7 @@ describe("waiting line and concurrency limit", () => {
   it("has forgotten how slow it was when it was quiet for half as long as its line had stood", () => {
     const line = new WaitingLine({ max: 1, delayMsTarget: 120 });
     const enterTen = (nowMs: number): void => {
-      const waiter = { timeoutMs: 60_000, isGone: () => false, begin: () => {}, refuse: () => {} };
+      const waiter = { timeoutMs: 60_000, socket: undefined, begin: () => {}, refuse: () => {} };
       for (let i = 0; i < 10; i++) line.enter(waiter, nowMs);
     };
     enterTen(0);
@@ -232,11 +313,11 @@ describe("waiting line and concurrency limit", () => {
       line.adjust(nowMs);
     }
     enterTen(2_500);
-    expect(line.isTooLongFor(2_000), "each took 250 ms").to.equal(true);
+    expect(line.turnsAway(2_000), "each took 250 ms").to.equal(true);
     for (let i = 0; i < 11; i++) line.ended(2_500);
     for (let nowMs = 2_500; nowMs <= 3_750; nowMs += 250) line.adjust(nowMs);
     enterTen(3_750);
-    expect(line.isTooLongFor(2_000)).to.equal(false);
+    expect(line.turnsAway(2_000)).to.equal(false);
   });
 
   it("takes the first line of a node for a burst, however long the node has run", () => {
@@ -245,7 +326,7 @@ describe("waiting line and concurrency limit", () => {
     const refused: number[] = [];
     const enter = (nowMs: number): void => {
       const refuse = (): void => void refused.push(nowMs);
-      line.enter({ timeoutMs: 1_000, isGone: () => false, begin: () => {}, refuse }, nowMs);
+      line.enter({ timeoutMs: 1_000, socket: undefined, begin: () => {}, refuse }, nowMs);
     };
     enter(startMs);
     enter(startMs + 1);
@@ -262,7 +343,15 @@ describe("waiting line and concurrency limit", () => {
     const seen: string[] = [];
     const enter = (name: string, { timeoutMs = 1_000, isGone = false } = {}): void => {
       const say = (what: string) => (): void => void seen.push(`${name} ${what}`);
-      line.enter({ timeoutMs, isGone: () => isGone, begin: say("begins"), refuse: say("is refused") }, 0);
+      line.enter(
+        {
+          timeoutMs,
+          socket: { destroyed: isGone, readableEnded: false },
+          begin: say("begins"),
+          refuse: say("is refused"),
+        },
+        0,
+      );
     };
     enter("first");
     enter("gone", { isGone: true });
