@@ -1,8 +1,9 @@
-import { mkdtempSync, rmSync } from "node:fs";
-import { cpus, setPriority, tmpdir } from "node:os";
+import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { cpus, setPriority } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { OWN_DIST, startCluster } from "../cluster.ts";
+import { LOCAL } from "../run.ts";
 import { ARRIVAL_PROCESSES, type ArrivalProcess, seededRandom } from "./arrivals.ts";
 import { runOn, splitCores } from "./cores.ts";
 import { failures, figuresOf } from "./criteria.ts";
@@ -77,7 +78,8 @@ async function main(): Promise<void> {
   const cores = splitCores();
   if (cores === undefined)
     console.error("the generator shares the nodes' cores: it takes from them what it uses");
-  const directory = mkdtempSync(join(tmpdir(), "dynamokv-overload-"));
+  mkdirSync(LOCAL, { recursive: true });
+  const directory = mkdtempSync(join(LOCAL, "overload-"));
   const build = { name: "dynamokv", dist: values.dist };
   if (cores !== undefined) runOn(cores.nodes);
   const cluster = await startCluster(directory, build, positive("port-offset", values["port-offset"]));
