@@ -65,6 +65,10 @@ export class ConcurrencyLimit {
     return this.#underWay >= this.limit;
   }
 
+  get isIdle(): boolean {
+    return this.#underWay === 0;
+  }
+
   started(): void {
     this.#underWay += 1;
     if (this.#underWay > this.#mostUnderWay) this.#mostUnderWay = this.#underWay;

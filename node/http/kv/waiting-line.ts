@@ -18,6 +18,13 @@ export interface Waiter {
   readonly refuse: () => void;
 }
 
+interface Entry {
+  readonly waiter: Waiter;
+  readonly latestMs: number;
+  /** By the pace. The operations of a batch enter in any case, so their expiry may be no surprise. */
+  readonly isExpectedInTime: boolean;
+}
+
 /** Shares of its time that a request waits at most. The rest must do for the work itself. */
 interface WaitShares {
   /** It is refused at once if it would wait longer, as far as is known. */
@@ -47,9 +54,12 @@ const STANDING_MS_MAX = 6_000;
 
 export class WaitingLine {
   readonly concurrency: ConcurrencyLimit;
-  readonly #line: { readonly waiter: Waiter; readonly latestMs: number }[] = [];
+  readonly #line: Entry[] = [];
   /** Those that have begun since `adjust`. */
   #begun = 0;
+  /** For how long no request was in progress, from `adjust` until `#countedMs`. */
+  #idleMs = 0;
+  #countedMs = 0;
   /** Whether a request was turned away or has expired since `adjust`. The line may be empty by now. */
   #wasTooLong = false;
   #lastExpiryMs = -Infinity;
@@ -80,25 +90,29 @@ export class WaitingLine {
 
   /** Whether a request that comes now would wait too long, as far as is known. That counts as a refusal. */
   turnsAway(timeoutMs: number): boolean {
-    const isTooLong =
-      this.#msEach !== undefined && this.#line.length * this.#msEach > timeoutMs * this.#shares.expected;
+    const isTooLong = this.#expectedWaitMs > timeoutMs * this.#shares.expected;
     if (isTooLong && timeoutMs >= HASTY_MS) this.#wasTooLong = true;
     return isTooLong;
   }
 
   /** Begins at once if it can. */
   enter(waiter: Waiter, nowMs: number): void {
+    this.#countIdleTime(nowMs);
     if (this.#line.length === 0) this.#emptyMs = nowMs;
-    if (this.#line.length === 0 && !this.concurrency.isFull) this.#begin(waiter);
-    else this.#line.push({ waiter, latestMs: nowMs + waiter.timeoutMs * this.#shares.real });
+    if (this.#line.length === 0 && !this.concurrency.isFull) return this.#begin(waiter);
+    const waitMsMax = waiter.timeoutMs * this.#shares.real;
+    const isExpectedInTime = this.#expectedWaitMs <= waitMsMax;
+    this.#line.push({ waiter, latestMs: nowMs + waitMsMax, isExpectedInTime });
   }
 
   /** A request has finished, or needs nothing from this node for now. */
   ended(nowMs: number): void {
+    this.#countIdleTime(nowMs);
     this.concurrency.ended();
     while (this.#line.length > 0 && !this.concurrency.isFull) {
-      const { waiter, latestMs } = this.#line.shift()!;
-      if (latestMs < nowMs) this.#refuseLate(waiter, nowMs);
+      const entry = this.#line.shift()!;
+      const { waiter, latestMs } = entry;
+      if (latestMs < nowMs) this.#refuseLate(entry, nowMs);
       else if (this.#hasGivenUp(waiter)) waiter.refuse();
       else this.#begin(waiter);
     }
@@ -110,12 +124,13 @@ export class WaitingLine {
     const late = this.#line.filter(({ latestMs }) => latestMs < nowMs);
     const others = this.#line.filter(({ latestMs }) => latestMs >= nowMs);
     this.#line.splice(0, Infinity, ...others);
-    for (const { waiter } of late) this.#refuseLate(waiter, nowMs);
+    for (const entry of late) this.#refuseLate(entry, nowMs);
   }
 
   /** Learns from the requests that have begun and finished lately. Call this a few times a second. */
   adjust(nowMs: number): void {
     this.concurrency.adjust();
+    this.#countIdleTime(nowMs);
     const windowMs = Math.max(0, nowMs - this.#adjustedMs);
     const isLine = this.#line.length > 0 || this.#wasTooLong;
     const standingMs = this.#standingMs + (isLine ? windowMs : -2 * windowMs);
@@ -123,10 +138,22 @@ export class WaitingLine {
     if (this.#standingMs <= BURST_MS) this.#shares = BURST;
     else this.#shares = nowMs - this.#lastExpiryMs < UNSTEADY_MS ? UNSTEADY : STANDING;
     if (this.isQuiet) this.#msEach = undefined;
-    else if (this.#begun > 0) this.#learnPace(windowMs / this.#begun);
+    else if (this.#begun > 0) this.#learnPace(Math.max(0, windowMs - this.#idleMs) / this.#begun);
     this.#begun = 0;
+    this.#idleMs = 0;
     this.#wasTooLong = false;
     this.#adjustedMs = nowMs;
+  }
+
+  /** For a request that comes now. 0 while the pace is unknown. */
+  get #expectedWaitMs(): number {
+    return this.#line.length * (this.#msEach ?? 0);
+  }
+
+  /** Idle time is no part of the pace. Otherwise a node would seem the slower, the more it refuses. */
+  #countIdleTime(nowMs: number): void {
+    if (this.concurrency.isIdle) this.#idleMs += nowMs - this.#countedMs;
+    this.#countedMs = nowMs;
   }
 
   /**
@@ -150,10 +177,10 @@ export class WaitingLine {
     return socket !== undefined && (socket.destroyed || (this.#shares === UNSTEADY && socket.readableEnded));
   }
 
-  #refuseLate(waiter: Waiter, nowMs: number): void {
+  #refuseLate({ waiter, isExpectedInTime }: Entry, nowMs: number): void {
     if (waiter.timeoutMs >= HASTY_MS) {
       this.#wasTooLong = true;
-      this.#lastExpiryMs = nowMs;
+      if (isExpectedInTime) this.#lastExpiryMs = nowMs;
     }
     waiter.refuse();
   }

@@ -223,6 +223,39 @@ describe("waiting line and concurrency limit", () => {
     expect([line.isQuiet, line.turnsAway(200)]).to.deep.equal([false, false]);
   });
 
+  it("learns that it is fast again from short bursts, with idle time between them", () => {
+    const { line, enter } = handDriven();
+    enter(0, { count: 7, timeoutMs: 60_000 });
+    for (let nowMs = 250; nowMs <= 2_000; nowMs += 250) {
+      line.ended(nowMs);
+      line.adjust(nowMs);
+    }
+    const admitted: number[] = [];
+    for (let nowMs = 2_000; nowMs < 6_000; nowMs += 250) {
+      let count = 0;
+      for (; count < 16 && !line.turnsAway(1_000); count++) enter(nowMs + 100);
+      for (let i = 1; i <= count; i++) line.ended(nowMs + 100 + 3 * i);
+      line.adjust(nowMs + 250);
+      admitted.push(count);
+    }
+    expect(admitted[0], "each took 250 ms").to.be.below(16);
+    expect(admitted.at(-1), "each took 3 ms").to.equal(16);
+  });
+
+  it("does not shorten the line because a request expires for which it was too long from the start", () => {
+    const { line, enter } = handDriven();
+    enter(0, { count: 4, timeoutMs: 60_000 });
+    for (let nowMs = 250; nowMs <= 3_000; nowMs += 250) {
+      // The put of a batch enters without asking.
+      if (nowMs === 2_000) enter(nowMs, { timeoutMs: 500 });
+      line.expire(nowMs);
+      enter(nowMs, { timeoutMs: 60_000 });
+      line.ended(nowMs);
+      line.adjust(nowMs);
+    }
+    expect([line.turnsAway(4_000), line.turnsAway(6_000)], "the line takes 1 s").to.deep.equal([true, false]);
+  });
+
   it("does not take it for quiet if the whole line has expired, unless its clients were hasty", () => {
     const isQuietAfter = (timeoutMs: number): boolean => {
       const { line, enter } = handDriven();
