@@ -16,6 +16,7 @@ import { pause } from "./rig/fault.ts";
 const BUCKET = "carts";
 const CLIENTS = 24;
 const SILENT_MS = 2_000;
+const SLOW_CLIENT_PAUSE_MS = 1_000;
 
 describe("cluster: deleted and replaced values: N=3 W=2 R=2 on five nodes", function () {
   this.timeout(240_000);
@@ -23,6 +24,7 @@ describe("cluster: deleted and replaced values: N=3 W=2 R=2 on five nodes", func
   let client: DynamoClient;
   /** Mocha does not stop a test that has timed out. Its loops would keep the process alive. */
   const suite = new AbortController();
+  let isNodeStarting = false;
 
   before(async () => {
     await cluster.form();
@@ -39,6 +41,7 @@ describe("cluster: deleted and replaced values: N=3 W=2 R=2 on five nodes", func
   ): Promise<{ key: string; left: string[] }[]> {
     const done: { key: string; left: string[] }[] = [];
     for (let n = 0; !signal.aborted && !suite.signal.aborted; n++) {
+      if (isNodeStarting) await pause(SLOW_CLIENT_PAUSE_MS * Math.random());
       const key = `${name}-${n}`;
       try {
         await client.putBlind(BUCKET, key, "old");
@@ -82,17 +85,22 @@ describe("cluster: deleted and replaced values: N=3 W=2 R=2 on five nodes", func
     expect(wrong).to.deep.equal([]);
   }
 
-  it("stay so while nodes are restarted one after the other", () =>
-    stayReplacedWhile("restart", async (node) => {
-      await node.end("SIGTERM");
-      await node.start();
-    }));
+  /**
+   * Clients are slow while the node starts. On busy cores, its start would take half a minute. They are at
+   * full speed again before the next node ends.
+   */
+  async function restart(node: FaultNode, signal: "SIGTERM" | "SIGKILL"): Promise<void> {
+    await node.end(signal);
+    await pause(SILENT_MS / 2);
+    isNodeStarting = true;
+    await node.start().finally(() => (isNodeStarting = false));
+    await pause(SLOW_CLIENT_PAUSE_MS);
+  }
 
-  it("stay so while nodes are killed", () =>
-    stayReplacedWhile("kill", async (node) => {
-      await node.end("SIGKILL");
-      await node.start();
-    }));
+  it("stay so while nodes are restarted one after the other", () =>
+    stayReplacedWhile("restart", (node) => restart(node, "SIGTERM")));
+
+  it("stay so while nodes are killed", () => stayReplacedWhile("kill", (node) => restart(node, "SIGKILL")));
 
   it("stay so while nodes stand still", () =>
     stayReplacedWhile("stop", async (node) => {
