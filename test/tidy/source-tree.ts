@@ -16,7 +16,6 @@ export interface SourceFile {
 
 /** The names in the root `.gitignore`, and `.git`. In a linked work tree, `.git` is a file. */
 const LEFT_OUT = new Set(["node_modules", "dist", ".local", ".git"]);
-const TYPESCRIPT_FOLDERS = ["node", "client", "operator", "bench", "test"] as const;
 
 /** The directory that contains package.json. This works from the sources and from `dist/`. */
 export function projectRoot(): string {
@@ -36,13 +35,6 @@ export function projectFiles(wanted: (path: string) => boolean = () => true): So
     .filter(wanted)
     .map((path) => ({ path, text: readFileSync(join(root, path), "utf8") }))
     .filter((file) => !file.text.includes("\0"));
-}
-
-/** The project's own TypeScript, including ambient declarations. */
-export function typescriptFiles(): SourceFile[] {
-  return projectFiles(
-    (path) => /\.tsx?$/.test(path) && TYPESCRIPT_FOLDERS.some((folder) => path.startsWith(`${folder}/`)),
-  );
 }
 
 function pathsUnder(root: string, folder: string): string[] {

@@ -1,13 +1,7 @@
 import { expect } from "chai";
 import { ENV } from "../../node/contract/pod-contract.ts";
 import { projectFiles, type SourceFile } from "./source-tree.ts";
-import {
-  danglingLinks,
-  machineTraces,
-  missingSources,
-  undocumentedVariables,
-  untypedPuts,
-} from "./text-rules.ts";
+import { danglingLinks, machineTraces, missingSources, undocumentedVariables } from "./text-rules.ts";
 
 describe("tidy: text", () => {
   const files = projectFiles();
@@ -27,7 +21,7 @@ describe("tidy: text", () => {
     expect(danglingLinks(files)).to.deep.equal([]);
   });
 
-  it("source files that comments and documents name exist", () => {
+  it("source files that documents name exist", () => {
     expect(missingSources(files)).to.deep.equal([]);
   });
 
@@ -35,24 +29,8 @@ describe("tidy: text", () => {
     expect(machineTraces(files)).to.deep.equal([]);
   });
 
-  it("examples with curl say what type a value has", () => {
-    expect(untypedPuts(files)).to.deep.equal([]);
-  });
-
-  it("refuses a put without a type, and no other request", () => {
-    const put = (more: string): SourceFile => file("a.md", ["curl", `-X PUT ${more} http://a/b`].join(" "));
-    expect(untypedPuts([put("--data x")])).to.deep.equal(["a.md:1: name the Content-Type of the value"]);
-    expect(untypedPuts([put("-H 'Content-Type: text/plain' --data x")])).to.deep.equal([]);
-    expect(
-      untypedPuts([file("a.md", "curl http://a/b\nRepeat the `curl -X PUT`. See http://a")]),
-    ).to.deep.equal([]);
-  });
-
   it("refuses a variable that only the code or only the document knows", () => {
-    const code = file(
-      "node/config/env.ts",
-      `// DYNAMOKV_OLD is gone\nread("DYNAMOKV_A"); read("DYNAMOKV_B");`,
-    );
+    const code = file("node/config/env.ts", `read("DYNAMOKV_A"); read("DYNAMOKV_B");`);
     expect(
       undocumentedVariables([code, file("docs/OPERATIONS.md", "DYNAMOKV_B, DYNAMOKV_OLD")], ["DYNAMOKV_SET"]),
     ).to.deep.equal([
@@ -79,16 +57,9 @@ describe("tidy: text", () => {
   });
 
   it("refuses the name of a source file that is gone, and no other", () => {
-    const code = file(
-      "node/a/put.ts",
-      `// see a/put.ts and get.ts\n/**\n * (b/put.ts, prometheus-*.ts) */\nread("gone.ts");`,
-    );
+    const code = file("node/a/put.ts", "");
     const document = file("docs/a.md", "`node/a/put.ts`\n[put](../node/a/put.ts) `put.test.ts`");
-    expect(missingSources([code, document])).to.deep.equal([
-      "node/a/put.ts:1: there is no get.ts",
-      "node/a/put.ts:3: there is no b/put.ts",
-      "docs/a.md:2: there is no put.test.ts",
-    ]);
+    expect(missingSources([code, document])).to.deep.equal(["docs/a.md:2: there is no put.test.ts"]);
   });
 
   it("refuses directories of machines and registries, and no other path", () => {

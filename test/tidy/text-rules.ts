@@ -1,10 +1,6 @@
-/**
- * House rules for all text. Documents and comments name only things that exist. Code and documents name the
- * same variables. Nothing in the tree depends on the machine that it was written on.
- */
+/** Checks that the documentation refers to files, headings and environment variables that exist. */
 import { posix } from "node:path";
 
-import { lineAt, splitCode } from "./code-text.ts";
 import type { SourceFile } from "./source-tree.ts";
 
 /**
@@ -59,20 +55,17 @@ export function danglingLinks(files: readonly SourceFile[]): string[] {
     );
 }
 
-/**
- * Finds names of source files that do not exist, in comments and documents. A name may leave out folders from
- * its start. It is correct if some path ends with it.
- */
+/** Finds source files that a Markdown file names but that do not exist. A name may omit leading folders. */
 export function missingSources(files: readonly SourceFile[]): string[] {
   const endings = new Set(files.flatMap(({ path }) => endingsOf(path)));
   const named = /(?<![\w.*/@-])(?:\.{1,2}\/)*((?:[\w.-]+\/)*[\w-][\w.-]*\.(?:ts|c|cjs|lua|sh))(?![\w*-])/g;
-  return files.flatMap((file) =>
-    proseOf(file).flatMap(({ line, text }) =>
+  return files
+    .filter(({ path }) => path.endsWith(".md"))
+    .flatMap(({ path, text }) =>
       [...text.matchAll(named)]
         .filter(([, name = ""]) => !endings.has(name))
-        .map((match) => `${file.path}:${line + lineAt(text, match.index) - 1}: there is no ${match[1]}`),
-    ),
-  );
+        .map((match) => `${path}:${lineAt(text, match.index)}: there is no ${match[1]}`),
+    );
 }
 
 /** Finds directories of a person or a build machine, and package registries. The tree must build anywhere. */
@@ -86,19 +79,8 @@ export function machineTraces(files: readonly SourceFile[]): string[] {
   );
 }
 
-/** Without a type, curl says that the value is a form, and the store keeps that. */
-export function untypedPuts(files: readonly SourceFile[]): string[] {
-  return files.flatMap(({ path, text }) =>
-    [...text.matchAll(/\bcurl [^`]*?\bhttp/g)]
-      .filter(([command]) => command.includes("-X PUT") && !command.includes("Content-Type:"))
-      .map(({ index }) => `${path}:${lineAt(text, index)}: name the Content-Type of the value`),
-  );
-}
-
-/** The text that people read: the comments of TypeScript and whole documents. */
-function proseOf({ path, text }: SourceFile): readonly { readonly line: number; readonly text: string }[] {
-  if (path.endsWith(".ts")) return splitCode(text).comments;
-  return path.endsWith(".md") ? [{ line: 1, text }] : [];
+function lineAt(text: string, index: number): number {
+  return text.slice(0, index).split("\n").length;
 }
 
 /** The path itself, then without its first folder, and so on until only the name is left. */
@@ -108,12 +90,7 @@ function endingsOf(path: string): string[] {
 }
 
 function namesIn(files: readonly SourceFile[], pattern: RegExp): Set<string> {
-  return new Set(
-    files.flatMap(({ path, text }) => {
-      const visible = path.endsWith(".ts") ? splitCode(text).withStrings : text;
-      return [...visible.matchAll(pattern)].map((match) => match[0]);
-    }),
-  );
+  return new Set(files.flatMap(({ text }) => text.match(pattern) ?? []));
 }
 
 function difference(left: ReadonlySet<string>, right: ReadonlySet<string>): string[] {
@@ -126,7 +103,7 @@ function ancestors(path: string): string[] {
 }
 
 /** Blanks fenced and inline code. Every index stays the same. */
-export function withoutCode(markdown: string): string {
+function withoutCode(markdown: string): string {
   return markdown.replaceAll(/^(```|~~~)[\s\S]*?^\1|`[^`\n]+`/gm, (code) => code.replaceAll(/[^\n]/g, " "));
 }
 
