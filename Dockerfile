@@ -1,35 +1,20 @@
-# One image for nodes, operator and CLI. The base images are build arguments, so that a build without a
-# registry can use stand-ins: --build-arg NODE_IMAGE=… --build-arg NODE_SLIM_IMAGE=…
-ARG NODE_IMAGE=docker.io/library/node:24-bookworm
-ARG NODE_SLIM_IMAGE=docker.io/library/node:24-bookworm-slim
-
-# Without its scripts, package.json seldom changes. Each change compiles SQLite again, which takes two minutes.
-FROM ${NODE_IMAGE} AS packages
-WORKDIR /app
-COPY package.json ./
-RUN npm pkg delete scripts
+# One image for nodes, operator and CLI.
+ARG NODE_IMAGE=docker.io/library/node:24-bookworm-slim
 
 FROM ${NODE_IMAGE} AS build
 WORKDIR /app
-COPY --from=packages /app/package.json ./
-COPY package-lock.json ./
-# If an addon is compiled against the headers of Node.js 24.19 or later, it aborts the process when one of its
-# objects is collected outside a context (nodejs/node#65446). Compiled against older headers of 24, it runs on
-# all of them.
-ARG NODE_HEADERS=24.18.1
-RUN cpu=$(node -p process.arch) \
- && mkdir /headers && (cd /headers && npm install --no-audit --no-fund --no-save --ignore-scripts "node-linux-$cpu@$NODE_HEADERS") \
- && npm_config_nodedir=/headers/node_modules/node-linux-$cpu npm_config_build_from_source=true npm ci --no-audit --no-fund \
- && rm -rf /headers
-COPY package.json tsconfig.json tsconfig.base.json ./
+COPY package.json package-lock.json ./
+RUN npm ci --ignore-scripts --no-audit --no-fund
+COPY tsconfig.json tsconfig.base.json ./
 COPY node node
 COPY client client
 COPY operator operator
-RUN npm run --silent build && npm prune --omit=dev --no-audit --no-fund \
+RUN npm run --silent build && npm prune --omit=dev --ignore-scripts --no-audit --no-fund \
  && find dist node_modules -type f \( -name '*.map' -o -name '*.d.ts' -o -name '*.d.mts' -o -name '*.tsbuildinfo' \) -delete \
- && rm -rf node_modules/better-sqlite3/deps node_modules/better-sqlite3/src node_modules/better-sqlite3/build/Release/obj*
+ && rm -rf node_modules/better-sqlite3/deps node_modules/better-sqlite3/src \
+ && find node_modules/better-sqlite3/prebuilds -type f ! -name "linux*-$(node -p process.arch).node" -delete
 
-FROM ${NODE_SLIM_IMAGE}
+FROM ${NODE_IMAGE}
 ENV NODE_ENV=production PATH=/app/bin:$PATH
 # See LEAN_ENVIRONMENT in node/contract/pod-contract.ts.
 ENV NODE_OPTIONS="--max-semi-space-size=4 --v8-pool-size=1" MALLOC_ARENA_MAX="2"

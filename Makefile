@@ -2,7 +2,7 @@
 # Try `make up` first.
 
 .DEFAULT_GOAL := help
-.PHONY: help up down wipe status build check test test-faults test-redis test-kubernetes image demo demo-down sim faults bench bench-overload fmt clean
+.PHONY: node help up down wipe status build check test test-faults test-redis test-kubernetes image demo demo-down sim faults bench bench-overload fmt clean
 
 # Nodes of the local cluster, 1 to 9. If unset: as stored, else 3.
 NODES ?=
@@ -14,6 +14,10 @@ IMAGE ?=
 ARGS ?=
 
 DYNAMOKV := ./dynamokv
+
+# Prefer the Node.js that `./install.sh node` may have fetched. Without SHELL, the make of macOS ignores this PATH.
+SHELL := bash
+export PATH := $(CURDIR)/tools/node/node_modules/.bin:$(PATH)
 
 help: ## Show this help
 	@awk 'BEGIN {FS = ":.*## "; print "Usage: make TARGET [NODES=3]\n"} \
@@ -87,6 +91,10 @@ dist/client/cli/main.js:
 
 # npm itself writes this file at the end of an installation. If it is older than package-lock.json, the
 # packages are installed again.
-node_modules/.package-lock.json: package-lock.json
-	@./install.sh packages
+node_modules/.package-lock.json: package-lock.json | node
+	@echo "installing packages into node_modules (npm ci)"
+	@npm ci --ignore-scripts --no-audit --no-fund --loglevel=error
 	@touch $@
+
+node:
+	@./install.sh node

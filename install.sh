@@ -1,8 +1,7 @@
 #!/bin/sh
 # Installs what `make` needs, or prints one line that says what is missing. This is the only list of it.
 #
-#   ./install.sh packages     the packages of package-lock.json, and compilers if SQLite must be compiled
-#   ./install.sh build-tools  the compilers
+#   ./install.sh node         Node.js 24, into tools/node, if the installed Node.js is too old
 #   ./install.sh test-tools   what the cluster tests need: to cut real nodes off, Python, a browser, an S3 server
 #   ./install.sh redis-clients  the libraries and frameworks that `make test-redis` runs
 #   ./install.sh ci-tools     what .ci/run needs besides
@@ -38,8 +37,6 @@ install_tools() {
   echo "not installed, and needed:$missing (on Debian: sudo apt-get install$missing)" >&2
   return 1
 }
-
-build_tools() { install_tools make:make c++:g++ python3:python3; }
 
 # Programs that Debian lacks, or starts as a service. Without them, their tests are left out.
 # Arguments: PROGRAM VERSION PURPOSE WEB-PAGE
@@ -77,7 +74,7 @@ redis_clients() {
 }
 
 ci_tools() {
-  install_tools ccache:ccache pip3:python3-pip zsh:zsh fish:fish nginx:nginx-light haproxy:haproxy && install_promtool
+  install_tools pip3:python3-pip zsh:zsh fish:fish nginx:nginx-light haproxy:haproxy && install_promtool
 }
 
 # Takes only this program out of its package, which would start a server. Needs root.
@@ -91,33 +88,31 @@ install_promtool() {
   return $status
 }
 
-install_packages() {
+# 22.18 is the first version that runs TypeScript files without a flag.
+has_recent_node() {
+  node -e 'const [a, b] = process.versions.node.split("."); process.exit(a > 23 || (a == 22 && b >= 18) ? 0 : 1)'
+}
+
+install_node() {
   if ! command -v node >/dev/null || ! command -v npm >/dev/null; then
-    echo "not installed, and needed: Node.js 20.19 or newer, with npm (https://nodejs.org)" >&2
+    echo "Node.js and npm are not installed. Install Node.js 24 from https://nodejs.org" >&2
     return 1
   fi
-  node -e 'const [a, b] = process.versions.node.split("."); process.exit(a > 20 || (a == 20 && b > 18) ? 0 : 1)' || {
-    echo "Node.js 20.19 or newer is needed (node --version: $(node --version))" >&2
-    return 1
-  }
-  # The headers of Node.js are often beside it. Then an addon can be compiled without fetching them from
-  # nodejs.org.
-  headers=$(node -p '
-    const home = path.resolve(process.execPath, "../..");
-    const version = fs.readFileSync(`${home}/include/node/node_version.h`, "utf8");
-    version.includes(`NODE_MAJOR_VERSION ${process.versions.node.split(".")[0]}\n`) ? home : ""' 2>/dev/null)
-  [ -z "$headers" ] || export npm_config_nodedir="${npm_config_nodedir:-$headers}"
-  echo "installing packages (npm ci): seconds, or some minutes where better-sqlite3 has to be compiled"
-  # Compilers are installed only if the packages need them. The output of the second attempt is shown.
-  npm ci --no-audit --no-fund --loglevel=silent ||
-    { build_tools && npm ci --no-audit --no-fund --loglevel=error; }
+  PATH=$PWD/tools/node/node_modules/.bin:$PATH
+  hash -r
+  ! has_recent_node || return 0
+  echo "Node.js $(node --version) is too old: fetching Node.js 24 from npm into tools/node, for make and ./dynamokv"
+  (cd tools/node && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error >/dev/null)
+  hash -r
+  has_recent_node && return
+  echo "could not fetch Node.js for $(uname -sm). Install Node.js 24 from https://nodejs.org" >&2
+  return 1
 }
 
 case "${1:-}" in
-  packages) install_packages ;;
-  build-tools) build_tools ;;
+  node) install_node ;;
   test-tools) test_tools ;;
   redis-clients) redis_clients ;;
   ci-tools) ci_tools ;;
-  *) sed -n '2,10s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
+  *) sed -n '2,9s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
 esac

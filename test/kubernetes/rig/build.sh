@@ -61,11 +61,11 @@ build_pause_image() {
   rm -rf "$scratch"
 }
 
-# Stand-ins for the official images of Node.js, made of Debian's packages and npm's build of Node.js. So no
-# image registry is needed.
-build_slim_image() {
+# A substitute for the official Node.js image, made of Debian's packages and the Node.js that tools/node pins, so
+# that no image registry is needed.
+build_node_image() {
   has_image localhost/node:$NODE-bookworm-slim && return
-  say "building a stand-in for node:$NODE-bookworm-slim"
+  say "building a substitute for node:$NODE-bookworm-slim"
   local scratch cpu
   scratch=$(mktemp -d)
   cpu=$(node -p process.arch)
@@ -73,14 +73,14 @@ build_slim_image() {
     cd "$scratch"
     debootstrap --variant=minbase --include=ca-certificates bookworm root >debootstrap.log
     tar -C root --exclude=./var/cache/apt --exclude=./usr/share/doc -cf root.tar .
-    npm install --silent --no-save --prefix runtime "node-linux-$cpu@$NODE" >/dev/null
-    mv "runtime/node_modules/node-linux-$cpu" node
+    cp "$PROJECT"/tools/node/package*.json .
+    npm ci --silent --ignore-scripts >/dev/null
+    mv "node_modules/node-linux-$cpu" node
     cp -rL "$(dirname "$(dirname "$(readlink -f "$(command -v npm)")")")" npm
     cat >Dockerfile <<'END'
 FROM scratch
 ADD root.tar /
 COPY node/bin/node /usr/local/bin/node
-COPY node/include /usr/local/include
 COPY npm /usr/local/lib/node_modules/npm
 RUN ln -s ../lib/node_modules/npm/bin/npm-cli.js /usr/local/bin/npm \
  && ln -s ../lib/node_modules/npm/bin/npx-cli.js /usr/local/bin/npx \
@@ -92,22 +92,10 @@ END
   rm -rf "$scratch"
 }
 
-build_full_image() {
-  has_image localhost/node:$NODE-bookworm && return
-  say "building a stand-in for node:$NODE-bookworm"
-  buildah bud -q --network host -v /etc/ssl/certs:/etc/ssl/certs:ro -v /etc/apt:/etc/apt:ro \
-    -t localhost/node:$NODE-bookworm -f - "$RIG" >/dev/null <<END
-FROM localhost/node:$NODE-bookworm-slim
-RUN apt-get update -qq && apt-get install -y -qq --no-install-recommends python3 make g++ && rm -rf /var/lib/apt/lists/*
-ENV npm_config_nodedir=/usr/local
-END
-}
-
 # This mostly waits for the network, so it runs while skaffold is compiled.
 build_images() {
   build_pause_image
-  build_slim_image
-  build_full_image
+  build_node_image
 }
 
 install_packages

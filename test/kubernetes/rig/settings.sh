@@ -34,7 +34,7 @@ build_options() {
   npmrc=$(npm config get globalconfig 2>/dev/null)
   echo --network host -v /etc/ssl/certs:/etc/ssl/certs:ro
   [ ! -f "$npmrc" ] || echo -v "$npmrc:$npmrc:ro" -v "$npmrc:/usr/local/etc/npmrc:ro"
-  echo --build-arg NODE_IMAGE=localhost/node:24-bookworm --build-arg NODE_SLIM_IMAGE=localhost/node:24-bookworm-slim
+  echo --build-arg NODE_IMAGE=localhost/node:24-bookworm-slim
 }
 
 say() { printf 'kubernetes: %s\n' "$*" >&2; }
