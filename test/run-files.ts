@@ -9,6 +9,8 @@ import { readFileSync } from "node:fs";
 
 import Mocha from "mocha";
 
+import "./property-defaults.ts";
+
 export interface TestResult {
   /** The title of the test, after the titles of all that is around it. */
   readonly name: string;
@@ -20,8 +22,7 @@ export interface TestResult {
 
 const ERROR_CHARACTERS_MAX = 600;
 
-const [extent, timeoutMs, ...files] = process.argv.slice(2);
-if (extent === "quick") (await import("./quick-properties.ts")).shortenProperties();
+const [, timeoutMs, ...files] = process.argv.slice(2);
 const options = JSON.parse(readFileSync(new URL("../../.mocharc.json", import.meta.url), "utf8")) as Record<
   string,
   unknown

@@ -10,7 +10,6 @@
  * Usage: node dist/test/run-suites.js [--quick] SUITE[/FOLDER or FILE]…
  * For example, `unit cluster/bad-input` runs one suite and one file of another one.
  * With `--quick`, files that end in `.long.test.ts` run only if they are named. Each takes seconds.
- * Property tests draw fewer values (`quick-properties.ts`).
  */
 import { existsSync, readdirSync } from "node:fs";
 import { availableParallelism } from "node:os";

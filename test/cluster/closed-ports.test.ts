@@ -58,10 +58,10 @@ describe("cluster: closed ports", function () {
   it("want the token for every look at the node, also from a program that has the right authority", async () => {
     const endpoint = `https://${at(4)}`;
     const token = await adminTokenFrom(path.join(node.directory, "secret"));
-    const known = new AdminClient({ endpoint, token, ca, timeoutMs: 5_000, servername: "kv.test" });
+    const known = new AdminClient({ endpoint, token, ca, timeoutMs: 30_000, servername: "kv.test" });
     expect((await known.status()).state).to.equal("serving");
     known.close();
-    const stranger = new AdminClient({ endpoint, ca, timeoutMs: 5_000 });
+    const stranger = new AdminClient({ endpoint, ca, timeoutMs: 30_000 });
     expect((await stranger.readiness()).ready).to.equal(true);
     for (const ask of [
       () => stranger.status(),

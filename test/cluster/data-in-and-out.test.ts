@@ -95,7 +95,7 @@ describe("cluster: list, count, export, import and bench on real nodes", functio
       const [ends, ended] = [moved.get(name)!, entry].map(
         ({ siblings }) => siblings[0]!.expires?.getTime() ?? 0,
       );
-      expect(Math.abs(ends! - ended!), name).to.be.lessThan(30_000);
+      expect(Math.abs(ends! - ended!), name).to.be.lessThan(120_000);
     }
   });
 

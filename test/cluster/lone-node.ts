@@ -27,7 +27,7 @@ export interface LoneNodeOptions {
 }
 
 const NODE_MAIN = fileURLToPath(new URL("../../node/main.js", import.meta.url));
-const READY_MS_MAX = 30_000;
+const READY_MS_MAX = 60_000;
 const POLL_MS = 50;
 
 export class LoneNode {
@@ -80,7 +80,7 @@ export class LoneNode {
   /** Resolves when the node serves a ring of its own. If there is no ring, this forms one. */
   async serves(): Promise<void> {
     const token = await adminTokenFrom(path.join(this.directory, "secret"));
-    const admin = new AdminClient({ endpoint: this.admin, token, timeoutMs: 5_000 });
+    const admin = new AdminClient({ endpoint: this.admin, token, timeoutMs: 30_000 });
     const deadlineMs = performance.now() + READY_MS_MAX;
     try {
       for (;;) {
@@ -112,7 +112,7 @@ export class LoneNode {
   }
 
   async metric(name: string): Promise<number> {
-    const answer = await fetch(`${this.admin}/metrics`, { signal: AbortSignal.timeout(5_000) });
+    const answer = await fetch(`${this.admin}/metrics`, { signal: AbortSignal.timeout(30_000) });
     const line = (await answer.text()).split("\n").find((each) => each.startsWith(`${name} `));
     return Number(line?.slice(name.length + 1) ?? Number.NaN);
   }

@@ -3,12 +3,12 @@ import { ENV } from "../../node/contract/pod-contract.ts";
 import { LoneNode } from "./lone-node.ts";
 
 describe("cluster: a node that is told to stop", function () {
-  this.timeout(30_000);
+  this.timeout(120_000);
   const node = new LoneNode();
   after(() => node.remove());
 
   it("ends at once where it has no ring, because no client can be sent to it", async () => {
-    await node.spawn({ env: { [ENV.shutdownServeMs]: "60000" } });
+    await node.spawn({ env: { [ENV.shutdownServeMs]: "600000" } });
     while (Number.isNaN(await node.metric("dynamokv_ring_epoch").catch(() => Number.NaN)))
       await new Promise((resolve) => setTimeout(resolve, 50));
     expect(await node.end("SIGTERM")).to.equal(0);

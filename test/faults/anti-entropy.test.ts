@@ -13,7 +13,7 @@ import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
  * Different copies become equal without reads and hints. A node comes back without its databases, or with old
  * copies of them. Equal roots show that the copies are equal. The metrics show how much was moved.
  */
-const EQUAL_MS_MAX = 30_000;
+const EQUAL_MS_MAX = 120_000;
 const POLL_MS = 200;
 const PUTS_AT_ONCE = 32;
 

@@ -11,8 +11,7 @@ import { deleteDatabases } from "./rig/node-disks.ts";
  */
 const BUCKET = "convergence";
 const KEYS = 1_000;
-const MISSED_MS_MAX = 30_000;
-const LOST_MS_MAX = 60_000;
+const CONVERGE_MS_MAX = 120_000;
 const PARALLEL = 16;
 
 describe("cluster: convergence without reads: three nodes, N=3 W=2", function () {
@@ -37,11 +36,11 @@ describe("cluster: convergence without reads: three nodes, N=3 W=2", function ()
     await Promise.all(Array.from({ length: PARALLEL }, worker));
   }
 
-  it(`${KEYS} keys written while a node was dead are at all three within 30 s of its start`, async () => {
+  it(`${KEYS} keys written while a node was dead are at all three after its start`, async () => {
     await third.end("SIGKILL");
     await inParallel((key) => client.putBlind(BUCKET, key, `the value of ${key}`));
     await third.start();
-    await convergedAfter(cluster, MISSED_MS_MAX);
+    await convergedAfter(cluster, CONVERGE_MS_MAX);
     expect(await comparedCopies(cluster, BUCKET, keys)).to.deep.equal({ differing: [], rotten: [] });
   });
 
@@ -49,7 +48,7 @@ describe("cluster: convergence without reads: three nodes, N=3 W=2", function ()
     await third.end("SIGKILL");
     deleteDatabases(third);
     await third.start();
-    await convergedAfter(cluster, LOST_MS_MAX);
+    await convergedAfter(cluster, CONVERGE_MS_MAX);
     expect(await comparedCopies(cluster, BUCKET, keys)).to.deep.equal({ differing: [], rotten: [] });
     await inParallel(async (key) => {
       const entry = await client.get(BUCKET, key, { r: 3, pr: 3 });

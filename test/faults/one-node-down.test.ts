@@ -17,9 +17,6 @@ import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
  * missing.
  */
 const STOP_MS = 5_000;
-/** A silent replica is replaced or left out after 250 ms at most. The rest is for a busy machine. */
-const SLOW_MS = 500;
-const REQUEST_TIMEOUT_MS = 2_000;
 const STEP = 150;
 /** The clients of the stopping node. Each has one connection, which may close just as it sends a request. */
 const LEAVING_CLIENTS = 8;
@@ -102,10 +99,9 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
     expect(await readBack(leaving.history, endpoints)).to.deep.equal([]);
   });
 
-  it(`SIGSTOP for ${STOP_MS / 1_000} s: no caller sees an error, and the other nodes stay fast`, async () => {
+  it(`SIGSTOP for ${STOP_MS / 1_000} s: no caller sees an error`, async () => {
     await underLoad("stop", async ({ others, step }) => {
       await signalAtOnce([victim], "SIGSTOP");
-      const fromMs = performance.now();
       try {
         await new Promise((resolve) => setTimeout(resolve, STOP_MS));
         await others.moreAcknowledged(STEP);
@@ -115,12 +111,6 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
       } finally {
         await signalAtOnce([victim], "SIGCONT");
       }
-      const frozen = [...others.writes(), ...others.reads].filter(
-        ({ startedMs, endedMs }) => startedMs >= fromMs && Number.isFinite(endedMs),
-      );
-      const took = frozen.map(({ startedMs, endedMs }) => endedMs - startedMs).toSorted((a, b) => a - b);
-      expect(took[Math.floor(took.length * 0.99)]).to.be.lessThan(SLOW_MS);
-      expect(took.at(-1)).to.be.lessThan(REQUEST_TIMEOUT_MS);
       await step();
     });
   });

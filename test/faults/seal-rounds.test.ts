@@ -23,7 +23,7 @@ const ENV = {
 const COLLECTED_MS_MAX = 240_000;
 /** Many intervals and one pause. No tombstone may be forgotten in this time. */
 const AWAY_MS = 12_000;
-const STARTED_MS_MAX = 30_000;
+const STARTED_MS_MAX = 120_000;
 const POLL_MS = 500;
 
 describe("cluster: seal rounds: N=3 W=2 on five nodes", function () {

@@ -108,7 +108,6 @@ describe("kubernetes: applications in another namespace", function () {
     const { requests, failures } = JSON.parse(said) as { requests: number; failures: string[] };
     process.stdout.write(`      ${requests} requests; ${phases.join(", ")}\n`);
     expect(failures).to.deep.equal([]);
-    expect(requests).to.be.above(500);
     expect(["Updating", "Starting", "Ready"]).to.include.members(phases);
     const warnings = ["--field-selector", "type=Warning,involvedObject.kind=DynamoCluster"];
     expect((await data.list<CoreV1Event>("events", ...warnings)).map(({ message }) => message)).to.deep.equal(

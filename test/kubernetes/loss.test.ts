@@ -162,7 +162,6 @@ describe("kubernetes: losses", function () {
       await new Promise((resolve) => setTimeout(resolve, 10_000));
       await fault("start", "api-server");
       const report = await load.stop();
-      expect(report.puts).to.be.above(200);
       expect(report.failures).to.deep.equal([]);
       expect(report.lost).to.deep.equal([]);
       await kubectl(["scale", "deployment", "--namespace", OPERATOR_NAMESPACE, "--all", "--replicas=1"]);

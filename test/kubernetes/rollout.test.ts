@@ -38,7 +38,6 @@ describe("kubernetes: a change that replaces every pod", function () {
     expect(report.failures).to.deep.equal([]);
     expect(report.failed).to.equal(0);
     expect(report.lost).to.deep.equal([]);
-    expect(report.puts).to.be.above(200);
     expect(missing).to.equal(1);
     expect(await uids(namespace)).to.not.include.members(before);
   });

@@ -1,4 +1,3 @@
-import { randomBytes, randomInt } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { connect } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
@@ -11,10 +10,14 @@ import { PORTS } from "../faults/rig/fault-node.ts";
 import { encoded } from "../unit/node/redis/redis-rig.ts";
 import { BalancedCluster } from "./rig/balanced-cluster.ts";
 import { report, sized } from "./rig/run-size.ts";
+import { PROPERTY_SEED } from "../property-defaults.ts";
+import { mulberry } from "../unit/node/core/ring/seeded.ts";
 
 const SECONDS = sized(30, 600);
 const COMMANDS = REDIS_CASES.flatMap(({ commands }) => commands);
 const ODD_WORDS = ["", "-1", "0", "9".repeat(19), "-9223372036854775808", "NX", "\r\n", "*a".repeat(600)];
+const random = mulberry(PROPERTY_SEED);
+const randomInt = (bound: number): number => Math.floor(random() * bound);
 const pick = <T>(items: readonly T[]): T => items[randomInt(items.length)]!;
 
 function oddCommands(): Buffer {
@@ -26,7 +29,7 @@ const BROKEN: readonly (() => Uint8Array | string)[] = [
   oddCommands,
   () => oddCommands().map((byte) => (randomInt(40) === 0 ? randomInt(256) : byte)),
   () => oddCommands().subarray(0, randomInt(100)),
-  () => randomBytes(1 + randomInt(2_000)),
+  () => Uint8Array.from({ length: 1 + randomInt(2_000) }, () => randomInt(256)),
   () => `*${pick(ODD_WORDS)}\r\n$${pick(ODD_WORDS)}\r\n`,
 ];
 
@@ -95,7 +98,12 @@ describe("redis: bad input", () => {
       mib.push(usage.memory()[0]!.anonymousMib);
       await pause(500);
     };
-    const loops = [useWell, () => send(pick(BROKEN)(), "", 1), () => send(...pick(ENDLESS), 110)];
+    let turn = 0;
+    const loops = [
+      useWell,
+      () => send(pick(BROKEN)(), "", 1),
+      () => send(...ENDLESS[turn++ % ENDLESS.length]!, 110),
+    ];
     await Promise.all(
       loops.map(async (step) => {
         while (performance.now() < endMs) await step();

@@ -77,7 +77,7 @@ describe("redis: promises on five nodes, and planted bugs that break them", () =
     }
     report("in two lives", { touches, writes: ends.size });
     expect(ends.size).to.be.within(2, 36);
-    expect(touches).to.be.above(100);
+    expect(touches, "most touches write nothing").to.be.above(ends.size);
   });
 
   it("INCR goes on from the newest number when the first owner is back", async () => {

@@ -3,6 +3,7 @@ import fc from "fast-check";
 import { scheduleFromJson, scheduleToJson } from "./schedule.ts";
 import { ddmin } from "./shrink.ts";
 import { simulate } from "./simulation.ts";
+import { scaled } from "../property-defaults.ts";
 
 describe("simulator: shrinking", function () {
   this.timeout(60_000);
@@ -17,7 +18,7 @@ describe("simulator: shrinking", function () {
         );
         expect(left).to.have.members(needed);
       }),
-      { numRuns: 50 },
+      { numRuns: scaled(50) },
     );
   });
 

@@ -8,7 +8,7 @@ import { BulkClient } from "./bulk-client.ts";
 /** With fewer keys, the export could end before it has saved its progress once. */
 const KEYS = 20_000;
 /** An import rounds what is left of a life up to seconds, and that counts from when the put arrives. */
-const EXPIRY_MS = 10_000;
+const EXPIRY_MS = 60_000;
 
 interface Shown {
   readonly value: string;

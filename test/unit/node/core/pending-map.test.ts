@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { PendingMap } from "../../../../node/core/pending-map.ts";
+import { scaled } from "../../../property-defaults.ts";
 
 describe("PendingMap", () => {
   it("has the entries of a Map in the same order, also across its copies", () => {
@@ -21,6 +22,6 @@ describe("PendingMap", () => {
         model.get(1),
       ]);
     });
-    fc.assert(isSame, { numRuns: 20 });
+    fc.assert(isSame, { numRuns: scaled(20) });
   });
 });

@@ -19,6 +19,7 @@ import {
   type TypeOf,
   varint,
 } from "../../../../../node/core/bytes/message-shape.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const NAME_BYTES_MAX = 40;
 const ITEMS_MAX = 5;
@@ -82,7 +83,7 @@ describe("message shapes", () => {
         }
         expect(encode(noteShape, read)).to.deep.equal(bytes);
       }),
-      { numRuns: 1_000 },
+      { numRuns: scaled(1_000) },
     );
     refuses(() => decode(bool, Uint8Array.of(2)), "neither true nor false");
     refuses(() => decode(optional(varint), Uint8Array.of(2, 0)), "neither true nor false");

@@ -3,6 +3,7 @@ import fc from "fast-check";
 import { DETECTOR, FailureDetector } from "../../../../../node/core/membership/failure-detector.ts";
 import type { BeliefChange } from "../../../../../node/core/membership/peer-health.ts";
 import { nodeId } from "../ring-change/made-ring.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const peer = nodeId(1);
 const other = nodeId(2);
@@ -276,7 +277,7 @@ describe("failure detector", () => {
         }
         expect(rig.changes).to.deep.equal([]);
       }),
-      { numRuns: 100 },
+      { numRuns: scaled(100) },
     );
   });
 

@@ -11,6 +11,7 @@ import {
 import { CHANGED_NODES_MAX } from "../../../../../node/core/ring-change/change-plan.ts";
 import { nodeId } from "../ring-change/made-ring.ts";
 import { aboutNode, entryOf, tableOf } from "./member-entries.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 /** One push-pull. After it, both tables have the later entry of every node. */
 function pushPull(a: MemberTable, b: MemberTable): void {
@@ -120,7 +121,7 @@ describe("member table", () => {
           expect(table.get(table.own().id)).to.deep.equal(table.own());
         }
       }),
-      { numRuns: 200 },
+      { numRuns: scaled(200) },
     );
   });
 

@@ -5,6 +5,7 @@ import { TreeWriter } from "../../../../../node/core/merkle/tree-writer.ts";
 import { leafOf } from "../../../../../node/core/merkle/leaf.ts";
 import { MemoryDatabase } from "../storage/memory-database.ts";
 import { treeAsStored, treeOfRows } from "./tree-model.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 /** Eight positions in each of four leaves: two in one block, one in the next, and the last leaf of all. */
 function positionOfNumber(n: number): Uint8Array {
@@ -128,7 +129,7 @@ describe("TreeWriter", () => {
           }
         },
       ),
-      { numRuns: 60 },
+      { numRuns: scaled(60) },
     );
   });
 
@@ -183,7 +184,7 @@ describe("TreeWriter", () => {
         for (const each of rotated) winding.run({ changes: [{ kind: "write", ...each }], ends: "commit" });
         expect(treeAsStored(winding.database, 256)).to.deep.equal(treeAsStored(straight.database, 256));
       }),
-      { numRuns: 50 },
+      { numRuns: scaled(50) },
     );
   });
 

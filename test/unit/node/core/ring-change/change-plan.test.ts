@@ -4,6 +4,7 @@ import { planChange } from "../../../../../node/core/ring-change/change-plan.ts"
 import { preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
 import { loadsOf, member, membersOf, ringOf } from "./made-ring.ts";
 import { join, leave, planned, replace, ringAfter, scenes } from "./change-scenes.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const spread = (loads: readonly number[]): number => Math.max(...loads) - Math.min(...loads);
 
@@ -20,7 +21,7 @@ describe("change plan", () => {
           expect(zones.size).to.equal(Math.min(owners.length, new Set(zoneOf.values()).size));
         }
       }),
-      { numRuns: 40 },
+      { numRuns: scaled(40) },
     );
   });
 
@@ -35,7 +36,7 @@ describe("change plan", () => {
         for (const zone of new Set(members.map((listed) => listed.zone)))
           expect(spread(loads.filter((_, n) => members[n]!.zone === zone))).to.be.at.most(1);
       }),
-      { numRuns: 40 },
+      { numRuns: scaled(40) },
     );
   });
 
@@ -46,7 +47,7 @@ describe("change plan", () => {
         const reversed = { type, joining: [...joining].reverse(), leaving: [...leaving].reverse() };
         expect(planned(ring, reversed).nextOwners).to.deep.equal(plan.nextOwners);
       }),
-      { numRuns: 40 },
+      { numRuns: scaled(40) },
     );
   });
 
@@ -86,7 +87,7 @@ describe("change plan", () => {
         // What the new node took can go back to other members than those that it came from.
         expect(others).to.be.at.most(Math.ceil((256 / count) * 1.5));
       }),
-      { numRuns: 40 },
+      { numRuns: scaled(40) },
     );
   });
 

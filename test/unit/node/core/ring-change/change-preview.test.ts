@@ -6,6 +6,7 @@ import { preferenceLists } from "../../../../../node/core/ring/preference-list.t
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import { member, membersOf, ringOf } from "./made-ring.ts";
 import { join, leave, planned, replace, ringAfter, scenes } from "./change-scenes.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const previewOf = (ring: Ring, request: ChangeRequest) => previewChange(ring, planned(ring, request));
 
@@ -28,7 +29,7 @@ describe("change preview", () => {
         expect(sum(nodes.map(({ owned }) => owned.after))).to.equal(ring.parameters.partitions);
         expect(sum(nodes.map(({ copies }) => copies.after))).to.equal(sum(after.map(({ size }) => size)));
       }),
-      { numRuns: 20 },
+      { numRuns: scaled(20) },
     );
   });
 

@@ -5,6 +5,7 @@ import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import { member, membersOf, ringOf, storeOf } from "./made-ring.ts";
 import { join, replace, scenes } from "./change-scenes.ts";
 import { beginningOf, changed, stepped } from "./changed-rings.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const settled = ringOf({ members: membersOf(4), partitions: 64 });
 const { transfer, flipped, ended, cancelled } = changed(settled, join(member(4)));
@@ -49,7 +50,7 @@ describe("change steps", () => {
           change: null,
         });
       }),
-      { numRuns: 30 },
+      { numRuns: scaled(30) },
     );
   });
 
@@ -132,7 +133,7 @@ describe("change steps", () => {
         ].map((step) => step?.kind);
         expect(kinds).to.deep.equal(["begin", "flip", "end", "cancel"]);
       }),
-      { numRuns: 30 },
+      { numRuns: scaled(30) },
     );
     const lost = member(2).id;
     for (const ring of [settled, transfer, flipped]) {

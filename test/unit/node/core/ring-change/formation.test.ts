@@ -2,6 +2,7 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { nodeName } from "../../../../../node/core/node-id.ts";
 import { drain, type Fault, KeeperCluster } from "./keeper-cluster.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const FAULTS: readonly Fault[] = ["lose_question", "lose_answer", "crash_before", "crash_after"];
 const OF_KIND: Record<"message" | "save", readonly Fault[]> = {
@@ -217,7 +218,7 @@ describe("ring formation", () => {
           }
         },
       ),
-      { numRuns: 150 },
+      { numRuns: scaled(150) },
     );
   });
 

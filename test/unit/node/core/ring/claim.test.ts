@@ -4,6 +4,7 @@ import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { claim } from "../../../../../node/core/ring/claim.ts";
 import type { RingMember } from "../../../../../node/core/ring/ring.ts";
 import { loadsOf, member, membersOf, repeatingRuns } from "../ring-change/made-ring.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const spread = (loads: readonly number[]): number => Math.max(...loads) - Math.min(...loads);
 const share = (partitions: number, memberCount: number): number => Math.ceil(partitions / memberCount);
@@ -52,7 +53,7 @@ describe("claim", () => {
             expect(repeatingRuns(owners, replicas)).to.equal(0);
           },
         ),
-        { numRuns: 300 },
+        { numRuns: scaled(300) },
       );
     });
 
@@ -190,7 +191,7 @@ describe("claim", () => {
             before = after;
           }
         }),
-        { numRuns: 60 },
+        { numRuns: scaled(60) },
       );
     });
 

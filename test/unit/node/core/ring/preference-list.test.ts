@@ -3,6 +3,7 @@ import fc from "fast-check";
 import { preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
 import type { Ring, RingMember } from "../../../../../node/core/ring/ring.ts";
 import { member, membersOf, nodeId, ringOf } from "../ring-change/made-ring.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 /** The definition, step by step. The implementation must give the same lists. */
 function listByWalking(ring: Ring, partition: number): { owners: string[]; fallbacks: string[] } {
@@ -44,7 +45,7 @@ describe("preferenceLists", () => {
         const walked = lists.map((_, partition) => ({ partition, ...listByWalking(ring, partition) }));
         expect(lists).to.deep.equal(walked);
       }),
-      { numRuns: 500 },
+      { numRuns: scaled(500) },
     );
   });
 

@@ -7,6 +7,7 @@ import { join } from "../ring-change/change-scenes.ts";
 import { changed } from "../ring-change/changed-rings.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import { member, membersOf, nodeId, ringOf, storeOf } from "../ring-change/made-ring.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const bytesOf = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value));
 const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
@@ -44,7 +45,7 @@ describe("ring document", () => {
         const ring = ringOf({ members: membersOf(count, zones), partitions: 64 });
         expect(parseRing(ringBytes(ring))).to.deep.equal(ring);
       }),
-      { numRuns: 30 },
+      { numRuns: scaled(30) },
     );
   });
 

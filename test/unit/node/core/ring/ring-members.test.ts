@@ -13,6 +13,7 @@ import { parseRing, ringBytes } from "../../../../../node/core/ring/ring-documen
 import { member, membersOf, ringOf, storeOf } from "../ring-change/made-ring.ts";
 import { join, leave, planned, ringAfter, scenes } from "../ring-change/change-scenes.ts";
 import { changed } from "../ring-change/changed-rings.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
 const small = ringOf({ members: membersOf(2), owners: [0, 1, 0, 1, 0, 1, 0, 1], replicas: 2 });
@@ -40,7 +41,7 @@ describe("a ring that changes", () => {
         for (const epoch of Object.values(changed(ring, request)))
           expect(parseRing(ringBytes(epoch))).to.deep.equal(epoch);
       }),
-      { numRuns: 15 },
+      { numRuns: scaled(15) },
     );
   });
 
@@ -56,7 +57,7 @@ describe("a ring that changes", () => {
         expect(preferenceLists(ended)).to.deep.equal(preferenceLists(settled));
         expect(preferenceLists(cancelled)).to.deep.equal(preferenceLists(ring));
       }),
-      { numRuns: 15 },
+      { numRuns: scaled(15) },
     );
   });
 

@@ -4,6 +4,7 @@ import { routesOf } from "../../../../../node/core/ring/routes.ts";
 import { preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
 import { ringAfter, planned, scenes } from "../ring-change/change-scenes.ts";
 import { changed } from "../ring-change/changed-rings.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 describe("change routes", () => {
   it("are the preference lists where no change is under way", () => {
@@ -17,7 +18,7 @@ describe("change routes", () => {
           }),
         );
       }),
-      { numRuns: 5 },
+      { numRuns: scaled(5) },
     );
   });
 
@@ -47,7 +48,7 @@ describe("change routes", () => {
           }
         });
       }),
-      { numRuns: 6 },
+      { numRuns: scaled(6) },
     );
   });
 });

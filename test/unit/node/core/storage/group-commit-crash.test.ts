@@ -9,6 +9,7 @@ import { md5Digester } from "../../../../../node/adapters/md5.ts";
 import { emptyImage, MemoryDatabase } from "./memory-database.ts";
 import { PipePair } from "./pipe-pair.ts";
 import { StoreClient } from "../../../../../node/core/storage/client/store-client.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const random = countingRandom(1_000_000);
 const limits = { siblingsMax: 1_000, recordBytesMax: 1 << 20, hintBytesMax: 1 << 30 };
@@ -192,7 +193,7 @@ describe("GroupCommit over a disk that crashes, fails, loses and forgets", () =>
           ).to.equal(true);
         }
       }),
-      { numRuns: 150 },
+      { numRuns: scaled(150) },
     );
   });
 });

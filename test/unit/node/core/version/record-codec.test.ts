@@ -10,6 +10,7 @@ import { emptyRecord, type KeyRecord, merge, type Sibling } from "../../../../..
 import { CLIENTS, REPLICAS, schedulesWithRetries } from "./arbitrary-schedule.ts";
 import { goldenFiles, recordOf, type RecordMeaning } from "../wire/golden-files.ts";
 import { Schedule, shippedRules } from "./schedule.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const goldens = goldenFiles<RecordMeaning>("record");
 
@@ -99,7 +100,7 @@ describe("the record codec", () => {
         for (const record of schedule.records)
           expect(decodeRecord(encodeRecord(record))).to.deep.equal(record);
       }),
-      { numRuns: 50 },
+      { numRuns: scaled(50) },
     );
   });
 
@@ -134,7 +135,7 @@ describe("the record codec", () => {
       fc.property(fc.uint8Array({ maxLength: 200 }), (rest) => {
         expectCanonicalOrRefused(new Uint8Array([...start, ...rest]));
       }),
-      { numRuns: 2_000 },
+      { numRuns: scaled(2_000) },
     );
   });
 

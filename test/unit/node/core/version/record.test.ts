@@ -5,8 +5,9 @@ import { decodeRecord, encodeRecord } from "../../../../../node/core/version/rec
 import { type KeyRecord, merge, visibleSiblings } from "../../../../../node/core/version/record.ts";
 import { CLIENTS, faultySchedules, REPLICAS, schedulesWithRetries } from "./arbitrary-schedule.ts";
 import { idOf, Schedule, shippedRules, type Step } from "./schedule.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
-const RUNS = { numRuns: 300 };
+const RUNS = { numRuns: scaled(300) };
 
 function ran(steps: readonly Step[]): Schedule {
   return new Schedule({ replicas: REPLICAS, clients: CLIENTS, rules: shippedRules }).run(steps);

@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { FrameFifo } from "../../../../../node/core/wire/frame-queue.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 describe("frame fifo", () => {
   it("behaves like an array with push and shift, at any length", () => {
@@ -21,7 +22,7 @@ describe("frame fifo", () => {
           expect(fifo.peek()).to.equal(model[0]);
         }
       }),
-      { numRuns: 30 },
+      { numRuns: scaled(30) },
     );
   });
 });

@@ -7,6 +7,7 @@ import { FrameQueue } from "../../../../../node/core/wire/frame-queue.ts";
 import { FrameReader } from "../../../../../node/core/wire/frame-reader.ts";
 import { goldenFiles } from "./golden-files.ts";
 import { RecordingSink } from "./recording-sink.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const LIMIT = 1_000_000;
 
@@ -39,7 +40,7 @@ describe("frame reader", () => {
           expect(cut.said()).to.deep.equal(whole.said());
         },
       ),
-      { numRuns: 60 },
+      { numRuns: scaled(60) },
     );
   });
 

@@ -7,6 +7,7 @@ import { SIBLINGS_TYPE } from "../../../../../node/contract/http-headers.ts";
 import { until } from "../../adapters/peers/peer-fixture.ts";
 import { HttpRig } from "../http-rig.ts";
 import { errorCode, RawConnection, request } from "../raw-http.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const put = request("PUT", "/v1/kv/b/k", [], "value");
 const get = request("GET", "/v1/kv/b/k");
@@ -330,14 +331,12 @@ describe("plain connection", () => {
     const cut = fc.nat(1_000);
     /** Whether the next message begins in the same piece. */
     const joins = fc.constantFrom(true, false, false, false);
-    let runs = 0;
     try {
       await fc.assert(
         fc.asyncProperty(
           fc.array(fc.tuple(message, cut, joins), { maxLength: 8 }),
           last,
           async (messages, end) => {
-            runs += 1;
             const pieces = [""];
             for (const [text, at, isJoined] of messages) {
               pieces.push(pieces.pop()! + text.slice(0, at));
@@ -353,14 +352,13 @@ describe("plain connection", () => {
             expect(given).to.equal(expected);
           },
         ),
-        { numRuns: 300, examples: [[[[get, get.length, false]], ""]] },
+        { numRuns: scaled(300), examples: [[[[get, get.length, false]], ""]] },
       );
     } finally {
       await reference.stop();
     }
     const answered = rig.observed.filter((each) => /^[A-Z]+ \d/.test(each)).length;
-    // A quick run draws fewer values.
-    expect(answered - parsed, "plain requests").to.be.above(runs < 300 ? 0 : 100);
+    expect(answered - parsed, "plain requests").to.be.above(100);
   });
 });
 

@@ -4,6 +4,7 @@ import http, { type IncomingMessage } from "node:http";
 import { type AddressInfo, Socket } from "node:net";
 import { plainRequest } from "../../../../../node/http/kv/plain-request.ts";
 import { RawConnection } from "../raw-http.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const socket = new Socket();
 const parse = (text: string) => plainRequest(Buffer.from(text, "latin1"), socket);
@@ -117,7 +118,7 @@ describe("plain request", () => {
           expect(headers).to.deep.equal(request.headers);
           expect(rawHeaders.length).to.equal(2 * Object.keys(request.headers).length);
         }),
-        { numRuns: 5_000, examples: [[`${GET}\r\n`]] },
+        { numRuns: scaled(5_000), examples: [[`${GET}\r\n`]] },
       );
     } finally {
       server.closeAllConnections();

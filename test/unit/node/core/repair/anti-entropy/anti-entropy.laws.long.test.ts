@@ -4,6 +4,7 @@ import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/
 import { type KeyRecord, merge } from "../../../../../../node/core/version/record.ts";
 import { keyNamed, seenBytes } from "../../storage/sample-writes.ts";
 import { ReplicaCluster, type ReplicaNode } from "./replica-cluster.ts";
+import { scaled } from "../../../../../property-defaults.ts";
 
 /**
  * Histories of three nodes that each own everything. They contain writes, deletes, copies from node to node,
@@ -104,7 +105,7 @@ describe("anti-entropy", function () {
         for (const report of await cluster.compareNow(cluster.nodes[0]!))
           expect(report).to.include({ outcome: "equal", partitionsDiffering: 0 });
       }),
-      { numRuns: 60 },
+      { numRuns: scaled(60) },
     );
   });
 
@@ -118,7 +119,7 @@ describe("anti-entropy", function () {
         await cluster.advance(30_000);
         for (const at of cluster.nodes) expect(held(at)).to.deep.equal(goal);
       }),
-      { numRuns: 15 },
+      { numRuns: scaled(15) },
     );
   });
 });

@@ -12,6 +12,7 @@ import { compareBytes, type KeyRecord, merge } from "../../../../../../node/core
 import { encodeRecord } from "../../../../../../node/core/version/record-codec.ts";
 import { CLIENTS, faultySchedules, REPLICAS } from "../../version/arbitrary-schedule.ts";
 import { Schedule, shippedRules } from "../../version/schedule.ts";
+import { scaled } from "../../../../../property-defaults.ts";
 
 const hash = (n: number): Uint8Array => new Uint8Array(16).fill(n);
 
@@ -70,7 +71,7 @@ describe("differences", () => {
           }
         }
       }),
-      { numRuns: 200 },
+      { numRuns: scaled(200) },
     );
   });
 });

@@ -10,6 +10,7 @@ import { LEAF_COUNT, LEAVES_PER_READ_MAX } from "../../../../../../node/core/por
 import { preferenceLists } from "../../../../../../node/core/ring/preference-list.ts";
 import type { RingState } from "../../../../../../node/core/ring/routes.ts";
 import { membersOf, nodeId, ringOf } from "../../ring-change/made-ring.ts";
+import { scaled } from "../../../../../property-defaults.ts";
 
 function stateOf(nodes: number, replicas: number): RingState {
   const ring = ringOf({ members: membersOf(nodes), replicas, partitions: 64 });
@@ -49,7 +50,7 @@ describe("what two nodes share", () => {
         expect(leaves.length).to.equal((partitions.length * LEAF_COUNT) / count);
         expect([...new Set(leaves.map((leaf) => partitionOfLeaf(leaf, count)))]).to.deep.equal(partitions);
       }),
-      { numRuns: 30 },
+      { numRuns: scaled(30) },
     );
   });
 

@@ -8,6 +8,7 @@ import { StoreLife } from "../../../../../../node/core/storage/writer/store-life
 import { nodeId } from "../../ring-change/made-ring.ts";
 import { emptyImage, MemoryDatabase, type MemoryImage } from "../../storage/memory-database.ts";
 import { countingRandom } from "../../storage/sample-writes.ts";
+import { scaled } from "../../../../../property-defaults.ts";
 
 /**
  * A node with a real store life, and one peer. The peer remembers the acknowledgements of the node and
@@ -100,7 +101,7 @@ describe("a loss", () => {
         const node = new Schedule();
         for (const action of schedule) node.run(action);
       }),
-      { numRuns: 500 },
+      { numRuns: scaled(500) },
     );
   });
 });

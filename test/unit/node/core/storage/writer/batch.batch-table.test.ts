@@ -8,6 +8,7 @@ import { MemoryDatabase } from "../memory-database.ts";
 import { compareBytes } from "../../../../../../node/core/version/record.ts";
 import { StoreRig } from "../store-rig.ts";
 import { treeAsStored, treeOfRows } from "../../merkle/tree-model.ts";
+import { scaled } from "../../../../../property-defaults.ts";
 
 type Step =
   | { readonly kind: "put" | "put_for_another"; readonly key: number }
@@ -116,7 +117,7 @@ describe("BatchTable, within a batch, and the Merkle tree", () => {
             expect(treeAsStored(life.data, 256)).to.deep.equal(treeOfRows(life.data, 256));
         }
       }),
-      { numRuns: 50 },
+      { numRuns: scaled(50) },
     );
   });
 
@@ -129,7 +130,7 @@ describe("BatchTable, within a batch, and the Merkle tree", () => {
         await life.heal();
         expect(treeAsStored(life.data, 256)).to.deep.equal(treeOfRows(life.data, 256));
       }),
-      { numRuns: 40 },
+      { numRuns: scaled(40) },
     );
   });
 

@@ -13,6 +13,7 @@ import { isTombstone } from "../../../../../../node/core/version/record.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { keyNamed, OWNER_A, seenBytes, writeOf } from "../sample-writes.ts";
 import { StoreRig } from "../store-rig.ts";
+import { scaled } from "../../../../../property-defaults.ts";
 
 const KEYS = 6;
 
@@ -168,7 +169,7 @@ describe("the number of tombstones", () => {
           expect(life.rig.store.tombstones().count).to.equal(scanned(life.data));
         }
       }),
-      { numRuns: 150 },
+      { numRuns: scaled(150) },
     );
   });
 
@@ -195,7 +196,7 @@ describe("the number of tombstones", () => {
         life.restart();
         expect(life.rig.store.tombstones()).to.deep.equal({ count: scanned(life.data), inDoubt: false });
       }),
-      { numRuns: 150 },
+      { numRuns: scaled(150) },
     );
   });
 
@@ -293,7 +294,7 @@ for (const [name, open] of Object.entries(databases)) {
             expect(rig.store.tombstones().count).to.equal(scanned(data));
           },
         ),
-        { numRuns: name === "memory" ? 15 : 5 },
+        { numRuns: scaled(name === "memory" ? 15 : 5) },
       );
     });
 
