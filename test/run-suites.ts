@@ -42,9 +42,9 @@ const MINUTE_MS = 60_000;
 const SHARED_LANES = availableParallelism() + 2;
 const KUBERNETES_LANES = Number(process.env["TEST_LANES"] ?? 1);
 const SUITES: Readonly<Record<string, Suite>> = {
-  unit: { testTimeoutMs: 20_000, suiteTimeoutMs: 15 * MINUTE_MS },
-  paper: { testTimeoutMs: 20_000, suiteTimeoutMs: 5 * MINUTE_MS },
-  tidy: { testTimeoutMs: 20_000, suiteTimeoutMs: 5 * MINUTE_MS },
+  unit: { testTimeoutMs: 60_000, suiteTimeoutMs: 15 * MINUTE_MS },
+  paper: { testTimeoutMs: 60_000, suiteTimeoutMs: 5 * MINUTE_MS },
+  tidy: { testTimeoutMs: 60_000, suiteTimeoutMs: 5 * MINUTE_MS },
   simulator: { testTimeoutMs: 60_000, suiteTimeoutMs: 10 * MINUTE_MS },
   cluster: {
     testTimeoutMs: 120_000,

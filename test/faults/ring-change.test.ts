@@ -8,7 +8,7 @@ import type { AdminPartitions } from "../../node/contract/copies-types.ts";
 import type { RingPlan } from "../../node/contract/ring-change-types.ts";
 import { adminAnswer } from "../cluster/admin-answer.ts";
 import { type CommandRun, expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
-import { until } from "../unit/node/adapters/peers/peer-fixture.ts";
+import { until } from "../unit/until.ts";
 import { RedisSocket } from "../unit/node/redis/redis-rig.ts";
 
 /** Long enough for a machine that also runs other tests. */

@@ -8,7 +8,7 @@ describe("a batch of the client", () => {
 
   async function connected(script: Script): Promise<[ScriptedServer, DynamoClient]> {
     const server = await ScriptedServer.start(script);
-    const client = new DynamoClient({ endpoints: [server.endpoint] });
+    const client = new DynamoClient({ endpoints: [server.endpoint], timeoutMs: 50_000 });
     ends.push(
       () => client.close(),
       () => server.stop(),

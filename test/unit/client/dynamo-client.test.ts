@@ -22,7 +22,11 @@ async function serve(script: Script): Promise<ScriptedServer> {
 }
 
 function connect(options: Omit<DynamoClientOptions, "endpoints">, ...to: ScriptedServer[]): DynamoClient {
-  const client = new DynamoClient({ endpoints: to.map((server) => server.endpoint), ...options });
+  const client = new DynamoClient({
+    endpoints: to.map((server) => server.endpoint),
+    timeoutMs: 50_000,
+    ...options,
+  });
   clients.push(client);
   return client;
 }
@@ -143,10 +147,10 @@ describe("DynamoClient", () => {
 
     it("asks for quorums and gives the node less time than it waits itself", async () => {
       const server = await serve(() => oneValue("1"));
-      await connect({ timeoutMs: 1_000 }, server).get("b", "k", { r: 3, pr: 2 });
+      await connect({ timeoutMs: 50_000 }, server).get("b", "k", { r: 3, pr: 2 });
       const query = new URLSearchParams(server.seen[0]?.target.split("?")[1]);
       expect([query.get("r"), query.get("pr"), query.has("w")]).to.deep.equal(["3", "2", false]);
-      expect(Number(query.get("timeout_ms"))).to.be.within(1, 999);
+      expect(Number(query.get("timeout_ms"))).to.be.within(1, 49_999);
     });
 
     it("addresses the keys '.' and '..' and bytes that are no text", async () => {

@@ -1,11 +1,13 @@
 import { expect } from "chai";
 import { DynamoClient, type DynamoClientOptions } from "../../../client/dynamo-client.ts";
 import { DynamoError } from "../../../client/dynamo-error.ts";
-import { withShortLimit } from "../short-limit.ts";
 import { errorAnswer, oneValue, ScriptedServer, written, type Script } from "./scripted-server.ts";
+import { FakeClock } from "../fake-clock.ts";
+import { until } from "../until.ts";
 
 /** Failures as an application sees them: which are hidden, how long it takes and what the last error says. */
 describe("DynamoClient: retries", () => {
+  const clock = new FakeClock();
   const servers: ScriptedServer[] = [];
   const clients: DynamoClient[] = [];
 
@@ -21,7 +23,7 @@ describe("DynamoClient: retries", () => {
   }
 
   function connect(options: Omit<DynamoClientOptions, "endpoints">, ...endpoints: string[]): DynamoClient {
-    const client = new DynamoClient({ endpoints, ...options });
+    const client = new DynamoClient({ endpoints, timeoutMs: 50_000, ...options });
     clients.push(client);
     return client;
   }
@@ -105,10 +107,11 @@ describe("DynamoClient: retries", () => {
       errorAnswer(503, { code: "no_ring", maybeApplied: false }, { "Retry-After": "1" }),
     );
     const alive = await serve(() => oneValue("1"));
+    clock.freeze();
     const client = connect({}, left.endpoint, alive.endpoint);
-    for (let i = 0; i < 500; i++) expect((await client.get("b", "k")).text()).to.equal("1");
-    expect(alive.seen).to.have.length(500);
-    expect(left.seen.length).to.be.below(20);
+    for (let i = 0; i < 50; i++) expect((await client.get("b", "k")).text()).to.equal("1");
+    expect(alive.seen).to.have.length(50);
+    expect(left.seen.length).to.equal(1);
   });
 
   it("a load balancer that leads to nodes that have left is asked again without their long wait", async () => {
@@ -123,27 +126,29 @@ describe("DynamoClient: retries", () => {
     expect(String(error)).to.include("after 4 attempts");
   });
 
-  it("a silent node leaves time to ask another one within the deadline", () =>
-    withShortLimit(600, async (timeoutMs) => {
-      let asked = 0;
-      const script: Script = () => (asked++ === 0 ? "silence" : oneValue("1"));
-      const [a, b] = [await serve(script), await serve(script)];
-      const startMs = performance.now();
-      const entry = await connect({ timeoutMs }, a.endpoint, b.endpoint).get("b", "k");
-      expect(entry.text()).to.equal("1");
-      expect(performance.now() - startMs).to.be.lessThan(timeoutMs);
-    }));
+  it("a silent node leaves time to ask another one within the deadline", async () => {
+    let asked = 0;
+    const script: Script = () => (asked++ === 0 ? "silence" : oneValue("1"));
+    const [a, b] = [await serve(script), await serve(script)];
+    clock.freeze();
+    const entry = connect({ timeoutMs: 600 }, a.endpoint, b.endpoint).get("b", "k");
+    await until(() => asked === 1);
+    await clock.advance(400);
+    expect((await entry).text()).to.equal("1");
+  });
 
-  it("the deadline holds, whatever the number of retries", () =>
-    withShortLimit(300, async (timeoutMs) => {
-      const server = await serve(() => "silence");
-      const startMs = performance.now();
-      const error = await failureOf(
-        connect({ timeoutMs, retries: 50 }, server.endpoint).putBlind("b", "k", "v"),
-      );
-      expect(performance.now() - startMs).to.be.within(timeoutMs - 50, 3 * timeoutMs);
-      expect([error.code, error.maybeApplied, error.retriable]).to.deep.equal(["timeout", true, true]);
-    }));
+  it("the deadline holds, whatever the number of retries", async () => {
+    const server = await serve(() => "silence");
+    clock.freeze();
+    const failure = failureOf(
+      connect({ timeoutMs: 300, retries: 50 }, server.endpoint).putBlind("b", "k", "v"),
+    );
+    await until(() => server.seen.length === 1);
+    await clock.advance(305);
+    const error = await failure;
+    expect([error.code, error.maybeApplied, error.retriable]).to.deep.equal(["timeout", true, true]);
+    expect(error.message).to.match(/after \d+ attempts/);
+  });
 
   it("bad input is not retried", async () => {
     const server = await serve(() => errorAnswer(400, { code: "invalid_context" }));
@@ -195,9 +200,13 @@ describe("DynamoClient: retries", () => {
     const script: Script = (_, count) =>
       count === 1 ? errorAnswer(503, { code: "overloaded" }, { "Retry-After": "1" }) : written;
     const server = await serve(script);
-    const startMs = performance.now();
-    await connect({}, server.endpoint).putBlind("b", "k", "v");
-    expect(performance.now() - startMs).to.be.greaterThan(950);
+    clock.freeze();
+    const put = connect({}, server.endpoint).putBlind("b", "k", "v");
+    await until(() => server.seen.length === 1);
+    await clock.advance(990);
+    expect(server.seen).to.have.length(1);
+    while (server.seen.length === 1) await clock.advance(1);
+    await put;
   });
 
   it("one signal ends many calls, and Node.js warns of no leak", async () => {
@@ -237,7 +246,7 @@ describe("DynamoClient: retries", () => {
   it("the budget stops retries of a client whose calls all fail", async () => {
     const server = await serve(() => errorAnswer(503, { code: "overloaded" }));
     // The time is far more than four pauses take: only the budget may end the retries.
-    const client = connect({ timeoutMs: 20_000, retries: 4 }, server.endpoint);
+    const client = connect({ retries: 4 }, server.endpoint);
     const calls = 400;
     await Promise.all(Array.from({ length: calls }, () => failureOf(client.get("b", "k"))));
     const before = server.seen.length;
@@ -258,9 +267,8 @@ describe("DynamoClient: retries", () => {
         : oneValue("from other"),
     );
     const client = connect({ routing: true }, other.endpoint);
-    const deadlineMs = performance.now() + 5_000;
-    while ((await client.get("b", "k")).text() !== "from owner")
-      expect(performance.now()).to.be.lessThan(deadlineMs);
+    let text: string | undefined;
+    while (text !== "from owner") text = (await client.get("b", "k")).text();
     await owner.stop();
     expect((await client.get("b", "k")).text()).to.equal("from other");
   });

@@ -215,7 +215,7 @@ describe("dynamokv", () => {
         "--endpoint",
         server.endpoint,
         "--timeout-ms",
-        "5000",
+        "50000",
       ];
       const run = await cli(["put", "b", "k", "v", "-o", "json", ...to(maybe)]);
       expect(run.code).to.equal(5);

@@ -7,7 +7,7 @@ import { LifeTimers } from "../../../../node/adapters/node-timers.ts";
 import { watchSecretFile } from "../../../../node/adapters/secret-watch.ts";
 import { parseSecretKeys } from "../../../../node/contract/secret-keys.ts";
 import type { LogLine } from "../../../../node/telemetry/log.ts";
-import { until } from "./peers/peer-fixture.ts";
+import { until } from "../../until.ts";
 
 const DAY_MS = 24 * 60 * 60 * 1000;
 const KEY_A = Buffer.alloc(16, 1).toString("base64");

@@ -13,7 +13,6 @@ describe("the settings of a node's heap", () => {
   });
 
   it("keep less garbage than V8 would, except while requests wait in line", function () {
-    this.timeout(60_000);
     const script = `
       const { tuneHeap, tuneHeapFor } = await import(process.argv[2]);
       import { getHeapStatistics } from "node:v8";

@@ -11,7 +11,7 @@ import { UnusableFile } from "../../../../node/adapters/watched-file.ts";
 import type { LogLine } from "../../../../node/telemetry/log.ts";
 import { type Authority, newAuthority } from "../../../../operator/controller/new-authority.ts";
 import { certificate } from "../../../certificates.ts";
-import { until } from "./peers/peer-fixture.ts";
+import { until } from "../../until.ts";
 
 const DAY_MS = 24 * 60 * 60 * 1_000;
 

@@ -7,7 +7,7 @@ import { ServedCertificate, watchCertificate } from "../../../../node/adapters/s
 import { UnusableFile } from "../../../../node/adapters/watched-file.ts";
 import type { LogLine } from "../../../../node/telemetry/log.ts";
 import { certificate } from "../../../certificates.ts";
-import { until } from "./peers/peer-fixture.ts";
+import { until } from "../../until.ts";
 
 describe("served certificate", () => {
   let directory: string;

@@ -11,6 +11,19 @@ import { MemoryKeyValueService } from "./memory-key-value-service.ts";
 
 export const CLUSTER_KEY = new Uint8Array(32).fill(9);
 
+/** No timeout fires and no load is shed because the test process was slow, unless a test asks for it. */
+export const PATIENT_LIMITS = {
+  delayMsTarget: 600_000,
+  eventLoopDelayMsMax: 600_000,
+  headersTimeoutMs: 600_000,
+  requestTimeoutMs: 600_000,
+  // The server tells a socket's timeouts apart by their values.
+  answerTimeoutMs: 601_000,
+  tightSilenceMs: 602_000,
+  tightTimeoutMs: 600_000,
+  keepAliveTimeoutMs: 60_000,
+} as const;
+
 /** A client server on a free loopback port, with a store in memory. */
 export class HttpRig {
   readonly service = new MemoryKeyValueService();
@@ -51,7 +64,7 @@ export class HttpRig {
       nowMs: () => this.nowMs,
       observer,
     });
-    this.limits = { ...defaultHttpLimits, ...limits };
+    this.limits = { ...defaultHttpLimits, ...PATIENT_LIMITS, ...limits };
     this.server = new ClientServer({
       service: this.service,
       nowMs: () => this.nowMs,

@@ -12,7 +12,7 @@ export function describeConnections(target: () => RawTarget, send: Send): void {
     if (end) connection.socket.end();
     const statuses: number[] = [];
     for (let i = 0; i < count; i++) statuses.push((await connection.answer()).status);
-    if (end) await connection.closed(3_000);
+    if (end) await connection.closed();
     connection.destroy();
     return statuses;
   };
@@ -62,7 +62,7 @@ export function describeConnections(target: () => RawTarget, send: Send): void {
     const connection = new RawConnection(target());
     connection.write(request("PUT", name, ["Connection: close"], "v") + request("DELETE", name));
     expect((await connection.answer()).status).to.equal(204);
-    await connection.closed(3_000);
+    await connection.closed();
     expect(connection.unread).to.equal("");
     expect((await send(request("GET", name))).status).to.be.oneOf([200, 300]);
   });

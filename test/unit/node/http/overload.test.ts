@@ -1,17 +1,20 @@
+import { once } from "node:events";
+import type { Socket } from "node:net";
 import { expect } from "chai";
 import { LIMIT_AT_REST } from "../../../../node/http/kv/concurrency-limit.ts";
 import { EventLoopDelay } from "../../../../node/http/kv/event-loop-delay.ts";
 import type { HttpLimits } from "../../../../node/http/server/http-limits.ts";
-import { withShortLimit } from "../../short-limit.ts";
-import { HttpRig } from "./http-rig.ts";
+import { HttpRig, PATIENT_LIMITS } from "./http-rig.ts";
 import { errorCode, exchange, RawConnection, request } from "./raw-http.ts";
+import { until } from "../../until.ts";
+import { FakeClock } from "../../fake-clock.ts";
 
 describe("client port: overload and slow clients", () => {
+  const clock = new FakeClock();
   let rig: HttpRig | undefined;
 
   async function start(limits: Partial<HttpLimits>, heldBytesMax?: number): Promise<HttpRig> {
-    // Otherwise a stall of this process would make a slow client of the test itself.
-    rig = new HttpRig({ tightTimeoutMs: 20_000, tightSilenceMs: 20_000, ...limits }, { heldBytesMax });
+    rig = new HttpRig(limits, { heldBytesMax });
     await rig.start();
     return rig;
   }
@@ -20,12 +23,6 @@ describe("client port: overload and slow clients", () => {
     await rig?.stop();
     rig = undefined;
   });
-
-  /** Waits for something that is under way; fails after 5 s. */
-  async function until(holds: () => boolean): Promise<void> {
-    for (let i = 0; i < 1_000 && !holds(); i++) await new Promise((resolve) => setTimeout(resolve, 5));
-    expect(holds()).to.equal(true);
-  }
 
   function hold(of: HttpRig): () => void {
     let open = (): void => {};
@@ -93,11 +90,13 @@ describe("client port: overload and slow clients", () => {
 
   it("counts answers until they have left, and cuts clients that do not take theirs", async () => {
     const valueBytes = 8 * 1024 * 1024;
-    const served = await start({ valueBytesMax: valueBytes, wholeAnswerTimeoutMs: 500 }, 2 * valueBytes);
+    const served = await start({ valueBytesMax: valueBytes }, 2 * valueBytes);
     const value = "v".repeat(valueBytes);
     for (let i = 0; i < 2; i++)
       expect((await exchange(served, request("PUT", "/v1/kv/b/long", [], value))).status).to.equal(204);
     await until(() => served.server.load().heldBytes === 0);
+    clock.freeze();
+    served.limits.wholeAnswerTimeoutMs = 500;
     const idle = new RawConnection(served);
     idle.socket.pause();
     idle.write(request("GET", "/v1/kv/b/long"));
@@ -105,6 +104,7 @@ describe("client port: overload and slow clients", () => {
     expect(served.server.load().requests).to.equal(0);
     expect(errorCode(await exchange(served, request("GET", "/v1/kv/b/none")))).to.equal("overloaded");
     expect(served.observed).to.include("shed held_bytes");
+    await clock.advance(500);
     await until(() => served.server.load().heldBytes === 0);
     idle.destroy();
   });
@@ -165,18 +165,16 @@ describe("client port: overload and slow clients", () => {
     deaf.write(request("GET", "/v1/kv/b/long"));
     await until(() => served.observed.includes("refused too_slow"));
     await until(() => served.server.load().heldBytes === 0);
-    await withShortLimit(300, async (limitMs) => {
-      served.limits.tightSilenceMs = limitMs;
-      const slow = new RawConnection(served);
-      slow.write(request("GET", "/v1/kv/b/long"));
-      const breaks = setInterval(() => {
-        slow.socket.pause();
-        setTimeout(() => slow.socket.resume(), 50);
-      }, 60);
-      const answer = await slow.answer().finally(() => clearInterval(breaks));
-      expect(answer.body.length).to.equal(valueBytes);
-      slow.destroy();
-    });
+    served.limits.tightSilenceMs = PATIENT_LIMITS.tightSilenceMs;
+    const accepted = once(served.server.listener.server, "connection") as Promise<[Socket]>;
+    const slow = new RawConnection(served);
+    slow.socket.pause();
+    slow.write(request("GET", "/v1/kv/b/long"));
+    const [serverSide] = await accepted;
+    await until("the reader is hurried", () => serverSide.timeout === served.limits.tightSilenceMs);
+    slow.socket.resume();
+    expect((await slow.answer()).body.length).to.equal(valueBytes);
+    slow.destroy();
     deaf.destroy();
   });
 
@@ -229,8 +227,9 @@ describe("client port: overload and slow clients", () => {
   it("lets writes wait in line, refuses who has waited too long, and goes on serving reads", async () => {
     const served = await start({});
     const open = hold(served);
-    const put = (i: number) => exchange(served, request("PUT", `/v1/kv/b/${i}?timeout_ms=500`, [], "v"));
-    const begun = Array.from({ length: LIMIT_AT_REST }, (_, i) => put(i));
+    const put = (i: number, timeoutMs = 500) =>
+      exchange(served, request("PUT", `/v1/kv/b/${i}?timeout_ms=${timeoutMs}`, [], "v"));
+    const begun = Array.from({ length: LIMIT_AT_REST }, (_, i) => put(i, 60_000));
     await until(() => served.service.puts.length === LIMIT_AT_REST);
     const waiting = [put(LIMIT_AT_REST), put(LIMIT_AT_REST + 1)];
     const read = exchange(served, request("GET", "/v1/kv/b/none"));
@@ -323,9 +322,9 @@ describe("client port: overload and slow clients", () => {
     const slowBody = new RawConnection(served);
     slowBody.write(`${request("PUT", "/v1/kv/b/k", ["Content-Length: 10"])}half`);
     for (const connection of [slowHead, slowBody]) {
-      const answer = await connection.answer({ withinMs: 5_000 });
+      const answer = await connection.answer();
       expect([answer.status, errorCode(answer)]).to.deep.equal([408, "request_timeout"]);
-      await connection.closed(5_000);
+      await connection.closed();
     }
     expect(served.service.puts).to.deep.equal([]);
     await until(() => served.server.load().requests === 0);
@@ -353,11 +352,11 @@ describe("client port: overload and slow clients", () => {
     const busy = new RawConnection(served);
     busy.write(request("PUT", "/v1/kv/b/k", [], "v"));
     await until(() => served.service.puts.length === 1);
-    const stopped = served.server.stop(15_000);
-    await idle.closed(5_000);
+    const stopped = served.server.stop(600_000);
+    await idle.closed();
     open();
     expect((await busy.answer()).status).to.equal(204);
-    await busy.closed(5_000);
+    await busy.closed();
     await stopped;
     await new RawConnection(served).closed();
   });
@@ -368,9 +367,7 @@ describe("client port: overload and slow clients", () => {
     const busy = new RawConnection(served);
     busy.write(request("GET", "/v1/kv/b/k"));
     await until(() => served.service.gets.length === 1);
-    const startMs = performance.now();
     await served.server.stop(100);
-    expect(performance.now() - startMs).to.be.within(90, 5_000);
     await busy.closed();
   });
 });

@@ -1,6 +1,7 @@
 import { connect, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import type { TestCertificate } from "../../../certificates.ts";
+import { HANG_MS } from "../../until.ts";
 
 /**
  * Sends bytes over a socket and reads the answers, for requests that no HTTP library would send. It finds the
@@ -54,8 +55,8 @@ export class RawConnection {
   }
 
   /** Reads the next answer; `bodyless` is for one to a HEAD. Rejects if the connection ends too early. */
-  async answer({ bodyless = false, withinMs = 10_000 } = {}): Promise<RawAnswer> {
-    const deadlineMs = performance.now() + withinMs;
+  async answer({ bodyless = false } = {}): Promise<RawAnswer> {
+    const deadlineMs = performance.now() + HANG_MS;
     for (;;) {
       const answer = this.#takeAnswer(bodyless);
       if (answer !== undefined) return answer;
@@ -66,8 +67,8 @@ export class RawConnection {
   }
 
   /** Resolves when the other side has closed. */
-  async closed(withinMs = 10_000): Promise<void> {
-    const deadlineMs = performance.now() + withinMs;
+  async closed(): Promise<void> {
+    const deadlineMs = performance.now() + HANG_MS;
     while (!this.#ended) await this.#more(deadlineMs, "the end of the connection");
   }
 

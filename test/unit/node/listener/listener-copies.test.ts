@@ -1,22 +1,12 @@
 import { expect } from "chai";
-import { type ChildProcess, spawn } from "node:child_process";
+import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import net, { type AddressInfo } from "node:net";
 import { copyListeners } from "../../../../node/listener/listener-copies.ts";
 import { Listener } from "../../../../node/listener/listener.ts";
 import { HttpRig } from "../http/http-rig.ts";
 import { exchange, RawConnection, request } from "../http/raw-http.ts";
-
-const until = async (holds: () => boolean): Promise<void> => {
-  for (let i = 0; i < 2_000 && !holds(); i++) await new Promise((resolve) => setTimeout(resolve, 5));
-  expect(holds()).to.equal(true);
-};
-
-/** Starts another process that opens connections and keeps them. This process is too busy to do it. */
-function clients(port: number, count: number): ChildProcess {
-  const script = `for (let i = 0; i < ${count}; i++) require("net").connect(${port}, "127.0.0.1")`;
-  return spawn(process.execPath, ["-e", script], { stdio: "ignore" });
-}
+import { until } from "../../until.ts";
 
 /** The most connections that one turn of a busy event loop accepted, while others waited. */
 async function takenInATurn(listeners: number): Promise<number> {
@@ -27,16 +17,16 @@ async function takenInATurn(listeners: number): Promise<number> {
   await once(server.listen(0, "127.0.0.1"), "listening");
   const listener = new Listener(server, { allowHalfOpen: false });
   if (listeners > 1) expect(await copyListeners([listener], listeners - 1)).to.equal(0);
-  const client = clients((server.address() as AddressInfo).port, 40);
+  // This process is blocked until another one has connected 40 times, so all 40 wait in the backlog.
+  const { port } = server.address() as AddressInfo;
+  const script = `let open = 0;
+    for (let i = 0; i < 40; i++) require("net").connect(${port}, "127.0.0.1", () => ++open === 40 && process.exit());`;
+  execFileSync(process.execPath, ["-e", script]);
   let most = 0;
   for (let before = 0; taken.length < 40; before = taken.length) {
     await new Promise((resolve) => setImmediate(resolve));
     most = Math.max(most, taken.length - before);
-    // Meanwhile the kernel completes further handshakes.
-    const busyUntil = performance.now() + 5;
-    while (performance.now() < busyUntil);
   }
-  client.kill("SIGKILL");
   await listener.close();
   return most;
 }
@@ -64,8 +54,8 @@ describe("copies of a listener", () => {
       expect((await exchange(served, request("GET", "/v1/kv/b/none"))).status).to.equal(404);
     const idle = Array.from({ length: 12 }, () => new RawConnection(served));
     await served.stop();
-    for (const connection of idle) await connection.closed(5_000);
-    await new RawConnection(served).closed(5_000);
+    for (const connection of idle) await connection.closed();
+    await new RawConnection(served).closed();
   });
 
   it("may come late: a server that ends at once ends well", async () => {
@@ -79,8 +69,7 @@ describe("copies of a listener", () => {
     const copied = copyListeners(listeners, 3);
     await listeners[1]!.close();
     // The process is busy, so it reads the first copy together with the message that frees the closed handle.
-    const busyUntil = performance.now() + 1_000;
-    while (performance.now() < busyUntil);
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_000);
     expect(await copied).to.equal(6);
     await new Promise((resolve) => setTimeout(resolve, 50));
     await listeners[0]!.close();

@@ -57,9 +57,8 @@ describe("commands of Redis clients", () => {
   it("are awaited without a look at the same bytes again and again", () => {
     const value = Buffer.alloc(8 * 1024 * 1024, "v");
     const all = encoded([Buffer.from("SET"), Buffer.from("k"), value]);
-    const startMs = performance.now();
-    for (let at = 0; at < all.length; at += 1_000) read(all.subarray(at, at + 1_000));
-    expect(performance.now() - startMs).to.be.below(2_000);
+    // Joining all bytes again for each piece would copy 500 GB, and run into the test's timeout.
+    for (let at = 0; at < all.length; at += 64) read(all.subarray(at, at + 64));
     expect(reader.heldBytes).to.equal(0);
   });
 

@@ -1,12 +1,14 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { matches, matchingOf } from "../../../../node/redis/glob.ts";
+import { FakeClock } from "../../fake-clock.ts";
 
 function isMatch(pattern: string, name: string): boolean {
   return matches(Buffer.from(pattern), Buffer.from(name));
 }
 
 describe("patterns of KEYS and SCAN", () => {
+  const clock = new FakeClock();
   for (const [pattern, yes, no] of [
     ["*", "", undefined],
     ["sess:*", "sess:1", "ses:1"],
@@ -38,13 +40,13 @@ describe("patterns of KEYS and SCAN", () => {
   });
 
   it("leave their turn to other requests", async () => {
-    const pattern = Buffer.from(`*[${"b".repeat(1_000)}]`);
-    const names = Array.from({ length: 200 }, () => Buffer.alloc(1_024, "a"));
-    let turns = 0;
-    const ticking = setInterval(() => (turns += 1), 1);
-    expect(await matchingOf(names, pattern)).to.deep.equal([]);
-    clearInterval(ticking);
-    expect(turns).to.be.above(5);
+    const names = [Buffer.from("a"), Buffer.from("b")];
+    // Matching the second name appears to take a second.
+    Object.defineProperty(names, 1, { get: () => (clock.skip(1_000), Buffer.from("b")) });
+    let hasYielded = false;
+    setImmediate(() => (hasYielded = true));
+    expect(await matchingOf(names, Buffer.from("a*"))).to.deep.equal([Buffer.from("a")]);
+    expect(hasYielded).to.equal(true);
   });
 
   it("are not longer than a key", async () => {
@@ -53,8 +55,7 @@ describe("patterns of KEYS and SCAN", () => {
   });
 
   it("never take long, however many stars they have", () => {
-    const startMs = performance.now();
+    // With full backtracking, this would never end.
     expect(isMatch(`${"*a".repeat(500)}*b`, "a".repeat(1_000))).to.equal(false);
-    expect(performance.now() - startMs).to.be.below(500);
   });
 });

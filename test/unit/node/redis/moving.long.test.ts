@@ -3,7 +3,7 @@ import net, { type AddressInfo, type Socket } from "node:net";
 import { expect } from "chai";
 import { createClient } from "redis";
 import { certificate } from "../../../certificates.ts";
-import { until } from "../adapters/peers/peer-fixture.ts";
+import { until } from "../../until.ts";
 import { RedisRig } from "./redis-rig.ts";
 
 describe("node-redis that has moved", () => {

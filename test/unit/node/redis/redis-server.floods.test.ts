@@ -2,7 +2,7 @@ import { once } from "node:events";
 import type { Socket } from "node:net";
 import { expect } from "chai";
 import { Access } from "../../../../node/core/access/access.ts";
-import { until } from "../adapters/peers/peer-fixture.ts";
+import { until } from "../../until.ts";
 import { RedisRig } from "./redis-rig.ts";
 
 describe("the port for Redis clients, in a flood", () => {

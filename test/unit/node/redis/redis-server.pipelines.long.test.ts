@@ -1,12 +1,14 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import { until } from "../adapters/peers/peer-fixture.ts";
+import { until } from "../../until.ts";
 import { failed } from "../http/memory-key-value-service.ts";
 import { RedisRig, type RedisSocket } from "./redis-rig.ts";
+import { FakeClock } from "../../fake-clock.ts";
 
 const MIB = 1024 * 1024;
 
 describe("commands that wait at the port for Redis clients", () => {
+  const clock = new FakeClock();
   let rig: RedisRig;
   let client: RedisSocket;
   let open: () => void;
@@ -123,7 +125,7 @@ describe("commands that wait at the port for Redis clients", () => {
     await expectUnderWay(1);
     client.socket.resetAndDestroy();
     await until("the connection is gone", () => rig.server.connections === 0);
-    await pause(1_100);
+    clock.skip(1_100);
     open();
     await until("both have ended", () => rig.observed.length === 2);
     expect(rig.http.service.puts).to.have.length(0);

@@ -5,12 +5,14 @@ import { expect } from "chai";
 import { clusterPassword } from "../../../../node/contract/cluster-user.ts";
 import { Access } from "../../../../node/core/access/access.ts";
 import { certificate } from "../../../certificates.ts";
-import { until } from "../adapters/peers/peer-fixture.ts";
+import { until } from "../../until.ts";
 import { CLUSTER_KEY } from "../http/http-rig.ts";
 import { failed } from "../http/memory-key-value-service.ts";
 import { encoded, RedisRig, type RedisSocket } from "./redis-rig.ts";
+import { FakeClock } from "../../fake-clock.ts";
 
 describe("the port for Redis clients", () => {
+  const clock = new FakeClock();
   let rig: RedisRig;
 
   async function start(options: ConstructorParameters<typeof RedisRig>[0] = {}): Promise<void> {
@@ -49,7 +51,7 @@ describe("the port for Redis clients", () => {
       rig.http.service.gate = new Promise((resolve) => (open = resolve));
       client.send(...commands.slice(0, 2));
       await until("a put has begun", () => rig.http.service.puts.length > 0);
-      const stopped = rig.server.stop(5_000);
+      const stopped = rig.server.stop(600_000);
       const last = encoded(["SET", "last", Buffer.alloc(40_000, "v")]);
       client.socket.write(last.subarray(0, 30_000));
       await until("a part of the last command has come", () => rig.heldBytes > 20_000);
@@ -72,6 +74,7 @@ describe("the port for Redis clients", () => {
   });
 
   it("sends away those who asked for it before a stop, also if they come back", async () => {
+    clock.freeze();
     await start({ address: "demo:6379" });
     const ask = ["CLIENT", "MAINT_NOTIFICATIONS", "ON", "moving-endpoint-type", "internal-fqdn"];
     const moving = /\+OK\r\n>4\r\n\$6\r\nMOVING\r\n:\d+\r\n:1\r\n\$9\r\ndemo:6379\r\n$/;
@@ -79,13 +82,14 @@ describe("the port for Redis clients", () => {
     asking.send(["HELLO", "3"], ask);
     silent.send(["HELLO", "3"]);
     old.send(ask);
-    const unreadyMs = performance.now();
+    await until("both have asked", () => asking.text.endsWith("+OK\r\n") && old.text !== "");
     rig.server.drain(2_000);
-    await until("MOVING", () => moving.test(asking.text));
-    expect(performance.now() - unreadyMs).to.be.at.least(800);
+    await clock.advance(790);
+    expect(asking.text, "load balancers need time to notice").to.not.include("MOVING");
+    while (!moving.test(asking.text)) await clock.advance(10);
     const back = await rig.connect();
     back.send(["HELLO", "3"], ask);
-    await until("MOVING again", () => moving.test(back.text));
+    while (!moving.test(back.text)) await clock.advance(10);
     expect(asking.text).to.match(moving);
     expect(silent.text + old.text).to.not.include("MOVING");
   });

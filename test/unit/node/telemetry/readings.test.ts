@@ -2,8 +2,10 @@ import { expect } from "chai";
 import { Gauge, Registry } from "prom-client";
 
 import { MetricReadings, sharedMetrics } from "../../../../node/telemetry/readings.ts";
+import { FakeClock } from "../../fake-clock.ts";
 
 describe("metrics that are looked up", () => {
+  const clock = new FakeClock();
   it("show at each scrape what is read then, as gauges and as counters", async () => {
     const registry = new Registry();
     const readings = new MetricReadings(registry);
@@ -41,10 +43,11 @@ describe("metrics that are looked up", () => {
     const registry = new Registry();
     let renderings = 0;
     new Gauge({ name: "z", help: "z", registers: [registry], collect: () => void (renderings += 1) });
+    clock.freeze();
     const read = sharedMetrics(registry);
     const pages = await Promise.all(Array.from({ length: 50 }, read));
     expect([new Set(pages).size, renderings]).to.deep.equal([1, 1]);
-    await new Promise((resolve) => setTimeout(resolve, 1_010));
+    await clock.advance(1_000);
     await read();
     expect(renderings).to.equal(2);
   });

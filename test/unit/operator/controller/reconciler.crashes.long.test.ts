@@ -126,7 +126,6 @@ async function survivesCrashAfter(stage: Stage, last: number): Promise<boolean> 
 describe("operator: a picture that is old", () => {
   for (const stage of STAGES.filter(({ begin }) => begin !== undefined)) {
     it(`does no harm to ${stage.name}`, async function () {
-      this.timeout(60_000);
       const rig = new OperatorRig(195);
       try {
         rig.create({ size: stage.size ?? 3 });
@@ -143,7 +142,7 @@ describe("operator: a picture that is old", () => {
         };
         let cancel = rig.clock.after(LATE_MS, stutter);
         try {
-          await rig.until(stage.name, () => isReady(rig) && stage.isDone(rig), 50_000);
+          await rig.until(stage.name, () => isReady(rig) && stage.isDone(rig));
         } finally {
           cancel();
           rig.api.releaseWatches();

@@ -246,7 +246,7 @@ describe("operator: reconcile", () => {
     await rig.untilReady();
     await rig.until("all hints are shown", () => isShown(3) === true);
     rig.pods.hints = {};
-    await rig.until("none is", () => isShown(0) === true, 10_000);
+    await rig.until("none is", () => isShown(0) === true);
   });
 
   it("gives the id of a lost volume back to the node that came up empty", async () => {

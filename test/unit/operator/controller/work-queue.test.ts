@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import { processClock } from "../../../../operator/clock.ts";
 import { WorkQueue, type WorkResult } from "../../../../operator/controller/work-queue.ts";
+import { until } from "../../until.ts";
 
 const NEVER: WorkResult = { againAfterMs: undefined };
 
@@ -64,7 +65,7 @@ describe("operator: the queue of clusters", () => {
     open(1);
     queue.add("a");
     await end("a", { againAfterMs: 20 });
-    await sleep(60);
+    await until(() => done.length > 1);
     expect(done).to.deep.equal(["a", "a"]);
     await end("a", { againAfterMs: 60_000 });
     queue.add("a");

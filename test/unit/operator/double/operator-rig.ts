@@ -9,6 +9,7 @@ import { clusterOf } from "../observed-cluster.ts";
 import { ApiServerDouble } from "./api-server-double.ts";
 import { JumpingClock } from "./jumping-clock.ts";
 import { PodsDouble } from "./pod-double.ts";
+import { HANG_MS } from "../../until.ts";
 
 /** The whole controller, with an API server and nodes in this process. It does not wait for its pauses. */
 export class OperatorRig {
@@ -71,11 +72,11 @@ export class OperatorRig {
     return this.api.objects.find("DynamoCluster", "shop", "demo")?.status;
   }
 
-  async until(what: string, holds: () => boolean, limitMs = 20_000): Promise<void> {
-    const untilMs = performance.now() + limitMs;
+  async until(what: string, holds: () => boolean): Promise<void> {
+    const untilMs = performance.now() + HANG_MS;
     while (!holds()) {
       if (performance.now() > untilMs)
-        throw new Error(`not within ${limitMs} ms: ${what}; ${JSON.stringify(this.status?.message)}`);
+        throw new Error(`not within ${HANG_MS} ms: ${what}; ${JSON.stringify(this.status?.message)}`);
       await new Promise((resolve) => setTimeout(resolve, 5));
     }
   }

@@ -6,6 +6,7 @@ import { ResourceWatcher } from "../../../../operator/kube/resource-watcher.ts";
 import { JumpingClock } from "../double/jumping-clock.ts";
 import { ApiServerDouble } from "../double/api-server-double.ts";
 import { Refused } from "../double/object-store.ts";
+import { until } from "../../until.ts";
 
 describe("operator: a copy of the API server's objects", () => {
   let api: ApiServerDouble;
@@ -36,14 +37,6 @@ describe("operator: a copy of the API server's objects", () => {
 
   function create(name: string): void {
     api.objects.create({ apiVersion: "v1", kind: "ConfigMap", metadata: { name, namespace: "shop" } });
-  }
-
-  async function until(holds: () => boolean): Promise<void> {
-    const untilMs = performance.now() + 5_000;
-    while (!holds()) {
-      if (performance.now() > untilMs) throw new Error(`still not: ${changed.join()}; ${troubles.join()}`);
-      await new Promise((resolve) => setTimeout(resolve, 10));
-    }
   }
 
   it("is complete at first and follows from there", async () => {

@@ -3,14 +3,16 @@ import os from "node:os";
 import path from "node:path";
 import { expect } from "chai";
 import { adminToken } from "../../../../../node/contract/admin-token.ts";
-import { withShortLimit } from "../../../short-limit.ts";
 import { ScriptedServer } from "../../scripted-server.ts";
-import { cli } from "../run-cli.ts";
+import { cli, type CliRun } from "../run-cli.ts";
+import { FakeClock } from "../../../fake-clock.ts";
+import { until } from "../../../until.ts";
 
 const KEY = Buffer.alloc(32, 7);
 const IDS = [1, 2, 3].map((n) => `00000000-0000-4000-8000-00000000000${n}`);
 
 describe("forming a ring", () => {
+  const clock = new FakeClock();
   const servers: ScriptedServer[] = [];
   let scratch = "";
   let args: string[];
@@ -46,6 +48,15 @@ describe("forming a ring", () => {
     return server;
   }
 
+  /** Lets the command poll the members three times, then makes its deadline pass. */
+  async function runOutOfTime(server: ScriptedServer, command: readonly string[]): Promise<CliRun> {
+    server.seen.length = 0;
+    const run = cli([...command, "--timeout-ms", "600000"]);
+    await until(() => server.seen.filter(({ target }) => target.endsWith("/members")).length > 2);
+    clock.skip(600_000);
+    return run;
+  }
+
   it("takes all nodes that the asked one has met, and says how many copies there are", async () => {
     const server = await nodeThatMet(3);
     const run = await cli([...args, "--admin", server.endpoint]);
@@ -74,23 +85,17 @@ describe("forming a ring", () => {
     const form = [...args, "--admin", server.endpoint, "--replicas", "2", "--members"];
     expect((await cli([...form, "node-1,node-3"])).code).to.equal(0);
     expect(JSON.parse(server.seen.at(-1)!.body.toString())).to.deep.include({ members: [IDS[0], IDS[2]] });
-    await withShortLimit(700, async (limitMs) => {
-      server.seen.length = 0;
-      const missing = await cli([...form, "node-1,node-4", "--timeout-ms", String(limitMs)]);
-      expect(missing.err).to.include("no node is called node-4");
-      expect(server.seen.filter(({ target }) => target.endsWith("/members")).length).to.be.greaterThan(2);
-    });
+    const missing = await runOutOfTime(server, [...form, "node-1,node-4"]);
+    expect(missing.err).to.include("no node is called node-4");
   });
 
   it("refuses fewer nodes than copies, and says what to do", async () => {
     const server = await nodeThatMet(1);
-    await withShortLimit(300, async (limitMs) => {
-      const run = await cli([...args, "--admin", server.endpoint, "--timeout-ms", String(limitMs)]);
-      expect(run.code).to.equal(2);
-      expect(run.err).to.include(
-        "only node-1 is here, and 3 copies need 3 nodes. Start the others, or say --replicas 1.",
-      );
-    });
+    const run = await runOutOfTime(server, [...args, "--admin", server.endpoint]);
+    expect(run.code).to.equal(2);
+    expect(run.err).to.include(
+      "only node-1 is here, and 3 copies need 3 nodes. Start the others, or say --replicas 1.",
+    );
     expect(server.seen.some(({ method }) => method === "POST")).to.equal(false);
     const alone = await cli([...args, "--admin", server.endpoint, "--replicas", "1"]);
     expect(alone.out).to.equal("formed ring shop: 1 node, 1 copy of each key\n");

@@ -3,12 +3,15 @@ import { formatPeerAddress, type PeerAddress } from "../../../../../node/adapter
 import { PeerDialer, type DialOutcome } from "../../../../../node/adapters/peers/peer-dialer.ts";
 import { defaultPeerLimits, type PeerLimits } from "../../../../../node/adapters/peers/peer-limits.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { newNodeId, until } from "./peer-fixture.ts";
+import { newNodeId } from "./peer-fixture.ts";
+import { FakeClock } from "../../../fake-clock.ts";
+import { until } from "../../../until.ts";
 
 const ONE: PeerAddress = { host: "127.0.0.1", port: 1 };
 const TWO: PeerAddress = { host: "127.0.0.1", port: 2 };
 
 describe("peer dialer", () => {
+  const clock = new FakeClock();
   let dialer: PeerDialer;
   let dials: { address: string; atMs: number; done: (outcome: DialOutcome) => void }[];
   let connected: Set<NodeId>;
@@ -16,6 +19,7 @@ describe("peer dialer", () => {
   let events: string[];
 
   function start(seeds: PeerAddress[], limits: Partial<PeerLimits> = {}): void {
+    clock.freeze();
     dials = [];
     events = [];
     connected = new Set();
@@ -33,17 +37,22 @@ describe("peer dialer", () => {
     );
   }
 
+  async function advanceToDial(count: number): Promise<void> {
+    for (let i = 0; i < 1_000 && dials.length < count; i++) await clock.advance(1);
+    expect(dials.length).to.be.at.least(count);
+  }
+
   /** Makes the first `count` dials fail, each as soon as it comes. */
   async function failUntil(count: number): Promise<void> {
     for (let i = 0; i < count; i++) {
-      await until(`dial ${i + 1}`, () => dials.length > i);
+      await advanceToDial(i + 1);
       dials[i]!.done({ kind: "failed" });
     }
   }
 
   async function quiet(durationMs = 200): Promise<void> {
     const before = dials.length;
-    await new Promise((resolve) => setTimeout(resolve, durationMs));
+    await clock.advance(durationMs);
     expect(dials.length).to.equal(before);
   }
 
@@ -51,27 +60,25 @@ describe("peer dialer", () => {
 
   it("makes one attempt at a time, with pauses that grow up to a bound", async () => {
     start([ONE]);
-    await until("the first dial", () => dials.length === 1);
+    await advanceToDial(1);
     await quiet();
     await failUntil(9);
-    await until("the tenth", () => dials.length === 10);
+    await advanceToDial(10);
     const pauses = dials.slice(1).map((dial, i) => dial.atMs - dials[i]!.atMs);
-    // Without the bound, each of the last two would be 640 ms or more. A stall may lengthen one of them.
-    expect(Math.min(...pauses.slice(6))).to.be.at.least(39);
-    expect(Math.min(...pauses.slice(7))).to.be.at.most(400);
+    for (const pause of pauses.slice(3)) expect(pause).to.be.within(40, 81);
   });
 
   it("rests while the peer is connected, and tries all its addresses at once when it is lost", async () => {
     start([ONE]);
     const peer = newNodeId();
-    await until("the first dial", () => dials.length === 1);
+    await advanceToDial(1);
     connected.add(peer);
     dialer.learn(peer, TWO);
     dials[0]!.done({ kind: "connected", peer });
     await quiet();
     connected.delete(peer);
     dialer.wake(peer);
-    await until("both addresses", () => dials.length === 3);
+    await advanceToDial(3);
     expect(new Set(dials.slice(1).map((dial) => dial.address))).to.deep.equal(
       new Set(["127.0.0.1:1", "127.0.0.1:2"]),
     );
@@ -81,30 +88,31 @@ describe("peer dialer", () => {
     start([ONE], { backoffMsMax: 20 });
     const peer = newNodeId();
     dialer.learn(peer, TWO);
-    await until("both were dialled", () => dials.length === 2);
+    await advanceToDial(2);
     dials.find((dial) => dial.address === "127.0.0.1:2")!.done({ kind: "self" });
     await quiet(100);
     const [seedDial] = dials.filter((dial) => dial.address === "127.0.0.1:1");
     dialer.learn(peer, ONE);
     dialer.forget(peer, ONE);
     seedDial!.done({ kind: "failed" });
-    await until("the seed is tried again", () => dials.length === 3);
+    await advanceToDial(3);
     expect(dials[2]!.address).to.equal("127.0.0.1:1");
   });
 
   it("comes back only after the longest pause to a peer that refused it", async () => {
     start([ONE], { backoffMsMax: 300 });
-    await until("the first dial", () => dials.length === 1);
+    await advanceToDial(1);
     dials[0]!.done({ kind: "refused" });
     await quiet(150);
-    await until("the second", () => dials.length === 2);
+    await advanceToDial(2);
   });
 
   it("bounds the addresses that it remembers, and says so", async () => {
     start([], { addressesMax: 3 });
     for (let port = 1; port <= 5; port++) dialer.learn(newNodeId(), { host: "127.0.0.1", port });
-    await until("three dials", () => dials.length === 3);
+    await advanceToDial(3);
     await quiet(50);
+    expect(dials).to.have.length(3);
     expect(events).to.deep.equal(["peer_address_ignored", "peer_address_ignored"]);
   });
 
@@ -126,7 +134,7 @@ describe("peer dialer", () => {
     const failedLate: string[] = [];
     const times = (port: number): number => failedLate.filter((each) => each.endsWith(`:${port}`)).length;
     for (let i = 0; times(2) < 6 || times(3) < 6; i++) {
-      await until("a dial", () => dials.length > i);
+      await advanceToDial(i + 1);
       if (performance.now() > overMs) failedLate.push(dials[i]!.address);
       dials[i]!.done({ kind: "failed" });
     }

@@ -13,6 +13,7 @@ import {
 import { parseNodeId, type NodeId } from "../../../../../node/core/node-id.ts";
 import type { LogLine } from "../../../../../node/telemetry/log.ts";
 import type { Lane, PeerEvent } from "../../../../../node/core/ports/transport.ts";
+import { until } from "../../../until.ts";
 
 /** A real transport on loopback, with everything that it reported. It is stopped after each test. */
 export interface TestNode {
@@ -42,7 +43,7 @@ export const QUICK = {
 };
 
 /** Longer times than in a deployment: both sides of a handshake are in this process, which may stall. */
-const PATIENT = { firstByteMs: 10_000, handshakeMs: 10_000 };
+const PATIENT = { firstByteMs: 60_000, handshakeMs: 60_000 };
 
 export async function startNode(options: Partial<PeerTransportOptions> = {}): Promise<TestNode> {
   const id = options.self ?? newNodeId();
@@ -93,15 +94,6 @@ async function openBulk(from: TestNode, to: TestNode): Promise<void> {
   await until("bulk is open", () => from.transport.send(to.id, Uint8Array.of(0), "bulk"));
   await until("the probe arrived", () => to.messages.length > 0);
   to.messages.length = 0;
-}
-
-/** Polls. After `timeoutMs` it rejects and names what it waited for. */
-export async function until(what: string, holds: () => boolean, timeoutMs = 8_000): Promise<void> {
-  const deadline = performance.now() + timeoutMs;
-  while (!holds()) {
-    if (performance.now() > deadline) throw new Error(`waited ${timeoutMs} ms in vain: ${what}`);
-    await new Promise((resolve) => setTimeout(resolve, 5));
-  }
 }
 
 interface OpenSocket<Kind extends Socket> {

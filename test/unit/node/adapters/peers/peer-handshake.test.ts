@@ -8,7 +8,6 @@ import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { FRAME, linkFrame } from "../../../../../node/core/wire/frame.ts";
 import { encodeHello, type Hello } from "../../../../../node/core/wire/hello.ts";
 import * as exchange from "../../../../../node/core/wire/hello-exchange.ts";
-import { withShortLimit } from "../../../short-limit.ts";
 import {
   newNodeId,
   openSocket,
@@ -17,13 +16,15 @@ import {
   startNode,
   startPair,
   stopAll,
-  until,
   type TestNode,
 } from "./peer-fixture.ts";
+import { until } from "../../../until.ts";
+import { FakeClock } from "../../../fake-clock.ts";
 
 const KEY = new Uint8Array(32).fill(7);
 
 describe("peer handshake", () => {
+  const clock = new FakeClock();
   afterEach(stopAll);
 
   it("refuses a peer with another secret and tells it so", async () => {
@@ -131,19 +132,19 @@ describe("peer handshake", () => {
     ]);
   });
 
-  it("closes a connection that says its hello too slowly", () =>
-    withShortLimit(200, async (handshakeMs) => {
-      const node = await startNode({ limits: { handshakeMs } });
-      const { socket } = await openTls(node.transport.listening);
-      const bytes = exchange.helloMessage(encodeHello(hello()));
-      let sent = 0;
-      const drip = setInterval(() => socket.write(bytes.subarray(sent, ++sent)), handshakeMs / 10);
-      // Not `once`: it may learn of the end by an error, because it still writes.
-      await until("it is closed", () => socket.closed);
-      clearInterval(drip);
-      expect(sent).to.be.lessThan(bytes.length);
-      expect(refusals(node, "timeout")).to.equal(1);
-    }));
+  it("closes a connection that says its hello too slowly", async () => {
+    clock.freeze();
+    const node = await startNode({ limits: { handshakeMs: 200 } });
+    const { socket } = await openTls(node.transport.listening);
+    // One byte every 20 ms: progress does not extend the limit.
+    for (const byte of exchange.helloMessage(encodeHello(hello())).subarray(0, 10)) {
+      expect(refusals(node, "timeout")).to.equal(0);
+      socket.write(Uint8Array.of(byte));
+      await clock.advance(20);
+    }
+    await until("it is closed", () => socket.closed);
+    expect(refusals(node, "timeout")).to.equal(1);
+  });
 
   it("closes a connection whose first message is longer than that of any peer", async () => {
     const node = await startNode({ limits: { handshakeMs: 60_000 } });

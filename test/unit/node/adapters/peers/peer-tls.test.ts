@@ -7,7 +7,8 @@ import { connect as connectTls, createServer as createTlsServer } from "node:tls
 import { promisify } from "node:util";
 import { linkFrame } from "../../../../../node/core/wire/frame.ts";
 import { certificate } from "../../../../certificates.ts";
-import { openSocket, startNode, stopAll, until, type TestNode } from "./peer-fixture.ts";
+import { openSocket, startNode, stopAll, type TestNode } from "./peer-fixture.ts";
+import { until } from "../../../until.ts";
 
 const VALUE = "a value that nobody on the way may read";
 

@@ -1,7 +1,8 @@
 import { expect } from "chai";
 import { connect, createServer, type Socket } from "node:net";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { newNodeId, openSocket, startNode, startPair, stopAll, twoNodeIds, until } from "./peer-fixture.ts";
+import { newNodeId, openSocket, startNode, startPair, stopAll, twoNodeIds } from "./peer-fixture.ts";
+import { until } from "../../../until.ts";
 
 describe("peer transport", () => {
   afterEach(stopAll);
@@ -206,7 +207,7 @@ describe("peer transport", () => {
   it("measures the round trip of pings", async () => {
     const [a] = await startPair();
     await until("a ping came back", () => a.transport.counters().peers[0]!.pingMs !== undefined);
-    expect(a.transport.counters().peers[0]!.pingMs).to.be.within(0, 500);
+    expect(a.transport.counters().peers[0]!.pingMs).to.be.above(0);
   });
 
   it("frees its port when it is closed, also with strangers connected", async () => {

@@ -132,9 +132,8 @@ describe("Checkpointer", () => {
     reader.scan(undefined, 1);
     commitRows(500);
     checkpointer.look();
-    const started = performance.now();
-    writer.restartLog(20);
-    expect(performance.now() - started).to.be.lessThan(1_000);
+    // With the connection's usual busy timeout of 5 s, these calls would run into the test's timeout.
+    for (let i = 0; i < 20; i++) writer.restartLog(1);
     reader.commit();
     reader.close();
     commitRows(1);

@@ -5,7 +5,7 @@ import { expect } from "chai";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { tmpdir } from "node:os";
-import { until } from "../peers/peer-fixture.ts";
+import { until } from "../../../until.ts";
 import { MEBIBYTE, put, threadedStorage, valuesOf } from "./threaded-storage.ts";
 
 describe("startStorage, under load and across restarts", () => {
@@ -101,7 +101,6 @@ describe("startStorage, under load and across restarts", () => {
   });
 
   it("keeps the logs bounded under a steady load of writes and reads", async function () {
-    this.timeout(60_000);
     const pagesMin = 500;
     const storage = await start({ checkpointPagesMin: pagesMin });
     const value = new Uint8Array(2_000).fill(7);
@@ -148,10 +147,7 @@ describe("startStorage, under load and across restarts", () => {
       after = batch.next;
     } while (after !== undefined);
     expect(storage.stats().hintRows).to.equal(0);
-    const untilMs = Date.now() + 10_000;
-    while (storage.mode() === "read_only" && Date.now() < untilMs)
-      await new Promise((resolve) => setTimeout(resolve, 50));
-    expect(storage.mode()).to.equal("read_write");
+    await until("it accepts writes again", () => storage.mode() === "read_write");
     await put(storage, "own", "c");
   });
 

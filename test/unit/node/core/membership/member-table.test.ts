@@ -126,7 +126,6 @@ describe("member table", () => {
   });
 
   it("carries a change to 100 nodes within 12 rounds of each gossiping with one at random", function () {
-    this.timeout(20_000);
     const nodes = 100;
     let worst = 0;
     for (let seed = 1; seed <= 20; seed++) {

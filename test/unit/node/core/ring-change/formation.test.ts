@@ -125,7 +125,6 @@ describe("ring formation", () => {
   });
 
   it("completes after any node dies at any step, with its disk or without, and every member can vote", async function () {
-    this.timeout(60_000);
     for (const isDiskLost of [false, true]) {
       for (const dead of [0, 1, 2]) {
         for (let at = 0, isOver = false; !isOver; at++) {

@@ -9,7 +9,6 @@ const SCHEDULES = 2_000;
 
 describe("paxos schedules", () => {
   it("decide one ring a number and generation, whatever fails, and go on when all is quiet", function () {
-    this.timeout(60_000);
     expect(PAXOS.answerBallot).to.equal(answerBallot);
     expect(PAXOS.Proposal).to.equal(Proposal);
     const reached = { epochs: 0, recovered: 0, quiet: 0 };
@@ -80,7 +79,6 @@ describe("paxos schedules", () => {
 
   for (const [name, edit] of Object.entries(bugs)) {
     it(`catch the bug: ${name}`, async function () {
-      this.timeout(60_000);
       expect(seedsToCatch(await mutatedPaxos(edit))).to.be.at.most(SCHEDULES);
     });
   }

@@ -211,7 +211,6 @@ describe("ring changes", () => {
     });
 
     it("is decided by the rest where the proposer dies at any step, and is never two", async function () {
-      this.timeout(60_000);
       const seen = new Set<string>();
       for (let fatal = 0; ; fatal++) {
         const cluster = await formedCluster(5, 3);

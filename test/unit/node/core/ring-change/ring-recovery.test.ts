@@ -136,7 +136,6 @@ describe("recovery agreement", () => {
   });
 
   it("is completed by the same request wherever the proposer died, with one ring a number", async function () {
-    this.timeout(60_000);
     for (let fatal = 0; fatal < 24; fatal++) {
       const cluster = await lostMajority();
       const from = cluster.steps;

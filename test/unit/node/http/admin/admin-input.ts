@@ -26,7 +26,7 @@ export function describeBadAdminInput(target: () => RawTarget, token: () => stri
   async function refuses(data: string, status: number, code: string): Promise<void> {
     const connection = new RawConnection(target());
     connection.write(data);
-    const answer = await connection.answer({ withinMs: 5_000 });
+    const answer = await connection.answer();
     expect([answer.status, errorCode(answer)], data.slice(0, 100)).to.deep.equal([status, code]);
     expect(answer.headers.get("x-dynamo-request-id")).to.be.a("string");
     connection.destroy();
@@ -117,6 +117,6 @@ export function describeBadAdminInput(target: () => RawTarget, token: () => stri
     connection.socket.end();
     expect((await connection.answer()).status).to.equal(400);
     expect((await connection.answer()).status).to.equal(200);
-    await connection.closed(3_000);
+    await connection.closed();
   });
 }

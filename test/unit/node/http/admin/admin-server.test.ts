@@ -15,6 +15,7 @@ import { errorCode, exchange, type RawAnswer, RawConnection, request } from "../
 import { AccessRig } from "../../core/access/access-rig.ts";
 import { describeReadPlaces } from "./read-places.ts";
 import { ID, OTHER, ScriptedAdmin } from "./scripted-admin.ts";
+import { PATIENT_LIMITS } from "../http-rig.ts";
 
 const SECRET = new Uint8Array(32).fill(9);
 const RETIRED = new Uint8Array(32).fill(8);
@@ -48,7 +49,7 @@ describe("admin port", () => {
     },
     metrics: () =>
       metrics.scrape().then(() => ({ contentType: "text/plain; version=0.0.4", text: "dynamokv_x 1\n" })),
-    limits: adminHttpLimits,
+    limits: { ...adminHttpLimits, ...PATIENT_LIMITS },
     observer: {
       answered: () => {},
       shed: () => {},

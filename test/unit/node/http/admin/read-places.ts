@@ -12,10 +12,7 @@ export function describeReadPlaces(
   it("frees the places of reads that waited behind the last answer of their connection", async () => {
     const refused = request("GET", "/metrics").replace("localhost", "evil.example");
     expect((await exchange(target, refused + request("GET", "/metrics").repeat(16))).status).to.equal(421);
-    for (let tries = 1; (await get("/metrics")).status !== 200; tries++) {
-      expect(tries).to.be.below(200);
-      await delay(10);
-    }
+    while ((await get("/metrics")).status !== 200) await delay(10);
   });
 
   it("shows its status while strangers hold all places for metrics", async () => {

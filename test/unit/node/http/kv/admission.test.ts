@@ -1,11 +1,12 @@
 import { expect } from "chai";
-import { setTimeout as pause } from "node:timers/promises";
 import { ByteBudget } from "../../../../../node/core/coordinator/footprint.ts";
 import { Admission, type Stay } from "../../../../../node/http/kv/admission.ts";
 import { EventLoopDelay } from "../../../../../node/http/kv/event-loop-delay.ts";
 import { defaultHttpLimits } from "../../../../../node/http/server/http-limits.ts";
+import { FakeClock } from "../../../fake-clock.ts";
 
 describe("admission", () => {
+  const clock = new FakeClock();
   it("holds each of two busy users to one half, and lets a third one into the emptier half", () => {
     const parts = { eventLoop: new EventLoopDelay(250), budget: new ByteBudget(1_000_000) };
     const admission = new Admission({ ...defaultHttpLimits, requestsMax: 100 }, parts);
@@ -24,6 +25,7 @@ describe("admission", () => {
   });
 
   it("gives the places of those who wait for peers to others, but not while all requests take long", async () => {
+    clock.freeze();
     const limits = { ...defaultHttpLimits, delayMsTarget: 5 };
     const parts = { eventLoop: new EventLoopDelay(250), budget: new ByteBudget(1_000_000) };
     const admission = new Admission(limits, parts);
@@ -39,7 +41,7 @@ describe("admission", () => {
       return admission.requests();
     };
     const late = Array.from({ length: 64 }, begin);
-    await pause(20);
+    await clock.advance(20);
     for (const stay of late) stay.leave({ failed: false });
     admission.adjust(performance.now());
     begin();

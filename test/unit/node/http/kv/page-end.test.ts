@@ -3,7 +3,7 @@ import { expect } from "chai";
 import fc from "fast-check";
 import type { PageOutcome } from "../../../../../node/core/coordinator/requests.ts";
 import { withRoundEnd } from "../../../../../node/http/kv/page-end.ts";
-import { until } from "../../adapters/peers/peer-fixture.ts";
+import { until } from "../../../until.ts";
 import { RedisRig } from "../../redis/redis-rig.ts";
 
 const bucket = Buffer.from("own");

@@ -3,6 +3,7 @@ import type { Socket } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { HttpRig } from "../http-rig.ts";
 import { exchange, RawConnection, request } from "../raw-http.ts";
+import { until } from "../../../until.ts";
 
 const get = request("GET", "/v1/kv/b/k");
 /** Far more than the kernel buffers for a client. That is about 4 MiB, and differs from run to run. */
@@ -28,11 +29,6 @@ describe("plain answer", () => {
     connection.destroy();
     await rig.stop();
   });
-
-  async function until(holds: () => boolean): Promise<void> {
-    for (let i = 0; i < 1_000 && !holds(); i++) await pause(5);
-    expect(holds()).to.equal(true);
-  }
 
   async function storeLongValues(number = 1): Promise<void> {
     const put = request("PUT", "/v1/kv/b/k", [], "v".repeat(VALUE_BYTES));
@@ -63,7 +59,7 @@ describe("plain answer", () => {
     const open = holdStore();
     connection.write(get);
     await until(() => rig.service.gets.length === 2);
-    const stopped = rig.server.stop(5_000);
+    const stopped = rig.server.stop(600_000);
     open();
     const answer = await connection.answer();
     expect([answer.headers.get("connection"), answer.body.length]).to.deep.equal(["close", VALUE_BYTES]);
@@ -80,7 +76,7 @@ describe("plain answer", () => {
     connection.write(request("PUT", "/v1/kv/b/early", [], "v"));
     await pause(20);
     connection.socket.pause();
-    const stopped = rig.server.stop(5_000);
+    const stopped = rig.server.stop(600_000);
     open();
     await pause(50);
     connection.write(request("PUT", "/v1/kv/b/late", [], "v"));

@@ -4,7 +4,7 @@ import { createServer } from "node:http";
 import { connect, type Socket } from "node:net";
 import { setImmediate as turn, setTimeout as pause } from "node:timers/promises";
 import { SIBLINGS_TYPE } from "../../../../../node/contract/http-headers.ts";
-import { until } from "../../adapters/peers/peer-fixture.ts";
+import { until } from "../../../until.ts";
 import { HttpRig } from "../http-rig.ts";
 import { errorCode, RawConnection, request } from "../raw-http.ts";
 import { scaled } from "../../../../property-defaults.ts";
@@ -82,7 +82,7 @@ describe("plain connection", () => {
     const open = holdStore();
     const other = new RawConnection(rig);
     other.write(get);
-    while (rig.server.load().requests < 1) await turn();
+    await until(() => rig.server.load().requests >= 1);
     connection.write(get);
     const shed = await connection.answer();
     expect([shed.status, errorCode(shed), parsed]).to.deep.equal([503, "overloaded", 0]);
@@ -145,15 +145,15 @@ describe("plain connection", () => {
     await send(put);
     const open = holdStore();
     connection.write(get);
-    while (rig.service.gets.length === 0) await turn();
+    await until(() => rig.service.gets.length > 0);
     expect(rig.server.load().heldBytes).to.equal(0);
     connection.write("x".repeat(1_000_000));
-    while (rig.server.load().heldBytes < 64 * 1024) await turn();
+    await until(() => rig.server.load().heldBytes >= 64 * 1024);
     await pause(20);
     expect(served.readableLength).to.be.at.most(rig.server.load().heldBytes);
     open();
     expect((await connection.answer()).status).to.equal(200);
-    while (rig.server.load().heldBytes > 0) await turn();
+    await until(() => rig.server.load().heldBytes === 0);
   });
 
   it("answers a client that has ended its side, and closes then", async () => {
@@ -161,23 +161,24 @@ describe("plain connection", () => {
     await send(put);
     const open = holdStore();
     connection.socket.end(get);
-    while (rig.service.gets.length === 0) await turn();
+    await until(() => rig.service.gets.length > 0);
     await pause(20);
     open();
     expect((await connection.answer()).body.toString()).to.equal("value");
     await connection.closed();
   });
 
-  it("closes a connection that sends nothing, and one that is idle after its answer", async () => {
-    await start({ headersTimeoutMs: 300, keepAliveTimeoutMs: 300 });
-    const answered = new RawConnection(rig);
-    answered.write(get);
-    expect((await answered.answer()).status).to.equal(404);
-    for (const idle of [connection, answered]) {
-      await idle.closed(5_000);
-      expect(idle.unread).to.equal("");
-    }
-    expect(parsed).to.equal(0);
+  it("closes a connection that sends nothing", async () => {
+    await start({ headersTimeoutMs: 100 });
+    await connection.closed();
+    expect(connection.unread).to.equal("");
+  });
+
+  it("closes a connection that is idle after its response", async () => {
+    await start({ keepAliveTimeoutMs: 100 });
+    expect(await send(get)).to.deep.equal([404, "plain"]);
+    await connection.closed();
+    expect(connection.unread).to.equal("");
   });
 
   it("cuts a client that does not take its answer, whoever has read the request", async () => {
@@ -191,8 +192,8 @@ describe("plain connection", () => {
       expect((await deaf.answer()).status).to.equal(404);
       deaf.socket.pause();
       deaf.write(text);
-      while (!rig.observed.includes("refused answer_unread")) await turn();
-      while (rig.server.load().heldBytes > 0) await turn();
+      await until(() => rig.observed.includes("refused answer_unread"));
+      await until(() => rig.server.load().heldBytes === 0);
       deaf.destroy();
     }
   });
@@ -203,9 +204,9 @@ describe("plain connection", () => {
     const open = holdStore();
     const busy = new RawConnection(rig);
     busy.write(get);
-    while (rig.service.gets.length === 0) await turn();
-    const stopped = rig.server.stop(15_000);
-    await connection.closed(5_000);
+    await until(() => rig.service.gets.length > 0);
+    const stopped = rig.server.stop(600_000);
+    await connection.closed();
     open();
     expect((await busy.answer()).status).to.equal(200);
     await stopped;
@@ -215,7 +216,7 @@ describe("plain connection", () => {
     await start();
     const open = holdStore();
     connection.write(get);
-    while (rig.service.gets.length === 0) await turn();
+    await until(() => rig.service.gets.length > 0);
     await rig.server.stop(100);
     await connection.closed();
     expect([connection.unread, parsed]).to.deep.equal(["", 0]);
@@ -226,7 +227,7 @@ describe("plain connection", () => {
     await start();
     await send(get);
     connection.socket.resetAndDestroy();
-    while (!served.destroyed) await turn();
+    await until(() => served.destroyed);
     expect(rig.observed).to.deep.equal(["GET 404", "refused ECONNRESET"]);
   });
 
@@ -235,11 +236,11 @@ describe("plain connection", () => {
     await send(put);
     const open = holdStore();
     connection.write(get);
-    while (rig.service.gets.length === 0) await turn();
+    await until(() => rig.service.gets.length > 0);
     connection.destroy();
     await pause(20);
     open();
-    while (rig.server.load().requests > 0 || rig.server.load().heldBytes > 0) await turn();
+    await until(() => rig.server.load().requests === 0 && rig.server.load().heldBytes === 0);
     connection = new RawConnection(rig);
     expect((await send(get))[0]).to.equal(200);
   });
@@ -249,8 +250,8 @@ describe("plain connection", () => {
     await send(put);
     const open = holdStore();
     connection.write(get);
-    while (rig.service.gets.length === 0) await turn();
-    const stopped = rig.server.stop(5_000);
+    await until(() => rig.service.gets.length > 0);
+    const stopped = rig.server.stop(600_000);
     await pause(50);
     open();
     const answer = await connection.answer();
@@ -282,16 +283,15 @@ describe("plain connection", () => {
     await start();
     const open = holdStore();
     connection.write(get + request("CONNECT", "elsewhere:443"));
-    while (!rig.observed.includes("refused CONNECT")) await turn();
+    await until(() => rig.observed.includes("refused CONNECT"));
     connection.socket.resetAndDestroy();
-    while (!served.destroyed) await turn();
+    await until(() => served.destroyed);
     open();
     connection = new RawConnection(rig);
     expect(await send(get)).to.deep.equal([404, "plain"]);
   });
 
   it("gives every answer that Node's parser alone gives, wherever the network cuts the bytes", async function () {
-    this.timeout(60_000);
     await start();
     const reference = new HttpRig();
     await reference.start();
@@ -378,9 +378,8 @@ async function answersOf({ host, port }: HttpRig, pieces: readonly string[]): Pr
     for (let i = 0; i < 8; i++) await turn();
   }
   socket.end();
-  const isClosed = await Promise.race([closed.then(() => true), pause(2_000, false, { ref: false })]);
+  await closed;
   socket.destroy();
-  if (!isClosed) received += "…";
   return received.replaceAll(VARYING, "");
 }
 

@@ -63,13 +63,11 @@ describe("plain request", () => {
 
   it("is read in a time that grows with its length only", () => {
     const spaces = `${GET}X-A: ${" ".repeat(3_900)}\xe4\r\n\r\n`;
-    const startMs = performance.now();
-    for (let i = 0; i < 50; i++) expect(parse(spaces)).to.equal(undefined);
-    expect(performance.now() - startMs).to.be.below(500);
+    // A pattern that backtracks over the spaces needs minutes for this, and runs into the test's timeout.
+    for (let i = 0; i < 10_000; i++) expect(parse(spaces)).to.equal(undefined);
   });
 
   it("is never anything but what Node's parser finds, whole and alone", async function () {
-    this.timeout(20_000);
     const found: IncomingMessage[] = [];
     const server = http.createServer((request, response) => {
       found.push(request);

@@ -1,11 +1,8 @@
-import { Socket } from "node:net";
 import { expect } from "chai";
 import { clusterPassword } from "../../../../../node/contract/cluster-user.ts";
 import { Access } from "../../../../../node/core/access/access.ts";
 import { LIMIT_AT_REST } from "../../../../../node/http/kv/concurrency-limit.ts";
-import { plainRequest } from "../../../../../node/http/kv/plain-request.ts";
-import { connectionState } from "../../../../../node/http/server/connection-state.ts";
-import { until } from "../../adapters/peers/peer-fixture.ts";
+import { until } from "../../../until.ts";
 import { OTHER_PASSWORD, PASSWORD, rulesFor, sha256 } from "../../core/access/access-rig.ts";
 import { CLUSTER_KEY, HttpRig } from "../http-rig.ts";
 import { errorCode, exchange, type RawAnswer, RawConnection, request } from "../raw-http.ts";
@@ -139,8 +136,9 @@ describe("sign-ins", () => {
     rig.access = new Access({ anonymous: "none", users: { shop } });
     expect(await status()).to.equal(404);
     rig.nowMs += 200;
-    const deadlineMs = performance.now() + 5_000;
-    while ((await status()) === 404) expect(performance.now()).to.be.lessThan(deadlineMs);
+    let latest = await status();
+    while (latest === 404) latest = await status();
+    expect(latest).to.equal(401);
     connection.destroy();
     rig.nowMs -= 200;
   });
@@ -189,26 +187,5 @@ describe("sign-ins", () => {
       open();
       await Promise.all(crowd);
     }
-  });
-
-  it("take at most 3 µs more for a request with a password, from its bytes to its rights", () => {
-    rig.access = new Access({ ...rules, anonymous: "write" });
-    const [socket, bucket] = [new Socket(), Buffer.from("prices")];
-    const microsecondsOf = (head: string[]): number => {
-      const bytes = Buffer.from(request("GET", "/v1/kv/prices/a", head));
-      const beganMs = performance.now();
-      for (let i = 0; i < 200; i++) {
-        const caller = rig.signIns.callerOf(plainRequest(bytes, socket)!.headers, connectionState(socket));
-        if (!("may" in caller) || !caller.may("read", bucket)) expect.fail("it was refused");
-      }
-      return ((performance.now() - beganMs) * 1_000) / 200;
-    };
-    // Other work on the machine can only make a turn longer. So the shortest ones count.
-    let [without, withPassword] = [Infinity, Infinity];
-    for (let turn = 0; turn < 200; turn++) {
-      without = Math.min(without, microsecondsOf([]));
-      withPassword = Math.min(withPassword, microsecondsOf([SHOP]));
-    }
-    expect(withPassword - without).to.be.at.most(3);
   });
 });

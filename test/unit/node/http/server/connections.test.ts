@@ -2,6 +2,7 @@ import { expect } from "chai";
 import type { HttpLimits } from "../../../../../node/http/server/http-limits.ts";
 import { HttpRig } from "../http-rig.ts";
 import { exchange, RawConnection, request } from "../raw-http.ts";
+import { until } from "../../../until.ts";
 
 const GET = request("GET", "/v1/kv/b/k");
 
@@ -18,11 +19,6 @@ describe("connections of a port", () => {
     await rig?.stop();
     rig = undefined;
   });
-
-  async function until(holds: () => boolean): Promise<void> {
-    for (let i = 0; i < 1_000 && !holds(); i++) await new Promise((resolve) => setTimeout(resolve, 5));
-    expect(holds()).to.equal(true);
-  }
 
   /** A client that requests more than the kernel can buffer for it, and reads nothing. */
   async function deafClient(of: HttpRig): Promise<RawConnection> {
@@ -54,8 +50,8 @@ describe("connections of a port", () => {
     await served404(first);
     const newcomers = [new RawConnection(served), new RawConnection(served)];
     for (const newcomer of newcomers) await served404(newcomer);
-    await unfinishedHead.closed(5_000);
-    await third.closed(5_000);
+    await unfinishedHead.closed();
+    await third.closed();
     await served404(first);
     expect(served.observed.filter((line) => line.startsWith("refused"))).to.deep.equal([
       "refused connections_max",
@@ -71,7 +67,7 @@ describe("connections of a port", () => {
     const waiting = [new RawConnection(served), new RawConnection(served)];
     for (const connection of waiting) connection.write(GET);
     await until(() => served.service.gets.length === 2);
-    await new RawConnection(served).closed(5_000);
+    await new RawConnection(served).closed();
     open();
     for (const connection of waiting) {
       expect((await connection.answer()).status).to.equal(404);
@@ -87,16 +83,18 @@ describe("connections of a port", () => {
     client.write(request("PUT", "/v1/kv/b/k", [], "v"));
     client.write(`${request("PUT", "/v1/kv/b/k", ["Content-Length: 2"])}v`);
     await until(() => served.service.puts.length === 1 && served.server.load().heldBytes === 2);
-    await new RawConnection(served).closed(5_000);
+    await new RawConnection(served).closed();
     open();
     expect((await client.answer()).status).to.equal(204);
     client.destroy();
   });
 
   it("end when nothing moves, also where the body of a later request is missing", async () => {
-    const served = await start({ answerTimeoutMs: 200, requestTimeoutMs: 300, headersTimeoutMs: 200 });
+    const served = await start({ answerTimeoutMs: 200 });
     await storeLongValue(served);
     const deaf = await deafClient(served);
+    // Shortened only now, so that the requests above cannot run into them.
+    Object.assign(served.server.listener.server, { requestTimeout: 300, headersTimeout: 300 });
     deaf.write(`${request("PUT", "/v1/kv/b/k", ["Content-Length: 2"])}v`);
     await until(() => served.observed.includes("refused answer_unread"));
     await until(() => served.server.load().heldBytes === 0);

@@ -9,28 +9,29 @@ import { closeGracefully, listen } from "../../../../../node/http/server/http-li
 import { Listener } from "../../../../../node/listener/listener.ts";
 import { HttpRig } from "../http-rig.ts";
 import { exchange, RawConnection, request } from "../raw-http.ts";
+import { FakeClock } from "../../../fake-clock.ts";
 
 describe("graceful shutdown", () => {
+  const clock = new FakeClock();
   it("turns unready, serves on for a while, stops accepting, and only then closes the rest", async () => {
     const rig = new HttpRig();
     await rig.start();
     const steps: string[] = [];
-    const startMs = performance.now();
+    clock.freeze();
     const done = shutDownGracefully({
       becomeUnready: () => steps.push("unready"),
       serveMs: 200,
       stopClients: async () => {
-        expect(performance.now() - startMs, "served on").to.be.at.least(190);
-        // After a stall of this process, the request may still be on its way.
-        expect((await served).status).to.equal(204);
         steps.push("stopping");
-        await rig.server.stop(1_000);
+        await rig.server.stop(600_000);
         steps.push("stopped");
       },
       closeRest: () => Promise.resolve(void steps.push("rest")),
     });
+    await clock.advance(199);
+    expect((await exchange(rig, request("PUT", "/v1/kv/b/k", [], "still served"))).status).to.equal(204);
     expect(steps).to.deep.equal(["unready"]);
-    const served = exchange(rig, request("PUT", "/v1/kv/b/k", [], "still served"));
+    while (!steps.includes("rest")) await clock.advance(1);
     await done;
     expect(steps).to.deep.equal(["unready", "stopping", "stopped", "rest"]);
     const late = new RawConnection(rig);
@@ -47,7 +48,7 @@ describe("graceful shutdown", () => {
     const connection = new RawConnection(rig);
     connection.write(request("PUT", "/v1/kv/b/k", [], "under way"));
     while (rig.service.puts.length === 0) await new Promise((resolve) => setImmediate(resolve));
-    const stopped = rig.server.stop(5_000);
+    const stopped = rig.server.stop(600_000);
     open();
     const answer = await connection.answer();
     expect([answer.status, answer.headers.get("connection")]).to.deep.equal([204, "close"]);
@@ -63,7 +64,7 @@ describe("graceful shutdown", () => {
     reader.pause();
     reader.write(request("GET", "/"));
     await once(server, "request");
-    const closed = closeGracefully(new Listener(server, { allowHalfOpen: true }), connections, 15_000);
+    const closed = closeGracefully(new Listener(server, { allowHalfOpen: true }), connections, 600_000);
     let received = 0;
     reader.on("data", (chunk) => (received += chunk.length));
     // In this time the server looks for idle connections several times.

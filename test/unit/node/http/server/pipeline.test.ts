@@ -62,7 +62,7 @@ describe("pipelined requests that wait", () => {
     rig.service.gate = new Promise((resolve) => (open = resolve));
     const connection = new RawConnection(rig);
     const put = (query: string): string => request("PUT", `/v1/kv/b/k${query}`, [], "v");
-    connection.write(put("") + put("?timeout_ms=20") + put("?timeout_ms=5000") + put(""));
+    connection.write(put("") + put("?timeout_ms=20") + put("?timeout_ms=60000").repeat(2));
     while (rig.service.puts.length === 0) await pause(5);
     await pause(100);
     open();
@@ -75,7 +75,7 @@ describe("pipelined requests that wait", () => {
       expect(answer.body.toString()).to.include('"maybeApplied":false');
     }
     expect(statuses).to.deep.equal([204, 503, 204, 204]);
-    expect(rig.service.puts[1]!.options.timeoutMs, "what is left of it").to.be.within(1, 4_950);
+    expect(rig.service.puts[1]!.options.timeoutMs, "what is left of it").to.be.within(1, 59_950);
     expect(rig.service.puts.length).to.equal(3);
     connection.destroy();
   });

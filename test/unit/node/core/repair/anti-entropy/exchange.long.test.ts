@@ -65,7 +65,6 @@ describe("an exchange", () => {
   });
 
   it("moves 10 records where 10 of 10,010 keys differ", async function () {
-    this.timeout(60_000);
     const cluster = new ReplicaCluster({ nodes: 2, replicas: 2 });
     const [a, b] = cluster.nodes as [ReplicaNode, ReplicaNode];
     const same = Array.from({ length: 10_000 }, (_, i) => `same-${i}`);
@@ -166,7 +165,6 @@ describe("an exchange", () => {
   });
 
   it("moves what is too much for one answer in several, none much longer than 1 MiB", async function () {
-    this.timeout(60_000);
     const cluster = new ReplicaCluster({ nodes: 2, replicas: 2, partitions: 8 });
     const [a, b] = cluster.nodes as [ReplicaNode, ReplicaNode];
     const names = (kind: string) => Array.from({ length: 300 }, (_, i) => `${kind}-${i}`);
@@ -279,7 +277,6 @@ describe("an exchange", () => {
   });
 
   it("gets to what lies behind a row that the peer's disk cannot read, in a few exchanges", async function () {
-    this.timeout(60_000);
     const cluster = new ReplicaCluster({ nodes: 2, replicas: 2 });
     const [a, b] = cluster.nodes as [ReplicaNode, ReplicaNode];
     const names = Array.from({ length: 700 }, (_, i) => `key-${i}`);

@@ -256,7 +256,6 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
     });
 
     it("has the last million attempts, in 25 MB", function () {
-      this.timeout(30_000);
       const other = keyNamed("bob").position;
       add(position, 1);
       add(other, 999_999);

@@ -71,7 +71,7 @@ describe("sealing rows", () => {
     expect(await ask([row], await markOf([row])), "all places are taken").to.deep.equal([false]);
     await rig.until(rig.store.seal(sealed.slice(0, 64)));
     expect(await ask([row], await markOf([row]))).to.deep.equal([true]);
-  }).timeout(20_000);
+  });
 
   it("finds the rows that have something to forget, in steps", async () => {
     const { row } = await deleted("a");
