@@ -282,7 +282,7 @@ export class Cluster {
 
   /** The nodes that take part in writes of a key, by each ring that is served. */
   ownerSets(key: string): (readonly NodeId[])[] {
-    return this.servedRings().map((host) => this.routesAt(host, key).write.owners);
+    return this.servedRings().map((host) => this.routesAt(host, key).writeOwners);
   }
 
   #ownersOfPlace(place: string): (readonly NodeId[])[] {

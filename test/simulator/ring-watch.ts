@@ -1,5 +1,6 @@
 import type { NodeId } from "../../node/core/node-id.ts";
-import { placeOfKey } from "./checkers/durable-copies.ts";
+import { partitionOf } from "../../node/core/ring/position.ts";
+import type { PartitionRoutes } from "../../node/core/ring/routes.ts";
 import type { Cluster } from "./cluster.ts";
 import type { SimulatedHost } from "./world/simulated-host.ts";
 
@@ -28,7 +29,7 @@ export class RingWatch {
     const phase = ring.change?.phase ?? "settled";
     const before = this.#phases.get(number(ring.epoch - 1));
     if (phase === "flipped" && !this.#phases.has(number(ring.epoch)))
-      moves.flipped((key) => this.#cluster.routesAt(host, key).writeSets);
+      moves.flipped((key) => ownerSets(this.#cluster.routesAt(host, key)));
     this.#phases.set(number(ring.epoch), phase);
     const settings = JSON.stringify(ring.buckets ?? []);
     const settingsBefore = this.#settings.get(number(ring.epoch - 1)) ?? settings;
@@ -51,12 +52,11 @@ export class RingWatch {
    */
   setsLately(id: NodeId, place: string): readonly OwnerSets[] {
     const sinceMs = this.#cluster.loop.nowMs - COMMAND_MS_MAX;
+    const position = Uint8Array.from(place, (character) => character.charCodeAt(0));
+    const partition = partitionOf(position, this.#cluster.scenario.partitions);
     return (this.#setsServed.get(id) ?? [])
       .filter(({ untilMs }) => untilMs >= sinceMs)
-      .flatMap(({ byPlace }) => {
-        const sets = byPlace.get(place);
-        return sets === undefined ? [] : [sets];
-      });
+      .map(({ byPartition }) => byPartition[partition]!);
   }
 
   #keepOwners(host: SimulatedHost): void {
@@ -65,9 +65,10 @@ export class RingWatch {
     this.#setsServed.set(host.id, served);
     const last = served.at(-1);
     if (last !== undefined) last.untilMs = Math.min(last.untilMs, loop.nowMs);
-    const sets = (key: string): OwnerSets => this.#cluster.routesAt(host, key).writeSets;
-    const byPlace = new Map(scenario.keys.map((key) => [placeOfKey(key), sets(key)]));
-    served.push({ untilMs: Infinity, byPlace });
+    const byPartition = Array.from({ length: scenario.partitions }, (_, partition) =>
+      ownerSets(host.node!.ring.routes(partition)),
+    );
+    served.push({ untilMs: Infinity, byPartition });
   }
 
   #markStanding({ id, node }: SimulatedHost): void {
@@ -88,11 +89,15 @@ export class RingWatch {
 
 interface SetsServed {
   untilMs: number;
-  readonly byPlace: ReadonlyMap<string, OwnerSets>;
+  readonly byPartition: readonly OwnerSets[];
 }
 
 /** One set of owners, or two if a change moves the partition: those before and after. */
 type OwnerSets = readonly (readonly NodeId[])[];
+
+function ownerSets({ writeSets }: PartitionRoutes): OwnerSets {
+  return writeSets.map(({ owners }) => owners);
+}
 
 /** The longest time from a command to remove rows until its commit, on the slowest disk. */
 const COMMAND_MS_MAX = 5_000;

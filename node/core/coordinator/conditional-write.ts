@@ -1,4 +1,5 @@
 import type { World } from "../ports/world.ts";
+import { majorityQuorum } from "../quorum/quorum.ts";
 import { nothingSeen, type Shown, shownBy } from "../version/context.ts";
 import { latestValue } from "../version/latest.ts";
 import { type KeyRecord, type NamedValue, type Sibling, siblingOfWrite } from "../version/record.ts";
@@ -89,8 +90,7 @@ export class ConditionalWrites {
     const usual = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs };
     const planned = planRequest({ bucket, key, options: usual }, this.#parts);
     if (!planned.ok) return planned.failure;
-    const most = Math.floor(planned.plan.routes.read.owners.length / 2) + 1;
-    const options = { r: most, w: most, pr: most, pw: most, timeoutMs };
+    const options = { timeoutMs, ...majorityQuorum(planned.plan.routes) };
     const again = planRequest({ bucket, key, options }, this.#parts);
     return again.ok ? again.plan : again.failure;
   }

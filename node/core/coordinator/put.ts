@@ -1,7 +1,7 @@
 import type { NodeId } from "../node-id.ts";
 import type { Merged, Stored } from "../ports/replica-store.ts";
 import { WriteTally } from "../quorum/write-tally.ts";
-import { type QuorumMember, standIns } from "../quorum/sloppy-quorum.ts";
+import { type QuorumMember, writeTargets } from "../quorum/sloppy-quorum.ts";
 import { sealContext } from "../version/context.ts";
 import { boundOf, boundOfSibling } from "../version/expiry.ts";
 import { decodeRecord } from "../version/record-codec.ts";
@@ -156,7 +156,7 @@ export async function storeAndReplicate(
 
 /** The nodes that get the write: healthy owners, and stand-ins for the others. */
 function healthyOf({ routes, zoneOf }: RequestPlan, { isHealthy }: ReplicationParts): QuorumMember[] {
-  return standIns({ list: routes.write, zoneOf, isHealthy });
+  return writeTargets(routes.writeSets, { zoneOf, isHealthy });
 }
 
 /** If a write would wait longer than it may, it is refused at once. Then its sender can go on. */
@@ -179,12 +179,7 @@ const diskTooSlow: Failure = {
 function ownerStoodInFor(
   self: NodeId,
   members: readonly QuorumMember[],
-  {
-    routes: {
-      write: { owners },
-    },
-    silent,
-  }: RequestPlan,
+  { routes: { writeOwners: owners }, silent }: RequestPlan,
 ): NodeId | undefined {
   if (owners.includes(self)) return undefined;
   const mine = members.find(({ node }) => node === self)?.standsInFor;
@@ -199,7 +194,7 @@ async function rememberOthers(
 ): Promise<void> {
   const local = await late.merged;
   if (!local.ok || !(await late.durable).ok) return;
-  const others = routes.write.owners.filter((owner) => owner !== self && owner !== late.keptFor);
+  const others = routes.writeOwners.filter((owner) => owner !== self && owner !== late.keptFor);
   const kept = { position, record: local.record, isHint: late.keptFor !== undefined };
   if (others.length > 0) ownerMarks.remember(others, kept);
 }

@@ -1,8 +1,8 @@
 import type { NodeId } from "../node-id.ts";
 import type { Stored } from "../ports/replica-store.ts";
 import type { CancelTimer } from "../ports/world.ts";
-import { WriteTally } from "../quorum/write-tally.ts";
-import type { RingNumber } from "../ring/ring.ts";
+import { belongsTo, type Copy, matchCopies, WriteTally } from "../quorum/write-tally.ts";
+import type { PreferenceList, RingNumber } from "../ring/ring.ts";
 import type { QuorumMember } from "../quorum/sloppy-quorum.ts";
 import {
   bestFirst,
@@ -26,13 +26,13 @@ export interface ReplicatedWrite {
 }
 
 /**
- * Sends one record to the nodes that are to keep it, and waits for W of them (Dynamo §4.5, §4.6). If a node
- * is lost, the next healthy stand-in replaces it at once. If a node stays silent for the hedge delay, the
- * next healthy stand-in is asked as well. A stand-in keeps the record with a hint for its owner. If a node's
- * window is full, the record is offered to it again after each hedge delay.
+ * Sends one record to the nodes that are to store it, and waits for W of them in each replica set (Dynamo
+ * §4.5, §4.6). If a node fails, the next healthy fallback node of the set replaces it at once and stores a
+ * hint for the owner. If a node does not respond within the hedge delay, the next fallback node gets the record
+ * as well. If a node's send window is full, the record is offered to it again after each hedge delay.
  *
- * Two nodes that keep the record for the same owner count as one (write-tally.ts). If W is not reached then,
- * the spare one is asked to keep it for another owner too. No other node is asked twice.
+ * Two nodes that store the record for the same owner count as one (write-tally.ts). If the set lacks W then,
+ * the redundant fallback node stores a hint for another owner too. So any W writable members are enough.
  *
  * After the answer, this node remembers each owner that missed the write (owner-marks.ts): neither the owner
  * nor a stand-in has the record, and no answer for it can come. This happens once for each owner, whether the
@@ -52,17 +52,29 @@ export async function replicate(
 
 export type ReplicationParts = CoordinatorParts & { readonly ownerMarks: OwnerMarks };
 
+/** A request to one node to store the record for one owner. */
+interface Attempt extends Copy {
+  /**
+   * - overdue: still in flight, but no longer relied on.
+   * - unsent: the node's send window is full, and it may accept the record later.
+   * - failed: the node rejected the record or did not respond. It may have stored it nevertheless.
+   */
+  state: "pending" | "overdue" | "unsent" | "failed" | "stored";
+}
+
+function isInFlight({ state }: Attempt): boolean {
+  return state === "pending" || state === "overdue";
+}
+
 class Replication {
   readonly #write: ReplicatedWrite;
   readonly #plan: RequestPlan;
   readonly #parts: ReplicationParts;
   readonly #tally: WriteTally;
-  /** Nodes that were asked or tried, this one included, each with the owner whose copy it is to keep. */
-  readonly #ownerOf = new Map<NodeId, NodeId>();
-  /** Nodes for which a stand-in was asked already, as a replacement or as a hedge. */
-  readonly #replaced = new Set<NodeId>();
-  /** Nodes whose window is full. They may take the record later. */
-  readonly #unsent = new Set<NodeId>();
+  /** The copy that this node began to store before the replication. */
+  readonly #own: Attempt;
+  /** At most one for each pair of node and owner. */
+  readonly #attempts: Attempt[];
   #marked: Set<NodeId> | undefined;
   #timer: CancelTimer | undefined;
   #finish: (() => void) | undefined;
@@ -74,6 +86,8 @@ class Replication {
     this.#plan = plan;
     this.#parts = parts;
     this.#tally = new WriteTally(plan.quorum, plan.routes.writeSets);
+    this.#own = { node: parts.self, owner: write.keptFor ?? parts.self, state: "pending" };
+    this.#attempts = [this.#own];
   }
 
   run(): Promise<WriteTally | RequestPlan> {
@@ -81,171 +95,157 @@ class Replication {
       this.#finish = () => {
         this.#timer?.();
         this.#finish = undefined;
-        this.#unsent.clear();
         resolve(this.#replanned ?? this.#tally);
         if (this.#replanned === undefined) this.#markMissed();
       };
-      const { keptFor, durable } = this.#write;
-      this.#keepLocally(keptFor, durable);
-      for (const { node, standsInFor } of this.#write.members) {
-        if (node === this.#parts.self) continue;
-        this.#ask(node, standsInFor);
-      }
-      for (const node of this.#plan.silent) if (this.#ownerOf.has(node)) this.#double(node);
+      this.#awaitDisk(this.#own, this.#write.durable);
+      for (const { node, standsInFor } of this.#write.members) this.#start(node, standsInFor ?? node);
+      const { silent } = this.#plan;
+      if (silent.size > 0) this.#hedge((node) => silent.has(node));
       this.#hedgeLater();
-      this.#check();
     });
   }
 
-  #keepLocally(keptFor: NodeId | undefined, durable: Promise<Stored>): void {
-    const { self } = this.#parts;
-    this.#ownerOf.set(self, keptFor ?? self);
-    // This node is already that owner's stand-in. Another one would cover no further owner.
-    if (keptFor !== undefined) this.#replaced.add(keptFor);
-    this.#tally.asked(self);
+  #start(node: NodeId, owner: NodeId): void {
+    if (this.#attempts.some((attempt) => attempt.node === node && attempt.owner === owner)) return;
+    const attempt: Attempt = { node, owner, state: "pending" };
+    this.#attempts.push(attempt);
+    this.#send(attempt);
+  }
+
+  #send(attempt: Attempt): void {
+    const [plan, parts] = [this.#plan, this.#parts];
+    const { node, owner } = attempt;
+    const keptFor = owner === node ? [] : [owner];
+    const body = { position: plan.position, record: this.#write.record, keptFor };
+    attempt.state = "pending";
+    if (node === parts.self) {
+      // A node that has left the ring may have reported already that it holds no hints.
+      if (isFencedHere(plan, parts)) this.#refused(attempt, plan.ring);
+      else this.#awaitDisk(attempt, parts.store.store(body));
+      return;
+    }
+    const terms = { timeoutMs: remainingMs(plan, parts), lane: "foreground", planned: plan.ring } as const;
+    void offerToStore(node, body, terms, parts).then((stored) => {
+      if (stored === "not_sent") this.#settle(attempt, parts.isHealthy(node) ? "unsent" : "failed");
+      else if ("status" in stored) this.#refused(attempt, stored.theirs);
+      else this.#settle(attempt, stored.ok ? "stored" : "failed");
+    });
+  }
+
+  #awaitDisk(attempt: Attempt, durable: Promise<Stored>): void {
     const { footprint } = this.#plan;
     footprint?.awaitPeers(false);
     void durable.then((stored) => {
       footprint?.awaitPeers(true);
-      if (!stored.ok || !this.#parts.ring.mayAcknowledge()) this.#lost(self);
-      else if (isFencedHere(this.#plan, this.#parts)) this.#refused(self, this.#plan.ring);
-      else this.#acked(self, keptFor);
-      this.#check();
+      if (!stored.ok || !this.#parts.ring.mayAcknowledge()) this.#settle(attempt, "failed");
+      else if (isFencedHere(this.#plan, this.#parts)) this.#refused(attempt, this.#plan.ring);
+      else this.#settle(attempt, "stored");
     });
-  }
-
-  #ask(node: NodeId, standsInFor: NodeId | undefined): void {
-    this.#ownerOf.set(node, standsInFor ?? node);
-    this.#tally.asked(node);
-    const keptFor = standsInFor === undefined ? [] : [standsInFor];
-    const body = { position: this.#plan.position, record: this.#write.record, keptFor };
-    const terms = {
-      timeoutMs: remainingMs(this.#plan, this.#parts),
-      lane: "foreground",
-      planned: this.#plan.ring,
-    } as const;
-    void offerToStore(node, body, terms, this.#parts).then((stored) => {
-      if (stored === "not_sent") this.#notSent(node);
-      else if ("status" in stored) this.#refused(node, stored.theirs);
-      else if (stored.ok) this.#acked(node, standsInFor);
-      else this.#lost(node);
-      this.#check();
-    });
-  }
-
-  #acked(node: NodeId, ownerId: NodeId | undefined): void {
-    this.#tally.acked(node, ownerId);
-    if (ownerId !== undefined)
-      this.#parts.observer.event({ kind: "stand_in_used", peerId: ownerId, standInId: node });
   }
 
   /**
-   * The node stays awaited while its ring is fetched. If the write is then planned again, the node stays
-   * awaited for good. So this plan never ends, and no owner is marked as having missed the write.
+   * The attempt stays in flight while the node's ring is fetched, and for good if the write is then planned
+   * again. So no owner is marked as having missed the abandoned plan.
    */
-  #refused(node: NodeId, theirs: RingNumber): void {
-    void this.#parts.ring.catchUp(node, theirs).then(() => {
+  #refused(attempt: Attempt, theirs: RingNumber): void {
+    void this.#parts.ring.catchUp(attempt.node, theirs).then(() => {
       if (this.#finish !== undefined) this.#replanned = replan(this.#plan, this.#parts);
-      if (this.#replanned === undefined) this.#lost(node);
+      if (this.#replanned === undefined) this.#settle(attempt, "failed");
       else this.#finish?.();
-      this.#check();
     });
   }
 
-  #notSent(node: NodeId): void {
-    if (this.#finish !== undefined && this.#parts.isHealthy(node)) this.#unsent.add(node);
-    this.#lost(node);
-  }
-
-  #lost(node: NodeId): void {
-    this.#tally.failed(node);
-    if (this.#finish !== undefined && !this.#replaced.has(node)) this.#replace(node);
+  #settle(attempt: Attempt, state: "stored" | "unsent" | "failed"): void {
+    const { node, owner } = attempt;
+    attempt.state = state;
+    if (state === "stored") {
+      this.#tally.acked(node, owner);
+      if (node !== owner)
+        this.#parts.observer.event({ kind: "stand_in_used", peerId: owner, standInId: node });
+    }
+    if (this.#finish === undefined) {
+      if (!this.#attempts.some(isInFlight)) this.#markMissed();
+      return;
+    }
+    if (this.#tally.reached) return this.#finish();
+    if (state !== "stored") this.#addFallbacks();
+    this.#reuseFallbacks();
+    if (this.#attempts.every((each) => each.state === "stored" || each.state === "failed")) this.#finish();
   }
 
   /**
-   * Sends the record to the next healthy stand-in. The hint names the owner, even if the replaced node was a
-   * stand-in itself. Returns false if no node is left.
+   * Gives each owner that has no copy stored or pending to the next healthy fallback node that its replica set
+   * has not used yet. Returns the number of requests sent.
    */
-  #replace(node: NodeId): boolean {
-    const { fallbacks } = this.#plan.routes.write;
-    const left = fallbacks.filter((fallback) => !this.#ownerOf.has(fallback));
-    const [next] = bestFirst(left, this.#plan, this.#parts);
-    const owner = this.#ownerOf.get(node);
-    if (next === undefined || owner === undefined) return false;
-    this.#replaced.add(node);
-    this.#ask(next, owner);
-    return true;
+  #addFallbacks(): number {
+    const [plan, parts, attempts] = [this.#plan, this.#parts, this.#attempts];
+    if (remainingMs(plan, parts) <= 0) return 0;
+    const countBefore = attempts.length;
+    for (const set of plan.routes.writeSets) {
+      const expected = attempts.filter(({ state }) => state === "stored" || state === "pending");
+      const uncovered = uncoveredOwners(set, matchCopies(set, expected));
+      if (uncovered.length === 0) continue;
+      const used = new Set(attempts.filter((each) => belongsTo(set, each)).map(({ node }) => node));
+      const unused = set.fallbacks.filter((node) => !used.has(node));
+      const fallbacks = bestFirst(unused, plan, parts).slice(0, uncovered.length);
+      fallbacks.forEach((node, i) => this.#start(node, uncovered[i]!));
+    }
+    return attempts.length - countBefore;
   }
 
-  #double(node: NodeId): void {
-    if (node === this.#parts.self || this.#replaced.has(node)) return;
-    if (this.#replace(node)) this.#parts.observer.event({ kind: "hedge_sent", operation: "put" });
+  /** Without this, a write could fail although W nodes have it, because all other nodes may be unreachable. */
+  #reuseFallbacks(): void {
+    const hints = this.#attempts.filter(({ node, owner, state }) => node !== owner && state === "stored");
+    if (hints.length === 0 || remainingMs(this.#plan, this.#parts) <= 0) return;
+    for (const set of this.#plan.routes.writeSets) {
+      if (this.#tally.hasW(set)) continue;
+      const holders = new Set(hints.filter((hint) => belongsTo(set, hint)).map(({ node }) => node));
+      // A holder's later request counts in any state, so that it is not repeated after a failure.
+      const expected = this.#attempts.filter(({ node, state }) => state === "stored" || holders.has(node));
+      const matched = matchCopies(set, expected);
+      const uncovered = uncoveredOwners(set, matched);
+      const redundant = [...holders].filter((holder) => !matched.some(({ node }) => node === holder));
+      redundant.slice(0, uncovered.length).forEach((node, i) => this.#start(node, uncovered[i]!));
+    }
+  }
+
+  #hedge(isOverdue: (node: NodeId) => boolean): void {
+    const { self, observer } = this.#parts;
+    for (const attempt of this.#attempts)
+      if (attempt.state === "pending" && attempt.node !== self && isOverdue(attempt.node))
+        attempt.state = "overdue";
+    for (let sent = this.#addFallbacks(); sent > 0; sent--)
+      observer.event({ kind: "hedge_sent", operation: "put" });
   }
 
   #hedgeLater(): void {
     const delayMs = Math.min(hedgeDelayMs("replicate", this.#parts), remainingMs(this.#plan, this.#parts));
     this.#timer = this.#parts.timers.after(Math.max(0, delayMs), () => {
       if (remainingMs(this.#plan, this.#parts) <= 0) return this.#finish?.();
-      for (const node of this.#tally.waiting) this.#double(node);
-      this.#offerAgain();
+      this.#hedge(() => true);
+      for (const attempt of this.#attempts) if (attempt.state === "unsent") this.#send(attempt);
       this.#hedgeLater();
     });
   }
 
-  #offerAgain(): void {
-    for (const node of this.#unsent) {
-      this.#unsent.delete(node);
-      const owner = this.#ownerOf.get(node);
-      this.#ask(node, owner === node ? undefined : owner);
-    }
-  }
-
-  /** Without this, a write could fail although W nodes have it: all other nodes may be cut off. */
-  #reassign(spare: NodeId): void {
-    const [plan, parts, tally] = [this.#plan, this.#parts, this.#tally];
-    // If its owner is not covered, it was reassigned already, and is still awaited or has failed.
-    if (tally.isWaitingFor(spare) || !tally.isCovered(this.#ownerOf.get(spare)!)) return;
-    if (remainingMs(plan, parts) <= 0 || isFencedHere(plan, parts)) return;
-    const taken = tally.spares
-      .filter((node) => tally.isWaitingFor(node))
-      .map((node) => this.#ownerOf.get(node));
-    const owner = tally.wantedOwners.find((node) => !taken.includes(node));
-    if (owner === undefined) return;
-    this.#unsent.delete(spare);
-    if (spare !== parts.self) return this.#ask(spare, owner);
-    const { record } = this.#write;
-    this.#keepLocally(owner, parts.store.store({ position: plan.position, record, keptFor: [owner] }));
-  }
-
-  #check(): void {
-    if (this.#finish !== undefined && !this.#tally.reached)
-      for (const spare of this.#tally.spares) this.#reassign(spare);
-    const isOver = this.#tally.waitingCount === 0 && this.#unsent.size === 0;
-    if (this.#finish === undefined) {
-      if (isOver) this.#markMissed();
-    } else if (this.#tally.reached || isOver) this.#finish();
-  }
-
   /** Called at the answer, and when all nodes have answered. Skips owners whose copy may still come. */
   #markMissed(): void {
-    const { self, ownerMarks } = this.#parts;
-    if (this.#tally.isWaitingFor(self)) return;
-    let missed: NodeId[] | undefined;
-    for (const owner of this.#plan.routes.write.owners) {
-      if (this.#tally.isCovered(owner) || this.#marked?.has(owner) || this.#isAwaitedFor(owner)) continue;
-      (missed ??= []).push(owner);
-    }
-    if (missed === undefined) return;
+    if (isInFlight(this.#own)) return;
+    const missed = this.#plan.routes.writeOwners.filter(
+      (owner) =>
+        !this.#marked?.has(owner) &&
+        !this.#attempts.some((each) => each.owner === owner && (each.state === "stored" || isInFlight(each))),
+    );
+    if (missed.length === 0) return;
     this.#marked ??= new Set();
     for (const owner of missed) this.#marked.add(owner);
     const { record, keptFor } = this.#write;
     const kept = { position: this.#plan.position, record, isHint: keptFor !== undefined };
-    ownerMarks.remember(missed, this.#tally.hasAcked(self) ? kept : undefined);
+    this.#parts.ownerMarks.remember(missed, this.#own.state === "stored" ? kept : undefined);
   }
+}
 
-  #isAwaitedFor(owner: NodeId): boolean {
-    for (const [node, keptFor] of this.#ownerOf)
-      if (keptFor === owner && this.#tally.isWaitingFor(node)) return true;
-    return false;
-  }
+function uncoveredOwners({ owners }: PreferenceList, matched: readonly Copy[]): NodeId[] {
+  return owners.filter((id) => !matched.some(({ owner }) => owner === id));
 }

@@ -4,7 +4,7 @@ import type { PeerCalls } from "../peers/peer-calls.ts";
 import type { World } from "../ports/world.ts";
 import type { ReplicaStore } from "../ports/replica-store.ts";
 import type { StorePoint } from "../bytes/store-point.ts";
-import { type Quorum, resolveQuorum } from "../quorum/quorum.ts";
+import { type Quorum, resolveQuorumFor } from "../quorum/quorum.ts";
 import { isGivenUp } from "../ring/ring-members.ts";
 import { fence } from "../ring/fence.ts";
 import type { PartitionRoutes, PlanningRing } from "../ring/routes.ts";
@@ -83,7 +83,7 @@ export function planRequest(
   const { options, footprint } = request;
   const position = positionOf(request, parts.hash);
   const routes = parts.ring.routes(partitionOf(position, ring.parameters.partitions));
-  const resolved = quorumOf(options, routes, parts);
+  const resolved = resolveQuorumFor(routes, options, parts.settings);
   if (!resolved.ok) return { ok: false, failure: failure("invalid_quorum", resolved.message) };
   const timeoutMs = Math.min(
     options.timeoutMs ?? parts.settings.requestTimeoutMs,
@@ -124,7 +124,7 @@ export function replan(plan: RequestPlan, parts: CoordinatorParts): RequestPlan 
   if (isGivenUp(ring, parts.self)) return undefined;
   const { position, options, replans } = plan;
   const routes = parts.ring.routes(partitionOf(position, ring.parameters.partitions));
-  const resolved = quorumOf(options, routes, parts);
+  const resolved = resolveQuorumFor(routes, options, parts.settings);
   if (!resolved.ok) return undefined;
   parts.observer.event({ kind: "request_replanned" });
   return {
@@ -149,11 +149,6 @@ export function isFencedHere({ ring }: Pick<RequestPlan, "ring">, parts: Coordin
   const current = parts.ring.current();
   if (current === undefined) return false;
   return !parts.ring.isMember() || (current !== ring && fence(current, ring) === "stale");
-}
-
-function quorumOf(options: RequestOptions, { read, writeSets }: PartitionRoutes, parts: CoordinatorParts) {
-  const writeN = Math.max(writeSets[0]!.length, writeSets[1]?.length ?? 0);
-  return resolveQuorum(options, parts.settings, read.owners.length, writeN);
 }
 
 /** Builds its map at the first call. If all owners are healthy, there is no call. */

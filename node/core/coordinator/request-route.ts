@@ -62,6 +62,8 @@ class RequestRoute {
   readonly #own: OwnAttempt;
   /** Nodes that can still be tried, best first. */
   readonly #candidates: NodeId[];
+  /** All candidates so far, including those that were tried. */
+  readonly #listed: NodeId[];
   readonly #silent = new Set<NodeId>();
   #failure: Failure | undefined;
   /** True if a node got the write and did not say what happened to it. */
@@ -80,6 +82,7 @@ class RequestRoute {
     this.#own = own;
     this.#failure = own.failed;
     this.#candidates = candidates(plan, parts, own);
+    this.#listed = [...this.#candidates];
   }
 
   run(): Promise<Outcome> {
@@ -114,6 +117,20 @@ class RequestRoute {
     return own < 0 ? this.#candidates.shift() : this.#candidates.splice(own, 1)[0];
   }
 
+  /**
+   * Adds one more candidate in place of a node that cannot write, so that any writable member is found in the
+   * end. An overloaded node is not replaced, because that would spread the overload.
+   */
+  #addFallback(): void {
+    const { self, isHealthy } = this.#parts;
+    const next = this.#plan.routes.read.fallbacks.find(
+      (node) => node !== self && isHealthy(node) && !this.#listed.includes(node),
+    );
+    if (next === undefined) return;
+    this.#listed.push(next);
+    this.#candidates.push(next);
+  }
+
   #coordinateHere(): Promise<Outcome> {
     return this.#own.coordinate({ ...this.#plan, silent: this.#silent });
   }
@@ -129,6 +146,7 @@ class RequestRoute {
       if (attempted.maybeApplied || this.#failure?.maybeApplied !== true) this.#failure = attempted;
       // This is safe even if the write may be applied: the next node writes it under the same dot.
       goesOn = OWN_TROUBLE.includes(attempted.code);
+      if (goesOn && attempted.code !== "overloaded") this.#addFallback();
     }
     if (goesOn && attempt === this.#latest) this.#next();
     else if (this.#underWay === 0) this.#finish(this.#failed());

@@ -1,3 +1,5 @@
+import type { PartitionRoutes } from "../ring/routes.ts";
+
 /**
  * N, R and W (Dynamo §4.5): how many copies a key has, and how many answers a request waits for.
  *
@@ -55,6 +57,22 @@ export function resolveQuorum(
       pw: pw ?? 0,
     },
   };
+}
+
+/** The quorum of a request to a partition with these routes. */
+export function resolveQuorumFor(
+  { read, writeSets }: PartitionRoutes,
+  overrides: QuorumOverrides,
+  defaults: QuorumDefaults,
+): ResolvedQuorum {
+  const writeN = Math.max(writeSets[0]!.owners.length, writeSets[1]?.owners.length ?? 0);
+  return resolveQuorum(overrides, defaults, read.owners.length, writeN);
+}
+
+/** The quorum of conditional writes: a majority of the owners themselves, whatever R and W are. */
+export function majorityQuorum({ read }: PartitionRoutes): QuorumOverrides {
+  const majority = Math.floor(read.owners.length / 2) + 1;
+  return { r: majority, w: majority, pr: majority, pw: majority };
 }
 
 function outOfRange(name: string, value: number | undefined, least: number, n: number): string | undefined {

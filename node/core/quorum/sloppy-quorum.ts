@@ -48,3 +48,18 @@ export function standIns({ list, isHealthy, zoneOf = () => "" }: SloppyQuorumInp
   }
   return quorum;
 }
+
+/**
+ * The copies that a write starts with: a sloppy quorum for each replica set. A node is listed more than once
+ * if it has a different role in each set, for example owner in one and fallback node in the other.
+ */
+export function writeTargets(
+  sets: readonly PreferenceList[],
+  health: Omit<SloppyQuorumInput, "list">,
+): QuorumMember[] {
+  const targets = standIns({ list: sets[0]!, ...health });
+  if (sets.length === 1) return targets;
+  const isNew = ({ node, standsInFor }: QuorumMember): boolean =>
+    !targets.some((target) => target.node === node && target.standsInFor === standsInFor);
+  return [...targets, ...standIns({ list: sets[1]!, ...health }).filter(isNew)];
+}

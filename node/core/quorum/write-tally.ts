@@ -1,111 +1,93 @@
 import type { NodeId } from "../node-id.ts";
+import type { PreferenceList } from "../ring/ring.ts";
 import type { Quorum } from "./quorum.ts";
+
+/** A record on one node: the node's own replica if `owner` is `node`, and otherwise a hint for `owner`. */
+export interface Copy {
+  readonly node: NodeId;
+  readonly owner: NodeId;
+}
+
+type ReplicaSet = Pick<PreferenceList, "owners">;
 
 /**
  * Counts the durable acknowledgements of one write (Dynamo §4.5; after Riak's put core). It does no I/O.
  *
- * W counts owners whose copy is durable, at themselves or at a stand-in. If an owner and its stand-in both
- * acknowledge, they count as one. Their two copies become one when the hint is delivered, and W copies must
- * remain then. That stand-in is spare: it counts again if it keeps the record for another owner too.
- * Stand-ins do not count for PW.
+ * A write needs W copies that are on distinct nodes and for distinct owners, so that it is on W nodes both
+ * before and after hinted handoff. Hints do not count for PW.
  *
- * While a change moves copies, there are two sets of owners. The write needs W and PW in each of them
- * (ring/routes.ts). If a set is smaller than W, all of its owners must acknowledge. That happens when a
- * cluster grows from fewer members than N.
+ * While a ring change moves the partition, the write needs W and PW in the old and in the new replica set
+ * (ring/routes.ts), because the change can still end with either. A set with fewer than W owners needs a copy
+ * for each of them. That happens when a cluster grows from fewer members than N.
  */
 export class WriteTally {
   readonly #quorum: Pick<Quorum, "w" | "pw">;
-  readonly #sets: readonly OwnerSet[];
-  readonly #waiting = new Set<NodeId>();
-  readonly #acked = new Set<NodeId>();
-  /** For each covered owner, the one node whose copy counts. */
-  readonly #keeperOf = new Map<NodeId, NodeId>();
-  #spares: Set<NodeId> | undefined;
+  readonly #sets: readonly ReplicaSet[];
+  readonly #stored: Copy[] = [];
 
-  constructor(quorum: Pick<Quorum, "w" | "pw">, ownerSets: readonly (readonly NodeId[])[]) {
+  constructor(quorum: Pick<Quorum, "w" | "pw">, sets: readonly ReplicaSet[]) {
     this.#quorum = quorum;
-    this.#sets = ownerSets.map((owners) => ({ owners, covered: 0, acked: 0 }));
+    this.#sets = sets;
   }
 
-  asked(node: NodeId): void {
-    this.#waiting.add(node);
-  }
-
-  /** The node has the record on stable storage, for itself or for `owner`. */
+  /** The node has the record on stable storage, for itself or as a hint for `owner`. */
   acked(node: NodeId, owner = node): void {
-    this.#waiting.delete(node);
-    if (this.#acked.has(node) && this.#spares?.delete(node) !== true) return;
-    this.#acked.add(node);
-    const keeper = this.#keeperOf.get(owner);
-    const isFirst = keeper === undefined;
-    if (isFirst || node === owner) this.#keeperOf.set(owner, node);
-    if (!isFirst) (this.#spares ??= new Set()).add(node === owner ? keeper : node);
-    for (const set of this.#sets) {
-      if (isFirst && set.owners.includes(owner)) set.covered += 1;
-      if (set.owners.includes(node)) set.acked += 1;
-    }
-  }
-
-  /** The node refused or was lost. It may still have the record. */
-  failed(node: NodeId): void {
-    this.#waiting.delete(node);
+    if (!this.#stored.some((copy) => copy.node === node && copy.owner === owner))
+      this.#stored.push({ node, owner });
   }
 
   get reached(): boolean {
-    const { w, pw } = this.#quorum;
-    for (const { owners, covered, acked } of this.#sets)
-      if (covered < Math.min(w, owners.length) || acked < Math.min(pw, owners.length)) return false;
-    return true;
+    const { pw } = this.#quorum;
+    return this.#sets.every(
+      (set) => this.hasW(set) && (pw === 0 || this.#countOwners(set) >= Math.min(pw, set.owners.length)),
+    );
   }
 
-  get waitingCount(): number {
-    return this.#waiting.size;
+  hasW(set: ReplicaSet): boolean {
+    const needed = Math.min(this.#quorum.w, set.owners.length);
+    return this.#stored.length >= needed && matchCopies(set, this.#stored).length >= needed;
   }
 
-  isWaitingFor(node: NodeId): boolean {
-    return this.#waiting.has(node);
-  }
-
-  hasAcked(node: NodeId): boolean {
-    return this.#acked.has(node);
-  }
-
-  /** True if the owner's copy is durable, at the owner or at a stand-in. */
-  isCovered(owner: NodeId): boolean {
-    return this.#keeperOf.has(owner);
-  }
-
-  /** Owners whose copy would bring the write closer to W. Empty if only PW is missing. */
-  get wantedOwners(): NodeId[] {
-    const short = this.#sets.filter(({ covered }) => covered < this.#quorum.w);
-    return short.flatMap(({ owners }) => owners.filter((owner) => !this.isCovered(owner)));
-  }
-
-  /** Stand-ins that have the record, but do not count: another node keeps it for the same owner. */
-  get spares(): readonly NodeId[] {
-    return this.#spares === undefined ? nobody : [...this.#spares];
-  }
-
-  /** Nodes that have not answered yet, in the order in which they were asked. */
-  get waiting(): readonly NodeId[] {
-    return [...this.#waiting];
-  }
-
-  /** Copies that count for W. With two sets of owners, this is the lower number. */
+  /** Copies that count for W. With two replica sets, this is the lower number. */
   get ackedCount(): number {
-    return Math.min(...this.#sets.map(({ covered }) => covered));
+    return Math.min(...this.#sets.map((set) => matchCopies(set, this.#stored).length));
   }
 
-  /** Owners that count for PW. With two sets of owners, this is the lower number. */
+  /** Owners that count for PW. With two replica sets, this is the lower number. */
   get ackedOwnerCount(): number {
-    return Math.min(...this.#sets.map(({ acked }) => acked));
+    return Math.min(...this.#sets.map((set) => this.#countOwners(set)));
+  }
+
+  #countOwners({ owners }: ReplicaSet): number {
+    return this.#stored.filter(({ node, owner }) => node === owner && owners.includes(node)).length;
   }
 }
 
-const nobody: readonly NodeId[] = [];
+/**
+ * Whether the copy can count in this replica set. An owner of the set counts only with its own replica: its
+ * hint for one owner and another node's hint for itself would end up on one disk during handoff.
+ */
+export function belongsTo({ owners }: ReplicaSet, { node, owner }: Copy): boolean {
+  return owners.includes(owner) && (node === owner || !owners.includes(node));
+}
 
-interface OwnerSet {
-  readonly owners: readonly NodeId[];
-  covered: number;
-  acked: number;
+/**
+ * A largest subset of the copies of this replica set in which no node and no owner occurs twice: a maximum
+ * bipartite matching, by augmenting paths (Kuhn's algorithm). It includes every owner's own replica, so that
+ * only fallback nodes are left over. `copies` must not contain duplicates.
+ */
+export function matchCopies<C extends Copy>(set: ReplicaSet, copies: readonly C[]): C[] {
+  const matched = copies.filter(({ node, owner }) => node === owner && set.owners.includes(owner));
+  if (matched.length === copies.length) return matched;
+  const cover = (owner: NodeId, visited: NodeId[]): boolean =>
+    copies.some((copy) => {
+      if (copy.owner !== owner || visited.includes(copy.node) || !belongsTo(set, copy)) return false;
+      visited.push(copy.node);
+      const taken = matched.findIndex(({ node }) => node === copy.node);
+      if (taken >= 0 && !cover(matched[taken]!.owner, visited)) return false;
+      matched[taken >= 0 ? taken : matched.length] = copy;
+      return true;
+    });
+  for (const owner of set.owners) if (!matched.some((copy) => copy.owner === owner)) cover(owner, []);
+  return matched;
 }

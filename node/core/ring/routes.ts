@@ -11,43 +11,46 @@ import type { PreferenceList, Ring, RingNumber } from "./ring.ts";
  * this, and in none after.
  */
 export interface PartitionRoutes {
-  /** The nodes that a read asks. */
+  /** The replica set that reads use. It is one of `writeSets`. */
   readonly read: PreferenceList;
-  /** The nodes that get a write: the owners of all sets, first those in both. With one set, it is `read`. */
-  readonly write: PreferenceList;
-  /**
-   * One set of owners. If the change moves copies of this partition, the owners before it and those after it.
-   */
-  readonly writeSets: readonly (readonly NodeId[])[];
+  /** One replica set or, if the change moves the partition, the old and the new one. */
+  readonly writeSets: readonly PreferenceList[];
+  /** The owners of all sets, beginning with those that are in both. */
+  readonly writeOwners: readonly NodeId[];
 }
 
 /**
  * One entry for each partition, in order. During a change this costs twice as much as `preferenceLists`.
  *
- * Stand-ins are the members that own in neither set, in walk order. Otherwise an owner of one set could stand
- * in for the other set:
+ * Invariant: every member, including one that is joining or leaving, is an owner or a fallback node of every
+ * replica set. Any W members can therefore form a sloppy quorum for each set, in every phase of a change.
  *
- * - It would count twice for a write, with one copy.
- * - It would count for a read, although it has much of the data but not all.
+ * An owner of one set is only a fallback node for the other: it stores a hint there, and is not a primary
+ * replica for reads. It comes last, so that a node outside both sets can serve both with one hint.
  */
 export function routesOf(ring: Ring): readonly PartitionRoutes[] {
-  if (ring.change === null)
-    return preferenceLists(ring).map((list) => ({ read: list, write: list, writeSets: [list.owners] }));
+  if (ring.change === null) return preferenceLists(ring).map(singleSet);
   const before = preferenceLists(ringAt(ring, "before"));
   const after = preferenceLists(ringAt(ring, "after"));
-  const reads = ring.change.phase === "flipped" ? after : before;
-  return reads.map((read, partition) => {
+  const isFlipped = ring.change.phase === "flipped";
+  const members = ring.members.map(({ id }) => id);
+  return (isFlipped ? after : before).map((active, partition) => {
     const [old, next] = [before[partition]!.owners, after[partition]!.owners];
-    if (sameSet(old, next)) return { read, write: read, writeSets: [read.owners] };
-    const both = old.filter((id) => next.includes(id));
-    const owners = [...both, ...[...old, ...next].filter((id) => !both.includes(id))];
-    const write = listOf(partition, owners, () => read.fallbacks.filter((id) => !owners.includes(id)));
-    return {
-      read: listOf(partition, read.owners, () => write.fallbacks),
-      write,
-      writeSets: [old, next],
-    };
+    const writeOwners = [...new Set([...old.filter((id) => next.includes(id)), ...old, ...next])];
+    const replicaSet = (owners: readonly NodeId[]): PreferenceList =>
+      listOf(partition, owners, () => {
+        const others = [...new Set([...active.fallbacks, ...members])];
+        const outside = others.filter((id) => !writeOwners.includes(id));
+        return [...outside, ...writeOwners.filter((id) => !owners.includes(id))];
+      });
+    if (sameSet(old, next)) return singleSet(replicaSet(active.owners));
+    const writeSets = [replicaSet(old), replicaSet(next)];
+    return { read: writeSets[isFlipped ? 1 : 0]!, writeSets, writeOwners };
   });
+}
+
+function singleSet(list: PreferenceList): PartitionRoutes {
+  return { read: list, writeSets: [list], writeOwners: list.owners };
 }
 
 function sameSet(a: readonly NodeId[], b: readonly NodeId[]): boolean {
@@ -91,5 +94,5 @@ export type KeepersRing = RingState & Pick<PlanningRing, "routes">;
  * The owners before and after the current change, which all get writes. The ring must have this partition.
  */
 export function keepersOf(ring: KeepersRing, partition: number): readonly NodeId[] {
-  return ring.routes(partition).write.owners;
+  return ring.routes(partition).writeOwners;
 }

@@ -228,9 +228,9 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a replica that did not store a write counts for W",
     edits: [
       {
-        file: "node/core/quorum/write-tally.ts",
-        search: "  failed(node: NodeId): void {\n",
-        replace: "  failed(node: NodeId): void {\n    this.acked(node);\n",
+        file: "node/core/coordinator/replication.ts",
+        search: 'this.#settle(attempt, stored.ok ? "stored" : "failed");',
+        replace: 'this.#settle(attempt, "stored");',
       },
     ],
   },

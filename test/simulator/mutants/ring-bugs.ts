@@ -42,12 +42,13 @@ export const RING_BUGS: readonly PlantedBug[] = [
       {
         file: "node/core/repair/transfer/misplaced-copies.ts",
         search: "const owners = keepersOf(this.#parts.ring, partitions[0]!);",
-        replace: "const owners = this.#parts.ring.routes(partitions[0]!).writeSets.at(-1)!;",
+        replace: "const owners = this.#parts.ring.routes(partitions[0]!).writeSets.at(-1)!.owners;",
       },
       {
         file: "node/core/repair/transfer/misplaced-copies.ts",
         search: "return keepersOf(this.#parts.ring, partition).includes(this.#parts.self);",
-        replace: "return this.#parts.ring.routes(partition).writeSets.at(-1)!.includes(this.#parts.self);",
+        replace:
+          "return this.#parts.ring.routes(partition).writeSets.at(-1)!.owners.includes(this.#parts.self);",
       },
     ],
   },
@@ -57,13 +58,8 @@ export const RING_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/ring/routes.ts",
-        search: "const write = listOf(partition, owners, () =>",
-        replace: "const write = listOf(partition, old, () =>",
-      },
-      {
-        file: "node/core/ring/routes.ts",
-        search: "      writeSets: [old, next],\n",
-        replace: "      writeSets: [old, old],\n",
+        search: "[replicaSet(old), replicaSet(next)]",
+        replace: "[replicaSet(old), replicaSet(isFlipped ? next : old)]",
       },
     ],
   },

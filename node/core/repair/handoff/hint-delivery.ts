@@ -126,7 +126,7 @@ function recipientsOf(owner: NodeId, position: Uint8Array, ring: KeepersRing): r
 }
 
 function gainingBeside(owner: NodeId, { writeSets }: PartitionRoutes): readonly NodeId[] {
-  const [before = [], after = []] = writeSets;
+  const [before = [], after = []] = writeSets.map(({ owners }) => owners);
   return before.includes(owner) ? after.filter((id) => !before.includes(id)) : [];
 }
 

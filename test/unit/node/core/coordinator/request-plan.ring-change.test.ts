@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { decodeOutcome } from "../../../../../node/core/coordinator/forwarding.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { Stored } from "../../../../../node/core/ports/replica-store.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
@@ -78,6 +79,24 @@ describe("a put while the ring changes", () => {
         await rig.ack(sentTo(sent, STAYS));
       }
       expect((await put).kind).to.equal("written");
+    }
+  });
+
+  it("succeeds with any two members, and never with one", async () => {
+    for (const ring of [transfer, flipped]) {
+      const everyone = ring.members.map(({ id }) => id);
+      for (const place of everyone.keys()) {
+        for (const peer of everyone) {
+          const rig = at(ring, place);
+          for (const node of everyone) if (node !== peer && node !== rig.self) rig.unreachable.add(node);
+          const put = rig.accept(OTHER, forwardedPut("v"), ring);
+          for (let sent = await rig.sent(); sent.length > 0; sent = await rig.sent()) {
+            expect(await isOpen(put)).to.equal(true);
+            for (const request of sent) await rig.ack(request);
+          }
+          expect(decodeOutcome(await put).kind).to.equal(peer === rig.self ? "failed" : "written");
+        }
+      }
     }
   });
 
@@ -196,7 +215,7 @@ describe("a put while the ring changes", () => {
     rig.install(ended);
     sync({ ok: true });
     const late = await rig.sent();
-    expect(to(late), "its own gets a stand-in").to.have.members([FIRST, JOINS, STAYS, SPARE]);
+    expect(to(late)).to.have.members([FIRST, JOINS, STAYS]);
     await rig.ack(sentTo(late, FIRST));
     expect(await isOpen(put), "one of the owners after the change, and its own copy").to.equal(true);
     await rig.ack(sentTo(late, STAYS));
@@ -259,16 +278,14 @@ describe("a get while the ring changes", () => {
     expect(to(await after.sent())).to.have.members([JOINS, STAYS]);
   });
 
-  it("asks nobody who owns in the other set, whatever is out of reach", async () => {
-    const rig = at(transfer);
-    rig.unreachable.add(LEAVES).add(STAYS);
-    void rig.get();
-    const asked = to(await rig.sent());
-    for (let ms = 0; ms < 500; ms += 50) {
-      await rig.advance(50);
-      asked.push(...to(await rig.sent()));
+  it("uses a node that is still receiving the partition as a fallback node, not as a primary replica", async () => {
+    for (const pr of [0, 2]) {
+      const rig = at(transfer);
+      for (const node of [LEAVES, STAYS, SPARE, OTHER]) rig.unreachable.add(node);
+      const get = rig.get({ pr });
+      await rig.show(sentTo(await rig.sent(), JOINS), { status: "not_found" });
+      expect(await get).to.include(pr === 0 ? { ownersAnswered: 1 } : { code: "quorum_unreachable" });
     }
-    expect(asked).to.have.members([SPARE, OTHER]);
   });
 
   it("begins again by the ring of a replica that refuses its plan", async () => {

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { parseNodeId } from "../../../../../node/core/node-id.ts";
+import { type NodeId, parseNodeId } from "../../../../../node/core/node-id.ts";
 import { WriteTally } from "../../../../../node/core/quorum/write-tally.ts";
 
 const [a, b, c, standIn, joins] = [1, 2, 3, 4, 5].map((i) =>
@@ -12,19 +12,24 @@ const [a, b, c, standIn, joins] = [1, 2, 3, 4, 5].map((i) =>
   ReturnType<typeof parseNodeId>,
 ];
 
+function tallyOf(quorum: { w: number; pw: number }, sets: readonly (readonly NodeId[])[]): WriteTally {
+  return new WriteTally(
+    quorum,
+    sets.map((owners) => ({ owners })),
+  );
+}
+
 describe("write tally", () => {
   it("is reached at W durable acknowledgements, stand-ins included", () => {
-    const tally = new WriteTally({ w: 2, pw: 0 }, [[a, b, c]]);
-    for (const node of [a, b, standIn]) tally.asked(node);
+    const tally = tallyOf({ w: 2, pw: 0 }, [[a, b, c]]);
     tally.acked(standIn, c);
     expect(tally.reached).to.equal(false);
     tally.acked(a);
     expect(tally.reached).to.equal(true);
-    expect(tally.waiting).to.deep.equal([b]);
   });
 
   it("does not count a stand-in for PW", () => {
-    const tally = new WriteTally({ w: 2, pw: 2 }, [[a, b, c]]);
+    const tally = tallyOf({ w: 2, pw: 2 }, [[a, b, c]]);
     tally.acked(a);
     tally.acked(standIn, c);
     expect(tally.reached).to.equal(false);
@@ -33,7 +38,7 @@ describe("write tally", () => {
   });
 
   it("counts one node once, however often it acknowledges", () => {
-    const tally = new WriteTally({ w: 2, pw: 0 }, [[a, b, c]]);
+    const tally = tallyOf({ w: 2, pw: 0 }, [[a, b, c]]);
     tally.acked(a);
     tally.acked(a);
     expect(tally.reached).to.equal(false);
@@ -41,7 +46,7 @@ describe("write tally", () => {
   });
 
   it("counts an owner and its stand-in as one copy, because the handoff makes them one", () => {
-    const tally = new WriteTally({ w: 2, pw: 0 }, [[a, b, c]]);
+    const tally = tallyOf({ w: 2, pw: 0 }, [[a, b, c]]);
     tally.acked(a);
     tally.acked(standIn, a);
     expect([tally.ackedCount, tally.reached]).to.deep.equal([1, false]);
@@ -54,25 +59,16 @@ describe("write tally", () => {
       [a, standIn],
       [standIn, a],
     ]) {
-      const tally = new WriteTally({ w: 3, pw: 0 }, [[a, b, c]]);
+      const tally = tallyOf({ w: 3, pw: 0 }, [[a, b, c]]);
       for (const node of order) tally.acked(node, a);
-      expect(tally.spares).to.deep.equal([standIn]);
       tally.acked(standIn, b);
       tally.acked(standIn, c);
-      expect([tally.ackedCount, tally.spares]).to.deep.equal([2, []]);
+      expect(tally.ackedCount).to.equal(2);
     }
   });
 
-  it("waits for nobody who failed", () => {
-    const tally = new WriteTally({ w: 1, pw: 0 }, [[a]]);
-    tally.asked(a);
-    tally.failed(a);
-    expect(tally.waiting).to.deep.equal([]);
-    expect(tally.reached).to.equal(false);
-  });
-
   it("needs W in each of two sets of owners, and counts who owns in both in each", () => {
-    const tally = new WriteTally({ w: 2, pw: 0 }, [
+    const tally = tallyOf({ w: 2, pw: 0 }, [
       [a, b, c],
       [b, c, joins],
     ]);
@@ -91,30 +87,40 @@ describe("write tally", () => {
       [a, b, c],
       [b, c, joins],
     ];
-    const forOne = new WriteTally({ w: 2, pw: 0 }, sets);
+    const forOne = tallyOf({ w: 2, pw: 0 }, sets);
     forOne.acked(b);
     forOne.acked(standIn, a);
     expect(forOne.reached).to.equal(false);
-    const forBoth = new WriteTally({ w: 2, pw: 0 }, sets);
+    const forBoth = tallyOf({ w: 2, pw: 0 }, sets);
     forBoth.acked(b);
     forBoth.acked(standIn, c);
     expect(forBoth.reached).to.equal(true);
   });
 
-  it("wants the uncovered owners of the sets that lack W, and none for PW", () => {
-    const tally = new WriteTally({ w: 2, pw: 2 }, [
+  it("counts a node once in each set, as an owner in one and as a fallback node in the other", () => {
+    const tally = tallyOf({ w: 2, pw: 0 }, [
       [a, b, c],
-      [a, c, joins],
+      [b, c, joins],
     ]);
     tally.acked(a);
-    tally.acked(b);
-    expect(tally.wantedOwners).to.deep.equal([c, joins]);
-    tally.acked(standIn, joins);
-    expect([tally.wantedOwners, tally.reached]).to.deep.equal([[], false]);
+    tally.acked(a, b);
+    tally.acked(a, c);
+    expect([tally.ackedCount, tally.reached]).to.deep.equal([1, false]);
+    tally.acked(joins);
+    expect(tally.reached, "the old set has only one node").to.equal(false);
+    tally.acked(joins, b);
+    expect(tally.reached).to.equal(true);
+  });
+
+  it("does not count an owner's hint in its own set, because handoff could leave one copy", () => {
+    const tally = tallyOf({ w: 2, pw: 0 }, [[a, b, c]]);
+    tally.acked(a, b);
+    tally.acked(standIn, a);
+    expect(tally.ackedCount).to.equal(1);
   });
 
   it("needs PW in each of two sets of owners", () => {
-    const tally = new WriteTally({ w: 1, pw: 1 }, [[a], [joins]]);
+    const tally = tallyOf({ w: 1, pw: 1 }, [[a], [joins]]);
     tally.acked(a);
     tally.acked(standIn, joins);
     expect([tally.reached, tally.ackedOwnerCount]).to.deep.equal([false, 0]);
@@ -123,7 +129,7 @@ describe("write tally", () => {
   });
 
   it("needs all of a set that is smaller than W, and W of the larger one", () => {
-    const tally = new WriteTally({ w: 2, pw: 0 }, [[a], [a, b, c]]);
+    const tally = tallyOf({ w: 2, pw: 0 }, [[a], [a, b, c]]);
     tally.acked(a);
     expect(tally.reached).to.equal(false);
     tally.acked(c);

@@ -155,7 +155,8 @@ class ChangeRun {
       expected: write === undefined ? new Set(this.#acknowledged) : new Set(),
       isDone: false,
     };
-    const targets = write === undefined ? routes.read.owners : new Set(routes.writeSets.flat());
+    const targets =
+      write === undefined ? routes.read.owners : new Set(routes.writeSets.flatMap(({ owners }) => owners));
     for (const to of targets) if (this.#random() < 0.85) this.#messages.push({ to, operation });
   }
 
@@ -189,7 +190,7 @@ class ChangeRun {
     const has = (set: readonly NodeId[], quorum: number): boolean =>
       set.filter((id) => answered.has(id)).length >= quorum;
     if (write !== undefined) {
-      if (!routes.writeSets.every((set) => has(set, W))) return;
+      if (!routes.writeSets.every(({ owners }) => has(owners, W))) return;
       this.#acknowledged.add(write);
     } else {
       if (!has(routes.read.owners, R)) return;

@@ -30,7 +30,10 @@ describe("change rules", () => {
     },
     "W in both sets together": {
       routesOf: (ring) =>
-        routesOf(ring).map((routes) => ({ ...routes, writeSets: [[...new Set(routes.writeSets.flat())]] })),
+        routesOf(ring).map((routes) => ({
+          ...routes,
+          writeSets: [{ ...routes.read, owners: routes.writeOwners }],
+        })),
     },
     "transfer before the fence": { transferSources: ({ before }) => before },
     "one owner compared too few": {

@@ -13,8 +13,8 @@ describe("change routes", () => {
         preferenceLists(ring).forEach((list, partition) =>
           expect(routesOf(ring)[partition]).to.deep.equal({
             read: list,
-            write: list,
-            writeSets: [list.owners],
+            writeSets: [list],
+            writeOwners: list.owners,
           }),
         );
       }),
@@ -38,13 +38,14 @@ describe("change routes", () => {
           expect(late[partition]!.read.owners).to.deep.equal(next.owners);
           const union = new Set([...list.owners, ...next.owners]);
           const both = list.owners.filter((id) => next.owners.includes(id));
-          for (const { read, write, writeSets } of [early[partition]!, late[partition]!]) {
-            if (isMoved) expect(writeSets).to.deep.equal([list.owners, next.owners]);
-            else expect(writeSets).to.deep.equal([read.owners]);
-            expect(write.owners).to.have.members([...union]);
-            if (isMoved) expect(write.owners.slice(0, both.length)).to.deep.equal(both);
-            expect(read.fallbacks).to.deep.equal(write.fallbacks);
-            for (const id of write.fallbacks) expect(union).to.not.include(id);
+          for (const { read, writeOwners, writeSets } of [early[partition]!, late[partition]!]) {
+            const sets = writeSets.map(({ owners }) => owners);
+            expect(sets).to.deep.equal(isMoved ? [list.owners, next.owners] : [read.owners]);
+            expect(writeSets).to.include(read);
+            expect(writeOwners).to.have.members([...union]);
+            if (isMoved) expect(writeOwners.slice(0, both.length)).to.deep.equal(both);
+            for (const { owners, fallbacks } of writeSets)
+              expect([...owners, ...fallbacks]).to.have.members(transfer.members.map(({ id }) => id));
           }
         });
       }),

@@ -150,7 +150,7 @@ export class HandoffRig extends VirtualTime {
 
   /** The current owners of the key. */
   ownersOf(name: string): readonly NodeId[] {
-    return this.#routes[partitionOf(keyNamed(name).position, this.#ring.parameters.partitions)]!.write.owners;
+    return this.#routes[partitionOf(keyNamed(name).position, this.#ring.parameters.partitions)]!.writeOwners;
   }
 
   connect(owner: NodeId): void {

@@ -264,7 +264,7 @@ describe("misplaced copies", () => {
   }
 
   function ownersIn(ring: Ring, name: string): readonly NodeId[] {
-    return routesOf(ring)[partitionOf(keyNamed(name).position, 16)]!.write.owners;
+    return routesOf(ring)[partitionOf(keyNamed(name).position, 16)]!.writeOwners;
   }
 
   it("stay where this node owns the partition again by a ring that came with the last answer", async () => {
