@@ -2,7 +2,7 @@ import type { ClusterNode, ClusterRing, ClusterVerdict, Finding, VerdictLevel } 
 import { FINDING_LEVELS } from "./finding-levels.ts";
 import { shownDuration } from "./duration-text.ts";
 import type { RingChangeProgress } from "./ring-change-types.ts";
-import { unservedPartitions, writersNeeded } from "./served-keys.ts";
+import { unservedPartitions } from "./served-keys.ts";
 
 /**
  * One judgement of a cluster for everybody: the command line, the console and the alerts. It answers first
@@ -13,6 +13,12 @@ export interface ClusterPicture {
   readonly ring: ClusterRing | null;
   /** For each partition, the indexes into `nodes` of the owners that are read. Empty without a ring. */
   readonly owners: readonly (readonly number[])[];
+  /** A dry run of the write path on the nodes that `canWrite` (core/quorum/write-availability.ts). */
+  readonly writes: {
+    readonly w: number;
+    readonly failingPartitions: number;
+    readonly failingConditionalPartitions: number;
+  };
   readonly change: RingChangeProgress | null;
   readonly nodes: readonly ClusterNode[];
   readonly nowMs: number;
@@ -29,7 +35,13 @@ export function verdictOf(picture: ClusterPicture): ClusterVerdict {
   const alsoWrites = findings.slice(1).some(({ code }) => code === "writes_refused");
   if (worst.level === "down")
     return { level: "down", headline: worst.text + (alsoWrites ? " Nothing can be written." : ""), findings };
-  return { level: "degraded", headline: `Every key is served. ${worst.text}`, findings };
+  // These need a majority of the owners themselves, in both replica sets during a ring change.
+  const { failingConditionalPartitions: failing } = picture.writes;
+  const served =
+    failing === 0
+      ? "Every key is served."
+      : `Gets and puts succeed, but conditional writes (Redis INCR, SET NX) fail in ${failing} of ${picture.owners.length} partitions.`;
+  return { level: "degraded", headline: `${served} ${worst.text}`, findings };
 }
 
 /** The worst first. */
@@ -109,17 +121,15 @@ const quorumLost: Rule = ({ ring, owners, nodes }) => {
   ];
 };
 
-const writesRefused: Rule = ({ ring, nodes }) => {
-  if (ring === null) return [];
+const writesRefused: Rule = ({ writes, nodes }) => {
+  if (writes.failingPartitions === 0) return [];
   const writable = nodes.filter((node) => node.member !== "none" && canWrite(node)).length;
-  const needed = writersNeeded(ring);
-  if (writable >= needed) return [];
   const those = writable === 1 ? "1 node takes writes" : `${writable} nodes take writes`;
   return [
     {
       code: "writes_refused",
       nodes: nodes.filter((node) => node.member !== "none" && !canWrite(node)).map(({ name }) => name),
-      text: `Nothing can be written: ${those}, and a write needs ${needed}.`,
+      text: `Nothing can be written: ${those}, and a write needs ${writes.w}.`,
       next: "Bring nodes back, or free space on their disks.",
     },
   ];
@@ -312,7 +322,7 @@ export function canRead(node: ClusterNode): boolean {
   return !isAway(node) && (node.state === "serving" || node.state === "read_only");
 }
 
-function canWrite(node: ClusterNode): boolean {
+export function canWrite(node: ClusterNode): boolean {
   return !isAway(node) && (node.state === "serving" || node.state === "recovering");
 }
 

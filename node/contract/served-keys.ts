@@ -16,11 +16,10 @@ export interface Quorums {
 
 /** For each partition, whether its reads fail or may be out of date. */
 export function arePartitionsUnserved(
-  { owners, members, replicas, readQuorum }: Quorums,
+  { owners, readQuorum }: Quorums,
   canRead: (index: number) => boolean,
 ): boolean[] {
-  const needed = Math.min(readQuorum, replicas, members);
-  return owners.map((indexes) => indexes.filter(canRead).length < needed);
+  return owners.map((indexes) => indexes.filter(canRead).length < Math.min(readQuorum, indexes.length));
 }
 
 /** How many these are. */

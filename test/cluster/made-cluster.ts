@@ -110,9 +110,10 @@ function answersOf({ nodes: count, isInTrouble }: MadeCluster) {
     writeQuorum: 2,
   };
   const askedNode = nodes[0]!.name;
+  const writes = { w: 2, failingPartitions: 0, failingConditionalPartitions: 0 };
   const cluster: AdminCluster = {
     askedNode,
-    verdict: verdictOf({ askedNode, ring, owners, change: null, nodes, nowMs }),
+    verdict: verdictOf({ askedNode, ring, owners, writes, change: null, nodes, nowMs }),
     clusterId: "carts",
     ring: { ...ring, owners },
     change: null,

@@ -51,18 +51,24 @@ export interface Asked {
 }
 
 export class ChangingCluster {
-  readonly cluster = new FaultCluster({ members: 3, spares: 2, partitions: PARTITIONS });
-  readonly load = new Workload({
-    name: "changing",
-    endpoints: this.cluster.nodes.map(({ client }) => `http://${client}`),
-    clients: CLIENTS,
-    thinkMsMax: THINK_MS_MAX,
-    loaded: KEYS,
-  });
+  readonly cluster: FaultCluster;
+  readonly load: Workload;
   readonly #admins = new Map<FaultNode, AdminClient>();
   #changes = 0;
 
-  async start(): Promise<void> {
+  constructor(partitions = PARTITIONS) {
+    this.cluster = new FaultCluster({ members: 3, spares: 2, partitions });
+    this.load = new Workload({
+      name: "changing",
+      endpoints: this.cluster.nodes.map(({ client }) => `http://${client}`),
+      clients: CLIENTS,
+      thinkMsMax: THINK_MS_MAX,
+      loaded: KEYS,
+    });
+  }
+
+  /** Starts the nodes and the ring, but not the clients. */
+  async form(): Promise<void> {
     await this.cluster.form();
     const { token } = this.cluster;
     for (const node of this.nodes)
@@ -70,6 +76,10 @@ export class ChangingCluster {
         node,
         new AdminClient({ endpoint: `http://${node.admin}`, token, timeoutMs: ADMIN_MS_MAX }),
       );
+  }
+
+  async start(): Promise<void> {
+    await this.form();
     await this.load.load();
     this.load.start();
     await this.load.history.moreAcknowledged(STEP);

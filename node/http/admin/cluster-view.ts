@@ -1,14 +1,15 @@
 import type { AdminCluster, ClusterNode, ClusterRing, Finding } from "../../contract/cluster-types.ts";
-import { verdictOf } from "../../contract/cluster-verdict.ts";
+import { canWrite, verdictOf } from "../../contract/cluster-verdict.ts";
 import { NodeNames, sortedByName } from "../../contract/node-names.ts";
 import { sharedLookMs } from "../../contract/shared-look.ts";
 import type { AdminMember, NodeState } from "../../contract/admin-types.ts";
 import type { RingChangeProgress } from "../../contract/ring-change-types.ts";
 import type { NodeId } from "../../core/node-id.ts";
+import { predictWrites } from "../../core/quorum/write-availability.ts";
 import { refuse } from "../../core/refusal.ts";
 import type { AnswerQuestion, PassedQuestions } from "../../core/ports/transport.ts";
 import type { Ring } from "../../core/ring/ring.ts";
-import type { RingState } from "../../core/ring/routes.ts";
+import type { PartitionRoutes, PlanningRing } from "../../core/ring/routes.ts";
 import type { AdminRefusal } from "./admin-answer.ts";
 import type { NodeStatus } from "./node-status.ts";
 import type { OwnReport } from "./own-report.ts";
@@ -16,7 +17,7 @@ import { COMPARE, REPORT_QUESTION } from "./passed-questions.ts";
 
 export interface ClusterViewParts {
   readonly status: Pick<NodeStatus, "members">;
-  readonly ring: RingState;
+  readonly ring: Pick<PlanningRing, "current" | "hash" | "routes">;
   readonly change: () => RingChangeProgress | undefined;
   readonly settings: Pick<ClusterRing, "readQuorum" | "writeQuorum">;
   readonly questions: PassedQuestions;
@@ -113,7 +114,7 @@ export class ClusterView {
     // The ring can change while nodes are asked. Then it has owners that `members` does not list.
     const current = this.#parts.ring.current();
     const ring = current === undefined ? null : this.#ring(current);
-    const ownerIds = current === undefined ? [] : this.#owners(current);
+    const routes = current === undefined ? [] : this.#routes(current);
     const reports = await Promise.all(members.map(ask));
     const names = new NodeNames(members);
     const nodes = sortedByName(
@@ -121,10 +122,12 @@ export class ClusterView {
       ({ name }) => name,
     );
     const indexes = new Map(nodes.map(({ id }, index) => [id, index]));
-    const owners = ownerIds.map((ids) => ids.map((id) => indexes.get(id)!));
+    const owners = routes.map(({ read }) => read.owners.map((id) => indexes.get(id)!));
+    const writable = new Set(nodes.filter(canWrite).map(({ id }) => id));
+    const writes = predictWrites(routes, this.#parts.settings, (id) => writable.has(id));
     const askedNode = names.of(members.find(({ self }) => self)!.id);
     const change = this.#parts.change() ?? null;
-    const picture = { askedNode, ring, owners, change, nodes, nowMs: Date.now() };
+    const picture = { askedNode, ring, owners, writes, change, nodes, nowMs: Date.now() };
     const cluster = {
       askedNode,
       verdict: verdictOf(picture),
@@ -164,10 +167,9 @@ export class ClusterView {
     };
   }
 
-  #owners({ parameters }: Ring): (readonly NodeId[])[] {
-    return Array.from(
-      { length: parameters.partitions },
-      (_, partition) => this.#parts.ring.preferenceList(partition).owners,
+  #routes({ parameters }: Ring): PartitionRoutes[] {
+    return Array.from({ length: parameters.partitions }, (_, partition) =>
+      this.#parts.ring.routes(partition),
     );
   }
 }

@@ -212,7 +212,9 @@ export class NodeStatus {
           : "It moves them aside, unless no other node has copies to fill it. ") +
         "If the whole cluster was restored, use `dynamokv keep-copies`."
       );
-    if (this.#state() !== "recovering" || !recovering) return this.#parts.readOnlyReason();
+    if (this.#state() !== "recovering") return this.#parts.readOnlyReason();
+    if (!recovering)
+      return "it lost its ring store, and counts for no quorum until a majority of the other members has admitted it again";
     return (
       `its disk lost acknowledged data, and ${partitionsLeft} partitions are not yet compared with every co-owner. ` +
       "Check that all of these run."
@@ -243,7 +245,8 @@ export class NodeStatus {
     if (standing === "left") return "left";
     if (this.#parts.recovery.copies.isObsolete) return "obsolete";
     if (this.#parts.isReadOnly()) return "read_only";
-    return this.#parts.recovery.isRecovering ? "recovering" : "serving";
+    // A member that has lost its ring store counts for no quorum until the others have admitted it again.
+    return this.#parts.recovery.isRecovering || !this.#parts.ring.mayAcknowledge() ? "recovering" : "serving";
   }
 
   #peerCounts(): Record<PeerBelief, number> {

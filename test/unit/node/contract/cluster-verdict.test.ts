@@ -24,6 +24,9 @@ const ring: ClusterRing = {
   writeQuorum: 2,
 };
 
+const writes = { w: 2, failingPartitions: 0, failingConditionalPartitions: 0 };
+const unwritable = { writes: { w: 2, failingPartitions: 4, failingConditionalPartitions: 4 } };
+
 /** Four nodes. Each partition has three of them as owners. */
 function pictureOf(changes: Readonly<Record<number, Partial<ClusterNode>>>, more = {}): ClusterPicture {
   const nodes = [1, 2, 3, 4].map((n) => nodeNamed(n, changes[n]));
@@ -33,7 +36,7 @@ function pictureOf(changes: Readonly<Record<number, Partial<ClusterNode>>>, more
     [2, 3, 0],
     [3, 0, 1],
   ];
-  return { askedNode: "node-1", ring, owners, change: null, nodes, nowMs: NOW_MS, ...more };
+  return { askedNode: "node-1", ring, owners, writes, change: null, nodes, nowMs: NOW_MS, ...more };
 }
 
 function codes(picture: ClusterPicture): string[] {
@@ -74,7 +77,7 @@ describe("the verdict on a cluster", () => {
   });
 
   it("says so if writes fail as well as reads", () => {
-    expect(verdictOf(pictureOf({ 2: away, 3: away, 4: away })).headline).to.match(
+    expect(verdictOf(pictureOf({ 2: away, 3: away, 4: away }, unwritable)).headline).to.match(
       /^Reads .* Nothing can be written\.$/,
     );
   });
@@ -99,9 +102,13 @@ describe("the verdict on a cluster", () => {
     expect(codes(pictureOf({}, alone))).to.deep.equal(["few_copies"]);
   });
 
+  it("needs no more owners than a partition has while nodes join a cluster of one", () => {
+    expect(codes(pictureOf({}, { owners: [[0]] }))).to.deep.equal([]);
+  });
+
   it("says that nothing can be written where fewer than W nodes take writes", () => {
     const full = { state: "read_only", stateReason: "only 5 bytes are free" } as const;
-    const verdict = verdictOf(pictureOf({ 1: full, 2: full, 3: full }));
+    const verdict = verdictOf(pictureOf({ 1: full, 2: full, 3: full }, unwritable));
     expect(verdict.headline).to.equal("Nothing can be written: 1 node takes writes, and a write needs 2.");
     expect(verdict.findings.map(({ code }) => code)).to.deep.equal([
       "writes_refused",

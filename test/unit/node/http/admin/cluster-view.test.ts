@@ -1,5 +1,6 @@
 import { expect } from "chai";
 import type { AdminMember } from "../../../../../node/contract/admin-types.ts";
+import { routesOf } from "../../../../../node/core/ring/routes.ts";
 import { ClusterView } from "../../../../../node/http/admin/cluster-view.ts";
 import { ownReport } from "../../../../../node/http/admin/own-report.ts";
 import { membersOf, nodeId, ringOf } from "../../core/ring-change/made-ring.ts";
@@ -39,13 +40,8 @@ describe("one node's view of the whole cluster", () => {
       ring: {
         current: () => (ringMembers === 0 ? undefined : ringOf({ members: membersOf(ringMembers) })),
         hash: () => "ab",
-        preferenceList: (partition) => ({
-          partition,
-          owners: membersOf(ringMembers)
-            .slice(-3)
-            .map(({ id }) => id),
-          fallbacks: [],
-        }),
+        routes: (partition) =>
+          routesOf(ringOf({ members: membersOf(ringMembers), partitions: 8 }))[partition % 8]!,
       },
       change: () => undefined,
       settings: { readQuorum: 2, writeQuorum: 2 },
