@@ -133,6 +133,9 @@ export const REQUIRED_MARKS = [
   "counted by many",
   "key created while links break",
   "bucket settings set",
+  "write owed during an outage, ring settled",
+  "write owed during an outage, ring transfer",
+  "write owed during an outage, ring flipped",
 ] as const;
 
 /** Situations that occur only once in hundreds of seeds. */

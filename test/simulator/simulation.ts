@@ -2,6 +2,7 @@ import { checkFinalStates } from "./checkers/final-state.ts";
 import { Cluster } from "./cluster.ts";
 import { CoverageMarks } from "./coverage-marks.ts";
 import { Nemesis } from "./faults/nemesis.ts";
+import { checkAvailability } from "./phases/availability.ts";
 import { converge } from "./phases/converge.ts";
 import { decide } from "./phases/decide.ts";
 import { formRing } from "./phases/form-ring.ts";
@@ -108,6 +109,7 @@ async function run(
   await checkServes(cluster, clients);
   await storm(cluster);
   await decide(cluster);
+  await checkAvailability(cluster);
   return convergedMs;
 }
 

@@ -105,6 +105,8 @@ export type ViolationKind =
   | "silent_peer_believed_up"
   /** I14: a request has no answer by its deadline. */
   | "answer_overdue"
+  /** A request with default quorums failed during a stable outage, although its quorum was reachable. */
+  | "unavailable_with_quorum"
   /** A valid request was refused as invalid, or a healed cluster does not serve. */
   | "wrongly_refused"
   /** The core threw an error: an invariant is broken, or a promise was rejected without a handler. */

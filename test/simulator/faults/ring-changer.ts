@@ -27,26 +27,31 @@ export class RingChanger {
       if (luck.chance(CANCELLED)) void node.ringChanges.cancel(ring.change.changeId);
       return;
     }
-    const change = this.#drawn(ring, luck);
+    const change = drawChange(this.#cluster, ring, luck);
     if (change === undefined) return;
     this.#cluster.trace.line(
       this.#cluster.loop.nowMs,
       `${at.slice(-2)} is asked for ${change.type} +${names(change.joining)} -${names(change.leaving)}`,
     );
-    void node.ringChanges.submit(change);
+    void node.ringChanges.submit({ changeId: `change-${++this.#changes}`, ...change });
   }
+}
 
-  #drawn(ring: Ring, luck: SeededRandom): SubmittedChange | undefined {
-    const members = ring.members.map(({ id }) => id);
-    const spares = this.#cluster.hosts.map(({ id }) => id).filter((id) => !members.includes(id));
-    const type = luck.pick(["join", "join", "leave", "leave", "replace"] as const);
-    const most = type === "join" ? spares.length : type === "leave" ? members.length - 1 : spares.length;
-    const count = Math.min(1 + luck.below(2), most);
-    if (count === 0) return undefined;
-    const joining = type === "leave" ? [] : luck.shuffled(spares).slice(0, count);
-    const leaving = type === "join" ? [] : luck.shuffled(members).slice(0, count);
-    return { changeId: `change-${++this.#changes}`, type, joining, leaving, epoch: ring.epoch };
-  }
+/** A join, leave or replacement of one or two nodes. Undefined if the drawn kind is not possible. */
+export function drawChange(
+  { hosts }: Cluster,
+  ring: Ring,
+  luck: SeededRandom,
+): Omit<SubmittedChange, "changeId"> | undefined {
+  const members = ring.members.map(({ id }) => id);
+  const spares = hosts.map(({ id }) => id).filter((id) => !members.includes(id));
+  const type = luck.pick(["join", "join", "leave", "leave", "replace"] as const);
+  const most = type === "join" ? spares.length : type === "leave" ? members.length - 1 : spares.length;
+  const count = Math.min(1 + luck.below(2), most);
+  if (count === 0) return undefined;
+  const joining = type === "leave" ? [] : luck.shuffled(spares).slice(0, count);
+  const leaving = type === "join" ? [] : luck.shuffled(members).slice(0, count);
+  return { type, joining, leaving, epoch: ring.epoch };
 }
 
 /** The probability that somebody sets the settings of buckets at the same time. */

@@ -51,6 +51,8 @@ export class SimulatedHost {
   readonly forgotten = new Map<string, Coverage>();
   readonly quartz: Quartz;
   readonly id: NodeId;
+  /** A change takes effect at the next start. */
+  settings: NodeSettings;
   readonly #parts: HostParts;
   #incarnation: Incarnation | undefined;
   #node: DynamoNode | undefined;
@@ -64,6 +66,7 @@ export class SimulatedHost {
     this.#parts = parts;
     this.id = parts.id;
     this.quartz = parts.quartz;
+    this.settings = parts.settings;
   }
 
   /** Undefined while the machine is down. */
@@ -83,7 +86,7 @@ export class SimulatedHost {
 
   start(): void {
     if (this.#incarnation !== undefined) return;
-    const { id, zone, loop, network, settings, observer } = this.#parts;
+    const { id, zone, loop, network, observer } = this.#parts;
     const incarnation = new Incarnation(id, ++this.#lives);
     const random = this.#parts.random.fork("life", incarnation.number);
     const clock = new SkewedClock(loop, this.quartz);
@@ -101,7 +104,7 @@ export class SimulatedHost {
       zone,
       about: { ...about, software: "0.1.0" },
       condition: () => "serving",
-      settings,
+      settings: this.settings,
       clock,
       timers,
       random: random.fork("core"),
@@ -189,7 +192,7 @@ export class SimulatedHost {
     random: SeededRandom,
     clock: SkewedClock,
   ): { pipe: MessagePipe; opened: OpenedStore; tombstones: TombstoneCount } {
-    const { hooks, settings, changesPerFold } = this.#parts;
+    const { hooks, changesPerFold } = this.#parts;
     const thread = new VirtualThread(this.#parts.loop, incarnation);
     const pipe = this.#pipe(incarnation, random.fork("writer pipe"), thread);
     const disk = this.disk;
@@ -221,7 +224,7 @@ export class SimulatedHost {
       hash: simulatedHash,
       random: random.fork("actor"),
       clock,
-      limits: settings,
+      limits: this.settings,
       ...(changesPerFold === undefined ? {} : { changesPerFold }),
     });
     return { pipe: pipe.near, opened: engine.opened, tombstones: engine.tombstones };

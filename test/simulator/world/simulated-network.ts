@@ -44,7 +44,7 @@ export interface NetworkHooks {
 export class SimulatedNetwork {
   readonly #loop: EventLoop;
   readonly #random: SeededRandom;
-  readonly #weather: NetworkWeather;
+  #weather: NetworkWeather;
   readonly #hooks: NetworkHooks;
   readonly #endpoints = new Map<NodeId, Endpoint>();
   readonly #connections = new Map<string, Connection>();
@@ -100,6 +100,11 @@ export class SimulatedNetwork {
   /** From now on, no message is lost or doubled. Messages on their way keep their luck. */
   endWeather(): void {
     this.#stormy = false;
+  }
+
+  /** From now on, no message is delayed by more than this beyond the minimum latency. */
+  limitLatency(maxMs: number): void {
+    this.#weather = { ...this.#weather, latencyMsMax: Math.min(this.#weather.latencyMsMax, maxMs) };
   }
 
   get isStormy(): boolean {

@@ -1,0 +1,235 @@
+import type { Failure, RequestOptions } from "../../../node/core/coordinator/requests.ts";
+import type { DynamoNode } from "../../../node/core/dynamo-node.ts";
+import { redisBucket } from "../../../node/core/ring/bucket-settings.ts";
+import { partitionOf, positionOf } from "../../../node/core/ring/position.ts";
+import type { Ring } from "../../../node/core/ring/ring.ts";
+import { defaultSettings } from "../../../node/core/settings.ts";
+import { LATEST_BUCKET } from "../checkers/latest.ts";
+import { soundRecord } from "../checkers/sound-record.ts";
+import type { Cluster } from "../cluster.ts";
+import { drawOutage, type Outage } from "../faults/outage.ts";
+import { drawChange } from "../faults/ring-changer.ts";
+import { BUCKET } from "../workload/bucket.ts";
+import { callNode } from "../workload/client-link.ts";
+import { encodeValue } from "../workload/written-value.ts";
+import type { SeededRandom } from "../world/seeded-random.ts";
+import { type DatabaseFile, placeOf } from "../world/simulated-disk.ts";
+import { simulatedHash } from "../world/simulated-hash.ts";
+import type { SimulatedHost } from "../world/simulated-host.ts";
+import { convergenceLimitMs } from "./converge.ts";
+import { reconnect } from "./settle.ts";
+
+/** The documented time to detect an unresponsive node is 3 s. */
+const DETECTION_MS = 4_000;
+const MAX_LATENCY_MS = 10;
+const MAX_STEP_MS = 20_000;
+const POLL_MS = 250;
+const KEYS_PER_OUTAGE = 16;
+const YEAR_MS = 365 * 86_400_000;
+const utf8 = new TextEncoder();
+
+const DEFAULTS: RequestOptions = {
+  r: undefined,
+  w: undefined,
+  pr: undefined,
+  pw: undefined,
+  timeoutMs: defaultSettings.requestTimeoutMs,
+};
+
+const BUCKET_KINDS = [
+  { bucket: BUCKET, timeToLive: undefined },
+  { bucket: BUCKET, timeToLive: { ttlMs: YEAR_MS, maxAgeMs: 2 * YEAR_MS } },
+  { bucket: utf8.encode(LATEST_BUCKET), timeToLive: undefined },
+  { bucket: utf8.encode(redisBucket(0)), timeToLive: undefined },
+];
+
+interface AcknowledgedPut {
+  readonly id: string;
+  readonly position: Uint8Array;
+}
+
+/**
+ * The availability invariant: once failure detection has settled, a put with default quorums does not fail
+ * while the node that received it can reach W writable members. The same holds for a delete with a context,
+ * for a get with R reachable members, and for a renewal with both.
+ *
+ * The faults of the main phase overlap and end within seconds, so nothing can be demanded of a request there.
+ * Here one outage at a time begins at some step of a ring change and lasts until all requests have finished.
+ * The verdict uses only the injected faults, the member list and the response. Afterwards the change is
+ * completed or cancelled, and every acknowledged put must stay on W nodes until W owners have it.
+ */
+export async function checkAvailability(cluster: Cluster): Promise<void> {
+  await removeLimits(cluster);
+  for (let round = 1; round <= (cluster.changesRing ? 2 : 1) && cluster.violations.length === 0; round++) {
+    const random = cluster.random.fork("availability", round);
+    await reconnect(cluster);
+    if (cluster.changesRing) await advanceRingChange(cluster, `outage-${round}`, random.fork("change"));
+    const outage = drawOutage(cluster, random.fork("outage"));
+    outage.begin();
+    await cluster.loop.runUntil(cluster.loop.nowMs + DETECTION_MS);
+    const acknowledged: AcknowledgedPut[] = [];
+    let running = KEYS_PER_OUTAGE;
+    for (let i = 0; i < KEYS_PER_OUTAGE; i++) {
+      const key = `outage.${round}.${i}`;
+      void useKey(cluster, { key, outage, acknowledged }, random.fork(key)).finally(() => (running -= 1));
+    }
+    await cluster.loop.runUntil(cluster.loop.nowMs + MAX_STEP_MS, () => running === 0);
+    outage.end();
+    if (random.fork("cancel").chance(0.5)) cancelChange(cluster);
+    await checkHandoff(cluster, acknowledged);
+  }
+}
+
+/** The invariant holds within the documented limits, but some seeds have tiny hint limits or long delays. */
+async function removeLimits(cluster: Cluster): Promise<void> {
+  const { hintBytesMax } = defaultSettings;
+  cluster.network.limitLatency(MAX_LATENCY_MS);
+  if (cluster.scenario.settings.hintBytesMax >= 2 ** 20) return;
+  for (const host of cluster.hosts) {
+    cluster.disturbed("crash", [host.id]);
+    host.crash("kill");
+    host.settings = { ...host.settings, hintBytesMax };
+    host.start();
+  }
+  await cluster.loop.runUntil(cluster.loop.nowMs + DETECTION_MS);
+}
+
+function latestRing(cluster: Cluster): Ring | undefined {
+  return cluster.servedRings()[0]?.node?.ring.current();
+}
+
+function members({ hosts }: Cluster): SimulatedHost[] {
+  return hosts.filter(({ node }) => node?.ring.isMember() === true);
+}
+
+/** Begins a change and runs it to a random step. Sometimes only some nodes have learned of that step. */
+async function advanceRingChange(cluster: Cluster, changeId: string, random: SeededRandom): Promise<void> {
+  const { loop, hosts } = cluster;
+  const node = random.pick(members(cluster)).node!;
+  const change = drawChange(cluster, node.ring.current()!, random);
+  if (change === undefined) return;
+  let isRejected = false;
+  void node.ringChanges.submit({ ...change, changeId }).then(({ kind }) => (isRejected = kind !== "decided"));
+  const until = (phase: string | undefined): Promise<unknown> =>
+    loop.runUntil(
+      loop.nowMs + MAX_STEP_MS,
+      () =>
+        isRejected ||
+        hosts.some((host) => {
+          const ring = host.node?.ring.current();
+          return ring !== undefined && ring.epoch > change.epoch && ring.change?.phase === phase;
+        }),
+    );
+  const step = random.pick(["transfer", "transfer", "flipped", "flipped", "ended", "cancelled"]);
+  await until("transfer");
+  if (step === "cancelled") cancelChange(cluster);
+  if (step !== "transfer") await until(step === "flipped" ? step : undefined);
+  await loop.runUntil(loop.nowMs + random.pick([0, 5, 200]));
+}
+
+function cancelChange(cluster: Cluster): void {
+  for (const { node } of members(cluster)) {
+    const change = node!.ring.current()!.change;
+    if (change?.phase === "transfer") void node!.ringChanges.cancel(change.changeId);
+  }
+}
+
+/** Puts a new key through one member and reads it there. Then renews it, deletes it, or leaves it. */
+async function useKey(
+  cluster: Cluster,
+  { key, outage, acknowledged }: { key: string; outage: Outage; acknowledged: AcknowledgedPut[] },
+  random: SeededRandom,
+): Promise<void> {
+  const candidates = members(cluster);
+  if (candidates.length === 0) return;
+  const host = random.pick(candidates);
+  const { readQuorum: r, writeQuorum: w } = cluster.scenario;
+  const { bucket, timeToLive } = random.pick(BUCKET_KINDS);
+  const common = { bucket, key: utf8.encode(key), requestId: key, attempt: 1, options: DEFAULTS };
+  const send = <T extends { kind: string }>(
+    operation: string,
+    needs: { r: number; w: number },
+    invoke: (node: DynamoNode) => Promise<T | Failure>,
+  ) => request(cluster, { host, outage, what: `${operation} ${key}`, needs, invoke }, random.fork(operation));
+
+  const value = encodeValue({ id: key, key, saw: [] }, 0);
+  const put = await send("put", { r: 0, w }, (node) =>
+    node.put({ ...common, value, contentType: "", context: new Uint8Array(0), timeToLive }),
+  );
+  await send("get", { r, w: 0 }, (node) => node.get(common));
+  if (put === undefined) return;
+  if (timeToLive !== undefined) {
+    await send("renew", { r, w }, (node) => node.renew({ ...common, ttlMs: timeToLive.maxAgeMs }));
+  } else if (random.chance(0.25)) {
+    const deletion = { ...common, requestId: `${key}.delete`, context: put.context };
+    await send("delete", { r: 0, w }, (node) => node.delete(deletion));
+  } else acknowledged.push({ id: key, position: positionOf(common, simulatedHash) });
+}
+
+interface Request<T> {
+  readonly host: SimulatedHost;
+  readonly outage: Outage;
+  readonly what: string;
+  /** How many members must be reachable, and how many of them writable, for the request to be owed success. */
+  readonly needs: { readonly r: number; readonly w: number };
+  readonly invoke: (node: DynamoNode) => Promise<T | Failure>;
+}
+
+/** Sends one request and checks the invariant. Resolves to undefined if the request failed. */
+async function request<T extends { kind: string }>(
+  cluster: Cluster,
+  { host, outage, what, needs, invoke }: Request<T>,
+  random: SeededRandom,
+): Promise<Exclude<T, Failure> | undefined> {
+  const hasQuorum = (): boolean => {
+    const ids = host.node!.ring.current()!.members.map(({ id }) => id);
+    const reachable = ids.filter((id) => outage.canReach(host.id, id));
+    const writable = reachable.filter(outage.isWritable);
+    return ids.includes(host.id) && reachable.length >= needs.r && writable.length >= needs.w;
+  };
+  const hadQuorum = hasQuorum();
+  const phase = host.node!.ring.current()!.change?.phase ?? "settled";
+  const call = { what, timeoutMs: DEFAULTS.timeoutMs!, patienceMs: MAX_STEP_MS, invoke };
+  const response = await callNode(cluster, host, call, random);
+  if (response.kind !== "answer") return undefined;
+  const { outcome } = response;
+  // A side with a majority may go on with the change, and so lose members during the request.
+  const isOwed = hadQuorum && hasQuorum();
+  if (isOwed && needs.r === 0) cluster.marks.hit(`write owed during an outage, ring ${phase}`);
+  if (outcome.kind !== "failed") return outcome as Exclude<T, Failure>;
+  const { code, message } = outcome as Failure;
+  if (isOwed && code !== "key_not_found") {
+    const where = `at ${host.id.slice(-2)}, ring ${phase}, ${outage.description}`;
+    cluster.violated("unavailable_with_quorum", `${what} ${where}: ${code}: ${message}`);
+  }
+  return undefined;
+}
+
+/** Waits until the ring is settled and W owners have each put. Until then W nodes must have it at all times. */
+async function checkHandoff(cluster: Cluster, puts: readonly AcknowledgedPut[]): Promise<void> {
+  const { loop, hosts, scenario } = cluster;
+  const deadlineMs = loop.nowMs + convergenceLimitMs(scenario);
+  for (; cluster.violations.length === 0; await loop.runUntil(loop.nowMs + POLL_MS)) {
+    const [latest, behind] = cluster.servedRings();
+    let isDone = behind === undefined && latestRing(cluster)!.change === null;
+    for (const put of puts) {
+      const partition = partitionOf(put.position, scenario.partitions);
+      const { owners } = latest!.node!.ring.preferenceList(partition);
+      const w = Math.min(scenario.writeQuorum, owners.length);
+      const holders = hosts.filter(({ disk }) => holds(disk.data, put) || holds(disk.hints, put)).length;
+      if (holders < w)
+        return cluster.violated("acknowledged_before_durable", `${put.id} is on ${holders} nodes, w=${w}`);
+      if (owners.filter((id) => holds(cluster.host(id).disk.data, put)).length >= w) continue;
+      isDone = false;
+      if (loop.nowMs > deadlineMs)
+        return cluster.violated("not_converged", `${put.id} has not reached ${w} owners after the outage`);
+    }
+    if (isDone) return;
+    if (loop.nowMs > deadlineMs) return cluster.violated("not_converged", "no settled ring after the outage");
+  }
+}
+
+function holds(file: DatabaseFile, { position }: AcknowledgedPut): boolean {
+  const row = file.rows.get(placeOf(position));
+  return row !== undefined && soundRecord(row) !== undefined;
+}
