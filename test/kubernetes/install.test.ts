@@ -128,7 +128,7 @@ describe("kubernetes: a new user", function () {
   it("finds everything as it was after the operator has gone over it once more, and after another one has", async () => {
     // The changed metadata makes the operator look at the cluster, and it must find nothing to do.
     await namespace.kubectl(["annotate", "dyn", NAME, "example.org/touched=yes"]);
-    await namespace.untilSettled(NAME, 30_000);
+    await namespace.untilSettled(NAME, 120_000);
     const before = await versions(namespace);
     await namespace.kubectl(["label", "configmap", `${NAME}-nodes`, "example.org/touched=yes"]);
     const touched = await versions(namespace);

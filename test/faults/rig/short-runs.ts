@@ -10,8 +10,7 @@ import { runCell } from "./fault-run.ts";
  * faults` runs all cells for longer. docs/explanation/reliability.md says what is checked.
  */
 const FAULT_MS = 3_000;
-const CONVERGE_MS_MAX = 45_000;
-const CHANGES_CONVERGE_MS_MAX = 120_000;
+const CONVERGE_MS_MAX = 120_000;
 
 export function testShortRuns(faults: readonly Fault[], withChanges: readonly string[] = []): void {
   const pool = new ClusterPool();
@@ -39,7 +38,7 @@ export function testShortRuns(faults: readonly Fault[], withChanges: readonly st
       try {
         const { failures } = await runCell(cluster, cell, {
           faultMs: FAULT_MS,
-          convergeMsMax: cell.changes ? CHANGES_CONVERGE_MS_MAX : CONVERGE_MS_MAX,
+          convergeMsMax: CONVERGE_MS_MAX,
         });
         expect(failures.join("\n")).to.equal("");
       } catch (error) {

@@ -83,6 +83,8 @@ describe("the port for Redis clients", () => {
     silent.send(["HELLO", "3"]);
     old.send(ask);
     await until("both have asked", () => asking.text.endsWith("+OK\r\n") && old.text !== "");
+    // A client is not sent away in its first second, whether or not the node drains.
+    await clock.advance(1_000);
     rig.server.drain(2_000);
     await clock.advance(790);
     expect(asking.text, "load balancers need time to notice").to.not.include("MOVING");

@@ -2,10 +2,11 @@ import { createHash } from "node:crypto";
 import { expect } from "chai";
 import { OperatorRig } from "../double/operator-rig.ts";
 import { Refused } from "../double/object-store.ts";
+import { PROPERTY_SEED, scaled } from "../../../property-defaults.ts";
 
 /**
  * The operator can crash after any write, and what it sees can be old. So each stage of a cluster's life runs
- * once for each of its writes. From that write on, the operator gets errors instead of answers, although the
+ * once for each crash point, which is a write. From that write on, the operator gets errors instead of answers, although the
  * writes are done. Then another operator takes over.
  */
 interface Stage {
@@ -23,6 +24,9 @@ interface Stage {
 
 /** Longer than the operator waits after a step before it looks again. */
 const LATE_MS = 800;
+
+/** Each crash point costs a whole cluster, so every fourth is tried. PROPERTY_SCALE=4 tries them all. */
+const STRIDE = Math.ceil(4 / scaled(1));
 
 const pods = (rig: OperatorRig) => rig.api.objects.list("Pod");
 
@@ -75,10 +79,10 @@ const STAGES: readonly Stage[] = [
 ];
 
 describe("operator: crashes", () => {
-  for (const stage of STAGES) {
-    it(`${stage.name} comes to its end whichever write is the operator's last`, async function () {
-      this.timeout(240_000);
-      for (let last = 1; ; last++) {
+  for (const [index, stage] of STAGES.entries()) {
+    it(`${stage.name} comes to its end if the operator crashes after a write`, async function () {
+      this.timeout(600_000);
+      for (let last = 1 + ((PROPERTY_SEED + index) % STRIDE); ; last += STRIDE) {
         expect(last, "writes to come to rest").to.be.lessThan(60);
         if (!(await survivesCrashAfter(stage, last))) return;
       }

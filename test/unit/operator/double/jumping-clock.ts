@@ -1,3 +1,4 @@
+import { setImmediate as turn } from "node:timers/promises";
 import type { Clock } from "../../../../operator/clock.ts";
 
 /**
@@ -26,10 +27,14 @@ export class JumpingClock implements Clock {
   #watch(): void {
     this.#isWatching = this.#timers.size > 0;
     if (!this.#isWatching) return;
-    setTimeout(() => {
-      if (!this.#isBusy()) this.#jump();
-      this.#watch();
-    }, SETTLE_MS);
+    setTimeout(() => void this.#look(), SETTLE_MS);
+  }
+
+  async #look(): Promise<void> {
+    // After a stall of this process, the timer fires before the sockets are read.
+    for (let i = 0; i < SETTLE_TURNS; i++) await turn();
+    if (!this.#isBusy()) this.#jump();
+    this.#watch();
   }
 
   #jump(): void {
@@ -43,3 +48,4 @@ export class JumpingClock implements Clock {
 
 /** Time for what is on its way between two parts of this process, such as a watch event. */
 const SETTLE_MS = 5;
+const SETTLE_TURNS = 3;

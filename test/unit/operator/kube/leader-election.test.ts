@@ -75,7 +75,7 @@ describe("operator: who leads", () => {
     const startedMs = clock.nowMs();
     while (!holds()) {
       if (clock.nowMs() - startedMs > limitMs) throw new Error(`not within ${limitMs} ms: led ${led.join()}`);
-      await new Promise((resolve) => setImmediate(resolve));
+      await new Promise((resolve) => setTimeout(resolve, 1));
     }
     return clock.nowMs() - startedMs;
   }

@@ -1,12 +1,13 @@
 import { expect } from "chai";
 import { runConditional, type Schedule, type WrongRule } from "./conditional-model.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 const LOCKS: Schedule = { breaks: 4, counts: false };
 const CALM_COUNTS: Schedule = { breaks: 0, counts: true };
 
 describe("a model of conditional writes", () => {
   it("never has two holders, and counts exactly while all links work", async () => {
-    for (let seed = 1; seed <= 500; seed++) {
+    for (let seed = 1; seed <= scaled(125); seed++) {
       expect(await runConditional(seed, {}, LOCKS), `seed ${seed}`).to.include({ twoHolders: 0 });
       expect(await runConditional(seed, {}, CALM_COUNTS), `seed ${seed}`).to.include({ lost: 0, tooMany: 0 });
     }

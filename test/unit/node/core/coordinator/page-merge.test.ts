@@ -3,6 +3,7 @@ import type { PageRow } from "../../../../../node/core/bytes/page-shapes.ts";
 import { endOfPage, mergeLists, type OwnerList } from "../../../../../node/core/coordinator/page-merge.ts";
 import { compareBytes } from "../../../../../node/core/version/record.ts";
 import { mulberry } from "../ring/seeded.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 /**
  * Pages over keys that three owners hold, each with other gaps. Two of them are asked, and each stops where
@@ -103,7 +104,7 @@ describe("pages of R owners that differ", () => {
   };
 
   it("show each key once, in order, as a get would", () => {
-    expect(wrong({ end: endOfPage, takesAny: false }, 2_000)).to.equal(0);
+    expect(wrong({ end: endOfPage, takesAny: false }, scaled(500))).to.equal(0);
   });
 
   it("miss keys if a page ends at the greatest `through`, and show old ones if any list is believed", () => {

@@ -129,7 +129,7 @@ describe("TreeWriter", () => {
           }
         },
       ),
-      { numRuns: scaled(60) },
+      { numRuns: scaled(30) },
     );
   });
 

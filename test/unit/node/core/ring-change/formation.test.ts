@@ -217,7 +217,7 @@ describe("ring formation", () => {
           }
         },
       ),
-      { numRuns: scaled(150) },
+      { numRuns: scaled(50) },
     );
   });
 

@@ -4,8 +4,11 @@ import { Proposal } from "../../../../../node/core/ring-change/proposal.ts";
 import { PAXOS, type Paxos } from "./ballot-cluster.ts";
 import { runSchedule } from "./ballot-schedule.ts";
 import { type Edit, mutatedPaxos } from "./mutated-paxos.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
-const SCHEDULES = 2_000;
+const SCHEDULES = scaled(500);
+/** The search for a planted bug stops at the first seed that shows it. */
+const SEARCH_SEEDS_MAX = 2_000;
 
 describe("paxos schedules", () => {
   it("decide one ring a number and generation, whatever fails, and go on when all is quiet", function () {
@@ -74,12 +77,12 @@ describe("paxos schedules", () => {
   };
 
   it("catch what is sent before it is saved", () => {
-    expect(seedsToCatch({ ...PAXOS, savesFirst: false })).to.be.at.most(SCHEDULES);
+    expect(seedsToCatch({ ...PAXOS, savesFirst: false })).to.be.at.most(SEARCH_SEEDS_MAX);
   });
 
   for (const [name, edit] of Object.entries(bugs)) {
     it(`catch the bug: ${name}`, async function () {
-      expect(seedsToCatch(await mutatedPaxos(edit))).to.be.at.most(SCHEDULES);
+      expect(seedsToCatch(await mutatedPaxos(edit))).to.be.at.most(SEARCH_SEEDS_MAX);
     });
   }
 });
@@ -89,9 +92,13 @@ describe("paxos schedules", () => {
  * if there is no such seed.
  */
 function seedsToCatch(paxos: Paxos): number {
-  for (let seed = 1; seed <= SCHEDULES; seed++) {
+  for (let seed = 1; seed <= SEARCH_SEEDS_MAX; seed++) {
     const { violation, decidedWhenQuiet } = runSchedule(seed, paxos);
-    if (violation !== undefined || decidedWhenQuiet === false) return seed;
+    if (violation === undefined && decidedWhenQuiet !== false) continue;
+    const real = runSchedule(seed, PAXOS);
+    expect(real.violation, `seed ${seed} without the bug`).to.equal(undefined);
+    expect(real.decidedWhenQuiet, `seed ${seed} without the bug`).to.not.equal(false);
+    return seed;
   }
   return Infinity;
 }

@@ -3,8 +3,11 @@ import { flipBlockers } from "../../../../../node/core/ring-change/change-progre
 import { routesOf } from "../../../../../node/core/ring/routes.ts";
 import { fence } from "../../../../../node/core/ring/fence.ts";
 import { type ChangeRules, RULES, runChange } from "./change-model.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
-const SEEDS = 2_000;
+const SEEDS = scaled(500);
+/** The search for a planted bug stops at the first seed that shows it. */
+const SEARCH_SEEDS_MAX = 2_000;
 
 describe("change rules", () => {
   it("let no read miss what was acknowledged before it, whatever node is in whatever epoch", () => {
@@ -45,8 +48,9 @@ describe("change rules", () => {
   for (const [name, bug] of Object.entries(bugs)) {
     it(`are each needed: ${name}`, () => {
       let seed = 1;
-      while (seed <= SEEDS && runChange(seed, { ...RULES, ...bug }).missed === undefined) seed++;
-      expect(seed).to.be.at.most(SEEDS);
+      while (seed <= SEARCH_SEEDS_MAX && runChange(seed, { ...RULES, ...bug }).missed === undefined) seed++;
+      expect(seed).to.be.at.most(SEARCH_SEEDS_MAX);
+      expect(runChange(seed).missed, `seed ${seed} without the bug`).to.equal(undefined);
     });
   }
 });

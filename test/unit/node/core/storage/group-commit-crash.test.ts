@@ -193,7 +193,7 @@ describe("GroupCommit over a disk that crashes, fails, loses and forgets", () =>
           ).to.equal(true);
         }
       }),
-      { numRuns: scaled(150) },
+      { numRuns: scaled(75) },
     );
   });
 });

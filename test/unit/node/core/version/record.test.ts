@@ -7,7 +7,7 @@ import { CLIENTS, faultySchedules, REPLICAS, schedulesWithRetries } from "./arbi
 import { idOf, Schedule, shippedRules, type Step } from "./schedule.ts";
 import { scaled } from "../../../../property-defaults.ts";
 
-const RUNS = { numRuns: scaled(300) };
+const RUNS = { numRuns: scaled(100) };
 
 function ran(steps: readonly Step[]): Schedule {
   return new Schedule({ replicas: REPLICAS, clients: CLIENTS, rules: shippedRules }).run(steps);

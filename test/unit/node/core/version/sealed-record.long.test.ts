@@ -1,9 +1,11 @@
 import { expect } from "chai";
 import { afterSeal, isCovered, isOver } from "../../../../../node/core/version/sealed-record.ts";
 import { runSeals, SEAL_RULES, type SealRules } from "./seal-model.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 describe("sealed record, in drawn schedules", () => {
-  const SEEDS = 1_000;
+  const SEEDS = scaled(250);
+  const SEARCH_SEEDS_MAX = 1_000;
 
   it("changes nothing that can be seen, whatever is on its way while it is asked about and dropped", () => {
     const done = { dropped: 0, pruned: 0 };
@@ -34,9 +36,12 @@ describe("sealed record, in drawn schedules", () => {
     it(`needs each rule: ${name}`, () => {
       const from = firstSeed[name] ?? 1;
       let seed = from;
-      while (seed < from + SEEDS && runSeals(seed, { ...SEAL_RULES, ...bug }).difference === undefined)
+      while (
+        seed < from + SEARCH_SEEDS_MAX &&
+        runSeals(seed, { ...SEAL_RULES, ...bug }).difference === undefined
+      )
         seed++;
-      expect(seed).to.be.lessThan(from + SEEDS);
+      expect(seed).to.be.lessThan(from + SEARCH_SEEDS_MAX);
       expect(runSeals(seed).difference).to.equal(undefined);
     });
   }

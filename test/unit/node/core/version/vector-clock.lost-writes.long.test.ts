@@ -3,16 +3,17 @@ import { InvariantBroken } from "../../../../../node/core/invariant.ts";
 import type { Coverage, Dot } from "../../../../../node/core/version/vector-clock.ts";
 import { type Rules, Schedule, shippedRules, type Step } from "./schedule.ts";
 import { fixedIdentity, identityPerStart } from "./schedule-replica.ts";
+import { scaled } from "../../../../property-defaults.ts";
 
 /**
  * Computes the table of docs/explanation/decisions/0001: random schedules on five replicas, with the shipped
- * rules and with wrong rules that look right. The seeds are fixed, so the figures repeat. `PRINT_TABLE=1`
- * prints them.
+ * rules and with wrong rules that look right. The seeds are fixed, so the figures repeat. With
+ * `PROPERTY_SCALE=4 PRINT_TABLE=1` it prints that table.
  */
 const REPLICAS = 5;
 const CLIENTS = 4;
 const STEPS = 40;
-const SCHEDULES = 2_000;
+const SCHEDULES = scaled(500);
 
 type Fault = Extract<Step, { kind: "loseRow" | "keepCopyOfDisk" | "restartOnCopy" | "failCommit" }>["kind"];
 const noFaults: readonly Fault[] = [];

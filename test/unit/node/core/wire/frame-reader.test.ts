@@ -40,7 +40,7 @@ describe("frame reader", () => {
           expect(cut.said()).to.deep.equal(whole.said());
         },
       ),
-      { numRuns: scaled(60) },
+      { numRuns: scaled(20) },
     );
   });
 

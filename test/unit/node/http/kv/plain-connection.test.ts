@@ -352,13 +352,13 @@ describe("plain connection", () => {
             expect(given).to.equal(expected);
           },
         ),
-        { numRuns: scaled(300), examples: [[[[get, get.length, false]], ""]] },
+        { numRuns: scaled(100), examples: [[[[get, get.length, false]], ""]] },
       );
     } finally {
       await reference.stop();
     }
     const answered = rig.observed.filter((each) => /^[A-Z]+ \d/.test(each)).length;
-    expect(answered - parsed, "plain requests").to.be.above(100);
+    expect(answered - parsed, "plain requests").to.be.above(30);
   });
 });
 

@@ -97,11 +97,10 @@ describe("plain request", () => {
     const text = fc
       .tuple(head, fc.array(piece, { maxLength: 3 }), tail)
       .map(([start, rest, end]) => start + rest.join("") + end);
-    let [runs, plain] = [0, 0];
+    let plain = 0;
     try {
       await fc.assert(
         fc.asyncProperty(text, async (sent) => {
-          runs += 1;
           const request = parse(sent);
           if (request === undefined) return;
           plain += 1;
@@ -122,7 +121,6 @@ describe("plain request", () => {
       server.closeAllConnections();
       server.close();
     }
-    // A quick run draws fewer values.
-    expect(plain).to.be.above(runs < 5_000 ? 0 : 50);
+    expect(plain).to.be.above(50);
   });
 });

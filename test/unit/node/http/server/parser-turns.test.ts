@@ -20,9 +20,9 @@ const FLOOD = `
   parentPort.once("message", () => sockets.forEach((socket) => socket.write(text, count)));`;
 
 describe("clients that send much more than the node can read", () => {
-  const rig = new HttpRig();
-  before(() => rig.start());
-  after(() => rig.stop());
+  let rig: HttpRig;
+  beforeEach(() => (rig = new HttpRig()).start());
+  afterEach(() => rig.stop());
 
   it("keep no turn of the event loop busy for long", async () => {
     const connected: unknown[] = [];
@@ -35,7 +35,7 @@ describe("clients that send much more than the node can read", () => {
     for (let seen = 0; seen < FLOODING; seen = Atomics.load(written, 0))
       Atomics.wait(written, 0, seen, 10_000);
     let inOneTurn = 0;
-    for (let answered = 0; answered < (FLOODING * SENT_AHEAD) / 4;) {
+    for (let answered = 0; answered < (FLOODING * SENT_AHEAD) / 8;) {
       await turn();
       inOneTurn = Math.max(inOneTurn, rig.observed.length - answered);
       answered = rig.observed.length;

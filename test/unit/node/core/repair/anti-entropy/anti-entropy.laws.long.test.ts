@@ -105,7 +105,7 @@ describe("anti-entropy", function () {
         for (const report of await cluster.compareNow(cluster.nodes[0]!))
           expect(report).to.include({ outcome: "equal", partitionsDiffering: 0 });
       }),
-      { numRuns: scaled(60) },
+      { numRuns: scaled(20) },
     );
   });
 

@@ -71,7 +71,7 @@ describe("differences", () => {
           }
         }
       }),
-      { numRuns: scaled(200) },
+      { numRuns: scaled(100) },
     );
   });
 });

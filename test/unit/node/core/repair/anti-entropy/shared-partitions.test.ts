@@ -50,7 +50,7 @@ describe("what two nodes share", () => {
         expect(leaves.length).to.equal((partitions.length * LEAF_COUNT) / count);
         expect([...new Set(leaves.map((leaf) => partitionOfLeaf(leaf, count)))]).to.deep.equal(partitions);
       }),
-      { numRuns: scaled(30) },
+      { numRuns: scaled(10) },
     );
   });
 

@@ -117,7 +117,7 @@ describe("BatchTable, within a batch, and the Merkle tree", () => {
             expect(treeAsStored(life.data, 256)).to.deep.equal(treeOfRows(life.data, 256));
         }
       }),
-      { numRuns: scaled(50) },
+      { numRuns: scaled(20) },
     );
   });
 

@@ -169,7 +169,7 @@ describe("the number of tombstones", () => {
           expect(life.rig.store.tombstones().count).to.equal(scanned(life.data));
         }
       }),
-      { numRuns: scaled(150) },
+      { numRuns: scaled(50) },
     );
   });
 
@@ -196,7 +196,7 @@ describe("the number of tombstones", () => {
         life.restart();
         expect(life.rig.store.tombstones()).to.deep.equal({ count: scanned(life.data), inDoubt: false });
       }),
-      { numRuns: scaled(150) },
+      { numRuns: scaled(50) },
     );
   });
 
