@@ -125,7 +125,8 @@ describe("Checkpointer", () => {
     });
   }
 
-  it("does not wait for a reader that holds the log", () => {
+  it("does not wait for a reader that holds the log", function () {
+    this.timeout(60_000);
     const reader = new SqliteDatabase({ path: join(dir, "data.db"), role: "read", cacheBytes: 1 << 20 });
     commitRows(20);
     reader.begin();

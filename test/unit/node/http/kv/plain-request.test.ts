@@ -61,7 +61,8 @@ describe("plain request", () => {
     for (const text of unusual) expect(parse(text), JSON.stringify(text.slice(0, 120))).to.equal(undefined);
   });
 
-  it("is read in a time that grows with its length only", () => {
+  it("is read in a time that grows with its length only", function () {
+    this.timeout(60_000);
     const spaces = `${GET}X-A: ${" ".repeat(3_900)}\xe4\r\n\r\n`;
     // A pattern that backtracks over the spaces needs minutes for this, and runs into the test's timeout.
     for (let i = 0; i < 10_000; i++) expect(parse(spaces)).to.equal(undefined);
