@@ -15,7 +15,8 @@ import type { OpenPod } from "./job-pods.ts";
  * One look at everything that belongs to a cluster: what the user asked for, what Kubernetes has, and what
  * each node reports. Plan, desired objects and status are pure functions of it.
  *
- * No step follows from the status that the operator wrote before. So a lost status costs nothing.
+ * The plan reads one fact from the status that the operator wrote before: whether the cluster has had a ring.
+ * That fact only ever stops a step, and no volume is deleted because it is missing.
  */
 export interface ObservedState {
   readonly cluster: DynamoCluster;

@@ -1,5 +1,7 @@
-import type { AdminRing } from "../../node/contract/admin-types.ts";
+import { latestRing } from "../observe/latest-ring.ts";
+import type { NodeView } from "../observe/node-view.ts";
 import type { ObservedState } from "../observe/observed-state.ts";
+import { countConfirmingMembers } from "./data-safety.ts";
 import { clusterIdOf } from "./formation.ts";
 import type { Step } from "./step.ts";
 
@@ -9,8 +11,9 @@ import type { Step } from "./step.ts";
  */
 export function firstRestoreStep(
   { cluster, isHeld, reports, firstRestore, isRestoreOutdated = false }: ObservedState,
-  ring: AdminRing | undefined,
+  nodes: readonly NodeView[],
 ): Step | undefined {
+  const ring = latestRing(nodes);
   if (!isHeld || ring === undefined) return undefined;
   if (ring.clusterId !== clusterIdOf(cluster))
     return admit("the volumes have the data of an earlier cluster, so no backup is restored");
@@ -30,6 +33,10 @@ export function firstRestoreStep(
       const goOn = `kubectl -n ${metadata.namespace} delete dynamorestore ${metadata.name}`;
       const message = `restoreFrom has changed, but keys are restored already. If they are of the wrong backup, delete the cluster and its volumes. To keep them and go on, run \`${goOn}\``;
       return { kind: "wait", reason: "RestoreFailed", message, afterMs: 10_000 };
+    }
+    if (countConfirmingMembers(nodes, ring) < ring.members.length) {
+      const message = "restoreFrom has changed. The restore begins again when all members report no keys";
+      return { kind: "wait", reason: "Restoring", message, afterMs: 2_000 };
     }
     const message = "restoreFrom has changed, so the restore begins again";
     return { kind: "drop_restore", name: metadata.name, uid: metadata.uid, reason: "Restoring", message };

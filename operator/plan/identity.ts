@@ -5,7 +5,7 @@ import { answeringIds, podsHeardOf } from "../observe/node-standing.ts";
 import type { NodeView } from "../observe/node-view.ts";
 import type { ObservedState } from "../observe/observed-state.ts";
 import { isOfLeft, isUnbound } from "../observe/claim-notes.ts";
-import { whyLost } from "./lost-volume.ts";
+import { isLost } from "./lost-volume.ts";
 import type { Step } from "./step.ts";
 import { isOfCluster } from "./volumes.ts";
 
@@ -61,8 +61,7 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
     const silentToo = silent.filter((id) => id !== lost);
     const lostToo = nodes.find(
       (other) =>
-        (strangers.includes(other) ||
-          (other.report === undefined && whyLost(observed, other) !== undefined)) &&
+        (strangers.includes(other) || isLost(observed, other)) &&
         lostMemberAt(other.pod, silentToo, witnesses) !== undefined,
     );
     const message =

@@ -1,9 +1,16 @@
 import type { AdminRing } from "../../node/contract/admin-types.ts";
 import { LOST_CLAIM } from "../api/v1alpha1/annotations.ts";
+import { claimName } from "../desired/names.ts";
 import { latestRing } from "../observe/latest-ring.ts";
 import { podAt, type StandingNode, standings } from "../observe/node-standing.ts";
 import { type NodeView, whyUnwell } from "../observe/node-view.ts";
 import type { ObservedState } from "../observe/observed-state.ts";
+import {
+  decisionRequired,
+  discardVolumesCommand,
+  hasSingleReplica,
+  whyNotReplicated,
+} from "./data-safety.ts";
 import type { Step } from "./step.ts";
 
 /**
@@ -11,27 +18,26 @@ import type { Step } from "./step.ts";
  * the new one comes back empty. If the node is a member, it takes its place again (identity.ts) and its
  * co-owners fill it. If not, it is a spare like any new node.
  *
- * The loss must be certain. Either the volume can live only on hosts that Kubernetes no longer knows, or a
- * person noted the loss on the claim. And no data may be lost by the step:
+ * A volume counts as lost if it can live only on hosts that Kubernetes no longer knows, or if a person marked
+ * its claim. The disk may still be intact, so the claim is deleted only on evidence that others hold its data:
  *
- * - The node does not answer.
- * - All other members serve the same ring.
- * - Every key has another copy.
+ * - All other members respond and serve the same ring, and none of them reaches the node.
+ * - Every acknowledged write has another replica.
  * - No ring change is under way, or it cannot end without this node.
  *
- * One volume at a time. Before there is a ring, there is no data to lose.
+ * One volume at a time. If no node reports a ring, there is no evidence (see formation.ts).
  */
 export function lostVolumeStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
-  const lost = nodes.find((node) => node.report === undefined && whyLost(observed, node) !== undefined);
+  const lost = nodes.find((node) => isLost(observed, node));
   const ring = latestRing(nodes);
-  if (lost?.claim === undefined) return undefined;
-  const isChanging = ring !== undefined && ring.change !== null;
-  if (isChanging && !isChangeStuck(observed, standings(nodes, ring), ring)) return undefined;
+  if (lost?.claim === undefined || ring === undefined) return undefined;
+  if (ring.change !== null && !isChangeStuck(observed, standings(nodes, ring), ring)) return undefined;
   const why = whyLost(observed, lost)!;
   const isGoing = lost.claim.metadata?.deletionTimestamp !== undefined;
   if (isGoing && (lost.object === undefined || lost.isTerminating)) return undefined;
-  const obstacle =
-    ring === undefined ? unformedObstacle(observed, nodes) : obstacleTo(lost, { observed, nodes, ring });
+  const decision = decisionOn(lost, { observed, nodes, ring });
+  if (decision !== undefined) return decisionRequired(`${lost.pod}: ${why}. You must decide: ${decision}`);
+  const obstacle = obstacleTo(lost, nodes, ring);
   if (obstacle !== undefined) {
     const message = `${lost.pod}: ${why}. Before it gets a new one, ${obstacle}`;
     return { kind: "wait", reason: "WaitingForNodes", message, afterMs: 2_000 };
@@ -51,11 +57,16 @@ export function lostVolumeStep(observed: ObservedState, nodes: readonly NodeView
   };
 }
 
+/** A node that responds has its volume, whatever Kubernetes or an annotation says. */
+export function isLost(observed: ObservedState, node: NodeView): boolean {
+  return node.report === undefined && whyLost(observed, node) !== undefined;
+}
+
 /** Undefined if the volume is not lost. */
-export function whyLost({ lostClaims = [] }: ObservedState, { claim }: NodeView): string | undefined {
-  const name = claim?.metadata?.name;
+export function whyLost({ lostClaims = [] }: ObservedState, node: NodeView): string | undefined {
+  const name = node.claim?.metadata?.name;
   if (name === undefined) return undefined;
-  if (claim?.metadata?.annotations?.[LOST_CLAIM] === "true") return `claim ${name} is marked as lost`;
+  if (isMarkedLost(node)) return `claim ${name} is marked as lost`;
   return lostClaims.includes(name) ? `the volume of claim ${name} is lost with its host` : undefined;
 }
 
@@ -71,47 +82,47 @@ export function isChangeStuck(
 ): boolean {
   const { readQuorum, writeQuorum } = observed.cluster.spec.replication;
   const owners = members.filter(({ state }) => state !== "joining").map(({ id }) => id);
-  const lost = placed.filter(
-    ({ node, id }) =>
-      owners.includes(id ?? "") && node.report === undefined && whyLost(observed, node) !== undefined,
-  );
+  const lost = placed.filter(({ node, id }) => owners.includes(id ?? "") && isLost(observed, node));
   const isStaying = ({ id }: StandingNode): boolean =>
     members.some((member) => member.id === id && member.state === "active");
   if (change?.type === "leave" && change.phase === "transfer" && lost.some(isStaying)) return true;
   return lost.length >= (change?.phase === "flipped" ? readQuorum : writeQuorum);
 }
 
-/** A silent node may have a ring that lists the lost node as a member. */
-function unformedObstacle(observed: ObservedState, nodes: readonly NodeView[]): string | undefined {
-  const silent = nodes.find((node) => node.report === undefined && whyLost(observed, node) === undefined);
-  return silent === undefined ? undefined : `${silent.pod} must answer: ${silent.silence}`;
-}
-
 const SEE_TWO_LOST = 'See "Two volumes are lost" in docs/how-to/operate-in-kubernetes.md';
 
-/** What must happen first, as a clause. Undefined if the step may be taken. */
-function obstacleTo(
+/** The choice that an administrator has if replacing the volume may lose data. Undefined if it cannot. */
+function decisionOn(
   lost: NodeView,
-  {
-    observed,
-    nodes,
-    ring,
-  }: {
-    observed: ObservedState;
-    nodes: readonly NodeView[];
-    ring: AdminRing;
-  },
+  { observed, nodes, ring }: { observed: ObservedState; nodes: readonly NodeView[]; ring: AdminRing },
 ): string | undefined {
-  if (observed.cluster.spec.replication.factor < 2)
-    return "you must delete its claim yourself: there is no other copy of its data";
+  const choice = "Bring its host back, or give that data up with";
+  if (hasSingleReplica(ring))
+    return `there is no other replica of its data. ${choice} ${discardVolumesCommand(observed, [lost.pod])}`;
+  const lostToo = standings(nodes, ring).find(
+    ({ node, standing }) => node !== lost && standing === "member" && isLost(observed, node),
+  );
+  if (lostToo !== undefined)
+    return `${lostToo.node.pod} is lost too, so some keys may be lost unless a host returns. ${SEE_TWO_LOST}`;
+  const { metadata, spec } = observed.cluster;
+  if (spec.replication.writeQuorum < 2 && !isMarkedLost(lost)) {
+    const mark = `kubectl -n ${metadata.namespace} annotate pvc ${claimName(lost.pod)} ${LOST_CLAIM}=true`;
+    return `writeQuorum is 1, so its latest writes may have no other replica. ${choice} \`${mark}\``;
+  }
+  return undefined;
+}
+
+function isMarkedLost({ claim }: NodeView): boolean {
+  return claim?.metadata?.annotations?.[LOST_CLAIM] === "true";
+}
+
+/** What must happen first, as a clause. Undefined if the step may be taken. */
+function obstacleTo(lost: NodeView, nodes: readonly NodeView[], ring: AdminRing): string | undefined {
   // The operator has cancelled its own change before (plan/size.ts). One that has flipped needs the node.
   if (ring.change?.phase === "transfer")
     return `you must cancel ring change ${ring.change.changeId}, which waits for it: \`dynamokv ring cancel\``;
-  const placed = standings(nodes, ring);
-  for (const { node, standing } of placed) {
+  for (const { node, standing } of standings(nodes, ring)) {
     if (node === lost || standing !== "member") continue;
-    if (node.report === undefined && whyLost(observed, node) !== undefined)
-      return `you must decide: ${node.pod} is lost too, so some keys may be lost. ${SEE_TWO_LOST}`;
     const { state } = node.report?.status ?? {};
     // Such a node waits for its co-owners. If it waits for the lost one, it never serves by itself.
     if (state === "recovering" || state === "obsolete")
@@ -123,7 +134,5 @@ function obstacleTo(
     if (node.report.members.some((other) => other.reachable && podAt(other) === lost.pod))
       return `the old node must be gone, but ${node.pod} still reaches it`;
   }
-  // If every member has a pod, a lost node that is not known as a member is not a member.
-  const members = placed.filter(({ standing }) => standing === "member").length;
-  return members < ring.members.length ? `all ${ring.members.length} members must have a pod` : undefined;
+  return whyNotReplicated(lost, nodes, ring);
 }

@@ -1,5 +1,4 @@
 import { PAUSED_ANNOTATION } from "../api/v1alpha1/annotations.ts";
-import { latestRing } from "../observe/latest-ring.ts";
 import { type NodeView, nodeViews, whyUnwell } from "../observe/node-view.ts";
 import type { ObservedState } from "../observe/observed-state.ts";
 import { bucketStep } from "./bucket-settings.ts";
@@ -26,7 +25,6 @@ import { volumeStep } from "./volumes.ts";
  * pods are replaced.
  */
 export function nextStep(observed: ObservedState): Step {
-  const { cluster } = observed;
   if (isPaused(observed)) {
     const message =
       "the operator is paused for this cluster. To resume, set spec.paused: false and remove the annotation dynamokv.io/paused";
@@ -44,13 +42,13 @@ export function nextStep(observed: ObservedState): Step {
   const conflict = ringConflict(nodes);
   if (conflict !== undefined)
     return { kind: "wait", reason: "RingConflict", message: conflict, afterMs: 10_000 };
-  const restore = firstRestoreStep(observed, latestRing(nodes));
+  const restore = firstRestoreStep(observed, nodes);
   return (
     restoringStep(observed, nodes) ??
     unformedSizeStep(observed, nodes) ??
     identityStep(observed, nodes) ??
     lostVolumeStep(observed, nodes) ??
-    formationStep(cluster, nodes) ??
+    formationStep(observed, nodes) ??
     bucketStep(observed, nodes) ??
     (restore?.kind === "wait" ? undefined : restore) ??
     changingStep(observed, nodes) ??

@@ -1,10 +1,11 @@
 import type { ObservedState } from "../observe/observed-state.ts";
-import type { NodeState } from "../../node/contract/admin-types.ts";
+import type { AdminRing, NodeState } from "../../node/contract/admin-types.ts";
 import { notedNode } from "../observe/claim-notes.ts";
 import { standings } from "../observe/node-standing.ts";
 import { isRunning, type NodeView, unreadySince, whyUnwell } from "../observe/node-view.ts";
 import { coOwnersIn } from "../observe/preference-lists.ts";
 import { latestRing } from "../observe/latest-ring.ts";
+import { hasSingleReplica, isKnownEmpty, whyNotReplicated } from "./data-safety.ts";
 import { outdatedNodes } from "./outdated.ts";
 import type { Step } from "./step.ts";
 import { isVolumeGoing } from "./volumes.ts";
@@ -22,16 +23,21 @@ import { isVolumeGoing } from "./volumes.ts";
 export function rolloutStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const outdated = outdatedNodes(observed, nodes);
   const [first] = outdated;
-  if (first === undefined) return undefined;
-  if (observed.cluster.spec.replication.factor === 1 && outdated.some(isVolumeGoing)) {
+  const ring = latestRing(nodes);
+  if (first === undefined || ring === undefined) return undefined;
+  if (hasSingleReplica(ring) && outdated.some(isVolumeGoing)) {
     const message = `the claim of ${outdated.find(isVolumeGoing)!.pod} was deleted, so its volume goes with its pod. There is no other copy. Copy the data to another cluster, then delete the pod yourself`;
     return waiting(message, 10_000);
   }
-  if (nodes.length === 1) return restart(first, "delete", outdated);
-  const keepers = nodesWithCopies(nodes);
-  const next = outdated.find((node) => obstacleTo(node, keepers) === undefined);
+  if (nodes.length === 1 && !isVolumeGoing(first)) return restart(first, "delete", outdated);
+  const keepers = nodesWithCopies(nodes, ring);
+  const obstacle = (node: NodeView): string | undefined => {
+    const risk = isVolumeGoing(node) ? whyNotReplicated(node, nodes, ring) : undefined;
+    return risk === undefined ? obstacleTo(node, keepers) : `Its volume goes with it, so ${risk}`;
+  };
+  const next = outdated.find((node) => obstacle(node) === undefined);
   if (next !== undefined) return restart(next, "evict", outdated);
-  return waiting(`${first.pod} is replaced later. ${obstacleTo(first, keepers)}`, 1_000);
+  return waiting(`${first.pod} is replaced later. ${obstacle(first)}`, 1_000);
 }
 
 /**
@@ -40,7 +46,7 @@ export function rolloutStep(observed: ObservedState, nodes: readonly NodeView[])
  * other nodes must be able to fill a fresh one.
  */
 export function brokenPodStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
-  const mayHaveData = (node: NodeView): boolean => latestRing(nodes) !== undefined || hasRun(node);
+  const mayHaveData = (node: NodeView): boolean => latestRing(nodes) !== undefined || !isKnownEmpty(node);
   const outdated = outdatedNodes(observed, nodes);
   const broken = outdated.find(
     (node) => isBroken(node, observed.recently) && !(isVolumeGoing(node) && mayHaveData(node)),
@@ -50,11 +56,6 @@ export function brokenPodStep(observed: ObservedState, nodes: readonly NodeView[
 
 /** States in which a node reads and writes for others, whatever the rest of its pod does. */
 const TAKES_PART: readonly NodeState[] = ["serving", "recovering", "read_only"];
-
-function hasRun({ object }: NodeView): boolean {
-  const containers = object?.status?.containerStatuses ?? [];
-  return containers.some(({ restartCount, state }) => restartCount > 0 || state?.waiting === undefined);
-}
 
 /** A node that runs and has been silent only for a moment may just be busy. */
 function isBroken(node: NodeView, recently: string): boolean {
@@ -68,9 +69,7 @@ function isBroken(node: NodeView, recently: string): boolean {
  * Members, and nodes that have left and still hand over. Nodes that have yet to join are left out, and so are
  * silent ones that have left.
  */
-function nodesWithCopies(nodes: readonly NodeView[]): readonly NodeView[] {
-  const ring = latestRing(nodes);
-  if (ring === undefined) return nodes;
+function nodesWithCopies(nodes: readonly NodeView[], ring: AdminRing): readonly NodeView[] {
   const placed = standings(nodes, ring);
   const areAllKnown = placed.filter(({ standing }) => standing === "member").length === ring.members.length;
   const keepers = placed.filter(({ node: { claim }, id, standing, mayKeepCopies }) => {

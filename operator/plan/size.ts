@@ -7,6 +7,7 @@ import type { NodeView } from "../observe/node-view.ts";
 import { standings } from "../observe/node-standing.ts";
 import type { ObservedState } from "../observe/observed-state.ts";
 import { isOfLeft, isUnbound, notedNode } from "../observe/claim-notes.ts";
+import { countConfirmingMembers } from "./data-safety.ts";
 import { isChangeStuck, whyLost } from "./lost-volume.ts";
 import { claimLeftAt, grownSets, listedPods, marked, type Ring, scaled } from "./pod-counts.ts";
 import {
@@ -266,6 +267,8 @@ function unusedClaims(
   { ring, nodes }: Ring,
 ): Step | undefined {
   if (cluster.spec.storage.whenScaled !== "Delete") return undefined;
+  // The ring of a minority may be out of date, and omit a marked spare that has joined since.
+  if (2 * countConfirmingMembers(nodes, ring) <= ring.members.length) return undefined;
   const listed = listedPods(ring, nodes);
   for (const claim of claims) {
     const why = whyUnused(claim, ring);

@@ -24,6 +24,7 @@ export type StepReason =
   | "Paused"
   | "Blocked"
   | "RingConflict"
+  | "DecisionRequired"
   | "WaitingForPods"
   | "WaitingForNodes"
   | "WaitingForConvergence"

@@ -1,15 +1,19 @@
 import { zoneShares } from "../desired/zone-plan.ts";
 import { claimName } from "../desired/names.ts";
-import { isUnbound, notedNode } from "../observe/claim-notes.ts";
-import { latestRing } from "../observe/latest-ring.ts";
+import { notedNode } from "../observe/claim-notes.ts";
+import { latestRing, wasFormed } from "../observe/latest-ring.ts";
 import type { NodeView } from "../observe/node-view.ts";
 import type { ObservedState } from "../observe/observed-state.ts";
+import { isKnownEmpty } from "./data-safety.ts";
 import { marked, scaled } from "./pod-counts.ts";
 import type { Step } from "./step.ts";
+import { isVolumeGoing } from "./volumes.ts";
 
 /**
  * Before there is a ring, each StatefulSet gets exactly as many pods as the size asks for. The ring is formed
  * when all pods answer. So a pod that will never answer and is no longer wanted must go.
+ *
+ * If the cluster has had a ring and no member responds, pods are only added, because any pod may be a member.
  */
 export function unformedSizeStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   if (latestRing(nodes) !== undefined) return undefined;
@@ -26,7 +30,12 @@ export function unformedSizeStep(observed: ObservedState, nodes: readonly NodeVi
     let to = replicas;
     // A new node must not get the volume of a node that has left.
     while (to < size && !isLeftAt(`${statefulSet}-${to}`, claims)) to++;
-    while (to > size && hasNothing(viewOf.get(`${statefulSet}-${to - 1}`)!, areWantedHere)) to--;
+    while (
+      to > size &&
+      !wasFormed(observed) &&
+      mayRemovePod(viewOf.get(`${statefulSet}-${to - 1}`)!, areWantedHere)
+    )
+      to--;
     const going = Array.from({ length: replicas - to }, (_, i) => viewOf.get(`${statefulSet}-${to + i}`)!);
     const unmarked = going.map(markOf).find((mark) => mark !== undefined);
     if (unmarked !== undefined) return unmarked;
@@ -40,12 +49,11 @@ function isLeftAt(pod: string, claims: ObservedState["claims"]): boolean {
 }
 
 /**
- * A silent node may have a ring that no other node knows. It has none if it never had a volume, or if all
- * wanted nodes answer without a ring.
+ * An unwanted pod that does not respond is removed once all wanted ones do. Its claim stays unmarked, so it is
+ * never deleted automatically, and formation.ts asks an administrator about it.
  */
-function hasNothing({ report, claim }: NodeView, areWantedHere: boolean): boolean {
-  if (report === undefined) return claim === undefined || isUnbound(claim) || areWantedHere;
-  return report.status.state === "no_ring" && report.status.storage.keys === 0;
+function mayRemovePod(node: NodeView, areWantedHere: boolean): boolean {
+  return isKnownEmpty(node) || (node.report === undefined && areWantedHere && !isVolumeGoing(node));
 }
 
 /** Then the claim is kept or deleted by the policy for nodes that have left. */

@@ -17,6 +17,7 @@ export type EventReason =
   | "QuorumLost"
   | "QuorumRestored"
   | "RingConflict"
+  | "DecisionRequired"
   | "ReconcileFailed"
   | "NameTaken"
   | "SecretMissing"
@@ -43,7 +44,8 @@ export function eventsOf(
   }
   return [
     ...availability(before, after),
-    ...conflict(before, after),
+    ...newDegradation("RingConflict", before, after),
+    ...newDegradation("DecisionRequired", before, after),
     ...newRisk({ type: "VolumesKept", reason: "VolumesGoing" }, before, after),
     ...newRisk({ type: "SecretKept", reason: "SecretOwned" }, before, after),
     ...pause(before, after),
@@ -60,10 +62,14 @@ function availability(before: DynamoClusterStatus, after: DynamoClusterStatus): 
   return [];
 }
 
-function conflict(before: DynamoClusterStatus, after: DynamoClusterStatus): readonly ClusterEvent[] {
+function newDegradation(
+  reason: EventReason,
+  before: DynamoClusterStatus,
+  after: DynamoClusterStatus,
+): readonly ClusterEvent[] {
   const is = conditionOf(after, "Degraded");
-  const isNew = is?.reason === "RingConflict" && conditionOf(before, "Degraded")?.reason !== "RingConflict";
-  return isNew ? [warning("RingConflict", is.message)] : [];
+  const isNew = is?.reason === reason && conditionOf(before, "Degraded")?.reason !== reason;
+  return isNew ? [warning(reason, is.message)] : [];
 }
 
 function newRisk(

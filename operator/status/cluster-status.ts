@@ -1,16 +1,18 @@
 import type { ClusterCondition, DynamoClusterStatus, NodeStatus } from "../api/v1alpha1/dynamo-cluster.ts";
 import { ZONE_LABEL } from "../api/v1alpha1/annotations.ts";
 import { clientEndpoint } from "../desired/names.ts";
+import { wasFormed } from "../observe/latest-ring.ts";
 import { isRunning } from "../observe/node-view.ts";
 import { selectorText } from "../desired/labels.ts";
 import { volumeSize } from "../plan/volumes.ts";
 import { isServing, type Facts } from "./facts.ts";
 import { judge, type Judgement } from "./conditions.ts";
 import { isTold } from "./failure.ts";
-import { isJustFormed, wasFormed } from "./starting.ts";
+import { isJustFormed } from "./starting.ts";
 
 /**
- * The whole status, built from the facts. Only the times of unchanged conditions come from the old status.
+ * The whole status, built from the facts. The old status supplies the times of unchanged conditions and, while
+ * no member responds, `clusterId` and `RingFormed`.
  */
 export function clusterStatus(facts: Facts): DynamoClusterStatus {
   const { cluster } = facts.observed;
@@ -23,7 +25,7 @@ export function clusterStatus(facts: Facts): DynamoClusterStatus {
     observedGeneration: cluster.metadata.generation,
     phase: phaseOf(facts, judgements),
     message: messageFor(facts, judgements),
-    clusterId: ring?.clusterId ?? "",
+    clusterId: ring?.clusterId ?? cluster.status?.clusterId ?? "",
     size: nodes.length,
     readyNodes: nodes.filter((node) => node.isReady && isServing(node)).length,
     selector: selectorText(cluster),

@@ -1,9 +1,11 @@
 import type { ClusterCondition } from "../api/v1alpha1/dynamo-cluster.ts";
 import { backupJobName } from "../desired/names.ts";
 import { type Facts, isServing } from "./facts.ts";
+import { wasFormed } from "../observe/latest-ring.ts";
 import { type NodeView, whyUnwell } from "../observe/node-view.ts";
-import { isJustFormed, isStarting, wasFormed } from "./starting.ts";
+import { isJustFormed, isStarting } from "./starting.ts";
 import type { OpenPod } from "../observe/job-pods.ts";
+import { hasSingleReplica } from "../plan/data-safety.ts";
 import { firstRestoreStep } from "../plan/first-restore.ts";
 import { quorumState } from "./quorum.ts";
 
@@ -155,6 +157,8 @@ function progressing({ step: { kind, reason, message } }: Facts): Judgement {
 
 function degraded(facts: Facts): Judgement {
   if (facts.conflict !== undefined) return yes("Degraded", "RingConflict", facts.conflict);
+  if (facts.step.reason === "DecisionRequired")
+    return yes("Degraded", "DecisionRequired", facts.step.message);
   if (facts.ring === undefined && !wasFormed(facts.observed))
     return no("Degraded", "NotFormed", "the cluster has no ring yet");
   const absent = facts.serving.filter((node) => !isServing(node));
@@ -190,13 +194,14 @@ function ringFormed({ ring, step, observed }: Facts): Judgement {
   return no("RingFormed", "Waiting", step.message);
 }
 
-function volumesKept({ doomed, observed }: Facts): Judgement {
+function volumesKept({ doomed, observed, ring }: Facts): Judgement {
   if (doomed.length === 0) return yes("VolumesKept", "Kept", "no volume will be deleted with its pod");
   const sets = observed.statefulSets.map(({ metadata }) => metadata!.name).join(" ");
-  const remedy =
-    observed.cluster.spec.replication.factor > 1
-      ? `Run \`kubectl rollout restart statefulset ${sets}\`. It gives one node after the other a new volume, and the others fill it`
-      : "There is no other copy, so copy the data to another cluster first";
+  const isReplicated =
+    ring === undefined ? observed.cluster.spec.replication.factor > 1 : !hasSingleReplica(ring);
+  const remedy = isReplicated
+    ? `Run \`kubectl rollout restart statefulset ${sets}\`. It gives one node after the other a new volume, and the others fill it`
+    : "There is no other copy, so copy the data to another cluster first";
   const message = `the claims of ${doomed.join(", ")} were deleted, and each volume goes when its pod ends. Restart no pod by hand. ${remedy}`;
   return no("VolumesKept", "ClaimsDeleted", message);
 }
@@ -350,9 +355,9 @@ function isStuck({ since, trouble }: OpenPod, { yesterday, recently }: Facts["ob
   return since <= (trouble === undefined ? yesterday : recently);
 }
 
-function restored({ observed, ring }: Facts): Judgement {
+function restored({ observed, nodes }: Facts): Judgement {
   if (!observed.isHeld) return yes("Restored", "ClientsAdmitted", "clients are admitted");
-  const step = firstRestoreStep(observed, ring);
+  const step = firstRestoreStep(observed, nodes);
   if (step?.reason === "RestoreFailed") return no("Restored", step.reason, step.message);
   return no("Restored", "Restoring", step?.message ?? "the restore begins when the first ring is formed");
 }

@@ -1,3 +1,4 @@
+import { formedSince } from "../observe/latest-ring.ts";
 import { type NodeView, runningSince, troubleOf, unreadySince } from "../observe/node-view.ts";
 import type { ObservedState } from "../observe/observed-state.ts";
 
@@ -26,23 +27,11 @@ function textOf(time: Date | undefined): string {
   return (time as unknown as string | undefined) ?? "";
 }
 
-/**
- * Whether this cluster ever had a ring, according to its status. If it had one and no node answers, it is not
- * a new cluster.
- */
-export function wasFormed({ cluster }: ObservedState): boolean {
-  return formedSince(cluster) !== undefined;
-}
-
 /** Whether the first ring is fresh: the nodes take it over one after the other. */
-export function isJustFormed({ cluster, recently }: ObservedState): boolean {
+export function isJustFormed(observed: ObservedState): boolean {
+  const { cluster, recently } = observed;
   const available = cluster.status?.conditions?.find(({ type }) => type === "Available");
   if (available?.status !== "False" || available.reason === "QuorumLost") return false;
-  const since = formedSince(cluster);
+  const since = formedSince(observed);
   return since === undefined || since > recently;
-}
-
-function formedSince({ status }: ObservedState["cluster"]): string | undefined {
-  return status?.conditions?.find(({ type, status: is }) => type === "RingFormed" && is === "True")
-    ?.lastTransitionTime;
 }

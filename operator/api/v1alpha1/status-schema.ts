@@ -1,6 +1,6 @@
 import type { Schema } from "./schema-type.ts";
 
-/** What the operator reports. Every pass rebuilds it from the nodes and the ring. No step follows from it. */
+/** What the operator reports. Every pass rebuilds it from the nodes and the ring. */
 
 const text = (description: string) => ({ type: "string", description }) as const satisfies Schema;
 const count = (description: string) =>

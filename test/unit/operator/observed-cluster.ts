@@ -229,7 +229,7 @@ function reportOf({
         coOwners(id, ring).flatMap((peer) => (uptimeSeconds > 5 ? [[peer, EQUAL]] : [])),
       ),
     },
-    storage: { keys: 100, bytes: 1_000_000, volumeFreeBytes: 10 * 2 ** 30 },
+    storage: { keys: hasRing ? 100 : 0, bytes: 1_000_000, volumeFreeBytes: 10 * 2 ** 30 },
     uptimeSeconds,
   } as unknown as AdminStatus;
   return {

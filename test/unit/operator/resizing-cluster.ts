@@ -110,10 +110,16 @@ function reportIn(
   };
 }
 
-function ringOf(
-  { members, joining = [], leaving = [], phase = "transfer", changeId, epoch = 7, departed = [] }: Resizing,
-  zones: readonly string[],
-): AdminRing {
+function ringOf(given: Resizing, zones: readonly string[]): AdminRing {
+  const {
+    members,
+    joining = [],
+    leaving = [],
+    phase = "transfer",
+    changeId,
+    epoch = 7,
+    departed = [],
+  } = given;
   const isChanging = joining.length + leaving.length > 0;
   const type = joining.length > 0 ? "join" : "leave";
   return {
@@ -122,7 +128,7 @@ function ringOf(
     generation: 0,
     epoch,
     hash: "new",
-    parameters: { partitions: 8, replicas: 3, hash: "md5", leafFormat: 1 },
+    parameters: { partitions: 8, replicas: given.spec?.replication?.factor ?? 3, hash: "md5", leafFormat: 1 },
     featureLevel: 1,
     members: members.map((index) => ({
       id: nodeIdOf(index),

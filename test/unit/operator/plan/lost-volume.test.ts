@@ -13,6 +13,16 @@ function lost(given: Partial<Resizing> = {}): ObservedState {
   return { ...observed, lostClaims: ["data-demo-1"], reports: unreached(observed) };
 }
 
+/** An administrator has marked the claim of demo-1 as lost. */
+function markedLost(observed: ObservedState): ObservedState {
+  const claims = observed.claims.map((claim) =>
+    claim.metadata?.name === "data-demo-1"
+      ? { ...claim, metadata: { ...claim.metadata, annotations: { [LOST_CLAIM]: "true" } } }
+      : claim,
+  );
+  return { ...observed, claims };
+}
+
 function unreached(
   { reports }: ObservedState,
   pods: readonly string[] = ["demo-1"],
@@ -45,19 +55,14 @@ describe("operator: a volume that is lost with its host", () => {
   it("is also one that a person noted on the claim, and no other that is silent", () => {
     const { lostClaims: _, ...observed } = lost();
     expect(nextStep(observed).kind).to.equal("wait");
-    const claims = observed.claims.map((claim) =>
-      claim.metadata?.name === "data-demo-1"
-        ? { ...claim, metadata: { ...claim.metadata, annotations: { [LOST_CLAIM]: "true" } } }
-        : claim,
-    );
-    expect(nextStep({ ...observed, claims }).kind).to.equal("replace_volume");
+    expect(nextStep(markedLost(observed)).kind).to.equal("replace_volume");
   });
 
   it("waits while anything else is not in order, and says for what", () => {
     const cases: [string, Partial<Resizing>][] = [
       ["demo-2 must serve", { sketches: { 2: SILENT } }],
       ["demo-0 must serve", { sketches: { 0: { state: "recovering" } } }],
-      ["you must delete", { spec: { replication: { factor: 1, readQuorum: 1, writeQuorum: 1 } } }],
+      ["the nodes that have left the ring must respond", { departed: [7] }],
       ["all 4 members must have a pod", { members: [0, 1, 2, 3] }],
     ];
     for (const [why, given] of cases) {
@@ -151,9 +156,12 @@ describe("operator: a volume that is lost with its host", () => {
     const leave = { size: 3, pods: 4, members: [0, 1, 2, 3], leaving: [3], spec: with1 };
     expect(nextStep(lost(leave)).kind).to.equal("cancel_change");
     const back = { size: 4, pods: 4, members: [0, 1, 2], left: { 3: 5 }, spec: with1 };
-    expect(nextStep(lost(back)), "afterwards").to.include({ kind: "replace_volume", pod: "demo-1" });
+    expect(nextStep(markedLost(lost(back))), "afterwards").to.include({
+      kind: "replace_volume",
+      pod: "demo-1",
+    });
     // The operator does not cancel what a person began.
-    const theirs = nextStep(lost({ ...join, spec: with1, changeId: "join-1a2b" }));
+    const theirs = nextStep(markedLost(lost({ ...join, spec: with1, changeId: "join-1a2b" })));
     expect(theirs).to.have.property("message").that.includes("dynamokv ring cancel");
     // After the flip, the change can only go forward. Its end waits for N−R+1 previous owners.
     const read1 = { replication: { factor: 3, readQuorum: 1, writeQuorum: 3 } };

@@ -46,23 +46,6 @@ describe("operator: next step", () => {
     });
   });
 
-  it("never forms a ring while any node has one", () => {
-    const some: fc.Arbitrary<SketchedNode> = fc.record({
-      hasRing: fc.boolean(),
-      missing: fc.constantFrom(undefined, "pod", "answer") as fc.Arbitrary<"pod">,
-      ready: fc.boolean(),
-      upToDate: fc.boolean(),
-      terminating: fc.boolean(),
-    });
-    fc.assert(
-      fc.property(fc.array(some, { minLength: 2, maxLength: 2 }), (others) => {
-        expect(nextStep(observedOf(clusterOf(), [{ hasRing: true }, ...others])).kind).not.to.equal(
-          "form_ring",
-        );
-      }),
-    );
-  });
-
   it("does nothing while the cluster is paused", () => {
     const step = nextStep(observedOf(clusterOf({ paused: true }), [{ upToDate: false }]));
     expect(step).to.include({ kind: "none", reason: "Paused" });

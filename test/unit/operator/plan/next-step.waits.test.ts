@@ -186,14 +186,6 @@ describe("operator: what a step waits for can come without it", () => {
         message: "StatefulSet demo goes from 0 to 3 pods",
       });
     });
-
-    it("gives a node a fresh volume whose host is gone", () => {
-      const lost = resizing({ size: 3, pods: 3, members: [], sketches: { 1: SILENT } });
-      const lostClaims = ["data-demo-1"];
-      expect(nextStep({ ...lost, lostClaims })).to.include({ kind: "replace_volume", pod: "demo-1" });
-      const silent = resizing({ size: 3, pods: 3, members: [], sketches: { 1: SILENT, 2: SILENT } });
-      expect(nextStep({ ...silent, lostClaims })).to.include({ kind: "wait", reason: "WaitingForNodes" });
-    });
   });
 
   it("brings members back that were scaled away while another one has lost its volume", () => {

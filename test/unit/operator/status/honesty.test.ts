@@ -124,7 +124,8 @@ describe("operator: trouble", () => {
     const before = statusOf(observedOf());
     const silent = statusOf(after(before, [SILENT, SILENT, SILENT]));
     expect(silent.phase).to.equal("Unavailable");
-    expect(eventsOf(before, silent).map(({ reason }) => reason)).to.deep.equal(["QuorumLost"]);
+    const reasons = eventsOf(before, silent).map(({ reason }) => reason);
+    expect(reasons).to.deep.equal(["QuorumLost", "DecisionRequired"]);
     const still = statusOf(after(silent, [SILENT, SILENT, SILENT]));
     expect(still.phase).to.equal("Unavailable");
   });

@@ -1,0 +1,60 @@
+/**
+ * The evidence that the operator needs before it does anything that destroys a volume. Only responses count:
+ * a node that does not respond may hold any data and any ring, and its host may return.
+ */
+import type { AdminRing } from "../../node/contract/admin-types.ts";
+import { claimName } from "../desired/names.ts";
+import { isUnbound } from "../observe/claim-notes.ts";
+import { answeringIds, standings } from "../observe/node-standing.ts";
+import type { NodeView } from "../observe/node-view.ts";
+import type { ObservedState } from "../observe/observed-state.ts";
+import type { Step } from "./step.ts";
+
+/** True if the node has no volume yet, or reports that it has neither a ring nor keys. */
+export function isKnownEmpty({ report, claim }: NodeView): boolean {
+  if (report === undefined) return claim === undefined || isUnbound(claim);
+  return report.ring === undefined && report.status.storage.keys === 0;
+}
+
+/** Read from the ring, not from the spec, because a new DynamoCluster may adopt any retained volumes. */
+export function hasSingleReplica({ parameters, members }: AdminRing): boolean {
+  return Math.min(parameters.replicas, members.filter(({ state }) => state !== "joining").length) < 2;
+}
+
+/** The number of members that respond and have this very ring. */
+export function countConfirmingMembers(nodes: readonly NodeView[], { members, hash }: AdminRing): number {
+  return members.filter(({ id }) =>
+    nodes.some(({ report }) => report?.status.node.id === id && report.ring?.hash === hash),
+  ).length;
+}
+
+/**
+ * Why data may exist on no volume but that of `node`, as a clause. Undefined if every other node that the ring
+ * lists responds, including nodes that have left and may still hold hints. The caller checks their states.
+ */
+export function whyNotReplicated(
+  node: NodeView,
+  nodes: readonly NodeView[],
+  ring: AdminRing,
+): string | undefined {
+  const ownId = standings(nodes, ring).find((each) => each.node === node)!.id;
+  const responding = answeringIds(nodes);
+  const isMissing = (id: string): boolean => id !== ownId && !responding.has(id);
+  if (ring.members.some(({ id }) => isMissing(id)))
+    return `all ${ring.members.length} members must have a pod`;
+  // An unidentified node may itself be the one that has left.
+  if (ring.departed.filter(isMissing).length > (ownId === undefined ? 1 : 0))
+    return "the nodes that have left the ring must respond, because they may still hold writes";
+  return undefined;
+}
+
+/** The operator waits for an administrator. `message` states the choice, with the command to run. */
+export function decisionRequired(message: string): Step {
+  return { kind: "wait", reason: "DecisionRequired", message, afterMs: 2_000 };
+}
+
+/** Gives up the volumes of these pods. `--force`, because a dead host never confirms that a pod has ended. */
+export function discardVolumesCommand({ cluster }: ObservedState, pods: readonly string[]): string {
+  const objects = pods.map((pod) => `pvc/${claimName(pod)} pod/${pod}`).join(" ");
+  return `\`kubectl -n ${cluster.metadata.namespace} delete ${objects} --force --wait=false --ignore-not-found\``;
+}
