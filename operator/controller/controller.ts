@@ -26,6 +26,7 @@ export interface ControllerOptions {
   readonly namespace: string;
   readonly log: Log;
   readonly clock?: Clock;
+  readonly nodes?: NodeInquiry;
 }
 
 const WORKERS = 4;
@@ -35,7 +36,7 @@ export class Controller {
   readonly #caches: ClusterCaches;
   readonly #queue: WorkQueue;
   readonly #restores: RestoreController;
-  readonly #nodes = new NodeInquiry();
+  readonly #nodes: NodeInquiry;
   #resync: NodeJS.Timeout | undefined;
   #complete = false;
 
@@ -48,7 +49,9 @@ export class Controller {
     namespace,
     log,
     clock = processClock,
+    nodes = new NodeInquiry(),
   }: ControllerOptions) {
+    this.#nodes = nodes;
     this.#caches = new ClusterCaches({
       api,
       namespace: watchNamespace,

@@ -4,6 +4,8 @@ import { DynamoError } from "../../client/dynamo-error.ts";
 import { TLS_ADMIN_PORT } from "../../node/contract/pod-contract.ts";
 import type { LeavePreview, NodeReport } from "../observe/observed-state.ts";
 
+const TIMEOUT_MS = 3_000;
+
 /** What the nodes of a cluster ask for, and how the operator knows that they are the right ones. */
 export interface NodeAccess {
   /** See node/contract/admin-token.ts. */
@@ -21,10 +23,11 @@ export class NodeInquiry {
    * Clients with open connections, by cluster ("namespace/name"), then by the pod's address and the access.
    */
   readonly #clients = new Map<string, Map<string, AdminClient>>();
-  readonly #timeoutMs: number;
+  readonly #endpointOf: (pod: V1Pod) => string;
 
-  constructor(timeoutMs = 3_000) {
-    this.#timeoutMs = timeoutMs;
+  /** @param endpointOf the URL of a pod's admin API; by default, the TLS admin port at the pod's IP address */
+  constructor(endpointOf = adminEndpointOf) {
+    this.#endpointOf = endpointOf;
   }
 
   /** One report for each pod of the cluster that has an address and is not terminating. Never rejects. */
@@ -54,13 +57,13 @@ export class NodeInquiry {
 
   /** Every change at a node goes through this client. Its calls reject with DynamoError. */
   at(cluster: string, pod: V1Pod, { token, ca }: NodeAccess): AdminClient {
-    const endpoint = endpointOf(pod);
+    const endpoint = this.#endpointOf(pod);
     const key = `${endpoint} ${token} ${ca}`;
     const clients = this.#clients.get(cluster) ?? new Map<string, AdminClient>();
     this.#clients.set(cluster, clients);
     let client = clients.get(key);
     if (client === undefined) {
-      client = new AdminClient({ endpoint, token, ca, servername: nameOf(pod), timeoutMs: this.#timeoutMs });
+      client = new AdminClient({ endpoint, token, ca, servername: nameOf(pod), timeoutMs: TIMEOUT_MS });
       clients.set(key, client);
     }
     return client;
@@ -102,7 +105,7 @@ export class NodeInquiry {
    */
   #forgetExcept(cluster: string, pods: readonly V1Pod[]): void {
     const clients = this.#clients.get(cluster) ?? new Map<string, AdminClient>();
-    const present = new Set(pods.map(endpointOf));
+    const present = new Set(pods.map(this.#endpointOf));
     for (const [key, client] of clients) {
       if (present.has(key.split(" ")[0]!)) continue;
       client.close();
@@ -117,7 +120,7 @@ async function keysOf(client: AdminClient): Promise<number> {
   return partitions.reduce((sum, { keys }) => sum + keys, 0);
 }
 
-function endpointOf({ status }: V1Pod): string {
+function adminEndpointOf({ status }: V1Pod): string {
   return `https://${hostOf(status?.podIP ?? "")}:${TLS_ADMIN_PORT}`;
 }
 

@@ -6,10 +6,9 @@ const BACKUP = { schedule: "0 3 * * *", keep: 14, to: { volumeClaim: "nas" } };
 
 describe("operator: backups of a cluster", () => {
   let rig: OperatorRig;
-  let net = 92;
 
   beforeEach(() => {
-    rig = new OperatorRig((net += 1));
+    rig = new OperatorRig();
   });
   afterEach(() => rig.stop());
 

@@ -9,10 +9,9 @@ const HOUR_MS = 3_600_000;
 
 describe("operator: users of a cluster", () => {
   let rig: OperatorRig;
-  let net = 120;
 
   beforeEach(async () => {
-    rig = new OperatorRig((net += 1));
+    rig = new OperatorRig();
     rig.create({ access: { anonymous: "none", plaintext: false, app: true, namespaces: ["shop", "till"] } });
     await rig.startOperator();
     await rig.untilReady();

@@ -3,10 +3,9 @@ import { OperatorRig } from "../double/operator-rig.ts";
 
 describe("operator: the cluster secret", () => {
   let rig: OperatorRig;
-  let net = 220;
 
   beforeEach(async () => {
-    rig = new OperatorRig((net += 1));
+    rig = new OperatorRig();
     rig.create();
     await rig.startOperator();
     await rig.untilReady();

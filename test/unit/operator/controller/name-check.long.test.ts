@@ -1,7 +1,6 @@
 import { createServer } from "node:net";
 import { once } from "node:events";
 import { expect } from "chai";
-import { TLS_ADMIN_PORT } from "../../../../node/contract/pod-contract.ts";
 import { OperatorRig } from "../double/operator-rig.ts";
 
 const OTHER_CLUSTER = {
@@ -13,10 +12,9 @@ const OTHER_CLUSTER = {
 
 describe("operator: names that are somebody else's", () => {
   let rig: OperatorRig;
-  let net = 230;
 
   beforeEach(() => {
-    rig = new OperatorRig((net += 1));
+    rig = new OperatorRig();
   });
 
   afterEach(() => rig.stop());
@@ -92,8 +90,8 @@ describe("operator: names that are somebody else's", () => {
       heard.push(socket.remoteAddress!);
       socket.destroy();
     });
-    const podIP = `127.0.${net}.250`;
-    stranger.listen(TLS_ADMIN_PORT, podIP);
+    const podIP = "10.0.0.250";
+    rig.pods.serversByAddress.set(podIP, stranger.listen(0, "127.0.0.1"));
     await once(stranger, "listening");
     try {
       rig.create();

@@ -92,7 +92,7 @@ describe("operator: crashes", () => {
 
 /** Resolves with false if the stage ended before it had made that many writes. */
 async function survivesCrashAfter(stage: Stage, last: number): Promise<boolean> {
-  const rig = new OperatorRig(100 + (last % 90));
+  const rig = new OperatorRig();
   try {
     rig.create({
       size: stage.size ?? 3,
@@ -130,7 +130,7 @@ async function survivesCrashAfter(stage: Stage, last: number): Promise<boolean> 
 describe("operator: a picture that is old", () => {
   for (const stage of STAGES.filter(({ begin }) => begin !== undefined)) {
     it(`does no harm to ${stage.name}`, async function () {
-      const rig = new OperatorRig(195);
+      const rig = new OperatorRig();
       try {
         rig.create({ size: stage.size ?? 3 });
         await rig.startOperator();

@@ -4,10 +4,9 @@ import { OperatorRig } from "../double/operator-rig.ts";
 
 describe("operator: reconcile", () => {
   let rig: OperatorRig;
-  let net = 200;
 
   beforeEach(() => {
-    rig = new OperatorRig((net += 1));
+    rig = new OperatorRig();
   });
 
   afterEach(() => rig.stop());

@@ -17,10 +17,9 @@ const SUMMARY = {
 
 describe("operator: restores", () => {
   let rig: OperatorRig;
-  let net = 140;
 
   beforeEach(() => {
-    rig = new OperatorRig((net += 1));
+    rig = new OperatorRig();
   });
   afterEach(() => rig.stop());
 

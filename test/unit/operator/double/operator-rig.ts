@@ -5,6 +5,7 @@ import type {
 import { Controller } from "../../../../operator/controller/controller.ts";
 import { ApiConnection } from "../../../../operator/kube/api-connection.ts";
 import { KubeClient } from "../../../../operator/kube/kube-client.ts";
+import { NodeInquiry } from "../../../../operator/kube/node-inquiry.ts";
 import { clusterOf } from "../observed-cluster.ts";
 import { ApiServerDouble } from "./api-server-double.ts";
 import { JumpingClock } from "./jumping-clock.ts";
@@ -14,16 +15,12 @@ import { HANG_MS } from "../../until.ts";
 /** The whole controller, with an API server and nodes in this process. It does not wait for its pauses. */
 export class OperatorRig {
   readonly api = new ApiServerDouble();
-  readonly pods: PodsDouble;
+  readonly pods = new PodsDouble(this.api);
   /** Stands still while the operator or Kubernetes works. */
   readonly clock = new JumpingClock(() => (this.#controller?.queueDepth ?? 0) > 0 || this.pods.isBusy);
   #controller: Controller | undefined;
   #connection: ApiConnection | undefined;
   image = "example/dynamokv:1";
-
-  constructor(net: number) {
-    this.pods = new PodsDouble(this.api, net);
-  }
 
   async startOperator(): Promise<void> {
     this.#connection ??= new ApiConnection(await this.api.start());
@@ -36,6 +33,7 @@ export class OperatorRig {
       namespace: "dynamokv",
       log: () => undefined,
       clock: this.clock,
+      nodes: new NodeInquiry((pod) => this.pods.endpointOf(pod)),
     });
     await this.#controller.start();
   }

@@ -1,13 +1,14 @@
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { createServer, type Server } from "node:https";
+import type { AddressInfo, Server as NetServer } from "node:net";
 import type { SecureContext } from "node:tls";
-import type { V1StatefulSet } from "@kubernetes/client-node";
+import type { V1Pod, V1StatefulSet } from "@kubernetes/client-node";
 import type { AccessRules, AccessStamp } from "../../../../node/contract/access-types.ts";
 import type { BucketList } from "../../../../node/contract/bucket-types.ts";
 import type { RingChangeRequest } from "../../../../node/contract/ring-change-types.ts";
 import { issueCertificate } from "../../../../node/adapters/issued-certificate.ts";
-import { AUTHORITY_FIELD, TLS_ADMIN_PORT } from "../../../../node/contract/pod-contract.ts";
+import { AUTHORITY_FIELD } from "../../../../node/contract/pod-contract.ts";
 import { type Storage, storageOf } from "../../../../operator/desired/claim-template.ts";
 import type { ApiServerDouble } from "./api-server-double.ts";
 import type { StoredObject } from "./object-store.ts";
@@ -17,7 +18,7 @@ import { hashOf, type RingDouble, ringOf } from "./ring-double.ts";
  * Does what Kubernetes does on its own, as far as an operator can see it:
  *
  * - A StatefulSet gets its pods and claims.
- * - Each pod has its own address (127.x.y.z). There a server answers like a node.
+ * - Each pod has a made-up IP address, and a server on a free loopback port that responds like a node.
  * - If a pod is deleted, it comes back with the latest template.
  *
  * The nodes keep their ring on their volumes, as real nodes do.
@@ -29,18 +30,15 @@ interface Volume {
   keys: number;
 }
 
-/** Two runs of these tests on one machine need different addresses. */
-const OWN_NET = 1 + (process.pid % 254);
-
 const NO_VOLUME = "pod has unbound immediate PersistentVolumeClaims";
 
 const SETTLING = ["StatefulSet", "Pod", "PersistentVolumeClaim"];
 
 export class PodsDouble {
   readonly #api: ApiServerDouble;
-  readonly #net: number;
   readonly volumes = new Map<string, Volume>();
   readonly #servers = new Map<string, Server>();
+  readonly serversByAddress = new Map<string, NetServer>();
   readonly formations: string[][] = [];
   /** Each change that began or was cancelled, in words. */
   readonly changes: string[] = [];
@@ -68,13 +66,18 @@ export class PodsDouble {
   #busy: Promise<void> = Promise.resolve();
   #changesToSettle = 0;
 
-  /** `net` is the third byte of the addresses. It keeps tests apart. */
-  constructor(api: ApiServerDouble, net: number) {
+  constructor(api: ApiServerDouble) {
     this.#api = api;
-    this.#net = net;
     this.#stopListening = api.objects.onChange(({ object }) => {
       if (SETTLING.includes(object.kind)) this.#later();
     });
+  }
+
+  /** Where the pod's node listens. If it has none, this is port 1, which refuses connections. */
+  endpointOf({ status }: V1Pod): string {
+    const listening = this.serversByAddress.get(status?.podIP ?? "")?.address() as
+      AddressInfo | null | undefined;
+    return `https://127.0.0.1:${listening?.port ?? 1}`;
   }
 
   async stop(): Promise<void> {
@@ -170,7 +173,7 @@ export class PodsDouble {
     }
     const reason = this.troubleWith(template.spec.containers[0]!.image);
     const hasVolume = this.volumes.has(name);
-    const address = `127.${OWN_NET}.${this.#net}.${(this.#addresses += 1)}`;
+    const address = `10.0.0.${(this.#addresses += 1)}`;
     if (reason === undefined && hasVolume) await this.#serve(name, address);
     objects.create({
       apiVersion: "v1",
@@ -209,9 +212,10 @@ export class PodsDouble {
         response.writeHead(status, headers).end(JSON.stringify(body));
       });
     });
-    server.listen(TLS_ADMIN_PORT, address);
+    server.listen(0, "127.0.0.1");
     await once(server, "listening");
     this.#servers.set(name, server);
+    this.serversByAddress.set(address, server);
   }
 
   /** As real nodes do it, from the Secret of the first cluster. */

@@ -1,17 +1,18 @@
 import { once } from "node:events";
 import { createServer, type Server } from "node:https";
+import type { AddressInfo } from "node:net";
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import { issueCertificate } from "../../../../node/adapters/issued-certificate.ts";
-import { TLS_ADMIN_PORT } from "../../../../node/contract/pod-contract.ts";
 import { newAuthority } from "../../../../operator/controller/new-authority.ts";
 import { type NodeAccess, NodeInquiry } from "../../../../operator/kube/node-inquiry.ts";
 
 const ANSWERS_AFTER_MS = 150;
-const [A, B, NOBODY] = ["127.0.99.1", "127.0.99.2", "127.0.99.3"] as const;
+const [A, B, NOBODY] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"] as const;
 
 describe("operator: asking nodes", () => {
   const servers: Server[] = [];
+  const ports = new Map<string | undefined, number>();
   const tokens = new Set<string | undefined>();
   let inquiry: NodeInquiry;
   let access: NodeAccess;
@@ -27,9 +28,10 @@ describe("operator: asking nodes", () => {
         const body = request.url === "/admin/v1/members" ? { members: [] } : { epoch: 1 };
         setTimeout(() => response.end(JSON.stringify(body)), ANSWERS_AFTER_MS);
       });
-      server.listen(TLS_ADMIN_PORT, address);
+      server.listen(0, "127.0.0.1");
       await once(server, "listening");
       servers.push(server);
+      ports.set(address, (server.address() as AddressInfo).port);
     }
   });
 
@@ -39,7 +41,7 @@ describe("operator: asking nodes", () => {
 
   beforeEach(() => {
     tokens.clear();
-    inquiry = new NodeInquiry();
+    inquiry = new NodeInquiry(({ status }) => `https://127.0.0.1:${ports.get(status?.podIP) ?? 1}`);
   });
   afterEach(() => inquiry.close());
 
