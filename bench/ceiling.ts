@@ -5,7 +5,7 @@ import { type Contender, usageOf } from "./contender.ts";
 import { runLoad, wrk } from "./load.ts";
 import { startServers, untilAnswered } from "./servers.ts";
 
-const PROTOTYPE = fileURLToPath(new URL("../../bench/ceiling/prototype.cjs", import.meta.url));
+const PROTOTYPE = fileURLToPath(new URL("ceiling/prototype.cjs", import.meta.url));
 
 export const CEILING_URLS = [9000, 9001, 9002].map((port) => `http://127.0.0.1:${port}`);
 

@@ -9,7 +9,7 @@ import { runLoad, wrk } from "./load.ts";
 export const BENCH_PORT_OFFSET = 650;
 
 /** The compiled files of the checkout that this file belongs to. */
-export const OWN_DIST = fileURLToPath(new URL("..", import.meta.url));
+export const OWN_DIST = fileURLToPath(new URL("../dist/", import.meta.url));
 
 export interface Build {
   readonly name: string;

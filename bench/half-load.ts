@@ -20,7 +20,7 @@ const LENGTHS = { rounds: "7", seconds: "5", warmup: "20" };
 /** The generator opens its connections in the first 50 ms of a turn. These would decide the turn's p99. */
 const LEAD_IN_SECONDS = 1;
 
-const HELP = `usage: node dist/bench/half-load.js [OPTION…]
+const HELP = `usage: node bench/half-load.ts [OPTION…]
 
 Shows the latency of the bare prototype and of a cluster of three nodes at half of the rate that \`make bench\` finds,
 in turns. Requests come when they are due, and their latency counts from then. The prototype gets two loads: half of

@@ -51,7 +51,7 @@ export type Generator = (endpoint: string, phase: LoadPhase) => readonly [file: 
 /** For everything that talks HTTP like DynamoKV. */
 export const wrk: Generator = (url, { mode, prefix, keys, valueBytes, connections, seconds }) => {
   const name = mode === "overwrite" ? "workload-overwrite.lua" : "workload.lua";
-  const script = fileURLToPath(new URL(`../../bench/${name}`, import.meta.url));
+  const script = fileURLToPath(new URL(name, import.meta.url));
   const loop = ["-t1", `-c${connections}`, `-d${seconds}s`, "--latency", "-s", script, url];
   return ["wrk", ...loop, "--", mode, prefix, String(keys), String(valueBytes)];
 };

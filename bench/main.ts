@@ -10,7 +10,7 @@ import type { Start } from "./run.ts";
 const LENGTHS = { rounds: "5", seconds: "5", warmup: "20" };
 
 /** `make bench`: measures the three-node cluster beside the bare prototype on this machine. */
-const HELP = `usage: node dist/bench/main.js [OPTION…]
+const HELP = `usage: node bench/main.ts [OPTION…]
 
 Starts the bare prototype and a cluster of three nodes once, and loads them in turns.
 
@@ -37,7 +37,7 @@ async function main(args: readonly string[]): Promise<void> {
         ? [startCeiling, startBuild("dynamokv", OWN_DIST)]
         : startBuilds(values.against),
     phases: parsePhases(values.phases),
-    command: ["node dist/bench/main.js", ...args].join(" "),
+    command: ["node bench/main.ts", ...args].join(" "),
     values,
   });
   printResult(report, markdownReport(report), output);

@@ -17,7 +17,7 @@ const LENGTHS = { rounds: "5", seconds: "4", warmup: "2" };
 const RATE_PER_NODE = 500;
 const CLUSTER_WARM_UP_SECONDS = 15;
 
-const HELP = `usage: node dist/bench/restart.js [OPTION…]
+const HELP = `usage: node bench/restart.ts [OPTION…]
 
 Shows what clients notice of a node that was just restarted, and what a warm-up before its first client would gain.
 Each node gets ${RATE_PER_NODE} gets and puts a second. This program makes the warm-ups, through the node's client port.

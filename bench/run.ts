@@ -7,7 +7,7 @@ import type { Contender } from "./contender.ts";
  * Where everything lies that a benchmark installs or writes. It is in the checkout, because some machines
  * keep /tmp in memory, where a sync costs nothing.
  */
-export const LOCAL = fileURLToPath(new URL("../../.local", import.meta.url));
+export const LOCAL = fileURLToPath(new URL("../.local", import.meta.url));
 
 /** Keeps all its data below the directory. Stops what it started if it fails or is interrupted. */
 export type Start = (directory: string, interrupted: AbortSignal) => Promise<Contender>;

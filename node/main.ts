@@ -30,7 +30,7 @@ async function main(args: readonly string[]): Promise<void> {
   const problems = [...flags.problems, ...(parsed.ok ? [] : parsed.problems)];
   if (!parsed.ok || problems.length > 0) return refuse([...problems, "see dynamokv node --help"]);
   const { config, warnings } = parsed;
-  const { startNode } = await loadRunningNode();
+  const { startNode } = loadRunningNode();
   tuneHeap();
   const { log, linesDropped, die } = openProcessLog({
     program: "dynamokv node",
@@ -68,12 +68,8 @@ async function main(args: readonly string[]): Promise<void> {
   }
 }
 
-/**
- * A node has hundreds of modules. `require` loads them with a third less processor time than `import`.
- * Node.js 21 and the first versions of 22 cannot require them.
- */
-async function loadRunningNode(): Promise<typeof RunningNode> {
-  if (!process.features.require_module) return import("./running-node.ts");
+/** A node has hundreds of modules. `require` loads them with a third less processor time than `import`. */
+function loadRunningNode(): typeof RunningNode {
   return createRequire(import.meta.url)("./running-node.js") as typeof RunningNode;
 }
 

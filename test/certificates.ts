@@ -5,7 +5,7 @@ import { fileURLToPath } from "node:url";
  * Certificates for `localhost` and 127.0.0.1 in test/certificates. They are good until 2120, except `ended`.
  * Their authority is `ca.crt`, and its key is gone. Only tests trust them, so their keys protect nothing.
  */
-const DIRECTORY = new URL("../../test/certificates/", import.meta.url);
+const DIRECTORY = new URL("certificates/", import.meta.url);
 
 export interface TestCertificate {
   readonly cert: Buffer;

@@ -7,7 +7,7 @@
  * Invariant: rules and mounts are made only after `assertPrivateNetwork`, so the host's own network stays
  * untouched.
  *
- * Usage: node dist/test/private-network.js COMMAND…, for example one test file run by mocha.
+ * Usage: node test/private-network.ts COMMAND…, for example one test file run by mocha.
  */
 import { spawn, spawnSync } from "node:child_process";
 import { readlinkSync } from "node:fs";
@@ -48,8 +48,7 @@ export function refusalIn({ env }: PlacedCommand): string | undefined {
 export function assertPrivateNetwork(): void {
   if (isPrivate()) return;
   const reason =
-    process.env[REFUSED] ??
-    "run it with `npm run test:cluster`, or after `node dist/test/private-network.js`";
+    process.env[REFUSED] ?? "run it with `make test-faults FILE=…`, or after `node test/private-network.ts`";
   throw new Error(
     `netsplits and small disks are made in a network and mount namespace of the test's own, and there is none: ${reason}`,
   );
@@ -94,18 +93,18 @@ function refusalOf(env: NodeJS.ProcessEnv): string | undefined {
   if (process.platform !== "linux") return `this is ${process.platform}, and only Linux has them`;
   const missing = TOOLS.filter((tool) => spawnSync("sh", ["-c", `command -v ${tool}`], { env }).status !== 0);
   if (missing.length > 0)
-    return `not installed: ${missing.join(", ")}; \`sudo ./install.sh test-tools\` installs what is missing`;
+    return `not installed: ${missing.join(", ")}; \`sudo ./install.sh namespaces\` installs what is missing`;
   const script = "ip link set lo up && nft list ruleset && mount -t tmpfs none /mnt";
   const tried = spawnSync("unshare", [...namespaceFlags(), "sh", "-c", script], { env, encoding: "utf8" });
   if (tried.status === 0) return undefined;
-  const may = "root may have one, or whoever the kernel gives user namespaces: `sudo npm run test:cluster`";
+  const may = "root may have one, or whoever the kernel gives user namespaces: try sudo";
   return `\`unshare ${namespaceFlags().join(" ")} sh -c '${script}'\` says: ${tried.stderr.trim()}; ${may}`;
 }
 
 async function main(command: readonly string[]): Promise<void> {
   const [file, ...args] = command;
   if (file === undefined) {
-    process.stderr.write("usage: node dist/test/private-network.js COMMAND…\n");
+    process.stderr.write("usage: node test/private-network.ts COMMAND…\n");
     process.exit(2);
   }
   const placed = placedInPrivateNetwork(file, args);

@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
  * first line. `page` is a path from the project's root.
  */
 export function shellBlocksOf(page: string): string[] {
-  const text = readFileSync(new URL(`../../${page}`, import.meta.url), "utf8");
+  const text = readFileSync(new URL(`../${page}`, import.meta.url), "utf8");
   const blocks = [...text.matchAll(/```sh\n([^]*?)```/g)].map(([, block]) => block!);
   return blocks.filter((block) => !block.trimStart().startsWith("# Needs "));
 }

@@ -112,7 +112,7 @@ async function measure({ baseUrls, adminUrls }: Cluster, interrupted: AbortSigna
   await load.fill();
   const [gate, copied] = [new BackupGate(), new Int32Array(new SharedArrayBuffer(4))];
   const workerData: EndlessBackups = { baseUrls, adminUrls, gate: gate.memory, copied };
-  const backups = new Worker(new URL("endless-backups.js", import.meta.url), { workerData });
+  const backups = new Worker(new URL("endless-backups.ts", import.meta.url), { workerData });
   const takeCopied = (): number => Atomics.exchange(copied, 0, 0);
   const rounds: Round[] = [];
   try {

@@ -12,7 +12,7 @@ import { textReport } from "./report.ts";
 import { type Workload, WORKLOADS } from "./request-text.ts";
 
 /** `make bench-overload`: shows what a cluster does when it gets more requests than it can serve. */
-const HELP = `usage: node dist/bench/overload/main.js [--workload put] [--steps 50,80,100,125,150,200,80,50] [--seconds 10] [--rounds 1]
+const HELP = `usage: node bench/overload/main.ts [--workload put] [--steps 50,80,100,125,150,200,80,50] [--seconds 10] [--rounds 1]
                                        [--capacity N] [--deadline-ms 1000] [--output json] [--check]
 
 Measures the capacity of a three-node cluster by closed loop, then asks for shares of it by open loop: requests come

@@ -4,7 +4,7 @@ import { fileURLToPath } from "node:url";
 import type { Peer } from "./peer.ts";
 
 const ADDRESSES = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
-const JAVA_OPTIONS = fileURLToPath(new URL("../../../bench/peers/cassandra.options", import.meta.url));
+const JAVA_OPTIONS = fileURLToPath(new URL("cassandra.options", import.meta.url));
 
 /** Without a file of its own, it would log each step of each request. */
 const LOGGING = `<configuration>

@@ -28,7 +28,7 @@ const PEERS: Readonly<Record<string, Peer>> = {
 const DURABLE = Object.keys(PEERS).filter((name) => PEERS[name]!.syncsFirst);
 const LENGTHS = { rounds: "5", seconds: "3", warmup: "15" };
 
-const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
+const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const PAGE = "docs/explanation/comparison.md";
 
 /** `npm run bench:peers -- etcd`: measures another system beside this one. */

@@ -29,7 +29,7 @@ export interface Peer {
 
 const PEERS = join(LOCAL, "peers");
 const GENERATOR = join(PEERS, "generator");
-const INSTALL = fileURLToPath(new URL("../../../bench/peers/install.sh", import.meta.url));
+const INSTALL = fileURLToPath(new URL("install.sh", import.meta.url));
 /** Three JVMs that start on two cores need most of it. */
 const READY_SECONDS = 180;
 

@@ -14,7 +14,7 @@ import type { Start } from "../run.ts";
 import { startServers, untilAnswered } from "../servers.ts";
 
 const LENGTHS = { rounds: "5", seconds: "2", warmup: "6" };
-const GENERATOR = fileURLToPath(new URL("generator.js", import.meta.url));
+const GENERATOR = fileURLToPath(new URL("generator.ts", import.meta.url));
 
 const HELP = `usage: npm run bench:sessions -- [OPTION…]
 
@@ -22,7 +22,7 @@ Writes and reads sessions in turns: over HTTP, through the port for Redis client
 
   --redis NAME    durable (default): three servers that sync each write; default: one server that does not
 ${comparisonHelp(LENGTHS)}
-Needs redis-server 7.2 or newer. \`./install.sh test-tools\` installs it.`;
+Needs redis-server 7.2 or newer. \`sudo ./install.sh e2e\` installs it.`;
 
 function loadThrough(protocol: string, ports: readonly (number | string)[]): Contender["load"] {
   const generator: Generator = (port, { mode, prefix, keys, valueBytes, connections, seconds }) => {

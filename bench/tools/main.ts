@@ -6,7 +6,7 @@ import { commandBench, commandTime } from "./command-line.ts";
 import { openingTime, watchingCost } from "./console.ts";
 import { warmLoads } from "./warm-loads.ts";
 
-const HELP = `usage: node dist/bench/tools/main.js [--rounds 5] [--seconds 4] [--only times|loads]
+const HELP = `usage: node bench/tools/main.ts [--rounds 5] [--seconds 4] [--only times|loads]
 
 Measures the command line and the console on a cluster of three nodes.
 

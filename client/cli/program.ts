@@ -119,7 +119,8 @@ const COMMANDS = {
 } satisfies Record<string, Record<string, Loader>>;
 
 function ownVersion(): string {
-  const text = readFileSync(new URL("../../../package.json", import.meta.url), "utf8");
+  const root = import.meta.url.endsWith(".ts") ? "../../" : "../../../";
+  const text = readFileSync(new URL(`${root}package.json`, import.meta.url), "utf8");
   return (JSON.parse(text) as { version: string }).version;
 }
 

@@ -1,5 +1,6 @@
 import { fork, type Serializable } from "node:child_process";
 import type { Server } from "node:net";
+import { extname } from "node:path";
 import { fileURLToPath } from "node:url";
 import type { Listener } from "./listener.ts";
 
@@ -12,7 +13,7 @@ import type { Listener } from "./listener.ts";
  * How: a short-lived process sends the handle back. The port stays taken by this process alone, which
  * SO_REUSEPORT would not ensure.
  */
-const COPIER = fileURLToPath(new URL("./listener-copier.js", import.meta.url));
+const COPIER = fileURLToPath(new URL(`./listener-copier${extname(import.meta.url)}`, import.meta.url));
 const TIMEOUT_MS = 10_000;
 
 /**

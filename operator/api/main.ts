@@ -3,5 +3,4 @@
  */
 import { writeCrds } from "./crd-text.ts";
 
-// From dist/operator/api.
-writeCrds(new URL("../../../", import.meta.url));
+writeCrds(new URL("../../", import.meta.url));

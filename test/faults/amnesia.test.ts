@@ -6,7 +6,7 @@ import type { LocalNode } from "../../client/local/local-layout.ts";
 import { runningPid, startNode } from "../../client/local/node-process.ts";
 import type { AdminStatus } from "../../node/contract/admin-types.ts";
 import { endAtOnce } from "./rig/node-signals.ts";
-import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 /**
  * A node loses its databases, or gets old copies back, and keeps its identity. The node or its peers must

@@ -5,9 +5,9 @@ import { DynamoClient } from "../../client/dynamo-client.ts";
 import type { LocalNode } from "../../client/local/local-layout.ts";
 import type { AdminStatus } from "../../node/contract/admin-types.ts";
 import type { AdminPartitions, AdminRepair, AdminReplica } from "../../node/contract/copies-types.ts";
-import { adminAnswer } from "../cluster/admin-answer.ts";
+import { adminAnswer } from "../integration/admin-answer.ts";
 import { endAtOnce } from "./rig/node-signals.ts";
-import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 /**
  * Different copies become equal without reads and hints. A node comes back without its databases, or with old

@@ -6,7 +6,7 @@ import { DirectoryPlace } from "../../client/backup/directory-place.ts";
 import { type Manifest, readManifests } from "../../client/backup/manifest.ts";
 import { parseJson } from "../../client/http/error-answer.ts";
 import { entryOf } from "../../client/shown-record.ts";
-import { dynamokv, expectCode } from "../cluster/local-cluster-rig.ts";
+import { dynamokv, expectCode } from "../integration/local-cluster-rig.ts";
 import { cli, type CliRun } from "../unit/client/cli/run-cli.ts";
 import { acknowledged, checkShown, type Shown } from "./rig/checker.ts";
 import { FaultCluster } from "./rig/fault-cluster.ts";

@@ -4,9 +4,9 @@ import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/dynamo-client.ts";
 import { runNft } from "./rig/packet-filter.ts";
-import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
-const CLIENT = new URL("../../client/dynamo-client.js", import.meta.url).href;
+const CLIENT = new URL("../../dist/client/dynamo-client.js", import.meta.url).href;
 
 /** What unit tests cannot do to a client: very many calls, many writers, forgotten connections. */
 describe("the client under strain", function () {

@@ -6,9 +6,9 @@ import { DynamoClient } from "../../client/dynamo-client.ts";
 import { type LocalNode, localSecretFile } from "../../client/local/local-layout.ts";
 import type { AdminHistory } from "../../node/contract/history-types.ts";
 import { NOTHING_SEEN } from "../../node/contract/http-headers.ts";
-import { adminAnswer } from "../cluster/admin-answer.ts";
-import { mergeConflict, seeConflict, seeNodeAway } from "../cluster/console-steps.ts";
-import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { adminAnswer } from "../integration/admin-answer.ts";
+import { mergeConflict, seeConflict, seeNodeAway } from "../e2e/console-steps.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { endAtOnce } from "./rig/node-signals.ts";
 
 /** Changes a module of the console on its way to the browser. */

@@ -5,7 +5,7 @@ import { endAtOnce } from "./rig/node-signals.ts";
 import { VolatileDisks } from "./rig/power-loss.ts";
 import type { Violation } from "./rig/checker.ts";
 import { readBack, Workload } from "./rig/workload.ts";
-import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 const TITLE = "cluster: durability: N=3 W=2 R=2, power loss of all three nodes at once";
 const ROUNDS = 3;

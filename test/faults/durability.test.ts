@@ -2,7 +2,7 @@ import { randomInt } from "node:crypto";
 import { expect } from "chai";
 import { endAtOnce } from "./rig/node-signals.ts";
 import { readBack, Workload } from "./rig/workload.ts";
-import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 const ROUNDS = 3;
 

@@ -3,9 +3,9 @@ import { expect } from "chai";
 import type { LocalNode } from "../../client/local/local-layout.ts";
 import type { AdminRing } from "../../node/contract/admin-types.ts";
 import type { RingChangeProgress } from "../../node/contract/ring-change-types.ts";
-import { adminAnswer } from "../cluster/admin-answer.ts";
+import { adminAnswer } from "../integration/admin-answer.ts";
 import { readBack, Workload } from "./rig/workload.ts";
-import { type CommandRun, expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { type CommandRun, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import {
   bytesTransferred,
   copiesAt,

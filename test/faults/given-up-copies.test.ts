@@ -5,9 +5,9 @@ import { expect } from "chai";
 import { DynamoClient } from "../../client/dynamo-client.ts";
 import type { LocalNode } from "../../client/local/local-layout.ts";
 import type { AdminRing, AdminStatus } from "../../node/contract/admin-types.ts";
-import { adminAnswer } from "../cluster/admin-answer.ts";
+import { adminAnswer } from "../integration/admin-answer.ts";
 import { endAtOnce } from "./rig/node-signals.ts";
-import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { storedRows } from "./stored-rows.ts";
 
 /**

@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import net from "node:net";
 import { expect } from "chai";
 import { runningPid } from "../../client/local/node-process.ts";
-import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 /**
  * One stranger holds thousands of connections to a real node. Unit tests check the rules with small limits.

@@ -5,7 +5,7 @@ import { expect } from "chai";
 import { adminTokenFrom, ensureClusterSecret } from "../../client/cluster-secret.ts";
 import { awaitServing } from "../../client/local/ring-start.ts";
 import type { AdminMember, AdminMembers, AdminStatus } from "../../node/contract/admin-types.ts";
-import { adminAnswer } from "../cluster/admin-answer.ts";
+import { adminAnswer } from "../integration/admin-answer.ts";
 import { FaultNode } from "./rig/fault-node.ts";
 
 /**

@@ -3,7 +3,7 @@ import Sqlite from "better-sqlite3";
 import type { LocalNode } from "../../client/local/local-layout.ts";
 import type { AdminStatus } from "../../node/contract/admin-types.ts";
 import type { AdminPartitions } from "../../node/contract/copies-types.ts";
-import { adminAnswer } from "../cluster/admin-answer.ts";
+import { adminAnswer } from "../integration/admin-answer.ts";
 
 /** What a ring change has moved between real nodes: which copies, and how many bytes. */
 

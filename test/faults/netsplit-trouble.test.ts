@@ -2,9 +2,9 @@ import { expect } from "chai";
 import { chromium } from "playwright-core";
 import { DynamoClient } from "../../client/dynamo-client.ts";
 import type { ClusterVerdict, Finding } from "../../node/contract/cluster-types.ts";
-import { dynamokv } from "../cluster/local-cluster-rig.ts";
+import { dynamokv } from "../integration/local-cluster-rig.ts";
 import { FaultCluster } from "./rig/fault-cluster.ts";
-import { assertFiring, canAskPrometheus } from "./rig/firing-alerts.ts";
+import { assertFiring } from "./rig/firing-alerts.ts";
 import { between } from "./rig/packet-filter.ts";
 import { assertAdvised } from "./rig/runbook.ts";
 
@@ -52,9 +52,8 @@ describe("cluster: a netsplit that doctor and alerts tell from a dead node: four
     );
   });
 
-  if (canAskPrometheus)
-    it("wakes nobody: Prometheus fires the alert `node_away` for node-4 alone", () =>
-      assertFiring(cluster.nodes, [{ alertname: "node_away", node: "node-4" }]));
+  it("wakes nobody: Prometheus fires the alert `node_away` for node-4 alone", () =>
+    assertFiring(cluster.nodes, [{ alertname: "node_away", node: "node-4" }]));
 
   it("shows two blocks to somebody who looks at the console while two and two are apart", async () => {
     const cut = between([first!.host, third!.host], [second!.host, fourth!.host]);

@@ -6,9 +6,9 @@ import { DynamoClient } from "../../client/dynamo-client.ts";
 import type { LocalNode } from "../../client/local/local-layout.ts";
 import { stopNode } from "../../client/local/node-process.ts";
 import type { AdminPreferenceList, AdminStatus } from "../../node/contract/admin-types.ts";
-import { adminAnswer } from "../cluster/admin-answer.ts";
+import { adminAnswer } from "../integration/admin-answer.ts";
 import { endAtOnce } from "./rig/node-signals.ts";
-import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 /**
  * Data directories are restored from copies that are older than the last seal round. In that round, the

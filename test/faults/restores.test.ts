@@ -4,7 +4,7 @@ import type { AddressInfo } from "node:net";
 import path from "node:path";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/dynamo-client.ts";
-import { dynamokv, expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { dynamokv, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { readBack, Workload } from "./rig/workload.ts";
 
 /** The table of docs/how-to/backups.md, and the history checker. A backup of three nodes goes into five. */

@@ -6,8 +6,8 @@ import { DynamoClient } from "../../client/dynamo-client.ts";
 import type { AdminMembers, AdminRing, AdminStatus } from "../../node/contract/admin-types.ts";
 import type { AdminPartitions } from "../../node/contract/copies-types.ts";
 import type { RingPlan } from "../../node/contract/ring-change-types.ts";
-import { adminAnswer } from "../cluster/admin-answer.ts";
-import { type CommandRun, expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { adminAnswer } from "../integration/admin-answer.ts";
+import { type CommandRun, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { until } from "../unit/until.ts";
 import { RedisSocket } from "../unit/node/redis/redis-rig.ts";
 

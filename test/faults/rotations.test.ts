@@ -13,7 +13,7 @@ import type { DynamoError } from "../../client/dynamo-error.ts";
 import type { LocalNode } from "../../client/local/local-layout.ts";
 import type { AdminStatus } from "../../node/contract/admin-types.ts";
 import { certificate } from "../certificates.ts";
-import { dynamokv, expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { dynamokv, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 const WAIT_MS_MAX = 90_000;
 

@@ -11,9 +11,9 @@ import type {
   Finding,
   FindingCode,
 } from "../../node/contract/cluster-types.ts";
-import { adminAnswer } from "../cluster/admin-answer.ts";
-import { dynamokv, expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
-import { assertFiring, canAskPrometheus } from "./rig/firing-alerts.ts";
+import { adminAnswer } from "../integration/admin-answer.ts";
+import { dynamokv, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { assertFiring } from "./rig/firing-alerts.ts";
 import { makeDiskSmall, removeSmallDisk } from "./rig/node-disks.ts";
 import { endAtOnce, signalAtOnce } from "./rig/node-signals.ts";
 import { assertAdvised } from "./rig/runbook.ts";
@@ -30,7 +30,7 @@ const WAIT_MS_MAX = 90_000;
 const POLL_MS = 1_000;
 /** Longer than the alert `ring_changes` waits. */
 const STUCK_MINUTES = 70;
-const LEAPING_CLOCK = new URL("rig/leaping-clock.js", import.meta.url).href;
+const LEAPING_CLOCK = new URL("rig/leaping-clock.ts", import.meta.url).href;
 const MINUTE_AHEAD = "--import=data:text/javascript,const{now}=Date;Date.now=()=>now()+60000";
 
 describe("cluster: slow troubles that doctor names, and what mends them: three real nodes", function () {
@@ -135,16 +135,15 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     const change = await untilFound("ring_changes");
     expect(change.text).to.match(/It waits: .*node-4/);
     assertAdvised(change, /`dynamokv ring cancel`/);
-    if (canAskPrometheus)
-      await assertFiring(
-        nodes,
-        [{ alertname: "ring_changes" }, { alertname: "node_away", node: "node-4" }],
-        STUCK_MINUTES,
-      );
+    await assertFiring(
+      nodes,
+      [{ alertname: "ring_changes" }, { alertname: "node_away", node: "node-4" }],
+      STUCK_MINUTES,
+    );
     expectCode(await rig.command(3, ["ring", "cancel"]), 0);
     expectCode(await join, 1);
     await until((cluster) => cluster.verdict.level === "ok" && cluster.change === null);
-    if (canAskPrometheus) await assertFiring(nodes, [], STUCK_MINUTES);
+    await assertFiring(nodes, [], STUCK_MINUTES);
   });
 
   it("a ring that was recovered with one node has too few copies", async () => {

@@ -5,7 +5,7 @@ import Sqlite from "better-sqlite3";
 import { DynamoClient } from "../../client/dynamo-client.ts";
 import type { LocalNode } from "../../client/local/local-layout.ts";
 import type { AdminPreferenceList } from "../../node/contract/admin-types.ts";
-import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 /**
  * A write is forwarded to an owner whose process is healthy, but whose disk accepts no writes for a while. If

@@ -8,9 +8,9 @@ import type { AdminRing, AdminStatus } from "../../node/contract/admin-types.ts"
 import type { AdminPartitions } from "../../node/contract/copies-types.ts";
 import type { RingChangeProgress } from "../../node/contract/ring-change-types.ts";
 import type { AdminCluster } from "../../node/contract/cluster-types.ts";
-import { adminAnswer } from "../cluster/admin-answer.ts";
+import { adminAnswer } from "../integration/admin-answer.ts";
 import { endAtOnce, signalAtOnce } from "./rig/node-signals.ts";
-import { type CommandRun, expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { type CommandRun, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 /**
  * Copies move while processes die. No acknowledged write may be lost, and the owners' copies must be equal.

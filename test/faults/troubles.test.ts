@@ -5,9 +5,9 @@ import { ensureClusterSecret } from "../../client/cluster-secret.ts";
 import { DynamoClient } from "../../client/dynamo-client.ts";
 import type { LocalNode } from "../../client/local/local-layout.ts";
 import type { ClusterVerdict, Finding, FindingCode } from "../../node/contract/cluster-types.ts";
-import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "./rig/node-disks.ts";
-import { assertFiring, canAskPrometheus } from "./rig/firing-alerts.ts";
+import { assertFiring } from "./rig/firing-alerts.ts";
 import { endAtOnce } from "./rig/node-signals.ts";
 import { assertAdvised } from "./rig/runbook.ts";
 
@@ -51,7 +51,7 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
     const away = await untilFound("node_away");
     expect(away.nodes).to.deep.equal(["node-3"]);
     assertAdvised(away, /start (?:node-3|it) again/i);
-    if (canAskPrometheus) await assertFiring([first, second], [{ alertname: "node_away", node: "node-3" }]);
+    await assertFiring([first, second], [{ alertname: "node_away", node: "node-3" }]);
     await putSome();
     expect((await untilFound("writes_wait")).text).to.match(/writes? waits? for node-3/);
     expectCode(await rig.local("start", "node-3"), 0);
@@ -63,16 +63,15 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
     expect((await untilFound("quorum_lost")).nodes).to.have.members(["node-2", "node-3"]);
     expect((await untilFound("writes_refused")).next).to.include("Bring nodes back");
     expect((await rig.command(3, ["status"])).code).to.equal(6);
-    if (canAskPrometheus)
-      await assertFiring(
-        [first],
-        [
-          { alertname: "node_away", node: "node-2" },
-          { alertname: "node_away", node: "node-3" },
-          { alertname: "quorum_lost" },
-          { alertname: "writes_refused" },
-        ],
-      );
+    await assertFiring(
+      [first],
+      [
+        { alertname: "node_away", node: "node-2" },
+        { alertname: "node_away", node: "node-3" },
+        { alertname: "quorum_lost" },
+        { alertname: "writes_refused" },
+      ],
+    );
     expectCode(await rig.up(), 0);
     await untilWell();
   });
@@ -86,7 +85,7 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
     const full = await untilFound("disk_full");
     expect(full.nodes).to.deep.equal(["node-3"]);
     assertAdvised(full, /free space on its volume/i);
-    if (canAskPrometheus) await assertFiring(nodes, [{ alertname: "disk_full", node: "node-3" }]);
+    await assertFiring(nodes, [{ alertname: "disk_full", node: "node-3" }]);
     freeDisk(third);
     await untilWell();
   });

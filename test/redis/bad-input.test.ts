@@ -5,7 +5,7 @@ import { expect } from "chai";
 import { chromium } from "playwright-core";
 import { usageOf } from "../../bench/contender.ts";
 import { median } from "../../bench/median.ts";
-import { REDIS_CASES } from "../cluster/redis-cases.ts";
+import { REDIS_CASES } from "../e2e/redis-cases.ts";
 import { PORTS } from "../faults/rig/fault-node.ts";
 import { encoded } from "../unit/node/redis/redis-rig.ts";
 import { BalancedCluster } from "./rig/balanced-cluster.ts";

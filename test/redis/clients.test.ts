@@ -3,7 +3,7 @@ import { expect } from "chai";
 import { Redis } from "ioredis";
 import { createClient } from "redis";
 import { untilAnswered } from "../../bench/servers.ts";
-import { REDIS_CASES } from "../cluster/redis-cases.ts";
+import { REDIS_CASES } from "../e2e/redis-cases.ts";
 import { slowDown } from "../faults/rig/node-disks.ts";
 import { BalancedCluster, REDIS_URL } from "./rig/balanced-cluster.ts";
 import { CACHE_MANAGER, CACHES } from "./rig/frameworks.ts";
@@ -14,8 +14,8 @@ const REAL_REDIS = "127.0.0.1:16379";
 const CACHED_KEYS = sized(1_000, 100_000);
 
 const LIBRARIES = {
-  ioredis: [process.execPath, "dist/test/redis/libraries/node-cases.js", "ioredis"],
-  "node-redis": [process.execPath, "dist/test/redis/libraries/node-cases.js", "node-redis"],
+  ioredis: [process.execPath, "test/redis/libraries/node-cases.ts", "ioredis"],
+  "node-redis": [process.execPath, "test/redis/libraries/node-cases.ts", "node-redis"],
   "redis-py": [PYTHON, "test/redis/libraries/redis_py_cases.py"],
   "go-redis": [`${INSTALLED}/go-redis`],
   Jedis: ["java", "-cp", `${INSTALLED}/jars/*:${INSTALLED}/classes`, "JedisCases"],
@@ -49,7 +49,7 @@ describe("redis: libraries and frameworks", () => {
       const [real, ours] = [await answersOf(`redis://${REAL_REDIS}`), await answersOf(REDIS_URL)];
       expect(ours).to.have.length(steps.length);
       const wrong = steps.flatMap(({ words: asked, isSame }, i) => {
-        // Each server cuts its pages in its own way. test/cluster/redis.test.ts follows a SCAN to its end.
+        // Each server cuts its pages in its own way. test/integration/redis.test.ts follows a SCAN to its end.
         const isPage = asked[0] === "SCAN" && ![real[i]!, ours[i]!].some((line) => line.startsWith("error "));
         return isPage || (real[i] === ours[i]) === isSame
           ? []

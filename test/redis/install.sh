@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs the Redis clients of Python, Go and Java below .local/redis-clients. A second run finds them there.
-# `./install.sh redis-clients` installs the languages first, and then runs this.
+# `make test-redis` runs this. `./install.sh redis` installs the languages.
 set -eu
 cd "$(dirname "$0")"
 home=$(cd ../.. && pwd)/.local/redis-clients

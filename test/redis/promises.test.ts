@@ -24,7 +24,7 @@ describe("redis: promises on five nodes, and planted bugs that break them", () =
 
   before(async () => {
     plant("");
-    const bugs = new URL("rig/planted-bugs.js", import.meta.url).href;
+    const bugs = new URL("rig/planted-bugs.ts", import.meta.url).href;
     await cluster.start({ NODE_OPTIONS: `--import ${bugs}`, PLANTED_BUG: bugFile });
     clients = await cluster.connectToEach();
   });

@@ -32,7 +32,7 @@ export async function exploreInChildren(
   jobs: number,
   progress: (so: ExplorationProgress) => void,
 ): Promise<Exploration> {
-  const main = fileURLToPath(new URL("main.js", import.meta.url));
+  const main = fileURLToPath(new URL("main.ts", import.meta.url));
   const sum = emptyExploration();
   const running = new Map<number, ExplorationProgress>();
   const tell = (): void => {

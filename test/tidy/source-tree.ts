@@ -4,7 +4,7 @@
  * the same way. Every rule is a function of `SourceFile[]`, so a test can pass made-up files instead of the
  * real ones.
  */
-import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 
@@ -15,17 +15,10 @@ export interface SourceFile {
 }
 
 /** The names in the root `.gitignore`, and `.git`. In a linked work tree, `.git` is a file. */
-const LEFT_OUT = new Set(["node_modules", "dist", ".local", ".git"]);
+const LEFT_OUT = new Set(["node_modules", "dist", "coverage", ".local", ".git"]);
 
-/** The directory that contains package.json. This works from the sources and from `dist/`. */
 export function projectRoot(): string {
-  let folder = dirname(fileURLToPath(import.meta.url));
-  while (!existsSync(join(folder, "package.json"))) {
-    const parent = dirname(folder);
-    if (parent === folder) throw new Error(`no package.json above ${fileURLToPath(import.meta.url)}`);
-    folder = parent;
-  }
-  return folder;
+  return dirname(fileURLToPath(new URL("../../package.json", import.meta.url)));
 }
 
 /** Every text file of the project. A file with a NUL byte is binary and is left out. */

@@ -47,7 +47,7 @@ describe(`volume: a scan of ${KEYS} keys while two nodes join three`, () => {
 
   /** Prints the p99 of other clients with and without the scan, measured in alternating rounds. */
   async function scanBesideOtherClients(): Promise<void> {
-    const others = new Worker(new URL("other-clients.js", import.meta.url));
+    const others = new Worker(new URL("other-clients.ts", import.meta.url));
     const baseUrls = cluster.members.map(({ client }) => `http://${client}`);
     const p99Ms = async (isScanning: boolean, seconds = TURN_SECONDS): Promise<number> => {
       const endMs = Date.now() + seconds * 1_000;

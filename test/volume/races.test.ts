@@ -1,7 +1,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import type { AdminReplica } from "../../node/contract/copies-types.ts";
-import { expectCode, LocalClusterRig } from "../cluster/local-cluster-rig.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { BATCH_OPERATIONS, BulkClient, indexesOf, inParallel } from "./bulk-client.ts";
 
 const LOGOUTS = 10_000;

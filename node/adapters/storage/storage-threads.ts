@@ -1,4 +1,5 @@
 import { type FileHandle, mkdir, open, stat } from "node:fs/promises";
+import { extname } from "node:path";
 import { type StorageThread, startThread } from "./storage-thread-start.ts";
 import { type StorageMode, DiskWatermark } from "./disk-watermark.ts";
 import { defaultStoreClientLimits, StoreClient } from "../../core/storage/client/store-client.ts";
@@ -120,18 +121,19 @@ async function startThreads(
   const { dataDir, limits, fileBytesMax } = options;
   const settings = { ...DEFAULTS, ...withoutUndefined(options) };
   const start = async (name: string, script: string, data: Record<string, unknown>): Promise<void> => {
-    const url = new URL(script, import.meta.url);
+    // Tests run this module from its source, nodes run it compiled.
+    const url = new URL(script + extname(import.meta.url), import.meta.url);
     threads.push(await startThread({ name, script: url, data: { dataDir, ...data }, onFatal }));
   };
   const cacheBytes = settings.writerCacheBytes;
-  await start("writer", "./writer-thread.js", { cacheBytes, limits, fileBytesMax, shared });
+  await start("writer", "./writer-thread", { cacheBytes, limits, fileBytesMax, shared });
   for (let i = 1; i <= settings.readers; i++) {
-    await start(`reader-${i}`, "./reader-thread.js", { cacheBytes: settings.readerCacheBytes });
+    await start(`reader-${i}`, "./reader-thread", { cacheBytes: settings.readerCacheBytes });
   }
   const { data, hints } = storageFiles(dataDir);
   for (const path of [data, hints]) handles.push(await open(path, "r+"));
   const descriptors = { data: handles[0]!.fd, hints: handles[1]!.fd };
-  await start("checkpoint", "./checkpoint-thread.js", {
+  await start("checkpoint", "./checkpoint-thread", {
     pagesMin: settings.checkpointPagesMin,
     descriptors,
     shared,

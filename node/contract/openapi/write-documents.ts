@@ -5,8 +5,7 @@ import { writeFileSync } from "node:fs";
 import { adminDocument } from "./admin-api.ts";
 import { clientDocument } from "./client-api.ts";
 
-// From dist/node/contract/openapi.
-const DOCS = new URL("../../../../docs/reference/", import.meta.url);
+const DOCS = new URL("../../../docs/reference/", import.meta.url);
 
 for (const [name, document] of [
   ["openapi-client.json", clientDocument()],

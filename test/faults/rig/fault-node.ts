@@ -24,7 +24,7 @@ export interface FaultNodeOptions {
   readonly mayBeOutside: boolean;
 }
 
-const NODE_MAIN = fileURLToPath(new URL("../../../node/main.js", import.meta.url));
+const NODE_MAIN = fileURLToPath(new URL("../../../dist/node/main.js", import.meta.url));
 const READY_MS_MAX = 60_000;
 const END_MS_MAX = 30_000;
 const POLL_MS = 50;

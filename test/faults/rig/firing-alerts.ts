@@ -4,25 +4,18 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { dump, load } from "js-yaml";
-import { isTestable } from "../../needed-tools.ts";
 
 /**
  * Asks Prometheus itself which alerts fire if the nodes go on as they are now. The rules are those of the
  * chart. The values come from the metrics of real nodes.
  */
-const RULES = fileURLToPath(new URL("../../../../charts/dynamokv/files/alerts.yaml", import.meta.url));
+const RULES = fileURLToPath(new URL("../../../charts/dynamokv/files/alerts.yaml", import.meta.url));
 /** Longer than `node_away` and `disk_full` wait. */
 const LASTS_MINUTES = 15;
 
 interface Rules {
   readonly groups: readonly { readonly rules: readonly { readonly expr: string }[] }[];
 }
-
-export const canAskPrometheus = isTestable({
-  of: "the checks of which alerts fire",
-  tool: "promtool",
-  part: "ci-tools",
-});
 
 /** An alert, and the node that it names. */
 export interface FiringAlert {

@@ -16,7 +16,7 @@ import type { RunResult } from "./run-result.ts";
 import { summarize } from "./run-summary.ts";
 import { SeededDraw } from "./seeded-draw.ts";
 
-const HELP = `usage: node dist/test/faults/rig/main.js [--hours 1] [--cells REGEXP] [--seed N] [--fresh] [--page-only] [--output json]
+const HELP = `usage: node test/faults/rig/main.ts [--hours 1] [--cells REGEXP] [--seed N] [--fresh] [--page-only] [--output json]
 
 Runs the cells of the fault tests at length, and writes docs/explanation/reliability.md from all results so far. Linux, root or user
 namespaces, nft and cc are needed; everything happens in a network of its own.
@@ -30,7 +30,7 @@ namespaces, nft and cc are needed; everything happens in a network of its own.
 
 Ends with 1 where a run failed, with 2 where it could not start.`;
 
-const ROOT = fileURLToPath(new URL("../../../../", import.meta.url));
+const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
 const PAGE = path.join(ROOT, "docs/explanation/reliability.md");
 const EXPLORATION = path.join(ROOT, "test/simulator/exploration.json");
 const HOUR_MS = 3_600_000;

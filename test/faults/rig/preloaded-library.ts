@@ -4,7 +4,7 @@ import { fileURLToPath } from "node:url";
 
 /** Compiles a library for LD_PRELOAD and returns its path. Needs Linux and a C compiler (`cc`). */
 export function compiledShim(name: "power-loss" | "slow-disk", directory: string): string {
-  const source = fileURLToPath(new URL(`../../../../test/faults/rig/${name}.c`, import.meta.url));
+  const source = fileURLToPath(new URL(`${name}.c`, import.meta.url));
   const library = path.join(directory, `${name}.so`);
   try {
     execFileSync("cc", ["-shared", "-fPIC", "-O2", "-Wall", "-o", library, source, "-ldl", "-lpthread"]);

@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 import { expect } from "chai";
 import type { Finding } from "../../../node/contract/cluster-types.ts";
 
-const RUNBOOK = new URL("../../../../docs/how-to/troubles.md", import.meta.url);
+const RUNBOOK = new URL("../../../docs/how-to/troubles.md", import.meta.url);
 
 /** The finding and the runbook both advise this remedy. The runbook also has each command of the finding. */
 export function assertAdvised({ code, next }: Finding, remedy: RegExp): void {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Fetches what the other scripts run, once for each machine: Debian packages, Kubernetes and its companions from
-# conda-forge, and the base images of the project's image. It takes about two minutes. A second run finds
+# Fetches what the other scripts run, once for each machine: Kubernetes and its companions from
+# conda-forge, and the base image of the project's image. It takes about two minutes. A second run finds
 # everything and ends at once. `build.sh --skaffold` also builds skaffold, from Go modules.
 source "$(dirname "$0")/settings.sh"
 
@@ -8,17 +8,8 @@ source "$(dirname "$0")/settings.sh"
 PROGRAMS=(kubernetes-{server,node,client}=1.34.3 etcd=3.4.16 coredns=1.8.4 kubernetes-helm=3.19.0 crane=0.21.6)
 SKAFFOLD=v2.24.0
 NODE=24
-PACKAGES=(containerd runc containernetworking-plugins iptables iproute2 conntrack openssl buildah debootstrap gcc libc6-dev)
 
 mkdir -p "$BIN"
-
-install_packages() {
-  dpkg -s "${PACKAGES[@]}" >/dev/null 2>&1 && return
-  require_root
-  say "installing ${PACKAGES[*]}"
-  apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${PACKAGES[@]}" >/dev/null
-}
 
 fetch_programs() {
   [ -x "$PROGRAM_DIR/bin/kubelet" ] && return
@@ -98,7 +89,8 @@ build_images() {
   build_node_image
 }
 
-install_packages
+"$PROJECT/install.sh" --check kubernetes
+require_root
 fetch_programs
 build_images &
 images=$!

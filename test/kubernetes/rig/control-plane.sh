@@ -78,7 +78,7 @@ start_control_plane() {
 }
 
 start_cluster_services() {
-  start storage node "$PROJECT/dist/test/kubernetes/rig/storage.js" "$KUBECONFIG" "$DIR/volumes"
+  start storage node "$RIG/storage.ts" "$KUBECONFIG" "$DIR/volumes"
   kubectl apply --server-side -f - >/dev/null <<END
 apiVersion: storage.k8s.io/v1
 kind: StorageClass

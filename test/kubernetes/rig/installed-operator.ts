@@ -12,8 +12,7 @@ export const OPERATOR_NAMESPACE = "dynamokv-operator";
 const RELEASE = "dynamokv";
 
 export function projectFile(path: string): string {
-  // From dist/test/kubernetes/rig.
-  return fileURLToPath(new URL(`../../../../${path}`, import.meta.url));
+  return fileURLToPath(new URL(`../../../${path}`, import.meta.url));
 }
 
 /** The image of operator and nodes, and another of the same content that they can be moved to. */

@@ -2,7 +2,7 @@
 # Starts a throwaway Kubernetes on this machine, or the parts of it that are missing: etcd, API server,
 # controllers, scheduler, DNS, services and volumes. Each of three hosts has its own kubelet and containerd.
 # Pods are real containers, but the hosts share one kernel. It takes ten seconds.
-# Needs root, a compiled checkout, and what build.sh made.
+# Needs root, the packages of the checkout, and what build.sh made.
 source "$(dirname "$0")/settings.sh"
 source "$RIG/control-plane.sh"
 source "$RIG/hosts.sh"

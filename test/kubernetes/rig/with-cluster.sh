@@ -13,8 +13,8 @@
 # - the two images
 # - DYNAMOKV_TEST_REGISTRY: a registry that one can push to and that the hosts pull from
 # - DYNAMOKV_TEST_FAULT: a program that kills and starts hosts and the API server, if they are ours
-# - DYNAMOKV_TEST_MATERIAL: the directory of material.sh
-DYNAMOKV_TEST_MATERIAL=$("$(dirname "$0")/material.sh") || exit
+# - DYNAMOKV_TEST_MATERIAL: the directory of material.sh. Set it to nothing beforehand if no test needs it.
+DYNAMOKV_TEST_MATERIAL=${DYNAMOKV_TEST_MATERIAL-$("$(dirname "$0")/material.sh")} || exit
 export DYNAMOKV_TEST_MATERIAL
 if [ -n "${KUBECONFIG:-}" ]; then
   : "${DYNAMOKV_TEST_IMAGE:?names an image that the hosts of this cluster can run}"

@@ -13,7 +13,7 @@ import { until } from "../rig/until.ts";
 import type { LoadReport } from "./steady-load.ts";
 
 const LOAD_DIRECTORY = "/app/dist/test/kubernetes/workload";
-const LOAD_PROGRAM = "steady-load.js";
+const LOAD_PROGRAM = "steady-load.ts";
 const SERVICE_MS_MAX = 45_000;
 /**
  * A Service without pods refuses. One without rules has no route, and the client gives up before it has sent.
@@ -146,7 +146,9 @@ export class LoadPod {
 
   /** Resolves when the first puts are acknowledged. `avoidHost` is the host on which the pod must not run. */
   async start(cluster: string, { avoidHost }: { readonly avoidHost?: string } = {}): Promise<void> {
-    const program = await readFile(new URL(LOAD_PROGRAM, import.meta.url), "utf8");
+    const source = await readFile(new URL(LOAD_PROGRAM, import.meta.url), "utf8");
+    // The image has only the compiled client.
+    const program = source.replaceAll('.ts";', '.js";');
     await this.#namespace.apply({
       apiVersion: "v1",
       kind: "ConfigMap",

@@ -13,7 +13,7 @@ function node(heading: string, rest: string): Command {
 
 /** Servers with the pages /login/USER, /name, /visit and /logout. */
 export const SHOPS = {
-  Express: node("Express", `import { serveShop } from "./dist/${FOLDER}/express-shop.js"; serveShop(app);`),
+  Express: node("Express", `import { serveShop } from "./${FOLDER}/express-shop.ts"; serveShop(app);`),
   Django: python("django_shop.py", "Django"),
   "django-redis": python("django_shop.py", "django-redis"),
   Flask: python("flask_shop.py", "Flask"),

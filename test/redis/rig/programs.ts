@@ -2,7 +2,7 @@ import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 
-export const ROOT = fileURLToPath(new URL("../../../..", import.meta.url));
+export const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 export const INSTALLED = `${ROOT}.local/redis-clients`;
 export const PYTHON = `${INSTALLED}/python/bin/python`;
 
@@ -28,7 +28,7 @@ export class Program {
       (piece: Buffer) => (this.errors = (this.errors + piece.toString()).slice(-4_000)),
     );
     this.#child.stdin.on("error", () => undefined);
-    this.#child.on("error", ({ message }) => (this.errors += `${message}: run ./install.sh redis-clients`));
+    this.#child.on("error", ({ message }) => (this.errors += `${message}: run make test-redis`));
     this.#ended = new Promise((resolve) => this.#child.on("close", resolve));
   }
 

@@ -7,7 +7,7 @@ import type { PlantedBug } from "./planted-bug.ts";
 import { PLANTED_BUGS } from "./planted-bugs.ts";
 
 /** The simulator without a bug. */
-const SOUND = fileURLToPath(new URL("../main.js", import.meta.url));
+const SOUND = fileURLToPath(new URL("../main.ts", import.meta.url));
 
 export interface Catch {
   /** The violated seed. Undefined if no seed is violated. */

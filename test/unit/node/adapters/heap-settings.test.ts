@@ -4,7 +4,7 @@ import { expect } from "chai";
 import { HEAP_FLAGS } from "../../../../node/adapters/heap-settings.ts";
 import { LEAN_ENVIRONMENT } from "../../../../node/contract/pod-contract.ts";
 
-const SETTINGS = new URL("../../../../node/adapters/heap-settings.js", import.meta.url);
+const SETTINGS = new URL("../../../../node/adapters/heap-settings.ts", import.meta.url);
 
 describe("the settings of a node's heap", () => {
   it("are flags that this Node.js knows", () => {
@@ -36,7 +36,7 @@ describe("the settings of a node's heap", () => {
 
   it("are the same in the image as in a local cluster", () => {
     const variables = Object.entries(LEAN_ENVIRONMENT).map(([name, value]) => `${name}="${value}"`);
-    const dockerfile = readFileSync(new URL("../../../../../Dockerfile", import.meta.url), "utf8");
+    const dockerfile = readFileSync(new URL("../../../../Dockerfile", import.meta.url), "utf8");
     expect(dockerfile.split("\n")).to.include(`ENV ${variables.join(" ")}`);
   });
 });

@@ -10,8 +10,7 @@ for (const definition of CRDS)
   describe(`the text of the CRD ${definition.spec.names.kind}`, () => {
     for (const file of crdFiles(definition)) {
       it(`is in ${file} as the schemas say; else run \`npm run crds\``, () => {
-        // From dist/test/unit/operator/api.
-        const path = fileURLToPath(new URL(`../../../../../${file}`, import.meta.url));
+        const path = fileURLToPath(new URL(`../../../../${file}`, import.meta.url));
         expect(readFileSync(path, "utf8")).to.equal(crdText(definition));
       });
     }

@@ -59,8 +59,8 @@ describe("TLS between peers", () => {
     const source = (path: string) =>
       JSON.stringify(new URL(`../../../../../node/adapters/${path}`, import.meta.url).href);
     const script = `
-      import { ClusterSecret } from ${source("cluster-secret.js")};
-      import { dialTls } from ${source("peers/peer-tls.js")};
+      import { ClusterSecret } from ${source("cluster-secret.ts")};
+      import { dialTls } from ${source("peers/peer-tls.ts")};
       const secret = new ClusterSecret([{ id: 1, bytes: new Uint8Array(32) }], Date.now);
       dialTls({ host: "127.0.0.1", port: ${port} }, secret)
         .on("secureConnect", function () { console.log("trusted"); this.end("hello"); })
@@ -88,9 +88,7 @@ describe("TLS between peers", () => {
   it("has no plaintext door: a hello in clear is not answered", async () => {
     const node = await startNode();
     const { socket, received } = await openSocket(node.transport.listening);
-    socket.write(
-      readFileSync(new URL("../../../../../../test/golden/hello-foreground.bin", import.meta.url)),
-    );
+    socket.write(readFileSync(new URL("../../../../../test/golden/hello-foreground.bin", import.meta.url)));
     await once(socket, "close");
     expect(received()).to.have.length(0);
   });

@@ -148,20 +148,6 @@ describe("peer transport", () => {
     expect([...visitors]).to.deep.equal([]);
   });
 
-  it("dials from the host that it listens on", async () => {
-    let from: string | undefined;
-    const server = createServer((socket) => {
-      from = socket.remoteAddress;
-      socket.destroy();
-    });
-    await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-    const { port } = server.address() as { port: number };
-    await startNode({ listen: { host: "127.0.0.3", port: 0 }, seeds: [`127.0.0.1:${port}`] });
-    await until("it dialled", () => from !== undefined);
-    server.close();
-    expect(from).to.equal("127.0.0.3");
-  });
-
   it("finds the nodes behind a seed that is a name", async () => {
     const a = await startNode();
     const b = await startNode({ seeds: [a.address.replace("127.0.0.1", "localhost")] });

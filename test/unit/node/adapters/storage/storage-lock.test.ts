@@ -36,7 +36,7 @@ describe("StorageLock", () => {
   });
 
   it("refuses a second process, and is free once the first was killed", async () => {
-    const module = new URL("../../../../../node/adapters/storage/storage-lock.js", import.meta.url).href;
+    const module = new URL("../../../../../node/adapters/storage/storage-lock.ts", import.meta.url).href;
     const script = `const { StorageLock } = await import(${JSON.stringify(module)});
       globalThis.lock = new StorageLock(${JSON.stringify(path)});
       console.log("locked"); setInterval(() => {}, 1000);`;

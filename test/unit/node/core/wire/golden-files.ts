@@ -7,7 +7,7 @@ import type { KeyRecord, Sibling, UnknownField } from "../../../../../node/core/
  * `<name>.json` says what they mean. These files are never generated again: if a format must change, it gets
  * a new version number and new files. Byte strings are written as `utf8:…` or `hex:…`.
  */
-const GOLDEN = new URL("../../../../../../test/golden/", import.meta.url);
+const GOLDEN = new URL("../../../../../test/golden/", import.meta.url);
 
 export interface Golden<Meaning> {
   readonly name: string;

@@ -70,6 +70,6 @@ export interface ClientRunner {
 }
 
 export function clientCases(): readonly ClientCase[] {
-  const file = new URL("../../../../test/cluster/clients/cases.json", import.meta.url);
+  const file = new URL("cases.json", import.meta.url);
   return JSON.parse(readFileSync(file, "utf8")) as readonly ClientCase[];
 }

@@ -26,7 +26,8 @@ describe("cluster: a node whose log goes nowhere", function () {
   });
 
   it("serves on while the disk of its log is full", async () => {
-    const full = openSync("/dev/full", "a");
+    // macOS has no /dev/full. Writes to a read-only descriptor fail too.
+    const full = process.platform === "linux" ? openSync("/dev/full", "a") : openSync("/dev/null", "r");
     await node.spawn({ stdio: ["ignore", full, full] });
     closeSync(full);
     await node.serves();

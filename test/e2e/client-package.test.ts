@@ -8,9 +8,11 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/dynamo-client.ts";
-import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
-const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
+const ROOT = fileURLToPath(new URL("../..", import.meta.url));
+/** The client supports an older Node.js than the server does. Set CLIENT_NODE to its path to test that. */
+const CLIENT_NODE = process.env["CLIENT_NODE"] ?? process.execPath;
 const run = promisify(execFile);
 
 /** The client as people get it: packed, installed in an empty folder, and used from there. */
@@ -47,7 +49,7 @@ describe("the package dynamokv", function () {
   /** Runs a program in the folder where the package is installed. */
   async function program(source: string, type: "module" | "commonjs" = "module"): Promise<string> {
     const args = [`--input-type=${type}`, "--eval", source];
-    return (await run(process.execPath, args, { cwd: shop })).stdout.trim();
+    return (await run(CLIENT_NODE, args, { cwd: shop })).stdout.trim();
   }
 
   it("brings undici alone, and needs no compiler", () => {
@@ -78,7 +80,7 @@ describe("the package dynamokv", function () {
     const client = new DynamoClient({ endpoints: [endpoint] });
     try {
       for (const item of ["milk", "bread"]) await client.putBlind("carts", "bob", [item]);
-      await run(process.execPath, ["cart.mjs"], { cwd: shop });
+      await run(CLIENT_NODE, ["cart.mjs"], { cwd: shop });
       expect((await client.get("carts", "bob")).json()).to.have.members(["bread", "milk", "tea"]);
     } finally {
       client.close();

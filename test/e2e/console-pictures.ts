@@ -9,7 +9,7 @@ import { ensureClusterSecret } from "../../client/cluster-secret.ts";
 import { DynamoClient } from "../../client/dynamo-client.ts";
 import { LOCAL_NODES_MAX } from "../../client/local/local-layout.ts";
 import { endAtOnce } from "../faults/rig/node-signals.ts";
-import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { serveMadeCluster } from "./made-cluster.ts";
 
 const WIDTHS = { wide: 1_360, narrow: 390 };

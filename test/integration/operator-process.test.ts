@@ -1,24 +1,24 @@
 import { expect } from "chai";
 import { spawn } from "node:child_process";
-import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { closeSync, mkdtempSync, openSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
-import { OPERATOR_ENV } from "../../../operator/operator-config.ts";
+import { OPERATOR_ENV } from "../../operator/operator-config.ts";
+import { reservePorts } from "./free-ports.ts";
 
-const MAIN = fileURLToPath(new URL("../../../operator/main.js", import.meta.url));
+const MAIN = fileURLToPath(new URL("../../dist/operator/main.js", import.meta.url));
 
 describe("the operator's process", () => {
   it("goes on while the disk of its log is full, and counts what it could not say", async () => {
     const scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-operator-"));
-    // Both are below the ports that the system gives to other tests.
-    const [health, nobody] = [randomInt(20_000, 30_000), 2];
+    const [health, nobody] = [reservePorts([0]), 2];
     const kubeConfig = path.join(scratch, "config");
     writeFileSync(kubeConfig, JSON.stringify(configOf(`http://127.0.0.1:${nobody}`)));
-    const full = openSync("/dev/full", "a");
+    // macOS has no /dev/full. Writes to a read-only descriptor fail too.
+    const full = process.platform === "linux" ? openSync("/dev/full", "a") : openSync("/dev/null", "r");
     const operator = spawn(process.execPath, [MAIN], {
       stdio: ["ignore", full, full],
       env: {

@@ -1,5 +1,4 @@
 /** Redis clients at real nodes. To them, the cluster is one plain server. */
-import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -14,20 +13,12 @@ import { createClient } from "redis";
 
 import { untilAnswered } from "../../bench/servers.ts";
 import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
-import { REDIS_CASES } from "./redis-cases.ts";
-import { isTestable } from "../needed-tools.ts";
-
-const REDIS_PORT = 16_379;
 
 interface ClientOptions {
   readonly db?: number;
   readonly username?: string;
   readonly password?: string;
-  readonly retryStrategy?: () => number;
-  readonly maxRetriesPerRequest?: null;
 }
-
-const hasRedis = isTestable({ of: "a comparison with Redis", tool: "redis-server" });
 
 describe("Redis clients", function () {
   this.timeout(120_000);
@@ -54,41 +45,6 @@ describe("Redis clients", function () {
     open.push(client);
     return client;
   }
-
-  describe("get the answers of a Redis", () => {
-    let server: ChildProcess;
-
-    before(async () => {
-      if (!hasRedis) return;
-      const flags = ["--port", String(REDIS_PORT), "--save", "", "--bind", "127.0.0.1"];
-      server = spawn("redis-server", flags, { stdio: "ignore" });
-      const client = connect(REDIS_PORT, { retryStrategy: () => 50, maxRetriesPerRequest: null });
-      await client.ping();
-    });
-
-    after(async () => {
-      if (hasRedis && server.kill()) await once(server, "exit");
-    });
-
-    for (const { name, commands, differs = {} } of hasRedis ? REDIS_CASES : [])
-      it(name, async () => {
-        const [real, ours] = [connect(REDIS_PORT), connect(portOf(1))];
-        for (const client of [real, ours]) await client.call("FLUSHDB");
-        const startMs = performance.now();
-        for (const [number, [command, ...args]] of commands.entries()) {
-          const [expected, given] = [await said(real, command!, args), await said(ours, command!, args)];
-          const what = `${number}: ${[command, ...args].join(" ")}`;
-          const other = differs[number];
-          // TTL rounds to seconds. So it may differ once the case has taken half a second.
-          const passed = Math.round((performance.now() - startMs) / 1_000);
-          if (other === undefined && command === "TTL" && Number(expected) > 0)
-            expect(given, what).to.be.closeTo(Number(expected), passed);
-          else if (other === undefined) expect(given, what).to.deep.equal(expected);
-          else expect(given, what).to.not.deep.equal(expected);
-          if (other === "UNSUPPORTED") expect(given, what).to.match(/^UNSUPPORTED /);
-        }
-      });
-  });
 
   for (const RESP of [2, 3] as const)
     it(`speak version ${RESP} with node-redis, and share one store`, async () => {
@@ -281,18 +237,7 @@ describe("Redis clients", function () {
   });
 });
 
-/** The answer, or the error as text. A SCAN goes on to its end: its pages may be empty before that. */
-async function said(client: Redis, command: string, args: readonly string[]): Promise<unknown> {
-  try {
-    const answer = await client.call(command, ...args);
-    if (command !== "SCAN") return answer;
-    const [cursor, keys] = answer as [string, string[]];
-    if (cursor === "0") return keys.sort();
-    const more = (await said(client, command, [cursor, ...args.slice(1)])) as string[];
-    return [...keys, ...more].sort();
-  } catch (error) {
-    return (error as Error).message.toLowerCase().startsWith("unsupported")
-      ? (error as Error).message
-      : (error as Error).message.split("'")[0];
-  }
+/** The reply, or the message of the error. */
+function said(client: Redis, command: string, args: readonly string[]): Promise<unknown> {
+  return client.call(command, ...args).catch((error: Error) => error.message);
 }

@@ -1,4 +1,4 @@
-import { existsSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { gzipSync } from "node:zlib";
 import { expect } from "chai";
@@ -6,10 +6,9 @@ import { type Browser, chromium, type Page, type Response } from "playwright-cor
 import { DynamoClient } from "../../client/dynamo-client.ts";
 import type { AdminPreferenceList } from "../../node/contract/admin-types.ts";
 import { endAtOnce, signalAtOnce } from "../faults/rig/node-signals.ts";
-import { adminAnswer } from "./admin-answer.ts";
+import { adminAnswer } from "../integration/admin-answer.ts";
 import { AWAY, mergeConflict, seeConflict, seeNodeAway } from "./console-steps.ts";
-import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
-import { isTestable } from "../needed-tools.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 /** What a person sees of four real nodes, in a real browser. */
 const WAIT_MS = 60_000;
@@ -18,7 +17,6 @@ const CONSOLE_BYTES_MAX = 40 * 1_024;
 const AXE = createRequire(import.meta.url).resolve("axe-core/axe.min.js");
 
 describe("cluster: the web console", function () {
-  if (!isTestable({ of: "the web console", tool: CHROMIUM, isThere: existsSync(CHROMIUM) })) return;
   this.timeout(120_000);
   const rig = new LocalClusterRig();
   const nodes = rig.nodes(4);

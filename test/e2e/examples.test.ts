@@ -7,10 +7,9 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/dynamo-client.ts";
-import { isTestable } from "../needed-tools.ts";
-import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
-const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
+const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const run = promisify(execFile);
 
 /** What people copy into their own programs and machines, as it is in the repository. */
@@ -19,7 +18,6 @@ describe("examples on a cluster of three nodes", function () {
   const rig = new LocalClusterRig();
   const nodes = rig.nodes(3);
   const endpoints = nodes.map(({ client }) => `http://${client}`).join();
-  const hasPython = isTestable({ of: "the examples in Python", tool: "python3" });
   const scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-examples-"));
 
   before(async () => {
@@ -39,19 +37,18 @@ describe("examples on a cluster of three nodes", function () {
     };
     const commands: [file: string, ...args: string[]][] = [
       [process.execPath, path.join(scratch, "cart.mjs")],
+      ["python3", "-B", example("cart.py")],
+      [path.join(scratch, "cart-in-go")],
     ];
-    if (hasPython) commands.push(["python3", "-B", example("cart.py")]);
-    const hasGo = isTestable({ of: "the example in Go", tool: "go", part: "redis-clients" });
-    if (hasGo) commands.push([path.join(scratch, "cart-in-go")]);
 
     before(async () => {
       const installed = path.join(scratch, "node_modules/dynamokv");
       mkdirSync(installed, { recursive: true });
       writeFileSync(path.join(installed, "package.json"), `{ "type": "module", "exports": "./index.js" }`);
-      const client = new URL("../../client/dynamo-client.js", import.meta.url).href;
+      const client = new URL("../../dist/client/dynamo-client.js", import.meta.url).href;
       writeFileSync(path.join(installed, "index.js"), `export * from ${JSON.stringify(client)};\n`);
       for (const name of ["cart.mjs", "shop.mjs"]) copyFileSync(example(name), path.join(scratch, name));
-      if (hasGo) await run("go", ["build", "-o", path.join(scratch, "cart-in-go"), example("cart.go")]);
+      await run("go", ["build", "-o", path.join(scratch, "cart-in-go"), example("cart.go")]);
     });
 
     it("loses no item in any language, while all write at once and a node is killed", async () => {
@@ -88,8 +85,7 @@ describe("examples on a cluster of three nodes", function () {
     });
   });
 
-  const withPython = hasPython ? describe : (): void => undefined;
-  withPython("the service with sessions", () => {
+  describe("the service with sessions", () => {
     const apps: ChildProcess[] = [];
     afterEach(() => apps.splice(0).forEach((app) => app.kill()));
 
@@ -132,7 +128,6 @@ describe("examples on a cluster of three nodes", function () {
     afterEach(() => proxy?.kill());
 
     for (const [name, { endpoint, args }] of Object.entries(proxies)) {
-      if (!isTestable({ of: `the example for ${name}`, tool: name, part: "ci-tools" })) continue;
       it(`${name} passes everything on, also while a node is away`, async () => {
         const settings = nodes.reduce(
           (text, { index, client, admin }) =>

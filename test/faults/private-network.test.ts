@@ -5,7 +5,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
 
-const LAUNCHER = fileURLToPath(new URL("../private-network.js", import.meta.url));
+const LAUNCHER = fileURLToPath(new URL("../private-network.ts", import.meta.url));
 
 /** Runs the command as if no private network existed yet. */
 function fromOutside(command: readonly string[]): { status: number | null; out: string } {
@@ -39,6 +39,6 @@ describe("cluster: the private network", () => {
     const program = `import(${JSON.stringify(LAUNCHER)}).then((network) => network.assertPrivateNetwork())`;
     const { status, out } = fromOutside(["-e", program]);
     expect(status).to.equal(1);
-    expect(out).to.match(/there is none: run it with `npm run test:cluster`/);
+    expect(out).to.match(/there is none: run it with `make test-faults FILE=…`/);
   });
 });

@@ -1,25 +1,26 @@
 import { spawn } from "node:child_process";
-import { randomInt } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import "./checked-answers.ts";
-import { startNode } from "../../client/local/node-process.ts";
+import { reservePorts } from "./free-ports.ts";
+import type * as NodeProcess from "../../client/local/node-process.ts";
 import { localNodes, type LocalNode } from "../../client/local/local-layout.ts";
 
 /**
  * A real local cluster. The real command starts it, in its own directory and on its own ports. So it does not
  * disturb other programs on the machine.
  */
-const MAIN = fileURLToPath(new URL("../../client/cli/main.js", import.meta.url));
+const MAIN = fileURLToPath(new URL("../../dist/client/cli/main.js", import.meta.url));
+/** The compiled module, because it starts the node program that lies beside it. */
+const { startNode } = (await import(
+  new URL("../../dist/client/local/node-process.js", import.meta.url).href
+)) as typeof NodeProcess;
 const LOOK_MS = 5;
 
-/**
- * Below the ports that the system uses for outgoing connections. Each further rig of a process takes the next
- * ten. Two drawn offsets would clash once in a hundred times: each node has four ports.
- */
-let lastPortOffset = 10 * randomInt(1_000, 2_000);
+/** The Redis, peer, client and admin ports of local-layout.ts. */
+const PORT_BASES = [6_380, 7_080, 8_080, 9_080];
 
 export interface CommandRun {
   readonly code: number | null;
@@ -62,7 +63,7 @@ export function dynamokv(
 
 export class LocalClusterRig {
   readonly directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-cluster-"));
-  readonly portOffset = (lastPortOffset += 10);
+  readonly portOffset = reservePorts(PORT_BASES);
 
   up(...more: string[]): Promise<CommandRun> {
     return this.upWith({}, ...more);

@@ -1,7 +1,6 @@
 import { spawnSync } from "node:child_process";
 import { expect } from "chai";
-import { cli } from "../run-cli.ts";
-import { isTestable } from "../../../../needed-tools.ts";
+import { cli } from "../unit/client/cli/run-cli.ts";
 
 /**
  * Each asks the real shell what may follow the words of `$line`. zsh completes only at a terminal. So there
@@ -15,12 +14,8 @@ const ASK = {
   fish: `echo "$script" | source; complete -C "$line "; complete -C "$line --"`,
 };
 
-describe("completion in the shells that are installed", () => {
-  const installed = Object.entries(ASK).filter(([shell]) =>
-    isTestable({ of: `completion in ${shell}`, tool: shell, part: "ci-tools" }),
-  );
-
-  for (const [shell, ask] of installed) {
+describe("shell completion", () => {
+  for (const [shell, ask] of Object.entries(ASK)) {
     it(`${shell} offers what the help shows`, async () => {
       const { out: script } = await cli(["completion", shell]);
       const offered = (line: string): string[] => {

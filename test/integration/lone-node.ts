@@ -1,11 +1,11 @@
 import { type ChildProcess, spawn, type StdioOptions } from "node:child_process";
 import { once } from "node:events";
-import { randomInt } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import "./checked-answers.ts";
+import { reservePorts } from "./free-ports.ts";
 import { AdminClient } from "../../client/admin-client.ts";
 import { adminTokenFrom, ensureClusterSecret } from "../../client/cluster-secret.ts";
 import { DynamoClient } from "../../client/dynamo-client.ts";
@@ -26,15 +26,14 @@ export interface LoneNodeOptions {
   readonly settings?: Readonly<Record<string, string>>;
 }
 
-const NODE_MAIN = fileURLToPath(new URL("../../node/main.js", import.meta.url));
+const NODE_MAIN = fileURLToPath(new URL("../../dist/node/main.js", import.meta.url));
 const READY_MS_MAX = 60_000;
 const POLL_MS = 50;
 
 export class LoneNode {
   readonly directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-lone-"));
   readonly dataDir = path.join(this.directory, "data");
-  /** Below the ports that the system uses for outgoing connections. */
-  readonly #port = 10 * randomInt(1_000, 3_000);
+  readonly #port = reservePorts([0]);
   readonly client = new DynamoClient({ endpoints: [`http://127.0.0.1:${this.#port}`], retries: 0 });
   readonly admin = `http://127.0.0.1:${this.#port + 1}`;
   child: ChildProcess | undefined;

@@ -1,14 +1,10 @@
 import { randomBytes } from "node:crypto";
 import { expect } from "chai";
 import { SmallStores } from "../unit/client/cli/small-stores.ts";
-import { hasS3Server, S3Server } from "./s3-server.ts";
-import { isTestable } from "../needed-tools.ts";
-
-const isTested = isTestable({ of: "backups to S3", tool: "rclone of 1.65 or newer", isThere: hasS3Server() });
+import { S3Server } from "./s3-server.ts";
 
 describe("cluster: backups in a real S3 server", function () {
   this.timeout(120_000);
-  if (!isTested) return;
   const s3 = new S3Server();
   const stores = new SmallStores();
   const startedIn = process.cwd();

@@ -1,14 +1,10 @@
-import { spawnSync } from "node:child_process";
 import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { fileURLToPath } from "node:url";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/dynamo-client.ts";
 import type { LocalNode } from "../../client/local/local-layout.ts";
-import { hasPython } from "./clients/python-runner.ts";
 import { type CommandRun, expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
 
-const PYTHON_CLIENT = fileURLToPath(new URL("../../../client/python", import.meta.url));
 /** How long a change may take to all nodes that can be reached. */
 const SPREADS_MS = 60_000;
 
@@ -63,7 +59,7 @@ describe("cluster: users on three nodes", function () {
     await soon(nodes, 401);
   });
 
-  it("both clients find the cluster in a service binding", async () => {
+  it("the client finds the cluster in a service binding", async () => {
     const root = path.join(rig.directory, "bindings");
     const files = {
       type: "dynamokv",
@@ -79,18 +75,6 @@ describe("cluster: users on three nodes", function () {
     await client.update("carts-1", "bound", () => "node");
     expect((await client.get("carts-1", "bound")).text()).to.equal("node");
     client.close();
-    if (!hasPython()) return;
-    const program =
-      "from dynamokv import DynamoClient; c = DynamoClient.from_binding(); " +
-      "c.update('carts-1', 'bound', lambda carts: carts[0].text() + ' and python'); print(c.get('carts-1', 'bound').current.text())";
-    const env = {
-      ...process.env,
-      SERVICE_BINDING_ROOT: root,
-      PYTHONPATH: PYTHON_CLIENT,
-      PYTHONDONTWRITEBYTECODE: "1",
-    };
-    const { stdout, stderr } = spawnSync("python3", ["-c", program], { env, encoding: "utf8" });
-    expect(stdout, stderr).to.equal("node and python\n");
   });
 
   it("a node that was away while a user was removed forgets him when it is back", async () => {

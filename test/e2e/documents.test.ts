@@ -5,10 +5,9 @@ import os from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
-import { isTestable } from "../needed-tools.ts";
 import { shellBlocksOf } from "../shell-blocks.ts";
 
-const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
+const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
 /** With the last line that their commands print. */
 const PAGES = {
@@ -22,8 +21,6 @@ const PAGES = {
   "docs/how-to/sessions.md": /^404$/,
   "docs/how-to/users.md": /^Clients without a password may do nothing\.$/,
 };
-/** Programs in the commands of a page that a fresh machine may lack. */
-const TOOLS = ["curl", "openssl", "python3", "redis-cli"];
 /** It needs three machines, so it has a test of its own: three-machines.test.ts. */
 const THREE_MACHINES = "docs/how-to/three-machines.md";
 /** It needs a Kubernetes, so test/kubernetes/applications.test.ts runs it. */
@@ -81,8 +78,6 @@ describe("the commands of a page run as they are written", function () {
   });
 
   for (const [page, last] of Object.entries(PAGES)) {
-    const tools = TOOLS.filter((tool) => shellBlocksOf(page).some((block) => block.includes(`${tool} `)));
-    if (!tools.every((tool) => isTestable({ of: `the commands of ${page}`, tool }))) continue;
     it(page, async () => {
       const commands = shellBlocksOf(page)
         .join("")

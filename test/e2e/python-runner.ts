@@ -1,9 +1,9 @@
-import { type ChildProcess, spawn, spawnSync } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
-import type { CaseOrder, ClientRunner } from "./client-case.ts";
+import type { CaseOrder, ClientRunner } from "../integration/clients/client-case.ts";
 
-const SOURCES = new URL("../../../../", import.meta.url);
+const SOURCES = new URL("../../", import.meta.url);
 /** Without installed packages: the client needs only the standard library. Warnings are errors. */
 const FLAGS = ["-I", "-S", "-B", "-X", "dev", "-W", "error"];
 
@@ -13,7 +13,7 @@ export class PythonRunner implements ClientRunner {
   readonly #answers: AsyncIterator<string>;
 
   constructor() {
-    const program = fileURLToPath(new URL("test/cluster/clients/python_runner.py", SOURCES));
+    const program = fileURLToPath(new URL("test/e2e/python_runner.py", SOURCES));
     const client = fileURLToPath(new URL("client/python", SOURCES));
     this.#process = spawn("python3", [...FLAGS, program, client], { stdio: ["pipe", "pipe", "inherit"] });
     this.#answers = createInterface(this.#process.stdout!)[Symbol.asyncIterator]();
@@ -30,8 +30,4 @@ export class PythonRunner implements ClientRunner {
   close(): void {
     this.#process.stdin!.end();
   }
-}
-
-export function hasPython(): boolean {
-  return spawnSync("python3", ["-c", "import sys; sys.exit(sys.version_info < (3, 10))"]).status === 0;
 }

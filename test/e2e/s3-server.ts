@@ -1,4 +1,4 @@
-import { type ChildProcess, spawn, spawnSync } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import http from "node:http";
@@ -11,11 +11,6 @@ const KEY = { id: "dynamokv", secret: "a-secret-of-the-test" };
 const LOOK_MS = 20;
 /** Of a body, that a cut connection lets through. */
 const CUT_AFTER_BYTES = 1_000;
-
-export function hasS3Server(): boolean {
-  const { output } = spawnSync("rclone", ["serve", "s3", "--help"], { encoding: "utf8" });
-  return output?.join("").includes("--auth-key");
-}
 
 /**
  * A real S3 server behind a proxy. While `isFaulty`, the proxy answers 503 to the first attempt of each

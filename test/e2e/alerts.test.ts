@@ -1,0 +1,97 @@
+import { spawnSync } from "node:child_process";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect } from "chai";
+import { dump } from "js-yaml";
+import { ALERT_CASES, type Series } from "../tidy/alert-cases.ts";
+import { type Alert, ALERTS, dashboardQueries } from "../tidy/chart-queries.ts";
+
+describe("the chart's alerts and dashboard in promtool", () => {
+  it("Prometheus understands the dashboard, and its verdict is that of most nodes", () => {
+    const queries = dashboardQueries().filter((query) => !query.startsWith("label_values"));
+    const verdict = queries[0]!;
+    const members = Object.fromEntries(
+      ["a", "b", "c"].flatMap((node) => [
+        [`dynamokv_ring_epoch{cluster="c",instance="${node}"}`, "4x9"],
+        [`dynamokv_node_ready{cluster="c",instance="${node}"}`, "1x9"],
+      ]),
+    );
+    const found = (level: string, ...by: readonly string[]): Series =>
+      Object.fromEntries(
+        by.map((node) => [`dynamokv_finding{cluster="c",level="${level}",instance="${node}"}`, "1x9"]),
+      );
+    const cases: readonly (readonly [Series, number])[] = [
+      [members, 0],
+      [{ ...members, ...found("degraded", "a") }, 1],
+      // A netsplit: c is alone.
+      [{ ...members, ...found("degraded", "a", "b"), ...found("down", "c") }, 1],
+      [{ ...members, ...found("down", "a", "b") }, 2],
+    ];
+    const tests = cases.map(([series, value]) => ({
+      interval: "1m",
+      input_series: Object.entries(series).map(([name, values]) => ({ series: name, values })),
+      promql_expr_test: [
+        { expr: verdict, eval_time: "5m", exp_samples: [{ labels: "{}", value }] },
+        // The others have nothing to count here. But Prometheus reads them.
+        ...queries.slice(1).map((query) => ({ expr: `(${query}) unless on () vector(1)`, eval_time: "5m" })),
+      ],
+    }));
+    askPromtool({ dashboard: { tests } });
+  });
+
+  it("Prometheus itself fires them in these cases", () => {
+    // Each rule has its own file. So each case computes one rule, not all.
+    const files = ALERTS.map((alert) => {
+      const { minutes = 150, fires, quiet } = ALERT_CASES[alert.alert]!;
+      const tests = [
+        ...fires.map((series) => promtoolTest(alert.alert, minutes, series, 1)),
+        ...quiet.map((series) => promtoolTest(alert.alert, minutes, series, 0)),
+      ];
+      return [alert.alert, { rule: alert, tests }] as const;
+    });
+    askPromtool(Object.fromEntries(files));
+  });
+});
+
+interface PromtoolFile {
+  readonly rule?: Alert;
+  readonly tests: readonly object[];
+}
+
+/** Throws with what promtool says, unless all tests of all files succeed. */
+function askPromtool(files: Readonly<Record<string, PromtoolFile>>): void {
+  const directory = mkdtempSync(join(tmpdir(), "dynamokv-alerts-"));
+  try {
+    const paths = Object.entries(files).map(([name, { rule, tests }]) => {
+      const rules = join(directory, `${name}.rule.yaml`);
+      if (rule !== undefined) writeFileSync(rules, dump({ groups: [{ name: "g", rules: [rule] }] }));
+      const file = join(directory, `${name}.yaml`);
+      const rule_files = rule === undefined ? [] : [rules];
+      writeFileSync(file, dump({ rule_files, evaluation_interval: "1m", tests }));
+      return file;
+    });
+    const { stdout, stderr, status } = spawnSync("promtool", ["test", "rules", ...paths], {
+      encoding: "utf8",
+    });
+    expect(status, stdout + stderr).to.equal(0);
+  } finally {
+    rmSync(directory, { recursive: true });
+  }
+}
+
+function promtoolTest(name: string, minutes: number, series: Series, firing: 0 | 1): object {
+  const expected = firing === 0 ? [] : [{ labels: "{}", value: 1 }];
+  return {
+    name: `${name} ${firing === 0 ? "stays quiet" : "fires"}`,
+    interval: "1m",
+    input_series: Object.entries(series).map(([labels, values]) => ({ series: labels, values })),
+    promql_expr_test: [
+      {
+        expr: `count(ALERTS{alertname="${name}", alertstate="firing"})`,
+        eval_time: `${minutes}m`,
+        exp_samples: expected,
+      },
+    ],
+  };
+}

@@ -1,0 +1,23 @@
+import { createServer } from "node:net";
+import { expect } from "chai";
+import { startNode, stopAll } from "../unit/node/adapters/peers/peer-fixture.ts";
+import { until } from "../unit/until.ts";
+
+// Not a unit test, because macOS has no loopback address other than 127.0.0.1.
+describe("peer transport", () => {
+  afterEach(stopAll);
+
+  it("dials from the host that it listens on", async () => {
+    let from: string | undefined;
+    const server = createServer((socket) => {
+      from = socket.remoteAddress;
+      socket.destroy();
+    });
+    await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+    const { port } = server.address() as { port: number };
+    await startNode({ listen: { host: "127.0.0.3", port: 0 }, seeds: [`127.0.0.1:${port}`] });
+    await until("it dialled", () => from !== undefined);
+    server.close();
+    expect(from).to.equal("127.0.0.3");
+  });
+});

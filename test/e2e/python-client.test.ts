@@ -1,0 +1,43 @@
+import { spawnSync } from "node:child_process";
+import { mkdirSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+import { expect } from "chai";
+import { describeClientCases } from "../integration/clients/client-suite.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { PythonRunner } from "./python-runner.ts";
+
+const PYTHON_CLIENT = fileURLToPath(new URL("../../client/python", import.meta.url));
+
+describe("the Python client on three nodes", () => {
+  const rig = new LocalClusterRig();
+
+  before(async () => void expectCode(await rig.up(), 0));
+  after(() => rig.remove());
+
+  describeClientCases(rig, () => new PythonRunner());
+
+  describe("with users", () => {
+    it("finds the cluster and its password in a service binding", async () => {
+      const { out } = expectCode(await rig.command(1, ["user", "add", "shop", "--write", "carts"]), 0);
+      const password = /PASSWORD=(\S{43}\n)$/.exec(out)![1]!;
+      const root = path.join(rig.directory, "bindings");
+      const files = {
+        type: "dynamokv",
+        uri: `http://${rig.nodes(1)[0]!.client}`,
+        username: "shop",
+        password,
+      };
+      mkdirSync(path.join(root, "demo"), { recursive: true });
+      for (const [name, text] of Object.entries(files)) writeFileSync(path.join(root, "demo", name), text);
+      const program = `from dynamokv import DynamoClient
+client = DynamoClient.from_binding()
+client.update("carts", "bound", lambda _: "python")
+print(client.get("carts", "bound").current.text())`;
+      const env = { ...process.env, SERVICE_BINDING_ROOT: root, PYTHONPATH: PYTHON_CLIENT };
+      expectCode(await rig.command(1, ["user", "anonymous", "none"]), 0);
+      const { stdout, stderr } = spawnSync("python3", ["-B", "-c", program], { env, encoding: "utf8" });
+      expect(stdout, stderr).to.equal("python\n");
+    });
+  });
+});

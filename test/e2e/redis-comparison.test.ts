@@ -1,0 +1,64 @@
+import { type ChildProcess, spawn } from "node:child_process";
+import { once } from "node:events";
+import { expect } from "chai";
+import { Redis } from "ioredis";
+import { reservePorts } from "../integration/free-ports.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { REDIS_CASES } from "./redis-cases.ts";
+
+describe("the Redis listener replies as a real Redis server does", () => {
+  const rig = new LocalClusterRig();
+  let server: ChildProcess;
+  let real: Redis;
+  let ours: Redis;
+
+  before(async () => {
+    const port = reservePorts([0]);
+    server = spawn("redis-server", ["--port", String(port), "--save", "", "--bind", "127.0.0.1"], {
+      stdio: "ignore",
+    });
+    expectCode(await rig.up(), 0);
+    real = new Redis(port);
+    ours = new Redis(`redis://${rig.nodes(1)[0]!.redis}`, { maxRetriesPerRequest: 0 });
+  });
+
+  after(async () => {
+    for (const client of [real, ours]) client?.disconnect();
+    if (server.kill()) await once(server, "exit");
+    await rig.remove();
+  });
+
+  for (const { name, commands, differs = {} } of REDIS_CASES)
+    it(name, async () => {
+      for (const client of [real, ours]) await client.call("FLUSHDB");
+      const startMs = performance.now();
+      for (const [number, [command, ...args]] of commands.entries()) {
+        const [expected, given] = [await said(real, command!, args), await said(ours, command!, args)];
+        const what = `${number}: ${[command, ...args].join(" ")}`;
+        const other = differs[number];
+        // TTL rounds to seconds. So it may differ once the case has taken half a second.
+        const passed = Math.round((performance.now() - startMs) / 1_000);
+        if (other === undefined && command === "TTL" && Number(expected) > 0)
+          expect(given, what).to.be.closeTo(Number(expected), passed);
+        else if (other === undefined) expect(given, what).to.deep.equal(expected);
+        else expect(given, what).to.not.deep.equal(expected);
+        if (other === "UNSUPPORTED") expect(given, what).to.match(/^UNSUPPORTED /);
+      }
+    });
+});
+
+/** The answer, or the error as text. A SCAN goes on to its end: its pages may be empty before that. */
+async function said(client: Redis, command: string, args: readonly string[]): Promise<unknown> {
+  try {
+    const answer = await client.call(command, ...args);
+    if (command !== "SCAN") return answer;
+    const [cursor, keys] = answer as [string, string[]];
+    if (cursor === "0") return keys.sort();
+    const more = (await said(client, command, [cursor, ...args.slice(1)])) as string[];
+    return [...keys, ...more].sort();
+  } catch (error) {
+    return (error as Error).message.toLowerCase().startsWith("unsupported")
+      ? (error as Error).message
+      : (error as Error).message.split("'")[0];
+  }
+}

@@ -1,0 +1,71 @@
+import { once } from "node:events";
+import { type AddressInfo, createServer, type Server } from "node:net";
+import { setTimeout as pause } from "node:timers/promises";
+import { expect } from "chai";
+import { endAtOnce } from "../../faults/rig/node-signals.ts";
+import { ScriptedServer } from "../../unit/client/scripted-server.ts";
+import { reservePorts } from "../free-ports.ts";
+import type { LocalClusterRig } from "../local-cluster-rig.ts";
+import { type Addresses, clientCases, type ClientRunner } from "./client-case.ts";
+
+const CASE_TIMEOUT_MS = 20_000;
+const SILENT_TIMEOUT_MS = 300;
+/** Long enough for the first updates, so that the client has connections to the node that dies. */
+const KILL_AFTER_MS = 100;
+
+/** The tests that the client of every language must pass. `rig` runs three nodes. The last test kills one. */
+export function describeClientCases(rig: LocalClusterRig, startRunner: () => ClientRunner): void {
+  describe("the cases for all clients", () => {
+    const nodes = rig.nodes(3);
+    const silent = createServer(() => {});
+    let runner: ClientRunner;
+    let addresses: Addresses;
+
+    before(async () => {
+      runner = startRunner();
+      addresses = {
+        cluster: nodes.map(({ client }) => `http://${client}`),
+        closed: [`http://127.0.0.1:${reservePorts([0])}`],
+        silent: [`http://127.0.0.1:${await portOf(silent)}`],
+      };
+    });
+
+    after(() => {
+      runner.close();
+      silent.close();
+    });
+
+    it("all attempts of a write have one name, and go on with what a failed one began", async () => {
+      const error = { code: "quorum_unreachable", message: "planted", requestId: "", maybeApplied: true };
+      const node = await ScriptedServer.start((_, count) => {
+        if (count === 1)
+          return { status: 503, headers: { "X-Dynamo-Context": "begun" }, body: JSON.stringify({ error }) };
+        return count === 2 ? "hang_up" : { status: 204, headers: { "X-Dynamo-Context": "written" } };
+      });
+      const steps = [{ do: "putBlind", key: "k", value: "v" }] as const;
+      await runner.run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps });
+      await node.stop();
+      const sent = (name: string) => node.seen.map(({ headers }) => headers[name]);
+      expect(sent("x-dynamo-attempt")).to.deep.equal([undefined, "2", "3"]);
+      expect(sent("x-dynamo-failed-context")).to.deep.equal([undefined, "begun", "begun"]);
+      expect(new Set(sent("x-dynamo-request-id")).size).to.equal(1);
+    });
+
+    for (const { name, at = "cluster", killsANode, steps } of clientCases())
+      it(name, async () => {
+        const timeoutMs = at === "silent" ? SILENT_TIMEOUT_MS : CASE_TIMEOUT_MS;
+        await Promise.all([
+          runner.run({ bucket: runner.language, endpoints: addresses[at], timeoutMs, steps }),
+          killsANode === true
+            ? pause(KILL_AFTER_MS).then(() => endAtOnce(nodes.slice(2), "SIGKILL"))
+            : undefined,
+        ]);
+      });
+  });
+}
+
+async function portOf(server: Server): Promise<number> {
+  server.listen(0, "127.0.0.1");
+  await once(server, "listening");
+  return (server.address() as AddressInfo).port;
+}

@@ -1,0 +1,73 @@
+/**
+ * The verdict, the alerts, the dashboard and the runbook speak of the same things. A trouble has one name in
+ * all of them, and every metric that they use exists.
+ */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect } from "chai";
+import { FINDING_LEVELS } from "../../node/contract/finding-levels.ts";
+import { ALERT_CASES } from "./alert-cases.ts";
+import { allMetrics } from "./all-metrics.ts";
+import { ALERTS, dashboardQueries } from "./chart-queries.ts";
+import { projectRoot } from "./source-tree.ts";
+
+/** Prometheus or the chart adds them, or they belong to a histogram. */
+const ADDED_LABELS = ["namespace", "cluster", "instance", "pod", "le"];
+
+describe("tidy: alerts", () => {
+  const names = ALERTS.map(({ alert }) => alert);
+
+  it("there is one for each finding that is not normal", () => {
+    const findings = Object.entries(FINDING_LEVELS).filter(([, level]) => level !== "ok");
+    expect(names).to.include.members(findings.map(([code]) => code));
+  });
+
+  it("the runbook explains each finding and each alert in three steps, and nothing else", () => {
+    const runbook = readFileSync(join(projectRoot(), "docs/how-to/troubles.md"), "utf8");
+    const explained = [
+      ...runbook.matchAll(/^### (\w+)\n\n- \*\*Means\*\*: [^]+?\n- \*\*Look at\*\*: [^]+?\n- \*\*Do\*\*: /gm),
+    ];
+    expect(runbook.match(/^### /gm)).to.have.length(explained.length);
+    const codes = new Set([...Object.keys(FINDING_LEVELS), ...names]);
+    expect(explained.map(([, code]) => code)).to.have.members([...codes]);
+  });
+
+  it("rules and dashboard use only metrics and labels that exist", () => {
+    const texts = [...ALERTS.map(({ expr }) => expr), ...dashboardQueries()];
+    expect(texts.flatMap(unknownNames)).to.deep.equal([]);
+    expect(unknownNames('dynamokv_node_redy{x="1"} + dynamokv_finding{kode="a", level=~"b"}')).to.deep.equal([
+      "dynamokv_node_redy",
+      "dynamokv_finding{kode}",
+    ]);
+    expect(unknownNames("sum by (peer, kode) (dynamokv_peer_state)")).to.deep.equal(["by (kode)"]);
+  });
+
+  it("each has a case in which it fires, and one in which it does not", () => {
+    expect(Object.keys(ALERT_CASES)).to.have.members(names);
+  });
+});
+
+/** Metrics of a query that do not exist, and labels that their metric does not have. */
+function unknownNames(query: string): string[] {
+  const metrics = new Map(allMetrics().map(({ name, labelNames }) => [name, labelNames]));
+  const inQuery = [...query.matchAll(/dynamokv_\w+?(?=(?:_bucket)?\b)/g)].flatMap(
+    ([name]) => metrics.get(name) ?? [],
+  );
+  const grouped = [...query.matchAll(/\b(?:by|on) \(([^)]*)\)/g)].flatMap(([, labels]) =>
+    labels!.split(",").map((label) => label.trim()),
+  );
+  const unknownLabels = new Set(
+    grouped.filter((label) => label !== "" && !inQuery.includes(label) && !ADDED_LABELS.includes(label)),
+  );
+  const unknownMetrics = [...query.matchAll(/\b(dynamokv_\w+?)(?:_bucket)?\b(?!_)(?:\{([^}]*)\})?/g)].flatMap(
+    ([, name, selector = ""]) => {
+      const labels = metrics.get(name!);
+      if (labels === undefined) return [name!];
+      const used = [...selector.matchAll(/(\w+)\s*(?:=|!=|=~|!~)\s*"/g)].map(([, label]) => label!);
+      return used
+        .filter((label) => !labels.includes(label) && !ADDED_LABELS.includes(label))
+        .map((label) => `${name}{${label}}`);
+    },
+  );
+  return [...unknownMetrics, ...[...unknownLabels].map((label) => `by (${label})`)];
+}
