@@ -1,0 +1,45 @@
+name: Nightly
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+
+jobs:
+  fresh-seeds:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    env:
+      RUN: ${{ github.run_number }}
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24
+          cache: npm
+      - run: PROPERTY_SEED=$((RUN + 1)) PROPERTY_SCALE=10 make test ARGS="--timeout 600000"
+      - if: ${{ !cancelled() }}
+        run: make sim ARGS="--from $((RUN * 5000)) --seeds 5000 --jobs 4"
+      - if: ${{ !cancelled() }}
+        run: make sim ARGS="--mutants --jobs 4"
+
+  client-on-node-20:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - run: CLIENT_NODE=$(command -v node) make test FILE=test/e2e/client-package.test.ts
+
+  suites:
+    uses: ./.github/workflows/suites.yaml
+    with:
+      suites: >-
+        [{"target": "test-e2e", "tools": "e2e"},
+         {"target": "test-faults", "tools": "faults"},
+         {"target": "test-redis", "tools": "redis"},
+         {"target": "test-volume", "tools": "namespaces"},
+         {"target": "test-kubernetes", "tools": "kubernetes"}]

@@ -1,0 +1,34 @@
+# Runs make targets that need root and Debian's packages, each in a job of its own.
+name: Suites
+on:
+  workflow_call:
+    inputs:
+      suites:
+        description: A JSON list of objects with a make target and the group of install.sh that it needs
+        type: string
+        required: true
+permissions:
+  contents: read
+
+jobs:
+  suite:
+    name: ${{ matrix.suite.target }}
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: ${{ fromJSON(inputs.suites) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: node:24-bookworm
+      options: --privileged --init
+      # Container storage cannot be an overlay on top of this container's overlay.
+      volumes: [/var/lib/containers, /tmp/dynamokv-kubernetes]
+    steps:
+      - uses: actions/checkout@v5
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+          micromamba-binary-path: /usr/local/bin/micromamba
+      - run: ./install.sh ${{ matrix.suite.tools }}
+      - run: make ${{ matrix.suite.target }}

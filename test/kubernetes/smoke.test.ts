@@ -1,0 +1,51 @@
+/** The shortest path through the image, the chart and the operator. CI runs only this file of the suite. */
+import type { V1Pod } from "@kubernetes/client-node";
+import { expect } from "chai";
+
+import { installOperator, nextTestImage } from "./rig/installed-operator.ts";
+import { TestNamespace } from "./rig/test-namespace.ts";
+import { ShellPod } from "./workload/pods.ts";
+
+const NAME = "smoke";
+const SETTLE_MS_MAX = 300_000;
+
+describe("kubernetes: smoke test", function () {
+  this.timeout(2 * SETTLE_MS_MAX);
+  this.bail(true);
+  const namespace = new TestNamespace("smoke");
+  const shell = new ShellPod(namespace);
+  const get = (): Promise<string> => shell.dynamokv(NAME, "get", "carts", "ada");
+  const nodePods = async (): Promise<V1Pod[]> =>
+    (await namespace.list<V1Pod>("pods")).filter(({ metadata }) => metadata!.name!.startsWith(`${NAME}-`));
+
+  before(() => namespace.create());
+  after(() => namespace.delete());
+
+  it("installs the operator, and a cluster becomes Ready", async () => {
+    await installOperator();
+    await namespace.applyCluster(NAME, { size: 3, storage: { size: "1Gi", reclaimPolicy: "Delete" } });
+    const { status } = await namespace.untilSettled(NAME, SETTLE_MS_MAX);
+    expect(status?.readyNodes).to.equal(3);
+  });
+
+  it("serves a put and a get through the Service", async () => {
+    await shell.start();
+    await shell.dynamokv(NAME, "put", "carts", "ada", "apples");
+    expect(await get()).to.equal("apples");
+  });
+
+  it("scales to four nodes and keeps the value", async () => {
+    await namespace.kubectl(["scale", "dyn", NAME, "--replicas=4"]);
+    const { status } = await namespace.untilSettled(NAME, SETTLE_MS_MAX);
+    expect(status?.nodes?.filter(({ member }) => member)).to.have.length(4);
+    expect(await get()).to.equal("apples");
+  });
+
+  it("replaces every pod when the image changes and keeps the value", async () => {
+    await namespace.patchCluster(NAME, { image: nextTestImage() });
+    await namespace.untilSettled(NAME, SETTLE_MS_MAX);
+    const images = (await nodePods()).map(({ spec }) => spec!.containers[0]!.image);
+    expect(images).to.deep.equal(Array(4).fill(nextTestImage()));
+    expect(await get()).to.equal("apples");
+  });
+});
