@@ -3,8 +3,7 @@ import path from "node:path";
 import { expect } from "chai";
 import { type CommandRun, dynamokv, expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
 
-describe("dynamokv on a real cluster", function () {
-  this.timeout(120_000);
+describe("dynamokv on a real cluster", () => {
   const rig = new LocalClusterRig();
   const run = (...args: string[]): Promise<CommandRun> => rig.command(3, args);
 

@@ -11,8 +11,7 @@ import { certificate } from "../certificates.ts";
 import { LoneNode } from "./lone-node.ts";
 
 /** The ports of a node as the operator sets them: TLS, and beside it what needs none. */
-describe("cluster: closed ports", function () {
-  this.timeout(60_000);
+describe("cluster: closed ports", () => {
   const node = new LoneNode();
   const at = (offset: number): string => `127.0.0.1:${node.clientPort + offset}`;
   let ca: string;

@@ -8,8 +8,7 @@ import { type CommandOptions, type CommandRun, expectCode, LocalClusterRig } fro
 const KEYS = 300;
 
 /** What people use to see what is in a store, and to move it into another cluster. */
-describe("cluster: list, count, export, import and bench on real nodes", function () {
-  this.timeout(120_000);
+describe("cluster: list, count, export, import and bench on real nodes", () => {
   const clusters = { from: new LocalClusterRig(), to: new LocalClusterRig() };
   const nodes = { from: 3, to: 5 };
   const file = path.join(clusters.from.directory, "store.jsonl");

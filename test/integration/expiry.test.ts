@@ -4,8 +4,7 @@ import { endAtOnce } from "../faults/rig/node-signals.ts";
 import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
 
 /** Values that expire, on real nodes with real clocks. The simulator shows that no fault brings them back. */
-describe("cluster: values that expire: N=3 W=2 R=2, three real nodes", function () {
-  this.timeout(120_000);
+describe("cluster: values that expire: N=3 W=2 R=2, three real nodes", () => {
   const rig = new LocalClusterRig();
   const nodes = rig.nodes(3);
 

@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import http from "node:http";
 import net from "node:net";
 import path from "node:path";
@@ -8,63 +8,9 @@ import { expect } from "chai";
 import { DynamoClient } from "../../client/dynamo-client.ts";
 import type { LocalNode } from "../../client/local/local-layout.ts";
 import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { ask, hasEnded, pidOf } from "./local-nodes.ts";
 
-interface Spoken {
-  readonly status: number;
-  readonly context: string | null;
-  readonly body: string;
-}
-
-async function ask(
-  node: LocalNode,
-  key: string,
-  init: { method?: string; body?: string; context?: string } = {},
-): Promise<Spoken> {
-  const { method = "GET", body, context } = init;
-  const answer = await fetch(`http://${node.client}/v1/kv/demo/${key}`, {
-    method,
-    ...(body === undefined ? {} : { body }),
-    headers: {
-      "Content-Type": "text/plain",
-      ...(context === undefined ? {} : { "X-Dynamo-Context": context }),
-    },
-  });
-  return {
-    status: answer.status,
-    context: answer.headers.get("x-dynamo-context"),
-    body: await answer.text(),
-  };
-}
-
-function pidOf(node: LocalNode): number {
-  return Number(readFileSync(node.pidFile, "utf8"));
-}
-
-function inData(node: LocalNode, name: string): string {
-  return path.join(node.dataDir, name);
-}
-
-function idOf(node: LocalNode): string {
-  return (JSON.parse(readFileSync(inData(node, "node.json"), "utf8")) as { id: string }).id;
-}
-
-/** Asks for the node's own copy, because for a normal read the other nodes could answer. */
-async function copyAt(node: LocalNode, key: string): Promise<number> {
-  return (await fetch(`http://${node.admin}/admin/v1/replica/demo/${key}`)).status;
-}
-
-/** An ended process may stay as a zombie without a command line, until init removes it. */
-function hasEnded(pid: number): boolean {
-  try {
-    process.kill(pid, 0);
-  } catch {
-    return true;
-  }
-  return process.platform === "linux" && readFileSync(`/proc/${pid}/cmdline`, "utf8") === "";
-}
-
-describe("local cluster of three nodes", function () {
-  this.timeout(120_000);
+describe("local cluster of three nodes", () => {
   const rig = new LocalClusterRig();
   const nodes = rig.nodes(3);
   const [first, second, third] = nodes as [LocalNode, LocalNode, LocalNode];
@@ -215,61 +161,6 @@ describe("local cluster of three nodes", function () {
     expect((await ask(first, "doomed")).status).to.equal(404);
   });
 
-  it("two starts at the same time wait for one another and lose no process", async () => {
-    expectCode(await rig.local("down"), 0);
-    const runs = await Promise.all([rig.up(), rig.up()]);
-    for (const run of runs) expectCode(run, 0);
-    const pids = nodes.map(pidOf);
-    expectCode(await rig.local("down"), 0);
-    for (const pid of pids) expect(hasEnded(pid)).to.equal(true);
-    expectCode(await rig.up(), 0);
-  });
-
-  it("a node whose folder was removed under it takes its place again, and is filled", async () => {
-    const id = idOf(third);
-    // The node still writes there. A file that appears in the middle would make the removal fail.
-    renameSync(third.directory, `${third.directory}-gone`);
-    rmSync(`${third.directory}-gone`, { recursive: true });
-    expectCode(await rig.up(), 0);
-    expect(idOf(third)).to.equal(id);
-    while ((await copyAt(third, "key-1")) !== 200) await new Promise((resolve) => setTimeout(resolve, 100));
-  });
-
-  it("all but one folder may be gone, and the cluster still grows", async () => {
-    expectCode(await rig.local("down"), 0);
-    for (const node of [second, third]) rmSync(node.directory, { recursive: true });
-    expectCode(await rig.up("--nodes", "4"), 0);
-    expect((await ask(third, "key-1")).body).to.equal("value-1");
-    expectCode(await rig.up("--nodes", "3"), 0);
-    expect((await ask(third, "key-1")).body).to.equal("value-1");
-  });
-
-  it("the ring of the node with the least id comes from the others", async () => {
-    expectCode(await rig.local("down"), 0);
-    const least = nodes.toSorted((a, b) => (idOf(a) < idOf(b) ? -1 : 1))[0]!;
-    rmSync(inData(least, "ring.json"));
-    expectCode(await rig.up(), 0);
-  });
-
-  it("a member that nothing remembers any more is replaced", async () => {
-    expectCode(await rig.local("down"), 0);
-    rmSync(path.join(rig.directory, "cluster.json"));
-    rmSync(path.join(rig.directory, "cluster-secret"));
-    rmSync(second.directory, { recursive: true });
-    expectCode(await rig.up(), 0);
-    expect((await ask(second, "key-1")).body).to.equal("value-1");
-  });
-
-  it("the ring that is left says how many nodes and copies there are", async () => {
-    expectCode(await rig.local("down"), 0);
-    rmSync(path.join(rig.directory, "cluster.json"));
-    for (const node of [second, third]) rmSync(node.directory, { recursive: true });
-    expectCode(await rig.up(), 0);
-    for (const node of nodes) expect((await ask(node, "key-1")).body, node.name).to.equal("value-1");
-    const stored = JSON.parse(readFileSync(path.join(rig.directory, "cluster.json"), "utf8")) as object;
-    expect(stored).to.include({ nodes: 3, replicas: 3 });
-  });
-
   it("a size that the copies do not allow is refused, and not remembered", async () => {
     expect(expectCode(await rig.up("--nodes", "2"), 1).err).to.include("3 copies of each key need 3 nodes");
     expectCode(await rig.up(), 0);
@@ -282,8 +173,7 @@ describe("local cluster of three nodes", function () {
   });
 });
 
-describe("dynamokv dev, as in a container", function () {
-  this.timeout(120_000);
+describe("dynamokv dev, as in a container", () => {
   const rig = new LocalClusterRig();
   after(() => rig.remove());
 
@@ -310,9 +200,7 @@ describe("dynamokv dev, as in a container", function () {
   });
 });
 
-describe("local cluster of other sizes", function () {
-  this.timeout(120_000);
-
+describe("local cluster of other sizes", () => {
   it("grows from 3 to 5 while it says how far it is, which only rises", async () => {
     const rig = new LocalClusterRig();
     try {
@@ -331,23 +219,6 @@ describe("local cluster of other sizes", function () {
       await rig.remove();
     }
   });
-
-  for (const count of [1, 9]) {
-    it(`serves with ${count}`, async () => {
-      const rig = new LocalClusterRig();
-      try {
-        expectCode(await rig.up("--nodes", String(count)), 0);
-        const nodes = rig.nodes(count);
-        for (const node of nodes) {
-          expect((await ask(node, `at-${node.index}`, { method: "PUT", body: "here" })).status).to.equal(204);
-        }
-        const last = nodes.at(-1)!;
-        for (const node of nodes) expect((await ask(last, `at-${node.index}`)).body).to.equal("here");
-      } finally {
-        await rig.remove();
-      }
-    });
-  }
 
   it("a port that somebody else has is named, and nothing is started", async () => {
     const rig = new LocalClusterRig();

@@ -7,8 +7,7 @@ import { ENV } from "../../node/contract/pod-contract.ts";
 import { LoneNode } from "./lone-node.ts";
 
 /** A node must serve even if the reader of its log has ended, or if the log's disk is full. */
-describe("cluster: a node whose log goes nowhere", function () {
-  this.timeout(60_000);
+describe("cluster: a node whose log goes nowhere", () => {
   let node: LoneNode;
 
   beforeEach(() => (node = new LoneNode()));
@@ -53,8 +52,7 @@ describe("cluster: a node whose log goes nowhere", function () {
   });
 });
 
-describe("cluster: a node that logs at the level debug", function () {
-  this.timeout(60_000);
+describe("cluster: a node that logs at the level debug", () => {
   const node = new LoneNode();
   after(() => node.remove());
 

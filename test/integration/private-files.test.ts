@@ -3,8 +3,7 @@ import { readdirSync, statSync } from "node:fs";
 import path from "node:path";
 import { LoneNode } from "./lone-node.ts";
 
-describe("cluster: files of a node", function () {
-  this.timeout(60_000);
+describe("cluster: files of a node", () => {
   const node = new LoneNode();
   after(() => node.remove());
 

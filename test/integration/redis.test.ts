@@ -20,8 +20,7 @@ interface ClientOptions {
   readonly password?: string;
 }
 
-describe("Redis clients", function () {
-  this.timeout(120_000);
+describe("Redis clients", () => {
   const rig = new LocalClusterRig();
   const open: Redis[] = [];
 

@@ -2,8 +2,7 @@ import { expect } from "chai";
 import { ENV } from "../../node/contract/pod-contract.ts";
 import { LoneNode } from "./lone-node.ts";
 
-describe("cluster: a node that is told to stop", function () {
-  this.timeout(120_000);
+describe("cluster: a node that is told to stop", () => {
   const node = new LoneNode();
   after(() => node.remove());
 

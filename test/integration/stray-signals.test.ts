@@ -3,8 +3,7 @@ import { createInterface } from "node:readline";
 import { LoneNode } from "./lone-node.ts";
 
 /** Scripts that rotate logs or reload daemons send signals that mean nothing to a node. */
-describe("cluster: a node that gets signals meant for others", function () {
-  this.timeout(60_000);
+describe("cluster: a node that gets signals meant for others", () => {
   const node = new LoneNode();
   after(() => node.remove());
 

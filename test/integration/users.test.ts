@@ -8,8 +8,7 @@ import { type CommandRun, expectCode, LocalClusterRig } from "./local-cluster-ri
 /** How long a change may take to all nodes that can be reached. */
 const SPREADS_MS = 60_000;
 
-describe("cluster: users on three nodes", function () {
-  this.timeout(120_000);
+describe("cluster: users on three nodes", () => {
   const rig = new LocalClusterRig();
   const nodes = rig.nodes(3);
   const [first, second, third] = nodes as [LocalNode, LocalNode, LocalNode];

@@ -10,9 +10,7 @@ const rules = (name: string): AccessRules => ({
 });
 
 /** Whole nodes, with their own gossip. access-keeper.test.ts tests what one node decides. */
-describe("simulator: a change of users", function () {
-  this.timeout(60_000);
-
+describe("simulator: a change of users", () => {
   it("is at 30 nodes within 5 s, also without a majority, and at those that were away once they are back", async () => {
     const world = new ScaleWorld({ nodes: NODES, seed: 1, partitions: 64 });
     await world.boot();

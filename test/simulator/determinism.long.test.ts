@@ -2,9 +2,7 @@ import { expect } from "chai";
 import { DESTRUCTIVE_FAULTS, FAULT_KINDS, scenarioOf } from "./scenario.ts";
 import { simulate } from "./simulation.ts";
 
-describe("simulator: determinism", function () {
-  this.timeout(60_000);
-
+describe("simulator: determinism", () => {
   it("gives the same trace for the same seed, another one for another seed", async () => {
     const hashes = new Set<string>();
     for (const seed of [2, 7, 11]) {

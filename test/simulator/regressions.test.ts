@@ -8,9 +8,7 @@ import { simulate } from "./simulation.ts";
 
 const FOLDER = join(ROOT, "test/simulator/regressions");
 
-describe("simulator: regressions", function () {
-  this.timeout(60_000);
-
+describe("simulator: regressions", () => {
   for (const file of readdirSync(FOLDER).filter((name) => name.endsWith(".json"))) {
     it(`keeps every promise in ${file}`, async () => {
       const regression = readRegression(join(FOLDER, file));

@@ -25,8 +25,7 @@ const FURTHER_SEEDS = [
   105, 157, 208, 1610, 6148, 6698, 6986, 10647, 11369, 11692, 12215, 13402, 14444, 16029,
 ];
 
-describe("simulator: fixed seeds", function () {
-  this.timeout(60_000);
+describe("simulator: fixed seeds", () => {
   const sum: Exploration = emptyExploration();
 
   const ranges = Array.from({ length: FIXED_SEEDS / SEEDS_PER_TEST }, (_, i) => ({

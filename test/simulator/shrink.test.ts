@@ -5,9 +5,7 @@ import { ddmin } from "./shrink.ts";
 import { simulate } from "./simulation.ts";
 import { scaled } from "../property-defaults.ts";
 
-describe("simulator: shrinking", function () {
-  this.timeout(60_000);
-
+describe("simulator: shrinking", () => {
   it("leaves exactly the items that a failure needs", async () => {
     const needs = fc.uniqueArray(fc.nat(39), { minLength: 1, maxLength: 6 });
     await fc.assert(

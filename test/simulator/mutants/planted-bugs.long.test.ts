@@ -21,9 +21,7 @@ const BUGS_WITH_SMALL_RUNS = [
   "repeated_delete_taken_for_replaced",
 ];
 
-describe("simulator: the hunt for planted bugs", function () {
-  this.timeout(120_000);
-
+describe("simulator: the hunt for planted bugs", () => {
   it("catches an acknowledgement before the commit within a few seeds", async () => {
     const bug = PLANTED_BUGS.find(({ name }) => name === "ack_before_sync")!;
     const caught = await huntMutant(bug, 10);

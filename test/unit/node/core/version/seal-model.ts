@@ -100,8 +100,8 @@ class SealRun {
 
   run(): SealReport {
     for (this.#tick = 0; this.#tick < TICKS; this.#tick++) this.#step();
-    const shown = (of: "sealing" | "plain"): string => {
-      const records = this.#copies.map((copy) => copy[of]).filter((record) => record !== undefined);
+    const shown = (variant: "sealing" | "plain"): string => {
+      const records = this.#copies.map((copy) => copy[variant]).filter((record) => record !== undefined);
       const merged = records.reduce(merge, emptyRecord(key));
       return merged.siblings
         .filter(({ tombstone }) => !tombstone)
@@ -138,11 +138,11 @@ class SealRun {
     const isBlind = this.#random() < 0.1;
     const tombstone = this.#random() < 0.6;
     const actor = `${(++this.#writes).toString(16).padStart(16, "0")}#1` as ActorId;
-    for (const of of ["sealing", "plain"] as const) {
-      const seen = isBlind ? emptyCoverage : (reader[of]?.coverage ?? emptyCoverage);
-      const before = copy[of] ?? emptyRecord(key);
+    for (const variant of ["sealing", "plain"] as const) {
+      const seen = isBlind ? emptyCoverage : (reader[variant]?.coverage ?? emptyCoverage);
+      const before = copy[variant] ?? emptyRecord(key);
       const value = { tombstone, value: new Uint8Array(), contentType: "", modifiedMs: 0, requestId: actor };
-      copy[of] = put(before, { seen, dot: { actor, n: 1 }, value });
+      copy[variant] = put(before, { seen, dot: { actor, n: 1 }, value });
     }
   }
 
@@ -164,10 +164,11 @@ class SealRun {
     const source = this.#copies[letter.from]!;
     // Both runs remove the copy together. Otherwise later contexts would differ even without seals.
     const isUnchanged = source.sealing === letter.copy.sealing && source.plain === letter.copy.plain;
-    for (const of of ["sealing", "plain"] as const) {
-      const arrived = letter.copy[of];
-      if (arrived !== undefined) target[of] = target[of] === undefined ? arrived : merge(target[of], arrived);
-      if (letter.isHandover && isUnchanged) source[of] = undefined;
+    for (const variant of ["sealing", "plain"] as const) {
+      const arrived = letter.copy[variant];
+      if (arrived !== undefined)
+        target[variant] = target[variant] === undefined ? arrived : merge(target[variant], arrived);
+      if (letter.isHandover && isUnchanged) source[variant] = undefined;
     }
   }
 
