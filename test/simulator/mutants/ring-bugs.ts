@@ -64,6 +64,39 @@ export const RING_BUGS: readonly PlantedBug[] = [
     ],
   },
   {
+    name: "no_fallback_from_other_set",
+    breaks: "during a ring change, an owner of one replica set is not a fallback node for the other",
+    edits: [
+      {
+        file: "node/core/ring/routes.ts",
+        search: "return [...outside, ...writeOwners.filter((id) => !owners.includes(id))];",
+        replace: "return outside;",
+      },
+    ],
+  },
+  {
+    name: "no_fallback_while_joining_or_leaving",
+    breaks: "a node that joins or leaves is not a fallback node for partitions that it does not own",
+    edits: [
+      {
+        file: "node/core/ring/routes.ts",
+        search: "new Set([...active.fallbacks, ...members])",
+        replace: "new Set([...active.fallbacks, ...members.slice(0, 0)])",
+      },
+    ],
+  },
+  {
+    name: "node_counted_twice_for_w",
+    breaks: "a node that stores both its own replica and a hint counts twice for W",
+    edits: [
+      {
+        file: "node/core/quorum/write-tally.ts",
+        search: " && matchCopies(set, this.#stored).length >= needed;",
+        replace: ";",
+      },
+    ],
+  },
+  {
     name: "majority_one_too_few",
     breaks: "one voter less than a majority can decide on an epoch",
     edits: [

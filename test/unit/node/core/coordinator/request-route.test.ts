@@ -237,6 +237,25 @@ describe("request route", () => {
     expect(await put).to.include({ code: "coordinator_lost", maybeApplied: true });
   });
 
+  it("tries every member while disks are full, but only one fallback node under overload", async () => {
+    for (const [code, tried] of [
+      ["read_only", 6],
+      ["overloaded", 3],
+    ] as const) {
+      const rig = new CoordinatorRig({ at: 0, members: membersOf(7) });
+      const readOnly = { ok: false, code: "read_only", message: "the disk is full" } as const;
+      rig.ownWrite = () => ({ merged: Promise.resolve(readOnly), durable: Promise.resolve(readOnly) });
+      const put = rig.put("v");
+      const receivers = [];
+      for (let [request] = await rig.sent(); request !== undefined; [request] = await rig.sent()) {
+        receivers.push(request.to);
+        await rig.reply(request, encodeOutcome(failed(code)));
+      }
+      expect(receivers).to.deep.equal(Array.from({ length: tried }, (_, i) => rig.node(i + 1)));
+      expect(await put).to.include({ code });
+    }
+  });
+
   it("does not call a write refused that a silent owner may be applying", async () => {
     const rig = await rigOutside();
     const put = rig.put("v");
