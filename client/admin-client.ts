@@ -194,7 +194,7 @@ export class AdminClient {
     return parsed as AccessStamp;
   }
 
-  /** The obsolete copies of this node count from now on. Rejects with code not_obsolete if it has none. */
+  /** Accepts this node's data although its GC clock is behind. Does nothing if the clock is not behind. */
   async keepCopies(): Promise<void> {
     await this.#json("POST", "/admin/v1/copies/keep", {});
   }

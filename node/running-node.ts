@@ -127,7 +127,7 @@ export async function startNode(config: NodeConfig, around: NodeSurroundings): P
         },
         // A node without a ring, or with obsolete copies, serves no client. So there is no reason to wait.
         serveMs:
-          node.ring.current() === undefined || node.recovery.copies.isObsolete ? 0 : config.shutdownServeMs,
+          node.ring.current() === undefined || node.recovery.copies.isExcluded ? 0 : config.shutdownServeMs,
         stopClients: async () =>
           void (await Promise.all([clients.stop(STOP_GRACE_MS), redis.stop(STOP_GRACE_MS)])),
         closeRest: async () => {

@@ -117,8 +117,8 @@ export const NodeState = Type.Enum(
       "`no_ring`: waits until a ring is formed, or until a change makes it a member. " +
       "`left`: was a member. It serves no client, and hands over what it still has. " +
       "`read_only`: gets are served, writes are refused (disk). `obsolete`: its databases " +
-      "were restored from copies older than the last seal round. It serves no client until " +
-      "they are set aside, or until a person says that they count.",
+      "are older than the last tombstone GC round, or its GC clock is ahead of most members. " +
+      "It serves no client until it has been refilled, or an administrator has decided.",
     title: "NodeState",
   },
 );
@@ -268,6 +268,11 @@ export const AdminStatus = Type.Object(
         description:
           "Ids of members that must serve before obsolete databases are set aside. Otherwise empty.",
       }),
+      peersAhead: Type.Array(Type.String(), {
+        description:
+          "Ids of members that have passed a tombstone GC round which this node has not reached. It " +
+          "exchanges no data with them. Normally empty.",
+      }),
     }),
     redisUnsupported: Type.Optional(
       Type.Array(Type.String(), { description: "What Redis clients asked for in vain in the last hour." }),
@@ -374,7 +379,7 @@ export const FormRingResult = Type.Object(
 );
 export type FormRingResult = Shape<typeof FormRingResult>;
 
-/** POST /admin/v1/copies/keep: from now on, an obsolete node's copies count. Otherwise 409 `not_obsolete`. */
+/** POST /admin/v1/copies/keep: accepts the node's data although its GC clock is behind. Idempotent. */
 export const KeptCopies = Type.Object({ kept: Type.Literal(true) }, { title: "KeptCopies" });
 export type KeptCopies = Shape<typeof KeptCopies>;
 

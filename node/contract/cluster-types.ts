@@ -64,6 +64,9 @@ export const NodeReport = Type.Object(
     unequal: Type.Array(Type.Object({ with: Type.String(), agoMs: Type.Number() }), {
       description: "Ids of co-owners whose copies were not found equal for an hour. The 8 that wait longest.",
     }),
+    peersAhead: Type.Array(Type.String(), {
+      description: "Ids of up to 8 members whose tombstone GC clock is ahead, so that no data is exchanged.",
+    }),
     accessProblem: Type.String({ description: "Why it lets no client in. Empty if it does." }),
     uptimeSeconds: Type.Number(),
     trends: Type.Optional(NodeTrends),

@@ -187,8 +187,27 @@ const oldCopies: Rule = ({ nodes }) =>
       code: "old_copies",
       nodes: [name],
       text: `${name} serves nobody: ${stateReason || "its databases are an old copy"}`,
-      next: "Start the nodes that it waits for.",
+      next: "Start the nodes that it waits for. If it waits for none, follow the runbook.",
     }));
+
+/** Nodes that both serve, but exchange no data because too few other members can say whose clock is right. */
+const gcClockConflict: Rule = ({ nodes }) => {
+  const candidates = nodes.filter(
+    (node) => node.member !== "none" && node.state !== "obsolete" && !isAway(node),
+  );
+  return candidates.flatMap(({ id, name }) => {
+    const behind = candidates
+      .filter(({ report }) => report?.peersAhead.includes(id))
+      .map((node) => node.name);
+    if (behind.length === 0) return [];
+    return {
+      code: "gc_clock_conflict",
+      nodes: [name, ...behind],
+      text: `The tombstone GC clock of ${name} is ahead of ${listed(behind)}, so requests that need both sides fail.`,
+      next: "Start all members. If that does not resolve it, follow the runbook: it depends on which node was restored.",
+    };
+  });
+};
 
 const clientsRefused: Rule = ({ nodes }) =>
   nodes
@@ -296,6 +315,7 @@ const ringChanges: Rule = ({ change, nodes }) => {
 const RULES: readonly Rule[] = [
   noRing,
   twoRings,
+  gcClockConflict,
   quorumLost,
   writesRefused,
   nodeAway,

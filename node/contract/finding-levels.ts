@@ -8,6 +8,7 @@ import type { VerdictLevel } from "./cluster-types.ts";
 export const FINDING_LEVELS = {
   no_ring: "down",
   two_rings: "down",
+  gc_clock_conflict: "down",
   quorum_lost: "down",
   writes_refused: "down",
   node_away: "degraded",

@@ -253,27 +253,27 @@ export class DynamoNode {
   }
 
   put(request: PutRequest): Promise<WriteOutcome> {
-    return this.recovery.copies.isObsolete ? Promise.resolve(obsolete) : this.#coordinator.put(request);
+    return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.put(request);
   }
 
   get(request: GetRequest): Promise<ReadOutcome> {
-    return this.recovery.copies.isObsolete ? Promise.resolve(obsolete) : this.#coordinator.get(request);
+    return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.get(request);
   }
 
   page(request: PageRequest): Promise<PageOutcome> {
-    return this.recovery.copies.isObsolete ? Promise.resolve(obsolete) : this.#coordinator.page(request);
+    return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.page(request);
   }
 
   renew(request: RenewRequest): Promise<RenewOutcome> {
-    return this.recovery.copies.isObsolete ? Promise.resolve(obsolete) : this.#coordinator.renew(request);
+    return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.renew(request);
   }
 
   change(request: AskedChange): Promise<ChangeOutcome> {
-    return this.recovery.copies.isObsolete ? Promise.resolve(obsolete) : this.#coordinator.change(request);
+    return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.change(request);
   }
 
   delete(request: DeleteRequest): Promise<WriteOutcome> {
-    return this.recovery.copies.isObsolete ? Promise.resolve(obsolete) : this.#coordinator.delete(request);
+    return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.delete(request);
   }
 
   /** Delivers and compares now what this node and the peer may have missed from each other. */
@@ -389,5 +389,5 @@ export class DynamoNode {
 
 const obsolete = failure(
   "storage_failed",
-  "this node has an old copy of the data, and serves again when the other nodes have filled it: ask another node",
+  "this node does not serve, because its tombstone GC clock disagrees with the cluster: use another node",
 );

@@ -7,7 +7,7 @@ import { counted } from "./log.ts";
 import { talliesIn } from "./tally.ts";
 
 const WHY_LOST = {
-  missing: "hints.db was missing",
+  missing: "hints.db was missing or had a corrupt identity row",
   replaced: "hints.db is not the file that data.db knows",
   rolled_back: "hints.db lacks commits that it had: an old copy, or a disk that lost synced data",
 } as const;

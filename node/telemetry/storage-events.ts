@@ -1,4 +1,5 @@
 import type { Registry } from "prom-client";
+import { nodeName } from "../core/node-id.ts";
 import type { LossReason, StorageEvent } from "../core/ports/events.ts";
 import type { EventTable } from "./event-table.ts";
 import { HotHistogram } from "./histogram.ts";
@@ -6,7 +7,7 @@ import { counted } from "./log.ts";
 import { talliesIn } from "./tally.ts";
 
 const LOSSES: Readonly<Record<LossReason, string>> = {
-  new_database: "data.db is new, but this node was a member before",
+  new_database: "data.db is new or has lost its identity, but this node was a member before",
   replaced_database: "data.db is not the file that acknowledged earlier writes",
   rolled_back: "data.db lost acknowledged writes",
   lost_ring: "ring.json is missing, but this node is a member",
@@ -67,9 +68,27 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
     count: ({ recoveries }) => recoveries.add("obsolete"),
     log: ({ databases, reached, passed }) => ({
       level: "error",
-      message: `${filesOf(databases)} reached seal round ${timeOf(reached)} and missed ${timeOf(passed)}; moving the old copy aside`,
+      message: `${filesOf(databases)} reached seal round ${timeOf(reached)} and missed ${timeOf(passed)}; this node stops serving`,
       advice:
-        "nothing to do: an old copy may bring deleted keys back, so the other owners fill this node; its status names those that it waits for",
+        "stale data could bring deleted keys back, so the node quarantines it once the other replicas confirm that they can refill it; if this takes long, run dynamokv doctor",
+    }),
+  },
+  gc_clock_conflict: {
+    log: ({ peerId, reached, passed }) => ({
+      level: "warn",
+      message: `${nodeName(peerId)} has passed GC round ${timeOf(passed)}, but this node has only reached ${timeOf(reached)}; they exchange no data`,
+      advice:
+        "either this node was restored or that node's metadata is wrong; if this lasts, run dynamokv doctor",
+      throttleBy: peerId,
+    }),
+  },
+  identity_corrupt: {
+    count: ({ corruptRows }) => corruptRows.add("data"),
+    log: () => ({
+      level: "error",
+      message: "the identity row of data.db is corrupt, so the age of its data is unknown",
+      advice:
+        "check the disk; the node recovers from the other replicas, and dynamokv doctor reports if it cannot",
     }),
   },
   obsolete_copies_kept: {
@@ -81,8 +100,8 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
   acknowledgements_unreadable: {
     log: () => ({
       level: "warn",
-      message: "acknowledgements.json cannot be read and begins again",
-      advice: "nothing to do: until the other nodes have answered, a lost disk may go unnoticed",
+      message: "acknowledgements.json is corrupt and is ignored",
+      advice: "check the disk; the file is rebuilt as the other nodes respond",
     }),
   },
   acknowledgements_not_saved: {
@@ -141,5 +160,6 @@ function filesOf(databases: readonly string[]): string {
 
 /** The number of a seal round is its time. Some numbers are a little later than their time. */
 function timeOf(round: number): string {
-  return round === 0 ? "none" : new Date(round).toISOString();
+  // A wrong clock may lie outside the range of dates.
+  return round === 0 ? "none" : (new Date(round).toJSON() ?? String(round));
 }

@@ -76,6 +76,7 @@ function answersOf({ nodes: count, isInTrouble }: MadeCluster) {
       keptFor: {},
       partitionsLeft: 0,
       unequal: [],
+      peersAhead: [],
       accessProblem: "",
       uptimeSeconds: 93_000,
     };

@@ -37,7 +37,7 @@ describe("cluster: amnesia: N=3 R=2 W=2 on three nodes", function () {
     for (const node of nodes) {
       expect(await status(node)).to.deep.include({
         state: "serving",
-        recovery: { recovering: false, partitionsLeft: 0, waitsFor: [] },
+        recovery: { recovering: false, partitionsLeft: 0, waitsFor: [], peersAhead: [] },
       });
       expect(logOf(node)).not.to.include("recovery_started");
     }

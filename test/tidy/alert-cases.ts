@@ -126,6 +126,10 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
   },
   disk_rots: counted('dynamokv_storage_corrupt_rows_total{instance="a",database="data"}'),
   data_recovering: lasting("data_recovering"),
+  gc_clock_conflict: {
+    fires: lasting("gc_clock_conflict").fires,
+    quiet: [{ [finding("gc_clock_conflict", "a", "b")]: "1x2 _x198" }],
+  },
   old_copies: lasting("old_copies"),
   clients_refused: lasting("clients_refused"),
   few_copies: lasting("few_copies"),

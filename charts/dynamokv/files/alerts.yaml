@@ -18,6 +18,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Nodes have different rings of one number.
+      - alert: gc_clock_conflict
+        expr: max by (namespace, cluster) (dynamokv_finding{code="gc_clock_conflict"})
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Nodes exchange no data, because their tombstone GC clocks disagree.
       - alert: quorum_lost
         # A node that is cut off from the others finds this alone. So more than half of the nodes must find it.
         # Spare nodes have no ring, and do not count.

@@ -18,16 +18,18 @@ export function addKeepCopiesCommand(program: Command, io: CliIo, exit: (code: E
     .option("-y, --yes", "do it: without this it only says which nodes it is about")
     .addHelpText(
       "after",
-      "\nIf the copies of a node are older than the last seal round, it moves them aside, and other nodes fill it. If too few\n" +
-        "others can, it waits (see: dynamokv doctor). This command makes its copies count. Then deleted keys and replaced\n" +
-        "values can come back. Name every node of the cluster.",
+      "\nA node whose tombstone GC clock is behind quarantines its data and is refilled. If too few other nodes can confirm\n" +
+        "that, it waits (see: dynamokv doctor). This command accepts its data as it is. If the node was restored, deleted\n" +
+        "keys and replaced values can come back. Name every node of the cluster.",
     )
     .action(async (_: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<{ yes?: boolean }>() };
       const admins = await openAdmins(options, await readAdminToken(options));
       try {
         const found = await Promise.all(admins.map(async (admin) => ({ admin, ...(await admin.status()) })));
-        const obsolete = found.filter(({ state }) => state === "obsolete");
+        const obsolete = found.filter(
+          ({ state, recovery }) => state === "obsolete" || recovery.peersAhead.length > 0,
+        );
         const known = new NodeNames(found.map(({ node }) => node));
         const names = obsolete.map(({ node }) => known.of(node.id));
         if (names.length > 0 && options.yes !== true)

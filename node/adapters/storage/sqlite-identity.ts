@@ -1,5 +1,7 @@
 import type Sqlite from "better-sqlite3";
-import type { SealClock, StoreIdentity, TombstoneCount } from "../../core/ports/database.ts";
+import type { StoreIdentity } from "../../core/ports/database.ts";
+import { decodeIdentity, encodeIdentity } from "../../core/storage/identity-codec.ts";
+import { md5Digester } from "../md5.ts";
 import { toDatabaseFailure } from "./sqlite-failure.ts";
 
 /**
@@ -27,55 +29,18 @@ export class SqliteIdentity {
   read(): StoreIdentity | undefined {
     try {
       const stored = this.#read.get();
-      return Buffer.isBuffer(stored) ? identityOf(stored.toString("utf8")) : undefined;
+      return Buffer.isBuffer(stored) ? decodeIdentity(stored, md5Digester) : undefined;
     } catch (error) {
       throw toDatabaseFailure(error, this.#file);
     }
   }
 
   /** Throws DatabaseFailure. */
-  write({ storeId, sequence, seals, recovering, lostStores, isNew, hints, tombstones }: StoreIdentity): void {
-    const told = { storeId, sequence, seals, recovering, lostStores, isNew, hints, tombstones };
+  write(identity: StoreIdentity): void {
     try {
-      this.#write.run(Buffer.from(JSON.stringify(told), "utf8"));
+      this.#write.run(encodeIdentity(identity, md5Digester));
     } catch (error) {
       throw toDatabaseFailure(error, this.#file);
     }
   }
-}
-
-function identityOf(text: string): StoreIdentity | undefined {
-  try {
-    const parsed = JSON.parse(text) as Partial<StoreIdentity>;
-    const { storeId, sequence, recovering, lostStores, hints } = parsed;
-    if (typeof storeId !== "string" || typeof recovering !== "boolean" || !Array.isArray(lostStores))
-      return undefined;
-    if (!Number.isSafeInteger(sequence) || !lostStores.every((each) => typeof each === "string"))
-      return undefined;
-    const seals = sealsOf(parsed);
-    if (seals === undefined) return undefined;
-    const tombstones = tombstonesOf(parsed);
-    const kept = { storeId, sequence: sequence!, seals, recovering, lostStores };
-    const told = parsed.isNew === true ? { ...kept, isNew: true } : kept;
-    const known = tombstones === undefined ? told : { ...told, tombstones };
-    const isPoint = typeof hints?.storeId === "string" && Number.isSafeInteger(hints.sequence);
-    return isPoint ? { ...known, hints: { storeId: hints.storeId, sequence: hints.sequence } } : known;
-  } catch (error) {
-    if (error instanceof SyntaxError) return undefined;
-    throw error;
-  }
-}
-
-function sealsOf({ seals }: Partial<StoreIdentity>): SealClock | undefined {
-  if (!isCount(seals?.reached) || !isCount(seals.passed)) return undefined;
-  return { reached: seals.reached, passed: seals.passed };
-}
-
-function isCount(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0;
-}
-
-function tombstonesOf({ tombstones }: Partial<StoreIdentity>): TombstoneCount | undefined {
-  if (!Number.isSafeInteger(tombstones?.count) || tombstones!.count < 0) return undefined;
-  return typeof tombstones!.inDoubt === "boolean" ? tombstones : undefined;
 }

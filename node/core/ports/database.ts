@@ -56,7 +56,7 @@ export interface Database {
   takeRebuilt(): RebuiltIndexes | undefined;
   /** Bytes of the file that are in use, without free space inside it. Includes what is not committed yet. */
   usedBytes(): number;
-  /** What the file says of itself; undefined if that was never written (writer/store-life.ts). */
+  /** What the file says of itself; undefined if that is corrupt or was never written (writer/store-life.ts). */
   identity(): StoreIdentity | undefined;
   /** Call this within a transaction, as for rows. */
   writeIdentity(identity: StoreIdentity): void;
@@ -237,6 +237,16 @@ export interface SealClock {
 }
 
 export const NO_SEALS: SealClock = { reached: 0, passed: 0 };
+
+/** Undefined unless the value is a clock with `passed <= reached`. The protocol produces no other. */
+export function parseSealClock(value: unknown): SealClock | undefined {
+  const { reached, passed } = (value ?? {}) as Partial<Record<keyof SealClock, unknown>>;
+  return isRound(reached) && isRound(passed) && passed <= reached ? { reached, passed } : undefined;
+}
+
+function isRound(value: unknown): value is number {
+  return typeof value === "number" && Number.isSafeInteger(value) && value >= 0;
+}
 
 export function laterSeals(one: SealClock, other: SealClock): SealClock {
   return {

@@ -307,6 +307,15 @@ export type StorageEvent =
       readonly reached: number;
       readonly passed: number;
     }
+  /** A peer has passed a GC round that this node has not reached, and nothing corroborates that yet. */
+  | {
+      readonly kind: "gc_clock_conflict";
+      readonly peerId: string;
+      readonly reached: number;
+      readonly passed: number;
+    }
+  /** data.db has rows, but its identity row is corrupt. The node proceeds as after a restore of unknown age. */
+  | { readonly kind: "identity_corrupt" }
   /** A person decided that they count all the same. */
   | { readonly kind: "obsolete_copies_kept"; readonly databases: readonly string[] }
   /** The file with the acknowledgements of peers cannot be read. Without it a loss may go unnoticed. */

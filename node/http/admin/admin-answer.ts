@@ -36,7 +36,6 @@ const STATUS = {
   majority_survives: 409,
   ring_exists: 409,
   busy: 409,
-  not_obsolete: 409,
   identity_refused: 409,
   version_passed: 412,
   no_ring: 503,

@@ -89,12 +89,9 @@ export class NodeAdmin {
   }
 
   /** An operator says that obsolete copies count (repair/recovery/obsolete-copies.ts). */
-  async keepCopies(): Promise<KeptCopies | AdminRefusal<"not_obsolete">> {
+  async keepCopies(): Promise<KeptCopies | AdminRefusal<"storage_failed">> {
     if (await this.#parts.copies.keep()) return { kept: true };
-    return refuse(
-      "not_obsolete",
-      "this node has no obsolete copies, or could not store the decision: check its status",
-    );
+    return refuse("storage_failed", "could not write the GC clock: check the disk, then retry");
   }
 
   /**

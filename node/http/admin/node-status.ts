@@ -47,7 +47,10 @@ export interface StatusParts extends PeerSources {
   readonly history: () => AdminHistory;
   readonly unserved: { recent(nowMs: number): string[] };
   readonly recovery: Pick<Recovery, "isRecovering" | "partitionsLeft"> & {
-    readonly copies: Pick<Recovery["copies"], "isObsolete" | "waitsFor">;
+    readonly copies: Pick<
+      Recovery["copies"],
+      "isObsolete" | "isExcluded" | "waitsFor" | "peersAhead" | "peersBehind"
+    >;
   };
   readonly misplaced: () => MisplacedState;
   readonly hints: () => AdminStatus["hints"];
@@ -65,8 +68,7 @@ const UNREADY = {
   starting: "the node is starting",
   no_ring: "the node is not a member of a ring yet",
   draining: "the node is shutting down",
-  obsolete:
-    "the node's databases are an old copy, which may contain deleted keys: see `stateReason` in its status",
+  obsolete: "the node's tombstone GC clock disagrees with the cluster: see `stateReason` in its status",
   left: "the node has left the ring and gives its copies to the owners: stop it when it has none",
 } as const satisfies Partial<Record<NodeState, string>>;
 
@@ -204,13 +206,19 @@ export class NodeStatus {
 
   #stateReason(): string {
     const { recovering, partitionsLeft, waitsFor } = this.#recovery();
+    const { isObsolete, peersBehind } = this.#parts.recovery.copies;
+    if (this.#state() === "obsolete" && !isObsolete)
+      return (
+        `its tombstone GC clock is ahead of ${peersBehind.map(nodeName).join(", ")}. ` +
+        "Either its metadata is wrong, or those nodes were restored from old copies."
+      );
     if (this.#state() === "obsolete")
       return (
-        "its databases are an old copy, from before the last seal round, and may contain deleted keys. " +
+        "its data is older than the last tombstone GC round or of unknown age, and may contain deleted keys. " +
         (waitsFor.length > 0
-          ? `It moves them aside when these nodes serve: ${waitsFor.map(nodeName).join(", ")}. `
-          : "It moves them aside, unless no other node has copies to fill it. ") +
-        "If the whole cluster was restored, use `dynamokv keep-copies`."
+          ? `It quarantines the data when these nodes confirm that they can refill it: ${waitsFor.map(nodeName).join(", ")}. `
+          : "It quarantines the data, unless no other replica exists. ") +
+        "If no node has newer data, use `dynamokv keep-copies`."
       );
     if (this.#state() !== "recovering") return this.#parts.readOnlyReason();
     if (!recovering)
@@ -235,7 +243,8 @@ export class NodeStatus {
     const { isRecovering: recovering } = this.#parts.recovery;
     // Without a ring the number is unknown, but at least 1.
     const partitionsLeft = this.#parts.recovery.partitionsLeft() ?? 1;
-    return { recovering, partitionsLeft, waitsFor: this.#parts.recovery.copies.waitsFor };
+    const { waitsFor, peersAhead } = this.#parts.recovery.copies;
+    return { recovering, partitionsLeft, waitsFor, peersAhead };
   }
 
   #state(): NodeState {
@@ -243,7 +252,7 @@ export class NodeStatus {
     const standing = this.#parts.ring.standing();
     if (standing === "none") return "no_ring";
     if (standing === "left") return "left";
-    if (this.#parts.recovery.copies.isObsolete) return "obsolete";
+    if (this.#parts.recovery.copies.isExcluded) return "obsolete";
     if (this.#parts.isReadOnly()) return "read_only";
     // A member that has lost its ring store counts for no quorum until the others have admitted it again.
     return this.#parts.recovery.isRecovering || !this.#parts.ring.mayAcknowledge() ? "recovering" : "serving";

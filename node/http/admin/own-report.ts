@@ -12,6 +12,7 @@ export interface OwnReport {
 
 const OWNERS_MAX = 32;
 const UNEQUAL_MAX = 8;
+const MAX_PEERS_AHEAD = 8;
 /** Co-owners compare their copies every few minutes. */
 const EQUAL_AGO_MS_MAX = 60 * 60_000;
 
@@ -48,6 +49,7 @@ export function ownReport(status: AdminStatus, history: AdminHistory): OwnReport
       keptFor: Object.fromEntries(kept.slice(0, OWNERS_MAX)),
       partitionsLeft: recovery.recovering ? recovery.partitionsLeft : 0,
       unequal: unequal.slice(0, UNEQUAL_MAX),
+      peersAhead: recovery.peersAhead.slice(0, MAX_PEERS_AHEAD),
       accessProblem: access.problem,
       trends: trendsOf(history),
       uptimeSeconds,

@@ -90,13 +90,8 @@ export const SEAL_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/repair/recovery/obsolete-copies.ts",
-        search: "rows[name] > 0 && this.#clocks[name].reached < passed",
-        replace: "rows[name] > 0 && this.#clocks[name].reached < Math.min(0, passed)",
-      },
-      {
-        file: "node/core/repair/recovery/obsolete-copies.ts",
-        search: "this.#clocks[name].reached < this.#told.passed",
-        replace: "this.#clocks[name].reached < 0",
+        search: "rows[name] > 0 && this.#clocks[name].reached < round",
+        replace: "rows[name] > 0 && this.#clocks[name].reached < Math.min(0, round)",
       },
     ],
   },

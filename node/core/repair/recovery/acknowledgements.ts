@@ -1,5 +1,6 @@
-import { decodeUtf8, MalformedBytes } from "../../bytes/byte-reader.ts";
-import { type NodeId, parseNodeId } from "../../node-id.ts";
+import { decodeChecksummedJson, encodeChecksummedJson } from "../../bytes/checksummed-json.ts";
+import type { NodeId } from "../../node-id.ts";
+import type { Digester } from "../../ports/world.ts";
 import type { StorePoint } from "../../bytes/store-point.ts";
 
 /**
@@ -49,7 +50,9 @@ export class Acknowledgements {
     const current = left.find((point) => isSameRun(point, now));
     const others = left.filter((point) => point !== current);
     const { storeId, runId } = now;
-    const sequence = Math.max(now.sequence, current?.sequence ?? 0);
+    // `now` was read after `told` was sent, so a point of `told` beyond it is wrong.
+    const isRefuted = told.some((point) => isSameRun(point, now) && point.sequence > now.sequence);
+    const sequence = isRefuted ? now.sequence : Math.max(now.sequence, current?.sequence ?? 0);
     const isNews = current?.sequence !== sequence || left.length !== this.#points.get(node)?.length;
     this.#points.set(node, [...others, { storeId, runId, sequence }]);
     if (isNews) this.#changes += 1;
@@ -85,28 +88,20 @@ function indexOfLeast(points: readonly RememberedPoint[]): number {
   return saysLess === -1 || saysLess === points.length - 1 ? 0 : saysLess;
 }
 
-/** The file of acknowledgements. JSON, so that people can read it too. The node works without it. */
-export function encodeAcknowledgements(memory: Acknowledgements): Uint8Array {
+/** The content of acknowledgements.json. It has a checksum because other nodes act on what it contains. */
+export function encodeAcknowledgements(memory: Acknowledgements, hash: Digester): Uint8Array {
   const nodes = Object.fromEntries(memory.nodes().map((node) => [node, memory.pointsOf(node)]));
-  return new TextEncoder().encode(`${JSON.stringify({ version: 1, nodes })}\n`);
+  return encodeChecksummedJson(nodes, hash);
 }
 
-/** Undefined if the bytes are not such a file. Then nothing is remembered. */
-export function decodeAcknowledgements(bytes: Uint8Array): Acknowledgements | undefined {
-  try {
-    const document: unknown = JSON.parse(decodeUtf8(bytes));
-    if (!isObject(document) || document["version"] !== 1 || !isObject(document["nodes"])) return undefined;
-    const memory = new Acknowledgements();
-    for (const [node, points] of Object.entries(document["nodes"])) {
-      const id = parseNodeId(node);
-      for (const point of storePoints(points)) memory.acknowledged(id, point);
-    }
-    return memory;
-  } catch (error) {
-    if (error instanceof SyntaxError || error instanceof MalformedBytes || error instanceof TypeError)
-      return undefined;
-    throw error;
-  }
+/** Undefined if the file is corrupt. The node works without it. */
+export function decodeAcknowledgements(bytes: Uint8Array, hash: Digester): Acknowledgements | undefined {
+  const nodes = decodeChecksummedJson(bytes, hash);
+  if (!isObject(nodes)) return undefined;
+  const memory = new Acknowledgements();
+  for (const [node, points] of Object.entries(nodes))
+    for (const point of storePoints(points)) memory.acknowledged(node as NodeId, point);
+  return memory;
 }
 
 /** The well-formed ones, at most 64. What a peer sends is checked like what a file contains. */

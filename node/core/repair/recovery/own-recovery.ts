@@ -32,6 +32,7 @@ export class OwnRecovery {
   #identity: KeptIdentity;
   /** True if data.db says that it is new, and nothing was written yet that says more. */
   #isNew: boolean;
+  #hasLocalEvidence = false;
   #isKeeping = false;
   #isKept = true;
   readonly #waiting = new Set<(isKept: boolean) => void>();
@@ -46,6 +47,16 @@ export class OwnRecovery {
 
   get isRecovering(): boolean {
     return this.#identity.recovering;
+  }
+
+  /** True if this node is recovering from a loss that this process found in its own files. */
+  get hasLocalEvidence(): boolean {
+    return this.#hasLocalEvidence;
+  }
+
+  /** True if this node has all data of the partitions that it owns in its current ring. */
+  get hasOwnCopies(): boolean {
+    return this.#isKept && (!this.isRecovering || this.awaitsFlip);
   }
 
   /** True if this is on stable storage, together with the rest of the identity. */
@@ -87,6 +98,7 @@ export class OwnRecovery {
     const isMember = this.#parts.ring.current() !== undefined;
     if (opened.isNew && isMember && !this.isRecovering)
       this.#lost({ stores: [], isRolledBack: false }, "new_database");
+    this.#hasLocalEvidence = this.isRecovering && !opened.recovering;
     if (this.isRecovering) this.#goOn();
   }
 
@@ -109,6 +121,7 @@ export class OwnRecovery {
    * node remembers what was acknowledged.
    */
   lostRing(): void {
+    this.#hasLocalEvidence = true;
     if (!this.isRecovering) this.#lost({ stores: [], isRolledBack: false }, "lost_ring");
   }
 
@@ -137,6 +150,7 @@ export class OwnRecovery {
   #endIfWhole(): boolean {
     if (!this.isRecovering || this.#left.count(this.#parts.ring) !== 0) return false;
     this.#identity = { ...this.#identity, recovering: false };
+    this.#hasLocalEvidence = false;
     this.#parts.observer.event({ kind: "recovery_finished" });
     this.#keep();
     return true;

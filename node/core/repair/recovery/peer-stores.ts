@@ -18,7 +18,7 @@ export interface PeerStoresParts extends Pick<World, "timers"> {
   readonly acknowledgements: () => Acknowledgements;
   readonly isConnected: (peer: NodeId) => boolean;
   /** What this node says about itself, beside what it remembers of the peer. */
-  readonly about: () => Omit<ControlMessage, "type">;
+  readonly about: (peer: NodeId) => Omit<ControlMessage, "type">;
   /** Gets what the peer says about itself. */
   readonly heard: (peer: NodeId, answer: ControlMessage) => void;
 }
@@ -70,7 +70,7 @@ export class PeerStores {
 
   async #ask(peer: NodeId, connection: symbol): Promise<void> {
     const told = this.#parts.acknowledgements().pointsOf(peer);
-    const message = { type: SEEN, points: told, ...this.#parts.about() };
+    const message = { type: SEEN, points: told, ...this.#parts.about(peer) };
     const answer = await this.#parts.calls.call(peer, message, ANSWER_TIMEOUT_MS);
     if (this.#connections.get(peer) !== connection) return;
     if (answer === undefined) return this.#askAgain(peer, connection, AGAIN_MS);

@@ -1,15 +1,20 @@
 import type { NodeId } from "../../node-id.ts";
 import type { AcknowledgementStore } from "../../ports/node-files.ts";
-import type { ControlCalls, ControlMessage } from "../../ports/transport.ts";
+import type { ControlMessage } from "../../ports/transport.ts";
 import type { StorePoint } from "../../bytes/store-point.ts";
-import type { SealClock } from "../../ports/database.ts";
+import type { Digester } from "../../ports/world.ts";
 import {
   Acknowledgements,
   decodeAcknowledgements,
   encodeAcknowledgements,
   storePoints,
 } from "./acknowledgements.ts";
-import { ObsoleteCopies, type ObsoleteCopiesParts } from "./obsolete-copies.ts";
+import {
+  CONFIRM_REFILL,
+  ObsoleteCopies,
+  type ObsoleteCopiesParts,
+  parseClockReport,
+} from "./obsolete-copies.ts";
 import { OwnRecovery, type OwnRecoveryParts } from "./own-recovery.ts";
 import { PeerStores, SEEN } from "./peer-stores.ts";
 
@@ -21,10 +26,10 @@ import { PeerStores, SEEN } from "./peer-stores.ts";
  *
  * A crash can lose the last second of the file. Then the node remembers less, but nothing wrong.
  */
-export interface RecoveryParts extends OwnRecoveryParts, Omit<ObsoleteCopiesParts, "isWhole"> {
+export interface RecoveryParts extends OwnRecoveryParts, Omit<ObsoleteCopiesParts, "recovery"> {
   readonly store: OwnRecoveryParts["store"] & ObsoleteCopiesParts["store"];
   readonly acknowledgements: AcknowledgementStore;
-  readonly calls: ControlCalls;
+  readonly hash: Digester;
   readonly isConnected: (peer: NodeId) => boolean;
 }
 
@@ -36,6 +41,8 @@ export class Recovery {
   readonly #parts: RecoveryParts;
   readonly #own: OwnRecovery;
   readonly #peers: PeerStores;
+  /** Peers whose record of this node's acknowledgements this process has checked. */
+  readonly #checkedPeers = new Set<NodeId>();
   #memory = new Acknowledgements();
   #saved = 0;
   #saving: Promise<void> = Promise.resolve();
@@ -43,29 +50,29 @@ export class Recovery {
   constructor(parts: RecoveryParts) {
     this.#parts = parts;
     this.#own = new OwnRecovery(parts);
-    this.copies = new ObsoleteCopies({
-      ...parts,
-      isWhole: (peer) => this.#peers.isWhole(peer, parts.ring.hash()),
-    });
+    this.copies = new ObsoleteCopies({ ...parts, recovery: this.#own });
     this.#peers = new PeerStores({
       ...parts,
       acknowledgements: () => this.#memory,
-      about: () => this.#about(),
+      about: (peer) => ({ gc: this.copies.reportTo(peer) }),
       heard: (peer, answer) => this.#heard(peer, answer),
     });
   }
 
   /** Runs until the process ends. Call it when the ring is loaded and no peer is connected yet. */
   start(): void {
-    const bytes = this.#parts.acknowledgements.load();
-    const remembered = bytes === undefined ? undefined : decodeAcknowledgements(bytes);
+    const { store, acknowledgements, hash, observer } = this.#parts;
+    // Every commit writes the identity, so rows without one mean that it could not be read.
+    if (store.opened().sequence === 0 && store.rows().data > 0) observer.event({ kind: "identity_corrupt" });
+    const bytes = acknowledgements.load();
+    const remembered = bytes === undefined ? undefined : decodeAcknowledgements(bytes, hash);
     if (bytes !== undefined && remembered === undefined)
-      this.#parts.observer.event({ kind: "acknowledgements_unreadable" });
+      observer.event({ kind: "acknowledgements_unreadable" });
     this.#memory = remembered ?? this.#memory;
     const ofSelf = this.#memory.pointsOf(this.#parts.self);
     this.#own.start(ofSelf);
     this.#settleOwn(ofSelf);
-    this.copies.start();
+    this.copies.evaluate();
     // At once: a node that is killed within its first second, again and again, must remember its store.
     this.#save();
     this.#saveLater();
@@ -88,14 +95,19 @@ export class Recovery {
 
   /** Answers a message whose type starts with "recovery.". */
   handleControl(from: NodeId, message: ControlMessage): ControlMessage {
+    if (message.type === CONFIRM_REFILL) return this.copies.confirmRefill(message);
     if (message.type !== SEEN) return { type: "recovery.unknown" };
+    // Data is lost only between two processes, so a peer that is right knows of it at the first contact.
+    if (!this.#checkedPeers.has(from)) this.#own.told(storePoints(message["points"]));
+    this.#checkedPeers.add(from);
     this.#heard(from, message);
-    this.#own.told(storePoints(message["points"]));
+    const gc = this.copies.reportTo(from);
+    const mayBeStale = gc.isBehind || this.copies.isObsolete;
     // If a peer hears "whole", it forgets what it remembers. So this node must first have written it down.
-    const recovering = this.isRecovering || !this.#own.isKept || this.copies.isObsolete;
-    const answer = { type: SEEN, recovering, now: this.#parts.store.point(), ...this.#about() };
-    const hasOwnCopies = this.#own.awaitsFlip && this.#own.isKept && !this.copies.isObsolete;
-    return hasOwnCopies ? { ...answer, hasOwnCopiesIn: this.#parts.ring.hash() } : answer;
+    const recovering = this.isRecovering || !this.#own.isKept || mayBeStale;
+    const answer = { type: SEEN, recovering, now: this.#parts.store.point(), gc };
+    const hasOwnCopies = this.#own.hasOwnCopies && !mayBeStale;
+    return recovering && hasOwnCopies ? { ...answer, hasOwnCopiesIn: this.#parts.ring.hash() } : answer;
   }
 
   /** This node holds all that the peer held in these partitions. */
@@ -105,6 +117,7 @@ export class Recovery {
 
   ringChanged(): void {
     this.#own.ringChanged();
+    this.copies.evaluate();
   }
 
   /** True for this node while it has not got back what it lost. */
@@ -142,16 +155,14 @@ export class Recovery {
     return this.#own.partitionsLeft();
   }
 
-  #about(): Omit<ControlMessage, "type"> {
-    return { seals: this.copies.clock, isObsolete: this.copies.isObsolete };
-  }
-
-  #heard(peer: NodeId, { seals, isObsolete }: ControlMessage): void {
-    const clock = sealClockOf(seals);
-    if (clock !== undefined) this.copies.heard(peer, clock, isObsolete === true);
+  #heard(peer: NodeId, message: ControlMessage): void {
+    const report = parseClockReport(message["gc"]);
+    this.copies.heard(peer, report);
+    if (report === undefined)
+      this.#parts.observer.event({ kind: "peer_message_refused", peerId: peer, reason: "invalid GC clock" });
     // An obsolete peer gives no row to any node. So this node does not wait for it.
     const partitions = this.#parts.ring.current()?.parameters.partitions ?? 0;
-    if (isObsolete === true) this.compared(peer, [...Array(partitions).keys()]);
+    if (report?.role === "obsolete") this.compared(peer, [...Array(partitions).keys()]);
   }
 
   /** Forgets earlier runs when data.db itself says that it is whole. Until then, it may be lost once more. */
@@ -169,11 +180,11 @@ export class Recovery {
   }
 
   #save(): void {
-    const { self, store, acknowledgements, observer } = this.#parts;
+    const { self, store, acknowledgements, hash, observer } = this.#parts;
     this.#memory.acknowledged(self, store.point());
     const { changes } = this.#memory;
     if (changes === this.#saved) return;
-    const bytes = encodeAcknowledgements(this.#memory);
+    const bytes = encodeAcknowledgements(this.#memory, hash);
     this.#saving = this.#saving
       .then(() => acknowledgements.save(bytes))
       .then(
@@ -184,15 +195,4 @@ export class Recovery {
         },
       );
   }
-}
-
-/** Undefined if the value is not a seal clock. Then no row goes to its sender. */
-function sealClockOf(value: unknown): SealClock | undefined {
-  if (typeof value !== "object" || value === null) return undefined;
-  const { reached, passed } = value as Partial<Record<keyof SealClock, unknown>>;
-  return isCount(reached) && isCount(passed) ? { reached, passed } : undefined;
-}
-
-function isCount(value: unknown): value is number {
-  return typeof value === "number" && Number.isSafeInteger(value) && value >= 0;
 }

@@ -20,7 +20,7 @@ export interface SealServerParts extends Pick<World, "self" | "timers" | "observ
   readonly seal: SealStore["seal"];
   /**
    * Sets the seal clocks of the databases forward. Resolves to the round that they had reached before, or to
-   * undefined if the disk did not take it.
+   * undefined if the clock was rejected or could not be written.
    */
   readonly stamp: (clock: SealClock) => Promise<number | undefined>;
   readonly isRecovering: () => boolean;
@@ -83,7 +83,7 @@ export class SealServer {
   async #stamp(clock: SealClock): Promise<SealReply> {
     const reachedBefore = await this.#parts.stamp(clock);
     if (reachedBefore === undefined)
-      return { status: "declined", message: "the disk did not store the number of the seal round" };
+      return { status: "declined", message: "could not write the GC clock, or has not reached this round" };
     return { status: "stamped", reachedBefore };
   }
 

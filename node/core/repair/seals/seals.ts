@@ -149,7 +149,7 @@ export class Seals {
     const firstMs = this.#nowMs();
     let sealed = 0;
     if (passed.length > 0) {
-      const unstamped = await this.#pauseAndStamp(PAUSE_MARGIN * pauseMs);
+      const unstamped = await this.#pauseAndStamp(PAUSE_MARGIN * pauseMs, digest);
       if (unstamped !== undefined) return { outcome: unstamped.reason, node: unstamped.node, asked, sealed };
     }
     for (const group of passed) {
@@ -174,11 +174,13 @@ export class Seals {
   }
 
   /** Runs between the passes. Resolves to undefined if all members have passed the round. */
-  async #pauseAndStamp(pauseMs: number): Promise<Unstamped | undefined> {
+  async #pauseAndStamp(pauseMs: number, digest: string): Promise<Unstamped | undefined> {
     const members = this.#asked().map(({ id }) => id);
     const reached = await reachRound(members, this.#parts.clock.wallMs(), this.#calls);
     if ("reason" in reached) return reached;
     await pause(pauseMs, this.#parts.timers);
+    // A node that joined during the pause may not have reached the round, and would then count as stale.
+    if (this.#parts.ring.hash() !== digest) return { node: undefined, reason: "changing" };
     return passRound(members, reached.round, this.#calls);
   }
 

@@ -27,6 +27,7 @@ export const SERVING_NODE = {
     keptFor: {},
     partitionsLeft: 0,
     unequal: [],
+    peersAhead: [],
     accessProblem: "",
     uptimeSeconds: 1_260,
   },

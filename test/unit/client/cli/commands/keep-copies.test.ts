@@ -26,7 +26,9 @@ describe("dynamokv keep-copies", () => {
         await ScriptedServer.start(({ method, target }) => {
           if (method === "POST") asked.push(`${state} ${target}`);
           const body = JSON.stringify(
-            method === "POST" ? { kept: true } : { state, node: { id: `id-${i}`, name: `node-${i}` } },
+            method === "POST"
+              ? { kept: true }
+              : { state, recovery: { peersAhead: [] }, node: { id: `id-${i}`, name: `node-${i}` } },
           );
           return { status: 200, headers: { "Content-Type": "application/json" }, body };
         }),

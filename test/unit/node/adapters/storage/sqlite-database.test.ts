@@ -179,10 +179,13 @@ describe("SqliteDatabase", () => {
     const identity = { storeId: "00000000000000aa", sequence: 1, seals, lostStores: [], recovering: false };
     inside(database, () => database.writeIdentity(identity));
     const raw = new Sqlite(path);
-    for (const text of ["", "{", "[]", '{"storeId":"a","sequence":1.5,"recovering":true,"lostStores":[]}']) {
+    const row = String(raw.prepare("SELECT changes FROM merkle_changes").pluck().get());
+    for (const text of ["", "{", "[]", row.replace('"reached":0', '"reached":1')]) {
       raw.prepare("UPDATE merkle_changes SET changes = ?").run(Buffer.from(text));
       expect(database.identity(), text).to.equal(undefined);
     }
+    inside(database, () => database.writeIdentity({ ...identity, seals: { reached: 1, passed: 2 } }));
+    expect(database.identity(), "passed is beyond reached").to.equal(undefined);
     raw.close();
   });
 

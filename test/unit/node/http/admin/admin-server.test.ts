@@ -356,12 +356,9 @@ describe("admin port", () => {
     expect([refused.status, errorCode(refused)]).to.deep.equal([409, "identity_refused"]);
   });
 
-  it("takes the word that obsolete copies count from whoever holds the secret, and only where there are any", async () => {
+  it("accepts stale data only on a request with the secret", async () => {
     const keep = (...headers: string[]): Promise<RawAnswer> =>
       exchange(target, request("POST", "/admin/v1/copies/keep", headers));
-    const refused = await keep(bearer(SECRET));
-    expect([refused.status, errorCode(refused)]).to.deep.equal([409, "not_obsolete"]);
-    admin.isObsolete = true;
     expect((await keep()).status, "without a token").to.equal(401);
     expect(json(await keep(bearer(SECRET)))).to.deep.equal({ kept: true });
   });

@@ -42,7 +42,6 @@ type Answer<Method extends keyof NodeAdmin | keyof NodeStatus> = Awaited<
 /** Gives the answers that the test sets, and records what it was asked. */
 export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<NodeStatus, keyof NodeStatus> {
   isReady = true;
-  isObsolete = false;
   hasRing = true;
   readonly asked: KeyOfBucket[] = [];
   readonly formations: RingFormation[] = [];
@@ -82,7 +81,7 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
       secret: { signs: 1, accepts: [1] },
       storage: { keys: 12, bytes: 81_920, volumeFreeBytes: 1_073_741_824 },
       misplaced: { keys: 0, waitsFor: [] },
-      recovery: { recovering: false, partitionsLeft: 0, waitsFor: [] },
+      recovery: { recovering: false, partitionsLeft: 0, waitsFor: [], peersAhead: [] },
       uptimeSeconds: 1,
     };
   }
@@ -140,7 +139,7 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
   }
 
   async keepCopies(): Promise<Answer<"keepCopies">> {
-    return this.isObsolete ? { kept: true } : refuse("not_obsolete", "nothing to keep");
+    return { kept: true };
   }
 
   adoptIdentity(id: NodeId): Answer<"adoptIdentity"> {

@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { md5Digester as hash } from "../../../../../../node/adapters/md5.ts";
 import {
   Acknowledgements,
   decodeAcknowledgements,
@@ -66,15 +67,28 @@ describe("Acknowledgements", () => {
     memory.acknowledged(PEER, at(1, 1, 7));
     memory.acknowledged(PEER, at(1, 2, 8));
     memory.acknowledged(OTHER, at(2, 3, 5_000_000_000));
-    const again = decodeAcknowledgements(encodeAcknowledgements(memory))!;
+    const again = decodeAcknowledgements(encodeAcknowledgements(memory, hash), hash)!;
     for (const node of [PEER, OTHER]) expect(again.pointsOf(node)).to.deep.equal(memory.pointsOf(node));
   });
 
-  it("are nothing where their file is none, and skip what is malformed in it", () => {
-    const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
-    const bad = ["", "{", "[]", '{"version":2,"nodes":{}}', '{"version":1,"nodes":{"me":[]}}'];
-    for (const text of bad) expect(decodeAcknowledgements(bytes(text)), text).to.equal(undefined);
-    expect(decodeAcknowledgements(new Uint8Array([255]))).to.equal(undefined);
+  it("are ignored if any one bit of their file is flipped", () => {
+    const memory = new Acknowledgements();
+    memory.acknowledged(PEER, at(1, 2, 8));
+    const file = encodeAcknowledgements(memory, hash);
+    for (let bit = 0; bit < 8 * file.length; bit++) {
+      const flipped = file.map((byte, i) => (i === bit >> 3 ? byte ^ (1 << (bit & 7)) : byte));
+      expect(decodeAcknowledgements(flipped, hash), `bit ${bit}`).to.equal(undefined);
+    }
+  });
+
+  it("drop a sequence number that the node's response refutes", () => {
+    const memory = new Acknowledgements();
+    memory.acknowledged(PEER, at(1, 2, 1_000));
+    memory.answered(PEER, memory.pointsOf(PEER), at(1, 2, 8));
+    expect(memory.pointsOf(PEER)).to.deep.equal([at(1, 2, 8)]);
+  });
+
+  it("skip malformed points that a peer sends", () => {
     const half = storePoints([at(1, 1, 1), { ...at(1, 1, 1), sequence: -1 }, { storeId: "x" }, null, 7]);
     expect(half).to.deep.equal([at(1, 1, 1)]);
     expect(storePoints("no list")).to.deep.equal([]);

@@ -41,6 +41,14 @@ describe("ObsoleteCopies", () => {
     await cluster.start(node);
   }
 
+  async function falsifyClock(node: RecoveryNode, round: number): Promise<void> {
+    for (const passed of [0, round]) {
+      void node.recovery.copies.stamp({ reached: round, passed });
+      await cluster.settle();
+    }
+    await restore(node, copyOf(node));
+  }
+
   type Copy = ReturnType<typeof copyOf>;
   const copyOf = ({ data, hints }: RecoveryNode) => ({ data: data.snapshot(), hints: hints.snapshot() });
   const exchanges = (node: RecoveryNode): boolean[] =>
@@ -76,6 +84,7 @@ describe("ObsoleteCopies", () => {
   it("does not wait for an owner that recovers only until the flip, which needs this node", async () => {
     const copy = copyOf(x);
     await seal(100);
+    await cluster.advance(2_000);
     const { transfer } = changed(ringOf({ members: membersOf(4), partitions: 8 }), leave(member(3)));
     for (const node of cluster.nodes) node.ring = transfer;
     await restore(y, { data: emptyImage, hints: emptyImage });
@@ -133,16 +142,70 @@ describe("ObsoleteCopies", () => {
     expect(x.recovery.copies.isObsolete, "with rows, in its next life").to.equal(false);
   });
 
-  it("waits while an owner is away that could have what only it has, and says for whom", async () => {
+  it("exchanges no rows with a single peer that is ahead, and quarantines once a second one confirms", async () => {
     const copy = copyOf(x);
     await seal(100);
     z.crash();
     await restore(x, copy);
     await cluster.advance(2_000);
-    expect([x.aside, x.recovery.copies.waitsFor]).to.deep.equal([[], [z.id]]);
+    const { isExcluded, peersAhead } = x.recovery.copies;
+    expect([x.aside, isExcluded, peersAhead]).to.deep.equal([[], false, [y.id]]);
+    expect([exchanges(x)[0], exchanges(y)[0]]).to.deep.equal([false, false]);
     await cluster.start(z);
     await cluster.advance(1_000);
     expect(x.aside[0]).to.deep.equal(["data", "ring"]);
+  });
+
+  it("does not quarantine on the earlier report of a replica that no longer responds", async () => {
+    const copy = copyOf(x);
+    await seal(100);
+    cluster.split(x, y);
+    await restore(x, copy);
+    z.crash();
+    await cluster.heal(x, y);
+    await cluster.advance(2_000);
+    const { isObsolete, waitsFor } = x.recovery.copies;
+    expect([x.aside, isObsolete, waitsFor]).to.deep.equal([[], true, [z.id]]);
+  });
+
+  it("catches up if a round was passed by only some members, because nothing was purged", async () => {
+    const copy = copyOf(x);
+    await seal(100, false);
+    void y.recovery.copies.stamp({ reached: 100, passed: 100 });
+    await cluster.settle();
+    await restore(x, copy);
+    await cluster.advance(2_000);
+    expect([x.aside, exchanges(x), exchanges(y)]).to.deep.equal([[], [true, true], [true, true]]);
+  });
+
+  it("does not let an empty node copy a false clock and become its second witness", async () => {
+    await falsifyClock(z, 500);
+    await restore(y, { data: emptyImage, hints: emptyImage });
+    await cluster.advance(6_000);
+    expect([y.recovery.copies.clock.passed, x.recovery.copies.isExcluded]).to.deep.equal([0, false]);
+    expect(exchanges(x)).to.deep.equal([true, false]);
+  });
+
+  it("lets no read count two restored nodes, although they agree with each other", async () => {
+    const copies = [copyOf(x), copyOf(y)] as const;
+    await seal(100);
+    await cluster.advance(6_000);
+    for (const node of [x, y]) node.crash();
+    for (const node of [x, y]) node.acknowledgements = undefined;
+    await restore(x, copies[0]);
+    await restore(y, copies[1]);
+    x.comparedWith(y.id);
+    y.comparedWith(x.id);
+    await cluster.advance(6_000);
+    expect([x, y].map(({ id, recovery }) => recovery.isVoter(id))).to.deep.equal([false, false]);
+    expect([z.recovery.copies.isExcluded, exchanges(z)]).to.deep.equal([false, [false, false]]);
+  });
+
+  it("rejects an impossible clock, and a stamp that passes a round which was not reached", async () => {
+    const gc = { clock: { reached: 0, passed: 100 }, role: "witness" };
+    for (const { id } of [y, z]) x.recovery.handleControl(id, { type: "recovery.seen", gc });
+    expect([x.recovery.copies.isExcluded, exchanges(x)]).to.deep.equal([false, [false, false]]);
+    expect(await x.recovery.copies.stamp({ reached: 100, passed: 100 })).to.equal(undefined);
   });
 
   it("waits for a person where nobody else keeps what it keeps", async () => {
@@ -171,7 +234,7 @@ describe("ObsoleteCopies", () => {
     expect(y.recovery.copies.mayExchange(x.id), "begun anew").to.equal(true);
   });
 
-  it("is found where a peer lost its memory and was filled with it: then that one counts no more either", async () => {
+  it("isolates a node that was refilled from a restored one, together with its source", async () => {
     const copy = copyOf(x);
     await seal(100);
     for (const node of cluster.nodes) node.crash();
@@ -181,7 +244,8 @@ describe("ObsoleteCopies", () => {
     await restore(x, copy);
     await cluster.replicate(x, y);
     await cluster.start(z);
-    expect([x, y, z].map(({ recovery }) => recovery.copies.isObsolete)).to.deep.equal([true, true, false]);
+    expect([x, y].map(({ recovery }) => recovery.copies.peersAhead)).to.deep.equal([[z.id], [z.id]]);
+    expect(exchanges(z)).to.deep.equal([false, false]);
   });
 
   it("count where a person says so, and what the others forgot is no reason any more", async () => {
@@ -195,6 +259,5 @@ describe("ObsoleteCopies", () => {
     await cluster.advance(2_000);
     expect(x.recovery.copies.mayExchange(y.id)).to.equal(true);
     expect(x.aside).to.deep.equal([]);
-    expect(await x.recovery.copies.keep(), "nothing to decide").to.equal(false);
   });
 });

@@ -93,6 +93,7 @@ export class RecoveryNode {
       },
       timers,
       random,
+      hash,
       observer,
       compareSoon: (peer) => void this.compareSoon.push(peer),
       acknowledgements: {
@@ -184,7 +185,8 @@ export class RecoveryCluster extends VirtualTime {
   }
 
   isConnected(a: NodeId, b: NodeId): boolean {
-    return this.#node(a).isUp && this.#node(b).isUp && !this.#split.has(pairOf(a, b));
+    const isUp = (id: NodeId): boolean => this.nodes.some((node) => node.id === id && node.isUp);
+    return isUp(a) && isUp(b) && !this.#split.has(pairOf(a, b));
   }
 
   /** `to` stores a record for `from` and acknowledges it. */

@@ -204,11 +204,17 @@ describe("Recovery", () => {
     const file = y.acknowledgements;
     await cluster.advance(60_000);
     expect(y.acknowledgements).to.equal(file);
-    expect(Object.keys(JSON.parse(Buffer.from(file!).toString()).nodes[y.id][0])).to.deep.equal([
+    expect(Object.keys(JSON.parse(Buffer.from(file!).toString()).content[y.id][0])).to.deep.equal([
       "storeId",
       "runId",
       "sequence",
     ]);
+  });
+
+  it("does not begin if a peer claims a loss only after its first contact with this process", () => {
+    const points = [{ storeId: "f".repeat(16), runId: "e".repeat(16), sequence: 1 }];
+    x.recovery.handleControl(y.id, { type: "recovery.seen", points, gc: y.recovery.copies.reportTo(x.id) });
+    expect(x.recovery.isRecovering).to.equal(false);
   });
 
   it("does not begin where a peer tells of less than there is", async () => {

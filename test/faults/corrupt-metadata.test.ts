@@ -1,0 +1,205 @@
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { setTimeout as delay } from "node:timers/promises";
+import Sqlite from "better-sqlite3";
+import { expect } from "chai";
+import { DynamoClient } from "../../client/dynamo-client.ts";
+import type { LocalNode } from "../../client/local/local-layout.ts";
+import { stopNode } from "../../client/local/node-process.ts";
+import { md5Digester } from "../../node/adapters/md5.ts";
+import { IDENTITY_SEQ } from "../../node/adapters/storage/sqlite-identity.ts";
+import type { AdminStatus } from "../../node/contract/admin-types.ts";
+import { decodeIdentity, encodeIdentity } from "../../node/core/storage/identity-codec.ts";
+import { adminAnswer } from "../integration/admin-answer.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+
+const KEYS = Array.from({ length: 20 }, (_, i) => `key-${i}`);
+const MAX_WAIT_MS = 120_000;
+
+/** A local cluster that holds `KEYS` and has finished one tombstone GC round. */
+class Fixture {
+  readonly rig = new LocalClusterRig();
+  readonly nodes: readonly LocalNode[];
+  readonly #env: Record<string, string>;
+
+  constructor(size: number, writeQuorum: number) {
+    this.nodes = this.rig.nodes(size);
+    this.#env = {
+      DYNAMOKV_WRITE_QUORUM: String(writeQuorum),
+      DYNAMOKV_SEAL_INTERVAL_MS: "1000",
+      DYNAMOKV_SEAL_PAUSE_MS: "1000",
+      DYNAMOKV_REQUEST_TIMEOUT_MS_MAX: "2000",
+      DYNAMOKV_SHUTDOWN_SERVE_MS: "0",
+    };
+    before(async () => {
+      expectCode(await this.rig.upWith(this.#env, "--nodes", String(size)), 0);
+      await withClient(this.nodes[0]!, async (client) => {
+        for (const key of [...KEYS, "deleted"]) await client.putBlind("carts", key, key);
+      });
+      await this.collectTombstone("deleted");
+    });
+    after(() => this.rig.remove());
+  }
+
+  async collectTombstone(key: string): Promise<void> {
+    await withClient(this.nodes[0]!, (client) => client.delete("carts", key));
+    await until("tombstone GC", async () => {
+      const statuses = await Promise.all(this.nodes.map(status));
+      return statuses.every(({ tombstones }) => tombstones.count === 0 && !tombstones.inDoubt);
+    });
+  }
+
+  async restart(nodes: readonly LocalNode[], whileDown: () => void): Promise<void> {
+    await Promise.all(nodes.map((node) => stopNode(node)));
+    whileDown();
+    for (const node of nodes) this.rig.startAlone(node, this.nodes, this.#env);
+  }
+}
+
+for (const writeQuorum of [2, 3]) {
+  describe(`cluster: one of three nodes has corrupt metadata, W=${writeQuorum}`, function () {
+    this.timeout(600_000);
+    const cluster = new Fixture(3, writeQuorum);
+    const [first, second, faulty] = cluster.nodes as [LocalNode, LocalNode, LocalNode];
+    const healthy = [first, second];
+
+    function expectUnaffected(): void {
+      for (const node of healthy) {
+        expect(countEvents(node, "copies_obsolete"), `${node.name} stopped serving`).to.equal(0);
+        expect(countEvents(node, "recovery_started"), `${node.name} began a recovery`).to.equal(0);
+        expect(quarantines(node)).to.deep.equal([]);
+      }
+    }
+
+    /** Fails as soon as a healthy node is affected. */
+    async function untilUnharmed(what: string, condition: () => Promise<boolean>): Promise<void> {
+      await until(what, condition, expectUnaffected);
+    }
+
+    it("ignores acknowledgements.json with a flipped bit in each store id", async () => {
+      // A node ignores claims about its current process, so the healthy nodes must restart too.
+      await cluster.restart(cluster.nodes, () => {
+        const file = path.join(faulty.dataDir, "acknowledgements.json");
+        const flip = (digit: string): string => String.fromCharCode(digit.charCodeAt(0) ^ 1);
+        const text = readFileSync(file, "utf8");
+        writeFileSync(file, text.replaceAll(/(?<="storeId":"[a-f]*)\d/g, flip));
+      });
+      await untilUnharmed("all nodes to serve", () => allServe(cluster.nodes));
+      expect(countEvents(faulty, "acknowledgements_unreadable")).to.equal(1);
+      await expectAllKeys(cluster.nodes);
+      expectUnaffected();
+    });
+
+    it("refills a node with a flipped bit in its GC clock", async () => {
+      await cluster.restart([faulty], () =>
+        editIdentity(faulty, (row) => {
+          // The leading digit of the time becomes 3.
+          row[row.indexOf('"passed":1') + '"passed":'.length]! ^= 2;
+          return row;
+        }),
+      );
+      await untilUnharmed("the quarantine", async () => quarantines(faulty).length === 1);
+      await expectAllKeys(healthy);
+      await untilUnharmed("all nodes to serve", () => allServe(cluster.nodes));
+      expect(countEvents(faulty, "identity_corrupt")).to.equal(1);
+      expect((await status(faulty)).storage.keys).to.equal(KEYS.length);
+      await expectAllKeys(cluster.nodes);
+      expectUnaffected();
+    });
+
+    it("isolates a node whose GC clock is false but has a valid checksum, until keep-copies", async () => {
+      const { length } = quarantines(faulty);
+      await cluster.restart([faulty], () =>
+        editIdentity(faulty, (row) => {
+          const identity = decodeIdentity(row, md5Digester)!;
+          const round = 2 * identity.seals.reached;
+          return encodeIdentity({ ...identity, seals: { reached: round, passed: round } }, md5Digester);
+        }),
+      );
+      await untilUnharmed("it to stop serving", async () => (await status(faulty)).state === "obsolete");
+      await expectAllKeys(healthy);
+      await untilUnharmed("doctor to name it", async () => {
+        const { out } = await cluster.rig.command(1, ["doctor"]);
+        return out
+          .replaceAll(/\s+/g, " ")
+          .includes("node-3 serves nobody: its tombstone GC clock is ahead of");
+      });
+
+      expectCode(await cluster.rig.command(3, ["keep-copies", "--yes"]), 0);
+      await untilUnharmed("all nodes to serve", () => allServe(cluster.nodes));
+      await expectAllKeys(cluster.nodes);
+      await withClient(first, (client) => client.putBlind("carts", "later", "v"));
+      await cluster.collectTombstone("later");
+      expect(quarantines(faulty)).to.have.length(length);
+      expectUnaffected();
+    });
+  });
+}
+
+describe("cluster: the only node has a corrupt identity row", function () {
+  this.timeout(600_000);
+  const cluster = new Fixture(1, 1);
+  const node = cluster.nodes[0]!;
+
+  it("keeps its data, fails reads instead of returning 404, and serves after keep-copies", async () => {
+    await cluster.restart([node], () => editIdentity(node, (row) => row.fill(0, 20, 21)));
+    await until("it to stop serving", async () => (await status(node)).state === "obsolete");
+    expect((await fetch(`http://${node.client}/v1/kv/carts/${KEYS[0]}`)).status).to.equal(503);
+    expectCode(await cluster.rig.command(1, ["keep-copies", "--yes"]), 0);
+    await expectAllKeys([node]);
+    expect(quarantines(node)).to.deep.equal([]);
+  });
+});
+
+function editIdentity(node: LocalNode, edit: (row: Buffer) => Uint8Array): void {
+  const database = new Sqlite(path.join(node.dataDir, "data.db"));
+  const where = `WHERE seq = ${IDENTITY_SEQ}`;
+  const row = database.prepare(`SELECT changes FROM merkle_changes ${where}`).pluck().get() as Buffer;
+  database.prepare(`UPDATE merkle_changes SET changes = ? ${where}`).run(edit(row));
+  database.close();
+}
+
+async function expectAllKeys(nodes: readonly LocalNode[]): Promise<void> {
+  for (const node of nodes)
+    await withClient(node, async (client) => {
+      for (const key of KEYS) expect((await client.get("carts", key)).text(), node.name).to.equal(key);
+      expect((await client.get("carts", "deleted")).exists, node.name).to.equal(false);
+    });
+}
+
+async function withClient(node: LocalNode, use: (client: DynamoClient) => Promise<unknown>): Promise<void> {
+  const client = new DynamoClient({ endpoints: [`http://${node.client}`], timeoutMs: 20_000 });
+  try {
+    await use(client);
+  } finally {
+    client.close();
+  }
+}
+
+async function allServe(nodes: readonly LocalNode[]): Promise<boolean> {
+  const statuses = await Promise.all(nodes.map(status));
+  return statuses.every(({ state, peers }) => state === "serving" && peers.down === 0);
+}
+
+function status(node: LocalNode): Promise<AdminStatus> {
+  return adminAnswer<AdminStatus>(node, "status");
+}
+
+function quarantines(node: LocalNode): string[] {
+  return readdirSync(node.dataDir).filter((name) => name.startsWith("set-aside-"));
+}
+
+function countEvents(node: LocalNode, event: string): number {
+  return readFileSync(node.logFile, "utf8").split(`"event":"${event}"`).length - 1;
+}
+
+/** A condition that throws counts as false, because the node may be restarting. `invariant` must not throw. */
+async function until(what: string, condition: () => Promise<boolean>, invariant?: () => void): Promise<void> {
+  const deadlineMs = performance.now() + MAX_WAIT_MS;
+  while (!(await condition().catch(() => false))) {
+    invariant?.();
+    if (performance.now() > deadlineMs) throw new Error(`waited ${MAX_WAIT_MS} ms for ${what}`);
+    await delay(100);
+  }
+  invariant?.();
+}
