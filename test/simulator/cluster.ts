@@ -14,6 +14,7 @@ import type { Scenario } from "./scenario.ts";
 import type { Violation } from "./violation.ts";
 import { ComparisonLedger } from "./checkers/comparisons.ts";
 import { ConvictionChecker } from "./checkers/convictions.ts";
+import { ClaimChecker } from "./checkers/false-claims.ts";
 import { GossipLedger } from "./checkers/gossip.ts";
 import { DropLedger } from "./checkers/dropped-rows.ts";
 import { HintLedger } from "./checkers/hints.ts";
@@ -107,6 +108,7 @@ export class Cluster {
     violated: (kind, detail) => this.violated(kind, detail),
     checked: () => this.marks.hit("recovered copies checked"),
   });
+  readonly claims = new ClaimChecker((detail) => this.violated("intact_node_excluded", detail));
   readonly #gossip = new GossipLedger();
   readonly #piles = new PileLedger((detail) => this.violated("latest_piled_up", detail));
   /** Hosts that lost a row or have a rotten leaf. Their trees are wrong until a scrub has finished. */
@@ -154,7 +156,10 @@ export class Cluster {
         trace.line(this.loop.nowMs, `${from.slice(-2)} is connected to ${to.slice(-2)}`);
         this.#convictions.heard(this.host(from), to);
       },
-      received: (from, to) => this.#convictions.heard(this.host(to), from),
+      received: (from, to, message) => {
+        this.#convictions.heard(this.host(to), from);
+        this.claims.received(this.host(to), from, message);
+      },
     });
     this.hosts = scenario.nodes.map((node) => this.#hostOf(node));
   }
@@ -379,6 +384,7 @@ export class Cluster {
     if (event.kind === "peer_down") this.#believedDown(id, event.peerId as NodeId, event.reason);
     // The ring no longer lists the node, so it starts again on empty databases. All its copies are gone.
     if (event.kind === "copies_given_up") this.destroyed(this.host(id));
+    this.claims.check(this.host(id));
     if (event.kind === "recovery_started" || event.kind === "copies_obsolete") lossFound(this, id, event);
     if (event.kind === "recovery_finished") this.losses.recovered(id);
     if (event.kind === "antientropy_exchanged") this.#comparisons.exchanged(id, event, this.loop.nowMs);

@@ -53,6 +53,7 @@ const SITUATIONS: Situations = {
   node_stalled: () => "node noticed its own stall",
   gossip_finished: ({ outcome }) => outcome === "exchanged" && "gossip exchanged",
   copies_obsolete: () => "obsolete copies found",
+  gc_clock_conflict: () => "GC clocks in conflict",
   recovery_finished: () => "loss recovered from",
   row_corrupt: () => "rotten row found",
   rows_expired: () => "expired rows removed",

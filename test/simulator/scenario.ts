@@ -34,13 +34,15 @@ export const FAULT_KINDS = [
 ] as const;
 
 /**
- * Three kinds happen only in certain seeds:
+ * Four kinds happen only in certain seeds:
  * - ring_change, with spares: nodes join, leave or replace others, or a change is cancelled.
  * - lost_majority, with spares: at least half of the voters go down once, and the survivors recover the ring.
  *   The others come back when all is healed.
  * - old_copy, with seal rounds: a disk is restored from a copy made before the last round.
+ * - corrupt_metadata: a node restarts with a wrong identity row or wrong acknowledgements.
  */
-export type FaultKind = (typeof FAULT_KINDS)[number] | "ring_change" | "lost_majority" | "old_copy";
+export type FaultKind =
+  (typeof FAULT_KINDS)[number] | "ring_change" | "lost_majority" | "old_copy" | "corrupt_metadata";
 
 /**
  * Kinds that destroy durable data for good. Only hosts in `Scenario.fragile` may meet them. So a copy of each
@@ -190,6 +192,10 @@ export function scenarioOf(seed: number): Scenario {
   const cluster = { ...drawn, ...focus?.cluster };
   const { nodes, writeQuorum } = cluster;
   const faults = focus?.faults ?? faultsOf(random.fork("faults"));
+  const hasHarmfulFaults = focus === undefined && [...faults].some((kind) => !HARMLESS_FAULTS.has(kind));
+  // More often with GC rounds, because only then does a corrupt identity row lead to a quarantine.
+  const corruptsMetadata =
+    hasHarmfulFaults && random.fork("metadata").chance(seals === undefined ? 0.35 : 0.7);
   const clients = random.fork("clients");
   // A recovered ring may have fewer owners than W. Then all of them have a write, and none of these copies
   // may be lost.
@@ -221,6 +227,7 @@ export function scenarioOf(seed: number): Scenario {
     faults: new Set([
       ...(changes?.faults ?? []),
       ...(seals === undefined ? faults : without(faults, "old_snapshot")),
+      ...(corruptsMetadata ? (["corrupt_metadata"] as const) : []),
     ]),
     faultEveryMs: focus?.faultEveryMs ?? seals?.faultEveryMs ?? paceOf(random.fork("pace"), expiry),
     fragile: new Set(

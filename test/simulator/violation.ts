@@ -59,6 +59,8 @@ export type ViolationKind =
   | "acknowledged_by_too_few_owners"
   /** I13: a node that lost nothing believes that it lost data. */
   | "loss_made_up"
+  /** A node with intact, current data stops serving or quarantines it because of another node. */
+  | "intact_node_excluded"
   /**
    * I4: long after all was healed, owners differ, a hint is left, a tree is wrong, or a node is recovering.
    */

@@ -13,16 +13,14 @@ type Found = Extract<CoreEvent, { kind: "recovery_started" | "copies_obsolete" }
  * without its ring store.
  */
 export function lossFound(cluster: Cluster, id: NodeId, event: Found): void {
-  const isObsolete = event.kind === "copies_obsolete";
-  if (cluster.destroyedMs(id) !== undefined) cluster.marks.hit("loss found");
-  else if (cluster.rings.everLost(id) && !isObsolete) cluster.marks.hit("ring found lost");
-  else {
-    const why = isObsolete ? "finds its copies obsolete" : `is recovering: ${event.reason}`;
-    cluster.violated("loss_made_up", `${id.slice(-2)} lost nothing and ${why}`);
-  }
-  if (!isObsolete) return;
-  cluster.destroyed(cluster.host(id));
-  if (event.databases.includes("data")) cluster.rings.lost(id);
+  if (event.kind === "copies_obsolete") {
+    // checkers/false-claims.ts decides whether the node may do this.
+    cluster.destroyed(cluster.host(id));
+    if (event.databases.includes("data")) cluster.rings.lost(id);
+  } else if (cluster.destroyedMs(id) !== undefined) cluster.marks.hit("loss found");
+  else if (cluster.rings.everLost(id)) cluster.marks.hit("ring found lost");
+  else if (!cluster.claims.excusesRecovery(cluster.host(id), event.reason))
+    cluster.violated("loss_made_up", `${id.slice(-2)} lost nothing and is recovering: ${event.reason}`);
 }
 
 /**

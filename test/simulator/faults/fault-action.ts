@@ -1,6 +1,7 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import { DESTRUCTIVE_FAULTS, type FaultKind, type Scenario } from "../scenario.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
+import { type CorruptMetadata, drawCorruptMetadata } from "./corrupt-metadata.ts";
 
 /**
  * One fault as plain data: what happens to which node, decided without looking at the cluster. So the faults
@@ -9,6 +10,7 @@ import type { SeededRandom } from "../world/seeded-random.ts";
  */
 export type FaultAction =
   | OldCopy
+  | CorruptMetadata
   | {
       readonly kind: "netsplit" | "one_way_netsplit" | "isolation";
       /** Directed pairs: nothing gets from the first to the second. */
@@ -81,6 +83,8 @@ export interface OldCopy {
   readonly isWholeVolume: boolean;
   /** How many times the copy is restored. */
   readonly times: number;
+  /** Another node that is down at the restore, so that fewer witnesses can tell that the copy is old. */
+  readonly absent?: NodeId;
 }
 
 /** A crash during a commit: the `commit`-th one of this node. */
@@ -101,6 +105,8 @@ const DAY_MS = 86_400_000;
 
 /** The share of ring changes among the faults, if rings change. Most other faults then meet a change. */
 const RING_CHANGES = 0.4;
+/** The share of metadata faults, in seeds that have them. */
+const CORRUPT_METADATA = 0.2;
 
 /** The kinds that happen by the clock. */
 export function timedKinds({ faults, fragile }: Scenario): TimedKind[] {
@@ -108,14 +114,18 @@ export function timedKinds({ faults, fragile }: Scenario): TimedKind[] {
     (kind) =>
       kind !== "crash_in_commit" &&
       kind !== "old_copy" &&
+      kind !== "corrupt_metadata" &&
       (fragile.size > 0 || !DESTRUCTIVE_FAULTS.has(kind)),
   ) as TimedKind[];
 }
 
-type TimedKind = Exclude<FaultKind, "crash_in_commit" | "old_copy">;
+type TimedKind = Exclude<FaultKind, "crash_in_commit" | "old_copy" | "corrupt_metadata">;
 
 /** Faults that destroy copies hit only fragile hosts. */
 export function drawFault(scenario: Scenario, luck: SeededRandom): FaultAction {
+  const metadata = luck.fork("metadata");
+  if (scenario.faults.has("corrupt_metadata") && metadata.chance(CORRUPT_METADATA))
+    return drawCorruptMetadata(scenario, metadata);
   const isChange = scenario.faults.has("ring_change") && luck.fork("ring").chance(RING_CHANGES);
   const kind = isChange ? "ring_change" : luck.pick(timedKinds(scenario));
   const ids = scenario.nodes.map(({ id }) => id);
@@ -180,10 +190,13 @@ export function drawAbsence({ nodes }: Scenario, luck: SeededRandom): FaultActio
   return { kind: "kill", node: luck.pick(nodes).id, downMs: ABSENCE_MS };
 }
 
-export function drawOldCopy({ fragile }: Scenario, luck: SeededRandom): FaultAction {
+export function drawOldCopy({ fragile, nodes }: Scenario, luck: SeededRandom): FaultAction {
+  const node = luck.pick([...fragile]);
+  const witness = luck.fork("witness");
   return {
     kind: "old_copy",
-    node: luck.pick([...fragile]),
+    node,
+    ...(witness.chance(0.6) && { absent: witness.pick(nodes.filter(({ id }) => id !== node)).id }),
     databases: luck.pick<readonly Database[]>([["data", "hints"], ["data", "hints"], ["data"]]),
     afterMs: luck.skewed(10, 10_000),
     downMs: luck.skewed(20, 2_000),

@@ -7,6 +7,7 @@ import type { Mark } from "../coverage-marks.ts";
 import { SeededRandom } from "../world/seeded-random.ts";
 import { emptyFile } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
+import { corruptMetadata } from "./corrupt-metadata.ts";
 import type { CommitCrash, FaultAction, OldCopy } from "./fault-action.ts";
 import { RingChanger } from "./ring-changer.ts";
 
@@ -97,6 +98,9 @@ export class FaultExecutor {
         return this.#replaceDatabases(fault);
       case "old_copy":
         return this.#putOldCopyBack(fault);
+      case "corrupt_metadata":
+        this.#crash(this.#host(fault.node), "kill", fault.downMs);
+        return corruptMetadata(this.#cluster, fault);
     }
   }
 
@@ -215,6 +219,7 @@ export class FaultExecutor {
       if (fault.databases.includes("data"))
         this.#cluster.losses.loses(host.id, isEmpty ? "emptied" : "rolled back");
       this.#cluster.destroyed(host);
+      this.#cluster.claims.mayBeStale(host.id);
       marks.hit(isEmpty ? "database lost" : "old snapshot restored");
       if (!fault.databases.includes("data"))
         marks.hit(isEmpty ? "hints lost alone" : "hints rolled back alone");
@@ -236,6 +241,8 @@ export class FaultExecutor {
       this.#fell(host, "kill");
       if (fault.databases.includes("data")) losses.loses(host.id, "rolled back");
       this.#cluster.destroyed(host);
+      this.#cluster.claims.mayBeStale(host.id);
+      if (fault.absent !== undefined) this.#crash(this.#host(fault.absent), "kill", WITNESS_ABSENT_MS);
       marks.hit("old copy restored after a seal round");
       fault.databases.forEach((name, i) => host.disk[name].restore(images[i]!));
       if (fault.isWholeVolume) {
@@ -323,6 +330,7 @@ export class FaultExecutor {
 const RECOVERY_PAUSE_MS = 1_500;
 const SEAL_LOOK_MS = 500;
 const RESTORED_AGAIN_MS = 5_000;
+const WITNESS_ABSENT_MS = 4_000;
 
 /** Marks of faults that take effect as soon as they begin. */
 const MARKS: Partial<Record<FaultAction["kind"], Mark>> = {

@@ -5,6 +5,7 @@ import type { PlantedBug } from "./planted-bug.ts";
 import { LATEST_BUGS } from "./latest-bugs.ts";
 import { RING_BUGS } from "./ring-bugs.ts";
 import { SCAN_BUGS } from "./scan-bugs.ts";
+import { METADATA_BUGS } from "./metadata-bugs.ts";
 import { SEAL_BUGS } from "./seal-bugs.ts";
 
 /** The bugs that every exploration must be able to find. planted-bug.ts says what a planted bug is. */
@@ -337,6 +338,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
   },
   ...CONVERGENCE_BUGS,
   ...SEAL_BUGS,
+  ...METADATA_BUGS,
   ...EXPIRY_BUGS,
   ...SCAN_BUGS,
   ...RING_BUGS,

@@ -1,6 +1,6 @@
-import type { StoredRow } from "../../../node/core/ports/database.ts";
+import type { StoredRow, StoreIdentity } from "../../../node/core/ports/database.ts";
 import type { SeededRandom } from "./seeded-random.ts";
-import type { TreeByName, TreeChangesByName, TreePart } from "./simulated-tree.ts";
+import { IDENTITY, type TreeByName, type TreeChangesByName, type TreePart } from "./simulated-tree.ts";
 
 export type Rows = ReadonlyMap<string, StoredRow>;
 export type Changes = ReadonlyMap<string, StoredRow | undefined>;
@@ -95,6 +95,12 @@ export class DatabaseFile {
     this.#revision += 1;
     this.#ghost = undefined;
     this.#syncing = undefined;
+  }
+
+  /** Undefined stands for an identity row that cannot be read. */
+  replaceIdentity(identity: StoreIdentity | undefined): void {
+    applyTo(this.#tree, new Map([[IDENTITY, identity && ({ kind: "identity", identity } as const)]]));
+    this.#revision += 1;
   }
 
   loseRow(at: string): void {

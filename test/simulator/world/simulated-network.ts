@@ -37,7 +37,7 @@ export interface NetworkHooks {
   disturbed(what: string, nodes: readonly NodeId[]): void;
   connected(from: NodeId, to: NodeId): void;
   /** The process of `to` reads a message from `from`. */
-  received(from: NodeId, to: NodeId): void;
+  received(from: NodeId, to: NodeId, message: Uint8Array): void;
 }
 
 /** The network between the nodes: connections, their delays, and the netsplits of a scenario. */
@@ -232,7 +232,7 @@ export class SimulatedNetwork {
     if (!side.open || !side.incarnation.alive) return;
     const receive = (): void => {
       if (!side.open) return;
-      this.#hooks.received(from, to);
+      this.#hooks.received(from, to, copy);
       this.#endpoints.get(to)!.receive(from, copy, lane);
     };
     if (side.incarnation.pausedUntilMs > this.#loop.nowMs) this.#loop.after(0, receive, side.incarnation);

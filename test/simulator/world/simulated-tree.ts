@@ -116,7 +116,7 @@ export class OverlaidTree implements TreeTables {
   }
 }
 
-const IDENTITY = "identity";
+export const IDENTITY = "identity";
 
 /** The tree of a file as its disk has it, without any open transaction. It is read-only. */
 export function treeOnDisk(file: { readonly tree: TreeByName }): OverlaidTree {

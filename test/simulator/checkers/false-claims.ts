@@ -1,0 +1,65 @@
+import type { NodeId } from "../../../node/core/node-id.ts";
+import type { LossReason } from "../../../node/core/ports/events.ts";
+import { SEEN } from "../../../node/core/repair/recovery/peer-stores.ts";
+import { KIND } from "../../../node/core/wire/messages.ts";
+import type { Incarnation } from "../world/incarnation.ts";
+import type { SimulatedHost } from "../world/simulated-host.ts";
+
+/**
+ * No single node's claim makes another node stop serving or quarantine its data. A node may do so only if its
+ * own databases were replaced or its own metadata is corrupt. A corrupt or lost row is no excuse.
+ */
+export class ClaimChecker {
+  readonly #violated: (detail: string) => void;
+  readonly #mayBeStale = new Set<NodeId>();
+  readonly #falseClocks = new Set<NodeId>();
+  readonly #falseAcknowledgements = new Set<NodeId>();
+  readonly #misled = new Set<NodeId>();
+  /** For each process, how often each peer has sent it the acknowledgements that the peer remembers. */
+  readonly #contacts = new WeakMap<Incarnation, Map<NodeId, number>>();
+
+  constructor(violated: (detail: string) => void) {
+    this.#violated = violated;
+  }
+
+  /** A database of this node was replaced or has lost its identity. */
+  mayBeStale(node: NodeId): void {
+    this.#mayBeStale.add(node);
+  }
+
+  hasFalseClock(node: NodeId): void {
+    this.#falseClocks.add(node);
+  }
+
+  hasFalseAcknowledgements(node: NodeId): void {
+    this.#falseAcknowledgements.add(node);
+  }
+
+  /** Call it at every event of the host. A quarantine begins with an event, so none is missed. */
+  check({ id, node }: SimulatedHost): void {
+    if (node === undefined || this.#mayBeStale.has(id) || this.#falseClocks.has(id)) return;
+    const { isObsolete, isExcluded } = node.recovery.copies;
+    if (!isObsolete && !isExcluded) return;
+    this.#violated(`${id.slice(-2)} is intact and stops serving as ${isObsolete ? "obsolete" : "outvoted"}`);
+  }
+
+  received({ incarnation }: SimulatedHost, from: NodeId, message: Uint8Array): void {
+    if (incarnation === undefined || message[0] !== KIND.control) return;
+    if (!Buffer.from(message.buffer, message.byteOffset, message.length).includes(SEEN)) return;
+    const contacts = this.#contacts.get(incarnation) ?? new Map<NodeId, number>();
+    this.#contacts.set(incarnation, contacts.set(from, (contacts.get(from) ?? 0) + 1));
+  }
+
+  /**
+   * True if the host may have just received false acknowledgements at its first contact with their sender. It
+   * cannot refute those, because the sender may be the only other node that stored a write. It then compares
+   * its data with the other replicas, which discards nothing.
+   */
+  excusesRecovery({ id, incarnation }: SimulatedHost, reason: LossReason): boolean {
+    if (reason === "restarted") return this.#misled.has(id);
+    const contacts = incarnation && this.#contacts.get(incarnation);
+    const isMisled = [...this.#falseAcknowledgements].some((peer) => contacts?.get(peer) === 1);
+    if (isMisled) this.#misled.add(id);
+    return isMisled;
+  }
+}

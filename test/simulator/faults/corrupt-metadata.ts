@@ -1,0 +1,120 @@
+import type { NodeId } from "../../../node/core/node-id.ts";
+import {
+  Acknowledgements,
+  decodeAcknowledgements,
+  encodeAcknowledgements,
+} from "../../../node/core/repair/recovery/acknowledgements.ts";
+import { decodeIdentity, encodeIdentity } from "../../../node/core/storage/identity-codec.ts";
+import type { Cluster } from "../cluster.ts";
+import type { Scenario } from "../scenario.ts";
+import { SeededRandom } from "../world/seeded-random.ts";
+import type { DatabaseFile } from "../world/simulated-disk.ts";
+import { simulatedHash } from "../world/simulated-hash.ts";
+import type { SimulatedHost } from "../world/simulated-host.ts";
+import { treeOnDisk } from "../world/simulated-tree.ts";
+
+/**
+ * A node restarts with corrupt metadata. A checksum detects the `…_bit` faults. The `false_…` faults have a
+ * valid checksum, as after a bug or an error in memory, so the node presents them to its peers as facts.
+ */
+export interface CorruptMetadata {
+  readonly kind: "corrupt_metadata";
+  readonly node: NodeId;
+  readonly what: "identity_bit" | "acknowledgements_bit" | "false_gc_clock" | "false_acknowledgements";
+  readonly downMs: number;
+  readonly choice: number;
+}
+
+/** All such faults of a seed hit the same node: the protocol tolerates one node's false claim, not two. */
+export function drawCorruptMetadata({ nodes, fragile }: Scenario, random: SeededRandom): CorruptMetadata {
+  const [node = nodes[0]!.id] = fragile;
+  const what = random.pick<CorruptMetadata["what"]>([
+    "acknowledgements_bit",
+    "false_acknowledgements",
+    // A corrupt identity row may cost the node its data, so it counts against the fault budget.
+    ...(fragile.size > 0 ? (["identity_bit", "identity_bit"] as const) : []),
+    // A second node that loses its disk may have no other clock to copy than the false one.
+    ...(fragile.size <= 1 ? (["false_gc_clock", "false_gc_clock"] as const) : []),
+  ]);
+  return { kind: "corrupt_metadata", node, what, downMs: random.skewed(20, 2_000), choice: random.u32() };
+}
+
+/** The host must be down. */
+export function corruptMetadata(cluster: Cluster, { node, what, choice }: CorruptMetadata): void {
+  const host = cluster.host(node);
+  const random = SeededRandom.ofSeed(choice);
+  if (what === "identity_bit") return flipIdentityBit(cluster, host, random);
+  if (what === "false_gc_clock") return falsifyGcClock(cluster, host, random);
+  const { acknowledgements } = host.disk;
+  if (acknowledgements === undefined) return;
+  if (what === "false_acknowledgements") return falsifyAcknowledgements(cluster, host, random);
+  host.disk.acknowledgements = flipBit(acknowledgements, random);
+  cluster.marks.hit("bit flipped in acknowledgements");
+}
+
+/** The simulated disk stores decoded identities, so the row passes through the real codec here. */
+function flipIdentityBit(cluster: Cluster, host: SimulatedHost, random: SeededRandom): void {
+  const name = random.chance(0.8) ? "data" : "hints";
+  const identity = treeOnDisk(host.disk[name]).identity();
+  if (identity === undefined) return;
+  const bytes = flipBit(encodeIdentity(identity, simulatedHash), random);
+  host.disk[name].replaceIdentity(decodeIdentity(bytes, simulatedHash));
+  if (name === "data") {
+    cluster.losses.loses(host.id, "emptied");
+    // The row also holds the tombstone count, which is in doubt until the rows have been counted again.
+    cluster.rowsRotten.add(host.id);
+  }
+  cluster.destroyed(host);
+  cluster.claims.mayBeStale(host.id);
+  cluster.marks.hit("bit flipped in an identity row");
+}
+
+function falsifyGcClock(cluster: Cluster, host: SimulatedHost, random: SeededRandom): void {
+  const files = cluster.hosts.flatMap(({ disk }) => [disk.data, disk.hints]);
+  const round = Math.max(...files.map((file) => clockOf(file).reached)) + random.pick([1, 2 ** 20, 2 ** 42]);
+  for (const file of [host.disk.data, host.disk.hints]) {
+    const identity = treeOnDisk(file).identity();
+    if (identity !== undefined)
+      file.replaceIdentity({ ...identity, seals: { reached: round, passed: round } });
+  }
+  cluster.claims.hasFalseClock(host.id);
+  cluster.marks.hit("false GC clock");
+  // The nodes cannot tell a false clock from a restore of all the others, so an administrator has to decide.
+  const resolve = (): void => {
+    const isClaimed = files.some((file) => clockOf(file).passed >= round);
+    if (!isClaimed || files.every((file) => clockOf(file).reached >= round)) return;
+    for (const { node } of cluster.hosts) void node?.recovery.copies.keep();
+    cluster.loop.after(ADMINISTRATOR_RETRY_MS, resolve);
+  };
+  cluster.loop.after(random.between(2_000, 5_000), resolve);
+}
+
+const ADMINISTRATOR_RETRY_MS = 1_000;
+
+function clockOf(file: DatabaseFile) {
+  return treeOnDisk(file).identity()?.seals ?? { reached: 0, passed: 0 };
+}
+
+/** The host now claims of every peer that it once had another database, or more commits. */
+function falsifyAcknowledgements(cluster: Cluster, host: SimulatedHost, random: SeededRandom): void {
+  const actual = decodeAcknowledgements(host.disk.acknowledgements!, simulatedHash);
+  if (actual === undefined) return;
+  const claimed = new Acknowledgements();
+  for (const peer of actual.nodes())
+    for (const point of actual.pointsOf(peer)) {
+      const error = random.chance(0.5)
+        ? { sequence: point.sequence + 1_000 }
+        : { storeId: random.u32().toString(16).padStart(16, "0") };
+      claimed.acknowledged(peer, peer === host.id ? point : { ...point, ...error });
+    }
+  host.disk.acknowledgements = encodeAcknowledgements(claimed, simulatedHash);
+  cluster.claims.hasFalseAcknowledgements(host.id);
+  cluster.marks.hit("false acknowledgements");
+}
+
+function flipBit(bytes: Uint8Array, random: SeededRandom): Uint8Array {
+  const flipped = bytes.slice();
+  const index = random.below(flipped.length);
+  flipped[index] = flipped[index]! ^ (1 << random.below(8));
+  return flipped;
+}
