@@ -155,7 +155,7 @@ export interface MemberEntry {
   readonly software: string;
   /** A MemberCondition, or one that a newer release knows. */
   readonly condition: string;
-  /** Members that it believes down, ascending; the first `DOWN_MAX`. */
+  /** Members and departed nodes that it believes down, ascending; the first `DOWN_MAX`. */
   readonly down: readonly NodeId[];
   /** What its release can do. */
   readonly features: readonly string[];

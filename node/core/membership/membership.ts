@@ -1,3 +1,4 @@
+import { departedOf } from "../ring/ring-members.ts";
 import type { AccessStamp } from "../access/access-document.ts";
 import type { NodeId } from "../node-id.ts";
 import type { World } from "../ports/world.ts";
@@ -124,10 +125,17 @@ export class Membership {
 
   /**
    * How long this process has believed the node down; 0 if the node is healthy. The node may have been away
-   * for longer, if it was already down when this process started.
+   * for longer, if it was already down when this process started. Also 0 while any healthy member does not
+   * report it down: a departed node that is away for long loses its data, and one broken link must not cause that.
    */
   awayMs(id: NodeId): number {
     if (this.isHealthy(id)) return 0;
+    const { self, ring } = this.#parts;
+    const others = (ring.current()?.members ?? []).filter(
+      (each) => each.id !== self && this.isHealthy(each.id),
+    );
+    const suspecting = this.#suspectedBy(id);
+    if (others.some((each) => !suspecting.includes(each.id))) return 0;
     const { reason, sinceMs } = this.view(id);
     return this.#parts.clock.monotonicMs() - (reason === "never_connected" ? this.#startedMs : sinceMs);
   }
@@ -186,7 +194,7 @@ export class Membership {
   #describeSelf(): OwnDescription {
     const ring = this.#parts.ring.current();
     const members = ring?.members ?? [];
-    const down = members.filter((member) => !this.isHealthy(member.id)).map(({ id }) => id);
+    const down = [...members.map(({ id }) => id), ...departedOf(ring)].filter((id) => !this.isHealthy(id));
     const condition = members.length === 0 ? "no_ring" : this.#parts.condition();
     return {
       ...this.#parts.about,

@@ -112,7 +112,8 @@ describe("membership", () => {
   });
 
   it("knows for how long others are away: one that it never met since it began itself", () => {
-    const { members, health, state } = membership();
+    const { members, health, state, tell } = membership();
+    tell(entryOf(2, { down: [nodeId(1), nodeId(3)] }));
     state.nowMs = 5_000;
     health.detector.connected(nodeId(1));
     state.nowMs = 7_000;
@@ -120,5 +121,19 @@ describe("membership", () => {
     health.detector.connected(nodeId(2));
     state.nowMs = 10_000;
     expect([0, 1, 2, 3].map((n) => members.awayMs(nodeId(n)))).to.deep.equal([0, 3_000, 0, 9_000]);
+  });
+
+  it("counts a departed node as away only when every healthy member reports it down", () => {
+    const departed = [nodeId(3)];
+    const ring = { ...ringOf({ members: membersOf(3) }), departed };
+    const { members, health, state, tell, ownWords } = membership({ ring });
+    for (const n of [1, 2]) health.detector.connected(nodeId(n));
+    state.nowMs = 10_000;
+    tell(entryOf(1, { down: departed }));
+    expect(members.awayMs(nodeId(3))).to.equal(0);
+    tell(entryOf(2, { down: departed }));
+    expect(members.awayMs(nodeId(3))).to.equal(9_000);
+    members.entry(self);
+    expect(ownWords()).to.deep.include({ down: departed });
   });
 });
