@@ -94,6 +94,7 @@ export class DynamoNode {
     outdated: (node: NodeId, theirs: RingNumber): void => void this.ring.catchUp(node, theirs),
     onCorrupt: (position: Uint8Array): void => this.antiEntropy.corruptRowFound(position),
     clusterTimeMs: (): number => this.clusterClock.nowMs(),
+    ttlMarginMs: (): number => this.clusterClock.ttlMarginMs(),
   };
 
   constructor(ports: NodePorts) {

@@ -84,7 +84,9 @@ export class Coordinator {
 
   async #writeBy(plan: RequestPlan, asked: AskedWrite): Promise<WriteOutcome> {
     const settings = this.#buckets.find(asked.bucket, plan.ring.buckets);
-    const timeToLive = asked.tombstone ? undefined : timeToLiveOf(asked.timeToLive, settings);
+    const timeToLive = asked.tombstone
+      ? undefined
+      : timeToLiveOf(asked.timeToLive, settings, this.#parts.ttlMarginMs());
     if (timeToLive !== undefined && "kind" in timeToLive) return timeToLive;
     const isLatest = settings?.conflicts === "latest";
     const told = openContext(asked.failedContext ?? nothing, plan, this.#parts.hash);
@@ -202,7 +204,11 @@ export class Coordinator {
     const settings = this.#buckets.find(asked.bucket, plan.ring.buckets);
     const ttlMs = ttlMsOf(asked.ttlMs, settings);
     if (ttlMs === 0) return ttlMissing;
-    const request: Renewal = { ...asked, ttlMs, isLatest: settings?.conflicts === "latest" };
+    const request: Renewal = {
+      ...asked,
+      ttlMs: ttlMs + this.#parts.ttlMarginMs(),
+      isLatest: settings?.conflicts === "latest",
+    };
     let failed: Failure | undefined;
     if (this.#owns(plan)) {
       const outcome = await coordinateRenewal(request, plan, this.#parts);
@@ -239,7 +245,8 @@ export class Coordinator {
 
   #changeOf({ bucket, change }: AskedChange, ring: Ring): Change | Failure {
     if (!("timeToLive" in change)) return change;
-    const timeToLive = timeToLiveOf(change.timeToLive, this.#buckets.find(bucket, ring.buckets));
+    const settings = this.#buckets.find(bucket, ring.buckets);
+    const timeToLive = timeToLiveOf(change.timeToLive, settings, this.#parts.ttlMarginMs());
     return timeToLive !== undefined && "kind" in timeToLive ? timeToLive : { ...change, timeToLive };
   }
 

@@ -20,6 +20,8 @@ export interface CoordinatorParts extends Pick<World, "self" | "clock" | "timers
   readonly calls: PeerCalls;
   /** The time on which the members agree, in whole milliseconds since 1970 (membership/cluster-clock.ts). */
   readonly clusterTimeMs: () => number;
+  /** Added to every TTL while cluster time may be too early. */
+  readonly ttlMarginMs: () => number;
   /** True if this node believes that the member answers; always true for itself. Peers may differ. */
   readonly isHealthy: (node: NodeId) => boolean;
   /** True if the member answers, but late. It is asked like any other, but last. */

@@ -4,17 +4,20 @@ import type { AskedTimeToLive, Failure, TimeToLive } from "./requests.ts";
 
 /**
  * How long the value of a put lives; undefined: for ever. What the request does not say comes from its
- * bucket. A default never contradicts the request: it gives way to what the request says.
+ * bucket. A default never contradicts the request: it gives way to what the request says. For `marginMs`, see
+ * `ClusterClock.ttlMarginMs`.
  */
 export function timeToLiveOf(
   asked: AskedTimeToLive | undefined,
   settings: BucketSettings | undefined,
+  marginMs = 0,
 ): TimeToLive | undefined | Failure {
   const defaultMs = 1_000 * (settings?.ttlSeconds ?? 0);
   const ttlMs = asked?.ttlMs ?? Math.min(defaultMs, asked?.maxAgeMs ?? Infinity);
   if (asked?.maxAgeMs !== undefined && (ttlMs === 0 || asked.maxAgeMs < ttlMs)) return invalid;
   if (ttlMs === 0) return undefined;
-  return { ttlMs, maxAgeMs: asked?.maxAgeMs ?? Math.max(ttlMs, 1_000 * (settings?.maxAgeSeconds ?? 0)) };
+  const maxAgeMs = asked?.maxAgeMs ?? Math.max(ttlMs, 1_000 * (settings?.maxAgeSeconds ?? 0));
+  return { ttlMs: ttlMs + marginMs, maxAgeMs: maxAgeMs + marginMs };
 }
 
 /** 0 means for ever. */

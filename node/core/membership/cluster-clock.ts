@@ -28,6 +28,7 @@ export class ClusterClock {
   /** The difference at each minute of the last hour, as far as enough clocks were heard. */
   #hour: readonly { readonly atMs: number; readonly differenceMs: number }[] = [];
   #isOff = false;
+  #ttlMarginMs = 0;
 
   constructor(parts: ClusterClockParts) {
     this.#parts = parts;
@@ -63,6 +64,16 @@ export class ClusterClock {
     return Math.max(0, Math.floor(monotonicMs + this.#differenceMs));
   }
 
+  /**
+   * What to add to the TTL of a write. Normally 0. If the clocks are split evenly and this node's is the later
+   * one, cluster time rests on a peer's clock that may be far behind. Without the margin, a value would expire
+   * as soon as that clock is corrected or outvoted.
+   */
+  ttlMarginMs(): number {
+    this.nowMs();
+    return this.#ttlMarginMs;
+  }
+
   /** How far this node's own wall clock is ahead of cluster time; negative if it is behind. */
   offsetMs(): number {
     return this.#parts.clock.wallMs() - this.nowMs();
@@ -88,6 +99,8 @@ export class ClusterClock {
     this.#differenceMs = differences[(differences.length - 1) >> 1]!;
     this.#measuredMs = monotonicMs;
     const offsetMs = own - this.#differenceMs;
+    const isTie = own === differences[differences.length >> 1];
+    this.#ttlMarginMs = isTie && offsetMs > MOVED_MS_MAX ? Math.ceil(offsetMs) : 0;
     const isOff = Math.abs(offsetMs) > OFF_MS;
     if (isOff && !this.#isOff) this.#parts.observer.event({ kind: "clock_off", offsetMs });
     this.#isOff = isOff;

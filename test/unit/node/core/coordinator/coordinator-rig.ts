@@ -134,6 +134,7 @@ export class CoordinatorRig implements ReplicaStore, PageStore {
       pages: this,
       calls: this.calls,
       clusterTimeMs: clock.wallMs,
+      ttlMarginMs: () => 0,
       clock,
       timers,
       hash,

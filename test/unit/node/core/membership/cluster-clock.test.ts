@@ -49,6 +49,16 @@ describe("cluster clock", () => {
     expect(clock.nowMs()).to.equal(START_MS - DAY_MS);
   });
 
+  it("does not let one peer's slow clock shorten a TTL while no third clock was heard", () => {
+    const { clock, hear } = clockOf(3);
+    hear(2, -DAY_MS);
+    expect(clock.nowMs() + clock.ttlMarginMs()).to.equal(START_MS);
+    hear(3, -DAY_MS);
+    expect(clock.ttlMarginMs(), "outvoted").to.equal(0);
+    hear(3);
+    expect([clock.nowMs(), clock.ttlMarginMs()]).to.deep.equal([START_MS, 0]);
+  });
+
   it("keeps the clock of a member that is away, and ignores nodes that are no members", () => {
     const { clock, own, hear, pass } = clockOf(3);
     hear(2);
