@@ -262,6 +262,8 @@ export interface KeptIdentity {
   readonly lostStores: readonly string[];
   /** True until what they lost is recovered. */
   readonly recovering: boolean;
+  /** True while it is recovering from a loss that its own files showed, rather than a peer's claim. */
+  readonly hasLocalEvidence: boolean;
 }
 
 export interface OpenedStore extends StorePoint, KeptIdentity {

@@ -194,8 +194,9 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/repair/recovery/own-recovery.ts",
-        search: "this.#identity = { storeId, lostStores, recovering };",
-        replace: 'this.#identity = { storeId, lostStores, recovering: recovering && storeId === "" };',
+        search: "this.#identity = { storeId, lostStores, recovering, hasLocalEvidence };",
+        replace:
+          'this.#identity = { storeId, lostStores, recovering: recovering && storeId === "", hasLocalEvidence };',
       },
     ],
   },

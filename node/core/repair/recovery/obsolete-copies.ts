@@ -252,11 +252,11 @@ export class ObsoleteCopies {
   }
 
   /**
-   * The latest round that one peer has passed and no witness has missed, or 0. Only a node that is being
-   * filled relies on it: it must take rows even if it reaches a single peer, and it is no witness itself.
+   * The latest round that one peer has passed and no witness has missed, or 0. Only a node that is joining or
+   * knows of its own loss relies on it: it must take rows even if it reaches a single peer.
    */
   #trustedSingleClaim(): number {
-    if (!this.#parts.recovery.isRecovering && this.#standing() !== "joining") return 0;
+    if (!this.#parts.recovery.hasLocalEvidence && this.#standing() !== "joining") return 0;
     const reachedByAll = Math.min(...this.#witnessClocks().map(({ reached }) => reached));
     const claims = [...this.#reports.values()].filter(({ role }) => isServing(role));
     return Math.max(0, ...claims.map(({ clock }) => clock.passed).filter((round) => round <= reachedByAll));

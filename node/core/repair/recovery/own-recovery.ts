@@ -22,6 +22,8 @@ export interface OwnRecoveryParts extends Pick<World, "self" | "timers" | "rando
   readonly compareSoon: (peer: NodeId) => void;
 }
 
+type LossSource = "own_files" | "peer";
+
 const RETRY_MS = 1_000;
 /** Bounded, because the ring keeper waits for it, and a command that forms a ring waits for the keeper. */
 const KEPT_WITHIN_MS = 2_000;
@@ -32,7 +34,6 @@ export class OwnRecovery {
   #identity: KeptIdentity;
   /** True if data.db says that it is new, and nothing was written yet that says more. */
   #isNew: boolean;
-  #hasLocalEvidence = false;
   #isKeeping = false;
   #isKept = true;
   readonly #waiting = new Set<(isKept: boolean) => void>();
@@ -40,18 +41,18 @@ export class OwnRecovery {
   constructor(parts: OwnRecoveryParts) {
     this.#parts = parts;
     this.#left = new PartitionsLeft(parts.self);
-    const { storeId, lostStores, recovering, isNew } = parts.store.opened();
+    const { storeId, lostStores, recovering, hasLocalEvidence, isNew } = parts.store.opened();
     this.#isNew = isNew;
-    this.#identity = { storeId, lostStores, recovering };
+    this.#identity = { storeId, lostStores, recovering, hasLocalEvidence };
   }
 
   get isRecovering(): boolean {
     return this.#identity.recovering;
   }
 
-  /** True if this node is recovering from a loss that this process found in its own files. */
+  /** True if this node is recovering from a loss that it found in its own files. */
   get hasLocalEvidence(): boolean {
-    return this.#hasLocalEvidence;
+    return this.#identity.hasLocalEvidence;
   }
 
   /** True if this node has all data of the partitions that it owns in its current ring. */
@@ -93,12 +94,11 @@ export class OwnRecovery {
   start(remembered: readonly StorePoint[]): void {
     const opened = this.#parts.store.opened();
     if (this.isRecovering) this.#parts.observer.event({ kind: "recovery_started", reason: "restarted" });
-    this.told(remembered);
+    this.told(remembered, "own_files");
     // A member had a database before. This one is new, so the earlier one is lost.
     const isMember = this.#parts.ring.current() !== undefined;
     if (opened.isNew && isMember && !this.isRecovering)
-      this.#lost({ stores: [], isRolledBack: false }, "new_database");
-    this.#hasLocalEvidence = this.isRecovering && !opened.recovering;
+      this.#lost({ stores: [], isRolledBack: false }, "new_database", "own_files");
     if (this.isRecovering) this.#goOn();
   }
 
@@ -108,10 +108,10 @@ export class OwnRecovery {
   }
 
   /** `points`: what a node remembers of this node's acknowledgements. */
-  told(points: readonly StorePoint[]): void {
+  told(points: readonly StorePoint[], source: LossSource): void {
     const loss = lossToldBy(points, this.#parts.store.opened(), this.#identity);
     if (loss === undefined) return;
-    this.#lost(loss, loss.isRolledBack ? "rolled_back" : "replaced_database");
+    this.#lost(loss, loss.isRolledBack ? "rolled_back" : "replaced_database", source);
     this.#goOn();
   }
 
@@ -121,8 +121,7 @@ export class OwnRecovery {
    * node remembers what was acknowledged.
    */
   lostRing(): void {
-    this.#hasLocalEvidence = true;
-    if (!this.isRecovering) this.#lost({ stores: [], isRolledBack: false }, "lost_ring");
+    if (!this.isRecovering) this.#lost({ stores: [], isRolledBack: false }, "lost_ring", "own_files");
   }
 
   /** This node holds all that the peer held in these partitions. */
@@ -135,9 +134,10 @@ export class OwnRecovery {
     if (this.isRecovering) this.#goOn();
   }
 
-  #lost(loss: Loss, reason: Exclude<LossReason, "restarted">): void {
+  #lost(loss: Loss, reason: Exclude<LossReason, "restarted">, source: LossSource): void {
     const newStoreId = (): string => drawId(this.#parts.random);
-    this.#identity = afterLoss(this.#identity, loss, newStoreId);
+    const hasLocalEvidence = this.hasLocalEvidence || source === "own_files";
+    this.#identity = afterLoss({ ...this.#identity, hasLocalEvidence }, loss, newStoreId);
     this.#parts.observer.event({ kind: "recovery_started", reason });
     this.#keep();
   }
@@ -149,8 +149,7 @@ export class OwnRecovery {
 
   #endIfWhole(): boolean {
     if (!this.isRecovering || this.#left.count(this.#parts.ring) !== 0) return false;
-    this.#identity = { ...this.#identity, recovering: false };
-    this.#hasLocalEvidence = false;
+    this.#identity = { ...this.#identity, recovering: false, hasLocalEvidence: false };
     this.#parts.observer.event({ kind: "recovery_finished" });
     this.#keep();
     return true;
@@ -220,5 +219,5 @@ export function afterLoss(
 ): KeptIdentity {
   const lostStores = [...new Set([...identity.lostStores, ...stores])].slice(-LOST_STORES_MAX);
   const storeId = isRolledBack ? newStoreId() : identity.storeId;
-  return { storeId, lostStores, recovering: true };
+  return { storeId, lostStores, recovering: true, hasLocalEvidence: identity.hasLocalEvidence };
 }

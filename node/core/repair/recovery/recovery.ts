@@ -98,7 +98,7 @@ export class Recovery {
     if (message.type === CONFIRM_REFILL) return this.copies.confirmRefill(message);
     if (message.type !== SEEN) return { type: "recovery.unknown" };
     // Data is lost only between two processes, so a peer that is right knows of it at the first contact.
-    if (!this.#checkedPeers.has(from)) this.#own.told(storePoints(message["points"]));
+    if (!this.#checkedPeers.has(from)) this.#own.told(storePoints(message["points"]), "peer");
     this.#checkedPeers.add(from);
     this.#heard(from, message);
     const gc = this.copies.reportTo(from);

@@ -123,7 +123,12 @@ export function readOwners(reader: ByteReader): readonly NodeId[] {
 export const ownerShape = text<NodeId>(NAME_BYTES_MAX);
 
 const storeId = text(NAME_BYTES_MAX);
-const identityShape = struct({ storeId, lostStores: list(storeId, Infinity), recovering: bool });
+const identityShape = struct({
+  storeId,
+  lostStores: list(storeId, Infinity),
+  recovering: bool,
+  hasLocalEvidence: bool,
+});
 const sealedRows = list(sealedRowShape, SEALED_ROWS_MAX);
 
 export type WriteCommand = TypeOf<typeof commandShape>;

@@ -42,7 +42,14 @@ export class HintsDbLife {
     const seals = found?.seals ?? data?.seals ?? NO_SEALS;
     this.#identity = isUsable
       ? found
-      : { storeId: drawId(random), sequence: 0, seals, lostStores: [], recovering: false };
+      : {
+          storeId: drawId(random),
+          sequence: 0,
+          seals,
+          lostStores: [],
+          recovering: false,
+          hasLocalEvidence: false,
+        };
     if (!isUsable) writeNow(hints, this.#identity);
   }
 

@@ -45,14 +45,22 @@ export class StoreLife {
       seals: NO_SEALS,
       lostStores: [],
       recovering: false,
+      hasLocalEvidence: false,
       isNew: true,
     };
-    const { storeId: foundId, sequence: foundSequence, lostStores, recovering } = this.#identity;
+    const {
+      storeId: foundId,
+      sequence: foundSequence,
+      lostStores,
+      recovering,
+      hasLocalEvidence,
+    } = this.#identity;
     this.opened = {
       storeId: foundId,
       sequence: foundSequence,
       lostStores,
       recovering,
+      hasLocalEvidence,
       runId: drawId(random),
       isNew: this.#identity.isNew === true,
       hintsLost: this.#hints.loss,
@@ -89,12 +97,22 @@ export class StoreLife {
 
   /** Call this once in each transaction that changes data.db. */
   advance(tombstones: TombstoneCount): void {
-    const { storeId, lostStores, recovering } = this.#changed ?? this.#identity;
+    const { storeId, lostStores, recovering, hasLocalEvidence } = this.#changed ?? this.#identity;
     const isNew = this.#changed === undefined ? this.#identity.isNew : undefined;
     const { remembered: hints } = this.#hints;
     const sequence = this.#identity.sequence + 1;
     const seals = this.#reached ?? this.#identity.seals;
-    this.#written = { storeId, lostStores, recovering, sequence, seals, isNew, hints, tombstones };
+    this.#written = {
+      storeId,
+      lostStores,
+      recovering,
+      hasLocalEvidence,
+      sequence,
+      seals,
+      isNew,
+      hints,
+      tombstones,
+    };
     this.#database.writeIdentity(this.#written);
   }
 

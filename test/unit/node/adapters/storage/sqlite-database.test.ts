@@ -158,6 +158,7 @@ describe("SqliteDatabase", () => {
       seals: { reached: 1_800_000_000_001, passed: 1_800_000_000_000 },
       lostStores: [],
       recovering: false,
+      hasLocalEvidence: false,
     };
     database.begin();
     database.writeIdentity(identity);
@@ -176,7 +177,14 @@ describe("SqliteDatabase", () => {
   it("does not believe what it says of itself where that has rotted", () => {
     const database = openDatabase();
     const seals = { reached: 0, passed: 0 };
-    const identity = { storeId: "00000000000000aa", sequence: 1, seals, lostStores: [], recovering: false };
+    const identity = {
+      storeId: "00000000000000aa",
+      sequence: 1,
+      seals,
+      lostStores: [],
+      recovering: false,
+      hasLocalEvidence: false,
+    };
     inside(database, () => database.writeIdentity(identity));
     const raw = new Sqlite(path);
     const row = String(raw.prepare("SELECT changes FROM merkle_changes").pluck().get());

@@ -26,7 +26,7 @@ describe("startStorage, under load and across restarts", () => {
     expect(storage.stats().dataRows).to.equal(2_000);
   });
 
-  it("counts the tombstones of its own data, also after a restart and where an earlier build wrote last", async () => {
+  it("counts the tombstones of its own data, also after a restart and after its identity row was corrupted", async () => {
     const storage = await start();
     const { dot } = await put(storage, "a", "value");
     await put(storage, "a", "", { tombstone: true, seen: seenDots(dot) });
@@ -37,16 +37,10 @@ describe("startStorage, under load and across restarts", () => {
     expect(storage.stats().tombstones).to.deep.equal(counted);
     await stop(storage);
     const file = new Sqlite(join(dataDir(), "data.db"));
-    const identity = "FROM merkle_changes WHERE seq = 9007199254740991";
-    const told = String(file.prepare(`SELECT changes ${identity}`).pluck().get());
     const again = await start();
     expect(again.stats().tombstones).to.deep.equal(counted);
     await stop(again);
-    const { tombstones, ...before } = JSON.parse(told) as Record<string, unknown>;
-    expect(tombstones).to.deep.equal(counted);
-    file
-      .prepare("UPDATE merkle_changes SET changes = ? WHERE seq = 9007199254740991")
-      .run(Buffer.from(JSON.stringify(before)));
+    file.prepare("UPDATE merkle_changes SET changes = ? WHERE seq = 9007199254740991").run(Buffer.from("{"));
     file.close();
     const third = await start();
     expect(third.stats().tombstones).to.deep.equal({ count: 0, inDoubt: true });

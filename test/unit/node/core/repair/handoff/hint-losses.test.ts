@@ -29,6 +29,7 @@ class Rig {
       ...at(1, 1, 1),
       lostStores: [],
       recovering: false,
+      hasLocalEvidence: false,
       isNew: false,
       hintsLost,
       seals: unsealed,

@@ -6,6 +6,7 @@ const opened = {
   ...at(1, 10, 100),
   lostStores: [],
   recovering: false,
+  hasLocalEvidence: false,
   isNew: false,
   hintsLost: undefined,
   seals: unsealed,
@@ -43,7 +44,7 @@ describe("lossToldBy", () => {
 });
 
 describe("afterLoss", () => {
-  const identity = { storeId: opened.storeId, lostStores: ["a"], recovering: false };
+  const identity = { storeId: opened.storeId, lostStores: ["a"], recovering: false, hasLocalEvidence: false };
   const newId = (): string => "new";
 
   it("keeps the identity of a database that replaced another one", () => {
@@ -52,6 +53,7 @@ describe("afterLoss", () => {
       storeId: opened.storeId,
       lostStores: ["a", "b"],
       recovering: true,
+      hasLocalEvidence: false,
     });
   });
 
@@ -61,6 +63,7 @@ describe("afterLoss", () => {
       storeId: "new",
       lostStores: ["a", opened.storeId],
       recovering: true,
+      hasLocalEvidence: false,
     });
   });
 

@@ -60,6 +60,7 @@ class Rig {
         sequence: 6,
         lostStores: [],
         recovering: false,
+        hasLocalEvidence: false,
         isNew: false,
         hintsLost: undefined,
         seals: unsealed,
@@ -200,6 +201,7 @@ describe("StoreClient", () => {
       storeId: "00000000000000ff",
       lostStores: [],
       recovering: true,
+      hasLocalEvidence: false,
     });
     rig.tick();
     rig.settle(0, 1);

@@ -59,7 +59,12 @@ const mark: fc.Arbitrary<WriteCommand> = fc
   .map((missed) => ({ kind: "mark", missed }));
 const id = fc.stringMatching(/^[0-9a-f]{16}$/);
 const identity: fc.Arbitrary<WriteCommand> = fc
-  .record({ storeId: id, lostStores: fc.array(id, { maxLength: 4 }), recovering: fc.boolean() })
+  .record({
+    storeId: id,
+    lostStores: fc.array(id, { maxLength: 4 }),
+    recovering: fc.boolean(),
+    hasLocalEvidence: fc.boolean(),
+  })
   .map((kept) => ({ kind: "identity", identity: kept }));
 
 const count = fc.constant<WriteCommand>({ kind: "count_tombstones" });

@@ -24,7 +24,13 @@ describe("StoreLife", () => {
 
   it("gives a new file an identity at once, and finds it again", () => {
     const { opened } = new StoreLife(database, random, hints);
-    expect(opened).to.deep.include({ isNew: true, sequence: 0, lostStores: [], recovering: false });
+    expect(opened).to.deep.include({
+      isNew: true,
+      sequence: 0,
+      lostStores: [],
+      recovering: false,
+      hasLocalEvidence: false,
+    });
     const again = new StoreLife(database, random, hints).opened;
     expect(again).to.deep.equal({ ...opened, hintsLost: "missing", runId: again.runId });
     expect(again.runId).not.to.equal(opened.runId);
@@ -36,8 +42,8 @@ describe("StoreLife", () => {
     const life = new StoreLife(database, random, hints);
     commitOnce(database, life);
     expect(new StoreLife(database, random, hints).opened.isNew).to.equal(true);
-    const { storeId, lostStores, recovering } = life.opened;
-    life.change({ storeId, lostStores, recovering });
+    const { storeId, lostStores, recovering, hasLocalEvidence } = life.opened;
+    life.change({ storeId, lostStores, recovering, hasLocalEvidence });
     commitOnce(database, life);
     commitOnce(database, life);
     expect(new StoreLife(database, random, hints).opened.isNew).to.equal(false);
@@ -84,7 +90,12 @@ describe("StoreLife", () => {
 
   it("keeps another identity with the transaction that is open, or not at all", () => {
     const life = new StoreLife(database, random, hints);
-    const identity = { storeId: "00000000000000ff", lostStores: ["a", "b"], recovering: true };
+    const identity = {
+      storeId: "00000000000000ff",
+      lostStores: ["a", "b"],
+      recovering: true,
+      hasLocalEvidence: false,
+    };
     life.change(identity);
     life.failed();
     commitOnce(database, life);
