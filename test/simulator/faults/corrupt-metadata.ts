@@ -48,7 +48,12 @@ export function corruptMetadata(cluster: Cluster, { node, what, choice }: Corrup
   const { acknowledgements } = host.disk;
   if (acknowledgements === undefined) return;
   if (what === "false_acknowledgements") return falsifyAcknowledgements(cluster, host, random);
-  host.disk.acknowledgements = flipBit(acknowledgements, random);
+  // Most random flips break the JSON or hit nothing that matters. These leave a plausible file.
+  const text = Buffer.from(acknowledgements).toString("latin1");
+  const flip = (digit: string): string => String(Number(digit) ^ 1);
+  host.disk.acknowledgements = random.chance(0.5)
+    ? Uint8Array.from(Buffer.from(text.replaceAll(/(?<="storeId":"[a-f]*)\d/g, flip), "latin1"))
+    : flipBit(acknowledgements, random);
   cluster.marks.hit("bit flipped in acknowledgements");
 }
 
@@ -102,9 +107,9 @@ function falsifyAcknowledgements(cluster: Cluster, host: SimulatedHost, random: 
   const claimed = new Acknowledgements();
   for (const peer of actual.nodes())
     for (const point of actual.pointsOf(peer)) {
-      const error = random.chance(0.5)
-        ? { sequence: point.sequence + 1_000 }
-        : { storeId: random.u32().toString(16).padStart(16, "0") };
+      const id = random.u32().toString(16).padStart(16, "0");
+      const sequence = point.sequence + 1_000;
+      const error = random.pick([{ sequence }, { storeId: id }, { runId: id, sequence }]);
       claimed.acknowledged(peer, peer === host.id ? point : { ...point, ...error });
     }
   host.disk.acknowledgements = encodeAcknowledgements(claimed, simulatedHash);
