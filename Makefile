@@ -28,6 +28,8 @@ IN_NAMESPACES = test/in-lanes.sh $(JOBS) 'node test/private-network.ts'
 WITH_KUBERNETES := test/kubernetes/rig/with-cluster.sh
 export MOCHA_ARGS = $(ARGS)
 
+# npm looks for its machine-wide settings, such as a proxy, beside the Node.js that runs it. Keep the installed one's.
+export npm_config_globalconfig := $(shell npm config get globalconfig 2>/dev/null)
 # Prefer the Node.js that `./install.sh node` may have fetched. Without SHELL, the make of macOS ignores this PATH.
 SHELL := bash
 export PATH := $(CURDIR)/tools/node/node_modules/.bin:$(PATH)

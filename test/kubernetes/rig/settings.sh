@@ -32,8 +32,10 @@ export STORAGE_DRIVER=overlay BUILDAH_ISOLATION=chroot
 build_options() {
   local npmrc
   npmrc=$(npm config get globalconfig 2>/dev/null)
+  # A Node.js from elsewhere may be first in PATH, and npm looks beside that one.
+  [ -f "$npmrc" ] || npmrc=$(dirname "$(dirname "$(command -v npm)")")/etc/npmrc
   echo --network host -v /etc/ssl/certs:/etc/ssl/certs:ro
-  [ ! -f "$npmrc" ] || echo -v "$npmrc:$npmrc:ro" -v "$npmrc:/usr/local/etc/npmrc:ro"
+  [ ! -f "$npmrc" ] || echo -v "$npmrc:/usr/local/etc/npmrc:ro"
   echo --build-arg NODE_IMAGE=localhost/node:24-bookworm-slim
 }
 
