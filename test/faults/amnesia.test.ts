@@ -3,10 +3,10 @@ import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } fro
 import path from "node:path";
 import { DynamoClient } from "../../client/dynamo-client.ts";
 import type { LocalNode } from "../../client/local/local-layout.ts";
-import { runningPid, startNode } from "../../client/local/node-process.ts";
+import { runningPid } from "../../client/local/node-process.ts";
 import type { AdminStatus } from "../../node/contract/admin-types.ts";
 import { endAtOnce } from "./rig/node-signals.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { expectCode, LocalClusterRig, startNode } from "../integration/local-cluster-rig.ts";
 
 /**
  * A node loses its databases, or gets old copies back, and keeps its identity. The node or its peers must

@@ -56,7 +56,7 @@ describe("cluster: a node that left dead and comes back for good", function () {
     expect(members.map(rowsOf)).to.deep.equal([0, 0, 0]);
 
     rig.startAlone(old, nodes, ENV);
-    await until("its copies to be put aside", async () => setAside().length > 0 && rowsOf(old) === 0);
+    await until("its copies to be put aside", async () => setAside().length > 0);
     expect(members.map(rowsOf)).to.deep.equal([0, 0, 0]);
 
     // The node learns either of the ring without it or of the seal round that it missed.

@@ -3,14 +3,14 @@ import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/dynamo-client.ts";
 import type { LocalNode } from "../../client/local/local-layout.ts";
-import { runningPid, startNode } from "../../client/local/node-process.ts";
+import { runningPid } from "../../client/local/node-process.ts";
 import type { AdminRing, AdminStatus } from "../../node/contract/admin-types.ts";
 import type { AdminPartitions } from "../../node/contract/copies-types.ts";
 import type { RingChangeProgress } from "../../node/contract/ring-change-types.ts";
 import type { AdminCluster } from "../../node/contract/cluster-types.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
 import { endAtOnce, signalAtOnce } from "./rig/node-signals.ts";
-import { type CommandRun, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { type CommandRun, expectCode, LocalClusterRig, startNode } from "../integration/local-cluster-rig.ts";
 
 /**
  * Copies move while processes die. No acknowledged write may be lost, and the owners' copies must be equal.

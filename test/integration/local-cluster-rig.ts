@@ -14,7 +14,7 @@ import { localNodes, type LocalNode } from "../../client/local/local-layout.ts";
  */
 const MAIN = fileURLToPath(new URL("../../dist/client/cli/main.js", import.meta.url));
 /** The compiled module, because it starts the node program that lies beside it. */
-const { startNode } = (await import(
+export const { startNode } = (await import(
   new URL("../../dist/client/local/node-process.js", import.meta.url).href
 )) as typeof NodeProcess;
 const LOOK_MS = 5;
