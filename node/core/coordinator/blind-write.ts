@@ -11,10 +11,11 @@ import { noRoom, remainingMs, type RequestPlan } from "./request-plan.ts";
 import type { KeyOfBucket, PutRequest, WriteOutcome } from "./requests.ts";
 
 /**
- * What a put without a context replaces in a bucket with `conflicts: "latest"`: all that a read with R shows.
- * If R nodes do not answer in a quarter of its time, the copy of one node must do. Otherwise a tombstone that
- * the put has not seen would hide its value. If nobody answers, the put goes on as if nothing was there. If
- * this node has no room for what it reads, the put is refused.
+ * Determines what a put without a context replaces in a last-write-wins bucket: everything that a read with R
+ * returns. The read makes the order of consecutive writes independent of clocks. If R nodes do not respond
+ * within a quarter of the timeout, the put uses the copy of one node, or none, and is ordered by its timestamp
+ * against what it has missed (version/latest.ts). A request that sets `r` or `pr` fails instead, as does one
+ * whose read exceeds the memory budget.
  *
  * A delete comes here only if it is sent again with the context of a failed attempt. Before its first
  * attempt, delete.ts reads.
@@ -34,9 +35,10 @@ export async function readBeforeWrite(
     const deadlineMs = parts.clock.monotonicMs() + remainingMs(plan, parts) * READ_SHARE;
     return readMerged(write, { ...plan, quorum, deadlineMs }, parts);
   };
-  let read = await readFrom(plan.quorum);
-  if (read === noRoom) return noRoom;
-  if (read.kind === "failed") read = await readFrom({ ...plan.quorum, r: 1, pr: 0 });
+  const isQuorumRequired = plan.options.r !== undefined || plan.quorum.pr > 0;
+  let read = await (isQuorumRequired ? readMerged(write, plan, parts) : readFrom(plan.quorum));
+  if (read.kind === "failed" && (isQuorumRequired || read === noRoom)) return read;
+  if (read.kind === "failed") read = await readFrom({ ...plan.quorum, r: 1 });
   const retry = write.attempt > 1 ? dotOfRetry(write) : undefined;
   const isToldOf = retry !== undefined && told.failed !== undefined && sameDot(told.failed, retry);
   if (read.kind === "failed" || read.found === undefined) return isToldOf ? told : nothingSeen;
@@ -46,7 +48,7 @@ export async function readBeforeWrite(
   const wasStored = isOfRetry || (isToldOf && includes(record.coverage, told.coverage));
   if (!wasStored || siblingOfWrite(record, write) !== undefined) return shown;
   const tally = await storeAndReplicate(read.found.bytes, plan, parts);
-  const earlier = isToldOf ? told : { ...shown, coverage: withDot(emptyCoverage, retry) };
+  const earlier = isToldOf ? told : { ...shown, coverage: withDot(emptyCoverage, retry), originMs: 0 };
   if (tally.reached) return { kind: "written", context: sealContext(earlier, plan, parts.hash) };
   return unreached(tally, plan, sealContext(earlier, plan, parts.hash, write));
 }

@@ -73,7 +73,9 @@ export class ConditionalWrites {
       const stamped = isNew
         ? { ...next, stampMs: Math.max(beganMs, seen.newestMs + 1) }
         : following(seen, next, beganMs);
-      const outcome = await this.#write({ ...request, requestId }, { ...stamped, seen }, planned);
+      // A change that requires an existing value loses against a concurrent delete of that value.
+      const originMs = shown === undefined || change.kind === "replace" ? undefined : seen.originMs;
+      const outcome = await this.#write({ ...request, requestId }, { ...stamped, originMs, seen }, planned);
       if (outcome.kind === "failed") return outcome;
       const own = { value: next.value, requestId, contentType: CONTENT_TYPE, tombstone: false };
       const kept = change.kind === "create" ? await this.#keep(request, own, untilMs) : true;
@@ -109,7 +111,13 @@ export class ConditionalWrites {
 
   #write(
     { bucket, key, requestId }: ChangeRequest,
-    { seen, stampMs, value, timeToLive }: Next & { readonly seen: Shown; readonly stampMs: number },
+    {
+      seen,
+      stampMs,
+      originMs,
+      value,
+      timeToLive,
+    }: Next & Pick<Write, "originMs"> & { readonly seen: Shown; readonly stampMs: number },
     plan: RequestPlan,
   ): Promise<WriteOutcome> {
     const write: Write = {
@@ -117,6 +125,7 @@ export class ConditionalWrites {
       key,
       requestId,
       stampMs,
+      originMs,
       value,
       // It counts from the stamp.
       timeToLive: timeToLive === "ended" ? { ttlMs: 1 - stampMs, maxAgeMs: 1 - stampMs } : timeToLive,
@@ -150,6 +159,7 @@ export class ConditionalWrites {
       coverage: withDot(emptyCoverage, mine.dot),
       untilMs: mine.lifetime.replacedUntilMs,
       newestMs: 0,
+      originMs: 0,
     };
     const requestId = `${own.requestId}.withdrawn`;
     const withdrawn = await this.#write({ ...request, requestId }, { ...ENDED, seen, stampMs: 1 }, plan);

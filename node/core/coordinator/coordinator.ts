@@ -104,7 +104,11 @@ export class Coordinator {
       ? (asked.stampMs ?? Math.max(this.#parts.clusterTimeMs(), opened.newestMs + 1))
       : undefined;
     const { bucket, key, requestId, options, tombstone, value, contentType } = asked;
-    const { coverage: seen, untilMs: seenUntilMs } = opened;
+    const originMs = isLatest && !isBlind && !tombstone ? opened.originMs : undefined;
+    const { coverage: seen, untilMs } = opened;
+    // A last-write-wins delete may defeat a write that its read could not see, such as a hint behind a network
+    // partition. Then no expiry time is safe for the tombstone, and it is left to tombstone GC.
+    const seenUntilMs = isLatest && tombstone && !quorumsOverlap(plan) ? Infinity : untilMs;
     const sent = {
       bucket,
       key,
@@ -117,10 +121,13 @@ export class Coordinator {
       seen,
       seenUntilMs,
       stampMs,
+      originMs,
     };
     // A write that reads first does so on each attempt, and finds its own retries. It is still one write.
     const reads = isBlind || asked.context === undefined;
     const write = reads && asked.attempt > 1 ? sent : namedAnew(sent);
+    // A first attempt that was delayed until after its retry has read, and would replace, later writes.
+    if (isBlind && write !== sent) return alreadyRetried;
     const retry = { attempt: asked.attempt, told, isShown: !reads };
     const retried = retry.attempt === 1 ? undefined : await namedRetry(write, retry, plan, this.#parts);
     let failed: Failure | undefined;
@@ -342,6 +349,17 @@ export class Coordinator {
 /** A put or a delete as its client sent it. */
 type AskedWrite = Omit<PutRequest, "context"> &
   Pick<DeleteRequest, "context"> & { readonly tombstone: boolean };
+
+/** Whether a read with this plan's quorum sees every write that was acknowledged with it. */
+function quorumsOverlap({ quorum: { n, r, w, pr, pw }, ring }: RequestPlan): boolean {
+  const hasFallbackNodes = ring.members.length > n;
+  return (hasFallbackNodes ? pr + pw : r + w) > n;
+}
+
+const alreadyRetried = failure(
+  "overloaded",
+  "write not applied: a retry with the same request ID has already been applied. Use a new request ID for a new write.",
+);
 
 function nameOf(outcome: Outcome | PageOutcome): string {
   return outcome.kind === "failed" ? outcome.code : "ok";

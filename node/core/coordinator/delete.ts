@@ -16,14 +16,15 @@ import type { Failure, KeyOfBucket, WriteOutcome } from "./requests.ts";
  * already hold the tombstone. A stand-in that never saw the key knows nothing about it. An absent owner could
  * have a value and bring it back after the delete was acknowledged.
  *
- * In a bucket that shows the latest value, a delete always writes a tombstone. Somebody may have read the key
- * before, and put what was read afterwards: the new tombstone hides that.
+ * Two kinds of delete always write a tombstone. In a last-write-wins bucket, it defeats a later put by a client
+ * that read the key before. For a retry, it lets a delayed first attempt see that the delete is already done.
  *
- * "quorum_unreachable" means that nothing was deleted. Either nothing was found and fewer than R owners
- * answered, or the read did not reach its quorum, or no time was left after it.
+ * "quorum_unreachable" means that nothing was deleted: the read missed its quorum, or no time was left after
+ * it, or it found nothing without R owners. The last does not apply to last-write-wins buckets, where the
+ * tombstone also defeats values that it has not seen.
  */
 export async function readBeforeDelete(
-  request: KeyOfBucket & { readonly isLatest: boolean },
+  request: KeyOfBucket & { readonly isLatest: boolean; readonly attempt: number },
   first: RequestPlan,
   parts: CoordinatorParts & { readRepair: ReadRepair },
 ): Promise<{ readonly kind: "seen"; readonly context: Uint8Array } | WriteOutcome> {
@@ -31,13 +32,14 @@ export async function readBeforeDelete(
   if (read.kind === "failed") return read;
   const { found, holders, ownersAnswered, plan } = read;
   const restsOnOwners = ownersAnswered >= plan.quorum.r;
+  const alwaysWrites = request.isLatest || request.attempt > 1;
   if (found === undefined) {
-    if (!restsOnOwners) return ownersMayHaveIt(ownersAnswered, plan);
-    return { kind: request.isLatest ? "seen" : "written", context: new Uint8Array(0) };
+    if (!restsOnOwners && !request.isLatest) return ownersMayHaveIt(ownersAnswered, plan);
+    return { kind: alwaysWrites ? "seen" : "written", context: new Uint8Array(0) };
   }
   const { context, isDeleted } = found.show(plan, parts.hash, parts.clusterTimeMs(), request.isLatest);
   // If the tombstone is on fewer, it may be lost with them, so it is written again.
-  if (!request.isLatest && isDeleted && restsOnOwners && isKept(holders, plan))
+  if (!alwaysWrites && isDeleted && restsOnOwners && isKept(holders, plan))
     return { kind: "written", context };
   if (remainingMs(plan, parts) <= 0)
     return failure("quorum_unreachable", "the timeout ended after the read, and nothing was deleted: retry");

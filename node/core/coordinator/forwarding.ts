@@ -49,6 +49,7 @@ export function encodeForwarded(asked: ForwardedRequest, timing: ForwardTiming):
   if (operation === "renew") writer.varint(request.ttlMs);
   if (!isWrite) return writer.finish();
   stampShape.write(writer, request.stampMs);
+  if (request.stampMs !== undefined) stampShape.write(writer, request.originMs);
   writeDot(writer, request.handed.dot);
   writer.varint(request.handed.modifiedMs);
   timeToLiveShape.write(writer, request.timeToLive);
@@ -76,6 +77,7 @@ export function decodeForwarded(bytes: Uint8Array): ForwardedRequest & { readonl
   if (operation !== OPERATION.put && operation !== OPERATION.delete)
     throw new MalformedBytes(`unknown forwarded operation ${operation}`);
   const stampMs = stampShape.read(reader);
+  const originMs = stampMs === undefined ? undefined : stampShape.read(reader);
   const handed = { dot: readDot(reader), modifiedMs: reader.varint() };
   const timeToLive = timeToLiveShape.read(reader);
   const seen = readCoverage(reader);
@@ -84,7 +86,11 @@ export function decodeForwarded(bytes: Uint8Array): ForwardedRequest & { readonl
   const value = reader.raw(reader.remaining);
   const tombstone = operation === OPERATION.delete;
   const what = { tombstone, contentType, value, timeToLive };
-  return { operation: "write", request: { stampMs, handed, seen, seenUntilMs, ...common, ...what }, timing };
+  return {
+    operation: "write",
+    request: { stampMs, originMs, handed, seen, seenUntilMs, ...common, ...what },
+    timing,
+  };
 }
 
 const stampShape = optional(varint);

@@ -1,6 +1,6 @@
 import type { NodeId } from "../node-id.ts";
 import { WriteTally } from "../quorum/write-tally.ts";
-import { nothingSeen, sealContext } from "../version/context.ts";
+import { contextOfMiss, nothingSeen, sealContext } from "../version/context.ts";
 import type { KnownRecord } from "../version/known-record.ts";
 import { compareBytes } from "../version/record.ts";
 import { type RequestPlan, type CoordinatorParts, failure, noRoom, ownersOf } from "./request-plan.ts";
@@ -22,13 +22,15 @@ export async function coordinateGet(
   const read = await readMerged(request, plan, parts);
   if (read.kind === "failed") return read;
   const { isLatest = false } = request;
-  const shown = read.found?.show(plan, parts.hash, parts.clusterTimeMs(), isLatest);
+  const nowMs = parts.clusterTimeMs();
+  const shown = read.found?.show(plan, parts.hash, nowMs, isLatest);
   // With this context, a cache does not refill what was deleted after its read.
-  const ofNothing = isLatest ? sealContext(nothingSeen, plan, parts.hash) : new Uint8Array(0);
+  const ofNothing = (): Uint8Array =>
+    isLatest ? sealContext(contextOfMiss(nothingSeen, nowMs), plan, parts.hash) : new Uint8Array(0);
   return {
     kind: "read",
     siblings: shown?.siblings ?? [],
-    context: shown?.context ?? ofNothing,
+    context: shown?.context ?? ofNothing(),
     ownersAnswered: read.ownersAnswered,
     ownersTotal: read.plan.routes.read.owners.length,
   };

@@ -2,7 +2,7 @@ import type { NodeId } from "../node-id.ts";
 import type { Merged, Stored } from "../ports/replica-store.ts";
 import { WriteTally } from "../quorum/write-tally.ts";
 import { type QuorumMember, writeTargets } from "../quorum/sloppy-quorum.ts";
-import { sealContext } from "../version/context.ts";
+import { sealContext, type Shown } from "../version/context.ts";
 import { boundOf, boundOfSibling } from "../version/expiry.ts";
 import { decodeRecord } from "../version/record-codec.ts";
 import { type Coverage, type Dot, sameDot, withDot } from "../version/vector-clock.ts";
@@ -25,6 +25,8 @@ export interface Write extends KeyOfBucket {
   readonly options: RequestOptions;
   /** Set in a bucket that shows the latest value: the stamp of the write there (version/latest.ts). */
   readonly stampMs?: number | undefined;
+  /** The origin that a put in such a bucket inherits from its context. Undefined if it begins a new history. */
+  readonly originMs?: number | undefined;
   /** There, too: what the write has not seen stays beside it (conditional-write.ts). */
   readonly keepsUnseen?: boolean;
   /** Set if several nodes may carry the write out. Otherwise the coordinating owner draws both values. */
@@ -69,6 +71,7 @@ export async function coordinatePut(
     seen: encodeCoverage(write.seen),
     seenUntilMs,
     modifiedMs,
+    originMs: write.originMs,
     isLatest: stampMs !== undefined && write.keepsUnseen !== true,
     expiry: timeToLive && {
       expiresAtMs: modifiedMs + timeToLive.ttlMs,
@@ -91,13 +94,21 @@ export async function coordinatePut(
   const shown = {
     coverage: withDot(write.seen, local.dot),
     untilMs: Math.max(seenUntilMs, untilMs),
-    newestMs: stampMs ?? 0,
+    ...timestampsOf(write),
   };
   const context = sealContext(shown, plan, parts.hash);
   const ended = await replicated;
   const tally = ended instanceof WriteTally ? ended : await storeAndReplicate(local.record, ended, parts);
   if (tally.reached) return { kind: "written", context, expiresAtMs };
   return unreached(tally, plan, sealContext(shown, plan, parts.hash, write));
+}
+
+/** The last-write-wins timestamps in the context that a write returns. Both are 0 in other buckets. */
+export function timestampsOf({
+  stampMs = 0,
+  originMs = stampMs,
+}: Write): Pick<Shown, "newestMs" | "originMs"> {
+  return { newestMs: Math.max(stampMs, originMs), originMs };
 }
 
 export function unreached(

@@ -10,6 +10,7 @@ import {
   noRoom,
   remainingMs,
 } from "./request-plan.ts";
+import { timestampsOf } from "./put.ts";
 import { sealContext } from "../version/context.ts";
 import { withDot } from "../version/vector-clock.ts";
 import { decodeOutcome, encodeForwarded, type ForwardedRequest } from "./forwarding.ts";
@@ -235,7 +236,7 @@ class RequestRoute {
     const shown = {
       coverage: withDot(request.seen, request.handed.dot),
       untilMs: Infinity,
-      newestMs: request.stampMs ?? 0,
+      ...timestampsOf(request),
     };
     const context = sealContext(shown, this.#plan, this.#parts.hash, request);
     return { ...known, maybeApplied: true, context };

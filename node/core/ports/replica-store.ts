@@ -49,6 +49,8 @@ export interface CoordinatedWrite {
   readonly value: Uint8Array;
   readonly contentType: string;
   readonly modifiedMs: number;
+  /** When the value's history began (version/latest.ts). Defaults to `modifiedMs`. */
+  readonly originMs?: number | undefined;
   readonly requestId: string;
   /** Undefined if the value does not expire. */
   readonly expiry?: Expiry | undefined;

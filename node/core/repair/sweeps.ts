@@ -1,6 +1,7 @@
 import type { SweepStore } from "../ports/node-store.ts";
 import type { ReplicaStore } from "../ports/replica-store.ts";
 import type { World } from "../ports/world.ts";
+import { SWEEP_DELAY_MS } from "../version/expiry.ts";
 import { pause } from "../waiting.ts";
 import { pauseBetweenMs } from "./pace.ts";
 
@@ -22,8 +23,6 @@ export interface SweepsParts extends Pick<World, "clock" | "timers" | "observer"
 }
 
 const MINUTE_MS = 60_000;
-/** Clocks of members differ by less. */
-const MARGIN_MS = 60_000;
 /** About 8 ms of the writer's time if records are small. */
 const ROWS_PER_SWEEP = 256;
 const RESTS_FOR_MS = 15_000;
@@ -77,7 +76,7 @@ export class Sweeps {
 
   #overByNow(): number {
     const nowMs = this.#parts.clusterClock.nowMs();
-    return Math.max(0, nowMs - (nowMs % MINUTE_MS) - MARGIN_MS);
+    return Math.max(0, nowMs - (nowMs % MINUTE_MS) - SWEEP_DELAY_MS);
   }
 
   /**

@@ -4,7 +4,7 @@ import { ByteWriter } from "../bytes/byte-writer.ts";
 import { readCoverage, readDot, writeCoverage, writeDot } from "./vector-clock-codec.ts";
 import { type Coverage, type Dot, emptyCoverage, withDot } from "./vector-clock.ts";
 import { boundOf, timeShape } from "./expiry.ts";
-import { newestStamp } from "./latest.ts";
+import { MAX_CLOCK_SKEW_MS, newestOrigin, newestStamp } from "./latest.ts";
 import type { KeyRecord, NamedValue } from "./record.ts";
 import { dotOfRetry } from "./retried-write.ts";
 
@@ -14,8 +14,8 @@ import { dotOfRetry } from "./retried-write.ts";
  * It is opaque. Its tag is a keyed hash that includes cluster and key. So a client can neither forge a
  * counter nor use the context for another key.
  *
- * Bytes: u8 version · u8 key id · 16-byte tag · coverage · bound · newest stamp. After a failed write the
- * dot of its retries follows, which identifies this write.
+ * Bytes: u8 version · u8 key id · 16-byte tag · coverage · bound · newest timestamp · origin (only if that
+ * timestamp is not 0). After a failed write the dot of its retries follows, which identifies this write.
  */
 const CONTEXT_VERSION = 1;
 const TAG_BYTES = 16;
@@ -37,16 +37,30 @@ export interface Shown {
   readonly untilMs: number;
   /** The greatest stamp in it, in a bucket that shows the latest value (latest.ts). 0 in all others. */
   readonly newestMs: number;
+  /** In such a bucket, the origin that a put with this context inherits. At most `newestMs`. */
+  readonly originMs: number;
 }
 
-export const nothingSeen: Shown = { coverage: emptyCoverage, untilMs: 0, newestMs: 0 };
+export const nothingSeen: Shown = { coverage: emptyCoverage, untilMs: 0, newestMs: 0, originMs: 0 };
 
 export function shownBy(record: KeyRecord, isLatest = false): Shown {
+  const originMs = isLatest ? newestOrigin(record) : 0;
   return {
     coverage: coverageOfRead(record),
     untilMs: boundOf(record),
-    newestMs: isLatest ? newestStamp(record) : 0,
+    newestMs: isLatest ? Math.max(newestStamp(record), originMs) : 0,
+    originMs,
   };
+}
+
+/**
+ * The context of a last-write-wins read that returned no value at cluster time `nowMs`. A put with it begins a
+ * new history at the time of the read, so it loses against a later delete but not against an earlier one that
+ * the read missed. The origin is backdated so that a later delete also wins if its node's clock is behind.
+ */
+export function contextOfMiss(found: Shown, nowMs: number): Shown {
+  const originMs = Math.max(found.newestMs, nowMs - MAX_CLOCK_SKEW_MS);
+  return { ...found, newestMs: originMs, originMs };
 }
 
 /**
@@ -70,7 +84,7 @@ export interface ContextScope {
 
 /** Throws if there is no secret for the current key id: a node without one must not serve. */
 export function sealContext(
-  { coverage, untilMs, newestMs }: Shown,
+  { coverage, untilMs, newestMs, originMs }: Shown,
   scope: ContextScope,
   hash: Hash,
   failed?: NamedValue,
@@ -80,6 +94,7 @@ export function sealContext(
   writeCoverage(writer, coverage);
   timeShape.write(writer, untilMs);
   writer.varint(newestMs);
+  if (newestMs > 0) writer.varint(originMs);
   if (failed !== undefined) writeDot(writer, dotOfRetry(failed));
   const tagged = writer.finish();
   const keyId = hash.currentKeyId();
@@ -119,9 +134,10 @@ export function openContext(context: Uint8Array, scope: ContextScope, hash: Hash
     const coverage = readCoverage(reader);
     const untilMs = timeShape.read(reader);
     const newestMs = reader.varint();
+    const originMs = newestMs > 0 ? reader.varint() : 0;
     const failed = reader.remaining > 0 ? readDot(reader) : undefined;
     reader.end();
-    return { ok: true, coverage, untilMs, newestMs, failed };
+    return { ok: true, coverage, untilMs, newestMs, originMs, failed };
   } catch (error) {
     if (error instanceof MalformedBytes) return invalid(error.message);
     throw error;

@@ -22,6 +22,9 @@ export interface Lifetime {
   readonly replacedUntilMs: number;
 }
 
+/** A record is swept no sooner than this after `forgetAt`. The clocks of members differ by less. */
+export const SWEEP_DELAY_MS = 60_000;
+
 /** What a put says of the life of its value. */
 export type Expiry = Pick<Lifetime, "expiresAtMs" | "renewableUntilMs">;
 

@@ -1,6 +1,6 @@
 import { latin1Of, bytesOfLatin1 } from "../bytes/latin1.ts";
 import type { Hash } from "../ports/world.ts";
-import { type ContextScope, sealContext, shownBy } from "./context.ts";
+import { contextOfMiss, type ContextScope, sealContext, shownBy } from "./context.ts";
 import { latestValue } from "./latest.ts";
 import { isTombstone, type KeyRecord, type Sibling, visibleSiblings } from "./record.ts";
 import { decodeRecord } from "./record-codec.ts";
@@ -44,11 +44,12 @@ export class KnownRecord {
    */
   show(scope: ContextScope, hash: Hash, nowMs: number, isLatest = false): ShownRecord {
     const record = this.decode();
-    return {
-      siblings: isLatest ? latestValue(record, nowMs) : visibleSiblings(record, nowMs),
-      context: this.#contextOf(record, scope, hash, isLatest),
-      isDeleted: isTombstone(record),
-    };
+    const siblings = isLatest ? latestValue(record, nowMs) : visibleSiblings(record, nowMs);
+    const context =
+      isLatest && siblings.length === 0
+        ? sealContext(contextOfMiss(shownBy(record, true), nowMs), scope, hash)
+        : this.#contextOf(record, scope, hash, isLatest);
+    return { siblings, context, isDeleted: isTombstone(record) };
   }
 
   #contextOf(record: KeyRecord, scope: ContextScope, hash: Hash, isLatest: boolean): Uint8Array {

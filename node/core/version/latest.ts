@@ -1,50 +1,84 @@
+import { SWEEP_DELAY_MS } from "./expiry.ts";
 import type { KeyRecord, Sibling } from "./record.ts";
 import { compareDots } from "./vector-clock.ts";
 
 /**
- * The rules of a bucket with `conflicts: "latest"`: its readers see one value or none, and a hundred clients
- * can write one key at once. Only coordinators know these rules. Merges and storage treat such a record like
- * any other one (docs/explanation/decisions/0023-latest.md).
+ * Conflict resolution in last-write-wins buckets (`conflicts: "latest"`), where a read returns one value or
+ * none. Only coordinators apply these rules; merges and storage treat such a record like any other
+ * (docs/explanation/decisions/0023-latest.md).
  *
- * The stamp of a write there is its `modifiedMs`. The node that the client asked draws it, later than every
- * stamp that the write has seen. So one write after the other does not depend on clocks.
+ * Every write has a timestamp, `modifiedMs`, which is later than that of every write it has seen. A value also
+ * has an origin: the time at which its history began. A put without a context begins a new history, so its
+ * origin is its timestamp. A put with a context inherits the origin of the value that its client had read.
+ *
+ * - Of concurrent values, the one with the latest timestamp wins.
+ * - A tombstone deletes every history that began at or before its timestamp, including writes that continue
+ *   such a history later. So a session saved after a logout stays deleted, and a new login does not.
+ * - A tombstone does not affect values written after it could have been swept. Otherwise a node that returns
+ *   with a copy of it would hide a value that the other nodes have been serving.
  */
-type Stamped = Pick<Sibling, "dot" | "modifiedMs" | "tombstone">;
+type Version = Pick<Sibling, "dot" | "modifiedMs" | "originMs" | "tombstone">;
 
-/** The greatest stamp that the record covers: what replaces a write has a later one. 0 without siblings. */
+/** The largest difference between two nodes' cluster time for which these rules hold, in milliseconds. */
+export const MAX_CLOCK_SKEW_MS = 1_000;
+
+export function originOf({ originMs, modifiedMs }: Pick<Version, "modifiedMs" | "originMs">): number {
+  return originMs ?? modifiedMs;
+}
+
+/** The latest timestamp in the record, or 0 without siblings. A write that replaces them gets a later one. */
 export function newestStamp({ siblings }: Pick<KeyRecord, "siblings">): number {
   return siblings.reduce((newest, { modifiedMs }) => Math.max(newest, modifiedMs), 0);
 }
 
-/**
- * What stays beside a new write, of the siblings that it has not seen: the newest value and the newest
- * tombstone, unless the write is newer. So a coordinated write leaves three siblings at most.
- *
- * A tombstone stays even if the write is newer: a request that was under way must not undo a logout.
- */
-export function besideWrite(unseen: readonly Sibling[], write: Stamped): Sibling[] {
-  const all = [...unseen, write];
-  const value = newestOf(all.filter(({ tombstone }) => !tombstone));
-  const tombstone = newestOf(all.filter((each) => each.tombstone));
-  return unseen.filter((each) => each === value || each === tombstone);
+/** The latest origin in the record, or 0 without siblings. The origin of a tombstone is its timestamp. */
+export function newestOrigin({ siblings }: { readonly siblings: readonly Version[] }): number {
+  return siblings.reduce((newest, sibling) => Math.max(newest, originOf(sibling)), 0);
 }
 
 /**
- * What a get shows. Nothing beside a tombstone, else the newest value. If that has expired, an older one must
- * not appear in its place.
+ * The concurrent siblings that a new write keeps: those that still decide what `latestValue` returns, here or
+ * after any later merge. With the write itself, a record then has at most four siblings.
+ */
+export function besideWrite(unseen: readonly Sibling[], write: Version): Sibling[] {
+  const { values, tombstones } = split([write, ...unseen]);
+  const deciding = [newestOf(values), newestOf(tombstones), newestOf(values, originOf)];
+  return unseen.filter((each) => deciding.includes(each));
+}
+
+/**
+ * What a get returns at cluster time `nowMs`: the newest value, unless the key is deleted or that value has
+ * expired. An older value never takes the place of an expired one.
  */
 export function latestValue({ siblings }: Pick<KeyRecord, "siblings">, nowMs: number): Sibling[] {
-  const newest = siblings.some(({ tombstone }) => tombstone) ? undefined : newestOf(siblings);
-  return newest === undefined || newest.lifetime.expiresAtMs <= nowMs ? [] : [newest];
+  const { values, tombstones } = split(siblings);
+  const newest = newestOf(values);
+  if (newest === undefined || newest.lifetime.expiresAtMs <= nowMs) return [];
+  const originMs = newestOrigin({ siblings: values });
+  const isDeleted = tombstones.some(
+    ({ modifiedMs, lifetime }) =>
+      modifiedMs >= originMs && newest.modifiedMs < lifetime.replacedUntilMs + SWEEP_DELAY_MS,
+  );
+  return isDeleted ? [] : [newest];
 }
 
-function newestOf<S extends Stamped>(siblings: readonly S[]): S | undefined {
-  return siblings.reduce<S | undefined>(
+function split<V extends Version>(versions: readonly V[]): { values: V[]; tombstones: V[] } {
+  return {
+    values: versions.filter(({ tombstone }) => !tombstone),
+    tombstones: versions.filter(({ tombstone }) => tombstone),
+  };
+}
+
+/** Ties go to the later timestamp and then to the greater dot, so that every node picks the same version. */
+function newestOf<V extends Version>(
+  versions: readonly V[],
+  timeOf = (version: Version): number => version.modifiedMs,
+): V | undefined {
+  const isNewer = (left: V, right: V): boolean =>
+    (timeOf(left) - timeOf(right) || left.modifiedMs - right.modifiedMs || compareDots(left.dot, right.dot)) >
+    0;
+  return versions.reduce<V | undefined>(
     (newest, each) => (newest === undefined || isNewer(each, newest) ? each : newest),
     undefined,
   );
-}
-
-function isNewer(left: Stamped, right: Stamped): boolean {
-  return (left.modifiedMs - right.modifiedMs || compareDots(left.dot, right.dot)) > 0;
 }

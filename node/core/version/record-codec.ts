@@ -33,8 +33,8 @@ const SIBLING_BYTES_MIN = 20;
 /**
  * Every sibling has the first four, in this order. Only a newer version would write others between them.
  *
- * A value without an expiry has none of the last four. Of the three times, only those are written that say
- * more than the one before. In the last two, 0 means for ever.
+ * A value without an expiry has none of the next four. Of their three times, only those are written that say
+ * more than the one before; in tags 7 and 8, 0 means forever. The origin is omitted if it equals `modifiedMs`.
  */
 const TAG = {
   value: 1,
@@ -45,6 +45,7 @@ const TAG = {
   tombstone: 6,
   renewableUntilMs: 7,
   replacedUntilMs: 8,
+  originMs: 9,
 } as const;
 
 /** The one known field of a record. Its bytes: (dot of the retry, time)… */
@@ -114,9 +115,11 @@ function decodeReplaced(bytes: Uint8Array): ReplacedAttempt[] {
 }
 
 function writeSibling(writer: ByteWriter, sibling: Sibling): void {
-  const { lifetime, tombstone, unknownFields } = sibling;
+  const { lifetime, tombstone, originMs, unknownFields } = sibling;
   writeDot(writer, sibling.dot);
-  writer.varint(4 + (lifetime === ETERNAL ? 0 : fieldsOfLifetime(sibling)) + unknownFields.length);
+  const optionalFields =
+    (lifetime === ETERNAL ? 0 : fieldsOfLifetime(sibling)) + Number(originMs !== undefined);
+  writer.varint(4 + optionalFields + unknownFields.length);
   writer.varint(TAG.value).bytes(sibling.value);
   writer.varint(TAG.contentType).text(sibling.contentType);
   writeNumberField(writer, TAG.modifiedMs, sibling.modifiedMs);
@@ -128,6 +131,7 @@ function writeSibling(writer: ByteWriter, sibling: Sibling): void {
     if (renewableUntilMs > expiresAtMs) writeTimeField(writer, TAG.renewableUntilMs, renewableUntilMs);
     if (replacedUntilMs > expiresAtMs) writeTimeField(writer, TAG.replacedUntilMs, replacedUntilMs);
   }
+  if (originMs !== undefined) writeNumberField(writer, TAG.originMs, originMs);
   writeFields(writer, unknownFields);
 }
 
@@ -164,17 +168,22 @@ function readSibling(reader: ByteReader): Sibling {
   const modifiedMs = readNumberField(reader);
   expectTag(reader, TAG.requestId);
   const requestId = reader.text(TEXT_BYTES_MAX);
-  const { tombstone, lifetime, unknownFields } =
+  const { tombstone, lifetime, originMs, unknownFields } =
     count === TAG.requestId ? LIVE_FOR_EVER : readFurtherFields(reader, count - TAG.requestId);
   if (tombstone && value.length > 0) throw new MalformedBytes("a tombstone has a value");
-  return { dot, tombstone, value, contentType, modifiedMs, requestId, lifetime, unknownFields };
+  if (originMs === modifiedMs) throw new MalformedBytes("a sibling has a redundant origin");
+  const sibling = { dot, tombstone, value, contentType, modifiedMs, requestId, lifetime, unknownFields };
+  return originMs === undefined ? sibling : { ...sibling, originMs };
 }
 
-type FurtherFields = Pick<Sibling, "tombstone" | "lifetime" | "unknownFields">;
+type FurtherFields = Pick<Sibling, "tombstone" | "lifetime" | "unknownFields"> & {
+  readonly originMs?: number | undefined;
+};
 
 function readFurtherFields(reader: ByteReader, count: number): FurtherFields {
   const times: Times = {};
   let tombstone = false;
+  let originMs: number | undefined;
   let unknownFields = noFields;
   for (let tag: number = TAG.requestId, left = count; left > 0; left--) {
     tag = readTag(reader, tag);
@@ -182,9 +191,10 @@ function readFurtherFields(reader: ByteReader, count: number): FurtherFields {
     else if (tag === TAG.tombstone) tombstone = reader.bytes(0).length === 0;
     else if (tag === TAG.renewableUntilMs) times.renewableUntilMs = readNumberField(reader);
     else if (tag === TAG.replacedUntilMs) times.replacedUntilMs = readNumberField(reader);
+    else if (tag === TAG.originMs) originMs = readNumberField(reader);
     else unknownFields = [...unknownFields, { tag, bytes: reader.bytes(RECORD_BYTES_MAX) }];
   }
-  return { tombstone, lifetime: lifetimeIn(times, tombstone), unknownFields };
+  return { tombstone, lifetime: lifetimeIn(times, tombstone), originMs, unknownFields };
 }
 
 /** As they are in the fields. */

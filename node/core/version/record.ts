@@ -11,7 +11,7 @@ import {
   withDot,
 } from "./vector-clock.ts";
 import { boundOfSibling, ETERNAL, type Expiry, laterLifetime, type Lifetime, lifetimeOf } from "./expiry.ts";
-import { besideWrite } from "./latest.ts";
+import { besideWrite, originOf } from "./latest.ts";
 import type { ReplacedAttempt } from "./replaced-attempts.ts";
 import { withoutReplacedRetries } from "./retried-write.ts";
 
@@ -42,10 +42,10 @@ export interface Sibling {
   readonly tombstone: boolean;
   readonly value: Uint8Array;
   readonly contentType: string;
-  /**
-   * Cluster time at the write, in milliseconds since 1970. Shown, but it decides nothing between two writes.
-   */
+  /** Cluster time at the write, in milliseconds since 1970. It orders writes only in last-write-wins buckets. */
   readonly modifiedMs: number;
+  /** In last-write-wins buckets, when the value's history began (latest.ts). Absent if that is `modifiedMs`. */
+  readonly originMs?: number;
   /** The client's name for this write. A retry with the same name finds the dot of the first attempt. */
   readonly requestId: string;
   readonly lifetime: Lifetime;
@@ -104,7 +104,14 @@ function mergeSiblings(left: KeyRecord, right: KeyRecord): Sibling[] {
 function sameWrite(mine: Sibling, theirs: Sibling): Sibling {
   const later = mine.modifiedMs >= theirs.modifiedMs ? mine : theirs;
   const lifetime = laterLifetime(mine.lifetime, theirs.lifetime);
-  return later.lifetime === lifetime ? later : { ...later, lifetime };
+  const merged = later.lifetime === lifetime ? later : { ...later, lifetime };
+  return withOrigin(merged, Math.max(originOf(mine), originOf(theirs)));
+}
+
+function withOrigin(sibling: Sibling, originMs: number): Sibling {
+  if (originMs === originOf(sibling)) return sibling;
+  const { originMs: _, ...rest } = sibling;
+  return originMs === sibling.modifiedMs ? rest : { ...rest, originMs };
 }
 
 function joinUnknownFields(
@@ -133,6 +140,8 @@ export function compareBytes(left: Uint8Array, right: Uint8Array): number {
 
 export interface NewValue extends NamedValue {
   readonly modifiedMs: number;
+  /** See `Sibling`. Defaults to `modifiedMs`. */
+  readonly originMs?: number | undefined;
   /** Undefined if the value does not expire. */
   readonly expiry?: Expiry | undefined;
 }
@@ -172,19 +181,27 @@ export function put(
   invariant(!covers(before, dot), `dot ${dot.actor}:${dot.n} is minted a second time`);
   const coverage = withDot(before, dot);
   const unseen = unseenSiblings(record, seen);
-  const { modifiedMs, tombstone } = value;
-  const beside = isLatest ? besideWrite(unseen, { dot, modifiedMs, tombstone }) : unseen;
+  const { modifiedMs, originMs = modifiedMs, tombstone } = value;
+  // A last-write-wins tombstone also deletes versions that it has not seen.
+  const replacesOthers = !isEmptyCoverage(seen) || (isLatest && tombstone);
+  const written = withOrigin(
+    {
+      dot,
+      tombstone,
+      value: value.value,
+      contentType: value.contentType,
+      modifiedMs,
+      requestId: value.requestId,
+      lifetime: lifetimeOf(value, replacesOthers ? seenUntilMs : 0),
+      unknownFields: [],
+    },
+    originMs,
+  );
+  // A first attempt that arrives after its retry was replaced is dropped below, so it must displace nothing.
+  const displaces = isLatest && withoutReplacedRetries([written], before).length > 0;
+  const beside = displaces ? besideWrite(unseen, written) : unseen;
   const siblings = beside.filter((sibling) => boundOfSibling(sibling) > overMs);
-  siblings.push({
-    dot,
-    tombstone,
-    value: value.value,
-    contentType: value.contentType,
-    modifiedMs,
-    requestId: value.requestId,
-    lifetime: lifetimeOf(value, isEmptyCoverage(seen) ? 0 : seenUntilMs),
-    unknownFields: [],
-  });
+  siblings.push(written);
   if (siblings.length > 1) siblings.sort((a, b) => compareDots(a.dot, b.dot));
   const { bucket, key, unknownFields } = record;
   const kept = withoutReplacedRetries(siblings, coverage);

@@ -43,8 +43,8 @@ export const EXPIRY_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/coordinator/coordinator.ts",
-        search: "const { coverage: seen, untilMs: seenUntilMs } = opened;",
-        replace: "const { coverage: seen } = opened;\n    const seenUntilMs = 0;",
+        search: "const { coverage: seen, untilMs } = opened;",
+        replace: "const { coverage: seen } = opened;\n    const untilMs = 0;",
       },
     ],
   },

@@ -29,12 +29,14 @@ import type { Dot } from "../../version/vector-clock.ts";
  * Each value is copied once, into the message. The message itself is moved, not copied.
  */
 const NAME_BYTES_MAX = 64 * 1024;
-const FIXED_BYTES = 96;
+const FIXED_BYTES = 112;
 const OWNER_BYTES = 48;
 /** Stands for a missing `mintBeforeMs`: a clock in use never shows 0. */
 const UNLIMITED = 0;
 /** Most sealed rows of one command: they take some milliseconds of the writer's time. */
 export const SEALED_ROWS_MAX = 64;
+
+const originShape = optional(varint);
 
 /** Every put is one on its coordinator, and one of the next kind on other nodes. Both are written by hand. */
 const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: CoordinatedWrite }> = {
@@ -46,6 +48,7 @@ const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: Coor
     timeShape.write(writer, write.seenUntilMs ?? Infinity);
     if (write.expiry !== undefined && kind === EXPIRES) expiryShape.write(writer, write.expiry);
     writer.text(write.contentType).varint(write.modifiedMs).text(write.requestId);
+    originShape.write(writer, write.originMs);
     writer.varint(write.mintBeforeMs ?? UNLIMITED).u8(write.dot === undefined ? 0 : 1);
     if (write.dot !== undefined) writeDot(writer, write.dot);
   },
@@ -71,6 +74,7 @@ const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: Coor
       contentType: reader.text(NAME_BYTES_MAX),
       modifiedMs: reader.varint(),
       requestId: reader.text(NAME_BYTES_MAX),
+      originMs: originShape.read(reader),
     };
     const mintBeforeMs = reader.varint();
     if (mintBeforeMs !== UNLIMITED) write.mintBeforeMs = mintBeforeMs;

@@ -113,7 +113,7 @@ export function applyCoordinated(
   const dot = write.dot ?? tools.mint.nextDot({ mine, coverage: record.coverage, seen });
   const { seenUntilMs, isLatest } = write;
   const { overMs } = tools.due;
-  const written = put(record, { seen, seenUntilMs, dot, value: valueOf(write), overMs, isLatest });
+  const written = put(record, { seen, seenUntilMs, dot, value: write, overMs, isLatest });
   const { after, retries } = settleRetries(written, { row: write, before: record, dot }, tools);
   const siblings = after.siblings.length;
   if (siblings > tools.limits.siblingsMax) return tooManySiblings(siblings, tools.limits);
@@ -244,10 +244,6 @@ function unlessMalformed<T>(decode: () => T): T | undefined {
     if (error instanceof MalformedBytes) return undefined;
     throw error;
   }
-}
-
-function valueOf({ tombstone, value, contentType, modifiedMs, requestId, expiry }: CoordinatedWrite) {
-  return { tombstone, value, contentType, modifiedMs, requestId, expiry };
 }
 
 function actorText(mine: Uint8Array): string {

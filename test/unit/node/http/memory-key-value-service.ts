@@ -147,7 +147,7 @@ export class MemoryKeyValueService implements KeyValueService {
     });
     if (record.siblings.length > SIBLINGS_MAX) return failed("too_many_siblings", "read and resolve them");
     this.#records.set(nameOf(request), record);
-    const shown = { coverage: withDot(opened.coverage, dot), untilMs: Infinity, newestMs: 0 };
+    const shown = { coverage: withDot(opened.coverage, dot), untilMs: Infinity, newestMs: 0, originMs: 0 };
     const sealed = sealContext(shown, this.#scope(request), this.#hash);
     return { kind: "written", context: sealed, expiresAtMs: expiry?.expiresAtMs };
   }

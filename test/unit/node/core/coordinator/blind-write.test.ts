@@ -62,6 +62,16 @@ describe("in a bucket that shows the latest value", () => {
     expect(writes[0]).to.include({ isLatest: true, modifiedMs: NOW_MS });
   });
 
+  for (const quorum of [{ r: 2 }, { pr: 2 }])
+    it(`a put with ${JSON.stringify(quorum)} fails instead of reading from fewer nodes`, async () => {
+      const rig = new CoordinatorRig({ at: 0, ring });
+      const writes = watched(rig);
+      const result = rig.put("new", { ...quorum, timeoutMs: 1_000 });
+      await rig.advance(1_000);
+      expect(await result).to.include({ code: "quorum_unreachable", maybeApplied: false });
+      expect(writes).to.deep.equal([]);
+    });
+
   it("a put that R nodes do not answer still replaces a tombstone that one node shows", async () => {
     const rig = new CoordinatorRig({ at: 0, ring });
     const writes = watched(rig);

@@ -1,6 +1,10 @@
 import { expect } from "chai";
+import { encodeRecord } from "../../../../../node/core/version/record-codec.ts";
+import { emptyRecord, put } from "../../../../../node/core/version/record.ts";
+import { dotOfRetry } from "../../../../../node/core/version/retried-write.ts";
+import { emptyCoverage, parseActorId, withDot } from "../../../../../node/core/version/vector-clock.ts";
 import { membersOf } from "../ring-change/made-ring.ts";
-import { CoordinatorRig, shownCopy } from "./coordinator-rig.ts";
+import { CART, CoordinatorRig, hash, shownCopy } from "./coordinator-rig.ts";
 
 const deletion = { text: "", tombstone: true, requestId: "an earlier delete" };
 
@@ -49,6 +53,24 @@ describe("delete without a context", () => {
     expect(digest).to.include({ to: rig.node(3) });
     await rig.show(digest!, { status: "not_found" });
     expect(await outcome).to.include({ kind: "failed", code: "quorum_unreachable", maybeApplied: false });
+  });
+
+  it("rejects a first attempt that arrives after its retry and a later put", async () => {
+    const rig = new CoordinatorRig({ at: 0, members: membersOf(5) });
+    const tombstone = { tombstone: true, value: new Uint8Array(0), contentType: "", requestId: "mine" };
+    const record = encodeRecord(
+      put(emptyRecord(CART), {
+        seen: withDot(emptyCoverage, dotOfRetry(tombstone)),
+        dot: { actor: parseActorId("00000000000000dd#1"), n: 1 },
+        value: { ...tombstone, tombstone: false, requestId: "later", modifiedMs: 2 },
+      }),
+    );
+    const copy = { status: "found", record, digest: hash.md5(record), keptFor: [] } as const;
+    rig.ownRead = async () => copy;
+    const result = rig.delete("mine");
+    await rig.show((await rig.sent())[0]!, { ...copy, record: undefined });
+    expect(await rig.sent(), "nothing was written").to.deep.equal([]);
+    expect(await result).to.include({ kind: "failed", maybeApplied: false });
   });
 
   it("writes nothing where R owners have nothing", async () => {

@@ -21,6 +21,7 @@ const write = {
   seenUntilMs: 0,
   timeToLive: undefined,
   stampMs: undefined,
+  originMs: undefined,
   handed: { dot: { actor: parseActorId("00000000000000aa#7"), n: 3 }, modifiedMs: 1_700_000_000_000 },
   tombstone: false,
   contentType: "text/plain",
@@ -33,7 +34,10 @@ const requests: ForwardedRequest[] = [
   { operation: "renew", request: { ...common, isLatest: true, ttlMs: 1_800_000 } },
   { operation: "write", request: write },
   { operation: "write", request: { ...write, timeToLive: { ttlMs: 60_000, maxAgeMs: 3_600_000 } } },
-  { operation: "write", request: { ...write, seen, seenUntilMs: Infinity, stampMs: 1_700_000_000_001 } },
+  {
+    operation: "write",
+    request: { ...write, seen, seenUntilMs: Infinity, stampMs: 1_700_000_000_001, originMs: 5 },
+  },
   { operation: "write", request: { ...write, seen, contentType: "", value: bytes("") } },
   { operation: "write", request: { ...write, seen, tombstone: true, contentType: "", value: bytes("") } },
 ];

@@ -51,7 +51,7 @@ const VALUE = { tombstone: false, value: NAME.key, contentType: "", modifiedMs: 
 
 /** What a client was shown if some of it never expires. */
 function forEver(coverage: Coverage): Shown {
-  return { coverage, untilMs: Infinity, newestMs: 0 };
+  return { coverage, untilMs: Infinity, newestMs: 0, originMs: 0 };
 }
 
 function opened(bytes: Uint8Array, at: ContextScope, by: Hash): Coverage {
@@ -85,6 +85,7 @@ describe("golden contexts", () => {
               coverage: coverageOf(meaning),
               untilMs: meaning.untilMs ?? Infinity,
               newestMs: meaning.newestMs,
+              originMs: meaning.originMs ?? 0,
             },
             where,
             secret,
@@ -115,11 +116,11 @@ describe("a context", () => {
   it("says until when another copy may show something of it", () => {
     for (const untilMs of [0, 1, 1_700_000_000_000, Infinity]) {
       const result = openContext(
-        sealContext({ coverage: seen, untilMs, newestMs: 7 }, scope, hash),
+        sealContext({ coverage: seen, untilMs, newestMs: 7, originMs: 5 }, scope, hash),
         scope,
         hash,
       );
-      expect(result).to.deep.include({ ok: true, untilMs, newestMs: 7 });
+      expect(result).to.deep.include({ ok: true, untilMs, newestMs: 7, originMs: 5 });
     }
     expect(openContext(new Uint8Array(0), scope, hash)).to.deep.include({ untilMs: 0, newestMs: 0 });
   });

@@ -1,22 +1,31 @@
 import { expect } from "chai";
 import { boundOf } from "../../../../../node/core/version/expiry.ts";
 import { latestValue, newestStamp } from "../../../../../node/core/version/latest.ts";
+import { decodeRecord, encodeRecord } from "../../../../../node/core/version/record-codec.ts";
 import { emptyRecord, type KeyRecord, merge, put } from "../../../../../node/core/version/record.ts";
+import { dotOfRetry } from "../../../../../node/core/version/retried-write.ts";
 import { type ActorId, emptyCoverage } from "../../../../../node/core/version/vector-clock.ts";
-import { LATEST_RULES, type LatestMix, runLatest, WRONG_RULES } from "./latest-model.ts";
 
 const nothing = emptyRecord({ bucket: new Uint8Array([1]), key: new Uint8Array([2]) });
 
-/** A put into the record with this stamp, by a client that has seen nothing. */
+/** A write with this timestamp that is concurrent with everything in the record. */
 function written(
   record: KeyRecord,
   modifiedMs: number,
-  { tombstone = false, endsMs = Infinity } = {},
+  { tombstone = false, endsMs = Infinity, originMs = modifiedMs, seenUntilMs = Infinity } = {},
 ): KeyRecord {
   const dot = { actor: `${String(modifiedMs).padStart(16, "0")}#1` as ActorId, n: 1 };
   const expiry = endsMs === Infinity ? undefined : { expiresAtMs: endsMs, renewableUntilMs: endsMs };
-  const value = { tombstone, value: new Uint8Array(), contentType: "", modifiedMs, requestId: "", expiry };
-  return put(record, { seen: emptyCoverage, dot, value, isLatest: true });
+  const value = {
+    tombstone,
+    value: new Uint8Array(),
+    contentType: "",
+    modifiedMs,
+    originMs,
+    requestId: "",
+    expiry,
+  };
+  return put(record, { seen: emptyCoverage, seenUntilMs, dot, value, isLatest: true });
 }
 
 const stamps = ({ siblings }: Pick<KeyRecord, "siblings">): number[] =>
@@ -34,10 +43,40 @@ describe("a bucket that shows the latest value", () => {
     expect(newestStamp(row)).to.equal(30);
   });
 
-  it("shows the newest value, and nothing beside a tombstone", () => {
+  it("returns the newest value unless a tombstone is at least as new", () => {
     const both = merge(written(nothing, 10), written(nothing, 20));
     expect([shown(both), shown(nothing)]).to.deep.equal([[20], []]);
-    expect(shown(merge(both, written(nothing, 5, { tombstone: true })))).to.deep.equal([]);
+    expect(shown(written(both, 15, { tombstone: true }))).to.deep.equal([20]);
+    expect(shown(written(both, 25, { tombstone: true }))).to.deep.equal([]);
+  });
+
+  it("hides a later put that continues a history from before the tombstone", () => {
+    const saved = decodeRecord(encodeRecord(written(nothing, 30, { originMs: 10 })));
+    expect(shown(merge(saved, written(nothing, 20, { tombstone: true })))).to.deep.equal([]);
+    expect(shown(merge(saved, written(nothing, 5, { tombstone: true })))).to.deep.equal([30]);
+  });
+
+  it("does not lose a new history to such a put and a tombstone that arrives last", () => {
+    const row = written(written(nothing, 25), 30, { originMs: 10 });
+    expect(shown(merge(row, written(nothing, 20, { tombstone: true })))).to.deep.equal([30]);
+  });
+
+  it("ignores a tombstone that could have been swept before the value was written", () => {
+    const tombstone = written(nothing, 20, { tombstone: true, seenUntilMs: 5_000 });
+    expect(shown(merge(tombstone, written(nothing, 64_999, { originMs: 10 })))).to.deep.equal([]);
+    expect(shown(merge(tombstone, written(nothing, 65_000, { originMs: 10 })))).to.deep.equal([65_000]);
+  });
+
+  it("keeps the value that replaced a retry when the first attempt arrives late", () => {
+    const write = { tombstone: false, value: new Uint8Array(), contentType: "", requestId: "slow" };
+    const retried = put(nothing, {
+      seen: emptyCoverage,
+      dot: dotOfRetry(write),
+      value: { ...write, modifiedMs: 10 },
+    });
+    const dot = { actor: "00000000000000aa#1" as ActorId, n: 1 };
+    const late = { seen: emptyCoverage, dot, value: { ...write, modifiedMs: 30 }, isLatest: true };
+    expect(shown(put(written(retried, 20), late))).to.deep.equal([20]);
   });
 
   it("does not show an older value again when the newest one has expired", () => {
@@ -49,37 +88,4 @@ describe("a bucket that shows the latest value", () => {
     const row = written(written(nothing, 10, { endsMs: 5_000 }), 20, { endsMs: 100 });
     expect([stamps(row), boundOf(row)]).to.deep.equal([[20], 5_000]);
   });
-});
-
-describe("a model of a hot key that shows the latest value", () => {
-  const SEEDS = 100;
-  /** A little before the first schedule that catches the wrong rule. */
-  const firstSeed: Readonly<Record<string, number>> = {
-    "a put drops tombstones that it has not seen": 450,
-    "each coordinator draws a stamp": 240,
-    "contexts carry no stamp": 520,
-  };
-  const mixes: readonly LatestMix[] = [
-    { writers: 4, skewMs: 200, windowMs: 200, deletes: 0.2, oldReads: 4 },
-    { writers: 4, skewMs: 200, windowMs: 200, deletes: 0, oldReads: 4 },
-    { writers: 12, skewMs: 0, windowMs: 1, deletes: 0, oldReads: 0 },
-  ];
-  const isWrong = (seed: number, rules = LATEST_RULES): boolean =>
-    mixes.some((mix) => {
-      const { most, undone } = runLatest(seed, mix, rules);
-      return undone || most > 3;
-    });
-
-  it("never has more than three siblings, and undoes neither a newer write nor a delete", () => {
-    for (let seed = 1; seed <= SEEDS; seed++) expect(isWrong(seed), `seed ${seed}`).to.equal(false);
-  });
-
-  for (const [name, wrong] of Object.entries(WRONG_RULES))
-    it(`needs each rule: ${name}`, () => {
-      const from = firstSeed[name] ?? 1;
-      let seed = from;
-      while (seed < from + SEEDS && !isWrong(seed, { ...LATEST_RULES, ...wrong })) seed++;
-      expect(seed).to.be.lessThan(from + SEEDS);
-      expect(isWrong(seed)).to.equal(false);
-    });
 });

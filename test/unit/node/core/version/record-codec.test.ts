@@ -158,7 +158,7 @@ describe("the record codec", () => {
   });
 
   it("refuses a field tag that is 0, over 255 or not ascending", () => {
-    for (const tags of [[0], [256], [9, 9], [9, 8]]) {
+    for (const tags of [[0], [256], [19, 19], [19, 18]]) {
       const unknownFields = tags.map((tag) => ({ tag, bytes: new Uint8Array(0) }));
       for (const record of [
         { ...emptyRecord(names), unknownFields },

@@ -61,6 +61,7 @@ export interface ContextMeaning extends CoverageMeaning {
   /** Null: for ever. */
   readonly untilMs: number | null;
   readonly newestMs: number;
+  readonly originMs?: number;
 }
 
 export function recordOf(meaning: RecordMeaning): KeyRecord {

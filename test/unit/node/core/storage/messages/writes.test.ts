@@ -38,6 +38,7 @@ const coordinate: fc.Arbitrary<WriteCommand> = fc
     value: bytes,
     contentType: anyText(10),
     modifiedMs: fc.maxSafeNat(),
+    originMs: fc.option(fc.maxSafeNat(), { nil: undefined }),
     requestId: anyText(10),
     keptFor: owners,
   })

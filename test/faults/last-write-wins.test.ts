@@ -1,0 +1,129 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect } from "chai";
+import { Redis } from "ioredis";
+import { AdminClient } from "../../client/admin-client.ts";
+import { convergedAfter } from "./rig/convergence.ts";
+import { FaultCluster } from "./rig/fault-cluster.ts";
+import { type FaultNode, PORTS } from "./rig/fault-node.ts";
+import { between } from "./rig/packet-filter.ts";
+
+const PARTITION_MS = 600;
+const CONVERGENCE_TIMEOUT_MS = 120_000;
+
+describe("faults: a write that follows a delete in a last-write-wins bucket", function () {
+  this.timeout(360_000);
+  const cluster = new FaultCluster({ members: 3, spares: 0 });
+  const [node1, node2, node3] = cluster.nodes as [FaultNode, FaultNode, FaultNode];
+
+  before(async () => {
+    await cluster.form();
+    const admin = new AdminClient({
+      endpoint: `http://${node1.admin}`,
+      token: cluster.token,
+      timeoutMs: 30_000,
+    });
+    const { epoch } = await cluster.admin<{ epoch: number }>(node1, "buckets");
+    await admin
+      .setBuckets({ epoch, buckets: [{ name: "s", conflicts: "latest" }] })
+      .finally(() => admin.close());
+    for (const node of cluster.nodes)
+      while ((await cluster.admin<{ epoch: number }>(node, "buckets")).epoch === epoch) await sleep(50);
+  });
+  after(() => cluster.remove());
+
+  async function http(node: FaultNode, method: string, path: string, body?: string, context?: string) {
+    const response = await fetch(`http://${node.client}/v1/kv/${path}`, {
+      method,
+      headers: context === undefined ? {} : { "X-Dynamo-Context": context },
+      ...(body !== undefined && { body }),
+    });
+    const text = await response.text();
+    return { status: response.status, text, context: response.headers.get("X-Dynamo-Context")! };
+  }
+
+  /** Sends one command, and repeats it while the node reports that too few owners are reachable. */
+  async function redis(node: FaultNode, command: string, ...args: string[]): Promise<unknown> {
+    const client = new Redis(PORTS.redis, node.host);
+    try {
+      for (;;) {
+        const reply: unknown = await client.call(command, ...args).catch((error: unknown) => error);
+        if (!(reply instanceof Error && reply.message.startsWith("LOADING"))) return reply;
+        await sleep(100);
+      }
+    } finally {
+      client.disconnect();
+    }
+  }
+
+  /** Writes through node 3, and repeats the request while it reports that its quorum is unreachable. */
+  async function put(path: string, value: string, context?: string): Promise<void> {
+    let status = 503;
+    while (status === 503) ({ status } = await http(node3, "PUT", path, value, context));
+    expect(status).to.equal(204);
+  }
+
+  /** Node 3 misses the delete, and is still cut off when the write starts. */
+  async function deleteThenWrite(path: string, write: () => Promise<unknown>): Promise<void> {
+    await cluster.network.cut(between([node3.host], [node1.host, node2.host]), "drop");
+    while ((await http(node1, "DELETE", path)).status !== 204) await sleep(100);
+    await Promise.all([write(), sleep(PARTITION_MS).then(() => cluster.network.heal())]);
+  }
+
+  async function expectEverywhere(path: string, value: string | undefined): Promise<void> {
+    await convergedAfter(cluster, CONVERGENCE_TIMEOUT_MS);
+    for (const node of cluster.nodes) {
+      const response = await http(node, "GET", `${path}?r=3&timeout_ms=30000`);
+      expect(response, `${path} at ${node.name}`).to.include(
+        value === undefined ? { status: 404 } : { status: 200, text: value },
+      );
+    }
+  }
+
+  it("survives a short network partition", async () => {
+    await put("s/default?w=3", "old");
+    await deleteThenWrite("s/default", () => put("s/default", "new"));
+    await expectEverywhere("s/default", "new");
+  });
+
+  it("survives it with pr=2 and pw=2", async () => {
+    await put("s/strict?w=3", "old");
+    await deleteThenWrite("s/strict", () => put("s/strict?pr=2&pw=2", "new"));
+    await expectEverywhere("s/strict", "new");
+  });
+
+  it("survives it over Redis", async () => {
+    await put("redis.0/short?w=3", "old");
+    await deleteThenWrite("redis.0/short", () => redis(node3, "SET", "short", "new"));
+    await expectEverywhere("redis.0/short", "new");
+  });
+
+  it("stays deleted if it carries a context from before the delete", async () => {
+    await put("s/session?w=3", "logged in");
+    const { context } = await http(node3, "GET", "s/session");
+    await deleteThenWrite("s/session", () => put("s/session", "saved", context));
+    await expectEverywhere("s/session", undefined);
+  });
+
+  it("survives the return of a node with a tombstone that the others have swept", async () => {
+    const keys = ["set", "created", "filled"];
+    for (const key of keys) {
+      await redis(node1, "SET", key, "old", "EX", "5");
+      expect(await http(node1, "DELETE", `redis.0/${key}?w=3`)).to.include({ status: 204 });
+    }
+    await node3.end("SIGTERM");
+    for (const key of keys)
+      for (const node of [node1, node2])
+        while (await cluster.replica(node, "redis.0", key)) await sleep(1_000);
+
+    expect(await redis(node1, "SET", "set", "new")).to.equal("OK");
+    expect(await redis(node1, "SET", "created", "41", "NX")).to.equal("OK");
+    expect(await redis(node2, "INCR", "created")).to.equal(42);
+    const { context } = await http(node1, "GET", "redis.0/filled");
+    expect(await http(node2, "PUT", "redis.0/filled", "new", context)).to.include({ status: 204 });
+    await node3.start();
+
+    await expectEverywhere("redis.0/set", "new");
+    await expectEverywhere("redis.0/created", "42");
+    await expectEverywhere("redis.0/filled", "new");
+  });
+});
