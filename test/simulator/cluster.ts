@@ -29,7 +29,7 @@ import { EndLedger } from "./checkers/ended-records.ts";
 import { checkForwarded } from "./checkers/forwards.ts";
 import { ChangeParts } from "./change-parts.ts";
 import { soundRecord } from "./checkers/sound-record.ts";
-import { BUCKET } from "./workload/bucket.ts";
+import { bucketAndKey } from "./workload/bucket.ts";
 import { DotRegistry } from "./workload/dot-registry.ts";
 import { History } from "./workload/history.ts";
 import { simulatedHash } from "./world/simulated-hash.ts";
@@ -38,8 +38,6 @@ import { SeededRandom } from "./world/seeded-random.ts";
 import { SimulatedHost } from "./world/simulated-host.ts";
 import { SimulatedNetwork } from "./world/simulated-network.ts";
 import type { Trace } from "./world/trace.ts";
-
-const utf8 = new TextEncoder();
 
 /** One simulated world. It decides nothing: the nemesis breaks it, clients use it, checkers look at it. */
 export class Cluster {
@@ -74,9 +72,11 @@ export class Cluster {
     changesRing: () => this.changesRing,
     expires: () => this.scenario.expiry !== undefined,
     write: (id) => this.history.write(id),
+    wasRetried: (id) => this.registry.wasRetried(id),
     violated: (kind, detail) => this.violated(kind, detail),
   });
   readonly seals = new SealLedger({
+    timeMs: () => this.ends.timeMs,
     hosts: () => this.hosts,
     isOver: (record) => this.ends.isOver(record),
     violated: (kind, detail) => this.violated(kind, detail),
@@ -162,6 +162,12 @@ export class Cluster {
       },
     });
     this.hosts = scenario.nodes.map((node) => this.#hostOf(node));
+  }
+
+  /** The keys of all workloads that run while there are faults. */
+  get keys(): readonly string[] {
+    const { keys, lwwKeys = [], outageKeys = [] } = this.scenario;
+    return [...keys, ...lwwKeys, ...outageKeys];
   }
 
   get changesRing(): boolean {
@@ -264,7 +270,7 @@ export class Cluster {
 
   /** Where reads and writes of a key go, by the ring that this host serves. */
   routesAt(host: SimulatedHost, key: string): PartitionRoutes {
-    const position = positionOf({ bucket: BUCKET, key: utf8.encode(key) }, simulatedHash);
+    const position = positionOf(bucketAndKey(key), simulatedHash);
     return host.node!.ring.routes(partitionOf(position, this.scenario.partitions));
   }
 
@@ -278,7 +284,7 @@ export class Cluster {
     if (list === undefined) {
       const node = this.hosts.find((host) => host.node?.ring.current() !== undefined)?.node;
       if (node === undefined) throw new Error("no node that is up has a ring");
-      const position = positionOf({ bucket: BUCKET, key: utf8.encode(key) }, simulatedHash);
+      const position = positionOf(bucketAndKey(key), simulatedHash);
       list = node.ring.preferenceList(partitionOf(position, this.scenario.partitions));
       this.#preferenceLists.set(key, list);
     }
@@ -291,7 +297,7 @@ export class Cluster {
   }
 
   #ownersOfPlace(place: string): (readonly NodeId[])[] {
-    const key = this.scenario.keys.find((each) => placeOfKey(each) === place);
+    const key = this.keys.find((each) => placeOfKey(each) === place);
     return key === undefined ? [] : this.ownerSets(key);
   }
 

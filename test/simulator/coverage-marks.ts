@@ -135,6 +135,7 @@ export const REQUIRED_MARKS = [
   "session renewed and deleted in a netsplit",
   "latest value written by many",
   "old values imported",
+  "last-write-wins key checked",
   "counted by many",
   "key created while links break",
   "bucket settings set",

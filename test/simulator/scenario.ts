@@ -1,6 +1,7 @@
 import type { NodeId } from "../../node/core/node-id.ts";
 import type { NodeSettings } from "../../node/core/settings.ts";
 import { forgettingOf, nodeIdOf, patienceOf, restoringOf, SEAL_PAUSE_MS } from "./scenario-focus.ts";
+import { LWW_PREFIX } from "./workload/bucket.ts";
 import { SeededRandom } from "./world/seeded-random.ts";
 import type { NetworkWeather } from "./world/simulated-network.ts";
 
@@ -119,6 +120,10 @@ export interface Scenario {
    * How long all clients rest halfway, so that seal rounds can succeed. If it is undefined, they do not rest.
    */
   readonly restMs?: number;
+  /** Last-write-wins keys that further clients write meanwhile (workload/lww-clients.ts). */
+  readonly lwwKeys?: readonly string[];
+  /** Last-write-wins keys that are written around a long outage at the end of the run (phases/long-outage.ts). */
+  readonly outageKeys?: readonly string[];
   /** True if clients also scan the store. */
   readonly scans?: boolean;
   /** Some values expire, and clients renew them. If undefined, none does. */
@@ -220,6 +225,7 @@ export function scenarioOf(seed: number): Scenario {
     ...focus?.seals,
     ...(expiry && { expiry }),
     ...(random.fork("scans").chance(0.25) && { scans: true }),
+    ...(!recovers && Math.min(cluster.replicas, nodes.length) > 1 && lwwKeysOf(random.fork("lww"))),
     settings: { ...settingsOf(random.fork("settings")), ...changes?.settings, ...seals?.settings },
     changesPerFold: random.fork("folds").pick([undefined, 1, 3]),
     clockDrift: random.fork("drift").pick([0.0001, 0.001, 0.003]),
@@ -236,6 +242,16 @@ export function scenarioOf(seed: number): Scenario {
         .shuffled([...nodes, ...spares].map(({ id }) => id))
         .slice(0, fragileCount),
     ),
+  };
+}
+
+/** Of the seeds with several replicas, three in ten write these keys during their faults, and one in twelve ends with an outage. */
+function lwwKeysOf(random: SeededRandom): Pick<Scenario, "lwwKeys" | "outageKeys"> {
+  const keys = (name: string, length: number): string[] =>
+    Array.from({ length }, (_, i) => `${LWW_PREFIX}-${name}${i}`);
+  return {
+    ...(random.chance(0.3) && { lwwKeys: keys("k", 24) }),
+    ...(random.chance(0.08) && { outageKeys: keys("outage", 40) }),
   };
 }
 

@@ -7,16 +7,20 @@ import { converge } from "./phases/converge.ts";
 import { decide } from "./phases/decide.ts";
 import { formRing } from "./phases/form-ring.ts";
 import { storm } from "./phases/latest.ts";
+import { checkLwwKeys, longOutage } from "./phases/long-outage.ts";
 import { checkServes } from "./phases/serve.ts";
 import { settle } from "./phases/settle.ts";
 import { type Scenario, scenarioOf } from "./scenario.ts";
 import type { Schedule, ScheduledOperation } from "./schedule.ts";
 import type { Violation } from "./violation.ts";
 import { Client } from "./workload/client.ts";
+import { LwwClients } from "./workload/lww-clients.ts";
 import { Trace } from "./world/trace.ts";
 
 /** A run that has not ended by then hangs. That is a violation too. */
 const VIRTUAL_LIMIT_MS = 600_000;
+/** The operations on last-write-wins keys start within this time. */
+const LWW_SPAN_MS = 6_000;
 
 export interface RunReport {
   readonly scenario: Scenario;
@@ -99,6 +103,10 @@ async function run(
   let working = scenario.clients;
   const clients = Array.from({ length: scenario.clients }, (_, i) => new Client(cluster, i, planned));
   for (const client of clients) void client.run().finally(() => (working -= 1));
+  const lwwClients = (scenario.lwwKeys ?? []).map((key) => new LwwClients(cluster, key));
+  working += lwwClients.length;
+  for (const each of lwwClients)
+    void each.run((random) => random.between(0, LWW_SPAN_MS)).finally(() => (working -= 1));
   await loop.runUntil(startedMs + VIRTUAL_LIMIT_MS, () => working === 0);
   if (working > 0)
     cluster.violated("answer_overdue", `${working} clients still wait after ${VIRTUAL_LIMIT_MS} ms`);
@@ -106,9 +114,11 @@ async function run(
   await settle(cluster);
   const convergedMs = await converge(cluster);
   checkFinalStates(cluster);
+  await checkLwwKeys(cluster, lwwClients);
   await checkServes(cluster, clients);
   await storm(cluster);
   await decide(cluster);
+  if (scenario.outageKeys !== undefined) await longOutage(cluster, scenario.outageKeys);
   await checkAvailability(cluster);
   return convergedMs;
 }

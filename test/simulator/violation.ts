@@ -78,10 +78,12 @@ export type ViolationKind =
   | "ring_regressed"
   /** The settings of buckets changed while nodes joined or left. */
   | "settings_differ"
-  /** In a bucket that shows the latest value, a coordinated write left more than three siblings. */
+  /** In a last-write-wins bucket, a coordinated write left more than four siblings. */
   | "latest_piled_up"
-  /** In such a bucket, a delete was undone by a request that had not seen it, or several values are shown. */
-  | "latest_undone"
+  /** A write started after another was acknowledged, carried no older context, and is hidden by it. */
+  | "later_write_hidden"
+  /** In a last-write-wins bucket, a put with a context from before a delete has brought the key back. */
+  | "delete_undone"
   /** Clients have counted at one key, and the number is not how many they were. */
   | "increment_lost"
   /** Two clients have created one key, though nobody has deleted it. */

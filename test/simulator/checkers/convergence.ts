@@ -98,7 +98,7 @@ function wrongTree({ hosts }: Cluster): string | undefined {
 
 /** The first difference between owners' copies of a key. */
 export function differenceOfOwners(cluster: Cluster): string | undefined {
-  for (const key of cluster.history.keys()) {
+  for (const key of cluster.keys) {
     const difference = differenceOf(cluster, key);
     if (difference !== undefined) return difference;
   }

@@ -2,13 +2,12 @@ import { type Coverage, join } from "../../../node/core/version/vector-clock.ts"
 import { emptyRecord, type KeyRecord, merge } from "../../../node/core/version/record.ts";
 import { positionOf } from "../../../node/core/ring/position.ts";
 import type { Cluster } from "../cluster.ts";
-import { BUCKET } from "../workload/bucket.ts";
+import { bucketAndKey } from "../workload/bucket.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import { type DatabaseFile, placeOf } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { soundRecord } from "./sound-record.ts";
 
-const utf8 = new TextEncoder();
 const places = new Map<string, string>();
 
 /**
@@ -23,7 +22,7 @@ export function durableCopies(
   const hint = soundCopy(host.disk.hints, key);
   const forgotten = host.forgotten.get(placeOfKey(key));
   if (forgotten === undefined) return { data, hint };
-  const record = data ?? emptyRecord({ bucket: BUCKET, key: utf8.encode(key) });
+  const record = data ?? emptyRecord(bucketAndKey(key));
   return { data: { ...record, coverage: join(record.coverage, forgotten) }, hint };
 }
 
@@ -58,7 +57,7 @@ export function forgottenOf(
 export function placeOfKey(key: string): string {
   let place = places.get(key);
   if (place === undefined) {
-    place = placeOf(positionOf({ bucket: BUCKET, key: utf8.encode(key) }, simulatedHash));
+    place = placeOf(positionOf(bucketAndKey(key), simulatedHash));
     places.set(key, place);
   }
   return place;

@@ -22,6 +22,7 @@ export interface EndFacts {
   /** Whether values in this schedule expire. */
   expires(): boolean;
   write(id: string): WriteOperation | undefined;
+  wasRetried(id: string): boolean;
   violated(kind: "forgotten_too_early", detail: string): void;
 }
 
@@ -138,7 +139,7 @@ export class EndLedger {
         covers(record.coverage, dot) &&
         !record.siblings.some((own) => sameDot(own.dot, dot)) &&
         // If a client sent a write twice, it may have two dots, each with its own end.
-        (this.#facts.write(requestId)?.attempts ?? 1) === 1,
+        !this.#facts.wasRetried(requestId),
     );
     return value && `${value.requestId} (${nameOf(value.dot)})`;
   }

@@ -101,10 +101,10 @@ function supersessions(
       for (const { id } of deletes)
         if (registry.dotsOf(id).some(({ dot }) => covers(seen, dot))) add(id, write);
     } else if (registry.dotsOf(write.id).length > 0) {
-      // A delete without a context may have seen every write that began before its end. A paused node may
-      // even write it later.
+      // A delete without a context may have seen every write that began before it was acknowledged, and no
+      // later one. If it never was, a paused node may still carry it out after its client has given up.
       const wroteMs = registry.dotsOf(write.id).map(({ firstSeenMs }) => firstSeenMs);
-      const untilMs = Math.max(write.overMs, ...wroteMs);
+      const untilMs = write.answeredMs ?? Math.max(write.overMs, ...wroteMs);
       for (const other of writes) if (other !== write && other.invokedMs <= untilMs) add(other.id, write);
     }
   }

@@ -3,9 +3,9 @@ import { nameOf } from "../workload/dot-registry.ts";
 
 /** The bucket that shows the latest value. Only phases/latest.ts uses it. */
 export const LATEST_BUCKET = "latest";
-const SIBLINGS_MAX = 3;
+const SIBLINGS_MAX = 4;
 
-/** A write that a node coordinates leaves three siblings at most. Merges may leave more. */
+/** A write that a node coordinates leaves four siblings at most. Merges may leave more. */
 export class PileLedger {
   readonly #stored = new Set<string>();
   readonly #violated: (detail: string) => void;

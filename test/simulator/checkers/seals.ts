@@ -21,6 +21,8 @@ export interface SealFacts {
   hosts(): readonly SimulatedHost[];
   /** Whether the clock removes this record by now. Then no seal round is needed. */
   isOver(record: KeyRecord): boolean;
+  /** Cluster time. */
+  timeMs(): number;
   changesRing(): boolean;
   /** How long ago the disk lost its copies, or got old ones. Infinity if it never did. */
   destroyedAgoMs(host: SimulatedHost): number;
@@ -105,7 +107,7 @@ export class SealLedger {
       for (const { rows } of [host.disk.data, host.disk.hints]) {
         const row = rows.get(place);
         const record = row && soundRecord(row);
-        const value = record && deletedValue(record, coverage);
+        const value = record && deletedValue(record, coverage, this.#facts.timeMs());
         if (value === undefined) continue;
         const detail = `${host.id.slice(-2)} holds ${value}, whose tombstone others are told to forget`;
         this.#facts.violated("sealed_too_early", detail);
@@ -123,7 +125,7 @@ export class SealLedger {
     const forgotten = this.#forgotten.get(place);
     const record = row && soundRecord(row);
     if (forgotten === undefined || record === undefined) return;
-    const value = deletedValue(record, forgotten.coverage);
+    const value = deletedValue(record, forgotten.coverage, this.#facts.timeMs());
     if (value === undefined && !isTombstone(record)) this.#facts.writtenAgain();
     if (value === undefined) return;
     this.#facts.violated(
@@ -141,8 +143,9 @@ interface Forgotten {
   readonly writes: ReadonlySet<string>;
 }
 
-function deletedValue({ siblings }: KeyRecord, sealed: Coverage): string | undefined {
-  const value = siblings.find(({ dot, tombstone }) => !tombstone && covers(sealed, dot));
+/** A purged value that a read at `nowMs` would still return. */
+function deletedValue({ siblings }: KeyRecord, sealed: Coverage, nowMs: number): string | undefined {
+  const value = siblings.find(({ dot, lifetime }) => lifetime.expiresAtMs > nowMs && covers(sealed, dot));
   return value && `${value.requestId} (${nameOf(value.dot)})`;
 }
 

@@ -1,8 +1,7 @@
 import type { PlantedBug } from "./planted-bug.ts";
 
 /**
- * Bugs in bucket settings, and in buckets that show the latest value. A model catches more of them
- * (test/unit/node/core/version/latest-model.ts). planted-bug.ts says what a planted bug is.
+ * Bugs in bucket settings and in last-write-wins buckets. planted-bug.ts says what a planted bug is.
  */
 export const LATEST_BUGS: readonly PlantedBug[] = [
   {
@@ -22,7 +21,7 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/version/latest.ts",
-        search: "return unseen.filter((each) => each === value || each === tombstone);",
+        search: "return unseen.filter((each) => deciding.includes(each));",
         replace: "return [...unseen];",
       },
     ],
@@ -33,9 +32,9 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/version/latest.ts",
-        search: "return unseen.filter((each) => each === value || each === tombstone);",
+        search: "return unseen.filter((each) => deciding.includes(each));",
         replace:
-          "return unseen.filter((each) => each === value || each === tombstone || isNewer(each, write));",
+          "return unseen.filter((each) => deciding.includes(each) || each.modifiedMs > write.modifiedMs);",
       },
     ],
   },
@@ -45,8 +44,63 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/version/latest.ts",
-        search: "return unseen.filter((each) => each === value || each === tombstone);",
-        replace: "return unseen.filter((each) => each === value && each !== tombstone);",
+        search: "return unseen.filter((each) => deciding.includes(each));",
+        replace: "return unseen.filter((each) => deciding.includes(each) && !each.tombstone);",
+      },
+    ],
+  },
+  {
+    name: "tombstone_hides_later_puts",
+    breaks: "a tombstone hides every concurrent value, including one that was written later",
+    edits: [
+      {
+        file: "node/core/version/latest.ts",
+        search: "modifiedMs >= originMs &&",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "context_has_no_origin",
+    breaks: "a put with a context from before a delete competes with it by timestamp",
+    edits: [
+      {
+        file: "node/core/coordinator/coordinator.ts",
+        search: "isLatest && !isBlind && !tombstone ? opened.originMs : undefined",
+        replace: "undefined",
+      },
+    ],
+  },
+  {
+    name: "miss_has_no_origin",
+    breaks: "a put after a read without a value loses against deletes from before that read",
+    edits: [
+      {
+        file: "node/core/version/context.ts",
+        search: "Math.max(found.newestMs, nowMs - MAX_CLOCK_SKEW_MS)",
+        replace: "found.newestMs",
+      },
+    ],
+  },
+  {
+    name: "sloppy_tombstone_swept",
+    breaks: "a last-write-wins tombstone expires although its delete may have missed an earlier put",
+    edits: [
+      {
+        file: "node/core/coordinator/coordinator.ts",
+        search: "isLatest && tombstone && !quorumsOverlap(plan) ? Infinity : untilMs",
+        replace: "untilMs",
+      },
+    ],
+  },
+  {
+    name: "delayed_first_attempt_applied",
+    breaks: "a first attempt that arrives after its retry replaces what was written since",
+    edits: [
+      {
+        file: "node/core/coordinator/coordinator.ts",
+        search: "if (isBlind && write !== sent) return alreadyRetried;",
+        replace: "",
       },
     ],
   },

@@ -42,7 +42,7 @@ export async function formRing(cluster: Cluster): Promise<boolean> {
   await loop.runUntil(FORMATION_MS, serves);
   cancelFall?.();
   if (!serves()) return false;
-  for (const key of scenario.keys) cluster.preferenceList(key);
+  for (const key of cluster.keys) cluster.preferenceList(key);
   cluster.network.beginWeather();
   return true;
 }

@@ -65,6 +65,10 @@ export class DotRegistry {
     this.#retried.add(writeId);
   }
 
+  wasRetried(writeId: string): boolean {
+    return this.#retried.has(writeId);
+  }
+
   /** The dots that were minted for one write. A retry may have minted another one. */
   dotsOf(writeId: string): readonly KnownDot[] {
     return this.#ofWrite.get(writeId) ?? [];

@@ -1,0 +1,160 @@
+import type { RequestOptions, WriteOutcome } from "../../../node/core/coordinator/requests.ts";
+import type { DynamoNode } from "../../../node/core/dynamo-node.ts";
+import { checkLwwKey, type LwwContext, type LwwHistory, type LwwWrite } from "../checkers/lww.ts";
+import type { Cluster } from "../cluster.ts";
+import { DESTRUCTIVE_FAULTS } from "../scenario.ts";
+import type { SeededRandom } from "../world/seeded-random.ts";
+import { bucketAndKey } from "./bucket.ts";
+import { type Answer, callNode } from "./client-link.ts";
+import { decodeValue, encodeValue } from "./written-value.ts";
+
+const OPERATIONS = [
+  "put",
+  "put",
+  "delete",
+  "delete",
+  "read and put",
+  "read and put",
+  "read and delete",
+] as const;
+const MAX_ATTEMPTS = 3;
+const MAX_DELAY_MS = 3_000;
+const FINAL_READ_TIMEOUT_MS = 2_000;
+const DEFAULTS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
+
+/**
+ * The clients of one key in a last-write-wins bucket. They put and delete through any node, with or without a
+ * context, and record what they observe for checkers/lww.ts. Only the final value of a key is checked, so a
+ * run uses many keys with a few operations each.
+ */
+export class LwwClients {
+  readonly #cluster: Cluster;
+  readonly #random: SeededRandom;
+  readonly #options: RequestOptions;
+  readonly #history: LwwHistory;
+
+  constructor(cluster: Cluster, key: string) {
+    const { faults, nodes, replicas } = cluster.scenario;
+    this.#cluster = cluster;
+    this.#random = cluster.random.fork("lww", key);
+    // Like the Redis listener, some clients accept only a majority of the owners as a quorum.
+    const isStrict = !cluster.changesRing && this.#random.fork("strict").chance(0.4);
+    const majority = Math.floor(Math.min(replicas, nodes.length) / 2) + 1;
+    this.#options = isStrict ? { ...DEFAULTS, pr: majority, pw: majority } : DEFAULTS;
+    const quorumsOverlap = isStrict && ![...faults].some((kind) => DESTRUCTIVE_FAULTS.has(kind));
+    this.#history = { key, quorumsOverlap, writes: [], clockOffsetsMs: [] };
+  }
+
+  /** Runs 2 to 5 operations, each after a delay that `delayMs` draws. Operations may overlap. */
+  async run(delayMs: (random: SeededRandom) => number): Promise<void> {
+    const count = 2 + this.#random.fork("count").below(4);
+    await Promise.all(
+      Array.from({ length: count }, async (_, i) => {
+        const random = this.#random.fork("operation", i);
+        await this.#sleep(delayMs(random));
+        await this.#operate(`${this.#history.key}.${i}`, random);
+      }),
+    );
+  }
+
+  /** Reads the key from all of its owners and checks the result. The cluster must have converged. */
+  async check(): Promise<void> {
+    const { hosts, loop, marks, ends } = this.#cluster;
+    const { key } = this.#history;
+    const r = this.#cluster.preferenceList(key).owners.length;
+    const options = { ...DEFAULTS, r, pr: r, timeoutMs: FINAL_READ_TIMEOUT_MS };
+    const node = hosts.find((host) => host.node?.ring.isMember() === true)!.node!;
+    const result = await node.get({ ...bucketAndKey(key), requestId: "", options });
+    if (result.kind !== "read" || !ends.isTimeSound) return;
+    marks.hit("last-write-wins key checked");
+    const valueId = result.siblings[0] && decodeValue(result.siblings[0].value)?.id;
+    for (const { kind, detail } of checkLwwKey(this.#history, valueId, loop.nowMs))
+      this.#cluster.violated(kind, detail);
+  }
+
+  async #operate(id: string, random: SeededRandom): Promise<void> {
+    const operation = random.pick(OPERATIONS);
+    const kind = operation.endsWith("put") ? "put" : "delete";
+    if (operation === kind) return this.#write({ id, kind, context: undefined }, random);
+    const context = await this.#read(random.fork("read"));
+    if (context === undefined) return;
+    await this.#sleep(random.skewed(1, 2_000));
+    return this.#write({ id, kind, context }, random);
+  }
+
+  async #read(random: SeededRandom): Promise<LwwContext | undefined> {
+    const { loop } = this.#cluster;
+    const { key, writes } = this.#history;
+    const startMs = loop.nowMs;
+    const request = { ...bucketAndKey(key), requestId: "", options: this.#options };
+    const response = await this.#call(`get ${key}`, random, (node) => node.get(request));
+    if (response.kind !== "answer" || response.outcome.kind !== "read") return undefined;
+    const { context: bytes, siblings } = response.outcome;
+    const valueId = siblings[0] && decodeValue(siblings[0].value)?.id;
+    return { bytes, startMs, endMs: loop.nowMs, returned: writes.find(({ id }) => id === valueId) };
+  }
+
+  async #write(what: Pick<LwwWrite, "id" | "kind" | "context">, random: SeededRandom): Promise<void> {
+    const { loop, trace } = this.#cluster;
+    const { key, writes } = this.#history;
+    const { id, kind, context } = what;
+    const ttlMs = kind === "put" && random.chance(0.25) ? 1_000 + random.below(10_000) : undefined;
+    const write: LwwWrite = { ...what, ttlMs, startMs: loop.nowMs, ackedMs: Infinity, lastRunMs: 0 };
+    writes.push(write);
+    const send = async (attempt: number, failedContext?: Uint8Array): Promise<WriteOutcome | undefined> => {
+      if (attempt > 1) this.#cluster.registry.retried(id);
+      const request = { ...bucketAndKey(key), requestId: id, options: this.#options, attempt, failedContext };
+      const response = await this.#call(`${kind} ${id}`, random.fork("attempt", attempt), (node) => {
+        const result =
+          kind === "delete"
+            ? node.delete({ ...request, context: context?.bytes })
+            : node.put({
+                ...request,
+                context: context?.bytes ?? new Uint8Array(0),
+                value: encodeValue({ id, key, saw: [] }, 0),
+                contentType: "",
+                timeToLive: { ttlMs },
+              });
+        return result.finally(() => (write.lastRunMs = loop.nowMs));
+      });
+      write.lastRunMs = loop.nowMs;
+      const result = response.kind === "answer" ? response.outcome : undefined;
+      trace.line(loop.nowMs, `${kind} ${id}, attempt ${attempt}: ${result?.kind ?? response.kind}`);
+      return result;
+    };
+
+    // Some first attempts are held up on their way, as in a proxy, and arrive after the client's retry.
+    const isDelayed = random.fork("delayed").chance(0.25);
+    const delayed = isDelayed && this.#sleep(random.between(0, MAX_DELAY_MS)).then(() => send(1));
+    let failedContext: Uint8Array | undefined;
+    for (let attempt = isDelayed ? 2 : 1; attempt <= MAX_ATTEMPTS; attempt++) {
+      const result = await send(attempt, failedContext);
+      if (result?.kind === "written") {
+        write.ackedMs = loop.nowMs;
+        break;
+      }
+      if (result !== undefined && result.context.length > 0) failedContext = result.context;
+      await this.#sleep(random.skewed(1, 300));
+    }
+    await delayed;
+  }
+
+  /** Sends a request to any node, and records that node's cluster time before and after it. */
+  #call<T>(what: string, random: SeededRandom, send: (node: DynamoNode) => Promise<T>): Promise<Answer<T>> {
+    const { hosts, loop, scenario } = this.#cluster;
+    const timeoutMs = scenario.requestTimeoutMs;
+    const patienceMs = random.chance(0.2) ? random.between(1, timeoutMs) : 3 * timeoutMs + 5_000;
+    const invoke = (node: DynamoNode): Promise<T> => {
+      const recordClock = (): void => {
+        this.#history.clockOffsetsMs.push(node.clusterClock.nowMs() - loop.nowMs);
+      };
+      recordClock();
+      return send(node).finally(recordClock);
+    };
+    return callNode(this.#cluster, random.pick(hosts), { what, timeoutMs, patienceMs, invoke }, random);
+  }
+
+  #sleep(durationMs: number): Promise<void> {
+    return new Promise((resolve) => this.#cluster.loop.after(durationMs, resolve));
+  }
+}
