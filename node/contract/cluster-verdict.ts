@@ -40,7 +40,7 @@ export function verdictOf(picture: ClusterPicture): ClusterVerdict {
   const served =
     failing === 0
       ? "Every key is served."
-      : `Gets and puts succeed, but conditional writes (Redis INCR, SET NX) fail in ${failing} of ${picture.owners.length} partitions.`;
+      : `HTTP gets and puts succeed, but Redis writes and requests with pw fail in ${failing} of ${picture.owners.length} partitions.`;
   return { level: "degraded", headline: `${served} ${worst.text}`, findings };
 }
 

@@ -136,7 +136,7 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
     await cluster.startAll();
     await expectNoLoss(three);
     expect(result).to.deep.equal(ALL);
-    expect(verdict.headline).to.match(/^Gets and puts succeed, but conditional writes .* fail in \d+ of 32/);
+    expect(verdict.headline).to.match(/^HTTP gets and puts succeed, but Redis writes .* fail in \d+ of 32/);
   });
 
   it("nodes 4 and 5 join, the network is partitioned, and the join is cancelled", async () => {

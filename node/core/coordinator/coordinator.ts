@@ -2,7 +2,7 @@ import type { Footprint } from "./footprint.ts";
 import type { NodeId } from "../node-id.ts";
 import { MessageAges } from "./message-ages.ts";
 import type { World } from "../ports/world.ts";
-import { BucketTable } from "../ring/bucket-settings.ts";
+import { BucketTable, isRedisBucket } from "../ring/bucket-settings.ts";
 import { compareRings, type Ring, type RingNumber } from "../ring/ring.ts";
 import { openContext, type OpenedContext, type Shown } from "../version/context.ts";
 import { type RequestPlan, failure, noRoom, planRequest } from "./request-plan.ts";
@@ -108,7 +108,7 @@ export class Coordinator {
     const { coverage: seen, untilMs } = opened;
     // A last-write-wins delete may defeat a write that its read could not see, such as a hint behind a network
     // partition. Then no expiry time is safe for the tombstone, and it is left to tombstone GC.
-    const seenUntilMs = isLatest && tombstone && !quorumsOverlap(plan) ? Infinity : untilMs;
+    const seenUntilMs = isLatest && tombstone && !quorumsOverlap(plan, settings.name) ? Infinity : untilMs;
     const sent = {
       bucket,
       key,
@@ -350,14 +350,16 @@ export class Coordinator {
 type AskedWrite = Omit<PutRequest, "context"> &
   Pick<DeleteRequest, "context"> & { readonly tombstone: boolean };
 
-/** Whether a read with this plan's quorum sees every write that was acknowledged with it. */
-function quorumsOverlap({ quorum: { n, r, w, pr, pw }, ring }: RequestPlan): boolean {
-  const hasFallbackNodes = ring.members.length > n;
-  return (hasFallbackNodes ? pr + pw : r + w) > n;
+/**
+ * Whether a read with this plan sees every acknowledged write. With fallback nodes that depends on the PW of
+ * earlier writers, which is known only for Redis databases: their listener sets it on every request.
+ */
+function quorumsOverlap({ quorum: { n, r, w, pr, pw }, ring }: RequestPlan, bucket: string): boolean {
+  return ring.members.length > n ? isRedisBucket(bucket) && pr + pw > n : r + w > n;
 }
 
 const alreadyRetried = failure(
-  "overloaded",
+  "duplicate_request",
   "write not applied: a retry with the same request ID has already been applied. Use a new request ID for a new write.",
 );
 

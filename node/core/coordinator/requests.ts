@@ -161,6 +161,7 @@ export type FailureCode =
   | "too_many_siblings"
   | "record_too_large"
   | "key_collision"
+  | "duplicate_request"
   /** Only for a renewal. */
   | "key_not_found"
   | "no_ring"

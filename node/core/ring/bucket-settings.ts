@@ -32,9 +32,13 @@ const redisBuckets: readonly BucketSettings[] = Array.from({ length: REDIS_DATAB
   conflicts: "latest",
 }));
 
+export function isRedisBucket(name: string): boolean {
+  return redisBuckets.some((bucket) => bucket.name === name);
+}
+
 /** The settings that a bucket really gets if somebody asks for these. */
 export function allowedSettings(asked: BucketSettings): BucketSettings {
-  return redisBuckets.some(({ name }) => name === asked.name) ? { ...asked, conflicts: "latest" } : asked;
+  return isRedisBucket(asked.name) ? { ...asked, conflicts: "latest" } : asked;
 }
 
 /** Finds the settings of a bucket by its bytes. It keeps the table of the list that it saw last. */

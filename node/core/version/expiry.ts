@@ -16,7 +16,7 @@ import { isEmptyCoverage } from "./vector-clock.ts";
 export interface Lifetime {
   /** From then on the value is not shown; 0 for a tombstone. Only a renewal raises it. */
   readonly expiresAtMs: number;
-  /** No renewal goes beyond it. The put decides it, at `expiresAtMs` or later; 0 for a tombstone. */
+  /** No renewal goes beyond it. The put decides it, at `expiresAtMs` or later. For a tombstone, 0 or see `outliving`. */
   readonly renewableUntilMs: number;
   /** Until then another copy may show what this write has replaced. Never before `expiresAtMs`. */
   readonly replacedUntilMs: number;
@@ -45,6 +45,17 @@ export function lifetimeOf(
   if (expiry === undefined) return ETERNAL;
   const { expiresAtMs, renewableUntilMs } = expiry;
   return { expiresAtMs, renewableUntilMs, replacedUntilMs: Math.max(replacedUntilMs, expiresAtMs) };
+}
+
+/**
+ * The lifetime of a last-write-wins tombstone that is written to `record`. If only tombstone GC can remove it,
+ * GC must wait until the deleted values would have reached their maximum age, because a client may still save
+ * one of them until then.
+ */
+export function outliving(tombstone: Lifetime, { siblings }: Pick<KeyRecord, "siblings">): Lifetime {
+  if (tombstone.replacedUntilMs < Infinity) return tombstone;
+  const endsMs = siblings.map(({ lifetime }) => lifetime.renewableUntilMs).filter(Number.isFinite);
+  return { ...tombstone, renewableUntilMs: Math.max(0, ...endsMs) };
 }
 
 /** The lifetime of a dot of which two copies have these. Commutative, associative, idempotent. */

@@ -14,10 +14,11 @@ import { compareDots } from "./vector-clock.ts";
  * - Of concurrent values, the one with the latest timestamp wins.
  * - A tombstone deletes every history that began at or before its timestamp, including writes that continue
  *   such a history later. So a session saved after a logout stays deleted, and a new login does not.
+ * - A put that replaces a tombstone keeps its timestamp as `deletedMs`, so those histories stay deleted.
  * - A tombstone does not affect values written after it could have been swept. Otherwise a node that returns
  *   with a copy of it would hide a value that the other nodes have been serving.
  */
-type Version = Pick<Sibling, "dot" | "modifiedMs" | "originMs" | "tombstone">;
+type Version = Pick<Sibling, "dot" | "modifiedMs" | "originMs" | "deletedMs" | "tombstone">;
 
 /** The largest difference between two nodes' cluster time for which these rules hold, in milliseconds. */
 export const MAX_CLOCK_SKEW_MS = 1_000;
@@ -36,6 +37,12 @@ export function newestOrigin({ siblings }: { readonly siblings: readonly Version
   return siblings.reduce((newest, sibling) => Math.max(newest, originOf(sibling)), 0);
 }
 
+/** The `deletedMs` of a new write: that of the record's siblings, or the timestamp of a tombstone it replaces. */
+export function inheritedDeletedMs(siblings: readonly Sibling[], unseen: readonly Sibling[]): number {
+  const replaced = siblings.filter((each) => each.tombstone && !unseen.includes(each));
+  return Math.max(newestDeletedMs(siblings), newestStamp({ siblings: replaced }));
+}
+
 /**
  * The concurrent siblings that a new write keeps: those that still decide what `latestValue` returns, here or
  * after any later merge. With the write itself, a record then has at most four siblings.
@@ -47,26 +54,31 @@ export function besideWrite(unseen: readonly Sibling[], write: Version): Sibling
 }
 
 /**
- * What a get returns at cluster time `nowMs`: the newest value, unless the key is deleted or that value has
+ * What a get returns at cluster time `nowMs`: the newest value that is not deleted, unless it has
  * expired. An older value never takes the place of an expired one.
  */
 export function latestValue({ siblings }: Pick<KeyRecord, "siblings">, nowMs: number): Sibling[] {
   const { values, tombstones } = split(siblings);
-  const newest = newestOf(values);
-  if (newest === undefined || newest.lifetime.expiresAtMs <= nowMs) return [];
-  const originMs = newestOrigin({ siblings: values });
-  const isDeleted = tombstones.some(
-    ({ modifiedMs, lifetime }) =>
-      modifiedMs >= originMs && newest.modifiedMs < lifetime.replacedUntilMs + SWEEP_DELAY_MS,
-  );
-  return isDeleted ? [] : [newest];
+  const isDeleted = (value: Sibling): boolean =>
+    tombstones.some(
+      ({ modifiedMs, lifetime }) =>
+        modifiedMs >= originOf(value) && value.modifiedMs < lifetime.replacedUntilMs + SWEEP_DELAY_MS,
+    );
+  const newest = newestOf(values.filter((value) => !isDeleted(value)));
+  return newest === undefined || newest.lifetime.expiresAtMs <= nowMs ? [] : [newest];
 }
 
+/** Leaves out the values whose history was ended by a tombstone that has since been replaced. */
 function split<V extends Version>(versions: readonly V[]): { values: V[]; tombstones: V[] } {
+  const deletedMs = newestDeletedMs(versions);
   return {
-    values: versions.filter(({ tombstone }) => !tombstone),
+    values: versions.filter((each) => !each.tombstone && originOf(each) >= deletedMs),
     tombstones: versions.filter(({ tombstone }) => tombstone),
   };
+}
+
+function newestDeletedMs(versions: readonly Version[]): number {
+  return versions.reduce((newest, { deletedMs = 0 }) => Math.max(newest, deletedMs), 0);
 }
 
 /** Ties go to the later timestamp and then to the greater dot, so that every node picks the same version. */

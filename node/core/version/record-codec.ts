@@ -34,7 +34,7 @@ const SIBLING_BYTES_MIN = 20;
  * Every sibling has the first four, in this order. Only a newer version would write others between them.
  *
  * A value without an expiry has none of the next four. Of their three times, only those are written that say
- * more than the one before; in tags 7 and 8, 0 means forever. The origin is omitted if it equals `modifiedMs`.
+ * more than the one before; in tags 7 and 8, 0 means forever. The last two exist only in last-write-wins buckets.
  */
 const TAG = {
   value: 1,
@@ -46,6 +46,7 @@ const TAG = {
   renewableUntilMs: 7,
   replacedUntilMs: 8,
   originMs: 9,
+  deletedMs: 10,
 } as const;
 
 /** The one known field of a record. Its bytes: (dot of the retry, time)… */
@@ -115,10 +116,12 @@ function decodeReplaced(bytes: Uint8Array): ReplacedAttempt[] {
 }
 
 function writeSibling(writer: ByteWriter, sibling: Sibling): void {
-  const { lifetime, tombstone, originMs, unknownFields } = sibling;
+  const { lifetime, tombstone, originMs, deletedMs, unknownFields } = sibling;
   writeDot(writer, sibling.dot);
   const optionalFields =
-    (lifetime === ETERNAL ? 0 : fieldsOfLifetime(sibling)) + Number(originMs !== undefined);
+    (lifetime === ETERNAL ? 0 : fieldsOfLifetime(sibling)) +
+    Number(originMs !== undefined) +
+    Number(deletedMs !== undefined);
   writer.varint(4 + optionalFields + unknownFields.length);
   writer.varint(TAG.value).bytes(sibling.value);
   writer.varint(TAG.contentType).text(sibling.contentType);
@@ -132,6 +135,7 @@ function writeSibling(writer: ByteWriter, sibling: Sibling): void {
     if (replacedUntilMs > expiresAtMs) writeTimeField(writer, TAG.replacedUntilMs, replacedUntilMs);
   }
   if (originMs !== undefined) writeNumberField(writer, TAG.originMs, originMs);
+  if (deletedMs !== undefined) writeNumberField(writer, TAG.deletedMs, deletedMs);
   writeFields(writer, unknownFields);
 }
 
@@ -168,22 +172,23 @@ function readSibling(reader: ByteReader): Sibling {
   const modifiedMs = readNumberField(reader);
   expectTag(reader, TAG.requestId);
   const requestId = reader.text(TEXT_BYTES_MAX);
-  const { tombstone, lifetime, originMs, unknownFields } =
+  const { tombstone, lifetime, history, unknownFields } =
     count === TAG.requestId ? LIVE_FOR_EVER : readFurtherFields(reader, count - TAG.requestId);
   if (tombstone && value.length > 0) throw new MalformedBytes("a tombstone has a value");
-  if (originMs === modifiedMs) throw new MalformedBytes("a sibling has a redundant origin");
+  if (history?.originMs === modifiedMs || history?.deletedMs === 0)
+    throw new MalformedBytes("a sibling has a field with its default value");
   const sibling = { dot, tombstone, value, contentType, modifiedMs, requestId, lifetime, unknownFields };
-  return originMs === undefined ? sibling : { ...sibling, originMs };
+  return history === undefined ? sibling : { ...sibling, ...history };
 }
 
 type FurtherFields = Pick<Sibling, "tombstone" | "lifetime" | "unknownFields"> & {
-  readonly originMs?: number | undefined;
+  readonly history?: Pick<Sibling, "originMs" | "deletedMs"> | undefined;
 };
 
 function readFurtherFields(reader: ByteReader, count: number): FurtherFields {
   const times: Times = {};
   let tombstone = false;
-  let originMs: number | undefined;
+  let history: FurtherFields["history"];
   let unknownFields = noFields;
   for (let tag: number = TAG.requestId, left = count; left > 0; left--) {
     tag = readTag(reader, tag);
@@ -191,10 +196,11 @@ function readFurtherFields(reader: ByteReader, count: number): FurtherFields {
     else if (tag === TAG.tombstone) tombstone = reader.bytes(0).length === 0;
     else if (tag === TAG.renewableUntilMs) times.renewableUntilMs = readNumberField(reader);
     else if (tag === TAG.replacedUntilMs) times.replacedUntilMs = readNumberField(reader);
-    else if (tag === TAG.originMs) originMs = readNumberField(reader);
+    else if (tag === TAG.originMs) history = { originMs: readNumberField(reader) };
+    else if (tag === TAG.deletedMs) history = { ...history, deletedMs: readNumberField(reader) };
     else unknownFields = [...unknownFields, { tag, bytes: reader.bytes(RECORD_BYTES_MAX) }];
   }
-  return { tombstone, lifetime: lifetimeIn(times, tombstone), originMs, unknownFields };
+  return { tombstone, lifetime: lifetimeIn(times, tombstone), history, unknownFields };
 }
 
 /** As they are in the fields. */
@@ -204,8 +210,7 @@ type Times = { -readonly [Name in keyof Lifetime]?: Lifetime[Name] };
 function lifetimeIn(times: Times, tombstone: boolean): Lifetime {
   const { renewableUntilMs, replacedUntilMs } = times;
   if (tombstone) {
-    if (times.expiresAtMs !== undefined || renewableUntilMs !== undefined)
-      throw new MalformedBytes("a tombstone expires");
+    if (times.expiresAtMs !== undefined) throw new MalformedBytes("a tombstone expires");
     if (replacedUntilMs === undefined)
       throw new MalformedBytes("a tombstone does not say how long it is needed");
   } else if (times.expiresAtMs === undefined) {

@@ -10,8 +10,16 @@ import {
   sameDot,
   withDot,
 } from "./vector-clock.ts";
-import { boundOfSibling, ETERNAL, type Expiry, laterLifetime, type Lifetime, lifetimeOf } from "./expiry.ts";
-import { besideWrite, originOf } from "./latest.ts";
+import {
+  boundOfSibling,
+  ETERNAL,
+  type Expiry,
+  laterLifetime,
+  type Lifetime,
+  lifetimeOf,
+  outliving,
+} from "./expiry.ts";
+import { besideWrite, inheritedDeletedMs, originOf } from "./latest.ts";
 import type { ReplacedAttempt } from "./replaced-attempts.ts";
 import { withoutReplacedRetries } from "./retried-write.ts";
 
@@ -46,6 +54,8 @@ export interface Sibling {
   readonly modifiedMs: number;
   /** In last-write-wins buckets, when the value's history began (latest.ts). Absent if that is `modifiedMs`. */
   readonly originMs?: number;
+  /** In such buckets, the timestamp of the newest tombstone that it has replaced, directly or not. Never 0. */
+  readonly deletedMs?: number;
   /** The client's name for this write. A retry with the same name finds the dot of the first attempt. */
   readonly requestId: string;
   readonly lifetime: Lifetime;
@@ -105,13 +115,19 @@ function sameWrite(mine: Sibling, theirs: Sibling): Sibling {
   const later = mine.modifiedMs >= theirs.modifiedMs ? mine : theirs;
   const lifetime = laterLifetime(mine.lifetime, theirs.lifetime);
   const merged = later.lifetime === lifetime ? later : { ...later, lifetime };
-  return withOrigin(merged, Math.max(originOf(mine), originOf(theirs)));
+  const originMs = Math.max(originOf(mine), originOf(theirs));
+  return withHistory(merged, originMs, Math.max(mine.deletedMs ?? 0, theirs.deletedMs ?? 0));
 }
 
-function withOrigin(sibling: Sibling, originMs: number): Sibling {
-  if (originMs === originOf(sibling)) return sibling;
+/** Sets both fields, or omits them where they have their defaults, so that a record has one encoding. */
+function withHistory(sibling: Sibling, originMs: number, deletedMs: number): Sibling {
+  if (originMs === originOf(sibling) && deletedMs === (sibling.deletedMs ?? 0)) return sibling;
   const { originMs: _, ...rest } = sibling;
-  return originMs === sibling.modifiedMs ? rest : { ...rest, originMs };
+  return {
+    ...rest,
+    ...(originMs !== sibling.modifiedMs && { originMs }),
+    ...(deletedMs > 0 && { deletedMs }),
+  };
 }
 
 function joinUnknownFields(
@@ -184,7 +200,8 @@ export function put(
   const { modifiedMs, originMs = modifiedMs, tombstone } = value;
   // A last-write-wins tombstone also deletes versions that it has not seen.
   const replacesOthers = !isEmptyCoverage(seen) || (isLatest && tombstone);
-  const written = withOrigin(
+  const lifetime = lifetimeOf(value, replacesOthers ? seenUntilMs : 0);
+  const written = withHistory(
     {
       dot,
       tombstone,
@@ -192,20 +209,26 @@ export function put(
       contentType: value.contentType,
       modifiedMs,
       requestId: value.requestId,
-      lifetime: lifetimeOf(value, replacesOthers ? seenUntilMs : 0),
+      lifetime: isLatest && tombstone ? outliving(lifetime, record) : lifetime,
       unknownFields: [],
     },
     originMs,
+    isLatest ? inheritedDeletedMs(record.siblings, unseen) : 0,
   );
   // A first attempt that arrives after its retry was replaced is dropped below, so it must displace nothing.
   const displaces = isLatest && withoutReplacedRetries([written], before).length > 0;
-  const beside = displaces ? besideWrite(unseen, written) : unseen;
+  const beside = displaces ? withAllAttempts(besideWrite(unseen, written), unseen) : unseen;
   const siblings = beside.filter((sibling) => boundOfSibling(sibling) > overMs);
   siblings.push(written);
   if (siblings.length > 1) siblings.sort((a, b) => compareDots(a.dot, b.dot));
   const { bucket, key, unknownFields } = record;
   const kept = withoutReplacedRetries(siblings, coverage);
   return { bucket, key, coverage, siblings: answeringFor(record, kept, dot), unknownFields };
+}
+
+/** Adds the other attempts of each kept write. Dropping one attempt would mark the whole write as replaced. */
+function withAllAttempts(kept: readonly Sibling[], all: readonly Sibling[]): Sibling[] {
+  return all.filter((each) => kept.some((other) => other === each || isSameWrite(other, each)));
 }
 
 /** The new sibling takes over the bounds of all siblings that its put has dropped. */

@@ -27,6 +27,7 @@ export function statusOf(code: FailureCode): number {
       return 400;
     case "too_many_siblings":
     case "key_collision":
+    case "duplicate_request":
       return 409;
     case "key_not_found":
       return 404;

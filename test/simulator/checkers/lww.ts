@@ -63,8 +63,17 @@ export function checkLwwKey(
     ({ ackedMs, ttlMs, startMs }) =>
       ackedMs < Infinity && (ttlMs === undefined || nowMs - startMs < MIN_RETENTION_MS),
   );
+  const mayBeDeleted = (write: LwwWrite): boolean =>
+    write.context !== undefined &&
+    writes.some(
+      (other) =>
+        other.kind === "delete" && knowledgeMs(write, other) <= other.lastRunMs + skewMs && other !== write,
+    );
   const overrides = (cause: LwwWrite): LwwWrite | undefined =>
-    binding.find((write) => knowledgeMs(write, cause) > finishedMs(cause));
+    binding.find(
+      (write) =>
+        knowledgeMs(write, cause) > finishedMs(cause) && (cause.kind === "delete" || !mayBeDeleted(write)),
+    );
   if (causes.every(overrides)) {
     const [cause] = causes.toSorted((a, b) => b.lastRunMs - a.lastRunMs);
     const hidden = cause === undefined ? binding[0] : overrides(cause);

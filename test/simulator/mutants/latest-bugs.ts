@@ -55,7 +55,7 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/version/latest.ts",
-        search: "modifiedMs >= originMs &&",
+        search: "modifiedMs >= originOf(value) &&",
         replace: "",
       },
     ],
@@ -88,8 +88,8 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/coordinator/coordinator.ts",
-        search: "isLatest && tombstone && !quorumsOverlap(plan) ? Infinity : untilMs",
-        replace: "untilMs",
+        search: "!quorumsOverlap(plan, settings.name) ? Infinity : untilMs",
+        replace: "false ? Infinity : untilMs",
       },
     ],
   },
@@ -103,5 +103,10 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
         replace: "",
       },
     ],
+  },
+  {
+    name: "replaced_tombstone_forgotten",
+    breaks: "after a new put, a put with a context from before the delete wins again",
+    edits: [{ file: "node/core/version/latest.ts", search: " && originOf(each) >= deletedMs", replace: "" }],
   },
 ];

@@ -1,4 +1,5 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
+import { endsAt } from "../../../node/core/version/expiry.ts";
 import { compareBytes } from "../../../node/core/version/record.ts";
 import { decodeRecord } from "../../../node/core/version/record-codec.ts";
 import { compareDots, includes } from "../../../node/core/version/vector-clock.ts";
@@ -141,14 +142,14 @@ async function rest(cluster: Cluster): Promise<void> {
   if (changed !== undefined) cluster.violated("did_not_rest", `rows of ${changed.id.slice(-2)} have changed`);
 }
 
-/** Rows that the clock does not remove by now. */
+/** Rows that the clock has not removed by now, and that tombstone GC cannot purge once they have expired. */
 function lastingRows(cluster: Cluster, { disk }: Cluster["hosts"][number]): Map<string, StoredRow> {
   return new Map([...disk.data.rows].filter(([, row]) => isLasting(cluster, row)));
 }
 
-function isLasting({ ends }: Cluster, row: StoredRow): boolean {
+function isLasting({ ends, hasSeals }: Cluster, row: StoredRow): boolean {
   const record = soundRecord(row);
-  return record === undefined || !ends.isOver(record);
+  return record === undefined || !(ends.isOver(record) || (hasSeals && endsAt(record) < Infinity));
 }
 
 /** Compares only the bytes, because a row that was rotten is written again to be safe. */

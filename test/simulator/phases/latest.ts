@@ -2,7 +2,7 @@ import type { DynamoNode } from "../../../node/core/dynamo-node.ts";
 import { LATEST_BUCKET } from "../checkers/latest.ts";
 import type { Cluster } from "../cluster.ts";
 import { callNode } from "../workload/client-link.ts";
-import { encodeValue } from "../workload/written-value.ts";
+import { decodeValue, encodeValue } from "../workload/written-value.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 
 const TIMEOUT_MS = 10_000;
@@ -10,6 +10,8 @@ const PHASE_MS_MAX = 120_000;
 const WINDOW_MS = 400;
 /** In one of this many seeds, an import follows. */
 const IMPORTING_SEEDS = 50;
+/** In one of this many seeds, a session is saved after a logout and a new login. */
+const RELOGIN_SEEDS = 10;
 const IMPORTED_VALUES = 16;
 const KEY = "hot";
 const utf8 = new TextEncoder();
@@ -51,7 +53,42 @@ async function run(cluster: Cluster, luck: SeededRandom): Promise<void> {
     }),
   );
   cluster.marks.hit("latest value written by many");
+  if (cluster.scenario.seed % RELOGIN_SEEDS === 0) await saveAfterNewLogin(cluster, luck.fork("relogin"));
   if (cluster.scenario.seed % IMPORTING_SEEDS === 0) await importOldValues(cluster, luck.fork("import"));
+}
+
+/** Each step waits for all owners. The save carries a context from before the logout, so it must lose. */
+async function saveAfterNewLogin(cluster: Cluster, luck: SeededRandom): Promise<void> {
+  const all = cluster.preferenceList(cluster.scenario.keys[0]!).owners.length;
+  const request = (id: string) => {
+    const common = nameOf(`relogin.${id}`);
+    return {
+      ...common,
+      key: utf8.encode("relogin"),
+      options: { ...common.options, pr: all, pw: all },
+      attempt: 1,
+    };
+  };
+  const put = (id: string, context: Uint8Array = new Uint8Array(0)) => {
+    const value = encodeValue({ id, key: "relogin", saw: [] }, 0);
+    return call(cluster, luck.fork(id), (node) =>
+      node.put({ ...request(id), value, contentType: "", context }),
+    );
+  };
+  const first = await put("first");
+  if (first?.kind !== "written") return;
+  const steps = [
+    await call(cluster, luck.fork("logout"), (node) =>
+      node.delete({ ...request("logout"), context: undefined }),
+    ),
+    await put("second"),
+    await put("save", first.context),
+  ];
+  const read = await call(cluster, luck.fork("read"), (node) => node.get(request("read")));
+  if (steps.some((step) => step?.kind !== "written") || read?.kind !== "read") return;
+  const returned = read.siblings.map(({ value }) => decodeValue(value)?.id).join();
+  if (returned !== "second")
+    cluster.violated("delete_undone", `a get after the second login returns "${returned}"`);
 }
 
 /** An import brings its own stamps, which arrive in any order. Its values must not pile up. */

@@ -70,7 +70,7 @@ describe("delete without a context", () => {
     const result = rig.delete("mine");
     await rig.show((await rig.sent())[0]!, { ...copy, record: undefined });
     expect(await rig.sent(), "nothing was written").to.deep.equal([]);
-    expect(await result).to.include({ kind: "failed", maybeApplied: false });
+    expect(await result).to.include({ code: "duplicate_request", maybeApplied: false });
   });
 
   it("writes nothing where R owners have nothing", async () => {

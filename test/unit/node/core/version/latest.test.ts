@@ -4,7 +4,8 @@ import { latestValue, newestStamp } from "../../../../../node/core/version/lates
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/record-codec.ts";
 import { emptyRecord, type KeyRecord, merge, put } from "../../../../../node/core/version/record.ts";
 import { dotOfRetry } from "../../../../../node/core/version/retried-write.ts";
-import { type ActorId, emptyCoverage } from "../../../../../node/core/version/vector-clock.ts";
+import { isSealable } from "../../../../../node/core/version/sealed-record.ts";
+import { type ActorId, type Dot, emptyCoverage } from "../../../../../node/core/version/vector-clock.ts";
 
 const nothing = emptyRecord({ bucket: new Uint8Array([1]), key: new Uint8Array([2]) });
 
@@ -58,7 +59,42 @@ describe("a bucket that shows the latest value", () => {
 
   it("does not lose a new history to such a put and a tombstone that arrives last", () => {
     const row = written(written(nothing, 25), 30, { originMs: 10 });
-    expect(shown(merge(row, written(nothing, 20, { tombstone: true })))).to.deep.equal([30]);
+    expect(shown(merge(row, written(nothing, 20, { tombstone: true })))).to.deep.equal([25]);
+  });
+
+  it("keeps an old history deleted after a put has replaced the tombstone", () => {
+    const deleted = written(nothing, 20, { tombstone: true });
+    const dot = { actor: "00000000000000aa#1" as ActorId, n: 1 };
+    const value = {
+      tombstone: false,
+      value: new Uint8Array(),
+      contentType: "",
+      requestId: "",
+      modifiedMs: 25,
+    };
+    const row = decodeRecord(
+      encodeRecord(put(deleted, { seen: deleted.coverage, dot, value, isLatest: true })),
+    );
+    expect(shown(written(row, 30, { originMs: 10 }))).to.deep.equal([25]);
+    expect(shown(merge(row, written(nothing, 30, { originMs: 10 })))).to.deep.equal([25]);
+  });
+
+  it("lets tombstone GC purge a delete only after the value's maximum age, even if it is deleted twice", () => {
+    const deleted = ["aa", "bb"].reduce(
+      (row, actor) => {
+        const dot = { actor: `00000000000000${actor}#1` as ActorId, n: 1 };
+        const value = {
+          tombstone: true,
+          value: new Uint8Array(),
+          contentType: "",
+          requestId: "",
+          modifiedMs: 20,
+        };
+        return decodeRecord(encodeRecord(put(row, { seen: row.coverage, dot, value, isLatest: true })));
+      },
+      written(nothing, 10, { endsMs: 5_000 }),
+    );
+    expect([isSealable(deleted, 4_999), isSealable(deleted, 5_000)]).to.deep.equal([false, true]);
   });
 
   it("ignores a tombstone that could have been swept before the value was written", () => {
@@ -77,6 +113,17 @@ describe("a bucket that shows the latest value", () => {
     const dot = { actor: "00000000000000aa#1" as ActorId, n: 1 };
     const late = { seen: emptyCoverage, dot, value: { ...write, modifiedMs: 30 }, isLatest: true };
     expect(shown(put(written(retried, 20), late))).to.deep.equal([20]);
+  });
+
+  it("keeps a delete whose two attempts are both stored", () => {
+    const write = { tombstone: true, value: new Uint8Array(), contentType: "", requestId: "twice" };
+    const attempt = (dot: Dot, modifiedMs: number): KeyRecord =>
+      put(nothing, { seen: emptyCoverage, dot, value: { ...write, modifiedMs }, isLatest: true });
+    const both = merge(
+      attempt(dotOfRetry(write), 20),
+      attempt({ actor: "00000000000000aa#1" as ActorId, n: 1 }, 21),
+    );
+    expect(shown(written(both, 30, { originMs: 10 }))).to.deep.equal([]);
   });
 
   it("does not show an older value again when the newest one has expired", () => {

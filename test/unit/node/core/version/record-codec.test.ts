@@ -232,15 +232,10 @@ describe("the record codec", () => {
     );
   });
 
-  it("refuses a tombstone that does not say how long it is needed, and times that say nothing", () => {
-    const unsound: readonly [Lifetime, boolean, string][] = [
-      [{ expiresAtMs: 0, renewableUntilMs: 0, replacedUntilMs: 0 }, true, "how long it is needed"],
-      [{ expiresAtMs: 0, renewableUntilMs: 9, replacedUntilMs: 9 }, true, "a tombstone expires"],
-    ];
-    for (const [lifetime, isDeleted, reason] of unsound) {
-      const bytes = encodeRecord(singleSibling({ ...base, tombstone: isDeleted, lifetime }, names));
-      expect(() => decodeRecord(bytes), reason).to.throw(MalformedBytes, reason);
-    }
+  it("rejects a tombstone that does not say how long it is needed", () => {
+    const lifetime = { expiresAtMs: 0, renewableUntilMs: 0, replacedUntilMs: 0 };
+    const bytes = encodeRecord(singleSibling({ ...base, tombstone: true, lifetime }, names));
+    expect(() => decodeRecord(bytes)).to.throw(MalformedBytes, "how long it is needed");
   });
 
   it("refuses siblings that are not ascending by the text of their actor", () => {

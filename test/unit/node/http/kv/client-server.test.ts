@@ -239,6 +239,7 @@ describe("client port", () => {
       invalid_ttl: 400,
       too_many_siblings: 409,
       key_collision: 409,
+      duplicate_request: 409,
       key_not_found: 404,
       record_too_large: 413,
       no_ring: 503,
