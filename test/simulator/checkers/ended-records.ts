@@ -145,7 +145,8 @@ export class EndLedger {
   }
 }
 
-function isWrong({ quartz }: SimulatedHost): boolean {
+/** Whether the wall clock of this host has jumped. */
+export function isWrong({ quartz }: SimulatedHost): boolean {
   return Math.abs(quartz.wallOffsetMs) > WALL_ERROR_MS_MAX;
 }
 

@@ -1,6 +1,7 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { decode } from "../../../node/core/bytes/message-shape.ts";
 import { sealRequestShape } from "../../../node/core/repair/seals/seal-messages.ts";
+import { endsAt, goesByItself } from "../../../node/core/version/expiry.ts";
 import { isOver } from "../../../node/core/version/sealed-record.ts";
 import {
   type Coverage,
@@ -14,7 +15,7 @@ import { decodeMessage, KIND } from "../../../node/core/wire/messages.ts";
 import { nameOf } from "../workload/dot-registry.ts";
 import { type Changes, placeOf } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
-import { forgetEverywhere } from "./ended-records.ts";
+import { forgetEverywhere, isWrong } from "./ended-records.ts";
 import { soundRecord } from "./sound-record.ts";
 
 export interface SealFacts {
@@ -153,13 +154,18 @@ function writesOf(record: KeyRecord | undefined): string[] {
   return (record?.siblings ?? []).filter(({ tombstone }) => tombstone).map(({ requestId }) => requestId);
 }
 
-/** Finds a tombstone that is left in a table. Rotten rows do not count: one without another copy stays. */
+/**
+ * Finds a tombstone that is left in a table. A corrupt row does not count, because it stays if it has no other
+ * copy. Neither does a tombstone that waits for the clock after a wall clock has jumped.
+ */
 export function tombstonesLeft(hosts: readonly SimulatedHost[]): string | undefined {
+  const isTimeTrusted = !hosts.some(isWrong);
   for (const { id, disk } of hosts) {
     for (const { rows } of [disk.data, disk.hints])
       for (const row of rows.values()) {
         const record = soundRecord(row);
         if (record === undefined || !isTombstone(record)) continue;
+        if (!isTimeTrusted && (endsAt(record) > 0 || goesByItself(record))) continue;
         return `${id.slice(-2)} still has a tombstone of ${new TextDecoder().decode(record.key)}`;
       }
   }
