@@ -55,6 +55,8 @@ export function checkLwwKey(
 
   // The final result must be the effect of some write that no acknowledged later write had to override.
   const winner = writes.find(({ id }) => id === valueId);
+  // A put that was never acknowledged may take effect at any later time.
+  if (winner?.ackedMs === Infinity) return [];
   const causes =
     winner === undefined
       ? writes.filter(({ kind, ttlMs }) => kind === "delete" || ttlMs !== undefined)
@@ -85,7 +87,7 @@ export function checkLwwKey(
   }
 
   // A delete is final unless some put starts afresh around or after it: without a context, or after a miss.
-  if (winner === undefined || winner.ackedMs === Infinity) return [];
+  if (winner === undefined) return [];
   const freshMs = writes.flatMap((write) => {
     if (write.kind === "delete" || write.context?.returned !== undefined) return [];
     return write.context === undefined ? write.lastRunMs : write.context.endMs;
