@@ -390,7 +390,7 @@ export class Cluster {
     if (event.kind === "peer_down") this.#believedDown(id, event.peerId as NodeId, event.reason);
     // The ring no longer lists the node, so it starts again on empty databases. All its copies are gone.
     if (event.kind === "copies_given_up") this.destroyed(this.host(id));
-    this.claims.check(this.host(id));
+    this.claims.check(this.host(id), this.rings.everLost(id));
     if (event.kind === "recovery_started" || event.kind === "copies_obsolete") lossFound(this, id, event);
     if (event.kind === "recovery_finished") this.losses.recovered(id);
     if (event.kind === "antientropy_exchanged") this.#comparisons.exchanged(id, event, this.loop.nowMs);

@@ -8,12 +8,16 @@ import type { SimulatedHost } from "../world/simulated-host.ts";
 /**
  * No single node's claim makes another node stop serving or quarantine its data. A node may do so only if its
  * own databases were replaced or its own metadata is corrupt. A corrupt or lost row is no excuse.
+ *
+ * A node that is joining or has lost its ring has no standing of its own, and follows the GC clock of a single
+ * peer until it reaches another. It may stop serving because of a false one, but must still keep its data.
  */
 export class ClaimChecker {
   readonly #violated: (detail: string) => void;
   readonly #mayBeStale = new Set<NodeId>();
   readonly #falseClocks = new Set<NodeId>();
   readonly #falseAcknowledgements = new Set<NodeId>();
+  readonly #mayFollowFalseClock = new Set<NodeId>();
   readonly #misled = new Set<NodeId>();
   /** For each process, how often each peer has sent it the acknowledgements that the peer remembers. */
   readonly #contacts = new WeakMap<Incarnation, Map<NodeId, number>>();
@@ -35,11 +39,14 @@ export class ClaimChecker {
     this.#falseAcknowledgements.add(node);
   }
 
-  /** Call it at every event of the host. A quarantine begins with an event, so none is missed. */
-  check({ id, node }: SimulatedHost): void {
+  /** Call it at every event of the host. */
+  check({ id, node, quarantines }: SimulatedHost, hasLostRing: boolean): void {
     if (node === undefined || this.#mayBeStale.has(id) || this.#falseClocks.has(id)) return;
+    if (quarantines > 0) return this.#violated(`${id.slice(-2)} is intact and has quarantined its data`);
+    const followsOnePeer = node.ring.standing() === "joining" || (hasLostRing && node.recovery.isRecovering);
+    if (followsOnePeer && this.#falseClocks.size > 0) this.#mayFollowFalseClock.add(id);
     const { isObsolete, isExcluded } = node.recovery.copies;
-    if (!isObsolete && !isExcluded) return;
+    if (!isExcluded || this.#mayFollowFalseClock.has(id)) return;
     this.#violated(`${id.slice(-2)} is intact and stops serving as ${isObsolete ? "obsolete" : "outvoted"}`);
   }
 

@@ -46,6 +46,8 @@ export interface HostParts {
  * `node/running-node.ts` does: a network thread, one writer and two readers. Pipes join them.
  */
 export class SimulatedHost {
+  /** How often the node has quarantined files. */
+  quarantines = 0;
   readonly disk = new SimulatedDisk();
   /** What seals made the cluster forget, by place. No disk needs to have it now. */
   readonly forgotten = new Map<string, Coverage>();
@@ -141,6 +143,7 @@ export class SimulatedHost {
   #putAside(incarnation: Incarnation, parts: readonly VolumePart[]): void {
     this.#parts.loop.after(0, () => {
       if (this.#incarnation !== incarnation) return;
+      this.quarantines += 1;
       this.crash("kill");
       for (const part of parts)
         if (part === "ring") this.disk.ring = undefined;
