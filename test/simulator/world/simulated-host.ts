@@ -46,7 +46,7 @@ export interface HostParts {
  * `node/running-node.ts` does: a network thread, one writer and two readers. Pipes join them.
  */
 export class SimulatedHost {
-  /** How often the node has quarantined files. */
+  /** How often the node has quarantined files because it took them for stale. */
   quarantines = 0;
   readonly disk = new SimulatedDisk();
   /** What seals made the cluster forget, by place. No disk needs to have it now. */
@@ -143,7 +143,7 @@ export class SimulatedHost {
   #putAside(incarnation: Incarnation, parts: readonly VolumePart[]): void {
     this.#parts.loop.after(0, () => {
       if (this.#incarnation !== incarnation) return;
-      this.quarantines += 1;
+      if (this.#node!.recovery.copies.isObsolete) this.quarantines += 1;
       this.crash("kill");
       for (const part of parts)
         if (part === "ring") this.disk.ring = undefined;
