@@ -31,7 +31,7 @@ export const SCAN_BUGS: readonly PlantedBug[] = [
       {
         file: "node/core/coordinator/page-owners.ts",
         search: "parts.ring.routes(partition).read;",
-        replace: "parts.ring.routes(partition).write;",
+        replace: "{ owners: parts.ring.routes(partition).writeOwners };",
       },
     ],
   },
