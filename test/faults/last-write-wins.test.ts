@@ -7,7 +7,9 @@ import { FaultCluster } from "./rig/fault-cluster.ts";
 import { type FaultNode, PORTS } from "./rig/fault-node.ts";
 import { between } from "./rig/packet-filter.ts";
 
-const PARTITION_MS = 600;
+/** The partition outlasts a quarter of the request timeout, which is shorter for Redis commands. */
+const HTTP_PARTITION_MS = 600;
+const REDIS_PARTITION_MS = 250;
 const CONVERGENCE_TIMEOUT_MS = 120_000;
 
 describe("faults: a write that follows a delete in a last-write-wins bucket", function () {
@@ -63,10 +65,14 @@ describe("faults: a write that follows a delete in a last-write-wins bucket", fu
   }
 
   /** Node 3 misses the delete, and is still cut off when the write starts. */
-  async function deleteThenWrite(path: string, write: () => Promise<unknown>): Promise<void> {
+  async function deleteThenWrite(
+    path: string,
+    write: () => Promise<unknown>,
+    partitionMs = HTTP_PARTITION_MS,
+  ): Promise<void> {
     await cluster.network.cut(between([node3.host], [node1.host, node2.host]), "drop");
     while ((await http(node1, "DELETE", path)).status !== 204) await sleep(100);
-    await Promise.all([write(), sleep(PARTITION_MS).then(() => cluster.network.heal())]);
+    await Promise.all([write(), sleep(partitionMs).then(() => cluster.network.heal())]);
   }
 
   async function expectEverywhere(path: string, value: string | undefined): Promise<void> {
@@ -93,7 +99,7 @@ describe("faults: a write that follows a delete in a last-write-wins bucket", fu
 
   it("survives it over Redis", async () => {
     await put("redis.0/short?w=3", "old");
-    await deleteThenWrite("redis.0/short", () => redis(node3, "SET", "short", "new"));
+    await deleteThenWrite("redis.0/short", () => redis(node3, "SET", "short", "new"), REDIS_PARTITION_MS);
     await expectEverywhere("redis.0/short", "new");
   });
 
