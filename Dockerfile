@@ -7,7 +7,9 @@ COPY package.json package-lock.json ./
 RUN npm ci --ignore-scripts --no-audit --no-fund
 COPY tsconfig.compile.json tsconfig.base.json ./
 COPY node node
+COPY common common
 COPY client client
+COPY cli cli
 COPY operator operator
 RUN npm run --silent compile && npm prune --omit=dev --ignore-scripts --no-audit --no-fund \
  && find dist node_modules -type f \( -name '*.map' -o -name '*.d.ts' -o -name '*.d.mts' -o -name '*.tsbuildinfo' \) -delete \
@@ -16,13 +18,13 @@ RUN npm run --silent compile && npm prune --omit=dev --ignore-scripts --no-audit
 
 FROM ${NODE_IMAGE}
 ENV NODE_ENV=production PATH=/app/bin:$PATH
-# See LEAN_ENVIRONMENT in node/contract/pod-contract.ts.
+# See LEAN_ENVIRONMENT in common/api/deployment.ts.
 ENV NODE_OPTIONS="--max-semi-space-size=4 --v8-pool-size=1" MALLOC_ARENA_MAX="2"
 WORKDIR /app
 COPY --from=build /app/package.json ./
 COPY --from=build /app/node_modules node_modules
 COPY --from=build /app/dist dist
-RUN mkdir bin && ln -s ../dist/client/cli/main.js bin/dynamokv && chmod +x dist/client/cli/main.js \
+RUN mkdir bin && ln -s ../dist/cli/main.js bin/dynamokv && chmod +x dist/cli/main.js \
  && mkdir -p /var/lib/dynamokv && chown 1000:1000 /var/lib/dynamokv
 # For `dynamokv dev`. A container's ports can be published only if it does not listen on its loopback.
 ENV DYNAMOKV_LOCAL_DIR=/var/lib/dynamokv DYNAMOKV_LOCAL_LISTEN=0.0.0.0

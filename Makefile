@@ -13,7 +13,7 @@ HOURS ?= 1
 IMAGE ?=
 # Passed on, e.g. make sim ARGS="--seed 7" or make test ARGS="--grep quorum".
 ARGS ?=
-# Test files to run instead of a whole suite, e.g. make test FILE=test/unit/client/value.test.ts.
+# Test files to run instead of a whole suite, e.g. make test FILE=test/unit/client/entry.test.ts.
 FILE ?=
 # How many test files run at once.
 JOBS ?= $(shell node -p 'os.availableParallelism()')
@@ -41,13 +41,13 @@ help: ## Show this help
 up: build ## Start a cluster of NODES=3 nodes on this machine, or let it grow or shrink to that, and wait until it serves
 	@$(DYNAMOKV) local up $(if $(NODES),--nodes $(NODES))
 
-down: dist/client/cli/main.js ## Stop the cluster; a later `make up` finds its data
+down: dist/cli/main.js ## Stop the cluster; a later `make up` finds its data
 	@$(DYNAMOKV) local down
 
-wipe: dist/client/cli/main.js ## Stop the cluster and delete its data
+wipe: dist/cli/main.js ## Stop the cluster and delete its data
 	@$(DYNAMOKV) local wipe
 
-status: dist/client/cli/main.js ## Show the state of the cluster's nodes
+status: dist/cli/main.js ## Show the state of the cluster's nodes
 	@$(DYNAMOKV) local status
 	@$(DYNAMOKV) status
 
@@ -77,7 +77,7 @@ test-integration: $(PACKAGES) ## Run real nodes on free loopback ports
 test-e2e: build ## Test the console, the Python client, S3, examples and docs (needs: sudo ./install.sh e2e)
 	@./install.sh --check e2e
 	@failed=0; $(IN_NAMESPACES) $(call files,e2e) || failed=1; \
-	  for check in $(if $(FILE),,client/python/check.sh node/contract/openapi/check.sh); do $$check || failed=1; done; \
+	  for check in $(if $(FILE),,client/python/check.sh common/api/openapi/check.sh); do $$check || failed=1; done; \
 	  exit $$failed
 
 test-faults: build ## Kill, partition and corrupt real nodes (needs: sudo ./install.sh faults)
@@ -150,7 +150,7 @@ clean: ## Delete what was compiled (the local cluster's data stays)
 	rm -rf dist coverage
 
 # Runs only if nothing is compiled yet, so that a cluster can be stopped even while the sources are broken.
-dist/client/cli/main.js:
+dist/cli/main.js:
 	@$(MAKE) --no-print-directory build
 
 # npm itself writes this file at the end of an installation. If it is older than package-lock.json, the

@@ -81,7 +81,7 @@ interface RunningNode {
 }
 
 async function dynamokv(dist: string, args: readonly string[]): Promise<string> {
-  const command = join(dist, "client/cli/main.js");
+  const command = join(dist, "cli/main.js");
   const { stdout } = await promisify(execFile)(process.execPath, [command, "--output", "json", ...args]);
   return stdout;
 }

@@ -1,13 +1,10 @@
 import { randomUUID } from "node:crypto";
-import { NOTHING_SEEN, REQUEST_ID_HEADER } from "../node/contract/http-headers.ts";
-import type { BatchOperation, BatchOptions, BatchResult } from "./batch-operation.ts";
-import { DynamoError } from "./dynamo-error.ts";
-import { Entry, type OwnersAnswered } from "./entry.ts";
-import { type Asked, isObject, parseJson } from "./http/error-answer.ts";
-import { pathSegment } from "./http/key-path.ts";
-import type { Call, CallResult } from "./retrying-caller.ts";
-import { Sibling } from "./sibling.ts";
-import { encodeValue } from "./value.ts";
+import { NOTHING_SEEN, REQUEST_ID_HEADER } from "../common/api/http.ts";
+import { encodeValue, Entry, type OwnersAnswered, Sibling, type Value } from "./entry.ts";
+import { DynamoError } from "./errors.ts";
+import { type Asked, isObject, parseJson, pathSegment } from "./http.ts";
+import type { Name, ReadOptions, WriteOptions } from "./options.ts";
+import type { Call, CallResult } from "./retry.ts";
 
 /** All attempts have one request id, so each write of the batch happens once. */
 export function batchCall(
@@ -108,4 +105,32 @@ function contextOf(operation: BatchOperation): string | undefined {
 
 function base64Of(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64");
+}
+
+/** One operation of a batch. Its fields mean what they mean in the single call. */
+export type BatchOperation = { readonly bucket: Name; readonly key: Name } & (
+  | { readonly op: "get" }
+  | {
+      readonly op: "put";
+      readonly value: Value;
+      /** Of the entry that this value replaces. Without it, it replaces nothing. */
+      readonly context?: string;
+      readonly contentType?: string;
+      readonly ttlSeconds?: number;
+      readonly maxAgeSeconds?: number;
+    }
+  | { readonly op: "delete"; readonly context?: string }
+  | { readonly op: "renew"; readonly ttlSeconds: number }
+);
+
+export type BatchOptions = ReadOptions & WriteOptions;
+
+/** What became of one operation. */
+export interface BatchResult {
+  /** As the single call returns it. Undefined after a renewal, and if there is an error. */
+  readonly entry: Entry | undefined;
+  /** When the value expires. Undefined if never, and for a get: there, each sibling says it. */
+  readonly expires: Date | undefined;
+  /** What the single call would reject with. */
+  readonly error: DynamoError | undefined;
 }

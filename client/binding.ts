@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { CLI_ENV } from "../node/contract/pod-contract.ts";
-import { DynamoError } from "./dynamo-error.ts";
+import { CLI_ENV } from "../common/api/deployment.ts";
+import { DynamoError } from "./errors.ts";
 
 /** Where a cluster is, and who this program is there. */
 export interface Binding {

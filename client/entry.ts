@@ -1,5 +1,5 @@
-import { DynamoError } from "./dynamo-error.ts";
-import type { Sibling } from "./sibling.ts";
+import { DynamoError } from "./errors.ts";
+import { isObject, pathSegment } from "./http.ts";
 
 /**
  * A key as one read saw it: its siblings, and the context that covers exactly them. The entry carries the
@@ -100,3 +100,201 @@ export interface OwnersAnswered {
   readonly answered: number;
   readonly total: number;
 }
+
+/**
+ * One version of a key's value. If there are several, they are concurrent: neither writer had seen the
+ * other's.
+ */
+export class Sibling {
+  readonly bytes: Uint8Array;
+  readonly contentType: string;
+  /** When it was written, by the median of the nodes' clocks. Undefined if the server did not say. */
+  readonly modified: Date | undefined;
+  /** Undefined if it does not expire. */
+  readonly expires: Date | undefined;
+
+  constructor({ bytes, contentType, modified, expires }: SiblingFields) {
+    this.bytes = bytes;
+    this.contentType = contentType;
+    this.modified = modified;
+    this.expires = expires;
+  }
+
+  /** Throws DynamoError unreadable_value if the bytes are not UTF-8. */
+  text(): string {
+    try {
+      return strictUtf8.decode(this.bytes);
+    } catch (cause) {
+      throw new DynamoError("the value is not UTF-8 text; read its bytes instead", {
+        code: "unreadable_value",
+        cause,
+      });
+    }
+  }
+
+  /** Throws DynamoError unreadable_value if the bytes are not JSON. */
+  json(): unknown {
+    const text = this.text();
+    try {
+      return JSON.parse(text) as unknown;
+    } catch (cause) {
+      const message = `the value is not JSON; it was stored as ${this.contentType}: use text() or bytes`;
+      throw new DynamoError(message, { code: "unreadable_value", cause });
+    }
+  }
+}
+
+export interface SiblingFields {
+  readonly bytes: Uint8Array;
+  readonly contentType: string;
+  readonly modified: Date | undefined;
+  readonly expires: Date | undefined;
+}
+
+const strictUtf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+/**
+ * What an application stores. The store itself knows only bytes with a content type. Here a Uint8Array stays
+ * as it is, a string becomes UTF-8 text, and anything else becomes JSON.
+ */
+export type Value =
+  string | number | boolean | null | Uint8Array | { readonly [name: string]: unknown } | JsonObject;
+
+/**
+ * Any object that JSON writes field by field. Map, Set, Promise and ArrayBuffer have a toStringTag, so they
+ * do not fit.
+ */
+export type JsonObject = object & { readonly [Symbol.toStringTag]?: never };
+
+export interface EncodedValue {
+  readonly bytes: Uint8Array;
+  readonly contentType: string;
+}
+
+/** Throws DynamoError invalid_argument for what JSON cannot express, also in fields of the value. */
+export function encodeValue(value: Value, contentType: string | undefined): EncodedValue {
+  if (value instanceof Uint8Array)
+    return { bytes: value, contentType: contentType ?? "application/octet-stream" };
+  if (typeof value === "string") {
+    return { bytes: Buffer.from(value, "utf8"), contentType: contentType ?? "text/plain; charset=utf-8" };
+  }
+  return { bytes: Buffer.from(jsonText(value), "utf8"), contentType: contentType ?? "application/json" };
+}
+
+function jsonText(value: unknown): string {
+  let text: string | undefined;
+  try {
+    text = JSON.stringify(value, refuseLossy);
+  } catch (cause) {
+    if (cause instanceof DynamoError) throw cause;
+    throw unstorable(`the value cannot be written as JSON: ${String(cause)}`, cause);
+  }
+  if (text === undefined)
+    throw unstorable(`a value of type ${typeof value} cannot be stored; use delete() to remove a key`);
+  return text;
+}
+
+/**
+ * JSON.stringify calls this for the value and every field inside. Without it, a Map would be stored as {}.
+ *
+ * @param this has the field as it was. `field` has gone through toJSON, which turns a Buffer into numbers.
+ */
+function refuseLossy(this: unknown, name: string, field: unknown): unknown {
+  if (typeof field !== "object" || field === null) return field;
+  const original = (this as Readonly<Record<string, unknown>>)[name];
+  const kind = original instanceof Uint8Array ? "Uint8Array" : tagOf(field);
+  if (kind === undefined) return field;
+  const where = name === "" ? "the value" : name;
+  throw unstorable(`${where}: a ${kind} cannot be stored as JSON. ${ADVICE[kind] ?? ADVICE_ELSE}`);
+}
+
+function tagOf(value: object): string | undefined {
+  return Symbol.toStringTag in value ? String(value[Symbol.toStringTag]) : undefined;
+}
+
+const ADVICE: Readonly<Record<string, string>> = {
+  Set: "Use an array.",
+  Map: "Use Object.fromEntries(map).",
+  Promise: "Is an await missing?",
+  ArrayBuffer: "Wrap an ArrayBuffer: new Uint8Array(buffer).",
+  Uint8Array: "Store bytes as a value of their own, or as text.",
+};
+const ADVICE_ELSE = "Use plain objects and arrays.";
+
+function unstorable(message: string, cause?: unknown): DynamoError {
+  return new DynamoError(message, { code: "invalid_argument", cause });
+}
+
+/**
+ * A key with its values as JSON. The pages of a scan and the lines of an export have this shape. Names are
+ * written as in a path, so every byte comes through. Values are base64.
+ */
+export interface ShownRecord {
+  readonly bucket: string;
+  readonly key: string;
+  readonly siblings: readonly ShownSibling[];
+}
+
+export interface ShownSibling {
+  readonly value: string;
+  readonly contentType: string;
+  readonly modified?: string | undefined;
+  readonly expires?: string | undefined;
+}
+
+export function recordOf({ bucket, key, siblings }: Entry): ShownRecord {
+  return {
+    bucket: pathSegment(bucket, "bucket"),
+    key: pathSegment(key, "key"),
+    siblings: siblings.map(({ bytes, contentType, modified, expires }) => ({
+      value: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64"),
+      contentType,
+      modified: modified?.toISOString(),
+      expires: expires?.toISOString(),
+    })),
+  };
+}
+
+/** Undefined if the JSON has another shape. */
+export function entryOf(record: unknown): Entry | undefined {
+  if (!isObject(record) || !Array.isArray(record["siblings"])) return undefined;
+  const [bucket, key] = [nameOf(record["bucket"]), nameOf(record["key"])];
+  const siblings = record["siblings"].map(siblingOf);
+  if (bucket === undefined || key === undefined || siblings.includes(undefined)) return undefined;
+  const context = typeof record["context"] === "string" ? record["context"] : "";
+  return new Entry({ bucket, key, context, siblings: siblings as Sibling[] });
+}
+
+/** Undefined if the JSON has another shape. */
+export function siblingOf(shown: unknown): Sibling | undefined {
+  if (!isObject(shown)) return undefined;
+  const { value, contentType, modified, expires } = shown;
+  if (typeof value !== "string" || typeof contentType !== "string") return undefined;
+  const bytes = Buffer.from(value, "base64");
+  const ends = dateOf(expires);
+  // Without these checks, half a value would pass for a whole one, and a value that expires for an eternal
+  // one.
+  if (bytes.length !== Buffer.byteLength(value, "base64")) return undefined;
+  if (expires !== undefined && ends === undefined) return undefined;
+  return new Sibling({ bytes, contentType, modified: dateOf(modified), expires: ends });
+}
+
+/** Text if the bytes of the name are UTF-8, else the bytes. Undefined if it is not written as in a path. */
+export function nameOf(written: unknown): string | Uint8Array | undefined {
+  if (typeof written !== "string" || !IN_A_PATH.test(written)) return undefined;
+  try {
+    return decodeURIComponent(written);
+  } catch {
+    const bytes = written.replaceAll(/%(..)/g, (_, hex: string) =>
+      String.fromCharCode(Number.parseInt(hex, 16)),
+    );
+    return Buffer.from(bytes, "latin1");
+  }
+}
+
+export function dateOf(text: unknown): Date | undefined {
+  const milliseconds = typeof text === "string" ? Date.parse(text) : Number.NaN;
+  return Number.isNaN(milliseconds) ? undefined : new Date(milliseconds);
+}
+
+const IN_A_PATH = /^(?:[\w.!~*'()-]|%[0-9A-Fa-f]{2})+$/;

@@ -1,14 +1,13 @@
 import { readFileSync } from "node:fs";
-import { createRequire } from "node:module";
 import { hostname } from "node:os";
+import { openProcessLog } from "../common/log.ts";
+import { ignoreSignals } from "../common/signals.ts";
 import { tuneHeap } from "./adapters/heap-settings.ts";
-import { ignoreSignals } from "./adapters/ignored-signals.ts";
-import { memoryLimitBytes } from "./adapters/memory-limit.ts";
-import { UnusableFile } from "./adapters/watched-file.ts";
-import { openProcessLog } from "./telemetry/process-log.ts";
-import { parseNodeConfig } from "./config/node-config.ts";
+import { memoryLimitBytes } from "./adapters/runtime.ts";
+import { UnusableFile } from "./adapters/secret.ts";
+import { parseNodeConfig } from "./config/config.ts";
 import { nodeHelp, readFlags } from "./config/node-flags.ts";
-import type * as RunningNode from "./running-node.ts";
+import { startNode } from "./start.ts";
 
 /** The node process. Reads flags and environment variables, and runs one member until SIGTERM or SIGINT. */
 
@@ -30,7 +29,6 @@ async function main(args: readonly string[]): Promise<void> {
   const problems = [...flags.problems, ...(parsed.ok ? [] : parsed.problems)];
   if (!parsed.ok || problems.length > 0) return refuse([...problems, "see dynamokv node --help"]);
   const { config, warnings } = parsed;
-  const { startNode } = loadRunningNode();
   tuneHeap();
   const { log, linesDropped, die } = openProcessLog({
     program: "dynamokv node",
@@ -66,11 +64,6 @@ async function main(args: readonly string[]): Promise<void> {
     if (error instanceof UnusableFile) return refuse([error.message]);
     die("node_failed", "the node failed to start or to stop")(error);
   }
-}
-
-/** A node has hundreds of modules. `require` loads them with a third less processor time than `import`. */
-function loadRunningNode(): typeof RunningNode {
-  return createRequire(import.meta.url)("./running-node.js") as typeof RunningNode;
 }
 
 /** For mistakes of the person who starts the node: no stack, which would hide what to do. */

@@ -1,11 +1,11 @@
-import { ignoreSignals } from "../node/adapters/ignored-signals.ts";
-import { openProcessLog, type ProcessLog } from "../node/telemetry/process-log.ts";
-import { ApiConnection, loadKubeConfig } from "./kube/api-connection.ts";
-import { KubeClient } from "./kube/kube-client.ts";
-import { LeaderElection } from "./kube/leader-election.ts";
+import { openProcessLog, type ProcessLog } from "../common/log.ts";
+import { ignoreSignals } from "../common/signals.ts";
+import { isPredecessor, OPERATOR_ENV, type OperatorConfig, parseOperatorConfig } from "./config.ts";
 import { Controller } from "./controller/controller.ts";
 import { startHealthServer } from "./controller/health-server.ts";
-import { isPredecessor, OPERATOR_ENV, type OperatorConfig, parseOperatorConfig } from "./operator-config.ts";
+import { ApiConnection, loadKubeConfig } from "./kube/api-connection.ts";
+import { KubeClient } from "./kube/client.ts";
+import { LeaderElection } from "./kube/leader-election.ts";
 
 /** The operator process. It waits until it leads, then manages DynamoClusters until it is told to stop. */
 

@@ -1,8 +1,8 @@
 import { workerData } from "node:worker_threads";
-import { AdminClient } from "../../client/admin-client.ts";
-import { takeBackup } from "../../client/backup/take-backup.ts";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import { ringOfOneCluster } from "../../client/ring/same-cluster.ts";
+import { takeBackup } from "../../cli/backup/backup.ts";
+import { ringOfOneCluster } from "../../cli/ring.ts";
+import { AdminClient } from "../../client/admin.ts";
+import { DynamoClient } from "../../client/client.ts";
 import { BackupGate } from "./backup-gate.ts";
 
 /** A thread that takes one backup after the other. It drops the files, as if they went to another machine. */

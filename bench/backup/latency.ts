@@ -2,7 +2,7 @@ import { randomBytes, randomInt } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { Worker } from "node:worker_threads";
-import { DynamoClient } from "../../client/dynamo-client.ts";
+import { DynamoClient } from "../../client/client.ts";
 import type { Entry } from "../../client/entry.ts";
 import { type Cluster, OWN_DIST, startCluster } from "../cluster.ts";
 import { median } from "../median.ts";

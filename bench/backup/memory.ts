@@ -4,12 +4,12 @@ import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { parseArgs, promisify } from "node:util";
-import { keepPrivateKey } from "../../client/backup/backup-key.ts";
+import { keepPrivateKey } from "../../cli/backup/crypto.ts";
 import { OWN_DIST } from "../cluster.ts";
 import { LOCAL } from "../run.ts";
 import { pretendedStore } from "./pretended-store.ts";
 
-/** As the operator's Jobs have them (operator/desired/backup-job.ts). */
+/** As the operator's Jobs have them (operator/resources/jobs.ts). */
 const NODE_OPTIONS = "--max-old-space-size=256 --max-semi-space-size=4";
 const TELL_PEAK =
   "data:text/javascript,process.on('exit',()=>console.log('peak:',process.resourceUsage().maxRSS>>10,'MiB'))";
@@ -43,7 +43,7 @@ async function main(): Promise<void> {
     const command = [
       "--import",
       TELL_PEAK,
-      join(OWN_DIST, "client/cli/main.js"),
+      join(OWN_DIST, "cli/main.js"),
       ...args,
       "--endpoint",
       url,

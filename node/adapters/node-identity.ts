@@ -1,8 +1,8 @@
 import { randomUUID } from "node:crypto";
 import { closeSync, fsyncSync, mkdirSync, openSync, readFileSync, renameSync, writeSync } from "node:fs";
 import { join } from "node:path";
-import { NODE_IDENTITY_FILE, nodeIdentityText } from "../contract/identity-file.ts";
-import { parseNodeId, type NodeId } from "../core/node-id.ts";
+import { NODE_IDENTITY_FILE, nodeIdentityText } from "../../common/api/deployment.ts";
+import { type NodeId, parseNodeId } from "../core/node-id.ts";
 
 /**
  * Who this node is: node.json on its volume, apart from the databases, written once. The pod's name and

@@ -1,4 +1,4 @@
-import { settingsTable } from "./settings-table.ts";
+import { settingsTable } from "./settings.ts";
 
 /** `--flag value` and `--flag=value`. If --help or --version is given, everything else is ignored. */
 export type NodeFlags =

@@ -1,4 +1,4 @@
-import type { ErrorBody } from "../contract/admin-types.ts";
+import type { ErrorBody } from "../../common/api/admin.ts";
 
 const TIMEOUT_MS = 5_000;
 /** Lasts as long as the tab. */

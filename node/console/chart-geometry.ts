@@ -1,4 +1,4 @@
-import type { Measured } from "../contract/history-types.ts";
+import type { Measured } from "../../common/api/replicas.ts";
 
 /** The picture of a chart, in units of its SVG. The newest value is at the right end. */
 export const CHART_WIDTH = 600;

@@ -1,9 +1,8 @@
 import { useEffect, useState } from "preact/hooks";
-import type { AdminPreferenceList } from "../contract/admin-types.ts";
-import type { AdminReplica } from "../contract/copies-types.ts";
-import { ask } from "./ask.tsx";
-import { KeyEditor } from "./key-editor.tsx";
-import { differences, shownValue } from "./shown-value.ts";
+import type { AdminPreferenceList } from "../../common/api/admin.ts";
+import type { AdminReplica } from "../../common/api/replicas.ts";
+import { ask, replaceKey } from "./ask.tsx";
+import { differences, proposedValue, shownValue } from "./shown-value.ts";
 import { nameShown, type StoredKey } from "./stored-key.ts";
 
 interface KeyViewProps {
@@ -123,4 +122,77 @@ async function copiesOf(bucket: string, name: string): Promise<Copy[]> {
 /** ISO 8601 as the browser's user writes it. */
 function shownTime(iso: string): string {
   return new Date(iso).toLocaleString([], { dateStyle: "medium", timeStyle: "medium" });
+}
+
+const ROWS_MAX = 16;
+
+interface KeyEditorProps {
+  readonly path: string;
+  readonly stored: StoredKey;
+  readonly changed: () => Promise<void>;
+}
+
+/**
+ * Writes one value in the place of those that the page shows, or deletes them. What somebody else has written
+ * meanwhile stays beside it.
+ */
+export function KeyEditor({ path, stored: { siblings, context }, changed }: KeyEditorProps) {
+  const newest = siblings.toSorted((a, b) => b.modified.localeCompare(a.modified))[0];
+  const [text, setText] = useState(() => proposedValue(siblings));
+  const [isDeleting, setIsDeleting] = useState(false);
+  const [problem, setProblem] = useState("");
+  const replace = async (value?: { text: string; contentType: string }): Promise<void> => {
+    const answer = await replaceKey(path, context, value);
+    setProblem("error" in answer ? answer.error : "");
+    if (!("error" in answer)) await changed();
+  };
+  const write = (event: Event): void => {
+    event.preventDefault();
+    // The type of an image, say, does not fit what a person writes.
+    const isText = newest?.text !== undefined;
+    void replace({ text, contentType: (isText && newest.contentType) || "text/plain" });
+  };
+  const many = siblings.length > 1;
+  return (
+    <details class="card" open={many}>
+      <summary>{many ? "Merge them into one value" : "Change it"}</summary>
+      <form onSubmit={write}>
+        <label class="wide">
+          New value
+          <textarea
+            rows={Math.min(ROWS_MAX, text.split("\n").length + 1)}
+            value={text}
+            onInput={({ currentTarget }) => setText(currentTarget.value)}
+          />
+        </label>
+        <button type="submit">{many ? "Write in place of all" : "Write"}</button>
+        {siblings.length > 0 &&
+          (isDeleting ? (
+            <>
+              <button type="button" class="danger" onClick={() => void replace()}>
+                Delete it now
+              </button>
+              <button type="button" onClick={() => setIsDeleting(false)}>
+                Keep it
+              </button>
+            </>
+          ) : (
+            <button type="button" onClick={() => setIsDeleting(true)}>
+              Delete…
+            </button>
+          ))}
+      </form>
+      {many && (
+        <p class="note">Only lists are joined for you. Of other values, this begins as the newest one.</p>
+      )}
+      {newest?.expires !== undefined && (
+        <p class="note">A value that you write here lives as long as the settings of its bucket say.</p>
+      )}
+      {problem !== "" && (
+        <p class="trouble" role="alert">
+          {problem}
+        </p>
+      )}
+    </details>
+  );
 }

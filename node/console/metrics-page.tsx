@@ -1,8 +1,7 @@
 import { useEffect, useState } from "preact/hooks";
-import { shownBytes } from "../contract/byte-text.ts";
-import type { AdminCluster, ClusterNode } from "../contract/cluster-types.ts";
-import { shownDuration } from "../contract/duration-text.ts";
-import type { AdminHistory, Measured } from "../contract/history-types.ts";
+import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
+import type { AdminHistory, Measured } from "../../common/api/replicas.ts";
+import { shownBytes, shownDuration } from "../../common/format.ts";
 import { ask } from "./ask.tsx";
 import {
   CHART_HEIGHT,

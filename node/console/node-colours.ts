@@ -1,4 +1,4 @@
-import type { ClusterNode } from "../contract/cluster-types.ts";
+import type { ClusterNode } from "../../common/api/cluster.ts";
 
 /**
  * Colours that people with colour blindness can tell apart as well (Paul Tol, "bright" and "muted"). A colour

@@ -1,5 +1,5 @@
-import type { ClusterNode } from "../contract/cluster-types.ts";
-import { isAway } from "../contract/cluster-verdict.ts";
+import type { ClusterNode } from "../../common/api/cluster.ts";
+import { isAway } from "../../common/api/health.ts";
 
 /** In one or two words, for people. */
 export function stateShown(node: ClusterNode): string {

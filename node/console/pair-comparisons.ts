@@ -1,4 +1,4 @@
-import type { AdminLastExchange, AdminStatus } from "../contract/admin-types.ts";
+import type { AdminLastExchange, AdminStatus } from "../../common/api/admin.ts";
 
 /** What two nodes with common partitions found when they last compared their copies. */
 export interface PairComparison {

@@ -1,5 +1,5 @@
-import type { AdminCluster, ClusterNode } from "../contract/cluster-types.ts";
-import { isAway } from "../contract/cluster-verdict.ts";
+import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
+import { isAway } from "../../common/api/health.ts";
 
 /** What a node believes of another one, as the asked node has heard it. Empty for a node itself. */
 export type Belief = ClusterNode["believed"] | "unknown" | "";

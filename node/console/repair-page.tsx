@@ -1,8 +1,8 @@
 import { useEffect, useRef, useState } from "preact/hooks";
-import type { AdminStatus } from "../contract/admin-types.ts";
-import type { AdminCluster } from "../contract/cluster-types.ts";
-import { isAway } from "../contract/cluster-verdict.ts";
-import { shownDuration } from "../contract/duration-text.ts";
+import type { AdminStatus } from "../../common/api/admin.ts";
+import type { AdminCluster } from "../../common/api/cluster.ts";
+import { isAway } from "../../common/api/health.ts";
+import { shownDuration } from "../../common/format.ts";
 import { act, ask, isSignedIn } from "./ask.tsx";
 import { NodeChip } from "./node-chip.tsx";
 import { nodeColours, NODES_APART_MAX } from "./node-colours.ts";

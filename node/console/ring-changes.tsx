@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
-import type { AdminCluster } from "../contract/cluster-types.ts";
-import { shownBytes } from "../contract/byte-text.ts";
-import type { RingPlan } from "../contract/ring-change-types.ts";
+import type { AdminCluster } from "../../common/api/cluster.ts";
+import type { RingPlan } from "../../common/api/ring.ts";
+import { shownBytes } from "../../common/format.ts";
 import { act, isSignedIn } from "./ask.tsx";
 
 interface RingChangesProps {

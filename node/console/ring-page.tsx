@@ -1,6 +1,6 @@
 import { useState } from "preact/hooks";
-import type { AdminPreferenceList } from "../contract/admin-types.ts";
-import type { AdminCluster, ClusterNode } from "../contract/cluster-types.ts";
+import type { AdminPreferenceList } from "../../common/api/admin.ts";
+import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
 import { ask } from "./ask.tsx";
 import { NodeChip } from "./node-chip.tsx";
 import { nodeColours, NODES_APART_MAX } from "./node-colours.ts";

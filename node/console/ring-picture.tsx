@@ -1,7 +1,6 @@
 import { useMemo } from "preact/hooks";
-import type { ClusterNode, ClusterRing } from "../contract/cluster-types.ts";
-import { canRead, isAway } from "../contract/cluster-verdict.ts";
-import { arePartitionsUnserved } from "../contract/served-keys.ts";
+import type { ClusterNode, ClusterRing } from "../../common/api/cluster.ts";
+import { arePartitionsUnserved, canRead, isAway } from "../../common/api/health.ts";
 import { nodeColours } from "./node-colours.ts";
 import { bandPaths, chord, partitionOutline, pointAt, seats, SIZE, text } from "./ring-geometry.ts";
 import { seatsIn } from "./ring-seats.ts";

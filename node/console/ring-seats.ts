@@ -1,5 +1,5 @@
-import type { ClusterNode } from "../contract/cluster-types.ts";
-import { isAway } from "../contract/cluster-verdict.ts";
+import type { ClusterNode } from "../../common/api/cluster.ts";
+import { isAway } from "../../common/api/health.ts";
 import { NODES_APART_MAX } from "./node-colours.ts";
 
 /** What stands at one place inside the ring: a node, or all nodes of a zone if there are too many nodes. */

@@ -18,7 +18,7 @@ export interface NodeSettings {
   /** Bounds of the hedge delay: if a replica is silent for that long, another node is asked too. */
   readonly hedgeDelayMsMin: number;
   readonly hedgeDelayMsMax: number;
-  /** Silence after which a request is handed to the next node (coordinator/request-route.ts). */
+  /** Silence after which a request is handed to the next node (coordinator/forward.ts). */
   readonly handOnDelayMsMax: number;
   /** Read repairs that run at the same time. Further ones are dropped and counted. */
   readonly readRepairsMax: number;
@@ -38,9 +38,9 @@ export interface NodeSettings {
   readonly scrubIntervalMs: number;
   /** Time between two searches for tombstones that can be removed. 0: this node begins none. */
   readonly sealIntervalMs: number;
-  /** Pause within a seal round (repair/seals/seal-round.ts). The longest pause of all members applies. */
+  /** Pause within a seal round (repair/gc-protocol.ts). The longest pause of all members applies. */
   readonly sealPauseMs: number;
-  /** If a node has left the ring and is away for longer, its copies are given up (ring/ring-members.ts). */
+  /** If a node has left the ring and is away for longer, its copies are given up (ring/ring.ts). */
   readonly departedAwayMsMax: number;
   /** Limit of hints.db. Above it the node refuses further hints. It never drops one for space. */
   readonly hintBytesMax: number;
@@ -57,7 +57,7 @@ export interface NodeSettings {
 /**
  * With a shorter `sealPauseMs`, a deleted value could come back, because an old copy may be on its way for so
  * long. A connection is closed after 5 s of silence, and a record is sent again for up to 22 s
- * (repair/anti-entropy/record-moves.ts). Tests may be quicker.
+ * (repair/anti-entropy/sync.ts). Tests may be quicker.
  */
 export const SAFE_SEAL_PAUSE_MS = 40_000;
 

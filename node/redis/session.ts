@@ -1,10 +1,10 @@
 import { hash } from "node:crypto";
-import { PASSWORD_LENGTH_MIN } from "../contract/cluster-user.ts";
-import type { Access, Caller, SignedIn } from "../core/access/access.ts";
-import { REDIS_DATABASES } from "../core/ring/bucket-settings.ts";
-import type { SignIns } from "../http/kv/sign-ins.ts";
-import { checkArity, integerOf, syntaxError, wordOf, wrongCount } from "./command.ts";
-import { type ProtocolVersion, RedisError, type Reply } from "./reply.ts";
+import { PASSWORD_LENGTH_MIN } from "../../common/api/credentials.ts";
+import type { Access, Caller, SignedIn } from "../core/auth/acl.ts";
+import { REDIS_DATABASES } from "../core/ring/ring.ts";
+import type { SignIns } from "../server/authenticator.ts";
+import { checkArity, integerOf, syntaxError, wordOf, wrongCount } from "./commands/command.ts";
+import { type ProtocolVersion, RedisError, type Reply } from "./resp.ts";
 
 /** What clients expect of a server. They choose their own behaviour by it. */
 const REDIS_VERSION = "7.2.0";

@@ -1,10 +1,10 @@
+import type { LogLine } from "../../common/log.ts";
 import type { CoreEvent } from "../core/ports/events.ts";
-import type { LogLine } from "./log.ts";
 
 /**
  * How the events of one subject are counted and logged. The compiler finds a missing event.
  *
- * A new metric or log line goes into the file of its subject, such as handoff-events.ts. A metric that shows
+ * A new metric or log line goes into the file of its subject, such as repair.ts. A metric that shows
  * a current state goes into gauges.ts.
  */
 export type EventTable<Event extends CoreEvent, Metrics> = {

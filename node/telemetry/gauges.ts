@@ -1,15 +1,15 @@
 import { Gauge, type Registry } from "prom-client";
-import type { TransportCounters } from "../adapters/peers/peer-counters.ts";
-import type { PeerTransport } from "../adapters/peers/peer-transport.ts";
-import type { SetAside } from "../adapters/storage/set-aside.ts";
-import type { Storage } from "../adapters/storage/storage-threads.ts";
-import type { DynamoNode } from "../core/dynamo-node.ts";
-import { orphanedHints } from "../core/repair/handoff/hint-delivery.ts";
-import type { ClusterView } from "../http/admin/cluster-view.ts";
-import type { NodeStatus } from "../http/admin/node-status.ts";
-import type { ClientServer } from "../http/kv/client-server.ts";
-import type { RedisServer } from "../redis/redis-server.ts";
-import { MetricReadings } from "./readings.ts";
+import { MetricReadings } from "../../common/metrics.ts";
+import type { TransportCounters } from "../adapters/peers/connection.ts";
+import type { PeerTransport } from "../adapters/peers/transport.ts";
+import type { SetAside } from "../adapters/sqlite/data-dir.ts";
+import type { Storage } from "../adapters/sqlite/threads.ts";
+import type { DynamoNode } from "../core/node.ts";
+import { orphanedHints } from "../core/repair/hinted-handoff.ts";
+import type { ClusterView } from "../http/admin/cluster.ts";
+import type { NodeStatus } from "../http/admin/status.ts";
+import type { ClientServer } from "../http/server.ts";
+import type { RedisServer } from "../redis/server.ts";
 
 /** The parts of a node that know the values. They are asked only at a scrape, and nothing here waits. */
 export interface GaugeParts {

@@ -1,17 +1,23 @@
 import type { Registry } from "prom-client";
-import { invariant } from "../core/invariant.ts";
+import type { NodeNames } from "../../common/format.ts";
+import { type Log, type LogLine, Throttle } from "../../common/log.ts";
+import type { MetricsPage } from "../../common/metrics.ts";
+import { invariant } from "../core/errors.ts";
 import type { CoreEvent, EventsOf, Observer } from "../core/ports/events.ts";
-import { accessEvents } from "./access-events.ts";
-import { antiEntropyEvents, antiEntropyMetrics } from "./anti-entropy-events.ts";
+import { membershipEvents, membershipMetrics, ringEvents, ringMetrics } from "./cluster.ts";
 import type { EventLine, EventTable } from "./event-table.ts";
-import { handoffEvents, handoffMetrics } from "./handoff-events.ts";
-import type { Log } from "./log.ts";
-import { membershipEvents, membershipMetrics } from "./membership-events.ts";
-import { requestEvents, requestMetrics } from "./request-events.ts";
-import { ringEvents, ringMetrics } from "./ring-events.ts";
-import { sealEvents, sealMetrics } from "./seal-events.ts";
-import { storageEvents, storageMetrics } from "./storage-events.ts";
-import { transferEvents, transferMetrics } from "./transfer-events.ts";
+import {
+  antiEntropyEvents,
+  antiEntropyMetrics,
+  handoffEvents,
+  handoffMetrics,
+  sealEvents,
+  sealMetrics,
+  transferEvents,
+  transferMetrics,
+} from "./repair.ts";
+import { accessEvents, requestEvents, requestMetrics } from "./requests.ts";
+import { storageEvents, storageMetrics } from "./storage.ts";
 
 /** Counts an event. Returns its line for the log, if it has one. */
 type Report = (event: CoreEvent) => EventLine | undefined;
@@ -64,3 +70,44 @@ function reportsOf<Event extends CoreEvent, Metrics>(
     },
   ]);
 }
+
+/**
+ * The log of one node. Every line has the name of this node in `node`. `peer` is the name of the other node
+ * that the line is about. Their ids are in `nodeId` and `peerId`. In texts and lists, names take the place of
+ * ids. So the rest of the node logs ids, and only this place knows names.
+ */
+export function nodeLog(log: Log, self: string, names: () => NodeNames): Log {
+  // Names cost a look at every known node. So repeated lines are dropped before.
+  const throttle = new Throttle();
+  return (line) => {
+    if (throttle.drops(line)) return;
+    const { peerId, throttleBy: _, ...fields } = line;
+    const known = names();
+    const about = typeof peerId === "string" && peerId !== "" ? { peer: known.of(peerId), peerId } : {};
+    const named = Object.entries(fields).map(([name, value]) => [name, withNames(name, value, known)]);
+    const shown = Object.fromEntries(named) as unknown as LogLine;
+    log({ node: known.of(self), nodeId: self, ...about, ...shown });
+  };
+}
+
+function withNames(name: string, value: unknown, known: NodeNames): unknown {
+  if (Array.isArray(value)) return value.map((item) => withNames(name, item, known));
+  return typeof value === "string" && !name.endsWith("Id") ? known.inText(value) : value;
+}
+
+/**
+ * The metrics with the names of nodes in their label `peer`. Events are counted by id, which costs less and
+ * stays right if a name changes. dynamokv_peer_info says which id belongs to a name.
+ */
+export function withPeerNames(
+  metrics: () => Promise<MetricsPage>,
+  names: () => NodeNames,
+): () => Promise<MetricsPage> {
+  return async () => {
+    const { contentType, text } = await metrics();
+    const known = names();
+    return { contentType, text: text.replace(PEER, (_label, id: string) => `peer="${known.of(id)}"`) };
+  };
+}
+
+const PEER = /(?<=[{,])peer="([0-9a-f-]{36})"/g;

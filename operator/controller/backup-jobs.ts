@@ -1,19 +1,15 @@
 import type { V1Pod } from "@kubernetes/client-node";
-import type { DynamoCluster } from "../api/v1alpha1/dynamo-cluster.ts";
-import type { DesiredObject } from "../desired/desired-objects.ts";
-import { backupLabels } from "../desired/labels.ts";
-import { BACKUP_CONTAINER, backupJobName } from "../desired/names.ts";
+import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import { isNotFound, isRefused } from "../kube/api-connection.ts";
-import type { ClusterCaches } from "../kube/cluster-caches.ts";
-import type { KubeClient } from "../kube/kube-client.ts";
-import { RESOURCES } from "../kube/resource-path.ts";
-import { backupRuns } from "../observe/backup-runs.ts";
-import { openPod } from "../observe/job-pods.ts";
-import type { ObservedState } from "../observe/observed-state.ts";
-import { clusterKey } from "./cluster-key.ts";
+import { type KubeClient, RESOURCES } from "../kube/client.ts";
+import type { ClusterCaches } from "../kube/informer.ts";
+import { backupRuns, type ObservedState, openPod } from "../observe/state.ts";
+import { BACKUP_CONTAINER, backupJobName, backupLabels } from "../resources/metadata.ts";
+import type { DesiredObject } from "../resources/resources.ts";
+import type { ObjectApplier } from "./apply.ts";
+import { RefusedPods } from "./diagnose.ts";
+import { clusterKey } from "./errors.ts";
 import { isOwn } from "./name-check.ts";
-import type { ObjectApplier } from "./object-applier.ts";
-import { RefusedPods } from "./refused-pods.ts";
 
 type Backups = Pick<ObservedState, "backups" | "openBackup" | "backupPodRefusal">;
 

@@ -2,7 +2,7 @@ import { once } from "node:events";
 import type { Server } from "node:http";
 import express from "express";
 import { Gauge, type Registry } from "prom-client";
-import { createRegistry, MetricReadings, sharedMetrics } from "../../node/telemetry/readings.ts";
+import { createRegistry, MetricReadings, sharedMetrics } from "../../common/metrics.ts";
 
 /** What the metrics need of a DynamoCluster. */
 interface ObservedCluster {

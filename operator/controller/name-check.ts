@@ -1,16 +1,12 @@
 import type { KubernetesObject } from "@kubernetes/client-node";
-import { type DynamoCluster, KIND } from "../api/v1alpha1/dynamo-cluster.ts";
-import { desiredObjects, type OperatorItself } from "../desired/desired-objects.ts";
-import { disruptionBudget } from "../desired/disruption-budget.ts";
-import { objectLabels } from "../desired/labels.ts";
-import { claimName } from "../desired/names.ts";
-import { zoneShares } from "../desired/zone-plan.ts";
+import { type DynamoCluster, KIND } from "../api/v1alpha1/cluster.ts";
 import { isNotFound } from "../kube/api-connection.ts";
-import type { ClusterCaches } from "../kube/cluster-caches.ts";
-import type { KubeClient } from "../kube/kube-client.ts";
-import { resourceOf, RESOURCES } from "../kube/resource-path.ts";
-import type { ObservedState } from "../observe/observed-state.ts";
-import { ReconcileFailure } from "./reconcile-failure.ts";
+import { type KubeClient, resourceOf, RESOURCES } from "../kube/client.ts";
+import type { ClusterCaches } from "../kube/informer.ts";
+import type { ObservedState } from "../observe/state.ts";
+import { claimName, objectLabels, zoneShares } from "../resources/metadata.ts";
+import { desiredObjects, disruptionBudget, type OperatorItself } from "../resources/resources.ts";
+import { ReconcileFailure } from "./errors.ts";
 
 /**
  * Refuses names that belong to another application. Objects are applied with force, so the operator would

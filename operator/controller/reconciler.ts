@@ -4,48 +4,44 @@ import type {
   V1Pod,
   V1StatefulSet,
 } from "@kubernetes/client-node";
-import type { Log } from "../../node/telemetry/log.ts";
+import type { Log } from "../../common/log.ts";
+import type { DynamoCluster, DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
 import type { Clock } from "../clock.ts";
-import type { DynamoCluster, DynamoClusterStatus } from "../api/v1alpha1/dynamo-cluster.ts";
-import { desiredObjects, type OperatorItself } from "../desired/desired-objects.ts";
-import { digestOf } from "../desired/digest.ts";
-import { clientServiceName, firstRestoreName, networkPolicyName } from "../desired/names.ts";
-import { ownerOf } from "../desired/owner.ts";
-import { firstRestore } from "../desired/restore-job.ts";
-import { holdsClients } from "../desired/services.ts";
-import { templateFor, templateHash } from "../desired/stateful-set.ts";
-import { zoneShares } from "../desired/zone-plan.ts";
 import { isConflict } from "../kube/api-connection.ts";
-import { type ClusterCaches, ofCluster } from "../kube/cluster-caches.ts";
+import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
-import type { KubeClient } from "../kube/kube-client.ts";
+import { type ClusterCaches, ofCluster } from "../kube/informer.ts";
 import type { NodeAccess, NodeInquiry } from "../kube/node-inquiry.ts";
-import { isOfCluster } from "../plan/volumes.ts";
-import { isPassing } from "../kube/passing-refusal.ts";
-import { RESOURCES } from "../kube/resource-path.ts";
-import { nodeViews } from "../observe/node-view.ts";
-import type { ObservedState } from "../observe/observed-state.ts";
-import { statefulSetOf } from "../observe/pod-owner.ts";
-import { existingPods } from "../plan/existing-pods.ts";
+import { nodeViews, type ObservedState, statefulSetOf } from "../observe/state.ts";
 import { isPaused, nextStep } from "../plan/next-step.ts";
-import { leaveToPreview } from "../plan/size.ts";
+import { existingPods } from "../plan/pods.ts";
+import { leaveToPreview } from "../plan/scale.ts";
 import type { Step } from "../plan/step.ts";
-import { clusterStatus } from "../status/cluster-status.ts";
+import { isOfCluster } from "../plan/volumes.ts";
+import { firstRestore } from "../resources/jobs.ts";
+import {
+  clientServiceName,
+  digestOf,
+  firstRestoreName,
+  networkPolicyName,
+  ownerOf,
+  zoneShares,
+} from "../resources/metadata.ts";
+import { holdsClients } from "../resources/network.ts";
+import { desiredObjects, type OperatorItself } from "../resources/resources.ts";
+import { templateFor, templateHash } from "../resources/statefulset.ts";
 import { eventsOf } from "../status/cluster-events.ts";
-import { factsOf } from "../status/facts.ts";
-import { type Failure, isTold } from "../status/failure.ts";
+import { clusterStatus } from "../status/cluster-status.ts";
+import { factsOf, type Failure, isTold } from "../status/facts.ts";
+import { DisruptionBudgets, ObjectApplier } from "./apply.ts";
 import { BackupJobs } from "./backup-jobs.ts";
-import { ClusterAccess } from "./cluster-access.ts";
-import { clusterKey } from "./cluster-key.ts";
-import { ClusterSecrets } from "./cluster-secrets.ts";
-import { DisruptionBudgets } from "./disruption-budgets.ts";
-import { LostVolumes } from "./lost-volumes.ts";
+import { LostVolumes, RefusedPods } from "./diagnose.ts";
+import { clusterKey, failureOf, isPassing, stepAfter } from "./errors.ts";
 import { NameCheck } from "./name-check.ts";
-import { ObjectApplier } from "./object-applier.ts";
-import { failureOf, stepAfter } from "./reconcile-failure.ts";
-import { RefusedPods } from "./refused-pods.ts";
 import type { RestoreController } from "./restore-controller.ts";
+import { ClusterSecrets } from "./secrets.ts";
 import { StepTaker } from "./step-taker.ts";
+import { ClusterAccess } from "./users.ts";
 import type { WorkResult } from "./work-queue.ts";
 
 /**

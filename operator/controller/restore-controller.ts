@@ -1,19 +1,17 @@
 import type { KubernetesObject, V1Job, V1Pod } from "@kubernetes/client-node";
-import type { Log } from "../../node/telemetry/log.ts";
-import type { DynamoCluster } from "../api/v1alpha1/dynamo-cluster.ts";
-import type { DynamoRestore, DynamoRestoreStatus } from "../api/v1alpha1/dynamo-restore.ts";
+import type { Log } from "../../common/log.ts";
+import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import type { DynamoRestore, DynamoRestoreStatus } from "../api/v1alpha1/restore.ts";
 import type { Clock } from "../clock.ts";
-import { digestOf } from "../desired/digest.ts";
-import { RESTORE_CONTAINER } from "../desired/names.ts";
-import { placeOfRestore, restoreJob } from "../desired/restore-job.ts";
 import { type ApiConnection, isConflict, isNotFound, isRefused } from "../kube/api-connection.ts";
+import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
-import type { KubeClient } from "../kube/kube-client.ts";
-import { ResourceWatcher } from "../kube/resource-watcher.ts";
-import { RESOURCES } from "../kube/resource-path.ts";
-import { endedPods, openPod } from "../observe/job-pods.ts";
-import { type ObservedRestore, planRestore, withoutJob } from "../plan/restore-run.ts";
-import { RefusedPods } from "./refused-pods.ts";
+import { ResourceWatcher } from "../kube/informer.ts";
+import { endedPods, openPod } from "../observe/state.ts";
+import { type ObservedRestore, planRestore, withoutJob } from "../plan/restore.ts";
+import { placeOfRestore, restoreJob } from "../resources/jobs.ts";
+import { digestOf, RESTORE_CONTAINER } from "../resources/metadata.ts";
+import { RefusedPods } from "./diagnose.ts";
 import { WorkQueue, type WorkResult } from "./work-queue.ts";
 
 export interface RestoreControllerOptions {

@@ -1,16 +1,15 @@
 import type { V1Pod } from "@kubernetes/client-node";
-import type { DynamoCluster } from "../api/v1alpha1/dynamo-cluster.ts";
 import { LEFT_CLAIM } from "../api/v1alpha1/annotations.ts";
-import { firstRestore } from "../desired/restore-job.ts";
-import { clientService } from "../desired/services.ts";
+import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import { isConflict } from "../kube/api-connection.ts";
+import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
-import type { KubeClient } from "../kube/kube-client.ts";
 import type { NodeAccess, NodeInquiry } from "../kube/node-inquiry.ts";
-import { RESOURCES } from "../kube/resource-path.ts";
-import type { ObservedState } from "../observe/observed-state.ts";
+import type { ObservedState } from "../observe/state.ts";
 import type { Step } from "../plan/step.ts";
-import { clusterKey } from "./cluster-key.ts";
+import { firstRestore } from "../resources/jobs.ts";
+import { clientService } from "../resources/network.ts";
+import { clusterKey } from "./errors.ts";
 
 /**
  * Takes the step that the plan chose, and records its event on the cluster. Rejects if the step fails: the

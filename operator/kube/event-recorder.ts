@@ -1,7 +1,6 @@
 import { randomBytes } from "node:crypto";
-import type { KubeClient } from "./kube-client.ts";
 import type { ClusterEvent } from "../status/cluster-events.ts";
-import { RESOURCES } from "./resource-path.ts";
+import { type KubeClient, RESOURCES } from "./client.ts";
 
 /** A DynamoCluster or a DynamoRestore. */
 interface Regarded {

@@ -1,8 +1,7 @@
 import type { KubernetesObject } from "@kubernetes/client-node";
 import { type Clock, processClock } from "../clock.ts";
 import { isConflict, isNotFound } from "./api-connection.ts";
-import type { KubeClient } from "./kube-client.ts";
-import { type ObjectName, RESOURCES } from "./resource-path.ts";
+import { type KubeClient, type ObjectName, RESOURCES } from "./client.ts";
 
 /**
  * One operator leads: the one that holds the Lease. The others wait. The holder renews the Lease. If another

@@ -1,14 +1,14 @@
 import type { V1Pod } from "@kubernetes/client-node";
-import { AdminClient } from "../../client/admin-client.ts";
-import { DynamoError } from "../../client/dynamo-error.ts";
-import { TLS_ADMIN_PORT } from "../../node/contract/pod-contract.ts";
-import type { LeavePreview, NodeReport } from "../observe/observed-state.ts";
+import { AdminClient } from "../../client/admin.ts";
+import { DynamoError } from "../../client/errors.ts";
+import { TLS_ADMIN_PORT } from "../../common/api/deployment.ts";
+import type { LeavePreview, NodeReport } from "../observe/state.ts";
 
 const TIMEOUT_MS = 3_000;
 
 /** What the nodes of a cluster ask for, and how the operator knows that they are the right ones. */
 export interface NodeAccess {
-  /** See node/contract/admin-token.ts. */
+  /** See common/api/credentials.ts. */
   readonly token: string;
   /** The authority of their certificates, as PEM. */
   readonly ca: string;

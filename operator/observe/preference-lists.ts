@@ -1,4 +1,4 @@
-import type { AdminRing } from "../../node/contract/admin-types.ts";
+import type { AdminRing } from "../../common/api/admin.ts";
 
 type Assignment = Pick<AdminRing, "owners" | "members" | "parameters">;
 

@@ -2,12 +2,10 @@
  * The evidence that the operator needs before it does anything that destroys a volume. Only responses count:
  * a node that does not respond may hold any data and any ring, and its host may return.
  */
-import type { AdminRing } from "../../node/contract/admin-types.ts";
-import { claimName } from "../desired/names.ts";
-import { isUnbound } from "../observe/claim-notes.ts";
-import { answeringIds, standings } from "../observe/node-standing.ts";
-import type { NodeView } from "../observe/node-view.ts";
-import type { ObservedState } from "../observe/observed-state.ts";
+import type { AdminRing } from "../../common/api/admin.ts";
+import { answeringIds, standings } from "../observe/members.ts";
+import { isUnbound, type NodeView, type ObservedState } from "../observe/state.ts";
+import { claimName } from "../resources/metadata.ts";
 import type { Step } from "./step.ts";
 
 /** True if the node has no volume yet, or reports that it has neither a ring nor keys. */

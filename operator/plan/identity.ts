@@ -1,13 +1,9 @@
-import type { AdminRing } from "../../node/contract/admin-types.ts";
-import { claimName } from "../desired/names.ts";
-import { latestRing } from "../observe/latest-ring.ts";
-import { answeringIds, podsHeardOf } from "../observe/node-standing.ts";
-import type { NodeView } from "../observe/node-view.ts";
-import type { ObservedState } from "../observe/observed-state.ts";
-import { isOfLeft, isUnbound } from "../observe/claim-notes.ts";
-import { isLost } from "./lost-volume.ts";
+import type { AdminRing } from "../../common/api/admin.ts";
+import { answeringIds, latestRing, podsHeardOf } from "../observe/members.ts";
+import { isOfLeft, isUnbound, type NodeView, type ObservedState } from "../observe/state.ts";
+import { claimName } from "../resources/metadata.ts";
 import type { Step } from "./step.ts";
-import { isOfCluster } from "./volumes.ts";
+import { isLost, isOfCluster } from "./volumes.ts";
 
 /**
  * A member whose volume was lost comes back with a fresh id and no ring. This step gives it the id of the

@@ -1,12 +1,16 @@
-import type { ObservedState } from "../observe/observed-state.ts";
-import type { AdminRing, NodeState } from "../../node/contract/admin-types.ts";
-import { notedNode } from "../observe/claim-notes.ts";
-import { standings } from "../observe/node-standing.ts";
-import { isRunning, type NodeView, unreadySince, whyUnwell } from "../observe/node-view.ts";
+import type { AdminRing, NodeState } from "../../common/api/admin.ts";
+import { latestRing, standings } from "../observe/members.ts";
 import { coOwnersIn } from "../observe/preference-lists.ts";
-import { latestRing } from "../observe/latest-ring.ts";
+import {
+  isRunning,
+  type NodeView,
+  notedNode,
+  type ObservedState,
+  unreadySince,
+  whyUnwell,
+} from "../observe/state.ts";
 import { hasSingleReplica, isKnownEmpty, whyNotReplicated } from "./data-safety.ts";
-import { outdatedNodes } from "./outdated.ts";
+import { outdatedNodes } from "./pods.ts";
 import type { Step } from "./step.ts";
 import { isVolumeGoing } from "./volumes.ts";
 

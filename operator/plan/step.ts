@@ -1,5 +1,5 @@
-import type { BucketSettings } from "../../node/contract/bucket-types.ts";
-import type { DynamoClusterStatus } from "../api/v1alpha1/dynamo-cluster.ts";
+import type { BucketSettings } from "../../common/api/admin.ts";
+import type { DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
 
 /**
  * The one thing to do next, besides applying the desired objects. Each step is safe to repeat. A crash may

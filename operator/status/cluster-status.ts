@@ -1,14 +1,11 @@
-import type { ClusterCondition, DynamoClusterStatus, NodeStatus } from "../api/v1alpha1/dynamo-cluster.ts";
 import { ZONE_LABEL } from "../api/v1alpha1/annotations.ts";
-import { clientEndpoint } from "../desired/names.ts";
-import { wasFormed } from "../observe/latest-ring.ts";
-import { isRunning } from "../observe/node-view.ts";
-import { selectorText } from "../desired/labels.ts";
+import type { ClusterCondition, DynamoClusterStatus, NodeStatus } from "../api/v1alpha1/cluster.ts";
+import { wasFormed } from "../observe/members.ts";
+import { isRunning } from "../observe/state.ts";
 import { volumeSize } from "../plan/volumes.ts";
-import { isServing, type Facts } from "./facts.ts";
+import { clientEndpoint, selectorText } from "../resources/metadata.ts";
 import { judge, type Judgement } from "./conditions.ts";
-import { isTold } from "./failure.ts";
-import { isJustFormed } from "./starting.ts";
+import { type Facts, isJustFormed, isServing, isTold } from "./facts.ts";
 
 /**
  * The whole status, built from the facts. The old status supplies the times of unchanged conditions and, while

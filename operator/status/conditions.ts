@@ -1,13 +1,10 @@
-import type { ClusterCondition } from "../api/v1alpha1/dynamo-cluster.ts";
-import { backupJobName } from "../desired/names.ts";
-import { type Facts, isServing } from "./facts.ts";
-import { wasFormed } from "../observe/latest-ring.ts";
-import { type NodeView, whyUnwell } from "../observe/node-view.ts";
-import { isJustFormed, isStarting } from "./starting.ts";
-import type { OpenPod } from "../observe/job-pods.ts";
+import type { ClusterCondition } from "../api/v1alpha1/cluster.ts";
+import { wasFormed } from "../observe/members.ts";
+import { type NodeView, type OpenPod, whyUnwell } from "../observe/state.ts";
 import { hasSingleReplica } from "../plan/data-safety.ts";
-import { firstRestoreStep } from "../plan/first-restore.ts";
-import { quorumState } from "./quorum.ts";
+import { firstRestoreStep } from "../plan/next-step.ts";
+import { backupJobName } from "../resources/metadata.ts";
+import { type Facts, isJustFormed, isServing, isStarting, quorumState } from "./facts.ts";
 
 /**
  * The aspects of a cluster's state. Each is a pure function of the same facts. Reasons are words for

@@ -1,17 +1,22 @@
-import { type NodeView, nodeViews } from "../observe/node-view.ts";
-import { latestRing } from "../observe/latest-ring.ts";
-import { type StandingNode, standings } from "../observe/node-standing.ts";
-import type { ObservedState } from "../observe/observed-state.ts";
-import { podsLeftBy } from "../desired/names.ts";
-import type { AdminRing } from "../../node/contract/admin-types.ts";
-import { existingPods, missingSets } from "../plan/existing-pods.ts";
+import type { AdminRing } from "../../common/api/admin.ts";
+import { unservedPartitions, writersNeeded } from "../../common/api/health.ts";
+import { formedSince, latestRing, type StandingNode, standings } from "../observe/members.ts";
+import { preferenceLists } from "../observe/preference-lists.ts";
+import {
+  type NodeView,
+  nodeViews,
+  type ObservedState,
+  runningSince,
+  troubleOf,
+  unreadySince,
+} from "../observe/state.ts";
+import { ringConflict } from "../plan/bootstrap.ts";
 import { isPaused } from "../plan/next-step.ts";
-import { ringConflict } from "../plan/ring-conflict.ts";
-import { isOutdated } from "../plan/outdated.ts";
-import { type SizeObstacle, sizeObstacle } from "../plan/size.ts";
+import { existingPods, isOutdated, missingSets } from "../plan/pods.ts";
+import { type SizeObstacle, sizeObstacle } from "../plan/scale.ts";
 import type { Step } from "../plan/step.ts";
-import type { Failure } from "./failure.ts";
 import { growingClaims, isVolumeGoing } from "../plan/volumes.ts";
+import { podsLeftBy } from "../resources/metadata.ts";
 
 /**
  * What the conditions are made of. The facts are derived once, so that the conditions cannot contradict each
@@ -98,4 +103,89 @@ function mayBeRead(
 /** A node that takes part in quorums: it answers, is in the ring and can read and write. */
 export function isServing({ report }: NodeView): boolean {
   return report?.status.state === "serving";
+}
+
+/**
+ * Judged as the nodes themselves do (common/api/health.ts). Owners with full disks answer reads, and
+ * recovering ones take writes.
+ */
+export interface QuorumState {
+  readonly held: boolean;
+  /** Partitions with fewer than R owners that answer reads. */
+  readonly partitionsWithout: number;
+  readonly serving: number;
+}
+
+export function quorumState({ ring, nodes, observed }: Facts): QuorumState {
+  const serving = nodes.filter(isServing).length;
+  if (ring === undefined) return { held: false, partitionsWithout: 0, serving };
+  const readable = nodes.filter((node) => isServing(node) || node.report?.status.state === "read_only");
+  const ids = new Set(readable.map(({ report }) => report!.status.node.id));
+  const { replicas } = ring.parameters;
+  const { members } = ring;
+  const owners = preferenceLists(ring);
+  const quorums = { ...observed.cluster.spec.replication, replicas, members: members.length, owners };
+  const partitionsWithout = unservedPartitions(quorums, (index) => ids.has(members[index]!.id));
+  const recovering = nodes.filter(({ report }) => report?.status.state === "recovering").length;
+  return {
+    held: partitionsWithout === 0 && serving + recovering >= writersNeeded(quorums),
+    partitionsWithout,
+    serving,
+  };
+}
+
+/** What proceeds normally is no trouble, so neither the phase nor an event reports it as trouble. */
+
+/**
+ * The pod was just created or is being replaced. It was not ready yet, and Kubernetes reports nothing wrong
+ * with it.
+ */
+export function isStarting(
+  { object, report, refusal, isReady }: NodeView,
+  { recently }: Pick<ObservedState, "recently">,
+): boolean {
+  if (object === undefined) return refusal === undefined;
+  const { creationTimestamp, deletionTimestamp } = object.metadata ?? {};
+  // The time by which a deleted pod must have ended.
+  if (deletionTimestamp !== undefined) return textOf(deletionTimestamp) > recently;
+  if (textOf(creationTimestamp) <= recently || troubleOf(object) !== undefined) return false;
+  const since = runningSince(object);
+  if (isReady || (since !== undefined && unreadySince(object) > since)) return false;
+  return report === undefined || ["starting", "no_ring"].includes(report.status.state);
+}
+
+/** The API server sends times as text, whatever their type is here. */
+function textOf(time: Date | undefined): string {
+  return (time as unknown as string | undefined) ?? "";
+}
+
+/** Whether the first ring is fresh: the nodes take it over one after the other. */
+export function isJustFormed(observed: ObservedState): boolean {
+  const { cluster, recently } = observed;
+  const available = cluster.status?.conditions?.find(({ type }) => type === "Available");
+  if (available?.status !== "False" || available.reason === "QuorumLost") return false;
+  const since = formedSince(observed);
+  return since === undefined || since > recently;
+}
+
+/**
+ * Why a pass could not do what it wanted. The condition `Reconciled` and an event report it. Most messages
+ * are the API server's or a node's own words. Failures that a person can repair have their own reasons.
+ * `Retrying` may be over with the next pass, so it is no trouble yet.
+ */
+export type FailureReason =
+  "Retrying" | "Failed" | "NameTaken" | "SecretMissing" | "SecretUnusable" | "SecretGoing";
+
+export interface Failure {
+  readonly reason: FailureReason;
+  readonly message: string;
+}
+
+/** Whether a person should hear of it. */
+export function isTold(failure: Failure | undefined): failure is ToldFailure {
+  return failure !== undefined && failure.reason !== "Retrying";
+}
+
+export interface ToldFailure extends Failure {
+  readonly reason: Exclude<FailureReason, "Retrying">;
 }

@@ -1,4 +1,4 @@
-import type { DynamoUser, DynamoUserStatus } from "../api/v1alpha1/dynamo-user.ts";
+import type { DynamoUser, DynamoUserStatus } from "../api/v1alpha1/user.ts";
 
 /**
  * Why applications can use a user's Secret, or cannot yet. docs/reference/operator.md explains each reason.

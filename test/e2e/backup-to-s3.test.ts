@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 import { expect } from "chai";
-import { SmallStores } from "../unit/client/cli/small-stores.ts";
+import { SmallStores } from "../unit/cli/small-stores.ts";
 import { S3Server } from "./s3-server.ts";
 
 describe("cluster: backups in a real S3 server", function () {

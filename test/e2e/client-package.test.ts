@@ -7,7 +7,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
+import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));

@@ -1,6 +1,6 @@
 import { spawnSync } from "node:child_process";
 import { expect } from "chai";
-import { cli } from "../unit/client/cli/run-cli.ts";
+import { cli } from "../unit/cli/run-cli.ts";
 
 /**
  * Each asks the real shell what may follow the words of `$line`. zsh completes only at a terminal. So there

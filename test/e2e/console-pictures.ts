@@ -5,9 +5,9 @@
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { chromium, type Page } from "playwright-core";
-import { ensureClusterSecret } from "../../client/cluster-secret.ts";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import { LOCAL_NODES_MAX } from "../../client/local/local-layout.ts";
+import { LOCAL_NODES_MAX } from "../../cli/local/layout.ts";
+import { ensureClusterSecret } from "../../cli/secrets.ts";
+import { DynamoClient } from "../../client/client.ts";
 import { endAtOnce } from "../faults/rig/node-signals.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { serveMadeCluster } from "./made-cluster.ts";

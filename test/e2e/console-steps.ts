@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import type { Page } from "playwright-core";
-import type { DynamoClient } from "../../client/dynamo-client.ts";
+import type { DynamoClient } from "../../client/client.ts";
 
 /** What a person does in the console. test/faults/console.test.ts plants bugs that these steps must catch. */
 export const AWAY = /Every key is served\. node-3 has been away/;

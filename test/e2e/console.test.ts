@@ -3,12 +3,12 @@ import { createRequire } from "node:module";
 import { gzipSync } from "node:zlib";
 import { expect } from "chai";
 import { type Browser, chromium, type Page, type Response } from "playwright-core";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import type { AdminPreferenceList } from "../../node/contract/admin-types.ts";
+import { DynamoClient } from "../../client/client.ts";
+import type { AdminPreferenceList } from "../../common/api/admin.ts";
 import { endAtOnce, signalAtOnce } from "../faults/rig/node-signals.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { AWAY, mergeConflict, seeConflict, seeNodeAway } from "./console-steps.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { AWAY, mergeConflict, seeConflict, seeNodeAway } from "./console-steps.ts";
 
 /** What a person sees of four real nodes, in a real browser. */
 const WAIT_MS = 60_000;
@@ -58,7 +58,7 @@ describe("cluster: the web console", function () {
     const sizes = (await Promise.all(bodies)).map((body) => gzipSync(body).length);
     expect(sizes.length).to.be.greaterThan(10);
     expect(sizes.reduce((sum, size) => sum + size)).to.be.lessThan(CONSOLE_BYTES_MAX);
-    expect((await fetch(`${address}/console/console/none.js`)).status).to.equal(404);
+    expect((await fetch(`${address}/console/node/console/none.js`)).status).to.equal(404);
   });
 
   it("shows a key at the nodes that keep it, by keyboard alone", async () => {

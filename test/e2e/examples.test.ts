@@ -6,7 +6,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
+import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
@@ -45,7 +45,7 @@ describe("examples on a cluster of three nodes", function () {
       const installed = path.join(scratch, "node_modules/dynamokv");
       mkdirSync(installed, { recursive: true });
       writeFileSync(path.join(installed, "package.json"), `{ "type": "module", "exports": "./index.js" }`);
-      const client = new URL("../../dist/client/dynamo-client.js", import.meta.url).href;
+      const client = new URL("../../dist/client/client.js", import.meta.url).href;
       writeFileSync(path.join(installed, "index.js"), `export * from ${JSON.stringify(client)};\n`);
       for (const name of ["cart.mjs", "shop.mjs"]) copyFileSync(example(name), path.join(scratch, name));
       await run("go", ["build", "-o", path.join(scratch, "cart-in-go"), example("cart.go")]);

@@ -2,7 +2,7 @@
 import { readFileSync, renameSync, rmSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
-import type { LocalNode } from "../../client/local/local-layout.ts";
+import type { LocalNode } from "../../cli/local/layout.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { ask, hasEnded, pidOf } from "../integration/local-nodes.ts";
 

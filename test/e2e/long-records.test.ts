@@ -1,9 +1,9 @@
-import { expect } from "chai";
 import { readFileSync } from "node:fs";
-import { runningPid } from "../../client/local/node-process.ts";
-import type { LocalNode } from "../../client/local/local-layout.ts";
-import { RawConnection, request } from "../unit/node/http/raw-http.ts";
+import { expect } from "chai";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import { runningPid } from "../../cli/local/process.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { RawConnection, request } from "../unit/node/http/raw-http.ts";
 
 /**
  * Fifteen siblings of 1 MB under one key make a record of 15 MB, and an answer of 20 MB. Many clients request

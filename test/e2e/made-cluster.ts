@@ -1,14 +1,14 @@
 import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import express from "express";
-import type { AdminStatus } from "../../node/contract/admin-types.ts";
-import type { AdminCluster, ClusterNode, NodeReport } from "../../node/contract/cluster-types.ts";
-import { verdictOf } from "../../node/contract/cluster-verdict.ts";
-import type { AdminHistory } from "../../node/contract/history-types.ts";
+import type { AdminStatus } from "../../common/api/admin.ts";
+import type { AdminCluster, ClusterNode, NodeReport } from "../../common/api/cluster.ts";
+import { verdictOf } from "../../common/api/health.ts";
+import type { AdminHistory } from "../../common/api/replicas.ts";
 import type { NodeId } from "../../node/core/node-id.ts";
 import { claim } from "../../node/core/ring/claim.ts";
 import { preferenceLists } from "../../node/core/ring/preference-list.ts";
-import { addConsole } from "../../node/http/admin/console-files.ts";
+import { addConsole } from "../../node/http/admin/console.ts";
 
 /**
  * What the console asks for, of a cluster that does not run. So its pages can be looked at with forty nodes.

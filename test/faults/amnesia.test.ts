@@ -1,12 +1,12 @@
-import { expect } from "chai";
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import path from "node:path";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import type { LocalNode } from "../../client/local/local-layout.ts";
-import { runningPid } from "../../client/local/node-process.ts";
-import type { AdminStatus } from "../../node/contract/admin-types.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
+import { expect } from "chai";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import { runningPid } from "../../cli/local/process.ts";
+import { DynamoClient } from "../../client/client.ts";
+import type { AdminStatus } from "../../common/api/admin.ts";
 import { expectCode, LocalClusterRig, startNode } from "../integration/local-cluster-rig.ts";
+import { endAtOnce } from "./rig/node-signals.ts";
 
 /**
  * A node loses its databases, or gets old copies back, and keeps its identity. The node or its peers must

@@ -1,13 +1,13 @@
-import { expect } from "chai";
 import { cpSync, readdirSync, rmSync } from "node:fs";
 import path from "node:path";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import type { LocalNode } from "../../client/local/local-layout.ts";
-import type { AdminStatus } from "../../node/contract/admin-types.ts";
-import type { AdminPartitions, AdminRepair, AdminReplica } from "../../node/contract/copies-types.ts";
+import { expect } from "chai";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import { DynamoClient } from "../../client/client.ts";
+import type { AdminStatus } from "../../common/api/admin.ts";
+import type { AdminPartitions, AdminRepair, AdminReplica } from "../../common/api/replicas.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { endAtOnce } from "./rig/node-signals.ts";
 
 /**
  * Different copies become equal without reads and hints. A node comes back without its databases, or with old

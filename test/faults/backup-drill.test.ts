@@ -3,7 +3,7 @@ import os from "node:os";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
+import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 const KEYS = Number(process.env["DRILL_KEYS"] ?? "1000");

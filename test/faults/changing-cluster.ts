@@ -1,9 +1,9 @@
 import { randomInt } from "node:crypto";
 import { expect } from "chai";
-import { AdminClient } from "../../client/admin-client.ts";
-import { DynamoError } from "../../client/dynamo-error.ts";
-import type { AdminRing } from "../../node/contract/admin-types.ts";
-import type { RingChangeResult, RingChangeType } from "../../node/contract/ring-change-types.ts";
+import { AdminClient } from "../../client/admin.ts";
+import { DynamoError } from "../../client/errors.ts";
+import type { AdminRing } from "../../common/api/admin.ts";
+import type { RingChangeResult, RingChangeType } from "../../common/api/ring.ts";
 import { convergedAfter } from "./rig/convergence.ts";
 import { FaultCluster } from "./rig/fault-cluster.ts";
 import type { FaultNode } from "./rig/fault-node.ts";

@@ -2,11 +2,11 @@ import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { promisify } from "node:util";
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import { runNft } from "./rig/packet-filter.ts";
+import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { runNft } from "./rig/packet-filter.ts";
 
-const CLIENT = new URL("../../dist/client/dynamo-client.js", import.meta.url).href;
+const CLIENT = new URL("../../dist/client/client.js", import.meta.url).href;
 
 /** What unit tests cannot do to a client: very many calls, many writers, forgotten connections. */
 describe("the client under strain", function () {

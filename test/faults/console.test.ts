@@ -1,13 +1,13 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { type Browser, chromium, type Page } from "playwright-core";
-import { signInFrom } from "../../client/cluster-secret.ts";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import { type LocalNode, localSecretFile } from "../../client/local/local-layout.ts";
-import type { AdminHistory } from "../../node/contract/history-types.ts";
-import { NOTHING_SEEN } from "../../node/contract/http-headers.ts";
-import { adminAnswer } from "../integration/admin-answer.ts";
+import { type LocalNode, localSecretFile } from "../../cli/local/layout.ts";
+import { signInFrom } from "../../cli/secrets.ts";
+import { DynamoClient } from "../../client/client.ts";
+import { NOTHING_SEEN } from "../../common/api/http.ts";
+import type { AdminHistory } from "../../common/api/replicas.ts";
 import { mergeConflict, seeConflict, seeNodeAway } from "../e2e/console-steps.ts";
+import { adminAnswer } from "../integration/admin-answer.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { endAtOnce } from "./rig/node-signals.ts";
 
@@ -117,7 +117,7 @@ describe("cluster: the web console with planted bugs, strangers and a dead node"
     const page = await browser.newPage();
     if (bug !== undefined) {
       const [file, right, wrong] = bug;
-      const url = `http://${first.admin}/console/console/${file}.js`;
+      const url = `http://${first.admin}/console/node/console/${file}.js`;
       const text = await (await fetch(url)).text();
       expect(text, "the place of the bug").to.include(right);
       await page.route(url, (route) =>

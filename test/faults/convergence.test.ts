@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
+import { DynamoClient } from "../../client/client.ts";
 import { comparedCopies, convergedAfter } from "./rig/convergence.ts";
 import { FaultCluster } from "./rig/fault-cluster.ts";
 import type { FaultNode } from "./rig/fault-node.ts";

@@ -1,10 +1,9 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
-import type { LocalNode } from "../../client/local/local-layout.ts";
-import type { AdminRing } from "../../node/contract/admin-types.ts";
-import type { RingChangeProgress } from "../../node/contract/ring-change-types.ts";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import type { AdminRing } from "../../common/api/admin.ts";
+import type { RingChangeProgress } from "../../common/api/ring.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { readBack, Workload } from "./rig/workload.ts";
 import { type CommandRun, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import {
   bytesTransferred,
@@ -14,6 +13,7 @@ import {
   movesLeast,
   recordBytes,
 } from "./moved-copies.ts";
+import { readBack, Workload } from "./rig/workload.ts";
 
 /**
  * A cluster grows and shrinks while clients read, write and delete. No client may see an error. Every read

@@ -2,12 +2,12 @@ import { readdirSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import type { LocalNode } from "../../client/local/local-layout.ts";
-import type { AdminRing, AdminStatus } from "../../node/contract/admin-types.ts";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import { DynamoClient } from "../../client/client.ts";
+import type { AdminRing, AdminStatus } from "../../common/api/admin.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { endAtOnce } from "./rig/node-signals.ts";
 import { storedRows } from "./stored-rows.ts";
 
 /**

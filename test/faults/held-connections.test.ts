@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import net from "node:net";
 import { expect } from "chai";
-import { runningPid } from "../../client/local/node-process.ts";
+import { runningPid } from "../../cli/local/process.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 /**

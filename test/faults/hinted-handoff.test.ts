@@ -1,11 +1,11 @@
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import type { LocalNode } from "../../client/local/local-layout.ts";
-import type { AdminPreferenceList, AdminStatus } from "../../node/contract/admin-types.ts";
-import type { AdminReplica } from "../../node/contract/copies-types.ts";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import { DynamoClient } from "../../client/client.ts";
+import type { AdminPreferenceList, AdminStatus } from "../../common/api/admin.ts";
+import type { AdminReplica } from "../../common/api/replicas.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { endAtOnce } from "./rig/node-signals.ts";
 
 /**
  * Two of a key's three owners are killed, writes go on, and the two come back. The test reads no key while

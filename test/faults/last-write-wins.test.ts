@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { Redis } from "ioredis";
-import { AdminClient } from "../../client/admin-client.ts";
+import { AdminClient } from "../../client/admin.ts";
 import { convergedAfter } from "./rig/convergence.ts";
 import { FaultCluster } from "./rig/fault-cluster.ts";
 import { type FaultNode, PORTS } from "./rig/fault-node.ts";

@@ -2,9 +2,9 @@ import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { expect } from "chai";
-import { adminTokenFrom, ensureClusterSecret } from "../../client/cluster-secret.ts";
-import { awaitServing } from "../../client/local/ring-start.ts";
-import type { AdminMember, AdminMembers, AdminStatus } from "../../node/contract/admin-types.ts";
+import { awaitServing } from "../../cli/local/ring.ts";
+import { adminTokenFrom, ensureClusterSecret } from "../../cli/secrets.ts";
+import type { AdminMember, AdminMembers, AdminStatus } from "../../common/api/admin.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
 import { FaultNode } from "./rig/fault-node.ts";
 

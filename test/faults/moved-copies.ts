@@ -1,8 +1,8 @@
 import path from "node:path";
 import Sqlite from "better-sqlite3";
-import type { LocalNode } from "../../client/local/local-layout.ts";
-import type { AdminStatus } from "../../node/contract/admin-types.ts";
-import type { AdminPartitions } from "../../node/contract/copies-types.ts";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import type { AdminStatus } from "../../common/api/admin.ts";
+import type { AdminPartitions } from "../../common/api/replicas.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
 
 /** What a ring change has moved between real nodes: which copies, and how many bytes. */

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { chromium } from "playwright-core";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import type { ClusterVerdict, Finding } from "../../node/contract/cluster-types.ts";
+import { DynamoClient } from "../../client/client.ts";
+import type { ClusterVerdict, Finding } from "../../common/api/cluster.ts";
 import { dynamokv } from "../integration/local-cluster-rig.ts";
 import { FaultCluster } from "./rig/fault-cluster.ts";
 import { assertFiring } from "./rig/firing-alerts.ts";

@@ -2,13 +2,13 @@ import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } fr
 import path from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import type { LocalNode } from "../../client/local/local-layout.ts";
-import { stopNode } from "../../client/local/node-process.ts";
-import type { AdminPreferenceList, AdminStatus } from "../../node/contract/admin-types.ts";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import { stopNode } from "../../cli/local/process.ts";
+import { DynamoClient } from "../../client/client.ts";
+import type { AdminPreferenceList, AdminStatus } from "../../common/api/admin.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { endAtOnce } from "./rig/node-signals.ts";
 
 /**
  * Data directories are restored from copies that are older than the last seal round. In that round, the

@@ -1,10 +1,10 @@
 import { expect } from "chai";
-import type { AdminCluster } from "../../node/contract/cluster-types.ts";
+import type { AdminCluster } from "../../common/api/cluster.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
+import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import type { History } from "./rig/history.ts";
 import { endAtOnce, signalAtOnce } from "./rig/node-signals.ts";
 import { readBack, Workload } from "./rig/workload.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 /**
  * One of three nodes is killed, stopped normally or frozen, and then comes back. What callers notice:

@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import { DynamoError } from "../../client/dynamo-error.ts";
+import { DynamoClient } from "../../client/client.ts";
+import { DynamoError } from "../../client/errors.ts";
 import { FaultCluster } from "./rig/fault-cluster.ts";
 import type { FaultNode } from "./rig/fault-node.ts";
 import { pause } from "./rig/fault.ts";

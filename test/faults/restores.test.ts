@@ -3,7 +3,7 @@ import http from "node:http";
 import type { AddressInfo } from "node:net";
 import path from "node:path";
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
+import { DynamoClient } from "../../client/client.ts";
 import { dynamokv, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { readBack, Workload } from "./rig/workload.ts";
 

@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import type { AdminCluster } from "../../node/contract/cluster-types.ts";
-import { ChangingCluster, type Asked } from "./changing-cluster.ts";
+import type { AdminCluster } from "../../common/api/cluster.ts";
+import { type Asked, ChangingCluster } from "./changing-cluster.ts";
 import { convergedAfter } from "./rig/convergence.ts";
 import type { FaultNode } from "./rig/fault-node.ts";
 import { between, type Cut } from "./rig/packet-filter.ts";

@@ -1,12 +1,12 @@
-import { expect } from "chai";
 import { rmSync } from "node:fs";
-import { DynamoError } from "../../client/dynamo-error.ts";
-import { readBack } from "./rig/workload.ts";
+import { expect } from "chai";
+import { DynamoError } from "../../client/errors.ts";
 import { type Asked, ChangingCluster } from "./changing-cluster.ts";
 import type { FaultNode } from "./rig/fault-node.ts";
 import { deleteRing } from "./rig/node-disks.ts";
 import { between } from "./rig/packet-filter.ts";
 import { ringOf } from "./rig/ring-change-load.ts";
+import { readBack } from "./rig/workload.ts";
 
 /**
  * All members must always agree on one ring. Here are a netsplit in the middle of a change, two changes at

@@ -2,14 +2,14 @@ import { existsSync } from "node:fs";
 import { connect } from "node:net";
 import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import type { AdminMembers, AdminRing, AdminStatus } from "../../node/contract/admin-types.ts";
-import type { AdminPartitions } from "../../node/contract/copies-types.ts";
-import type { RingPlan } from "../../node/contract/ring-change-types.ts";
+import { DynamoClient } from "../../client/client.ts";
+import type { AdminMembers, AdminRing, AdminStatus } from "../../common/api/admin.ts";
+import type { AdminPartitions } from "../../common/api/replicas.ts";
+import type { RingPlan } from "../../common/api/ring.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
 import { type CommandRun, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { until } from "../unit/until.ts";
 import { RedisSocket } from "../unit/node/redis/redis-rig.ts";
+import { until } from "../unit/until.ts";
 
 /** Long enough for a machine that also runs other tests. */
 const REQUEST_MS_MAX = 30_000;

@@ -6,12 +6,12 @@ import { setTimeout as pause } from "node:timers/promises";
 import { connect } from "node:tls";
 import { isDeepStrictEqual } from "node:util";
 import { expect } from "chai";
-import { AdminClient } from "../../client/admin-client.ts";
-import { adminTokenFrom } from "../../client/cluster-secret.ts";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import type { DynamoError } from "../../client/dynamo-error.ts";
-import type { LocalNode } from "../../client/local/local-layout.ts";
-import type { AdminStatus } from "../../node/contract/admin-types.ts";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import { adminTokenFrom } from "../../cli/secrets.ts";
+import { AdminClient } from "../../client/admin.ts";
+import { DynamoClient } from "../../client/client.ts";
+import type { DynamoError } from "../../client/errors.ts";
+import type { AdminStatus } from "../../common/api/admin.ts";
 import { certificate } from "../certificates.ts";
 import { dynamokv, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 

@@ -3,14 +3,9 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { untilAnswered } from "../../bench/servers.ts";
-import type { LocalNode } from "../../client/local/local-layout.ts";
-import type { AdminStatus } from "../../node/contract/admin-types.ts";
-import type {
-  AdminCluster,
-  ClusterVerdict,
-  Finding,
-  FindingCode,
-} from "../../node/contract/cluster-types.ts";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import type { AdminStatus } from "../../common/api/admin.ts";
+import type { AdminCluster, ClusterVerdict, Finding, FindingCode } from "../../common/api/cluster.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
 import { dynamokv, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { assertFiring } from "./rig/firing-alerts.ts";

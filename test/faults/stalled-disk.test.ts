@@ -1,10 +1,10 @@
-import { expect } from "chai";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import Sqlite from "better-sqlite3";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import type { LocalNode } from "../../client/local/local-layout.ts";
-import type { AdminPreferenceList } from "../../node/contract/admin-types.ts";
+import { expect } from "chai";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import { DynamoClient } from "../../client/client.ts";
+import type { AdminPreferenceList } from "../../common/api/admin.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 
 /**

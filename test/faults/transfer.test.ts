@@ -1,16 +1,16 @@
 import { readFileSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import type { LocalNode } from "../../client/local/local-layout.ts";
-import { runningPid } from "../../client/local/node-process.ts";
-import type { AdminRing, AdminStatus } from "../../node/contract/admin-types.ts";
-import type { AdminPartitions } from "../../node/contract/copies-types.ts";
-import type { RingChangeProgress } from "../../node/contract/ring-change-types.ts";
-import type { AdminCluster } from "../../node/contract/cluster-types.ts";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import { runningPid } from "../../cli/local/process.ts";
+import { DynamoClient } from "../../client/client.ts";
+import type { AdminRing, AdminStatus } from "../../common/api/admin.ts";
+import type { AdminCluster } from "../../common/api/cluster.ts";
+import type { AdminPartitions } from "../../common/api/replicas.ts";
+import type { RingChangeProgress } from "../../common/api/ring.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { endAtOnce, signalAtOnce } from "./rig/node-signals.ts";
 import { type CommandRun, expectCode, LocalClusterRig, startNode } from "../integration/local-cluster-rig.ts";
+import { endAtOnce, signalAtOnce } from "./rig/node-signals.ts";
 
 /**
  * Copies move while processes die. No acknowledged write may be lost, and the owners' copies must be equal.

@@ -1,13 +1,13 @@
 import { mkdirSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
-import { ensureClusterSecret } from "../../client/cluster-secret.ts";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import type { LocalNode } from "../../client/local/local-layout.ts";
-import type { ClusterVerdict, Finding, FindingCode } from "../../node/contract/cluster-types.ts";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import { ensureClusterSecret } from "../../cli/secrets.ts";
+import { DynamoClient } from "../../client/client.ts";
+import type { ClusterVerdict, Finding, FindingCode } from "../../common/api/cluster.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "./rig/node-disks.ts";
 import { assertFiring } from "./rig/firing-alerts.ts";
+import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "./rig/node-disks.ts";
 import { endAtOnce } from "./rig/node-signals.ts";
 import { assertAdvised } from "./rig/runbook.ts";
 

@@ -1,5 +1,5 @@
 import { join } from "node:path";
-import { adminTokenFrom } from "../../client/cluster-secret.ts";
+import { adminTokenFrom } from "../../cli/secrets.ts";
 import { describeBadAdminInput } from "../unit/node/http/admin/admin-input.ts";
 import { describeBadInput } from "../unit/node/http/bad-input-catalogue.ts";
 import type { RawTarget } from "../unit/node/http/raw-http.ts";

@@ -4,8 +4,8 @@
  * the answers to other processes, nor bytes on a raw connection.
  */
 import { subscribe } from "node:diagnostics_channel";
-import { adminDocument } from "../../node/contract/openapi/admin-api.ts";
-import { clientDocument } from "../../node/contract/openapi/client-api.ts";
+import { adminDocument } from "../../common/api/openapi/admin-api.ts";
+import { clientDocument } from "../../common/api/openapi/client-api.ts";
 import { DocumentedPort, type PortAnswer } from "./documented-port.ts";
 
 /** The paths of both ports differ, but for two that both serve alike. */

@@ -1,10 +1,10 @@
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import { SIBLINGS_TYPE } from "../../node/contract/http-headers.ts";
+import { DynamoClient } from "../../client/client.ts";
+import { SIBLINGS_TYPE } from "../../common/api/http.ts";
 import { RawConnection, request } from "../unit/node/http/raw-http.ts";
+import { compared } from "./checked-answers.ts";
 import { describeClientCases } from "./clients/client-suite.ts";
 import { TypeScriptRunner } from "./clients/typescript-runner.ts";
-import { compared } from "./checked-answers.ts";
 import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
 
 const POLLS = 1_000;

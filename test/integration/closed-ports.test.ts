@@ -1,12 +1,12 @@
-import { expect } from "chai";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { connect } from "node:tls";
-import { AdminClient } from "../../client/admin-client.ts";
-import { adminTokenFrom } from "../../client/cluster-secret.ts";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import { newAuthority } from "../../operator/controller/new-authority.ts";
+import { expect } from "chai";
+import { adminTokenFrom } from "../../cli/secrets.ts";
+import { AdminClient } from "../../client/admin.ts";
+import { DynamoClient } from "../../client/client.ts";
+import { newAuthority } from "../../operator/controller/secrets.ts";
 import { certificate } from "../certificates.ts";
 import { LoneNode } from "./lone-node.ts";
 

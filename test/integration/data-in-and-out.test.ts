@@ -1,8 +1,8 @@
 import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
-import { DynamoClient, type Entry } from "../../client/dynamo-client.ts";
-import { recordOf } from "../../client/shown-record.ts";
+import { DynamoClient, type Entry } from "../../client/client.ts";
+import { recordOf } from "../../client/entry.ts";
 import { type CommandOptions, type CommandRun, expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
 
 const KEYS = 300;

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { SIBLINGS_TYPE } from "../../node/contract/http-headers.ts";
+import { SIBLINGS_TYPE } from "../../common/api/http.ts";
 import type { DocumentedAnswers } from "./documented-answers.ts";
 
 /** Every operation of both ports, asked once or more. Those that would change the ring are refused. */

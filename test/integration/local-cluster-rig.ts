@@ -3,23 +3,23 @@ import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
+import { type LocalNode, localNodes } from "../../cli/local/layout.ts";
+import type * as NodeProcess from "../../cli/local/process.ts";
 import "./checked-answers.ts";
 import { reservePorts } from "./free-ports.ts";
-import type * as NodeProcess from "../../client/local/node-process.ts";
-import { localNodes, type LocalNode } from "../../client/local/local-layout.ts";
 
 /**
  * A real local cluster. The real command starts it, in its own directory and on its own ports. So it does not
  * disturb other programs on the machine.
  */
-const MAIN = fileURLToPath(new URL("../../dist/client/cli/main.js", import.meta.url));
+const MAIN = fileURLToPath(new URL("../../dist/cli/main.js", import.meta.url));
 /** The compiled module, because it starts the node program that lies beside it. */
 export const { startNode } = (await import(
-  new URL("../../dist/client/local/node-process.js", import.meta.url).href
+  new URL("../../dist/cli/local/process.js", import.meta.url).href
 )) as typeof NodeProcess;
 const LOOK_MS = 5;
 
-/** The Redis, peer, client and admin ports of local-layout.ts. */
+/** The Redis, peer, client and admin ports of cli/local/layout.ts. */
 const PORT_BASES = [6_380, 7_080, 8_080, 9_080];
 
 export interface CommandRun {

@@ -5,8 +5,8 @@ import http from "node:http";
 import net from "node:net";
 import path from "node:path";
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import type { LocalNode } from "../../client/local/local-layout.ts";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
 import { ask, hasEnded, pidOf } from "./local-nodes.ts";
 

@@ -1,6 +1,6 @@
 /** Requests to the nodes of a local cluster, and their processes. */
 import { readFileSync } from "node:fs";
-import type { LocalNode } from "../../client/local/local-layout.ts";
+import type { LocalNode } from "../../cli/local/layout.ts";
 
 interface Spoken {
   readonly status: number;

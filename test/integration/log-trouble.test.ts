@@ -1,9 +1,9 @@
-import { expect } from "chai";
 import { closeSync, openSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import type { Readable } from "node:stream";
-import { ENV } from "../../node/contract/pod-contract.ts";
+import { expect } from "chai";
+import { ENV } from "../../common/api/deployment.ts";
 import { LoneNode } from "./lone-node.ts";
 
 /** A node must serve even if the reader of its log has ended, or if the log's disk is full. */

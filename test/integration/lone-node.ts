@@ -4,12 +4,12 @@ import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
+import { adminTokenFrom, ensureClusterSecret } from "../../cli/secrets.ts";
+import { AdminClient } from "../../client/admin.ts";
+import { DynamoClient } from "../../client/client.ts";
+import { ENV } from "../../common/api/deployment.ts";
 import "./checked-answers.ts";
 import { reservePorts } from "./free-ports.ts";
-import { AdminClient } from "../../client/admin-client.ts";
-import { adminTokenFrom, ensureClusterSecret } from "../../client/cluster-secret.ts";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import { ENV } from "../../node/contract/pod-contract.ts";
 
 /**
  * One node process that is a whole cluster by itself, as a child of the test. It is for faults outside the

@@ -1,10 +1,9 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "chai";
-import { partitionOf, positionOf } from "../../client/position.ts";
-import type { AdminCluster } from "../../node/contract/cluster-types.ts";
-import { arePartitionsUnserved } from "../../node/contract/served-keys.ts";
-import { canRead } from "../../node/contract/cluster-verdict.ts";
+import { partitionOf, positionOf } from "../../client/routing.ts";
+import type { AdminCluster } from "../../common/api/cluster.ts";
+import { arePartitionsUnserved, canRead } from "../../common/api/health.ts";
 import { endAtOnce, signalAtOnce } from "../faults/rig/node-signals.ts";
 import { projectRoot } from "../tidy/source-tree.ts";
 import { adminAnswer } from "./admin-answer.ts";

@@ -1,4 +1,3 @@
-import { expect } from "chai";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { closeSync, mkdtempSync, openSync, rmSync, writeFileSync } from "node:fs";
@@ -6,7 +5,8 @@ import os from "node:os";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
-import { OPERATOR_ENV } from "../../operator/operator-config.ts";
+import { expect } from "chai";
+import { OPERATOR_ENV } from "../../operator/config.ts";
 import { reservePorts } from "./free-ports.ts";
 
 const MAIN = fileURLToPath(new URL("../../dist/operator/main.js", import.meta.url));

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { ENV } from "../../node/contract/pod-contract.ts";
+import { ENV } from "../../common/api/deployment.ts";
 import { LoneNode } from "./lone-node.ts";
 
 describe("cluster: a node that is told to stop", () => {

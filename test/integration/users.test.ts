@@ -1,8 +1,8 @@
 import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import type { LocalNode } from "../../client/local/local-layout.ts";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import { DynamoClient } from "../../client/client.ts";
 import { type CommandRun, expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
 
 /** How long a change may take to all nodes that can be reached. */

@@ -4,8 +4,7 @@
  */
 import type { V1PersistentVolumeClaim, V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
-
-import type { DynamoClusterStatus } from "../../operator/api/v1alpha1/dynamo-cluster.ts";
+import type { DynamoClusterStatus } from "../../operator/api/v1alpha1/cluster.ts";
 import { faultProgram, installOperator, OPERATOR_NAMESPACE } from "./rig/installed-operator.ts";
 import { kubectl, run } from "./rig/kubectl.ts";
 import { QUICK_STOP } from "./rig/quick-stop.ts";

@@ -4,8 +4,7 @@
  */
 import type { V1Job, V1Service } from "@kubernetes/client-node";
 import { expect } from "chai";
-
-import type { DynamoRestore } from "../../operator/api/v1alpha1/dynamo-restore.ts";
+import type { DynamoRestore } from "../../operator/api/v1alpha1/restore.ts";
 import { installOperator } from "./rig/installed-operator.ts";
 import { QUICK_STOP } from "./rig/quick-stop.ts";
 import { TestNamespace } from "./rig/test-namespace.ts";
@@ -55,7 +54,7 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
   /** Runs a program in that pod, with a client of the cluster. It prints JSON. */
   async function withClient<T>(program: string): Promise<T> {
     const whole = `
-      import { DynamoClient } from "/app/dist/client/dynamo-client.js";
+      import { DynamoClient } from "/app/dist/client/client.js";
       const client = DynamoClient.fromBinding({ timeoutMs: 20_000 });
       const print = (found) => console.log(JSON.stringify(found));
       ${program}

@@ -1,15 +1,14 @@
 /** The API server refuses what cannot work, and says what the user must change. It asks no webhook. */
 import type { V1Service } from "@kubernetes/client-node";
 import { expect } from "chai";
-
-import { CRDS } from "../../operator/api/crd-text.ts";
-import { clusterRules, specSchema } from "../../operator/api/v1alpha1/spec-schema.ts";
+import { CRDS } from "../../operator/api/crds.ts";
+import { clusterRules, specSchema } from "../../operator/api/v1alpha1/cluster.ts";
 import type { Schema } from "../../operator/api/v1alpha1/schema-type.ts";
 import { missingFrom } from "./missing-fields.ts";
+import { REFUSED_DATA } from "./refused-data.ts";
 import { installOperator } from "./rig/installed-operator.ts";
 import { CommandFailed, kubectl } from "./rig/kubectl.ts";
 import { TestNamespace } from "./rig/test-namespace.ts";
-import { REFUSED_DATA } from "./refused-data.ts";
 import { beyondLimits } from "./schema-limits.ts";
 
 const FACTOR_1 = { factor: 1, readQuorum: 1, writeQuorum: 1 };

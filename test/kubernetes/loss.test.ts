@@ -5,17 +5,15 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-
 import type { V1Pod, V1Secret } from "@kubernetes/client-node";
 import { expect } from "chai";
-
+import type { AdminPartitions } from "../../common/api/replicas.ts";
+import { isPodReady } from "../../operator/observe/state.ts";
 import { faultProgram, installOperator, killOperator, OPERATOR_NAMESPACE } from "./rig/installed-operator.ts";
 import { kubectl, run } from "./rig/kubectl.ts";
 import { QUICK_STOP } from "./rig/quick-stop.ts";
 import { TestNamespace } from "./rig/test-namespace.ts";
 import { until } from "./rig/until.ts";
-import type { AdminPartitions } from "../../node/contract/copies-types.ts";
-import { isPodReady } from "../../operator/observe/node-view.ts";
 import { askNode, LoadPod, ShellPod } from "./workload/pods.ts";
 
 const NAME = "lossy";
@@ -33,7 +31,7 @@ describe("kubernetes: losses", function () {
     await namespace.applyCluster(NAME, { size: 3, storage, pod: QUICK_STOP });
     await Promise.all([shell.start(), namespace.untilSettled(NAME, 90_000)]);
     const puts = `
-      import { DynamoClient } from "/app/dist/client/dynamo-client.js";
+      import { DynamoClient } from "/app/dist/client/client.js";
       const client = DynamoClient.fromBinding();
       for (let key = 0; key < ${KEYS}; key++) await client.put(await client.get("kept", "key-" + key), "value " + key);
       client.close();`;

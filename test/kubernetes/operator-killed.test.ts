@@ -5,9 +5,8 @@
  */
 import type { V1PersistentVolumeClaim, V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
-
-import type { AdminRing } from "../../node/contract/admin-types.ts";
-import type { DynamoCluster } from "../../operator/api/v1alpha1/dynamo-cluster.ts";
+import type { AdminRing } from "../../common/api/admin.ts";
+import type { DynamoCluster } from "../../operator/api/v1alpha1/cluster.ts";
 import { installOperator, killOperator, operatorRestarts } from "./rig/installed-operator.ts";
 import { TestNamespace, type Watched } from "./rig/test-namespace.ts";
 import { until } from "./rig/until.ts";

@@ -2,7 +2,7 @@
  * Makes specs that break each limit of the schema, one spec for each limit. They are made from the schema
  * itself, so a new limit is tested automatically.
  */
-import { specSchema } from "../../operator/api/v1alpha1/spec-schema.ts";
+import { specSchema } from "../../operator/api/v1alpha1/cluster.ts";
 import type { Schema } from "../../operator/api/v1alpha1/schema-type.ts";
 
 export interface BeyondLimit {

@@ -133,7 +133,7 @@ describe("kubernetes: size", function () {
    */
   async function forEachKey(what: string): Promise<number> {
     const program = `
-      import { DynamoClient } from "/app/dist/client/dynamo-client.js";
+      import { DynamoClient } from "/app/dist/client/client.js";
       const client = DynamoClient.fromBinding();
       let next = 0;
       let count = 0;

@@ -61,7 +61,7 @@ describe("kubernetes: users", function () {
   /** Runs an ES module in the application's pod. `client` uses the Secret. */
   const program = (code: string): Promise<string> => {
     const prelude = `
-      import { DynamoClient } from "/app/dist/client/dynamo-client.js";
+      import { DynamoClient } from "/app/dist/client/client.js";
       const client = DynamoClient.fromBinding();`;
     return shell.connected("node", "--input-type=module", "--eval", `${prelude}${code};client.close();`);
   };

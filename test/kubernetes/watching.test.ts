@@ -1,10 +1,8 @@
 /** What people and Prometheus see of a cluster. In an outage, all of them see the same. */
 import { readFileSync } from "node:fs";
-
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
-
-import type { AdminCluster } from "../../node/contract/cluster-types.ts";
+import type { AdminCluster } from "../../common/api/cluster.ts";
 import { readApi } from "./rig/api-reader.ts";
 import {
   fromEnvironment,

@@ -1,9 +1,9 @@
 import { expect } from "chai";
-import { md5Digester } from "../../node/adapters/md5.ts";
+import { md5Digester } from "../../node/adapters/runtime.ts";
 import { claim } from "../../node/core/ring/claim.ts";
-import { partitionOf, positionOf } from "../../node/core/ring/position.ts";
 import { preferenceLists } from "../../node/core/ring/preference-list.ts";
-import { loadsOf, membersOf, ringOf } from "../unit/node/core/ring-change/made-ring.ts";
+import { partitionOf, positionOf } from "../../node/core/ring/ring.ts";
+import { loadsOf, membersOf, ringOf } from "../unit/node/core/reconfig/made-ring.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const hex = (position: Uint8Array): string => Buffer.from(position).toString("hex");

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { preferenceLists } from "../../node/core/ring/preference-list.ts";
-import { membersOf, nodeId, ringOf } from "../unit/node/core/ring-change/made-ring.ts";
+import { membersOf, nodeId, ringOf } from "../unit/node/core/reconfig/made-ring.ts";
 
 describe("§4.3 Replication", () => {
   it("§4.3 figure 2: with N=3 the key in (A, B] is kept by B, C and D, its coordinator and the next two clockwise", () => {

@@ -1,8 +1,7 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { ActorMint } from "../../node/core/version/actor.ts";
-import { type Coverage, emptyCoverage, withDot } from "../../node/core/version/vector-clock.ts";
 import { emptyRecord, type KeyRecord, merge, put, visibleSiblings } from "../../node/core/version/record.ts";
+import { ActorMint, type Coverage, emptyCoverage, withDot } from "../../node/core/version/vector-clock.ts";
 
 /**
  * The application of Dynamo §4.4: a shopping cart. The client reconciles its siblings by taking their union

@@ -4,7 +4,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import type { Redis } from "ioredis";
 import { untilAnswered } from "../../bench/servers.ts";
-import { forEachOf } from "../../node/redis/command.ts";
+import { forEachOf } from "../../node/redis/commands/command.ts";
 import { convergedAfter } from "../faults/rig/convergence.ts";
 import type { FaultNode } from "../faults/rig/fault-node.ts";
 import { BalancedCluster } from "./rig/balanced-cluster.ts";

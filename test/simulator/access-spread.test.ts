@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import type { AccessRules } from "../../node/core/access/access-document.ts";
+import type { AccessRules } from "../../node/core/auth/acl.ts";
 import { ScaleWorld } from "./scale/scale-world.ts";
 
 const NODES = 30;
@@ -9,7 +9,7 @@ const rules = (name: string): AccessRules => ({
   users: { [name]: { passwords: [{ sha256: "ab".repeat(32) }], buckets: [] } },
 });
 
-/** Whole nodes, with their own gossip. access-keeper.test.ts tests what one node decides. */
+/** Whole nodes, with their own gossip. test/unit/node/core/auth/acl-replicator.test.ts tests what one node decides. */
 describe("simulator: a change of users", () => {
   it("is at 30 nodes within 5 s, also without a majority, and at those that were away once they are back", async () => {
     const world = new ScaleWorld({ nodes: NODES, seed: 1, partitions: 64 });

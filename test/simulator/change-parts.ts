@@ -1,5 +1,5 @@
 import type { NodeId } from "../../node/core/node-id.ts";
-import { decodeMessage, KIND } from "../../node/core/wire/messages.ts";
+import { decodeMessage, KIND } from "../../node/core/rpc/messages.ts";
 import type { Mark } from "./coverage-marks.ts";
 import type { SimulatedHost } from "./world/simulated-host.ts";
 

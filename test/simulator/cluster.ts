@@ -1,10 +1,33 @@
 import type { NodeId } from "../../node/core/node-id.ts";
 import type { CoreEvent } from "../../node/core/ports/events.ts";
-import { partitionOf, positionOf } from "../../node/core/ring/position.ts";
-import type { PartitionRoutes } from "../../node/core/ring/routes.ts";
-import { compareRings, FORMED, type PreferenceList, type RingNumber } from "../../node/core/ring/ring.ts";
+import type { PartitionRoutes } from "../../node/core/ring/preference-list.ts";
+import {
+  compareRings,
+  FORMED,
+  partitionOf,
+  positionOf,
+  type PreferenceList,
+  type RingNumber,
+} from "../../node/core/ring/ring.ts";
+import { KIND } from "../../node/core/rpc/messages.ts";
 import { defaultSettings } from "../../node/core/settings.ts";
-import { KIND } from "../../node/core/wire/messages.ts";
+import { ChangeParts } from "./change-parts.ts";
+import { ComparisonLedger } from "./checkers/comparisons.ts";
+import { ConvictionChecker } from "./checkers/convictions.ts";
+import { DropLedger } from "./checkers/dropped-rows.ts";
+import { placeOfKey } from "./checkers/durable-copies.ts";
+import { EndLedger } from "./checkers/ended-records.ts";
+import { ClaimChecker } from "./checkers/false-claims.ts";
+import { checkForwarded } from "./checkers/forwards.ts";
+import { lossFound } from "./checkers/found-losses.ts";
+import { GossipLedger } from "./checkers/gossip.ts";
+import { HintLedger } from "./checkers/hints.ts";
+import { PileLedger } from "./checkers/latest.ts";
+import { LossLedger } from "./checkers/losses.ts";
+import { MoveLedger } from "./checkers/moved-copies.ts";
+import { RingLedger } from "./checkers/rings.ts";
+import { SealLedger } from "./checkers/seals.ts";
+import { soundRecord } from "./checkers/sound-record.ts";
 import type { CoverageMarks } from "./coverage-marks.ts";
 import { markEvent } from "./event-marks.ts";
 import { LateOrders } from "./late-orders.ts";
@@ -12,29 +35,12 @@ import { markMarkers } from "./marker-marks.ts";
 import { RingWatch } from "./ring-watch.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Violation } from "./violation.ts";
-import { ComparisonLedger } from "./checkers/comparisons.ts";
-import { ConvictionChecker } from "./checkers/convictions.ts";
-import { ClaimChecker } from "./checkers/false-claims.ts";
-import { GossipLedger } from "./checkers/gossip.ts";
-import { DropLedger } from "./checkers/dropped-rows.ts";
-import { HintLedger } from "./checkers/hints.ts";
-import { lossFound } from "./checkers/found-losses.ts";
-import { PileLedger } from "./checkers/latest.ts";
-import { LossLedger } from "./checkers/losses.ts";
-import { MoveLedger } from "./checkers/moved-copies.ts";
-import { RingLedger } from "./checkers/rings.ts";
-import { SealLedger } from "./checkers/seals.ts";
-import { placeOfKey } from "./checkers/durable-copies.ts";
-import { EndLedger } from "./checkers/ended-records.ts";
-import { checkForwarded } from "./checkers/forwards.ts";
-import { ChangeParts } from "./change-parts.ts";
-import { soundRecord } from "./checkers/sound-record.ts";
 import { bucketAndKey } from "./workload/bucket.ts";
 import { DotRegistry } from "./workload/dot-registry.ts";
 import { History } from "./workload/history.ts";
-import { simulatedHash } from "./world/simulated-hash.ts";
 import { EventLoop } from "./world/event-loop.ts";
 import { SeededRandom } from "./world/seeded-random.ts";
+import { simulatedHash } from "./world/simulated-hash.ts";
 import { SimulatedHost } from "./world/simulated-host.ts";
 import { SimulatedNetwork } from "./world/simulated-network.ts";
 import type { Trace } from "./world/trace.ts";

@@ -1,6 +1,6 @@
 import type { NodeId } from "../../node/core/node-id.ts";
-import { partitionOf } from "../../node/core/ring/position.ts";
-import type { PartitionRoutes } from "../../node/core/ring/routes.ts";
+import type { PartitionRoutes } from "../../node/core/ring/preference-list.ts";
+import { partitionOf } from "../../node/core/ring/ring.ts";
 import type { Cluster } from "./cluster.ts";
 import type { SimulatedHost } from "./world/simulated-host.ts";
 

@@ -1,10 +1,8 @@
 import type { Registry } from "prom-client";
+import { createRegistry } from "../../common/metrics.ts";
 import { type GaugeParts, registerGauges } from "../../node/telemetry/gauges.ts";
-import { httpEvents } from "../../node/telemetry/http-events.ts";
-import { redisEvents } from "../../node/telemetry/redis-events.ts";
-import { UnservedAsks } from "../../node/telemetry/unserved-asks.ts";
 import { TelemetryObserver } from "../../node/telemetry/observer.ts";
-import { createRegistry } from "../../node/telemetry/readings.ts";
+import { httpEvents, redisEvents, UnservedAsks } from "../../node/telemetry/requests.ts";
 import { type HealthSources, metricsOf } from "../../operator/controller/health-server.ts";
 
 export interface KnownMetric {

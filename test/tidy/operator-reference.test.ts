@@ -4,10 +4,8 @@
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-
 import { expect } from "chai";
-
-import { specSchema } from "../../operator/api/v1alpha1/spec-schema.ts";
+import { specSchema } from "../../operator/api/v1alpha1/cluster.ts";
 import { projectRoot } from "./source-tree.ts";
 
 const page = text("docs/reference/operator.md");
@@ -55,7 +53,7 @@ describe("tidy: docs/reference/operator.md", () => {
     expect(types).to.have.length.above(8);
     const judgements = text("operator/status/conditions.ts").matchAll(/\b(?:yes|no)\(\s*"(\w+)",\s*"(\w+)"/g);
     const reasons = [...judgements].map(([, , reason]) => reason!);
-    const failures = wordsOf("operator/status/failure.ts", "FailureReason");
+    const failures = wordsOf("operator/status/facts.ts", "FailureReason");
     const steps = wordsOf("operator/plan/step.ts", "StepReason");
     expect(reasons).to.have.length.above(15);
     expect(steps).to.have.length.above(10);

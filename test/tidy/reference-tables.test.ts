@@ -5,13 +5,11 @@
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { basename, join } from "node:path";
-
 import { expect } from "chai";
-
-import { DynamoClient } from "../../client/dynamo-client.ts";
-import { settingsTable } from "../../node/config/settings-table.ts";
-import { adminDocument } from "../../node/contract/openapi/admin-api.ts";
-import { clientDocument } from "../../node/contract/openapi/client-api.ts";
+import { DynamoClient } from "../../client/client.ts";
+import { adminDocument } from "../../common/api/openapi/admin-api.ts";
+import { clientDocument } from "../../common/api/openapi/client-api.ts";
+import { settingsTable } from "../../node/config/settings.ts";
 import { allMetrics } from "./all-metrics.ts";
 import { projectFiles, projectRoot } from "./source-tree.ts";
 
@@ -88,8 +86,8 @@ describe("tidy: tables of the reference", () => {
     const rows = ["4", "5"].flatMap((status) => rowsOf(read("docs/reference/http-api.md"), status, columns));
     expect(rows.filter((row) => row.split(" | ").some((cell) => cell.trim() === ""))).to.deep.equal([]);
     const types = {
-      BadRequestCode: "node/http/server/bad-request.ts",
-      FailureCode: "node/core/coordinator/requests.ts",
+      BadRequestCode: "node/http/errors.ts",
+      FailureCode: "node/core/coordinator/types.ts",
     };
     const codes = Object.entries(types).flatMap(([type, file]) => {
       const declared = new RegExp(`type ${type} =([^;]*);`).exec(read(file))![1]!;
@@ -109,9 +107,9 @@ describe("tidy: tables of the reference", () => {
   });
 
   it("docs/reference/nodejs-client.md has every option, method and error code of the client", () => {
-    const interfaces = ["dynamo-client.ts", "call-options.ts"].map((file) => read(`client/${file}`)).join("");
+    const interfaces = ["client.ts", "options.ts"].map((file) => read(`client/${file}`)).join("");
     const options = interfaces.matchAll(/^ {2}readonly (\w+)\?:/gm);
-    const codes = /type ClientErrorCode =([^;]*);/.exec(read("client/dynamo-error.ts"))![1]!;
+    const codes = /type ClientErrorCode =([^;]*);/.exec(read("client/errors.ts"))![1]!;
     const names = [
       ...[...options].map(([, name]) => name!),
       ...Object.getOwnPropertyNames(DynamoClient.prototype).filter((name) => name !== "constructor"),

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { ENV } from "../../node/contract/pod-contract.ts";
+import { ENV } from "../../common/api/deployment.ts";
 import { projectFiles, type SourceFile } from "./source-tree.ts";
 import { danglingLinks, machineTraces, missingSources, undocumentedVariables } from "./text-rules.ts";
 

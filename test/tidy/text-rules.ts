@@ -17,13 +17,13 @@ export function undocumentedVariables(files: readonly SourceFile[], ofSettings: 
     );
     return new Set([...ofSettings, ...names]);
   };
-  const inCode = spelt((path) => /^(?:node\/(?:config|contract)|client)\/.*\.ts$/.test(path));
+  const inCode = spelt((path) => /^(?:node\/config|common|client|cli)\/.*\.ts$/.test(path));
   const everywhere = spelt((path) => !path.endsWith(".md"));
   const documents = files.filter(
     ({ path }) => path === "README.md" || /^docs\/(?!.*decisions).+\.md$/.test(path),
   );
   const inDocuments = namesIn(documents, variable);
-  if (inCode.size === 0) return ["no variable found in node/config, node/contract and client"];
+  if (inCode.size === 0) return ["no variable found in node/config, common, client and cli"];
   return [
     ...difference(inCode, inDocuments).map(
       (name) => `${name} is explained neither in README.md nor in docs/`,

@@ -1,9 +1,9 @@
+import { once } from "node:events";
 import { setTimeout as pause } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
-import { once } from "node:events";
 import { expect } from "chai";
 import { median } from "../../bench/median.ts";
-import { AdminClient } from "../../client/admin-client.ts";
+import { AdminClient } from "../../client/admin.ts";
 import { FaultCluster } from "../faults/rig/fault-cluster.ts";
 import { ringOf } from "../faults/rig/ring-change-load.ts";
 import { BulkClient } from "./bulk-client.ts";

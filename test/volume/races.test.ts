@@ -1,6 +1,6 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import type { AdminReplica } from "../../node/contract/copies-types.ts";
+import type { AdminReplica } from "../../common/api/replicas.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { BATCH_OPERATIONS, BulkClient, indexesOf, inParallel } from "./bulk-client.ts";
 

@@ -1,17 +1,29 @@
-import type { World } from "../ports/world.ts";
-import { majorityQuorum } from "../quorum/quorum.ts";
+import { bool, byteString, literal, oneOf, optional, struct, text, varint } from "../codec/codec.ts";
+import type { World } from "../ports/runtime.ts";
+import { pause } from "../scheduling.ts";
 import { nothingSeen, type Shown, shownBy } from "../version/context.ts";
-import { latestValue } from "../version/latest.ts";
-import { type KeyRecord, type NamedValue, type Sibling, siblingOfWrite } from "../version/record.ts";
+import {
+  type KeyRecord,
+  latestValue,
+  type NamedValue,
+  type Sibling,
+  siblingOfWrite,
+} from "../version/record.ts";
 import { emptyCoverage, withDot } from "../version/vector-clock.ts";
-import { pause } from "../waiting.ts";
-import type { Change, ChangeOutcome, ChangeRequest } from "./change-messages.ts";
 import { readMerged } from "./get.ts";
+import { failure, planRequest, type RequestPlan } from "./plan.ts";
 import { coordinatePut, type Write } from "./put.ts";
+import { majorityQuorum } from "./quorum.ts";
 import type { ReadRepair } from "./read-repair.ts";
 import type { ReplicationParts } from "./replication.ts";
-import { failure, planRequest, type RequestPlan } from "./request-plan.ts";
-import type { Failure, TimeToLive, WriteOutcome } from "./requests.ts";
+import type {
+  AskedTimeToLive,
+  Failure,
+  FailureCode,
+  KeyOfBucket,
+  TimeToLive,
+  WriteOutcome,
+} from "./types.ts";
 
 export interface ConditionalParts extends ReplicationParts, Pick<World, "random"> {
   readonly readRepair: ReadRepair;
@@ -236,3 +248,83 @@ const encoder = new TextEncoder();
 const tooLate = failure("overloaded", "the time of the request is over, and nothing was written: retry");
 
 function nothing(): void {}
+
+/** A conditional write (conditional-write.ts) on its way to the node that decides, and the answer. */
+const BYTES_MAX = 256 * 1024 * 1024;
+const NAME_BYTES_MAX = 64 * 1024;
+
+export type Change<Life = TimeToLive | undefined> =
+  | {
+      /** "create": only if nothing is shown. "update": only if something is. "replace": always. */
+      readonly kind: "create" | "update" | "replace";
+      readonly value: Uint8Array;
+      /** Undefined: for ever. */
+      readonly timeToLive: Life;
+    }
+  /** Deletes, and answers with what was there. */
+  | { readonly kind: "take" }
+  /** To the number that is there, or to 0. It is a 64-bit integer as text, and keeps its life. */
+  | { readonly kind: "add"; readonly amount: string }
+  /** Gives another life to the value that is there. */
+  | { readonly kind: "expire"; readonly timeToLive: Life };
+
+export interface ChangeRequest<Life = TimeToLive | undefined> extends KeyOfBucket {
+  readonly requestId: string;
+  readonly timeoutMs: number;
+  readonly change: Change<Life>;
+}
+
+/** As a client asks. What it does not say comes from the settings of the bucket. */
+export type AskedChange = ChangeRequest<AskedTimeToLive | undefined>;
+
+export type ChangeOutcome =
+  | {
+      readonly kind: "changed";
+      /** False: what is there did not allow the write. */
+      readonly isWritten: boolean;
+      /** The value that was shown before. Undefined: none. */
+      readonly before: Uint8Array | undefined;
+      /** The value that is shown now. */
+      readonly after: Uint8Array | undefined;
+    }
+  | Failure;
+
+const value = byteString(BYTES_MAX);
+const timeToLive = optional(struct({ ttlMs: varint, maxAgeMs: varint }));
+
+export const changeRequestShape = struct({
+  bucket: byteString(NAME_BYTES_MAX),
+  key: byteString(NAME_BYTES_MAX),
+  requestId: text(NAME_BYTES_MAX),
+  timeoutMs: varint,
+  change: oneOf(
+    {
+      create: struct({ kind: literal("create"), value, timeToLive }),
+      replace: struct({ kind: literal("replace"), value, timeToLive }),
+      take: struct({ kind: literal("take") }),
+      add: struct({ kind: literal("add"), amount: text(20) }),
+      update: struct({ kind: literal("update"), value, timeToLive }),
+      expire: struct({ kind: literal("expire"), timeToLive }),
+    },
+    ({ kind }) => kind,
+  ),
+});
+
+export const changeOutcomeShape = oneOf(
+  {
+    changed: struct({
+      kind: literal("changed"),
+      isWritten: bool,
+      before: optional(value),
+      after: optional(value),
+    }),
+    failed: struct({
+      kind: literal("failed"),
+      code: text<FailureCode>(NAME_BYTES_MAX),
+      message: text(NAME_BYTES_MAX),
+      maybeApplied: bool,
+      context: value,
+    }),
+  },
+  ({ kind }) => kind,
+);

@@ -1,14 +1,10 @@
-import type { Footprint } from "./footprint.ts";
+import { decode, encode } from "../codec/codec.ts";
+import type { Footprint } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
-import { MessageAges } from "./message-ages.ts";
-import type { World } from "../ports/world.ts";
-import { BucketTable, isRedisBucket } from "../ring/bucket-settings.ts";
-import { compareRings, type Ring, type RingNumber } from "../ring/ring.ts";
+import type { World } from "../ports/runtime.ts";
+import { BucketTable, compareRings, isRedisBucket, type Ring, type RingNumber } from "../ring/ring.ts";
 import { openContext, type OpenedContext, type Shown } from "../version/context.ts";
-import { type RequestPlan, failure, noRoom, planRequest } from "./request-plan.ts";
-import type { PageParts } from "./page-owners.ts";
-import { readPage } from "./page-read.ts";
-import { decode, encode } from "../bytes/message-shape.ts";
+import { namedAnew } from "../version/record.ts";
 import {
   type AskedChange,
   type Change,
@@ -16,21 +12,26 @@ import {
   changeOutcomeShape,
   type ChangeRequest,
   changeRequestShape,
-} from "./change-messages.ts";
-import { ConditionalWrites } from "./conditional-write.ts";
-import { readBeforeWrite } from "./blind-write.ts";
-import { readBeforeDelete } from "./delete.ts";
-import { decodeForwarded, encodeOutcome, type ForwardedRequest } from "./forwarding.ts";
+  ConditionalWrites,
+} from "./conditional-write.ts";
+import {
+  decodeForwarded,
+  encodeOutcome,
+  type ForwardedRequest,
+  isOwnTrouble,
+  MessageAges,
+  MINT_WITHIN_MS,
+  type Outcome,
+  routeRequest,
+} from "./forward.ts";
 import { coordinateGet } from "./get.ts";
-import { HandedDots } from "./handed-dots.ts";
-import { coordinatePut, type HandedWrite, type Write } from "./put.ts";
-import { OwnerMarks } from "./owner-marks.ts";
+import { failure, noRoom, planRequest, type RequestPlan, timeToLiveOf, ttlMissing, ttlMsOf } from "./plan.ts";
+import { coordinatePut, type HandedWrite, readBeforeDelete, readBeforeWrite, type Write } from "./put.ts";
 import { ReadRepair } from "./read-repair.ts";
 import { coordinateRenewal, type Renewal } from "./renew.ts";
-import { namedRetry } from "./named-retry.ts";
-import { timeToLiveOf, ttlMissing, ttlMsOf } from "./time-to-live.ts";
-import { isOwnTrouble, MINT_WITHIN_MS, type Outcome, routeRequest } from "./request-route.ts";
-import { namedAnew } from "../version/retried-write.ts";
+import { OwnerMarks } from "./replication.ts";
+import { HandedDots, namedRetry } from "./retry.ts";
+import { type PageParts, readPage } from "./scan.ts";
 import type {
   DeleteRequest,
   Failure,
@@ -42,14 +43,14 @@ import type {
   RenewOutcome,
   RenewRequest,
   WriteOutcome,
-} from "./requests.ts";
+} from "./types.ts";
 
 interface Parts extends PageParts, Pick<World, "random"> {}
 
 /**
  * Takes a client's request at any node (Dynamo §5). If this node owns the key, it coordinates the request. If
  * not, it hands the request to a healthy owner, which does not hand it on again. If no owner can coordinate,
- * a healthy stand-in does (request-route.ts). So a put is refused only when no node is left to store it.
+ * a healthy stand-in does (forward.ts). So a put is refused only when no node is left to store it.
  */
 export class Coordinator {
   readonly #parts: Parts & { readRepair: ReadRepair; ownerMarks: OwnerMarks };

@@ -1,12 +1,11 @@
 import type { NodeId } from "../node-id.ts";
-import { WriteTally } from "../quorum/write-tally.ts";
-import { contextOfMiss, nothingSeen, sealContext } from "../version/context.ts";
-import type { KnownRecord } from "../version/known-record.ts";
+import { contextOfMiss, type KnownRecord, nothingSeen, sealContext } from "../version/context.ts";
 import { compareBytes } from "../version/record.ts";
-import { type RequestPlan, type CoordinatorParts, failure, noRoom, ownersOf } from "./request-plan.ts";
-import { readReplicas, type ReadRoundResult } from "./read-round.ts";
-import { type ReadRepair } from "./read-repair.ts";
-import type { Failure, GetRequest, KeyOfBucket, ReadOutcome } from "./requests.ts";
+import { type CoordinatorParts, failure, noRoom, ownersOf, type RequestPlan } from "./plan.ts";
+import { readReplicas, type ReadRoundResult } from "./quorum-read.ts";
+import { WriteTally } from "./quorum.ts";
+import type { ReadRepair } from "./read-repair.ts";
+import type { Failure, GetRequest, KeyOfBucket, ReadOutcome } from "./types.ts";
 
 /**
  * Coordinates a get on this node (Dynamo §4.5). It asks R of the first N healthy nodes: one for the record,

@@ -1,15 +1,32 @@
 import type { NodeId } from "../node-id.ts";
 import type { Merged, Stored } from "../ports/replica-store.ts";
-import { WriteTally } from "../quorum/write-tally.ts";
-import { type QuorumMember, writeTargets } from "../quorum/sloppy-quorum.ts";
-import { sealContext, type Shown } from "../version/context.ts";
-import { boundOf, boundOfSibling } from "../version/expiry.ts";
-import { decodeRecord } from "../version/record-codec.ts";
-import { type Coverage, type Dot, sameDot, withDot } from "../version/vector-clock.ts";
-import { encodeCoverage } from "../version/vector-clock-codec.ts";
-import { beforeDeadline, type RequestPlan, failure, ownersOf } from "./request-plan.ts";
+import { decodeRecord, encodeCoverage } from "../version/codec.ts";
+import { nothingSeen, type OpenedContext, sealContext, type Shown, shownBy } from "../version/context.ts";
+import { boundOf, boundOfSibling, dotOfRetry, type NamedValue, siblingOfWrite } from "../version/record.ts";
+import {
+  type Coverage,
+  covers,
+  type Dot,
+  emptyCoverage,
+  includes,
+  sameDot,
+  withDot,
+} from "../version/vector-clock.ts";
+import { isKept, type MergedRead, readMerged } from "./get.ts";
+import {
+  beforeDeadline,
+  type CoordinatorParts,
+  failure,
+  noRoom,
+  ownersOf,
+  remainingMs,
+  type RequestPlan,
+} from "./plan.ts";
+import { type Quorum, WriteTally } from "./quorum.ts";
+import type { ReadRepair } from "./read-repair.ts";
 import { replicate, type ReplicationParts } from "./replication.ts";
-import type { Failure, KeyOfBucket, RequestOptions, TimeToLive, WriteOutcome } from "./requests.ts";
+import { type QuorumMember, writeTargets } from "./sloppy-quorum.ts";
+import type { Failure, KeyOfBucket, PutRequest, RequestOptions, TimeToLive, WriteOutcome } from "./types.ts";
 
 /** A put or a delete whose context is opened. */
 export interface Write extends KeyOfBucket {
@@ -23,7 +40,7 @@ export interface Write extends KeyOfBucket {
   readonly timeToLive: TimeToLive | undefined;
   readonly requestId: string;
   readonly options: RequestOptions;
-  /** Set in a bucket that shows the latest value: the stamp of the write there (version/latest.ts). */
+  /** Set in a bucket that shows the latest value: the stamp of the write there (version/record.ts). */
   readonly stampMs?: number | undefined;
   /** The origin that a put in such a bucket inherits from its context. Undefined if it begins a new history. */
   readonly originMs?: number | undefined;
@@ -218,4 +235,101 @@ function refused(merged: Extract<Merged, { ok: false }>): Failure {
   if (merged.code === "invalid_record" || merged.code === "hint_lost")
     return failure("storage_failed", merged.message);
   return failure(merged.code, merged.message);
+}
+
+/**
+ * Determines what a put without a context replaces in a last-write-wins bucket: everything that a read with R
+ * returns. The read makes the order of consecutive writes independent of clocks. If R nodes do not respond
+ * within a quarter of the timeout, the put uses the copy of one node, or none, and is ordered by its timestamp
+ * against what it has missed (version/record.ts). A request that sets `r` or `pr` fails instead, as does one
+ * whose read exceeds the memory budget.
+ *
+ * A delete comes here only if it is sent again with the context of a failed attempt. Before its first
+ * attempt, delete.ts reads.
+ *
+ * "written": an earlier attempt was stored, and somebody who saw it has replaced it. So the write must not
+ * come back. Under its old dot it would even end what has replaced it. Its copy would cover that, the other
+ * copies cover the old dot, and their merge has neither. The answer is that of the earlier attempt: its
+ * client has not seen what came afterwards.
+ */
+export async function readBeforeWrite(
+  write: KeyOfBucket & NamedValue & Pick<PutRequest, "attempt">,
+  told: OpenedContext & { ok: true },
+  plan: RequestPlan,
+  parts: ReplicationParts & { readRepair: ReadRepair },
+): Promise<Shown | WriteOutcome> {
+  const readFrom = (quorum: Quorum): Promise<MergedRead> => {
+    const deadlineMs = parts.clock.monotonicMs() + remainingMs(plan, parts) * READ_SHARE;
+    return readMerged(write, { ...plan, quorum, deadlineMs }, parts);
+  };
+  const isQuorumRequired = plan.options.r !== undefined || plan.quorum.pr > 0;
+  let read = await (isQuorumRequired ? readMerged(write, plan, parts) : readFrom(plan.quorum));
+  if (read.kind === "failed" && (isQuorumRequired || read === noRoom)) return read;
+  if (read.kind === "failed") read = await readFrom({ ...plan.quorum, r: 1 });
+  const retry = write.attempt > 1 ? dotOfRetry(write) : undefined;
+  const isToldOf = retry !== undefined && told.failed !== undefined && sameDot(told.failed, retry);
+  if (read.kind === "failed" || read.found === undefined) return isToldOf ? told : nothingSeen;
+  const record = read.found.decode();
+  const shown = shownBy(record, true);
+  const isOfRetry = retry !== undefined && covers(record.coverage, retry);
+  const wasStored = isOfRetry || (isToldOf && includes(record.coverage, told.coverage));
+  if (!wasStored || siblingOfWrite(record, write) !== undefined) return shown;
+  const tally = await storeAndReplicate(read.found.bytes, plan, parts);
+  const earlier = isToldOf ? told : { ...shown, coverage: withDot(emptyCoverage, retry), originMs: 0 };
+  if (tally.reached) return { kind: "written", context: sealContext(earlier, plan, parts.hash) };
+  return unreached(tally, plan, sealContext(earlier, plan, parts.hash, write));
+}
+
+/** Share of the remaining time that a read may take. Most of it is for the write itself. */
+const READ_SHARE = 0.25;
+
+/**
+ * A delete is a put of a tombstone. Without a tombstone, a replica that missed the delete would bring the
+ * value back.
+ *
+ * If the client sent no context, a node first reads with R, and the delete removes exactly what it read. Any
+ * node can read. It passes the context of that read to the node that writes the tombstone. So a second
+ * coordinator does not read again, and does not delete what was written in between.
+ *
+ * "written" means that there is nothing to delete, and that nothing is written. This needs the answers of R
+ * owners; the sloppy quorum of a get is not enough. Either no replica that counts has the key, or W owners
+ * already hold the tombstone. A stand-in that never saw the key knows nothing about it. An absent owner could
+ * have a value and bring it back after the delete was acknowledged.
+ *
+ * Two kinds of delete always write a tombstone. In a last-write-wins bucket, it defeats a later put by a client
+ * that read the key before. For a retry, it lets a delayed first attempt see that the delete is already done.
+ *
+ * "quorum_unreachable" means that nothing was deleted: the read missed its quorum, or no time was left after
+ * it, or it found nothing without R owners. The last does not apply to last-write-wins buckets, where the
+ * tombstone also defeats values that it has not seen.
+ */
+export async function readBeforeDelete(
+  request: KeyOfBucket & { readonly isLatest: boolean; readonly attempt: number },
+  first: RequestPlan,
+  parts: CoordinatorParts & { readRepair: ReadRepair },
+): Promise<{ readonly kind: "seen"; readonly context: Uint8Array } | WriteOutcome> {
+  const read = await readMerged(request, first, parts);
+  if (read.kind === "failed") return read;
+  const { found, holders, ownersAnswered, plan } = read;
+  const restsOnOwners = ownersAnswered >= plan.quorum.r;
+  const alwaysWrites = request.isLatest || request.attempt > 1;
+  if (found === undefined) {
+    if (!restsOnOwners && !request.isLatest) return ownersMayHaveIt(ownersAnswered, plan);
+    return { kind: alwaysWrites ? "seen" : "written", context: new Uint8Array(0) };
+  }
+  const { context, isDeleted } = found.show(plan, parts.hash, parts.clusterTimeMs(), request.isLatest);
+  // If the tombstone is on fewer, it may be lost with them, so it is written again.
+  if (!alwaysWrites && isDeleted && restsOnOwners && isKept(holders, plan))
+    return { kind: "written", context };
+  if (remainingMs(plan, parts) <= 0)
+    return failure("quorum_unreachable", "the timeout ended after the read, and nothing was deleted: retry");
+  return { kind: "seen", context };
+}
+
+function ownersMayHaveIt(ownersAnswered: number, { quorum: { r } }: RequestPlan): Failure {
+  return failure(
+    "quorum_unreachable",
+    `nothing was deleted: only ${ownersAnswered} of r=${r} owners answered, and the others may have a value. ` +
+      "Retry when they are back, or send the context of an earlier answer.",
+  );
 }

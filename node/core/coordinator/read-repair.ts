@@ -1,8 +1,8 @@
 import type { NodeId } from "../node-id.ts";
+import { askToStore } from "../rpc/replica-client.ts";
 import { compareBytes } from "../version/record.ts";
-import type { RequestPlan, CoordinatorParts } from "./request-plan.ts";
-import { askToStore } from "../peers/replica-calls.ts";
-import type { ReadRoundResult } from "./read-round.ts";
+import type { CoordinatorParts, RequestPlan } from "./plan.ts";
+import type { ReadRoundResult } from "./quorum-read.ts";
 
 /**
  * Updates the copies that a get found stale or corrupt (Dynamo §5: read repair). It runs after the answer. It

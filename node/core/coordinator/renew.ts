@@ -1,13 +1,11 @@
-import { renewed } from "../version/expiry.ts";
-import { encodeRecord } from "../version/record-codec.ts";
-import { latestValue } from "../version/latest.ts";
-import { visibleSiblings } from "../version/record.ts";
+import { encodeRecord } from "../version/codec.ts";
+import { latestValue, renewed, visibleSiblings } from "../version/record.ts";
 import { isKept, readMerged } from "./get.ts";
+import { failure, ownersOf, type RequestPlan } from "./plan.ts";
 import { storeAndReplicate } from "./put.ts";
 import type { ReadRepair } from "./read-repair.ts";
 import type { ReplicationParts } from "./replication.ts";
-import { failure, ownersOf, type RequestPlan } from "./request-plan.ts";
-import type { RenewOutcome, RenewRequest, ShownSibling } from "./requests.ts";
+import type { RenewOutcome, RenewRequest, ShownSibling } from "./types.ts";
 
 /** A renewal whose time to live is decided. */
 export type Renewal = RenewRequest & { readonly ttlMs: number };

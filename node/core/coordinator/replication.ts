@@ -1,20 +1,20 @@
 import type { NodeId } from "../node-id.ts";
-import type { Stored } from "../ports/replica-store.ts";
-import type { CancelTimer } from "../ports/world.ts";
-import { belongsTo, type Copy, matchCopies, WriteTally } from "../quorum/write-tally.ts";
+import type { Observer } from "../ports/events.ts";
+import type { ReplicaStore, Stored } from "../ports/replica-store.ts";
+import type { CancelTimer } from "../ports/runtime.ts";
 import type { PreferenceList, RingNumber } from "../ring/ring.ts";
-import type { QuorumMember } from "../quorum/sloppy-quorum.ts";
+import { offerToStore } from "../rpc/replica-client.ts";
 import {
   bestFirst,
-  type RequestPlan,
   type CoordinatorParts,
   hedgeDelayMs,
   isFencedHere,
-  replan,
   remainingMs,
-} from "./request-plan.ts";
-import type { OwnerMarks } from "./owner-marks.ts";
-import { offerToStore } from "../peers/replica-calls.ts";
+  replan,
+  type RequestPlan,
+} from "./plan.ts";
+import { belongsTo, type Copy, matchCopies, WriteTally } from "./quorum.ts";
+import type { QuorumMember } from "./sloppy-quorum.ts";
 
 export interface ReplicatedWrite {
   readonly record: Uint8Array;
@@ -31,10 +31,10 @@ export interface ReplicatedWrite {
  * hint for the owner. If a node does not respond within the hedge delay, the next fallback node gets the record
  * as well. If a node's send window is full, the record is offered to it again after each hedge delay.
  *
- * Two nodes that store the record for the same owner count as one (write-tally.ts). If the set lacks W then,
+ * Two nodes that store the record for the same owner count as one (quorum.ts). If the set lacks W then,
  * the redundant fallback node stores a hint for another owner too. So any W writable members are enough.
  *
- * After the answer, this node remembers each owner that missed the write (owner-marks.ts): neither the owner
+ * After the answer, this node remembers each owner that missed the write (replication.ts): neither the owner
  * nor a stand-in has the record, and no answer for it can come. This happens once for each owner, whether the
  * write succeeded or not.
  *
@@ -249,3 +249,49 @@ class Replication {
 function uncoveredOwners({ owners }: PreferenceList, matched: readonly Copy[]): NodeId[] {
   return owners.filter((id) => !matched.some(({ owner }) => owner === id));
 }
+
+/**
+ * Remembers the owners that missed a write which this node coordinated. If this node is an owner, it stores a
+ * marker. If it is a stand-in, it adds these owners to its hint. The handoff delivers the write when they are
+ * back. So a cluster without spare nodes converges too.
+ *
+ * This happens after the client's answer, and a mark does not count as a copy. At most `MARKS_MAX` marks are
+ * written at once. Others are dropped and counted; anti-entropy finds those writes later.
+ */
+export class OwnerMarks {
+  readonly #parts: { readonly store: ReplicaStore; readonly observer: Observer };
+  #underWay = 0;
+
+  constructor(parts: { readonly store: ReplicaStore; readonly observer: Observer }) {
+    this.#parts = parts;
+  }
+
+  /** `kept`: the copy that this node has on stable storage; undefined if it has none. */
+  remember(owners: readonly NodeId[], kept: KeptWrite | undefined): void {
+    if (kept === undefined || this.#underWay >= MARKS_MAX) return this.#tell(owners, "dropped");
+    this.#underWay += 1;
+    const { store } = this.#parts;
+    const { position, record } = kept;
+    const marked = kept.isHint
+      ? store.store({ position, record, keptFor: owners })
+      : store.mark({ position, owners });
+    void marked.then(({ ok }) => {
+      this.#underWay -= 1;
+      this.#tell(owners, ok ? "marked" : "failed");
+    });
+  }
+
+  #tell(owners: readonly NodeId[], outcome: "marked" | "failed" | "dropped"): void {
+    for (const peerId of owners) this.#parts.observer.event({ kind: "owner_missed", peerId, outcome });
+  }
+}
+
+export interface KeptWrite {
+  readonly position: Uint8Array;
+  readonly record: Uint8Array;
+  /** True if this node keeps the copy for another node. */
+  readonly isHint: boolean;
+}
+
+/** Enough for 10,000 writes a second on a disk that takes 100 ms for a commit. */
+const MARKS_MAX = 1_024;

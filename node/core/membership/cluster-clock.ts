@@ -1,7 +1,7 @@
 import type { NodeId } from "../node-id.ts";
-import type { World } from "../ports/world.ts";
-import type { RingState } from "../ring/routes.ts";
-import { pause } from "../waiting.ts";
+import type { World } from "../ports/runtime.ts";
+import type { RingState } from "../ring/preference-list.ts";
+import { pause } from "../scheduling.ts";
 
 /**
  * Cluster time: the median of the members' wall clocks. Values expire by it, so one wrong clock changes

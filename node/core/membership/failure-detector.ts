@@ -1,6 +1,5 @@
 import type { NodeId } from "../node-id.ts";
-import { CALL_LATE_MS, type CallWatch } from "../peers/peer-calls.ts";
-import type { BeliefChange, BeliefReason, PeerHealth } from "./peer-health.ts";
+import { CALL_LATE_MS, type CallWatch } from "../rpc/rpc.ts";
 
 /**
  * Decides which peers are believed down. Each node judges alone, from its own traffic (Dynamo §4.8.3).
@@ -289,4 +288,29 @@ const STRANGER: PeerHealth = { belief: "down", reason: "never_connected", sinceM
 
 function isSlow({ late }: Peer): boolean {
   return late.replicate >= DETECTOR.lateInARow || late.read >= DETECTOR.lateInARow;
+}
+
+/** What this node believes about a peer. A slow peer is a member like any other, but is asked last. */
+export type Belief = "up" | "slow" | "down";
+
+/**
+ * Why this node believes it:
+ *
+ * - `silent`: the peer was asked, and nothing at all is heard.
+ * - `deaf`: the peer is heard but answers nothing. So this node's messages do not reach it.
+ * - `late`: the peer answers, but not the calls that need its disk.
+ * - `heard`: the peer is up.
+ */
+export type BeliefReason = "never_connected" | "disconnected" | "silent" | "deaf" | "late" | "heard";
+
+export interface PeerHealth {
+  readonly belief: Belief;
+  readonly reason: BeliefReason;
+  /** When the belief began, on this node's monotonic clock. */
+  readonly sinceMs: number;
+}
+
+export interface BeliefChange extends PeerHealth {
+  readonly peer: NodeId;
+  readonly before: PeerHealth;
 }

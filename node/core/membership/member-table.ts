@@ -1,7 +1,6 @@
-import type { AccessStamp } from "../access/access-document.ts";
-import type { World } from "../ports/world.ts";
-import { isNodeId, type NodeId } from "../node-id.ts";
-import { isNodeName } from "../node-name.ts";
+import type { AccessStamp } from "../auth/acl.ts";
+import { isNodeId, isNodeName, type NodeId } from "../node-id.ts";
+import type { World } from "../ports/runtime.ts";
 import type { RingNumber } from "../ring/ring.ts";
 
 /**
@@ -24,7 +23,7 @@ export interface MemberTableParts extends Pick<World, "self"> {
 
 /**
  * Room for nodes that are about to join, or have left: as many as one change can name
- * (core/ring-change/change-plan.ts). Before a ring is formed, no node is a member, so its future members need
+ * (reconfig/plan.ts). Before a ring is formed, no node is a member, so its future members need
  * this room too. An entry usually has 200 to 400 bytes, and 4 KiB at most.
  */
 export const STRANGERS_MAX = 512;
@@ -140,7 +139,7 @@ export class MemberTable {
  */
 export interface MemberEntry {
   readonly id: NodeId;
-  /** For people (node-name.ts). */
+  /** For people (node-id.ts). */
   readonly name: string;
   /** Grows with each start of its process: the wall clock then, or one more than peers remember. */
   readonly incarnation: number;
@@ -181,7 +180,7 @@ export type OwnDescription = Omit<MemberEntry, "id" | "incarnation" | "version" 
 export type Stamp = readonly [id: NodeId, incarnation: number, version: number];
 
 export const DOWN_MAX = 32;
-/** In JSON. 200 entries of this size do not fit into one message, see gossip-messages.ts. */
+/** In JSON. 200 entries of this size do not fit into one message, see gossip.ts. */
 export const ENTRY_BYTES_MAX = 4_096;
 /** No process reaches this by starting. A node that claims more is broken, and could never be exceeded. */
 const NUMBER_MAX = 2 ** 52;

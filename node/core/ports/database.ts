@@ -1,6 +1,5 @@
-import type { RowDigest } from "./merkle-store.ts";
-import type { Stored } from "./replica-store.ts";
-import type { StorePoint } from "../bytes/store-point.ts";
+import type { StorePoint } from "../codec/codec.ts";
+import type { RowDigest, Stored } from "./replica-store.ts";
 
 /**
  * One SQLite file as the storage engine sees it. It is synchronous on purpose: nothing can interleave with a
@@ -56,18 +55,18 @@ export interface Database {
   takeRebuilt(): RebuiltIndexes | undefined;
   /** Bytes of the file that are in use, without free space inside it. Includes what is not committed yet. */
   usedBytes(): number;
-  /** What the file says of itself; undefined if that is corrupt or was never written (writer/store-life.ts). */
+  /** What the file says of itself; undefined if that is corrupt or was never written (storage/writer/identity.ts). */
   identity(): StoreIdentity | undefined;
   /** Call this within a transaction, as for rows. */
   writeIdentity(identity: StoreIdentity): void;
-  /** The Merkle tree over the rows (merkle/tree-writer.ts): in the same transactions, empty in hints.db. */
+  /** The Merkle tree over the rows (storage/merkle/tree.ts): in the same transactions, empty in hints.db. */
   readonly tree: TreeTables;
   readonly due: DueTable;
   readonly replaced: ReplacedTable;
 }
 
 /**
- * The log of replaced attempts (writer/replaced-log.ts): in the transactions of the rows, empty in hints.db.
+ * The log of replaced attempts (storage/writer/superseded-log.ts): in the transactions of the rows, empty in hints.db.
  */
 export interface ReplacedTable {
   /** The entries that are in no page yet. */
@@ -85,7 +84,7 @@ export interface ReplacedPage {
   readonly latestMs: number;
 }
 
-/** When a sweep must look at which row (writer/due-rows.ts). It changes in the transactions of the rows. */
+/** When a sweep must look at which row (storage/writer/gc.ts). It changes in the transactions of the rows. */
 export interface DueTable {
   /** Does nothing if the entry is there. */
   add(entry: DueEntry): void;
@@ -124,7 +123,7 @@ export interface StoreIdentity extends KeptIdentity {
   readonly seals: SealClock;
   /** In data.db only: true until an identity was kept in the file (OpenedStore); then left out. */
   readonly isNew?: boolean | undefined;
-  /** In data.db only: the least that hints.db had reached (writer/hints-db-life.ts). */
+  /** In data.db only: the least that hints.db had reached (storage/writer/identity.ts). */
   readonly hints?: HintsPoint | undefined;
   /** In data.db only (writer/tombstone-counter.ts); undefined before the first write. */
   readonly tombstones?: TombstoneCount | undefined;
@@ -135,7 +134,7 @@ export interface HintsPoint {
   readonly sequence: number;
 }
 
-/** Two small tables of the same file. What is in them and why: merkle/tree-writer.ts. */
+/** Two small tables of the same file. What is in them and why: storage/merkle/tree.ts. */
 export interface TreeTables {
   block(block: number): TreeBlock | undefined;
   /** All blocks without their leaves, ascending. */
@@ -160,13 +159,13 @@ export interface TreeBlockHead {
 }
 
 export interface TreeBlock extends TreeBlockHead {
-  /** Packed leaves (merkle/leaf-block.ts). The caller may change them. */
+  /** Packed leaves (storage/merkle/leaves.ts). The caller may change them. */
   readonly leaves: Uint8Array;
 }
 
 export interface TreeChanges {
   readonly seq: number;
-  /** Packed changes (merkle/leaf-changes.ts). */
+  /** Packed changes (storage/merkle/leaves.ts). */
   readonly changes: Uint8Array;
 }
 
@@ -176,12 +175,12 @@ export const UNREADABLE_RECORD = new Uint8Array(1);
 export interface StoredRow {
   /** MD5 of bucket and key, 16 bytes: the row's place on the ring. */
   readonly position: Uint8Array;
-  /** Encoded record (version/record-codec.ts). */
+  /** Encoded record (version/codec.ts). */
   readonly record: Uint8Array;
   /** MD5 of `record`: checked at every read, compared between replicas, folded into Merkle leaves. */
   readonly digest: Uint8Array;
   /**
-   * The actor under which this process last coordinated this row (version/actor.ts), or empty. It lets the
+   * The actor under which this process last coordinated this row (version/vector-clock.ts), or empty. It lets the
    * counter continue. Local: never replicated.
    */
   readonly mine: Uint8Array;
@@ -226,7 +225,7 @@ export type VolumePart = DatabaseName | "ring";
 
 /**
  * How far a database has come in the count of seal rounds. It shows whether a database was restored from an
- * old copy (recovery/obsolete-copies.ts). The numbers are those of seals/seal-stamps.ts; 0 before the first
+ * old copy (repair/recovery/stale-data.ts). The numbers are those of repair/tombstone-gc.ts; 0 before the first
  * round.
  */
 export interface SealClock {

@@ -43,7 +43,7 @@ export type RequestEvent =
   | { readonly kind: "request_forwarded"; readonly peerId: string }
   /** The peer was silent for too long, so the next node was asked too. */
   | { readonly kind: "request_handed_on"; readonly peerId: string }
-  /** This replica refused a request that a peer planned by too old a ring (core/ring/fence.ts). */
+  /** This replica refused a request that a peer planned by too old a ring (ring/ring.ts). */
   | { readonly kind: "stale_plan_refused"; readonly peerId: string }
   /** A request met a replica with a later ring. It is planned again by that ring. */
   | { readonly kind: "request_replanned" }
@@ -60,7 +60,7 @@ export type RequestEvent =
   | { readonly kind: "read_repair_dropped" };
 
 export type HandoffEvent =
-  /** One batch of hints was sent. `fates` has one entry for each (HintFate in repair/pace.ts). */
+  /** One batch of hints was sent. `fates` has one entry for each (HintFate in scheduling.ts). */
   | {
       readonly kind: "hints_sent";
       readonly peerId: string;
@@ -97,10 +97,10 @@ export type HandoffEvent =
   | { readonly kind: "marker_dropped"; readonly peerId: string }
   /** A hint for this owner failed its check and was removed. "unknown": the owner cannot be read either. */
   | { readonly kind: "hint_lost"; readonly partition: number; readonly peerId: string }
-  /** hints.db was lost, replaced or rolled back, with its hints for other nodes (writer/hints-db-life.ts). */
+  /** hints.db was lost, replaced or rolled back, with its hints for other nodes (storage/writer/identity.ts). */
   | { readonly kind: "hints_database_lost"; readonly reason: "missing" | "replaced" | "rolled_back" };
 
-/** How an exchange ended that this node began (anti-entropy/exchange-report.ts explains the counts). */
+/** How an exchange ended that this node began (repair/anti-entropy/client.ts explains the counts). */
 export interface ExchangeEnd {
   readonly peerId: string;
   readonly outcome: "equal" | "repaired" | "failed" | "postponed";
@@ -164,7 +164,7 @@ export type TransferEvent =
     }
   /** An owner could not be given misplaced rows now. */
   | { readonly kind: "misplaced_not_taken"; readonly peerId: string; readonly reason: string }
-  /** This node's copies are given up (core/ring/ring-members.ts): moved aside, and sent to no node. */
+  /** This node's copies are given up (ring/ring.ts): moved aside, and sent to no node. */
   | { readonly kind: "copies_given_up"; readonly keys: number; readonly hasHints: boolean };
 
 /** "sealed": the round succeeded, though maybe for no row. The others say why there was no round. */
@@ -173,7 +173,7 @@ export type SealOutcome =
 
 export type SealEvent =
   /**
-   * A round that this node began has ended (seals/seals.ts). `peerId` is the node that was the reason for the
+   * A round that this node began has ended (repair/tombstone-gc.ts). `peerId` is the node that was the reason for the
    * outcome; it is empty if there was none.
    */
   | {
@@ -202,7 +202,7 @@ export type RingEvent =
       readonly theirs: string;
       readonly peerId: string;
     }
-  /** This node proposes an epoch (ring-change/epoch-proposer.ts). `changeId` is empty without a change. */
+  /** This node proposes an epoch (reconfig/proposer.ts). `changeId` is empty without a change. */
   | {
       readonly kind: "epoch_proposed";
       readonly step: string;
@@ -220,7 +220,7 @@ export type RingEvent =
       readonly message: string;
       readonly durationMs: number;
     }
-  /** This node checked the change under way. Its next step is not due yet (transfer/change-driver.ts). */
+  /** This node checked the change under way. Its next step is not due yet (repair/rebalance/driver.ts). */
   | {
       readonly kind: "change_waited";
       readonly changeId: string;
@@ -239,7 +239,7 @@ export type RingEvent =
       readonly durationMs: number;
     };
 
-/** This node's belief about a peer has changed. For `reason` and `before` see membership/peer-health.ts. */
+/** This node's belief about a peer has changed. For `reason` and `before` see membership/failure-detector.ts. */
 export interface BeliefChange<Kind> {
   readonly kind: Kind;
   readonly peerId: string;
@@ -277,7 +277,7 @@ export type AccessEvent =
 export type LossReason = "new_database" | "replaced_database" | "rolled_back" | "lost_ring" | "restarted";
 
 export type StorageEvent =
-  /** Writes came again after a client had replaced their first attempts (version/replaced-attempts.ts). */
+  /** Writes came again after a client had replaced their first attempts (version/superseded.ts). */
   | { readonly kind: "retries_dropped"; readonly count: number }
   /** Rows of data.db were removed, because the clock says that no node needs them. */
   | { readonly kind: "rows_expired"; readonly rows: number }
@@ -299,7 +299,7 @@ export type StorageEvent =
   | { readonly kind: "recovery_finished" }
   /**
    * These databases were restored from copies older than the seal round `passed`, and do not count. `reached`
-   * and `passed` are times (seals/seal-stamps.ts).
+   * and `passed` are times (repair/tombstone-gc.ts).
    */
   | {
       readonly kind: "copies_obsolete";

@@ -1,13 +1,12 @@
-import type { PageQuery, PageRead } from "../bytes/page-shapes.ts";
 import type { NodeId } from "../node-id.ts";
-import type { SealedRow, WatchMark } from "../version/sealed-record.ts";
+import type { SealedRow, WatchMark } from "../version/gc.ts";
 import type { IdentityStore, TombstoneStore } from "./database.ts";
-import type { MerkleStore, RowDigest } from "./merkle-store.ts";
-import type { CacheableStore, Stored } from "./replica-store.ts";
+import type { CacheableStore, MerkleStore, RowDigest, Stored } from "./replica-store.ts";
+import type { PageQuery, PageRead } from "./scan.ts";
 
 /**
- * What several parts of the core do with data.db and hints.db, and what goes through record-cache.ts. A
- * method that only one part uses needs no interface: the part takes a `Pick` of client/store-client.ts.
+ * What several parts of the core do with data.db and hints.db, and what goes through storage/cache.ts. A
+ * method that only one part uses needs no interface: the part takes a `Pick` of storage/client.ts.
  */
 export type NodeStore = CacheableStore &
   HintStore &
@@ -126,11 +125,11 @@ export interface DroppedRow extends RowDigest {
   readonly isUnread?: boolean;
 }
 
-/** Some milliseconds of the writer's time if records are small; see repair/pace.ts. */
+/** Some milliseconds of the writer's time if records are small; see scheduling.ts. */
 export const ROWS_PER_DROP_MAX = 256;
 
 /**
- * This node's rows as seal rounds see them (seals/seal-round.ts): which rows have something to forget,
+ * This node's rows as seal rounds see them (repair/gc-protocol.ts): which rows have something to forget,
  * whether this node has anything else of their keys, and the removal itself. Promises never reject: an error
  * is a value. Those of the writer wait for its disk, however long that takes.
  */
@@ -152,7 +151,7 @@ export interface PageStore {
   readPage(query: PageQuery): Promise<PageRead>;
 }
 
-/** Removes rows that no node needs, as the clock says (writer/due-rows.ts). Promises never reject. */
+/** Removes rows that no node needs, as the clock says (storage/writer/gc.ts). Promises never reject. */
 export interface SweepStore {
   /** Resolves when it is on stable storage. Also works while the disk is too full for other writes. */
   sweep(sweep: Sweep): Promise<Swept>;

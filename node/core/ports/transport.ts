@@ -43,7 +43,7 @@ export interface ControlMessage {
   readonly [field: string]: unknown;
 }
 
-/** Questions about another node that people have asked this one (core/peers/admin-questions.ts). */
+/** Questions about another node that people have asked this one (rpc/rpc.ts). */
 export interface PassedQuestions {
   /** Undefined if no answer came in time, or if the peer does not know the question. Never rejects. */
   ask(peer: NodeId, question: string, timeoutMs: number): Promise<object | undefined>;
@@ -55,7 +55,7 @@ export type AnswerQuestion = (question: string) => Promise<object | undefined>;
 /** What a peer said of itself in its hello: how it can be reached now, and what it runs. */
 export interface PeerDescription {
   readonly id: NodeId;
-  /** For people (core/node-name.ts). */
+  /** For people (node-id.ts). */
   readonly name: string;
   /** host:port of its peer listener. */
   readonly address: string;

@@ -1,6 +1,6 @@
-import { decodeChecksummedJson, encodeChecksummedJson } from "../bytes/checksummed-json.ts";
+import { decodeChecksummedJson, encodeChecksummedJson } from "../codec/json.ts";
 import { parseSealClock, type StoreIdentity } from "../ports/database.ts";
-import type { Digester } from "../ports/world.ts";
+import type { Digester } from "../ports/runtime.ts";
 
 /** The identity row of a database. It has a checksum because other nodes act on what it contains. */
 export function encodeIdentity(identity: StoreIdentity, hash: Digester): Uint8Array {

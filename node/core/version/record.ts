@@ -1,5 +1,9 @@
-import { invariant } from "../invariant.ts";
+import { encodeUtf8 } from "../codec/bytes.ts";
+import { type Shape, struct } from "../codec/codec.ts";
+import { invariant } from "../errors.ts";
+import type { ReplacedAttempt } from "./superseded.ts";
 import {
+  type ActorId,
   compareDots,
   type Coverage,
   covers,
@@ -10,18 +14,6 @@ import {
   sameDot,
   withDot,
 } from "./vector-clock.ts";
-import {
-  boundOfSibling,
-  ETERNAL,
-  type Expiry,
-  laterLifetime,
-  type Lifetime,
-  lifetimeOf,
-  outliving,
-} from "./expiry.ts";
-import { besideWrite, inheritedDeletedMs, originOf } from "./latest.ts";
-import type { ReplacedAttempt } from "./replaced-attempts.ts";
-import { withoutReplacedRetries } from "./retried-write.ts";
 
 /**
  * What a node keeps under one key:
@@ -292,3 +284,345 @@ function isSameWrite(left: NamedValue, right: NamedValue): boolean {
     compareBytes(left.value, right.value) === 0
   );
 }
+
+/**
+ * How long a sibling matters, in cluster time (milliseconds since 1970). Infinity means for ever.
+ *
+ * Nodes forget records by the clock alone. So each write says until when another copy may show what it has
+ * replaced.
+ *
+ * Invariant: take any dot that a record covers. It is the dot of a sibling. Or a sibling has replaced it, in
+ * steps, and has a `replacedUntilMs` that is not before the end of its value. So at `forgetAt`, all older
+ * copies have only what has ended by itself. This is also true of a replica that was away, a hint, a message
+ * and a backup.
+ */
+export interface Lifetime {
+  /** From then on the value is not shown; 0 for a tombstone. Only a renewal raises it. */
+  readonly expiresAtMs: number;
+  /** No renewal goes beyond it. The put decides it, at `expiresAtMs` or later. For a tombstone, 0 or see `outliving`. */
+  readonly renewableUntilMs: number;
+  /** Until then another copy may show what this write has replaced. Never before `expiresAtMs`. */
+  readonly replacedUntilMs: number;
+}
+
+/** A record is swept no sooner than this after `forgetAt`. The clocks of members differ by less. */
+export const SWEEP_DELAY_MS = 60_000;
+
+/** What a put says of the life of its value. */
+export type Expiry = Pick<Lifetime, "expiresAtMs" | "renewableUntilMs">;
+
+/** Of each value without an expiry. What it has replaced does not matter, because it stays itself. */
+export const ETERNAL: Lifetime = {
+  expiresAtMs: Infinity,
+  renewableUntilMs: Infinity,
+  replacedUntilMs: Infinity,
+};
+
+/** @param replacedUntilMs the bound of everything that the write replaces; 0 if that is nothing */
+export function lifetimeOf(
+  { tombstone, modifiedMs, expiry }: { tombstone: boolean; modifiedMs: number; expiry?: Expiry | undefined },
+  replacedUntilMs: number,
+): Lifetime {
+  if (tombstone)
+    return { expiresAtMs: 0, renewableUntilMs: 0, replacedUntilMs: Math.max(replacedUntilMs, modifiedMs, 1) };
+  if (expiry === undefined) return ETERNAL;
+  const { expiresAtMs, renewableUntilMs } = expiry;
+  return { expiresAtMs, renewableUntilMs, replacedUntilMs: Math.max(replacedUntilMs, expiresAtMs) };
+}
+
+/**
+ * The lifetime of a last-write-wins tombstone that is written to `record`. If only tombstone GC can remove it,
+ * GC must wait until the deleted values would have reached their maximum age, because a client may still save
+ * one of them until then.
+ */
+export function outliving(tombstone: Lifetime, { siblings }: Pick<KeyRecord, "siblings">): Lifetime {
+  if (tombstone.replacedUntilMs < Infinity) return tombstone;
+  const endsMs = siblings.map(({ lifetime }) => lifetime.renewableUntilMs).filter(Number.isFinite);
+  return { ...tombstone, renewableUntilMs: Math.max(0, ...endsMs) };
+}
+
+/** The lifetime of a dot of which two copies have these. Commutative, associative, idempotent. */
+export function laterLifetime(left: Lifetime, right: Lifetime): Lifetime {
+  if (isWithin(right, left)) return left;
+  if (isWithin(left, right)) return right;
+  return {
+    expiresAtMs: Math.max(left.expiresAtMs, right.expiresAtMs),
+    renewableUntilMs: Math.max(left.renewableUntilMs, right.renewableUntilMs),
+    replacedUntilMs: Math.max(left.replacedUntilMs, right.replacedUntilMs),
+  };
+}
+
+/** True if `outer` says at least as much as `inner` in each respect. */
+export function isWithin(inner: Lifetime, outer: Lifetime): boolean {
+  return (
+    inner.expiresAtMs <= outer.expiresAtMs &&
+    inner.renewableUntilMs <= outer.renewableUntilMs &&
+    inner.replacedUntilMs <= outer.replacedUntilMs
+  );
+}
+
+/** Until then a copy may show this value, or one that it has replaced. */
+export function boundOfSibling({ lifetime }: Pick<Sibling, "lifetime">): number {
+  return Math.max(lifetime.renewableUntilMs, lifetime.replacedUntilMs);
+}
+
+/** From then on nothing that the record covers is shown anywhere. */
+export function boundOf({ siblings, coverage }: Pick<KeyRecord, "siblings" | "coverage">): number {
+  // Without siblings nothing says what was replaced.
+  if (siblings.length === 0) return isEmptyCoverage(coverage) ? 0 : Infinity;
+  return siblings.reduce((latest, sibling) => Math.max(latest, boundOfSibling(sibling)), 0);
+}
+
+/** From then on no node needs the record. A later renewal may be elsewhere, and rightly comes back. */
+export function forgetAt({ siblings }: Pick<KeyRecord, "siblings">): number {
+  if (siblings.length === 0) return Infinity;
+  return siblings.reduce((latest, { lifetime }) => Math.max(latest, lifetime.replacedUntilMs), 0);
+}
+
+/** From then on none of the record's own values is shown anywhere, however often it was renewed. */
+export function endsAt({ siblings }: Pick<KeyRecord, "siblings">): number {
+  return siblings.reduce((latest, { lifetime }) => Math.max(latest, lifetime.renewableUntilMs), 0);
+}
+
+/**
+ * True if the clock removes the record within a day after its last value has ended. Then no seal round is
+ * needed. If someone restores a backup, only what a seal round has forgotten can come back.
+ */
+export function goesByItself(record: Pick<KeyRecord, "siblings">): boolean {
+  const endedMs = record.siblings.reduce(
+    (latest, { tombstone, modifiedMs }) => (tombstone ? Math.max(latest, modifiedMs) : latest),
+    endsAt(record),
+  );
+  return forgetAt(record) <= endedMs + DAY_MS;
+}
+
+const DAY_MS = 86_400_000;
+
+/**
+ * The record with a longer life for each value that is shown now: until `untilMs`, or as far as its put
+ * allows. A renewal is not a write: it makes no dot. So a delete that has seen the value also beats every
+ * renewal of it.
+ */
+export function renewed(record: KeyRecord, nowMs: number, untilMs: number): KeyRecord {
+  const siblings = record.siblings.map((sibling) => {
+    const { expiresAtMs, renewableUntilMs, replacedUntilMs } = sibling.lifetime;
+    const laterMs = Math.min(untilMs, renewableUntilMs);
+    if (sibling.tombstone || expiresAtMs <= nowMs || laterMs <= expiresAtMs) return sibling;
+    const lifetime = {
+      expiresAtMs: laterMs,
+      renewableUntilMs,
+      replacedUntilMs: Math.max(replacedUntilMs, laterMs),
+    };
+    return { ...sibling, lifetime };
+  });
+  return { ...record, siblings };
+}
+
+/** For ever is 0, any other time t is t + 1. */
+export const timeShape: Shape<number> = {
+  write: (writer, timeMs) => writer.varint(timeMs === Infinity ? 0 : timeMs + 1),
+  read: (reader) => {
+    const code = reader.varint();
+    return code === 0 ? Infinity : code - 1;
+  },
+  bytesMax: () => 8,
+};
+
+export const lifetimeShape: Shape<Lifetime> = struct({
+  expiresAtMs: timeShape,
+  renewableUntilMs: timeShape,
+  replacedUntilMs: timeShape,
+});
+
+/**
+ * Conflict resolution in last-write-wins buckets (`conflicts: "latest"`), where a read returns one value or
+ * none. Only coordinators apply these rules; merges and storage treat such a record like any other
+ * (docs/explanation/decisions/0023-latest.md).
+ *
+ * Every write has a timestamp, `modifiedMs`, which is later than that of every write it has seen. A value also
+ * has an origin: the time at which its history began. A put without a context begins a new history, so its
+ * origin is its timestamp. A put with a context inherits the origin of the value that its client had read.
+ *
+ * - Of concurrent values, the one with the latest timestamp wins.
+ * - A tombstone deletes every history that began at or before its timestamp, including writes that continue
+ *   such a history later. So a session saved after a logout stays deleted, and a new login does not.
+ * - A put that replaces a tombstone keeps its timestamp as `deletedMs`, so those histories stay deleted.
+ * - A tombstone does not affect values written after it could have been swept. Otherwise a node that returns
+ *   with a copy of it would hide a value that the other nodes have been serving.
+ */
+type Version = Pick<Sibling, "dot" | "modifiedMs" | "originMs" | "deletedMs" | "tombstone">;
+
+/** The largest difference between two nodes' cluster time for which these rules hold, in milliseconds. */
+export const MAX_CLOCK_SKEW_MS = 1_000;
+
+export function originOf({ originMs, modifiedMs }: Pick<Version, "modifiedMs" | "originMs">): number {
+  return originMs ?? modifiedMs;
+}
+
+/** The latest timestamp in the record, or 0 without siblings. A write that replaces them gets a later one. */
+export function newestStamp({ siblings }: Pick<KeyRecord, "siblings">): number {
+  return siblings.reduce((newest, { modifiedMs }) => Math.max(newest, modifiedMs), 0);
+}
+
+/** The latest origin in the record, or 0 without siblings. The origin of a tombstone is its timestamp. */
+export function newestOrigin({ siblings }: { readonly siblings: readonly Version[] }): number {
+  return siblings.reduce((newest, sibling) => Math.max(newest, originOf(sibling)), 0);
+}
+
+/** The `deletedMs` of a new write: that of the record's siblings, or the timestamp of a tombstone it replaces. */
+export function inheritedDeletedMs(siblings: readonly Sibling[], unseen: readonly Sibling[]): number {
+  const replaced = siblings.filter((each) => each.tombstone && !unseen.includes(each));
+  return Math.max(newestDeletedMs(siblings), newestStamp({ siblings: replaced }));
+}
+
+/**
+ * The concurrent siblings that a new write keeps: those that still decide what `latestValue` returns, here or
+ * after any later merge. With the write itself, a record then has at most four siblings.
+ */
+export function besideWrite(unseen: readonly Sibling[], write: Version): Sibling[] {
+  const { values, tombstones } = split([write, ...unseen]);
+  const deciding = [newestOf(values), newestOf(tombstones), newestOf(values, originOf)];
+  return unseen.filter((each) => deciding.includes(each));
+}
+
+/**
+ * What a get returns at cluster time `nowMs`: the newest value that is not deleted, unless it has
+ * expired. An older value never takes the place of an expired one.
+ */
+export function latestValue({ siblings }: Pick<KeyRecord, "siblings">, nowMs: number): Sibling[] {
+  const { values, tombstones } = split(siblings);
+  const isDeleted = (value: Sibling): boolean =>
+    tombstones.some(
+      ({ modifiedMs, lifetime }) =>
+        modifiedMs >= originOf(value) && value.modifiedMs < lifetime.replacedUntilMs + SWEEP_DELAY_MS,
+    );
+  const newest = newestOf(values.filter((value) => !isDeleted(value)));
+  return newest === undefined || newest.lifetime.expiresAtMs <= nowMs ? [] : [newest];
+}
+
+/** Leaves out the values whose history was ended by a tombstone that has since been replaced. */
+function split<V extends Version>(versions: readonly V[]): { values: V[]; tombstones: V[] } {
+  const deletedMs = newestDeletedMs(versions);
+  return {
+    values: versions.filter((each) => !each.tombstone && originOf(each) >= deletedMs),
+    tombstones: versions.filter(({ tombstone }) => tombstone),
+  };
+}
+
+function newestDeletedMs(versions: readonly Version[]): number {
+  return versions.reduce((newest, { deletedMs = 0 }) => Math.max(newest, deletedMs), 0);
+}
+
+/** Ties go to the later timestamp and then to the greater dot, so that every node picks the same version. */
+function newestOf<V extends Version>(
+  versions: readonly V[],
+  timeOf = (version: Version): number => version.modifiedMs,
+): V | undefined {
+  const isNewer = (left: V, right: V): boolean =>
+    (timeOf(left) - timeOf(right) || left.modifiedMs - right.modifiedMs || compareDots(left.dot, right.dot)) >
+    0;
+  return versions.reduce<V | undefined>(
+    (newest, each) => (newest === undefined || isNewer(each, newest) ? each : newest),
+    undefined,
+  );
+}
+
+/**
+ * The dot of a write that its client sends again because it got no answer.
+ *
+ * The first attempt may have stored the value under a dot that no reachable node knows. So the retry gets a
+ * dot that is computed from the write itself. Every node that has both attempts then knows that they are one
+ * write (docs/explanation/decisions/0002).
+ *
+ * The actor is a 64-bit hash of request id, kind, content type and value, with epoch 0, which only these
+ * actors use. If a client uses a request id again for another value, that is another write.
+ */
+export function dotOfRetry(write: NamedValue): Dot {
+  const hash = new TwoLanes();
+  hash.add(encodeUtf8(`${write.requestId}\n${write.tombstone ? "delete" : "put"}\n${write.contentType}\n`));
+  hash.add(write.value);
+  return { actor: `${hash.hex()}${RETRIED}` as ActorId, n: 1 };
+}
+
+/**
+ * Renames a write if its client has already seen the retries of it. Such a write is a new one, which replaces
+ * them. Under the old name, a merge would take it for one of them and drop it. All retries of the new write
+ * get the same name.
+ */
+export function namedAnew<W extends NamedValue & { readonly seen: Coverage }>(write: W): W {
+  if (!hasRetries(write.seen)) return write;
+  return covers(write.seen, dotOfRetry(write)) ? namedAfterRetry(write) : write;
+}
+
+/** The name of a write whose client has seen an earlier write of the same name, and replaces it. */
+export function namedAfterRetry<W extends NamedValue & { readonly seen: Coverage }>(write: W): W {
+  return namedAnew({ ...write, requestId: dotOfRetry(write).actor });
+}
+
+/**
+ * Removes first attempts whose retries were replaced: they were replaced too. A first attempt stays beside
+ * its retry. A put that replaces one of them also replaces the other (record.ts `put`).
+ *
+ * The order of merges does not matter: a dot that is covered and has no sibling never gets one again.
+ */
+export function withoutReplacedRetries(siblings: Sibling[], coverage: Coverage): Sibling[] {
+  if (siblings.length === 0 || !hasRetries(coverage)) return siblings;
+  return siblings.filter((sibling) => {
+    if (sibling.requestId === "") return true;
+    const retry = dotOfRetry(sibling);
+    return !covers(coverage, retry) || siblings.some(({ dot }) => sameDot(dot, retry));
+  });
+}
+
+/** True if this is the dot of a retried write. */
+export function isOfRetry({ actor }: Dot): boolean {
+  return actor.endsWith(RETRIED);
+}
+
+/** Nearly always the answer is no, and no value has to be hashed. */
+function hasRetries({ vector }: Coverage): boolean {
+  for (const actor of vector.keys()) if (actor.endsWith(RETRIED)) return true;
+  return false;
+}
+
+/**
+ * FNV-1a in two lanes of 32 bits, four bytes at a time. It is against chance only: a client that forges equal
+ * writes harms only itself.
+ */
+class TwoLanes {
+  #left = 0x811c9dc5;
+  #right = 0xcbf29ce4;
+
+  add(bytes: Uint8Array): void {
+    let [left, right] = [this.#left, this.#right];
+    const whole = bytes.length & ~3;
+    for (let i = 0; i < whole; i += 4) {
+      const word = bytes[i]! | (bytes[i + 1]! << 8) | (bytes[i + 2]! << 16) | (bytes[i + 3]! << 24);
+      left = mixed(left, word);
+      right = mixed(right, word ^ left);
+    }
+    for (const byte of bytes.subarray(whole)) {
+      left = mixed(left, byte);
+      right = mixed(right, byte ^ left);
+    }
+    [this.#left, this.#right] = [left, right];
+  }
+
+  hex(): string {
+    return hexOf(this.#left) + hexOf(this.#right);
+  }
+}
+
+/** Each overwrite comes here, and `toString(16)` showed in profiles of the writer. */
+function hexOf(lane: number): string {
+  return HEX[lane >>> 24]! + HEX[(lane >>> 16) & 0xff]! + HEX[(lane >>> 8) & 0xff]! + HEX[lane & 0xff]!;
+}
+
+/** Folds the high bits back, because a product only carries upwards. */
+function mixed(lane: number, word: number): number {
+  const product = Math.imul(lane ^ word, 0x01000193);
+  return product ^ (product >>> 15);
+}
+
+const RETRIED = "#0";
+const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));

@@ -1,5 +1,5 @@
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
-import { REQUEST_ID_HEADER } from "../../../node/contract/http-headers.ts";
+import { REQUEST_ID_HEADER } from "../../../common/api/http.ts";
 
 /**
  * Counts the HTTP requests that this process sends, by request id. The client library does not report how

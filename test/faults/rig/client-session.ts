@@ -1,7 +1,7 @@
 import { randomInt } from "node:crypto";
-import type { DynamoClient } from "../../../client/dynamo-client.ts";
-import { DynamoError } from "../../../client/dynamo-error.ts";
+import type { DynamoClient } from "../../../client/client.ts";
 import type { Entry } from "../../../client/entry.ts";
+import { DynamoError } from "../../../client/errors.ts";
 import { decodeFaultValue, encodeFaultValue, type FaultValue } from "./fault-value.ts";
 import type { History, Write } from "./history.ts";
 import type { Operation, OperationLog } from "./operation-log.ts";

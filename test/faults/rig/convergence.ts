@@ -1,4 +1,4 @@
-import type { AdminPartitions, AdminReplica } from "../../../node/contract/copies-types.ts";
+import type { AdminPartitions, AdminReplica } from "../../../common/api/replicas.ts";
 import type { FaultCluster } from "./fault-cluster.ts";
 import type { FaultNode } from "./fault-node.ts";
 import { ringOf } from "./ring-change-load.ts";

@@ -1,12 +1,11 @@
 import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
-import { adminTokenFrom, ensureClusterSecret } from "../../../client/cluster-secret.ts";
-import { AdminClient } from "../../../client/admin-client.ts";
-import { BoundedWait } from "../../../client/local/bounded-wait.ts";
-import { awaitServing } from "../../../client/local/ring-start.ts";
-import type { AdminPreferenceList, AdminStatus } from "../../../node/contract/admin-types.ts";
-import type { AdminReplica } from "../../../node/contract/copies-types.ts";
+import { awaitServing, BoundedWait } from "../../../cli/local/ring.ts";
+import { adminTokenFrom, ensureClusterSecret } from "../../../cli/secrets.ts";
+import { AdminClient } from "../../../client/admin.ts";
+import type { AdminPreferenceList, AdminStatus } from "../../../common/api/admin.ts";
+import type { AdminReplica } from "../../../common/api/replicas.ts";
 import { FaultNode } from "./fault-node.ts";
 import { makeDiskSmall, removeSmallDisk, slowDiskEnvironment } from "./node-disks.ts";
 import { PacketFilter } from "./packet-filter.ts";

@@ -1,9 +1,9 @@
-import { DynamoClient } from "../../../client/dynamo-client.ts";
-import { DynamoError } from "../../../client/dynamo-error.ts";
-import { ClientSession, shownBy, type Shown } from "./client-session.ts";
+import { DynamoClient } from "../../../client/client.ts";
+import { DynamoError } from "../../../client/errors.ts";
 import type { Violation } from "./checker.ts";
-import { pause } from "./fault.ts";
+import { ClientSession, type Shown, shownBy } from "./client-session.ts";
 import type { FaultNode } from "./fault-node.ts";
+import { pause } from "./fault.ts";
 import { OperationLog } from "./operation-log.ts";
 import { CounterWorkload } from "./workloads/counter.ts";
 import { DeletesWorkload } from "./workloads/deletes.ts";

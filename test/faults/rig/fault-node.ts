@@ -2,10 +2,10 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { closeSync, mkdirSync, openSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import type { LocalNode } from "../../../client/local/local-layout.ts";
-import { logTail } from "../../../client/local/node-process.ts";
-import type { AdminStatus, Readiness } from "../../../node/contract/admin-types.ts";
-import { ENV, LEAN_ENVIRONMENT } from "../../../node/contract/pod-contract.ts";
+import type { LocalNode } from "../../../cli/local/layout.ts";
+import { logTail } from "../../../cli/local/process.ts";
+import type { AdminStatus, Readiness } from "../../../common/api/admin.ts";
+import { ENV, LEAN_ENVIRONMENT } from "../../../common/api/deployment.ts";
 
 /**
  * One real node process on its own address, so that a packet filter can tell nodes apart. It is a child of

@@ -1,5 +1,5 @@
-import type { LocalNode } from "../../../client/local/local-layout.ts";
-import { runningPid } from "../../../client/local/node-process.ts";
+import type { LocalNode } from "../../../cli/local/layout.ts";
+import { runningPid } from "../../../cli/local/process.ts";
 
 /** Signals nodes of a local cluster, and no other process. A pid counts only if it runs that node. */
 const DEATH_MS_MAX = 30_000;

@@ -1,7 +1,7 @@
 import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, realpathSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
-import type { LocalNode } from "../../../client/local/local-layout.ts";
+import type { LocalNode } from "../../../cli/local/layout.ts";
 import { compiledShim } from "./preloaded-library.ts";
 
 /**

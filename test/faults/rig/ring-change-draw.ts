@@ -1,5 +1,5 @@
-import type { AdminRing } from "../../../node/contract/admin-types.ts";
-import type { RingChangeType } from "../../../node/contract/ring-change-types.ts";
+import type { AdminRing } from "../../../common/api/admin.ts";
+import type { RingChangeType } from "../../../common/api/ring.ts";
 
 /** Draws the next ring change, of one or two nodes. It never leaves fewer than MEMBERS_MIN members. */
 export interface DrawnChange {

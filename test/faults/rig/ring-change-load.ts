@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
-import type { AdminRing } from "../../../node/contract/admin-types.ts";
-import type { RingChangeRequest } from "../../../node/contract/ring-change-types.ts";
+import type { AdminRing } from "../../../common/api/admin.ts";
+import type { RingChangeRequest } from "../../../common/api/ring.ts";
 import type { FaultCluster } from "./fault-cluster.ts";
 import type { FaultNode } from "./fault-node.ts";
 import { pause } from "./fault.ts";

@@ -1,6 +1,6 @@
 import { readFileSync } from "node:fs";
 import { expect } from "chai";
-import type { Finding } from "../../../node/contract/cluster-types.ts";
+import type { Finding } from "../../../common/api/cluster.ts";
 
 const RUNBOOK = new URL("../../../docs/how-to/troubles.md", import.meta.url);
 

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import type { AdminRing } from "../../../node/contract/admin-types.ts";
+import type { AdminRing } from "../../../common/api/admin.ts";
 import { drawChange, MEMBERS_MIN } from "./ring-change-draw.ts";
 import { SeededDraw } from "./seeded-draw.ts";
 import { SeenChanges } from "./seen-changes.ts";

@@ -1,4 +1,4 @@
-import type { AdminRing } from "../../../node/contract/admin-types.ts";
+import type { AdminRing } from "../../../common/api/admin.ts";
 
 /**
  * What became of the changes of a ring. Nodes show their rings in any order, and some rings are never seen.

@@ -1,7 +1,7 @@
 import { randomInt } from "node:crypto";
-import { DynamoClient, type Target } from "../../../client/dynamo-client.ts";
-import { DynamoError } from "../../../client/dynamo-error.ts";
+import { DynamoClient, type Target } from "../../../client/client.ts";
 import type { Entry } from "../../../client/entry.ts";
+import { DynamoError } from "../../../client/errors.ts";
 import { decodeValue, encodeValue } from "../../simulator/workload/written-value.ts";
 import { countAttempts } from "./attempt-count.ts";
 import { acknowledged, checkShown, type Shown, type Violation } from "./checker.ts";

@@ -1,5 +1,5 @@
 import { readFileSync } from "node:fs";
-import type { JsonObject } from "../../../client/value.ts";
+import type { JsonObject } from "../../../client/entry.ts";
 
 /** One row of `cases.json`. Each client has a runner for these rows, in its own language. */
 export interface ClientCase {

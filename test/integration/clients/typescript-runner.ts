@@ -1,9 +1,7 @@
 import { expect } from "chai";
-import { DynamoClient } from "../../../client/dynamo-client.ts";
-import { DynamoError } from "../../../client/dynamo-error.ts";
-import { Entry } from "../../../client/entry.ts";
-import { Sibling } from "../../../client/sibling.ts";
-import { encodeValue, type Value } from "../../../client/value.ts";
+import { DynamoClient } from "../../../client/client.ts";
+import { encodeValue, Entry, Sibling, type Value } from "../../../client/entry.ts";
+import { DynamoError } from "../../../client/errors.ts";
 import type { CaseOrder, ClientRunner, Content, Step } from "./client-case.ts";
 
 export class TypeScriptRunner implements ClientRunner {

@@ -3,9 +3,8 @@
  * look would take processor time from the pods that they wait for.
  */
 import { text } from "node:stream/consumers";
-
 import { ApiConnection, loadKubeConfig } from "../../../operator/kube/api-connection.ts";
-import { collectionPath, RESOURCES } from "../../../operator/kube/resource-path.ts";
+import { collectionPath, RESOURCES } from "../../../operator/kube/client.ts";
 
 const SHORT_NAMES: Readonly<Record<string, string>> = {
   dyn: RESOURCES.dynamoClusters.plural,

@@ -1,4 +1,4 @@
-import { ENV } from "../../../node/contract/pod-contract.ts";
+import { ENV } from "../../../common/api/deployment.ts";
 
 /**
  * The `spec.pod` of clusters that no client uses while their pods stop. By default a node serves on for five

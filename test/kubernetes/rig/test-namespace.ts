@@ -2,7 +2,7 @@
  * A namespace for one test file. What the file makes is deleted with it, volumes included. It enforces the
  * restricted pod security standard, so a pod that asks for more never starts.
  */
-import type { DynamoCluster } from "../../../operator/api/v1alpha1/dynamo-cluster.ts";
+import type { DynamoCluster } from "../../../operator/api/v1alpha1/cluster.ts";
 import { isNotFound } from "../../../operator/kube/api-connection.ts";
 import { readApi } from "./api-reader.ts";
 import { firstLine, kubectl, type RunOptions } from "./kubectl.ts";

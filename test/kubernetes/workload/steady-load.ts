@@ -9,7 +9,7 @@
  * It finds the cluster by a service binding. Environment: LOAD_KEYS (64), LOAD_PER_SECOND (20: puts and as
  * many gets).
  */
-import { DynamoClient } from "../../../client/dynamo-client.ts";
+import { DynamoClient } from "../../../client/client.ts";
 import type { Entry } from "../../../client/entry.ts";
 
 export interface LoadReport {

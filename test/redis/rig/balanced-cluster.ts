@@ -2,7 +2,7 @@ import { writeFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { Redis } from "ioredis";
 import { untilAnswered } from "../../../bench/servers.ts";
-import { ENV } from "../../../node/contract/pod-contract.ts";
+import { ENV } from "../../../common/api/deployment.ts";
 import { FaultCluster } from "../../faults/rig/fault-cluster.ts";
 import { type FaultNode, PORTS } from "../../faults/rig/fault-node.ts";
 import { between, type Manner } from "../../faults/rig/packet-filter.ts";

@@ -1,17 +1,17 @@
 /** A node loads this before its own code. It then has the bug that the file PLANTED_BUG names, if any. */
 import { readFileSync } from "node:fs";
-import type * as ExpiryModule from "../../../node/redis/expiry-commands.ts";
-import type * as KeysModule from "../../../node/redis/keys.ts";
-import type * as LifeModule from "../../../node/redis/life.ts";
-import type * as ReplyModule from "../../../node/redis/reply.ts";
+import type * as LifeModule from "../../../node/redis/commands/command.ts";
+import type * as ExpiryModule from "../../../node/redis/commands/expire.ts";
+import type * as KeysModule from "../../../node/redis/keyspace.ts";
+import type * as ReplyModule from "../../../node/redis/resp.ts";
 
 /** The node runs the compiled modules, so those are the ones to patch. */
 const compiled = (name: string): Promise<unknown> =>
   import(new URL(`../../../dist/node/redis/${name}.js`, import.meta.url).href);
-const { Keys } = (await compiled("keys")) as typeof KeysModule;
-const { lifeOf } = (await compiled("life")) as typeof LifeModule;
-const { EXPIRY_COMMANDS } = (await compiled("expiry-commands")) as typeof ExpiryModule;
-const { RedisError } = (await compiled("reply")) as typeof ReplyModule;
+const { Keys } = (await compiled("keyspace")) as typeof KeysModule;
+const { lifeOf } = (await compiled("commands/command")) as typeof LifeModule;
+const { EXPIRY_COMMANDS } = (await compiled("commands/expire")) as typeof ExpiryModule;
+const { RedisError } = (await compiled("resp")) as typeof ReplyModule;
 type Keys = KeysModule.Keys;
 
 export type PlantedBug = "stand-ins count" | "EXPIRE is a plain put" | "ERR for trouble";

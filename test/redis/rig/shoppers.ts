@@ -3,7 +3,7 @@ import { Agent, get, type IncomingMessage } from "node:http";
 import { text } from "node:stream/consumers";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Redis } from "ioredis";
-import { forEachOf } from "../../../node/redis/command.ts";
+import { forEachOf } from "../../../node/redis/commands/command.ts";
 
 /** A person who sees an error loads the page again after this time. */
 const AGAIN_MS = 3_000;

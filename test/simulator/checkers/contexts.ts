@@ -1,12 +1,12 @@
+import { ByteReader } from "../../../node/core/codec/bytes.ts";
+import { positionOf } from "../../../node/core/ring/ring.ts";
+import { readCoverage } from "../../../node/core/version/codec.ts";
 import { openContext } from "../../../node/core/version/context.ts";
 import { type Coverage, covers, includes } from "../../../node/core/version/vector-clock.ts";
-import { positionOf } from "../../../node/core/ring/position.ts";
 import type { Cluster } from "../cluster.ts";
 import { BUCKET } from "../workload/bucket.ts";
 import { type KnownDot, nameOf } from "../workload/dot-registry.ts";
 import type { WriteOperation } from "../workload/history.ts";
-import { ByteReader } from "../../../node/core/bytes/byte-reader.ts";
-import { readCoverage } from "../../../node/core/version/vector-clock-codec.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 
 /** Version, key id and tag come before the coverage (version/context.ts). */

@@ -1,7 +1,6 @@
-import { leafOf, xorHash, HASH_BYTES, LEAVES_PER_BLOCK } from "../../../node/core/merkle/leaf.ts";
-import { TreeReader } from "../../../node/core/merkle/tree-reader.ts";
-import { departedOf, votersOf } from "../../../node/core/ring/ring-members.ts";
-import type { RingMember } from "../../../node/core/ring/ring.ts";
+import { departedOf, type RingMember, votersOf } from "../../../node/core/ring/ring.ts";
+import { HASH_BYTES, leafOf, LEAVES_PER_BLOCK, xorHash } from "../../../node/core/storage/merkle/leaves.ts";
+import { TreeReader } from "../../../node/core/storage/merkle/tree.ts";
 import { compareBytes } from "../../../node/core/version/record.ts";
 import type { Cluster } from "../cluster.ts";
 import type { DatabaseFile } from "../world/simulated-disk.ts";
@@ -9,8 +8,8 @@ import type { SimulatedHost } from "../world/simulated-host.ts";
 import { treeOnDisk } from "../world/simulated-tree.ts";
 import { placeOfKey } from "./durable-copies.ts";
 import { hintOwners, hintsLeft } from "./hints.ts";
-import { tombstonesMiscounted } from "./tombstones.ts";
 import { soundRecord } from "./sound-record.ts";
+import { tombstonesMiscounted } from "./tombstones.ts";
 
 /**
  * I4, checked on the disks. Every owner of a key must have the same bytes, and no node may have a copy for

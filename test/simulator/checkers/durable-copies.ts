@@ -1,10 +1,10 @@
-import { type Coverage, join } from "../../../node/core/version/vector-clock.ts";
+import { positionOf } from "../../../node/core/ring/ring.ts";
 import { emptyRecord, type KeyRecord, merge } from "../../../node/core/version/record.ts";
-import { positionOf } from "../../../node/core/ring/position.ts";
+import { type Coverage, join } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
-import { simulatedHash } from "../world/simulated-hash.ts";
 import { type DatabaseFile, placeOf } from "../world/simulated-disk.ts";
+import { simulatedHash } from "../world/simulated-hash.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { soundRecord } from "./sound-record.ts";
 

@@ -1,5 +1,4 @@
-import { forgetAt } from "../../../node/core/version/expiry.ts";
-import type { KeyRecord } from "../../../node/core/version/record.ts";
+import { forgetAt, type KeyRecord } from "../../../node/core/version/record.ts";
 import {
   type Coverage,
   covers,

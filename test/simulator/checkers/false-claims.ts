@@ -1,7 +1,7 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { LossReason } from "../../../node/core/ports/events.ts";
-import { SEEN } from "../../../node/core/repair/recovery/peer-stores.ts";
-import { KIND } from "../../../node/core/wire/messages.ts";
+import { SEEN } from "../../../node/core/repair/recovery/recovery.ts";
+import { KIND } from "../../../node/core/rpc/messages.ts";
 import type { Incarnation } from "../world/incarnation.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 

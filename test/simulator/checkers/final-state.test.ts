@@ -1,12 +1,11 @@
 import { expect } from "chai";
-import { ETERNAL } from "../../../node/core/version/expiry.ts";
+import { ETERNAL, type KeyRecord, type Sibling } from "../../../node/core/version/record.ts";
 import {
   type ActorId,
   type Coverage,
   type Dot,
   parseActorId,
 } from "../../../node/core/version/vector-clock.ts";
-import type { KeyRecord, Sibling } from "../../../node/core/version/record.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
 import type { WriteOperation } from "../workload/history.ts";
 import { lostWrites, resurrectedWrites } from "./final-state.ts";

@@ -1,6 +1,6 @@
-import { decodeForwarded } from "../../../node/core/coordinator/forwarding.ts";
+import { decodeForwarded } from "../../../node/core/coordinator/forward.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
-import { decodeMessage } from "../../../node/core/wire/messages.ts";
+import { decodeMessage } from "../../../node/core/rpc/messages.ts";
 import type { Cluster } from "../cluster.ts";
 
 /** Only a node that a client asked may hand a write on. The node that gets it must keep it. */

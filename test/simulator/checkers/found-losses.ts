@@ -1,6 +1,6 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { CoreEvent } from "../../../node/core/ports/events.ts";
-import type { RingState } from "../../../node/core/ring/routes.ts";
+import type { RingState } from "../../../node/core/ring/preference-list.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { treeOnDisk } from "../world/simulated-tree.ts";

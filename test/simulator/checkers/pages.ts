@@ -1,7 +1,7 @@
-import type { PageOutcome } from "../../../node/core/coordinator/requests.ts";
-import { positionOf } from "../../../node/core/ring/position.ts";
-import { sameDot } from "../../../node/core/version/vector-clock.ts";
+import type { PageOutcome } from "../../../node/core/coordinator/types.ts";
+import { positionOf } from "../../../node/core/ring/ring.ts";
 import { compareBytes } from "../../../node/core/version/record.ts";
+import { sameDot } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import { BUCKET } from "../workload/bucket.ts";
 import { keyText, type KnownDot } from "../workload/dot-registry.ts";

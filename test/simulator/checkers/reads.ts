@@ -1,4 +1,4 @@
-import type { ReadOutcome } from "../../../node/core/coordinator/requests.ts";
+import type { ReadOutcome } from "../../../node/core/coordinator/types.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
 import { type Coverage, covers, type Dot, join } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";

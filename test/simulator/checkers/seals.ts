@@ -1,8 +1,9 @@
+import { decode } from "../../../node/core/codec/codec.ts";
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { decode } from "../../../node/core/bytes/message-shape.ts";
-import { sealRequestShape } from "../../../node/core/repair/seals/seal-messages.ts";
-import { endsAt, goesByItself } from "../../../node/core/version/expiry.ts";
-import { isOver } from "../../../node/core/version/sealed-record.ts";
+import { sealRequestShape } from "../../../node/core/repair/gc-protocol.ts";
+import { decodeMessage, KIND } from "../../../node/core/rpc/messages.ts";
+import { isOver } from "../../../node/core/version/gc.ts";
+import { endsAt, goesByItself, isTombstone, type KeyRecord } from "../../../node/core/version/record.ts";
 import {
   type Coverage,
   covers,
@@ -10,8 +11,6 @@ import {
   includes,
   join,
 } from "../../../node/core/version/vector-clock.ts";
-import { isTombstone, type KeyRecord } from "../../../node/core/version/record.ts";
-import { decodeMessage, KIND } from "../../../node/core/wire/messages.ts";
 import { nameOf } from "../workload/dot-registry.ts";
 import { type Changes, placeOf } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";

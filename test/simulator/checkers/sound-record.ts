@@ -1,7 +1,7 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { isMarker } from "../../../node/core/storage/rows.ts";
+import { decodeRecord } from "../../../node/core/version/codec.ts";
 import { compareBytes, type KeyRecord } from "../../../node/core/version/record.ts";
-import { decodeRecord } from "../../../node/core/version/record-codec.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 
 /** Records by row. A file never changes a row: it replaces it. */

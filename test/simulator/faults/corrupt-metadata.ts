@@ -3,7 +3,7 @@ import {
   Acknowledgements,
   decodeAcknowledgements,
   encodeAcknowledgements,
-} from "../../../node/core/repair/recovery/acknowledgements.ts";
+} from "../../../node/core/repair/recovery/ack-log.ts";
 import { decodeIdentity, encodeIdentity } from "../../../node/core/storage/identity-codec.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario } from "../scenario.ts";

@@ -1,6 +1,5 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
-import { votersOf } from "../../../node/core/ring/ring-members.ts";
-import type { RingMember } from "../../../node/core/ring/ring.ts";
+import { type RingMember, votersOf } from "../../../node/core/ring/ring.ts";
 import { checkRestarted } from "../checkers/found-losses.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Mark } from "../coverage-marks.ts";

@@ -1,5 +1,5 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
-import type { SubmittedChange } from "../../../node/core/ring-change/change-submissions.ts";
+import type { SubmittedChange } from "../../../node/core/reconfig/changes.ts";
 import type { Ring } from "../../../node/core/ring/ring.ts";
 import type { Cluster } from "../cluster.ts";
 import { SeededRandom } from "../world/seeded-random.ts";

@@ -29,7 +29,7 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     breaks: "a list of leaf changes is dropped when one block has it, before the others have it",
     edits: [
       {
-        file: "node/core/merkle/tree-writer.ts",
+        file: "node/core/storage/merkle/tree.ts",
         search: "const old = through + 1 - BLOCK_COUNT;",
         replace: "const old = through;",
       },
@@ -40,7 +40,7 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     breaks: "a record from another node replaces the stored one without a merge",
     edits: [
       {
-        file: "node/core/storage/writer/apply-write.ts",
+        file: "node/core/storage/writer/apply.ts",
         search: "const merged = merge(before.record, arrived);",
         replace: "const merged = arrived.siblings.length > 0 ? arrived : merge(before.record, arrived);",
       },
@@ -63,7 +63,7 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     breaks: "a peer reports equal Merkle roots unless one of the two trees is empty",
     edits: [
       {
-        file: "node/core/repair/anti-entropy/exchange-server.ts",
+        file: "node/core/repair/anti-entropy/server.ts",
         search: "return ours === undefined || compareBytes(ours.root, theirs[i]!) !== 0;",
         replace: "return ours === undefined || (ours.keys === 0) !== theirs[i]!.every((byte) => byte === 0);",
       },
@@ -74,7 +74,7 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     breaks: "anti-entropy skips a row if each side has a write that the other lacks",
     edits: [
       {
-        file: "node/core/repair/anti-entropy/row-comparison.ts",
+        file: "node/core/repair/anti-entropy/sync.ts",
         search: 'else directions.push(their === undefined ? "push" : directionOf(our, their));',
         replace:
           'else if (their === undefined) directions.push("push");\n' +
@@ -87,7 +87,7 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     breaks: "the scrub finds a corrupt row, but no co-owner is asked for a sound one",
     edits: [
       {
-        file: "node/core/repair/anti-entropy/scrub.ts",
+        file: "node/core/repair/scrub.ts",
         search: "    for (const position of read.corrupt) this.#parts.onCorrupt(position);\n",
         replace: "",
       },
@@ -98,7 +98,7 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     breaks: "the scrub finds a wrong Merkle leaf, but does not compute it again",
     edits: [
       {
-        file: "node/core/repair/anti-entropy/scrub.ts",
+        file: "node/core/repair/scrub.ts",
         search: "for (let at = 0; at < leavesWrong.length; at += LEAVES_PER_READ_MAX) {",
         replace: "for (let at = leavesWrong.length; at < leavesWrong.length; at += LEAVES_PER_READ_MAX) {",
       },
@@ -138,7 +138,7 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     breaks: "a node removes a marker although its key was written during the delivery",
     edits: [
       {
-        file: "node/core/storage/writer/hint-changes.ts",
+        file: "node/core/storage/writer/hints.ts",
         search: "  const owed = own === undefined ? row.digest : owedDigest(row, own, hash);\n",
         replace:
           "  const owed = row.record.length === 0 ? digest : own === undefined ? row.digest : owedDigest(row, own, hash);\n",
@@ -166,12 +166,12 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     breaks: 'the "not found" of a node that lost its data counts for R',
     edits: [
       {
-        file: "node/core/coordinator/replica.ts",
+        file: "node/core/replica.ts",
         search: 'read.status === "failed" || this.#parts.isVoter();',
         replace: 'read.status === "failed" || !this.#parts.isVoter() || this.#parts.isVoter();',
       },
       {
-        file: "node/core/coordinator/read-round.ts",
+        file: "node/core/coordinator/quorum-read.ts",
         search: 'const isVote = !("recovering" in read && read.recovering) && this.#parts.isVoter(node);',
         replace: "const isVote = node.length > 0;",
       },
@@ -182,7 +182,7 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     breaks: "a node that lost its data ends its recovery after it was compared with one co-owner",
     edits: [
       {
-        file: "node/core/repair/recovery/partitions-left.ts",
+        file: "node/core/repair/recovery/data-loss.ts",
         search: "return owners.every((owner) => owner === this.#self || peers?.has(owner) === true);",
         replace: "return owners.length === 1 || owners.some((owner) => peers?.has(owner) === true);",
       },
@@ -193,7 +193,7 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     breaks: "a node that restarts during its recovery no longer knows that it lost data",
     edits: [
       {
-        file: "node/core/repair/recovery/own-recovery.ts",
+        file: "node/core/repair/recovery/data-loss.ts",
         search: "this.#identity = { storeId, lostStores, recovering, hasLocalEvidence };",
         replace:
           'this.#identity = { storeId, lostStores, recovering: recovering && storeId === "", hasLocalEvidence };',
@@ -205,7 +205,7 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     breaks: "a tombstone that comes from another node is not counted",
     edits: [
       {
-        file: "node/core/storage/writer/apply-write.ts",
+        file: "node/core/storage/writer/apply.ts",
         search: "mine, keptFor }, after, retries };",
         replace: "mine, keptFor }, after: before.record, retries };",
       },
@@ -227,7 +227,7 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     breaks: "a node finds a corrupt Merkle root, but does not compute it again",
     edits: [
       {
-        file: "node/core/merkle/tree-writer.ts",
+        file: "node/core/storage/merkle/tree.ts",
         search: "    if (isDoubtful) leaves.sumAgain();\n",
         replace: "",
       },

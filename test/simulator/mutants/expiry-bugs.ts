@@ -19,7 +19,7 @@ export const EXPIRY_BUGS: readonly PlantedBug[] = [
       "of two copies of a value, the merge keeps the times of the left one, though the other was renewed",
     edits: [
       {
-        file: "node/core/version/expiry.ts",
+        file: "node/core/version/record.ts",
         search: "  if (isWithin(right, left)) return left;\n",
         replace: "  if (left.expiresAtMs > 0) return left;\n",
       },
@@ -30,7 +30,7 @@ export const EXPIRY_BUGS: readonly PlantedBug[] = [
     breaks: "a value is forgotten when it expires, though older copies may still show what it has replaced",
     edits: [
       {
-        file: "node/core/version/expiry.ts",
+        file: "node/core/version/record.ts",
         search: "(latest, { lifetime }) => Math.max(latest, lifetime.replacedUntilMs), 0)",
         replace:
           "(latest, { lifetime }) => Math.max(latest, lifetime.expiresAtMs || lifetime.replacedUntilMs), 0)",
@@ -53,7 +53,7 @@ export const EXPIRY_BUGS: readonly PlantedBug[] = [
     breaks: "a write is kept until what it has replaced expires, though another copy of that can be renewed",
     edits: [
       {
-        file: "node/core/version/expiry.ts",
+        file: "node/core/version/record.ts",
         search: "return Math.max(lifetime.renewableUntilMs, lifetime.replacedUntilMs);",
         replace: "return lifetime.replacedUntilMs;",
       },
@@ -62,20 +62,20 @@ export const EXPIRY_BUGS: readonly PlantedBug[] = [
   {
     name: "no_sweep_while_read_only",
     breaks: "a node with a full disk removes nothing that has expired, so the disk stays full",
-    edits: [{ file: "node/core/storage/client/write-lane.ts", search: '  "sweep",\n', replace: "" }],
+    edits: [{ file: "node/core/storage/queues.ts", search: '  "sweep",\n', replace: "" }],
   },
   {
     name: "renewed_row_not_listed_again",
     breaks: "a sweep that meets a renewed row too early takes it from the list, and does not come again",
     edits: [
       {
-        file: "node/core/storage/writer/due-rows.ts",
+        file: "node/core/storage/writer/gc.ts",
         search: "      table.listAgain(position, found.record);\n",
         replace: "",
       },
       // The scrub lists such a row again. That takes a real node up to a day, and a simulated one seconds.
       {
-        file: "node/core/repair/anti-entropy/scrub.ts",
+        file: "node/core/repair/scrub.ts",
         search: "if (mislisted.length > 0) {",
         replace: "if (mislisted.length < 0) {",
       },
@@ -86,18 +86,13 @@ export const EXPIRY_BUGS: readonly PlantedBug[] = [
     breaks: "a renewal is a write of its own, so a delete that has seen the value does not cover it",
     edits: [
       {
-        file: "node/core/version/expiry.ts",
+        file: "node/core/version/record.ts",
         search: "    return { ...sibling, lifetime };\n  });\n  return { ...record, siblings };",
         replace:
           "    return { ...sibling, lifetime, dot: { ...sibling.dot, n: sibling.dot.n + 1_000 } };\n  });\n" +
           "  siblings.sort((a, b) => compareDots(a.dot, b.dot));\n" +
           "  const coverage = siblings.reduce((covered, { dot }) => withDot(covered, dot), record.coverage);\n" +
           "  return { ...record, siblings, coverage };",
-      },
-      {
-        file: "node/core/version/expiry.ts",
-        search: "import { isEmptyCoverage }",
-        replace: "import { compareDots, isEmptyCoverage, withDot }",
       },
     ],
   },

@@ -9,7 +9,7 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     breaks: "the settings of buckets can be set while nodes join or leave",
     edits: [
       {
-        file: "node/core/ring-change/change-steps.ts",
+        file: "node/core/reconfig/transitions.ts",
         search: "  const { buckets: _, ...rest } = ring;\n  if (ring.change !== null)",
         replace: "  const { buckets: _, ...rest } = ring;\n  if (ring.change !== null && ring.epoch < 1)",
       },
@@ -20,7 +20,7 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     breaks: "a put in a bucket that shows the latest value drops only siblings that it has read",
     edits: [
       {
-        file: "node/core/version/latest.ts",
+        file: "node/core/version/record.ts",
         search: "return unseen.filter((each) => deciding.includes(each));",
         replace: "return [...unseen];",
       },
@@ -31,7 +31,7 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     breaks: "such a put drops only what is older than itself, though requests arrive out of order",
     edits: [
       {
-        file: "node/core/version/latest.ts",
+        file: "node/core/version/record.ts",
         search: "return unseen.filter((each) => deciding.includes(each));",
         replace:
           "return unseen.filter((each) => deciding.includes(each) || each.modifiedMs > write.modifiedMs);",
@@ -43,7 +43,7 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     breaks: "such a put also drops a delete that its client has not seen",
     edits: [
       {
-        file: "node/core/version/latest.ts",
+        file: "node/core/version/record.ts",
         search: "return unseen.filter((each) => deciding.includes(each));",
         replace: "return unseen.filter((each) => deciding.includes(each) && !each.tombstone);",
       },
@@ -54,7 +54,7 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     breaks: "a tombstone hides every concurrent value, including one that was written later",
     edits: [
       {
-        file: "node/core/version/latest.ts",
+        file: "node/core/version/record.ts",
         search: "modifiedMs >= originOf(value) &&",
         replace: "",
       },
@@ -107,6 +107,6 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
   {
     name: "replaced_tombstone_forgotten",
     breaks: "after a new put, a put with a context from before the delete wins again",
-    edits: [{ file: "node/core/version/latest.ts", search: " && originOf(each) >= deletedMs", replace: "" }],
+    edits: [{ file: "node/core/version/record.ts", search: " && originOf(each) >= deletedMs", replace: "" }],
   },
 ];

@@ -1,6 +1,6 @@
 import type { PlantedBug } from "./planted-bug.ts";
 
-const OBSOLETE_COPIES = "node/core/repair/recovery/obsolete-copies.ts";
+const OBSOLETE_COPIES = "node/core/repair/recovery/stale-data.ts";
 
 /** Bugs in how a node weighs the claims of its peers. planted-bug.ts says what a planted bug is. */
 export const METADATA_BUGS: readonly PlantedBug[] = [
@@ -47,7 +47,7 @@ export const METADATA_BUGS: readonly PlantedBug[] = [
     breaks: "a node uses its identity row and its acknowledgements without checking their checksums",
     edits: [
       {
-        file: "node/core/bytes/checksummed-json.ts",
+        file: "node/core/codec/json.ts",
         search: "text === wrap(content, hash) ? JSON.parse(content) : undefined",
         replace: "JSON.parse(content)",
       },

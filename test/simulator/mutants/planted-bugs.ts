@@ -31,7 +31,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a dot's counter follows from the row alone, so old dots come again after a lost row",
     edits: [
       {
-        file: "node/core/version/actor.ts",
+        file: "node/core/version/vector-clock.ts",
         search: "    for (;;) {\n      this.#lastEpoch += 1;\n",
         replace:
           "    const reused = `${this.#databaseActor}#1` as ActorId;\n" +
@@ -87,7 +87,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a coordinator sends the new value alone, with the coverage of the whole record",
     edits: [
       {
-        file: "node/core/storage/writer/apply-write.ts",
+        file: "node/core/storage/writer/apply.ts",
         search: "    record: bytes,\n",
         replace:
           "    record: encodeRecord({ ...after, siblings: after.siblings.filter((sibling) => sibling.dot === dot) }),\n",
@@ -99,7 +99,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: 'the "not found" of a stand-in counts before all healthy owners have answered',
     edits: [
       {
-        file: "node/core/quorum/read-tally.ts",
+        file: "node/core/coordinator/quorum.ts",
         search: "ignorant > 0 && this.#allOwnersHeard()",
         replace: "ignorant > 0",
       },
@@ -110,7 +110,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "the copy of a previous owner counts before all healthy owners have answered",
     edits: [
       {
-        file: "node/core/quorum/read-tally.ts",
+        file: "node/core/coordinator/quorum.ts",
         search: " && vote.keptFor.length > 0",
         replace: "",
       },
@@ -139,7 +139,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a read keeps the copy with the latest time, and does not merge",
     edits: [
       {
-        file: "node/core/coordinator/read-round.ts",
+        file: "node/core/coordinator/quorum-read.ts",
         search: "for (const other of others) record = merge(record, decodeRecord(other.record));",
         replace:
           "const at = (of: KeyRecord): number => Math.max(0, ...of.siblings.map(({ modifiedMs }) => modifiedMs));\n" +
@@ -152,7 +152,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a read takes a copy with another digest for an equal copy",
     edits: [
       {
-        file: "node/core/coordinator/read-round.ts",
+        file: "node/core/coordinator/quorum-read.ts",
         search: "if (unknown.length === 0) return round.result(true);",
         replace: "if (unknown.length >= 0) return round.result(true);",
       },
@@ -185,7 +185,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a node does not know a retry whose first attempt it has seen replaced",
     edits: [
       {
-        file: "node/core/version/replaced-attempts.ts",
+        file: "node/core/version/superseded.ts",
         search: "if (siblings.length < 2)",
         replace: "if (siblings.length > 0)",
       },
@@ -207,7 +207,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a node drops a delete that has itself replaced its first attempt",
     edits: [
       {
-        file: "node/core/version/replaced-attempts.ts",
+        file: "node/core/version/superseded.ts",
         search: "return !tombstone && ",
         replace: "return (tombstone || !tombstone) && ",
       },
@@ -251,7 +251,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a delete is acknowledged although fewer than W owners have the tombstone",
     edits: [
       {
-        file: "node/core/coordinator/delete.ts",
+        file: "node/core/coordinator/put.ts",
         search: "restsOnOwners && isKept(holders, plan))",
         replace: "restsOnOwners)",
       },
@@ -262,7 +262,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a delete is acknowledged because stand-ins have nothing under the key",
     edits: [
       {
-        file: "node/core/coordinator/delete.ts",
+        file: "node/core/coordinator/put.ts",
         search: "const restsOnOwners = ownersAnswered >= plan.quorum.r;",
         replace: "const restsOnOwners = ownersAnswered >= 0;",
       },
@@ -273,7 +273,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a stand-in removes a hint when it sends it, before the owner has stored it",
     edits: [
       {
-        file: "node/core/repair/handoff/hint-delivery.ts",
+        file: "node/core/repair/hinted-handoff.ts",
         search: "    const fates = await Promise.all(asked",
         replace:
           "    void this.#parts.store.forgetHint({ position, digest: hint.digest, owner });\n    const fates = await Promise.all(asked",
@@ -285,7 +285,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a stand-in removes a hint although a later write changed it during the delivery",
     edits: [
       {
-        file: "node/core/storage/writer/hint-changes.ts",
+        file: "node/core/storage/writer/hints.ts",
         search: "  if (owed === undefined || compareBytes(owed, digest) !== 0) return row;\n",
         replace: "  if (owed === undefined || digest.length === 0) return row;\n",
       },
@@ -296,7 +296,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a stand-in removes a hint for two owners when one of them has it",
     edits: [
       {
-        file: "node/core/storage/writer/hint-changes.ts",
+        file: "node/core/storage/writer/hints.ts",
         search: "return keptFor.length === 0 ? undefined : { ...row, keptFor };",
         replace: "return keptFor.length >= 0 ? undefined : { ...row, keptFor };",
       },
@@ -307,7 +307,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "no node stores a marker for an owner that missed a put",
     edits: [
       {
-        file: "node/core/coordinator/owner-marks.ts",
+        file: "node/core/coordinator/replication.ts",
         search: "store.mark({ position, owners })",
         replace: "store.store({ position, record, keptFor: [] })",
       },

@@ -7,7 +7,7 @@ export const RING_BUGS: readonly PlantedBug[] = [
     breaks: "a repeated request for a first ring does not go on with the ring that a member has accepted",
     edits: [
       {
-        file: "node/core/ring-change/formation.ts",
+        file: "node/core/reconfig/bootstrap.ts",
         search: "const proposal = this.#begun ?? this.#firstRing();",
         replace: "const proposal = this.#firstRing();",
       },
@@ -18,7 +18,7 @@ export const RING_BUGS: readonly PlantedBug[] = [
     breaks: "a replica accepts requests that were planned before the ring change began",
     edits: [
       {
-        file: "node/core/ring/fence.ts",
+        file: "node/core/ring/ring.ts",
         search: "planned.generation < ring.generation || planned.epoch < ring.acceptsFrom",
         replace: "planned.generation < ring.generation",
       },
@@ -29,7 +29,7 @@ export const RING_BUGS: readonly PlantedBug[] = [
     breaks: "a ring change flips before the new owners have all copies",
     edits: [
       {
-        file: "node/core/repair/transfer/change-driver.ts",
+        file: "node/core/repair/rebalance/driver.ts",
         search: "return flipBlockers(moves, {",
         replace: "return flipBlockers(moves.slice(moves.length), {",
       },
@@ -40,12 +40,12 @@ export const RING_BUGS: readonly PlantedBug[] = [
     breaks: "the previous owners remove their copies before the flip, while reads still need them",
     edits: [
       {
-        file: "node/core/repair/transfer/misplaced-copies.ts",
+        file: "node/core/repair/rebalance/cleanup.ts",
         search: "const owners = keepersOf(this.#parts.ring, partitions[0]!);",
         replace: "const owners = this.#parts.ring.routes(partitions[0]!).writeSets.at(-1)!.owners;",
       },
       {
-        file: "node/core/repair/transfer/misplaced-copies.ts",
+        file: "node/core/repair/rebalance/cleanup.ts",
         search: "return keepersOf(this.#parts.ring, partition).includes(this.#parts.self);",
         replace:
           "return this.#parts.ring.routes(partition).writeSets.at(-1)!.owners.includes(this.#parts.self);",
@@ -57,7 +57,7 @@ export const RING_BUGS: readonly PlantedBug[] = [
     breaks: "during a ring change, writes go only to the previous owners",
     edits: [
       {
-        file: "node/core/ring/routes.ts",
+        file: "node/core/ring/preference-list.ts",
         search: "[replicaSet(old), replicaSet(next)]",
         replace: "[replicaSet(old), replicaSet(isFlipped ? next : old)]",
       },
@@ -68,7 +68,7 @@ export const RING_BUGS: readonly PlantedBug[] = [
     breaks: "during a ring change, an owner of one replica set is not a fallback node for the other",
     edits: [
       {
-        file: "node/core/ring/routes.ts",
+        file: "node/core/ring/preference-list.ts",
         search: "return [...outside, ...writeOwners.filter((id) => !owners.includes(id))];",
         replace: "return outside;",
       },
@@ -79,7 +79,7 @@ export const RING_BUGS: readonly PlantedBug[] = [
     breaks: "a node that joins or leaves is not a fallback node for partitions that it does not own",
     edits: [
       {
-        file: "node/core/ring/routes.ts",
+        file: "node/core/ring/preference-list.ts",
         search: "new Set([...active.fallbacks, ...members])",
         replace: "new Set([...active.fallbacks, ...members.slice(0, 0)])",
       },
@@ -90,7 +90,7 @@ export const RING_BUGS: readonly PlantedBug[] = [
     breaks: "a node that stores both its own replica and a hint counts twice for W",
     edits: [
       {
-        file: "node/core/quorum/write-tally.ts",
+        file: "node/core/coordinator/quorum.ts",
         search: " && matchCopies(set, this.#stored).length >= needed;",
         replace: ";",
       },
@@ -101,7 +101,7 @@ export const RING_BUGS: readonly PlantedBug[] = [
     breaks: "one voter less than a majority can decide on an epoch",
     edits: [
       {
-        file: "node/core/ring-change/proposal.ts",
+        file: "node/core/reconfig/paxos.ts",
         search: "return Math.floor(this.#voters.length / 2) + 1;",
         replace: "return Math.max(1, Math.floor(this.#voters.length / 2));",
       },
@@ -112,7 +112,7 @@ export const RING_BUGS: readonly PlantedBug[] = [
     breaks: "a voter accepts a ballot that is lower than the one that it promised",
     edits: [
       {
-        file: "node/core/ring-change/acceptor.ts",
+        file: "node/core/reconfig/paxos.ts",
         search: "if (promised !== undefined && compareBallots(ballot, promised) < 0)",
         replace:
           'if (promised !== undefined && message.kind === "prepare" && compareBallots(ballot, promised) < 0)',
@@ -124,7 +124,7 @@ export const RING_BUGS: readonly PlantedBug[] = [
     breaks: "during a ring change, a hint goes only to the previous owner of its key",
     edits: [
       {
-        file: "node/core/repair/handoff/hint-delivery.ts",
+        file: "node/core/repair/hinted-handoff.ts",
         search: "return before.includes(owner) ? after",
         replace: "return before.length === 0 ? after",
       },
@@ -135,7 +135,7 @@ export const RING_BUGS: readonly PlantedBug[] = [
     breaks: "a hint for a previous owner goes only there, and not to the current owners",
     edits: [
       {
-        file: "node/core/repair/handoff/hint-delivery.ts",
+        file: "node/core/repair/hinted-handoff.ts",
         search: "return owners.includes(owner) ? [owner,",
         replace: "return owners.length > 0 ? [owner,",
       },

@@ -7,7 +7,7 @@ export const SCAN_BUGS: readonly PlantedBug[] = [
     breaks: "a page goes as far as the owner that listed most, though another one has not come so far",
     edits: [
       {
-        file: "node/core/coordinator/page-merge.ts",
+        file: "node/core/coordinator/scan.ts",
         search: "(through !== undefined && compareBytes(through, end) < 0 ? through : end)",
         replace: "(through !== undefined && lists.length === 1 ? through : end)",
       },
@@ -18,7 +18,7 @@ export const SCAN_BUGS: readonly PlantedBug[] = [
     breaks: "a page shows what one owner lists, though others list something else or nothing",
     edits: [
       {
-        file: "node/core/coordinator/page-merge.ts",
+        file: "node/core/coordinator/scan.ts",
         search: "const isAgreed = same.length === r && same.every(",
         replace: "const isAgreed = same.length > r || same.some(",
       },
@@ -29,7 +29,7 @@ export const SCAN_BUGS: readonly PlantedBug[] = [
     breaks: "a scan counts the lists of owners that do not have their copies yet",
     edits: [
       {
-        file: "node/core/coordinator/page-owners.ts",
+        file: "node/core/coordinator/scan.ts",
         search: "parts.ring.routes(partition).read;",
         replace: "{ owners: parts.ring.routes(partition).writeOwners };",
       },

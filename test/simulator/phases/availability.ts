@@ -1,8 +1,6 @@
-import type { Failure, RequestOptions } from "../../../node/core/coordinator/requests.ts";
-import type { DynamoNode } from "../../../node/core/dynamo-node.ts";
-import { redisBucket } from "../../../node/core/ring/bucket-settings.ts";
-import { partitionOf, positionOf } from "../../../node/core/ring/position.ts";
-import type { Ring } from "../../../node/core/ring/ring.ts";
+import type { Failure, RequestOptions } from "../../../node/core/coordinator/types.ts";
+import type { DynamoNode } from "../../../node/core/node.ts";
+import { partitionOf, positionOf, redisBucket, type Ring } from "../../../node/core/ring/ring.ts";
 import { defaultSettings } from "../../../node/core/settings.ts";
 import { LATEST_BUCKET } from "../checkers/latest.ts";
 import { soundRecord } from "../checkers/sound-record.ts";

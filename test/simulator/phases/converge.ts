@@ -1,17 +1,16 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { endsAt } from "../../../node/core/version/expiry.ts";
-import { compareBytes } from "../../../node/core/version/record.ts";
-import { decodeRecord } from "../../../node/core/version/record-codec.ts";
+import { decodeRecord } from "../../../node/core/version/codec.ts";
+import { compareBytes, endsAt } from "../../../node/core/version/record.ts";
 import { compareDots, includes } from "../../../node/core/version/vector-clock.ts";
 import { differenceOfOwners, divergence, wrongLeaf } from "../checkers/convergence.ts";
-import { tombstoneCountOf, tombstonesMiscounted } from "../checkers/tombstones.ts";
 import { notHeardOf } from "../checkers/gossip.ts";
 import { hintsLeft } from "../checkers/hints.ts";
-import { soundRecord } from "../checkers/sound-record.ts";
 import { tombstonesLeft } from "../checkers/seals.ts";
+import { soundRecord } from "../checkers/sound-record.ts";
+import { tombstoneCountOf, tombstonesMiscounted } from "../checkers/tombstones.ts";
 import type { Cluster } from "../cluster.ts";
-import { expire, unlistedRow } from "./expire.ts";
 import { HARMLESS_FAULTS, type Scenario } from "../scenario.ts";
+import { expire, unlistedRow } from "./expire.ts";
 
 /** How often to check for convergence. */
 const LOOK_MS = 50;

@@ -1,5 +1,5 @@
-import type { ChangeOutcome, Change } from "../../../node/core/coordinator/change-messages.ts";
-import { redisBucket } from "../../../node/core/ring/bucket-settings.ts";
+import type { Change, ChangeOutcome } from "../../../node/core/coordinator/conditional-write.ts";
+import { redisBucket } from "../../../node/core/ring/ring.ts";
 import type { Cluster } from "../cluster.ts";
 import { callNode } from "../workload/client-link.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";

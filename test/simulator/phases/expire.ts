@@ -1,7 +1,7 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { forgetAt } from "../../../node/core/version/expiry.ts";
-import { soundRecord } from "../checkers/sound-record.ts";
+import { forgetAt } from "../../../node/core/version/record.ts";
 import { TIME_ERROR_MS_MAX } from "../checkers/ended-records.ts";
+import { soundRecord } from "../checkers/sound-record.ts";
 import type { Cluster } from "../cluster.ts";
 import { BUCKET } from "../workload/bucket.ts";
 import { encodeValue } from "../workload/written-value.ts";

@@ -1,4 +1,4 @@
-import type { DynamoNode } from "../../../node/core/dynamo-node.ts";
+import type { DynamoNode } from "../../../node/core/node.ts";
 import { LATEST_BUCKET } from "../checkers/latest.ts";
 import type { Cluster } from "../cluster.ts";
 import { callNode } from "../workload/client-link.ts";

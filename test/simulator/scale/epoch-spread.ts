@@ -1,6 +1,6 @@
-import { planChange } from "../../../node/core/ring-change/change-plan.ts";
-import { type Step, takeStep } from "../../../node/core/ring-change/change-steps.ts";
-import { ringDigest } from "../../../node/core/ring/ring-document.ts";
+import { planChange } from "../../../node/core/reconfig/plan.ts";
+import { type Step, takeStep } from "../../../node/core/reconfig/transitions.ts";
+import { ringDigest } from "../../../node/core/ring/document.ts";
 import type { NumberedRing, Ring } from "../../../node/core/ring/ring.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import type { Sent } from "./message-ledger.ts";

@@ -1,5 +1,5 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
-import { KIND } from "../../../node/core/wire/messages.ts";
+import { KIND } from "../../../node/core/rpc/messages.ts";
 
 /** What was sent of one kind of message. */
 export interface Sent {
@@ -9,7 +9,7 @@ export interface Sent {
 
 /**
  * Counts messages between nodes by their kind, and control messages by their type ("gossip.digest"). Bytes
- * are those of the message. A frame adds 4 (node/core/wire/frame.ts), and TCP and IP add about 50 for each
+ * are those of the message. A frame adds 4 (node/core/rpc/frames.ts), and TCP and IP add about 50 for each
  * packet.
  */
 export class MessageLedger {
@@ -63,7 +63,7 @@ export class MessageLedger {
   }
 }
 
-/** See node/core/wire/messages.ts for the layout. */
+/** See node/core/rpc/messages.ts for the layout. */
 const REPLY_HEADER_BYTES = 5;
 const REQUEST_HEADER_BYTES = 9;
 const OPEN_BRACE = 0x7b;

@@ -1,12 +1,11 @@
-import { md5Digester } from "../../../node/adapters/md5.ts";
-import { digestMessage } from "../../../node/core/membership/gossip-messages.ts";
-import { encodeControl } from "../../../node/core/peers/control-channel.ts";
-import { type ChangeRequest, planChange } from "../../../node/core/ring-change/change-plan.ts";
-import { previewChange } from "../../../node/core/ring-change/change-preview.ts";
-import { routesOf } from "../../../node/core/ring/routes.ts";
-import { takeStep } from "../../../node/core/ring-change/change-steps.ts";
-import { formedRing, parseRing, ringBytes, ringDigest } from "../../../node/core/ring/ring-document.ts";
+import { md5Digester } from "../../../node/adapters/runtime.ts";
+import { digestMessage } from "../../../node/core/membership/gossip.ts";
+import { type ChangeRequest, planChange, previewChange } from "../../../node/core/reconfig/plan.ts";
+import { takeStep } from "../../../node/core/reconfig/transitions.ts";
+import { formedRing, parseRing, ringBytes, ringDigest } from "../../../node/core/ring/document.ts";
+import { routesOf } from "../../../node/core/ring/preference-list.ts";
 import type { Ring } from "../../../node/core/ring/ring.ts";
+import { encodeControl } from "../../../node/core/rpc/rpc.ts";
 import { heapBytesOf } from "./heap.ts";
 import { nodeIdOf, zoneOf } from "./scale-world.ts";
 

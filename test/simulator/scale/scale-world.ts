@@ -1,5 +1,5 @@
-import type { DynamoNode } from "../../../node/core/dynamo-node.ts";
 import { type NodeId, parseNodeId } from "../../../node/core/node-id.ts";
+import type { DynamoNode } from "../../../node/core/node.ts";
 import type { CoreEvent } from "../../../node/core/ports/events.ts";
 import type { Ring } from "../../../node/core/ring/ring.ts";
 import { defaultSettings } from "../../../node/core/settings.ts";

@@ -1,4 +1,4 @@
-import { redisBucket } from "../../../node/core/ring/bucket-settings.ts";
+import { redisBucket } from "../../../node/core/ring/ring.ts";
 
 const utf8 = new TextEncoder();
 

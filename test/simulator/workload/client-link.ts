@@ -1,4 +1,4 @@
-import type { DynamoNode } from "../../../node/core/dynamo-node.ts";
+import type { DynamoNode } from "../../../node/core/node.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";

@@ -1,21 +1,21 @@
-import type { DynamoNode } from "../../../node/core/dynamo-node.ts";
 import type {
   PutRequest,
   ReadOutcome,
   RequestOptions,
   TimeToLive,
   WriteOutcome,
-} from "../../../node/core/coordinator/requests.ts";
-import { checkRead, promisedDots } from "../checkers/reads.ts";
-import { ScanCheck } from "../checkers/pages.ts";
+} from "../../../node/core/coordinator/types.ts";
+import type { DynamoNode } from "../../../node/core/node.ts";
+import { includes } from "../../../node/core/version/vector-clock.ts";
 import { checkAcknowledgement } from "../checkers/acknowledgements.ts";
 import { coverageOf } from "../checkers/contexts.ts";
-import { includes } from "../../../node/core/version/vector-clock.ts";
+import { ScanCheck } from "../checkers/pages.ts";
+import { checkRead, promisedDots } from "../checkers/reads.ts";
 import type { Cluster } from "../cluster.ts";
-import { BUCKET } from "./bucket.ts";
 import type { ExpiryScenario } from "../scenario.ts";
 import type { ScheduledOperation } from "../schedule.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
+import { BUCKET } from "./bucket.ts";
 import { type Answer, callNode } from "./client-link.ts";
 import type { GivenContext, WriteOperation } from "./history.ts";
 import { encodeValue } from "./written-value.ts";

@@ -1,10 +1,9 @@
 import { expect } from "chai";
-import { encodeRequest } from "../../../node/core/wire/messages.ts";
 import { FORMED } from "../../../node/core/ring/ring.ts";
+import { encodeRequest } from "../../../node/core/rpc/messages.ts";
+import { encodeRecord } from "../../../node/core/version/codec.ts";
+import { dotOfRetry, emptyRecord, type KeyRecord, put } from "../../../node/core/version/record.ts";
 import { parseActorId, withDot } from "../../../node/core/version/vector-clock.ts";
-import { emptyRecord, type KeyRecord, put } from "../../../node/core/version/record.ts";
-import { encodeRecord } from "../../../node/core/version/record-codec.ts";
-import { dotOfRetry } from "../../../node/core/version/retried-write.ts";
 import { DotRegistry } from "./dot-registry.ts";
 import { decodeValue, encodeValue } from "./written-value.ts";
 

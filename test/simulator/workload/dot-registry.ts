@@ -1,9 +1,8 @@
-import { decodeForwarded, type ForwardedRequest } from "../../../node/core/coordinator/forwarding.ts";
-import { decodeMessage, KIND } from "../../../node/core/wire/messages.ts";
+import { decodeForwarded, type ForwardedRequest } from "../../../node/core/coordinator/forward.ts";
+import { decodeMessage, KIND } from "../../../node/core/rpc/messages.ts";
+import { decodeRecord } from "../../../node/core/version/codec.ts";
+import { dotOfRetry, isOfRetry, type KeyRecord, type Sibling } from "../../../node/core/version/record.ts";
 import { type ActorId, type Coverage, covers, type Dot } from "../../../node/core/version/vector-clock.ts";
-import type { KeyRecord, Sibling } from "../../../node/core/version/record.ts";
-import { decodeRecord } from "../../../node/core/version/record-codec.ts";
-import { dotOfRetry, isOfRetry } from "../../../node/core/version/retried-write.ts";
 import type { Violation } from "../violation.ts";
 
 /** A dot as a node stored or sent it. */

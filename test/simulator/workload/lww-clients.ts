@@ -1,5 +1,5 @@
-import type { RequestOptions, WriteOutcome } from "../../../node/core/coordinator/requests.ts";
-import type { DynamoNode } from "../../../node/core/dynamo-node.ts";
+import type { RequestOptions, WriteOutcome } from "../../../node/core/coordinator/types.ts";
+import type { DynamoNode } from "../../../node/core/node.ts";
 import { checkLwwKey, type LwwContext, type LwwHistory, type LwwWrite } from "../checkers/lww.ts";
 import type { Cluster } from "../cluster.ts";
 import { DESTRUCTIVE_FAULTS } from "../scenario.ts";

@@ -1,6 +1,5 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { addTo } from "../../../node/core/storage/row-counts.ts";
-import { isMarker } from "../../../node/core/storage/rows.ts";
+import { addTo, isMarker } from "../../../node/core/storage/rows.ts";
 
 /** Database.countKept, for rows in memory. */
 export function countKeptIn(rows: Iterable<StoredRow>): {

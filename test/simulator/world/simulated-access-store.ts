@@ -1,4 +1,4 @@
-import type { AccessStore } from "../../../node/core/ports/node-files.ts";
+import type { AccessStore } from "../../../node/core/ports/runtime.ts";
 import type { EventLoop } from "./event-loop.ts";
 import type { Incarnation } from "./incarnation.ts";
 import type { SimulatedDisk } from "./simulated-disk.ts";

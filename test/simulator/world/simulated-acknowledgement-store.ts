@@ -1,4 +1,4 @@
-import type { AcknowledgementStore } from "../../../node/core/ports/node-files.ts";
+import type { AcknowledgementStore } from "../../../node/core/ports/runtime.ts";
 import type { EventLoop } from "./event-loop.ts";
 import type { Incarnation } from "./incarnation.ts";
 import type { SeededRandom } from "./seeded-random.ts";

@@ -1,4 +1,4 @@
-import { invariant } from "../../../node/core/invariant.ts";
+import { invariant } from "../../../node/core/errors.ts";
 import {
   type Database,
   DatabaseFailure,
@@ -6,7 +6,8 @@ import {
   type StoredRow,
   type StoreIdentity,
 } from "../../../node/core/ports/database.ts";
-import type { RowDigest } from "../../../node/core/ports/merkle-store.ts";
+import type { RowDigest } from "../../../node/core/ports/replica-store.ts";
+import { countKeptIn } from "./kept-counts.ts";
 import type { SeededRandom } from "./seeded-random.ts";
 import {
   applyTo,
@@ -15,7 +16,6 @@ import {
   type SimulatedDisk,
   type Transaction,
 } from "./simulated-disk.ts";
-import { countKeptIn } from "./kept-counts.ts";
 import { SimulatedDue } from "./simulated-due.ts";
 import { SimulatedReplaced } from "./simulated-replaced.ts";
 import { OverlaidTree, treeOnDisk, type TreePart } from "./simulated-tree.ts";

@@ -1,4 +1,4 @@
-import type { Hash } from "../../../node/core/ports/world.ts";
+import type { Hash } from "../../../node/core/ports/runtime.ts";
 
 /**
  * 128-bit hashes that cost a fraction of MD5 and HMAC: murmur3 (x86, 128 bits). A simulation hashes every

@@ -1,25 +1,25 @@
-import { DynamoNode } from "../../../node/core/dynamo-node.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
+import { DynamoNode } from "../../../node/core/node.ts";
 import type { Database, OpenedStore, TombstoneCount, VolumePart } from "../../../node/core/ports/database.ts";
-import type { MessagePipe } from "../../../node/core/ports/message-pipe.ts";
 import type { Observer } from "../../../node/core/ports/events.ts";
+import type { MessagePipe } from "../../../node/core/ports/runtime.ts";
 import type { NodeSettings } from "../../../node/core/settings.ts";
-import type { Coverage } from "../../../node/core/version/vector-clock.ts";
+import { StoreClient } from "../../../node/core/storage/client.ts";
+import { ReplicaReader } from "../../../node/core/storage/reader/reader.ts";
+import type { RowCounts } from "../../../node/core/storage/rows.ts";
 import { GroupCommit } from "../../../node/core/storage/writer/group-commit.ts";
-import type { RowCounts } from "../../../node/core/storage/row-counts.ts";
-import { ReplicaReader } from "../../../node/core/storage/reader/replica-reader.ts";
-import { StoreClient } from "../../../node/core/storage/client/store-client.ts";
-import { countKeptIn } from "./kept-counts.ts";
-import { simulatedHash } from "./simulated-hash.ts";
+import type { Coverage } from "../../../node/core/version/vector-clock.ts";
 import type { EventLoop } from "./event-loop.ts";
 import { Incarnation } from "./incarnation.ts";
+import { countKeptIn } from "./kept-counts.ts";
 import type { SeededRandom } from "./seeded-random.ts";
-import { type DatabaseHooks, SimulatedDatabase, SimulatedReaderDatabase } from "./simulated-database.ts";
-import { emptyFile, SimulatedDisk } from "./simulated-disk.ts";
-import type { SimulatedNetwork } from "./simulated-network.ts";
-import { simulatedPipe } from "./simulated-pipe.ts";
 import { SimulatedAccessStore } from "./simulated-access-store.ts";
 import { SimulatedAcknowledgementStore } from "./simulated-acknowledgement-store.ts";
+import { type DatabaseHooks, SimulatedDatabase, SimulatedReaderDatabase } from "./simulated-database.ts";
+import { emptyFile, SimulatedDisk } from "./simulated-disk.ts";
+import { simulatedHash } from "./simulated-hash.ts";
+import type { SimulatedNetwork } from "./simulated-network.ts";
+import { simulatedPipe } from "./simulated-pipe.ts";
 import { SimulatedRingStore } from "./simulated-ring-store.ts";
 import { type Quartz, SkewedClock, SkewedTimers } from "./skewed-clock.ts";
 import { VirtualThread } from "./virtual-thread.ts";
@@ -43,7 +43,7 @@ export interface HostParts {
 
 /**
  * A machine: a disk, a clock, and one life of a node after another. It connects the core's own classes as
- * `node/running-node.ts` does: a network thread, one writer and two readers. Pipes join them.
+ * `node/start.ts` does: a network thread, one writer and two readers. Pipes join them.
  */
 export class SimulatedHost {
   /** How often the node has quarantined files because it took them for stale. */

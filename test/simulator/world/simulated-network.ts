@@ -6,7 +6,7 @@ import type {
   PeerEvent,
   Transport,
 } from "../../../node/core/ports/transport.ts";
-import { KIND } from "../../../node/core/wire/messages.ts";
+import { KIND } from "../../../node/core/rpc/messages.ts";
 import { Connection, linkName, pairName, type Side } from "./connection.ts";
 import type { EventLoop } from "./event-loop.ts";
 import type { Incarnation } from "./incarnation.ts";

@@ -1,5 +1,5 @@
-import { invariant } from "../../../node/core/invariant.ts";
-import type { MessagePipe } from "../../../node/core/ports/message-pipe.ts";
+import { invariant } from "../../../node/core/errors.ts";
+import type { MessagePipe } from "../../../node/core/ports/runtime.ts";
 import type { EventLoop } from "./event-loop.ts";
 import type { Incarnation } from "./incarnation.ts";
 import type { SeededRandom } from "./seeded-random.ts";

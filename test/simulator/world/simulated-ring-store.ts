@@ -1,6 +1,5 @@
-import type { RingStore } from "../../../node/core/ports/node-files.ts";
-import { drawId } from "../../../node/core/ports/world.ts";
-import { newRingStore } from "../../../node/core/ring-change/kept-ring-codec.ts";
+import { drawId, type RingStore } from "../../../node/core/ports/runtime.ts";
+import { newRingStore } from "../../../node/core/reconfig/ring-store.ts";
 import type { EventLoop } from "./event-loop.ts";
 import type { Incarnation } from "./incarnation.ts";
 import type { SeededRandom } from "./seeded-random.ts";

@@ -1,4 +1,4 @@
-import { invariant } from "../../../node/core/invariant.ts";
+import { invariant } from "../../../node/core/errors.ts";
 import {
   DatabaseFailure,
   type DueEntry,

@@ -1,4 +1,4 @@
-import type { CancelTimer, Clock, Timers } from "../../../node/core/ports/world.ts";
+import type { CancelTimer, Clock, Timers } from "../../../node/core/ports/runtime.ts";
 import type { EventLoop } from "./event-loop.ts";
 import type { Incarnation } from "./incarnation.ts";
 

@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { DynamoClient } from "../../../client/dynamo-client.ts";
-import { ScriptedServer, type Script } from "./scripted-server.ts";
+import { DynamoClient } from "../../../client/client.ts";
+import { type Script, ScriptedServer } from "./scripted-server.ts";
 
 describe("a batch of the client", () => {
   const ends: (() => unknown)[] = [];

@@ -1,9 +1,9 @@
 import { expect } from "chai";
-import { DynamoClient, type DynamoClientOptions } from "../../../client/dynamo-client.ts";
-import { DynamoError } from "../../../client/dynamo-error.ts";
-import { errorAnswer, oneValue, ScriptedServer, written, type Script } from "./scripted-server.ts";
+import { DynamoClient, type DynamoClientOptions } from "../../../client/client.ts";
+import { DynamoError } from "../../../client/errors.ts";
 import { FakeClock } from "../fake-clock.ts";
 import { until } from "../until.ts";
+import { errorAnswer, oneValue, type Script, ScriptedServer, written } from "./scripted-server.ts";
 
 /** Failures as an application sees them: which are hidden, how long it takes and what the last error says. */
 describe("DynamoClient: retries", () => {

@@ -1,7 +1,7 @@
 import { createHash, randomUUID } from "node:crypto";
-import { dateOf, nameOf, type ShownSibling } from "../../../client/shown-record.ts";
-import type { BucketSettings } from "../../../node/contract/bucket-types.ts";
-import { errorAnswer, ScriptedServer, type ScriptedAnswer, type SeenRequest } from "./scripted-server.ts";
+import { dateOf, nameOf, type ShownSibling } from "../../../client/entry.ts";
+import type { BucketSettings } from "../../../common/api/admin.ts";
+import { errorAnswer, type ScriptedAnswer, ScriptedServer, type SeenRequest } from "./scripted-server.ts";
 
 interface Write extends ShownSibling {
   readonly id: string;

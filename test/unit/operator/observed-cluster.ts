@@ -1,12 +1,12 @@
 import type { V1PersistentVolumeClaim, V1Pod, V1StatefulSet } from "@kubernetes/client-node";
+import type { AdminRing, AdminStatus, NodeState } from "../../../common/api/admin.ts";
 import { preferenceLists } from "../../../node/core/ring/preference-list.ts";
 import type { Ring } from "../../../node/core/ring/ring.ts";
-import type { AdminRing, AdminStatus, NodeState } from "../../../node/contract/admin-types.ts";
-import type { DynamoCluster, DynamoClusterSpec } from "../../../operator/api/v1alpha1/dynamo-cluster.ts";
 import { TEMPLATE_HASH } from "../../../operator/api/v1alpha1/annotations.ts";
-import { statefulSet, templateHash } from "../../../operator/desired/stateful-set.ts";
-import { zoneShares } from "../../../operator/desired/zone-plan.ts";
-import type { NodeReport, ObservedState } from "../../../operator/observe/observed-state.ts";
+import type { DynamoCluster, DynamoClusterSpec } from "../../../operator/api/v1alpha1/cluster.ts";
+import type { NodeReport, ObservedState } from "../../../operator/observe/state.ts";
+import { zoneShares } from "../../../operator/resources/metadata.ts";
+import { statefulSet, templateHash } from "../../../operator/resources/statefulset.ts";
 
 /** Clusters as the operator can find them: a healthy one of three nodes, with the changes of a test. */
 export const IMAGE = "example/dynamokv:1";

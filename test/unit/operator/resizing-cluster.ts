@@ -1,8 +1,8 @@
-import type { AdminRing } from "../../../node/contract/admin-types.ts";
-import type { RingPlan } from "../../../node/contract/ring-change-types.ts";
+import type { AdminRing } from "../../../common/api/admin.ts";
+import type { RingPlan } from "../../../common/api/ring.ts";
 import { LEFT_CLAIM } from "../../../operator/api/v1alpha1/annotations.ts";
-import type { DynamoClusterSpec } from "../../../operator/api/v1alpha1/dynamo-cluster.ts";
-import type { NodeReport, ObservedState } from "../../../operator/observe/observed-state.ts";
+import type { DynamoClusterSpec } from "../../../operator/api/v1alpha1/cluster.ts";
+import type { NodeReport, ObservedState } from "../../../operator/observe/state.ts";
 import { clusterOf, nodeIdOf, observedOf, type SketchedNode, zoneOf } from "./observed-cluster.ts";
 
 /** A cluster at any point of a change of its size. Node i is in the i-th pod. */

@@ -2,7 +2,7 @@ import type {
   DynamoRestore,
   DynamoRestoreSpec,
   DynamoRestoreStatus,
-} from "../../../operator/api/v1alpha1/dynamo-restore.ts";
+} from "../../../operator/api/v1alpha1/restore.ts";
 
 /** A restore of the cluster `demo`, as the API server has it. */
 export function restoreOf(

@@ -1,26 +1,29 @@
-import { leafOf } from "../../merkle/leaf.ts";
 import type { NodeId } from "../../node-id.ts";
-import type { PeerCalls } from "../../peers/peer-calls.ts";
-import type { Digester, World } from "../../ports/world.ts";
-import type { LeafHash, LeafRange, MerkleStore } from "../../ports/merkle-store.ts";
-import type { ReplicaStore, Stored } from "../../ports/replica-store.ts";
-import type { RingState } from "../../ring/routes.ts";
-import { differingLeaves, type Direction, inBoth } from "./differences.ts";
-import { POSITIONS_MAX, ROWS_PER_ANSWER_MAX } from "./exchange-messages.ts";
-import { pauseBetweenMs } from "../pace.ts";
+import type { LeafHash, LeafRange, MerkleStore, ReplicaStore, Stored } from "../../ports/replica-store.ts";
+import type { Digester, World } from "../../ports/runtime.ts";
+import type { RingState } from "../../ring/preference-list.ts";
+import type { PeerCalls } from "../../rpc/rpc.ts";
+import { pause, pauseBetweenMs } from "../../scheduling.ts";
+import { leafOf } from "../../storage/merkle/leaves.ts";
+import { compareBytes } from "../../version/record.ts";
 import {
   type ExchangeReport,
   ExchangeStopped,
   noExchange,
+  PeerQuestions,
   readOrStop,
   type TimeAllowed,
-} from "./exchange-report.ts";
-import { PeerQuestions } from "./peer-questions.ts";
-import { pullRecords, pushRecords } from "./record-moves.ts";
-import { compareBytes } from "../../version/record.ts";
-import { type DifferingRow, directionsOf, RowComparison } from "./row-comparison.ts";
-import { leafGroups, partitionOfLeaf, sharedPartitions } from "./shared-partitions.ts";
-import { pause } from "../../waiting.ts";
+} from "./client.ts";
+import {
+  differingLeaves,
+  type Direction,
+  inBoth,
+  leafGroups,
+  partitionOfLeaf,
+  sharedPartitions,
+} from "./diff.ts";
+import { POSITIONS_MAX, ROWS_PER_ANSWER_MAX } from "./messages.ts";
+import { type DifferingRow, directionsOf, pullRecords, pushRecords, RowComparison } from "./sync.ts";
 
 /**
  * Makes this node's copies and a peer's copies equal, in all partitions that both own (Dynamo §4.7). It
@@ -280,7 +283,7 @@ export class Exchange {
     for (const position of pushed.corrupt) this.#parts.onCorrupt(position);
     if (pushed.refused.length === 0) return;
     this.#reason = `the peer refused ${pushed.refused.length} records for good`;
-    // These rows may lie at a wrong place here (writer/refile-rows.ts).
+    // These rows may lie at a wrong place here (storage/writer/batch.ts).
     const leaves = [...new Set(pushed.refused.map(leafOf))].slice(0, REBUILT_LEAVES_MAX);
     await this.#rebuild(leaves);
   }

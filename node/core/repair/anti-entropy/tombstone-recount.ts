@@ -1,7 +1,7 @@
-import type { World } from "../../ports/world.ts";
-import type { ReplicaStore } from "../../ports/replica-store.ts";
 import type { TombstoneStore } from "../../ports/database.ts";
-import { pauseBetweenMs } from "../pace.ts";
+import type { ReplicaStore } from "../../ports/replica-store.ts";
+import type { World } from "../../ports/runtime.ts";
+import { pauseBetweenMs } from "../../scheduling.ts";
 
 /**
  * Counts the tombstones again while their number is in doubt (writer/tombstone-counter.ts). It runs on the

@@ -1,5 +1,5 @@
-import { decode, encode } from "../../bytes/message-shape.ts";
-import { type Clock, type Digester, drawId, type Random } from "../../ports/world.ts";
+import { decode, encode } from "../../codec/codec.ts";
+import { invariant } from "../../errors.ts";
 import {
   type Database,
   DatabaseFailure,
@@ -7,19 +7,21 @@ import {
   type StoredRow,
   type TombstoneCount,
 } from "../../ports/database.ts";
+import type { DroppedRow } from "../../ports/node-store.ts";
 import type { CoordinatedWrite, Merged, Stored, StoreFailureCode } from "../../ports/replica-store.ts";
-import type { MessagePipe } from "../../ports/message-pipe.ts";
-import { ActorMint } from "../../version/actor.ts";
+import { type Clock, type Digester, drawId, type MessagePipe, type Random } from "../../ports/runtime.ts";
+import { compareBytes } from "../../version/record.ts";
+import { ActorMint } from "../../version/vector-clock.ts";
+import { TreeWriter } from "../merkle/tree.ts";
 import {
-  type Batch,
-  BatchTable,
-  type QueuedWrite,
-  rowsAdded,
-  rowsCounted,
-  rowsDisplaced,
-  runsOf,
-  stored,
-} from "./batch.ts";
+  type BatchFacts,
+  commandShape,
+  type WriteCommand,
+  type WriterReply,
+  writerReplyShape,
+  writesShape,
+} from "../messages.ts";
+import { type CheckedRow, checkRow, isMarker } from "../rows.ts";
 import {
   applyCoordinated,
   applyIncoming,
@@ -30,19 +32,22 @@ import {
   type Refused,
   type StorageLimits,
   tooLate,
-} from "./apply-write.ts";
-import { type BatchFacts, type WriterReply, writerReplyShape } from "../messages/write-replies.ts";
-import { commandShape, writesShape } from "../messages/writes.ts";
-import { type CheckedRow, checkRow } from "../rows.ts";
-import { applyCommand, type CommandParts } from "./commands.ts";
-import { DueRows } from "./due-rows.ts";
-import { HintBudget } from "./hint-budget.ts";
-import { HintChanges } from "./hint-changes.ts";
-import { invariant } from "../../invariant.ts";
-import { StoreLife } from "./store-life.ts";
+} from "./apply.ts";
+import {
+  type Batch,
+  BatchTable,
+  type QueuedWrite,
+  rowsAdded,
+  rowsCounted,
+  rowsDisplaced,
+  runsOf,
+  stored,
+} from "./batch.ts";
+import { answerSealed, DueRows, sealRows, type SealTables } from "./gc.ts";
+import { HintBudget, HintChanges } from "./hints.ts";
+import { StoreLife } from "./identity.ts";
 import { RowWatch } from "./row-watch.ts";
 import { TombstoneCounter } from "./tombstone-counter.ts";
-import { TreeWriter } from "../../merkle/tree-writer.ts";
 
 /**
  * The writer's engine: many writes, one fsync. All writes that have arrived become one transaction, without a
@@ -55,7 +60,7 @@ import { TreeWriter } from "../../merkle/tree-writer.ts";
  * know its dots.
  *
  * The caller owns the thread. It lets all waiting messages in, then calls `apply` and `commit`, until `apply`
- * finds nothing. The sender limits the queue (store-client.ts).
+ * finds nothing. The sender limits the queue (storage/client.ts).
  */
 export interface GroupCommitParts {
   /** The node's own keys. */
@@ -67,7 +72,7 @@ export interface GroupCommitParts {
   readonly random: Random;
   readonly clock: Clock;
   readonly limits: StorageLimits;
-  /** See merkle/tree-writer.ts; its default if undefined. */
+  /** See storage/merkle/tree.ts; its default if undefined. */
   readonly changesPerFold?: number;
 }
 
@@ -397,4 +402,91 @@ function handedOut(applied: Coordinated): Merged {
 
 function failure(code: StoreFailureCode, message: string) {
   return { ok: false, code, message } as const;
+}
+
+/** What commands use besides the rows of their batch. */
+export interface CommandParts extends Omit<SealTables, "data" | "hints"> {
+  readonly life: StoreLife;
+  readonly hintChanges: HintChanges;
+}
+
+/** A command without a record of a client or a replica. */
+interface QueuedCommand {
+  readonly call: number;
+  readonly command: Exclude<WriteCommand, { kind: "coordinate" | "store" }>;
+}
+
+export function applyCommand({ call, command }: QueuedCommand, batch: Batch, parts: CommandParts): Stored {
+  const { data, hints, answers } = batch;
+  const { life, hintChanges, hash } = parts;
+  switch (command.kind) {
+    case "rebuild":
+      data.rebuildLeaves(command.leaves, hash);
+      return stored;
+    case "reread":
+      data.reread(command.leaf);
+      return stored;
+    case "identity":
+      life.change(command.identity);
+      data.change();
+      return stored;
+    case "reach_seals":
+      life.reach(command.clock);
+      data.change();
+      hints.change();
+      return stored;
+    case "accept_hints":
+      life.hints.accept();
+      data.change();
+      return stored;
+    case "count_tombstones":
+      data.countTombstones(hash);
+      return stored;
+    case "drop":
+      dropRows(batch, command.rows, hash);
+      return stored;
+    case "mend":
+      return hintChanges.mend(batch, command.place);
+    case "forget":
+    case "mark":
+      return hintChanges.changeOwners(batch, command);
+    case "ask_sealed":
+      answers.push({ call, answer: answerSealed(command.question, { ...parts, data, hints }) });
+      return stored;
+    case "seal":
+      answers.push({ call, answer: sealRows(command.rows, { ...parts, data, hints }) });
+      return stored;
+    case "relist":
+      parts.due.relist(command.positions, { ...parts, data, hints });
+      return stored;
+    case "sweep":
+      answers.push({ call, answer: parts.due.sweep(command.sweep, { ...parts, data, hints }) });
+      return stored;
+  }
+}
+
+/**
+ * Removes rows of data.db that every owner has (ports/node-store.ts). The digest names the row that the
+ * owners have. If the row has another digest by now, no owner was asked about its content, and it stays.
+ */
+function dropRows(
+  { data, hints }: { readonly data: BatchTable; readonly hints: BatchTable },
+  rows: readonly DroppedRow[],
+  hash: Digester,
+): void {
+  for (const { position, digest, isUnread = false } of rows) {
+    const row = data.read(position);
+    if (row === undefined || compareBytes(row.digest, digest) !== 0) continue;
+    const checked = checkRow(row, hash);
+    if (checked.state === "corrupt") data.foundCorrupt(row);
+    else if (isUnread) {
+      data.replace(row, row, true);
+      continue;
+    }
+    data.replace(row, undefined);
+    if (checked.state === "sound") data.recordChanged(position, checked.record, undefined);
+    // The marker owes its owners the row of data.db. Every owner has that row, so the marker goes too.
+    const marker = hints.read(position);
+    if (marker !== undefined && isMarker(marker)) hints.replace(marker, undefined);
+  }
 }

@@ -1,5 +1,5 @@
-import { latin1Of } from "../../bytes/latin1.ts";
-import type { WatchMark } from "../../version/sealed-record.ts";
+import { latin1Of } from "../../codec/bytes.ts";
+import type { WatchMark } from "../../version/gc.ts";
 
 /**
  * Remembers which rows were written since a seal round asked about them. An old value may be on its way

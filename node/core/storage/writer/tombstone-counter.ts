@@ -1,13 +1,13 @@
 import { type Database, noTombstones, type StoredRow, type TombstoneCount } from "../../ports/database.ts";
-import type { Digester } from "../../ports/world.ts";
-import { boundOf } from "../../merkle/leaf.ts";
-import { LEAF_COUNT } from "../../ports/merkle-store.ts";
+import { LEAF_COUNT } from "../../ports/replica-store.ts";
+import type { Digester } from "../../ports/runtime.ts";
 import { compareBytes, isTombstone } from "../../version/record.ts";
+import { boundOf } from "../merkle/leaves.ts";
 import { checkRow } from "../rows.ts";
 
 /**
  * The number of tombstones in data.db. The writer knows the record before and after each write, so it adds up
- * the changes. Each commit stores the sum in a row that it writes anyway (store-life.ts). That costs no read,
+ * the changes. Each commit stores the sum in a row that it writes anyway (identity.ts). That costs no read,
  * and after a crash the sum and the rows are of the same transaction.
  *
  * The sum misses what a disk does to rows by itself. If the writer meets such a row, or a leaf that is wrong

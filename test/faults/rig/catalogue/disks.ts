@@ -1,5 +1,5 @@
+import { logTail } from "../../../../cli/local/process.ts";
 import type { FaultCluster } from "../fault-cluster.ts";
-import { logTail } from "../../../../client/local/node-process.ts";
 import type { Side } from "../fault-load.ts";
 import type { FaultNode } from "../fault-node.ts";
 import { type Fault, pause } from "../fault.ts";

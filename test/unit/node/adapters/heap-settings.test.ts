@@ -1,8 +1,8 @@
 import { execFileSync, spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { expect } from "chai";
+import { LEAN_ENVIRONMENT } from "../../../../common/api/deployment.ts";
 import { HEAP_FLAGS } from "../../../../node/adapters/heap-settings.ts";
-import { LEAN_ENVIRONMENT } from "../../../../node/contract/pod-contract.ts";
 
 const SETTINGS = new URL("../../../../node/adapters/heap-settings.ts", import.meta.url);
 

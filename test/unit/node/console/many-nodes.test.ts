@@ -1,9 +1,9 @@
 import { expect } from "chai";
+import type { ClusterNode } from "../../../../common/api/cluster.ts";
 import { stateShown, troubledFirst } from "../../../../node/console/node-state.ts";
 import { unreachedGroups } from "../../../../node/console/reach.ts";
 import { seatsIn } from "../../../../node/console/ring-seats.ts";
-import type { ClusterNode } from "../../../../node/contract/cluster-types.ts";
-import { SERVING_NODE } from "../contract/serving-node.ts";
+import { SERVING_NODE } from "../../common/api/serving-node.ts";
 
 /** Nodes 1, 2 … in three zones. Those that are away are believed down by all others. */
 function nodesWith(count: number, away: readonly number[]): ClusterNode[] {

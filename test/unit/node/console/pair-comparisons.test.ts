@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import type { AdminLastExchange, AdminStatus } from "../../../../node/contract/admin-types.ts";
+import type { AdminLastExchange, AdminStatus } from "../../../../common/api/admin.ts";
 import { pairComparisons } from "../../../../node/console/pair-comparisons.ts";
 
 describe("what pairs of nodes found when they compared their copies", () => {

@@ -1,12 +1,11 @@
 import { createSecureContext } from "node:tls";
-import type { RoutingTable } from "../../../../node/contract/routing-types.ts";
-import { Access } from "../../../../node/core/access/access.ts";
-import { ByteBudget } from "../../../../node/core/coordinator/footprint.ts";
-import { ClientServer } from "../../../../node/http/kv/client-server.ts";
-import { SignIns } from "../../../../node/http/kv/sign-ins.ts";
-import { defaultHttpLimits, type HttpLimits } from "../../../../node/http/server/http-limits.ts";
-import type { HttpObserver } from "../../../../node/http/server/http-observer.ts";
-import { type TestCertificate } from "../../../certificates.ts";
+import type { RoutingTable } from "../../../../common/api/http.ts";
+import { Access } from "../../../../node/core/auth/acl.ts";
+import { ByteBudget } from "../../../../node/core/memory-budget.ts";
+import { defaultHttpLimits, type HttpLimits, type HttpObserver } from "../../../../node/http/limits.ts";
+import { ClientServer } from "../../../../node/http/server.ts";
+import { SignIns } from "../../../../node/server/authenticator.ts";
+import type { TestCertificate } from "../../../certificates.ts";
 import { MemoryKeyValueService } from "./memory-key-value-service.ts";
 
 export const CLUSTER_KEY = new Uint8Array(32).fill(9);

@@ -1,5 +1,6 @@
-import { ClusterSecret } from "../../../../node/adapters/cluster-secret.ts";
-import { KeyedHash } from "../../../../node/adapters/keyed-hash.ts";
+import { KeyedHash } from "../../../../node/adapters/runtime.ts";
+import { ClusterSecret } from "../../../../node/adapters/secret.ts";
+import { timeToLiveOf, ttlMissing, ttlMsOf } from "../../../../node/core/coordinator/plan.ts";
 import type {
   DeleteRequest,
   Failure,
@@ -12,19 +13,17 @@ import type {
   RenewOutcome,
   RenewRequest,
   WriteOutcome,
-} from "../../../../node/core/coordinator/requests.ts";
-import { timeToLiveOf, ttlMissing, ttlMsOf } from "../../../../node/core/coordinator/time-to-live.ts";
-import { positionOf } from "../../../../node/core/ring/position.ts";
+} from "../../../../node/core/coordinator/types.ts";
+import { positionOf } from "../../../../node/core/ring/ring.ts";
 import {
   type ContextScope,
   openContext,
   sealContext,
   shownBy,
 } from "../../../../node/core/version/context.ts";
+import { type KeyRecord, put, renewed, visibleSiblings } from "../../../../node/core/version/record.ts";
 import { emptyCoverage, parseActorId, withDot } from "../../../../node/core/version/vector-clock.ts";
-import { renewed } from "../../../../node/core/version/expiry.ts";
-import { type KeyRecord, put, visibleSiblings } from "../../../../node/core/version/record.ts";
-import type { KeyValueService } from "../../../../node/http/kv/kv-service.ts";
+import type { KeyValueService } from "../../../../node/server/service.ts";
 
 /**
  * A key-value store of one node in a Map. Its versions and contexts are real, but it has no peers and no

@@ -1,13 +1,12 @@
 import { once } from "node:events";
 import type { Socket } from "node:net";
 import { expect } from "chai";
-import { LIMIT_AT_REST } from "../../../../node/http/kv/concurrency-limit.ts";
-import { EventLoopDelay } from "../../../../node/http/kv/event-loop-delay.ts";
-import type { HttpLimits } from "../../../../node/http/server/http-limits.ts";
+import type { HttpLimits } from "../../../../node/http/limits.ts";
+import { EventLoopDelay, LIMIT_AT_REST } from "../../../../node/server/admission.ts";
+import { FakeClock } from "../../fake-clock.ts";
+import { until } from "../../until.ts";
 import { HttpRig, PATIENT_LIMITS } from "./http-rig.ts";
 import { errorCode, exchange, RawConnection, request } from "./raw-http.ts";
-import { until } from "../../until.ts";
-import { FakeClock } from "../../fake-clock.ts";
 
 describe("client port: overload and slow clients", () => {
   const clock = new FakeClock();

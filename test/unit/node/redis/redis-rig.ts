@@ -1,7 +1,8 @@
 import { once } from "node:events";
-import net, { type Socket } from "node:net";
+import net from "node:net";
+import type { Socket } from "node:net";
 import { createSecureContext } from "node:tls";
-import { RedisServer } from "../../../../node/redis/redis-server.ts";
+import { RedisServer } from "../../../../node/redis/server.ts";
 import type { TestCertificate } from "../../../certificates.ts";
 import { HttpRig } from "../http/http-rig.ts";
 import { failed } from "../http/memory-key-value-service.ts";

@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import type { Socket } from "node:net";
 import { expect } from "chai";
-import { Access } from "../../../../node/core/access/access.ts";
+import { Access } from "../../../../node/core/auth/acl.ts";
 import { until } from "../../until.ts";
 import { RedisRig } from "./redis-rig.ts";
 

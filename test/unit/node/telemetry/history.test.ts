@@ -1,8 +1,7 @@
 import { expect } from "chai";
 import { Gauge, Registry } from "prom-client";
-import { HotHistogram } from "../../../../node/telemetry/histogram.ts";
+import { HotHistogram, Tally } from "../../../../common/metrics.ts";
 import { History } from "../../../../node/telemetry/history.ts";
-import { Tally } from "../../../../node/telemetry/tally.ts";
 
 const TIMERS = { after: () => () => undefined, soon: () => undefined };
 

@@ -1,8 +1,10 @@
 import { expect } from "chai";
 import { Registry } from "prom-client";
+import { NodeNames } from "../../../../common/format.ts";
+import type { Log, LogLine } from "../../../../common/log.ts";
 import type { CoreEvent } from "../../../../node/core/ports/events.ts";
-import type { LogLine } from "../../../../node/telemetry/log.ts";
-import { TelemetryObserver } from "../../../../node/telemetry/observer.ts";
+import { nodeLog, TelemetryObserver, withPeerNames } from "../../../../node/telemetry/observer.ts";
+import { nodeId } from "../core/reconfig/made-ring.ts";
 
 describe("telemetry of the core's events", () => {
   let registry: Registry;
@@ -103,6 +105,72 @@ describe("telemetry of the core's events", () => {
     ).to.include({
       event: "deleted_keys_not_forgotten",
       message: "tombstones are kept for now: node p does not answer",
+    });
+  });
+});
+
+describe("the log of a node", () => {
+  const names = new NodeNames([1, 2, 3].map((n) => ({ id: nodeId(n), name: `node-${n}` })));
+  let lines: LogLine[];
+  let looks: number;
+  let log: Log;
+
+  beforeEach(() => {
+    lines = [];
+    looks = 0;
+    log = nodeLog(
+      (line) => lines.push(line),
+      nodeId(1),
+      () => {
+        looks += 1;
+        return names;
+      },
+    );
+  });
+
+  it("names the node that writes and the one that it is about, and keeps their ids beside the names", () => {
+    const own = { node: "node-1", nodeId: nodeId(1) };
+    const waits = { level: "warn", event: "orphans_waiting", changeId: nodeId(3) } as const;
+    const message = `hints for node ${nodeId(2)} wait for node ${nodeId(4)}`;
+    log({ ...waits, message, peerId: nodeId(2), waitsFor: [nodeId(3), nodeId(4)] });
+    const sealed = {
+      level: "info",
+      event: "deleted_keys_forgotten",
+      message: "forgot 2 deleted keys",
+    } as const;
+    log({ ...sealed, peerId: "" });
+    expect(lines).to.deep.equal([
+      {
+        ...own,
+        ...waits,
+        message: `hints for node-2 wait for node ${nodeId(4)}`,
+        peer: "node-2",
+        peerId: nodeId(2),
+        waitsFor: ["node-3", nodeId(4)],
+      },
+      { ...own, ...sealed },
+    ]);
+  });
+
+  it("looks for no names where a line is dropped, because it was written lately", () => {
+    for (let i = 0; i < 9; i++)
+      log({ level: "warn", event: "peer_slow", message: "it is slow", throttleBy: "" });
+    expect([lines.length, looks]).to.deep.equal([1, 1]);
+  });
+});
+
+describe("the label peer of metrics", () => {
+  it("has the name of the node; its id stays where the label says id", async () => {
+    const id = nodeId(2);
+    const text = `a{peer="${id}",id="${id}"} 1\nb{code="x",peer="${id}"} 2\nc{peer="other"} 3\n`;
+    const names = new NodeNames([{ id, name: "node-2" }]);
+    const metrics = withPeerNames(
+      () => Promise.resolve({ contentType: "text/plain", text }),
+      () => names,
+    );
+    expect(await metrics()).to.deep.equal({
+      contentType: "text/plain",
+      text: `a{peer="node-2",id="${id}"} 1\nb{code="x",peer="node-2"} 2\nc{peer="other"} 3\n`,
     });
   });
 });

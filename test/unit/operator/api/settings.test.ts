@@ -1,9 +1,8 @@
 import { expect } from "chai";
-
-import { parseNodeConfig } from "../../../../node/config/node-config.ts";
-import { ENV, type SettingName } from "../../../../node/contract/pod-contract.ts";
+import { ENV, type SettingName } from "../../../../common/api/deployment.ts";
+import { parseNodeConfig } from "../../../../node/config/config.ts";
+import { specSchema } from "../../../../operator/api/v1alpha1/cluster.ts";
 import type { Schema } from "../../../../operator/api/v1alpha1/schema-type.ts";
-import { specSchema } from "../../../../operator/api/v1alpha1/spec-schema.ts";
 
 const MEBIBYTE = 1024 * 1024;
 

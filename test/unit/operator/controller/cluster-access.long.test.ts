@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
 import { expect } from "chai";
-import type { AccessRules } from "../../../../node/contract/access-types.ts";
-import { parseAccess } from "../../../../node/core/access/access-check.ts";
+import type { AccessRules } from "../../../../common/api/auth.ts";
+import { parseAccess } from "../../../../node/core/auth/acl.ts";
 import { Refused, type StoredObject } from "../double/object-store.ts";
 import { OperatorRig } from "../double/operator-rig.ts";
 

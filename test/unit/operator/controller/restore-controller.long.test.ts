@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import type { DynamoRestoreStatus } from "../../../../operator/api/v1alpha1/dynamo-restore.ts";
+import type { DynamoRestoreStatus } from "../../../../operator/api/v1alpha1/restore.ts";
 import { Refused } from "../double/object-store.ts";
 import { OperatorRig } from "../double/operator-rig.ts";
 

@@ -1,8 +1,8 @@
 import { expect } from "chai";
 import { StepTaker } from "../../../../operator/controller/step-taker.ts";
 import { ApiConnection, isConflict } from "../../../../operator/kube/api-connection.ts";
+import { KubeClient } from "../../../../operator/kube/client.ts";
 import type { EventRecorder } from "../../../../operator/kube/event-recorder.ts";
-import { KubeClient } from "../../../../operator/kube/kube-client.ts";
 import { NodeInquiry } from "../../../../operator/kube/node-inquiry.ts";
 import type { ClusterEvent } from "../../../../operator/status/cluster-events.ts";
 import { ApiServerDouble } from "../double/api-server-double.ts";

@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { KubeConfig } from "@kubernetes/client-node";
-import { RESOURCES } from "../../../../operator/kube/resource-path.ts";
+import { RESOURCES } from "../../../../operator/kube/client.ts";
 import { type Change, ObjectStore, Refused, type StoredObject } from "./object-store.ts";
 
 /**

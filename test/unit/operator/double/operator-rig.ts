@@ -1,16 +1,13 @@
-import type {
-  DynamoClusterSpec,
-  DynamoClusterStatus,
-} from "../../../../operator/api/v1alpha1/dynamo-cluster.ts";
+import type { DynamoClusterSpec, DynamoClusterStatus } from "../../../../operator/api/v1alpha1/cluster.ts";
 import { Controller } from "../../../../operator/controller/controller.ts";
 import { ApiConnection } from "../../../../operator/kube/api-connection.ts";
-import { KubeClient } from "../../../../operator/kube/kube-client.ts";
+import { KubeClient } from "../../../../operator/kube/client.ts";
 import { NodeInquiry } from "../../../../operator/kube/node-inquiry.ts";
+import { HANG_MS } from "../../until.ts";
 import { clusterOf } from "../observed-cluster.ts";
 import { ApiServerDouble } from "./api-server-double.ts";
 import { JumpingClock } from "./jumping-clock.ts";
 import { PodsDouble } from "./pod-double.ts";
-import { HANG_MS } from "../../until.ts";
 
 /** The whole controller, with an API server and nodes in this process. It does not wait for its pauses. */
 export class OperatorRig {

@@ -1,5 +1,4 @@
-import type { AdminRing } from "../../../../node/contract/admin-types.ts";
-import type { BucketList } from "../../../../node/contract/bucket-types.ts";
+import type { AdminRing, BucketList } from "../../../../common/api/admin.ts";
 
 /** The ring that the nodes of `PodsDouble` keep. */
 export interface RingDouble {

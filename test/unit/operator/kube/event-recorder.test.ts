@@ -1,7 +1,7 @@
 import type { KubernetesObject } from "@kubernetes/client-node";
 import { expect } from "chai";
+import type { KubeClient } from "../../../../operator/kube/client.ts";
 import { EventRecorder } from "../../../../operator/kube/event-recorder.ts";
-import type { KubeClient } from "../../../../operator/kube/kube-client.ts";
 import { clusterOf } from "../observed-cluster.ts";
 
 type Written = KubernetesObject & { readonly note: string; readonly regarding: { readonly uid: string } };

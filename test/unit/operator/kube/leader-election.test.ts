@@ -1,8 +1,7 @@
 import { expect } from "chai";
 import { ApiError } from "../../../../operator/kube/api-connection.ts";
-import type { KubeClient } from "../../../../operator/kube/kube-client.ts";
-import { LEASE_SECONDS, LeaderElection } from "../../../../operator/kube/leader-election.ts";
-import type { ObjectName } from "../../../../operator/kube/resource-path.ts";
+import type { KubeClient, ObjectName } from "../../../../operator/kube/client.ts";
+import { LeaderElection, LEASE_SECONDS } from "../../../../operator/kube/leader-election.ts";
 import { JumpingClock } from "../double/jumping-clock.ts";
 import { ObjectStore, Refused, type StoredObject } from "../double/object-store.ts";
 

@@ -3,8 +3,8 @@ import { createServer, type Server } from "node:https";
 import type { AddressInfo } from "node:net";
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
-import { issueCertificate } from "../../../../node/adapters/issued-certificate.ts";
-import { newAuthority } from "../../../../operator/controller/new-authority.ts";
+import { issueCertificate } from "../../../../node/adapters/certificate-issuer.ts";
+import { newAuthority } from "../../../../operator/controller/secrets.ts";
 import { type NodeAccess, NodeInquiry } from "../../../../operator/kube/node-inquiry.ts";
 
 const ANSWERS_AFTER_MS = 150;

@@ -5,8 +5,8 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { LOST_CLAIM } from "../../../../operator/api/v1alpha1/annotations.ts";
-import { podAt } from "../../../../operator/observe/node-standing.ts";
-import type { ObservedState } from "../../../../operator/observe/observed-state.ts";
+import { podAt } from "../../../../operator/observe/members.ts";
+import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import type { Step } from "../../../../operator/plan/step.ts";
 import { eventsOf } from "../../../../operator/status/cluster-events.ts";

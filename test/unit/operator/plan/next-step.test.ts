@@ -1,8 +1,8 @@
 import { expect } from "chai";
 import fc from "fast-check";
+import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
-import type { ObservedState } from "../../../../operator/observe/observed-state.ts";
-import { clusterOf, EQUAL, nodeIdOf, observedOf, type SketchedNode, SILENT } from "../observed-cluster.ts";
+import { clusterOf, EQUAL, nodeIdOf, observedOf, SILENT, type SketchedNode } from "../observed-cluster.ts";
 import { type Resizing, resizing } from "../resizing-cluster.ts";
 
 const GROWN = {

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import type { ObservedState } from "../../../../operator/observe/observed-state.ts";
+import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { clusterOf, nodeIdOf, observedOf, SILENT } from "../observed-cluster.ts";
 import { leavePlan, type Resizing, resizing } from "../resizing-cluster.ts";

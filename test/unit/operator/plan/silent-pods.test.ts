@@ -1,9 +1,9 @@
 import { expect } from "chai";
-import { SILENT } from "../observed-cluster.ts";
-import { existingPods } from "../../../../operator/plan/existing-pods.ts";
+import { nodeViews } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
-import { sizeObstacle } from "../../../../operator/plan/size.ts";
-import { nodeViews } from "../../../../operator/observe/node-view.ts";
+import { existingPods } from "../../../../operator/plan/pods.ts";
+import { sizeObstacle } from "../../../../operator/plan/scale.ts";
+import { SILENT } from "../observed-cluster.ts";
 import { resizing, withoutVolume } from "../resizing-cluster.ts";
 
 /**

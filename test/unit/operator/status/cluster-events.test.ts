@@ -1,11 +1,11 @@
 import { expect } from "chai";
-import type { DynamoClusterStatus } from "../../../../operator/api/v1alpha1/dynamo-cluster.ts";
+import type { DynamoClusterStatus } from "../../../../operator/api/v1alpha1/cluster.ts";
 import { statusSchema } from "../../../../operator/api/v1alpha1/status-schema.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { eventsOf } from "../../../../operator/status/cluster-events.ts";
 import { clusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { factsOf } from "../../../../operator/status/facts.ts";
-import { clusterOf, observedOf, type SketchedNode, SILENT } from "../observed-cluster.ts";
+import { clusterOf, observedOf, SILENT, type SketchedNode } from "../observed-cluster.ts";
 import { leavePlan, resizing } from "../resizing-cluster.ts";
 
 function statusOf(sketches: readonly SketchedNode[] = [], paused = false): DynamoClusterStatus {

@@ -1,10 +1,10 @@
 import { expect } from "chai";
 import fc from "fast-check";
+import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { clusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { factsOf } from "../../../../operator/status/facts.ts";
-import type { ObservedState } from "../../../../operator/observe/observed-state.ts";
-import { clusterOf, nodeIdOf, observedOf, type SketchedNode, SILENT } from "../observed-cluster.ts";
+import { clusterOf, nodeIdOf, observedOf, SILENT, type SketchedNode } from "../observed-cluster.ts";
 import { leavePlan, resizing } from "../resizing-cluster.ts";
 
 function statusOf(observed: ObservedState) {

@@ -1,12 +1,11 @@
 import { expect } from "chai";
-import type { DynamoClusterStatus } from "../../../../operator/api/v1alpha1/dynamo-cluster.ts";
-import type { ObservedState } from "../../../../operator/observe/observed-state.ts";
+import type { DynamoClusterStatus } from "../../../../operator/api/v1alpha1/cluster.ts";
+import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { eventsOf } from "../../../../operator/status/cluster-events.ts";
 import { clusterStatus } from "../../../../operator/status/cluster-status.ts";
-import { factsOf } from "../../../../operator/status/facts.ts";
-import type { Failure } from "../../../../operator/status/failure.ts";
-import { clusterOf, observedOf, type SketchedNode, SILENT } from "../observed-cluster.ts";
+import { factsOf, type Failure } from "../../../../operator/status/facts.ts";
+import { clusterOf, observedOf, SILENT, type SketchedNode } from "../observed-cluster.ts";
 
 /** Pipelines wait for Ready, and trouble wakes people. So Ready means all is done, and trouble is real. */
 

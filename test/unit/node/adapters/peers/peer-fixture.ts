@@ -2,16 +2,16 @@ import { randomBytes, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
-import { ClusterSecret } from "../../../../../node/adapters/cluster-secret.ts";
-import { formatPeerAddress, type PeerAddress } from "../../../../../node/adapters/peers/peer-address.ts";
-import { dialTls } from "../../../../../node/adapters/peers/peer-tls.ts";
+import type { LogLine } from "../../../../../common/log.ts";
+import { formatPeerAddress, type PeerAddress } from "../../../../../node/adapters/peers/dialer.ts";
+import { dialTls } from "../../../../../node/adapters/peers/handshake.ts";
 import {
-  startPeerTransport,
   type PeerTransport,
   type PeerTransportOptions,
-} from "../../../../../node/adapters/peers/peer-transport.ts";
-import { parseNodeId, type NodeId } from "../../../../../node/core/node-id.ts";
-import type { LogLine } from "../../../../../node/telemetry/log.ts";
+  startPeerTransport,
+} from "../../../../../node/adapters/peers/transport.ts";
+import { ClusterSecret } from "../../../../../node/adapters/secret.ts";
+import { type NodeId, parseNodeId } from "../../../../../node/core/node-id.ts";
 import type { Lane, PeerEvent } from "../../../../../node/core/ports/transport.ts";
 import { until } from "../../../until.ts";
 

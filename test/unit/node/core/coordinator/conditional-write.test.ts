@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { valueAfter } from "../../../../../node/core/coordinator/conditional-write.ts";
-import { ETERNAL } from "../../../../../node/core/version/expiry.ts";
+import { ETERNAL } from "../../../../../node/core/version/record.ts";
 
 describe("what a conditional write makes of the value that is there", () => {
   const shown = { value: Uint8Array.of(1), lifetime: ETERNAL };

@@ -1,14 +1,12 @@
-import { ClusterSecret } from "../../../../../node/adapters/cluster-secret.ts";
-import { KeyedHash } from "../../../../../node/adapters/keyed-hash.ts";
+import { KeyedHash } from "../../../../../node/adapters/runtime.ts";
+import { ClusterSecret } from "../../../../../node/adapters/secret.ts";
 import { Coordinator } from "../../../../../node/core/coordinator/coordinator.ts";
-import type { Footprint } from "../../../../../node/core/coordinator/footprint.ts";
-import { encodeForwarded } from "../../../../../node/core/coordinator/forwarding.ts";
-import type { PutRequest, RequestOptions } from "../../../../../node/core/coordinator/requests.ts";
-import type { PageQuery, PageRead } from "../../../../../node/core/bytes/page-shapes.ts";
-import type { PageStore } from "../../../../../node/core/ports/node-store.ts";
+import { encodeForwarded } from "../../../../../node/core/coordinator/forward.ts";
+import type { PutRequest, RequestOptions } from "../../../../../node/core/coordinator/types.ts";
+import type { Footprint } from "../../../../../node/core/memory-budget.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { PeerCalls } from "../../../../../node/core/peers/peer-calls.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
+import type { PageStore } from "../../../../../node/core/ports/node-store.ts";
 import type {
   CoordinatedWrite,
   IncomingRecord,
@@ -19,24 +17,31 @@ import type {
   ReplicaStore,
   Stored,
 } from "../../../../../node/core/ports/replica-store.ts";
-import { type PartitionRoutes, routesOf } from "../../../../../node/core/ring/routes.ts";
+import type { PageQuery, PageRead } from "../../../../../node/core/ports/scan.ts";
+import { type PartitionRoutes, routesOf } from "../../../../../node/core/ring/preference-list.ts";
 import {
   compareRings,
   FORMED,
+  partitionOf,
+  positionOf,
   type PreferenceList,
   type Ring,
   type RingMember,
   type RingNumber,
 } from "../../../../../node/core/ring/ring.ts";
-import { partitionOf, positionOf } from "../../../../../node/core/ring/position.ts";
+import {
+  decodeMessage,
+  encodeReplicaRead,
+  encodeStale,
+  encodeStored,
+  type PeerRequest,
+} from "../../../../../node/core/rpc/messages.ts";
+import { PeerCalls } from "../../../../../node/core/rpc/rpc.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
-import { applyCoordinated } from "../../../../../node/core/storage/writer/apply-write.ts";
-import { ActorMint } from "../../../../../node/core/version/actor.ts";
-import type { Expiry } from "../../../../../node/core/version/expiry.ts";
-import { emptyCoverage, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
-import { decodeMessage, type PeerRequest } from "../../../../../node/core/wire/messages.ts";
-import { encodeReplicaRead, encodeStale, encodeStored } from "../../../../../node/core/wire/replies.ts";
-import { ringOf } from "../ring-change/made-ring.ts";
+import { applyCoordinated } from "../../../../../node/core/storage/writer/apply.ts";
+import type { Expiry } from "../../../../../node/core/version/record.ts";
+import { ActorMint, emptyCoverage, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
+import { ringOf } from "../reconfig/made-ring.ts";
 
 /** A request that the coordinator sent to a peer. It has no answer yet. */
 export interface SentRequest {

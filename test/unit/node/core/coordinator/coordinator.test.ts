@@ -4,9 +4,9 @@ import {
   decodeOutcome,
   encodeForwarded,
   encodeOutcome,
-} from "../../../../../node/core/coordinator/forwarding.ts";
-import { type Failure, type FailureCode } from "../../../../../node/core/coordinator/requests.ts";
-import { membersOf } from "../ring-change/made-ring.ts";
+} from "../../../../../node/core/coordinator/forward.ts";
+import type { Failure, FailureCode } from "../../../../../node/core/coordinator/types.ts";
+import { membersOf } from "../reconfig/made-ring.ts";
 import { CART, CoordinatorRig, type SentRequest } from "./coordinator-rig.ts";
 
 function failed(code: FailureCode, maybeApplied = false): Failure {

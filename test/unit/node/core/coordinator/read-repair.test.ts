@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import type { ReplicaRead } from "../../../../../node/core/ports/replica-store.ts";
-import { membersOf } from "../ring-change/made-ring.ts";
+import { membersOf } from "../reconfig/made-ring.ts";
 import { CoordinatorRig, type SentRequest, shownCopy } from "./coordinator-rig.ts";
 
 /** The repairs of a get if the second owner answers `read`: where they go, and for which owners. */

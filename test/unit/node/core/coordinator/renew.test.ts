@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { decodeRecord } from "../../../../../node/core/version/record-codec.ts";
-import { membersOf, ringOf } from "../ring-change/made-ring.ts";
+import { decodeRecord } from "../../../../../node/core/version/codec.ts";
+import { membersOf, ringOf } from "../reconfig/made-ring.ts";
 import { CoordinatorRig, NOW_MS, type SentRequest, shownCopy } from "./coordinator-rig.ts";
 
 const TTL_MS = 1_800_000;

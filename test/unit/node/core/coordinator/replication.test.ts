@@ -1,8 +1,8 @@
 import { expect } from "chai";
+import { decodeOutcome } from "../../../../../node/core/coordinator/forward.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { membersOf } from "../ring-change/made-ring.ts";
-import { decodeOutcome } from "../../../../../node/core/coordinator/forwarding.ts";
-import { positionOf } from "../../../../../node/core/ring/position.ts";
+import { positionOf } from "../../../../../node/core/ring/ring.ts";
+import { membersOf } from "../reconfig/made-ring.ts";
 import { CART, CoordinatorRig, forwardedPut, hash, type SentRequest } from "./coordinator-rig.ts";
 
 function keptFor({ request }: SentRequest): readonly NodeId[] {

@@ -1,11 +1,11 @@
 import { expect } from "chai";
-import { decodeOutcome } from "../../../../../node/core/coordinator/forwarding.ts";
+import { decodeOutcome } from "../../../../../node/core/coordinator/forward.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { Stored } from "../../../../../node/core/ports/replica-store.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import { join, leave, replace } from "../ring-change/change-scenes.ts";
-import { changed } from "../ring-change/changed-rings.ts";
-import { member, membersOf, nodeId, ringOf } from "../ring-change/made-ring.ts";
+import { join, leave, replace } from "../reconfig/change-scenes.ts";
+import { changed } from "../reconfig/changed-rings.ts";
+import { member, membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
 import { CoordinatorRig, forwardedPut, type SentRequest, shownCopy } from "./coordinator-rig.ts";
 
 const members = membersOf(5);

@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { ClusterClock } from "../../../../../node/core/membership/cluster-clock.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import { nodeId } from "../ring-change/made-ring.ts";
+import { nodeId } from "../reconfig/made-ring.ts";
 
 const DAY_MS = 86_400_000;
 const START_MS = Date.UTC(2026, 0, 1);

@@ -1,9 +1,12 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { DETECTOR, FailureDetector } from "../../../../../node/core/membership/failure-detector.ts";
-import type { BeliefChange } from "../../../../../node/core/membership/peer-health.ts";
-import { nodeId } from "../ring-change/made-ring.ts";
+import {
+  type BeliefChange,
+  DETECTOR,
+  FailureDetector,
+} from "../../../../../node/core/membership/failure-detector.ts";
 import { scaled } from "../../../../property-defaults.ts";
+import { nodeId } from "../reconfig/made-ring.ts";
 
 const peer = nodeId(1);
 const other = nodeId(2);

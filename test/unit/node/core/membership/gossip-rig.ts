@@ -1,11 +1,11 @@
 import { Gossip } from "../../../../../node/core/membership/gossip.ts";
-import { HealthWatch } from "../../../../../node/core/membership/health-watch.ts";
 import { MemberTable, type OwnDescription } from "../../../../../node/core/membership/member-table.ts";
+import { HealthWatch } from "../../../../../node/core/membership/membership.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import type { ControlMessage } from "../../../../../node/core/ports/transport.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
+import type { ControlMessage } from "../../../../../node/core/ports/transport.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import { nodeId } from "../ring-change/made-ring.ts";
+import { nodeId } from "../reconfig/made-ring.ts";
 import { aboutNode } from "./member-entries.ts";
 
 /** The gossip of one node, with what it has learnt and reported. */

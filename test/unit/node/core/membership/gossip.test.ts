@@ -1,7 +1,7 @@
 import { expect } from "chai";
-import { PING } from "../../../../../node/core/membership/gossip-messages.ts";
+import { PING } from "../../../../../node/core/membership/gossip.ts";
 import { DOWN_MAX } from "../../../../../node/core/membership/member-table.ts";
-import { membersOf, nodeId, ringOf } from "../ring-change/made-ring.ts";
+import { membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
 import { GossipRig } from "./gossip-rig.ts";
 import { aboutNode, entryOf } from "./member-entries.ts";
 

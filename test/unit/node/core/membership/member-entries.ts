@@ -4,7 +4,7 @@ import {
   type OwnDescription,
 } from "../../../../../node/core/membership/member-table.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { nodeId } from "../ring-change/made-ring.ts";
+import { nodeId } from "../reconfig/made-ring.ts";
 
 export function aboutNode(n: number, more: Partial<OwnDescription> = {}): OwnDescription {
   return {

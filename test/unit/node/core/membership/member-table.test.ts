@@ -8,10 +8,10 @@ import {
   stampOf,
   STRANGERS_MAX,
 } from "../../../../../node/core/membership/member-table.ts";
-import { CHANGED_NODES_MAX } from "../../../../../node/core/ring-change/change-plan.ts";
-import { nodeId } from "../ring-change/made-ring.ts";
-import { aboutNode, entryOf, tableOf } from "./member-entries.ts";
+import { CHANGED_NODES_MAX } from "../../../../../node/core/reconfig/plan.ts";
 import { scaled } from "../../../../property-defaults.ts";
+import { nodeId } from "../reconfig/made-ring.ts";
+import { aboutNode, entryOf, tableOf } from "./member-entries.ts";
 
 /** One push-pull. After it, both tables have the later entry of every node. */
 function pushPull(a: MemberTable, b: MemberTable): void {

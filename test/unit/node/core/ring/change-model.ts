@@ -5,15 +5,13 @@ import {
   movesOf,
   type PartitionMove,
   transferSources,
-} from "../../../../../node/core/ring-change/change-progress.ts";
-import { type PartitionRoutes, routesOf } from "../../../../../node/core/ring/routes.ts";
-import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import { isAdmitted } from "../../../../../node/core/ring/ring-members.ts";
-import { fence } from "../../../../../node/core/ring/fence.ts";
-import { membersOf, member, ringOf, storeOf } from "../ring-change/made-ring.ts";
+} from "../../../../../node/core/reconfig/transitions.ts";
+import { type PartitionRoutes, routesOf } from "../../../../../node/core/ring/preference-list.ts";
+import { fence, isAdmitted, type Ring } from "../../../../../node/core/ring/ring.ts";
+import { join, leave, replace } from "../reconfig/change-scenes.ts";
+import { beginningOf, stepped } from "../reconfig/changed-rings.ts";
+import { member, membersOf, ringOf, storeOf } from "../reconfig/made-ring.ts";
 import { mulberry } from "./seeded.ts";
-import { join, leave, replace } from "../ring-change/change-scenes.ts";
-import { beginningOf, stepped } from "../ring-change/changed-rings.ts";
 
 /**
  * Models one partition during a ring change, as far as quorums matter:
@@ -22,7 +20,7 @@ import { beginningOf, stepped } from "../ring-change/changed-rings.ts";
  * - Messages arrive late or never.
  * - Ring stores are lost. A node that lost its ring store learns any ring from others. It is recovering, so
  *   it answers no read before it is admitted.
- * - The steps of the change are taken as soon as change-progress.ts says that they are due.
+ * - The steps of the change are taken as soon as node/core/reconfig/transitions.ts says that they are due.
  *
  * The invariant: a read that begins after a write was acknowledged finds that write.
  */

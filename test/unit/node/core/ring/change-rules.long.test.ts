@@ -1,9 +1,9 @@
 import { expect } from "chai";
-import { flipBlockers } from "../../../../../node/core/ring-change/change-progress.ts";
-import { routesOf } from "../../../../../node/core/ring/routes.ts";
-import { fence } from "../../../../../node/core/ring/fence.ts";
-import { type ChangeRules, RULES, runChange } from "./change-model.ts";
+import { flipBlockers } from "../../../../../node/core/reconfig/transitions.ts";
+import { routesOf } from "../../../../../node/core/ring/preference-list.ts";
+import { fence } from "../../../../../node/core/ring/ring.ts";
 import { scaled } from "../../../../property-defaults.ts";
+import { type ChangeRules, RULES, runChange } from "./change-model.ts";
 
 const SEEDS = scaled(500);
 /** The search for a planted bug stops at the first seed that shows it. */

@@ -3,8 +3,8 @@ import fc from "fast-check";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { claim } from "../../../../../node/core/ring/claim.ts";
 import type { RingMember } from "../../../../../node/core/ring/ring.ts";
-import { loadsOf, member, membersOf, repeatingRuns } from "../ring-change/made-ring.ts";
 import { scaled } from "../../../../property-defaults.ts";
+import { loadsOf, member, membersOf, repeatingRuns } from "../reconfig/made-ring.ts";
 
 const spread = (loads: readonly number[]): number => Math.max(...loads) - Math.min(...loads);
 const share = (partitions: number, memberCount: number): number => Math.ceil(partitions / memberCount);

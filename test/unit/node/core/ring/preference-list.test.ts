@@ -2,8 +2,8 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
 import type { Ring, RingMember } from "../../../../../node/core/ring/ring.ts";
-import { member, membersOf, nodeId, ringOf } from "../ring-change/made-ring.ts";
 import { scaled } from "../../../../property-defaults.ts";
+import { member, membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
 
 /** The definition, step by step. The implementation must give the same lists. */
 function listByWalking(ring: Ring, partition: number): { owners: string[]; fallbacks: string[] } {

@@ -1,14 +1,11 @@
 import { expect } from "chai";
-import { departedOf, isGivenUp } from "../../../../../node/core/ring/ring-members.ts";
-import { checkRing, RingInvalid } from "../../../../../node/core/ring/ring-check.ts";
-import { recoveredRing } from "../../../../../node/core/ring-change/recovered-ring.ts";
-import { fence } from "../../../../../node/core/ring/fence.ts";
-import { stepBetween, takeStep } from "../../../../../node/core/ring-change/change-steps.ts";
-import { parseRing, ringBytes } from "../../../../../node/core/ring/ring-document.ts";
-import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import { member, membersOf, nodeId, ringOf, storeOf } from "../ring-change/made-ring.ts";
-import { join, leave, replace } from "../ring-change/change-scenes.ts";
-import { changed, stepped } from "../ring-change/changed-rings.ts";
+import { recoveredRing } from "../../../../../node/core/reconfig/ring-state.ts";
+import { stepBetween, takeStep } from "../../../../../node/core/reconfig/transitions.ts";
+import { checkRing, parseRing, ringBytes, RingInvalid } from "../../../../../node/core/ring/document.ts";
+import { departedOf, fence, isGivenUp, type Ring } from "../../../../../node/core/ring/ring.ts";
+import { join, leave, replace } from "../reconfig/change-scenes.ts";
+import { changed, stepped } from "../reconfig/changed-rings.ts";
+import { member, membersOf, nodeId, ringOf, storeOf } from "../reconfig/made-ring.ts";
 
 const settled = ringOf({ members: membersOf(4), partitions: 8 });
 const left = changed(settled, leave(member(3))).ended;

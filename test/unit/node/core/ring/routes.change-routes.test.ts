@@ -1,10 +1,9 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { routesOf } from "../../../../../node/core/ring/routes.ts";
-import { preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
-import { ringAfter, planned, scenes } from "../ring-change/change-scenes.ts";
-import { changed } from "../ring-change/changed-rings.ts";
+import { preferenceLists, routesOf } from "../../../../../node/core/ring/preference-list.ts";
 import { scaled } from "../../../../property-defaults.ts";
+import { planned, ringAfter, scenes } from "../reconfig/change-scenes.ts";
+import { changed } from "../reconfig/changed-rings.ts";
 
 describe("change routes", () => {
   it("are the preference lists where no change is under way", () => {

@@ -1,4 +1,4 @@
-import type { Random } from "../../../../../node/core/ports/world.ts";
+import type { Random } from "../../../../../node/core/ports/runtime.ts";
 
 /** Mulberry32: numbers from 0 to 1 that depend only on the seed. */
 export function mulberry(seed: number): () => number {

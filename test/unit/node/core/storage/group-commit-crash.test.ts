@@ -1,15 +1,15 @@
-import { countingRandom, keyNamed, seenBytes, writeOf } from "./sample-writes.ts";
-import { decodeRecord } from "../../../../../node/core/version/record-codec.ts";
-import { DatabaseFailure } from "../../../../../node/core/ports/database.ts";
 import { expect } from "chai";
 import fc from "fast-check";
+import { md5Digester } from "../../../../../node/adapters/runtime.ts";
+import { DatabaseFailure } from "../../../../../node/core/ports/database.ts";
+import { StoreClient } from "../../../../../node/core/storage/client.ts";
 import { GroupCommit } from "../../../../../node/core/storage/writer/group-commit.ts";
+import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { covers, type Dot, emptyCoverage } from "../../../../../node/core/version/vector-clock.ts";
-import { md5Digester } from "../../../../../node/adapters/md5.ts";
+import { scaled } from "../../../../property-defaults.ts";
 import { emptyImage, MemoryDatabase } from "./memory-database.ts";
 import { PipePair } from "./pipe-pair.ts";
-import { StoreClient } from "../../../../../node/core/storage/client/store-client.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { countingRandom, keyNamed, seenBytes, writeOf } from "./sample-writes.ts";
 
 const random = countingRandom(1_000_000);
 const limits = { siblingsMax: 1_000, recordBytesMax: 1 << 20, hintBytesMax: 1 << 30 };

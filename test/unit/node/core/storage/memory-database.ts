@@ -4,7 +4,7 @@ import type {
   StoredRow,
   StoreIdentity,
 } from "../../../../../node/core/ports/database.ts";
-import type { RowDigest } from "../../../../../node/core/ports/merkle-store.ts";
+import type { RowDigest } from "../../../../../node/core/ports/replica-store.ts";
 import { countKeptIn } from "../../../../simulator/world/kept-counts.ts";
 import { SimulatedDue } from "../../../../simulator/world/simulated-due.ts";
 import { SimulatedReplaced } from "../../../../simulator/world/simulated-replaced.ts";

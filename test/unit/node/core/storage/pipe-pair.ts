@@ -1,4 +1,4 @@
-import type { MessagePipe } from "../../../../../node/core/ports/message-pipe.ts";
+import type { MessagePipe } from "../../../../../node/core/ports/runtime.ts";
 
 /** Two ends of a pipe in one thread. Messages wait until `deliver` hands them over, in order. */
 export class PipePair {

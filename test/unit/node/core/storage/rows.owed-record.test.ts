@@ -1,9 +1,9 @@
 import { expect } from "chai";
-import { md5Digester as hash } from "../../../../../node/adapters/md5.ts";
+import { md5Digester as hash } from "../../../../../node/adapters/runtime.ts";
 import type { StoredRow } from "../../../../../node/core/ports/database.ts";
 import { owedRecord, withOwners } from "../../../../../node/core/storage/rows.ts";
+import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { emptyRecord, merge, put } from "../../../../../node/core/version/record.ts";
-import { decodeRecord, encodeRecord } from "../../../../../node/core/version/record-codec.ts";
 import { emptyCoverage, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 import { keyNamed, OWNER_A } from "./sample-writes.ts";
 

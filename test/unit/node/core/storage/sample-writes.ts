@@ -1,11 +1,11 @@
-import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-store.ts";
-import type { Coverage, Dot } from "../../../../../node/core/version/vector-clock.ts";
+import { md5Digester } from "../../../../../node/adapters/runtime.ts";
+import { ByteWriter } from "../../../../../node/core/codec/bytes.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import type { Random } from "../../../../../node/core/ports/world.ts";
-import { ByteWriter } from "../../../../../node/core/bytes/byte-writer.ts";
-import { md5Digester } from "../../../../../node/adapters/md5.ts";
-import { positionOf } from "../../../../../node/core/ring/position.ts";
-import { writeCoverage } from "../../../../../node/core/version/vector-clock-codec.ts";
+import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-store.ts";
+import type { Random } from "../../../../../node/core/ports/runtime.ts";
+import { positionOf } from "../../../../../node/core/ring/ring.ts";
+import { writeCoverage } from "../../../../../node/core/version/codec.ts";
+import type { Coverage, Dot } from "../../../../../node/core/version/vector-clock.ts";
 
 const utf8 = new TextEncoder();
 

@@ -1,12 +1,12 @@
-import { countingRandom } from "./sample-writes.ts";
-import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
+import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import type { Database } from "../../../../../node/core/ports/database.ts";
+import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
+import { StoreClient } from "../../../../../node/core/storage/client.ts";
+import { ReplicaReader } from "../../../../../node/core/storage/reader/reader.ts";
 import { GroupCommit } from "../../../../../node/core/storage/writer/group-commit.ts";
-import { md5Digester } from "../../../../../node/adapters/md5.ts";
 import { MemoryDatabase } from "./memory-database.ts";
 import { PipePair } from "./pipe-pair.ts";
-import { ReplicaReader } from "../../../../../node/core/storage/reader/replica-reader.ts";
-import { StoreClient } from "../../../../../node/core/storage/client/store-client.ts";
+import { countingRandom } from "./sample-writes.ts";
 
 const random = countingRandom(3_000_000);
 const limits = { siblingsMax: 1_000, recordBytesMax: 1 << 20, hintBytesMax: 1 << 30 };

@@ -1,5 +1,5 @@
 import fc from "fast-check";
-import type { SealedRow } from "../../../../../node/core/version/sealed-record.ts";
+import type { SealedRow } from "../../../../../node/core/version/gc.ts";
 import { type ActorId, emptyCoverage, withDot } from "../../../../../node/core/version/vector-clock.ts";
 
 const dot = fc

@@ -1,8 +1,9 @@
 import { createHash, createHmac } from "node:crypto";
 import { expect } from "chai";
 import fc from "fast-check";
-import type { Hash } from "../../../../../node/core/ports/world.ts";
-import { ByteWriter } from "../../../../../node/core/bytes/byte-writer.ts";
+import { ByteWriter } from "../../../../../node/core/codec/bytes.ts";
+import type { Hash } from "../../../../../node/core/ports/runtime.ts";
+import { encodeCoverage } from "../../../../../node/core/version/codec.ts";
 import {
   CONTEXT_BYTES_MAX,
   type ContextScope,
@@ -13,6 +14,7 @@ import {
   type Shown,
   shownBy,
 } from "../../../../../node/core/version/context.ts";
+import { emptyRecord, type KeyRecord, put } from "../../../../../node/core/version/record.ts";
 import {
   type Coverage,
   type Dot,
@@ -21,9 +23,7 @@ import {
   sameCoverage,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
-import { encodeCoverage } from "../../../../../node/core/version/vector-clock-codec.ts";
-import { emptyRecord, type KeyRecord, put } from "../../../../../node/core/version/record.ts";
-import { bytesOf, type ContextMeaning, coverageOf, goldenFiles } from "../wire/golden-files.ts";
+import { bytesOf, type ContextMeaning, coverageOf, goldenFiles } from "../rpc/golden-files.ts";
 
 /** Makes tags with the given secrets, which are by key id. The last secret is the current one. */
 function hashWith(...secrets: readonly (readonly [number, Uint8Array])[]): Hash {

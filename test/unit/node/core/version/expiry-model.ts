@@ -1,6 +1,14 @@
-import { boundOf, forgetAt, type Lifetime, renewed } from "../../../../../node/core/version/expiry.ts";
-import { emptyRecord, type KeyRecord, merge, put } from "../../../../../node/core/version/record.ts";
-import { afterSeal, isCovered, sealedRecord } from "../../../../../node/core/version/sealed-record.ts";
+import { afterSeal, isCovered, sealedRecord } from "../../../../../node/core/version/gc.ts";
+import {
+  boundOf,
+  emptyRecord,
+  forgetAt,
+  type KeyRecord,
+  type Lifetime,
+  merge,
+  put,
+  renewed,
+} from "../../../../../node/core/version/record.ts";
 import {
   type ActorId,
   type Coverage,

@@ -1,10 +1,9 @@
 import { expect } from "chai";
-import { ClusterSecret } from "../../../../../node/adapters/cluster-secret.ts";
-import { KeyedHash } from "../../../../../node/adapters/keyed-hash.ts";
-import { openContext } from "../../../../../node/core/version/context.ts";
-import { KnownRecord } from "../../../../../node/core/version/known-record.ts";
+import { KeyedHash } from "../../../../../node/adapters/runtime.ts";
+import { ClusterSecret } from "../../../../../node/adapters/secret.ts";
+import { encodeRecord } from "../../../../../node/core/version/codec.ts";
+import { KnownRecord, openContext } from "../../../../../node/core/version/context.ts";
 import { emptyRecord, put } from "../../../../../node/core/version/record.ts";
-import { encodeRecord } from "../../../../../node/core/version/record-codec.ts";
 import { emptyCoverage, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 
 const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text));

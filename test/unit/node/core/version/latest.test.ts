@@ -1,10 +1,16 @@
 import { expect } from "chai";
-import { boundOf } from "../../../../../node/core/version/expiry.ts";
-import { latestValue, newestStamp } from "../../../../../node/core/version/latest.ts";
-import { decodeRecord, encodeRecord } from "../../../../../node/core/version/record-codec.ts";
-import { emptyRecord, type KeyRecord, merge, put } from "../../../../../node/core/version/record.ts";
-import { dotOfRetry } from "../../../../../node/core/version/retried-write.ts";
-import { isSealable } from "../../../../../node/core/version/sealed-record.ts";
+import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
+import { isSealable } from "../../../../../node/core/version/gc.ts";
+import {
+  boundOf,
+  dotOfRetry,
+  emptyRecord,
+  type KeyRecord,
+  latestValue,
+  merge,
+  newestStamp,
+  put,
+} from "../../../../../node/core/version/record.ts";
 import { type ActorId, type Dot, emptyCoverage } from "../../../../../node/core/version/vector-clock.ts";
 
 const nothing = emptyRecord({ bucket: new Uint8Array([1]), key: new Uint8Array([2]) });

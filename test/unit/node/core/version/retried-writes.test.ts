@@ -1,16 +1,9 @@
 import { expect } from "chai";
-import { InvariantBroken } from "../../../../../node/core/invariant.ts";
-import {
-  type Coverage,
-  type Dot,
-  emptyCoverage,
-  join,
-  parseActorId,
-  withDot,
-} from "../../../../../node/core/version/vector-clock.ts";
-import { encodeRecord } from "../../../../../node/core/version/record-codec.ts";
+import { InvariantBroken } from "../../../../../node/core/errors.ts";
+import { encodeRecord } from "../../../../../node/core/version/codec.ts";
 import {
   compareBytes,
+  dotOfRetry,
   emptyRecord,
   type KeyRecord,
   merge,
@@ -19,7 +12,14 @@ import {
   siblingOfWrite,
   visibleSiblings,
 } from "../../../../../node/core/version/record.ts";
-import { dotOfRetry } from "../../../../../node/core/version/retried-write.ts";
+import {
+  type Coverage,
+  type Dot,
+  emptyCoverage,
+  join,
+  parseActorId,
+  withDot,
+} from "../../../../../node/core/version/vector-clock.ts";
 
 /**
  * See docs/explanation/decisions/0002. If a client sends one write to two coordinators, the write has two

@@ -1,12 +1,12 @@
-import { ActorMint } from "../../../../../node/core/version/actor.ts";
+import type { KeyRecord } from "../../../../../node/core/version/record.ts";
 import {
   type ActorId,
+  ActorMint,
   type Coverage,
   type Dot,
   highestOf,
   parseActorId,
 } from "../../../../../node/core/version/vector-clock.ts";
-import type { KeyRecord } from "../../../../../node/core/version/record.ts";
 
 /** Mints dots. A restart of the process or a failed commit calls `restart`. */
 export interface Minter {

@@ -1,19 +1,20 @@
 import {
+  dotOfRetry,
+  emptyRecord,
+  isOfRetry,
+  type KeyRecord,
+  merge,
+  put,
+  siblingOfWrite,
+  visibleSiblings,
+} from "../../../../../node/core/version/record.ts";
+import {
   type Coverage,
   covers,
   type Dot,
   emptyCoverage,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
-import {
-  emptyRecord,
-  type KeyRecord,
-  merge,
-  put,
-  visibleSiblings,
-  siblingOfWrite,
-} from "../../../../../node/core/version/record.ts";
-import { dotOfRetry, isOfRetry } from "../../../../../node/core/version/retried-write.ts";
 import { type Copy, type Minter, mintsAnew, Replica } from "./schedule-replica.ts";
 
 /**

@@ -1,15 +1,15 @@
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { firstPass, type SealAnswer, secondPass } from "../../../../../node/core/repair/seals/seal-round.ts";
+import { firstPass, type SealAnswer, secondPass } from "../../../../../node/core/repair/gc-protocol.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
 import {
   afterSeal,
   isCovered,
   type SealedRecord,
   sealedRecord,
-} from "../../../../../node/core/version/sealed-record.ts";
-import { type ActorId, emptyCoverage } from "../../../../../node/core/version/vector-clock.ts";
+} from "../../../../../node/core/version/gc.ts";
 import { emptyRecord, type KeyRecord, merge, put } from "../../../../../node/core/version/record.ts";
-import { membersOf, nodeId, ringOf } from "../ring-change/made-ring.ts";
+import { type ActorId, emptyCoverage } from "../../../../../node/core/version/vector-clock.ts";
+import { membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
 import { mulberry } from "../ring/seeded.ts";
 
 const SEAL_PAUSE_MS = defaultSettings.sealPauseMs;

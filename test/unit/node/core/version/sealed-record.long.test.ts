@@ -1,7 +1,7 @@
 import { expect } from "chai";
-import { afterSeal, isCovered, isOver } from "../../../../../node/core/version/sealed-record.ts";
-import { runSeals, SEAL_RULES, type SealRules } from "./seal-model.ts";
+import { afterSeal, isCovered, isOver } from "../../../../../node/core/version/gc.ts";
 import { scaled } from "../../../../property-defaults.ts";
+import { runSeals, SEAL_RULES, type SealRules } from "./seal-model.ts";
 
 describe("sealed record, in drawn schedules", () => {
   const SEEDS = scaled(250);

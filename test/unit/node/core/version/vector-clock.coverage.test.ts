@@ -1,5 +1,7 @@
 import { expect } from "chai";
 import fc from "fast-check";
+import { ByteReader, ByteWriter, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
+import { encodeCoverage, readCoverage, writeDot } from "../../../../../node/core/version/codec.ts";
 import {
   type Coverage,
   covers,
@@ -13,13 +15,6 @@ import {
   sameCoverage,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
-import {
-  encodeCoverage,
-  readCoverage,
-  writeDot,
-} from "../../../../../node/core/version/vector-clock-codec.ts";
-import { ByteReader, MalformedBytes } from "../../../../../node/core/bytes/byte-reader.ts";
-import { ByteWriter } from "../../../../../node/core/bytes/byte-writer.ts";
 
 const ACTORS = ["00000000000000aa#9", "00000000000000aa#10", "00000000000000bb#1"].map(parseActorId);
 const N_MAX = 8;

@@ -1,14 +1,13 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { ByteReader, MalformedBytes } from "../../../../../node/core/bytes/byte-reader.ts";
-import { ByteWriter } from "../../../../../node/core/bytes/byte-writer.ts";
+import { ByteReader, ByteWriter, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
+import { readDot, writeDot } from "../../../../../node/core/version/codec.ts";
 import {
   compareDots,
   type Dot,
   parseActorId,
   sameDot,
 } from "../../../../../node/core/version/vector-clock.ts";
-import { readDot, writeDot } from "../../../../../node/core/version/vector-clock-codec.ts";
 
 const hex16 = fc.bigInt({ min: 0n, max: 2n ** 64n - 1n }).map((bits) => bits.toString(16).padStart(16, "0"));
 const epochs = fc.oneof(fc.nat({ max: 20 }), fc.nat({ max: 0xffff_ffff }));

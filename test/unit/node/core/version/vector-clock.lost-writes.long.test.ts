@@ -1,9 +1,9 @@
 import { expect } from "chai";
-import { InvariantBroken } from "../../../../../node/core/invariant.ts";
+import { InvariantBroken } from "../../../../../node/core/errors.ts";
 import type { Coverage, Dot } from "../../../../../node/core/version/vector-clock.ts";
-import { type Rules, Schedule, shippedRules, type Step } from "./schedule.ts";
-import { fixedIdentity, identityPerStart } from "./schedule-replica.ts";
 import { scaled } from "../../../../property-defaults.ts";
+import { fixedIdentity, identityPerStart } from "./schedule-replica.ts";
+import { type Rules, Schedule, shippedRules, type Step } from "./schedule.ts";
 
 /**
  * Computes the table of docs/explanation/decisions/0001: random schedules on five replicas, with the shipped

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { partitionBytes } from "../../../../../node/http/admin/ring-admin.ts";
+import { partitionBytes } from "../../../../../node/http/admin/ring.ts";
 
 describe("bytes of a partition", () => {
   const summaries = (...keys: number[]): { root: Uint8Array; keys: number }[] =>

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { parseRingFormation } from "../../../../../node/http/admin/ring-bodies.ts";
+import { parseRingFormation } from "../../../../../node/http/admin/ring.ts";
 
 describe("the body that forms a ring", () => {
   const ids = [1, 2, 3].map((n) => `00000000-0000-4000-8000-00000000000${n}`);

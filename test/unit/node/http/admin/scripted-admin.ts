@@ -1,11 +1,11 @@
 import { setTimeout as delay } from "node:timers/promises";
-import type { AdminReplica } from "../../../../../node/contract/copies-types.ts";
-import type { KeyOfBucket } from "../../../../../node/core/coordinator/requests.ts";
+import type { AdminReplica } from "../../../../../common/api/replicas.ts";
+import type { KeyOfBucket } from "../../../../../node/core/coordinator/types.ts";
+import { refuse } from "../../../../../node/core/errors.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { refuse } from "../../../../../node/core/refusal.ts";
-import type { NodeAdmin } from "../../../../../node/http/admin/node-admin.ts";
-import type { NodeStatus } from "../../../../../node/http/admin/node-status.ts";
-import type { RingFormation } from "../../../../../node/http/admin/ring-bodies.ts";
+import type { RingFormation } from "../../../../../node/http/admin/ring.ts";
+import type { NodeAdmin } from "../../../../../node/http/admin/routes.ts";
+import type { NodeStatus } from "../../../../../node/http/admin/status.ts";
 
 export const ID = "11111111-1111-4111-8111-111111111111";
 export const OTHER = "22222222-2222-4222-8222-222222222222";

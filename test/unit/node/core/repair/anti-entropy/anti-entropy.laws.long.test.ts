@@ -1,10 +1,10 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/record-codec.ts";
+import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { type KeyRecord, merge } from "../../../../../../node/core/version/record.ts";
+import { scaled } from "../../../../../property-defaults.ts";
 import { keyNamed, seenBytes } from "../../storage/sample-writes.ts";
 import { ReplicaCluster, type ReplicaNode } from "./replica-cluster.ts";
-import { scaled } from "../../../../../property-defaults.ts";
 
 /**
  * Histories of three nodes that each own everything. They contain writes, deletes, copies from node to node,

@@ -1,14 +1,14 @@
-import { ETERNAL } from "../../../../../../node/core/version/expiry.ts";
 import { expect } from "chai";
 import fc from "fast-check";
-import { MalformedBytes } from "../../../../../../node/core/bytes/byte-reader.ts";
-import { decode, encode, type Shape } from "../../../../../../node/core/bytes/message-shape.ts";
+import { MalformedBytes } from "../../../../../../node/core/codec/bytes.ts";
+import { decode, encode, type Shape } from "../../../../../../node/core/codec/codec.ts";
 import {
   type Answer,
   type AnswerKind,
   type Answers,
   answerShapes,
-} from "../../../../../../node/core/repair/anti-entropy/exchange-messages.ts";
+} from "../../../../../../node/core/repair/anti-entropy/messages.ts";
+import { ETERNAL } from "../../../../../../node/core/version/record.ts";
 import { parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
 
 const bytes = (n: number): Uint8Array => new Uint8Array(16).fill(n);

@@ -1,12 +1,9 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { MalformedBytes } from "../../../../../../node/core/bytes/byte-reader.ts";
-import { decode, encode } from "../../../../../../node/core/bytes/message-shape.ts";
-import {
-  type Question,
-  questionShape,
-} from "../../../../../../node/core/repair/anti-entropy/exchange-messages.ts";
-import { LEAF_COUNT } from "../../../../../../node/core/ports/merkle-store.ts";
+import { MalformedBytes } from "../../../../../../node/core/codec/bytes.ts";
+import { decode, encode } from "../../../../../../node/core/codec/codec.ts";
+import { LEAF_COUNT } from "../../../../../../node/core/ports/replica-store.ts";
+import { type Question, questionShape } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
 
 const ring = { epoch: 7, digest: "0123456789abcdef0123456789abcdef" };
 

@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { TransfersOut } from "../../../../../../node/core/repair/anti-entropy/exchange-server.ts";
-import { nodeId } from "../../ring-change/made-ring.ts";
+import { TransfersOut } from "../../../../../../node/core/repair/anti-entropy/server.ts";
+import { nodeId } from "../../reconfig/made-ring.ts";
 
 describe("the nodes that copies are given to at a time", () => {
   it("are two; a third gets a place once one has not asked for ten seconds", () => {

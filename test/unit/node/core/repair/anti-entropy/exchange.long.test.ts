@@ -1,15 +1,12 @@
 import { expect } from "chai";
-import type { ExchangeReport } from "../../../../../../node/core/repair/anti-entropy/exchange-report.ts";
-import {
-  answerShapes,
-  questionShape,
-} from "../../../../../../node/core/repair/anti-entropy/exchange-messages.ts";
-import { decode, encode } from "../../../../../../node/core/bytes/message-shape.ts";
-import { leafOf } from "../../../../../../node/core/merkle/leaf.ts";
-import { STORED_WAIT_MS_MAX } from "../../../../../../node/core/waiting.ts";
+import { decode, encode } from "../../../../../../node/core/codec/codec.ts";
+import type { ExchangeReport } from "../../../../../../node/core/repair/anti-entropy/client.ts";
+import { answerShapes, questionShape } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
+import { STORED_WAIT_MS_MAX } from "../../../../../../node/core/scheduling.ts";
+import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
+import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { compareBytes } from "../../../../../../node/core/version/record.ts";
-import { decodeRecord } from "../../../../../../node/core/version/record-codec.ts";
-import { membersOf, ringOf } from "../../ring-change/made-ring.ts";
+import { membersOf, ringOf } from "../../reconfig/made-ring.ts";
 import { keyNamed, seenBytes } from "../../storage/sample-writes.ts";
 import { ReplicaCluster, type ReplicaNode } from "./replica-cluster.ts";
 

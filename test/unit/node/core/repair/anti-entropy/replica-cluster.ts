@@ -1,24 +1,24 @@
-import { md5Digester as hash } from "../../../../../../node/adapters/md5.ts";
-import {
-  AntiEntropy,
-  type ComparedNow,
-} from "../../../../../../node/core/repair/anti-entropy/anti-entropy.ts";
-import type { ExchangeReport } from "../../../../../../node/core/repair/anti-entropy/exchange-report.ts";
-import { type KeepersRing, type PartitionRoutes, routesOf } from "../../../../../../node/core/ring/routes.ts";
-import { MalformedBytes } from "../../../../../../node/core/bytes/byte-reader.ts";
+import { md5Digester as hash } from "../../../../../../node/adapters/runtime.ts";
+import { MalformedBytes } from "../../../../../../node/core/codec/bytes.ts";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
-import { decodeControl, encodeControl } from "../../../../../../node/core/peers/control-channel.ts";
-import { PeerCalls } from "../../../../../../node/core/peers/peer-calls.ts";
-import type { ControlMessage } from "../../../../../../node/core/ports/transport.ts";
 import type { CoreEvent } from "../../../../../../node/core/ports/events.ts";
 import type { CoordinatedWrite } from "../../../../../../node/core/ports/replica-store.ts";
-import { Replica } from "../../../../../../node/core/coordinator/replica.ts";
+import type { ControlMessage } from "../../../../../../node/core/ports/transport.ts";
+import type { ExchangeReport } from "../../../../../../node/core/repair/anti-entropy/client.ts";
+import { AntiEntropy, type ComparedNow } from "../../../../../../node/core/repair/anti-entropy/scheduler.ts";
+import { Replica } from "../../../../../../node/core/replica.ts";
+import {
+  type KeepersRing,
+  type PartitionRoutes,
+  routesOf,
+} from "../../../../../../node/core/ring/preference-list.ts";
 import type { Ring } from "../../../../../../node/core/ring/ring.ts";
+import { decodeMessage, encodeReply, type PeerMessage } from "../../../../../../node/core/rpc/messages.ts";
+import { decodeControl, encodeControl, PeerCalls } from "../../../../../../node/core/rpc/rpc.ts";
+import { StoreClient } from "../../../../../../node/core/storage/client.ts";
+import { ReplicaReader } from "../../../../../../node/core/storage/reader/reader.ts";
 import { GroupCommit } from "../../../../../../node/core/storage/writer/group-commit.ts";
-import { ReplicaReader } from "../../../../../../node/core/storage/reader/replica-reader.ts";
-import { StoreClient } from "../../../../../../node/core/storage/client/store-client.ts";
-import { decodeMessage, encodeReply, type PeerMessage } from "../../../../../../node/core/wire/messages.ts";
-import { membersOf, nodeId, ringOf } from "../../ring-change/made-ring.ts";
+import { membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
 import { emptyImage, MemoryDatabase } from "../../storage/memory-database.ts";
 import { PipePair } from "../../storage/pipe-pair.ts";
 import { countingRandom, keyNamed, writeOf } from "../../storage/sample-writes.ts";

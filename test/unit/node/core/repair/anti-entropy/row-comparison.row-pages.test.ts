@@ -1,9 +1,6 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import {
-  type ReadPage,
-  RowComparison,
-} from "../../../../../../node/core/repair/anti-entropy/row-comparison.ts";
+import { type ReadPage, RowComparison } from "../../../../../../node/core/repair/anti-entropy/sync.ts";
 
 /** Rows as a map from position to digest. Both are written as numbers. */
 type Rows = ReadonlyMap<number, number>;

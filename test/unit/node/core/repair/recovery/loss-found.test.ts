@@ -1,14 +1,14 @@
-import { noTombstones } from "../../../../../../node/core/ports/database.ts";
 import { expect } from "chai";
 import fc from "fast-check";
-import { Acknowledgements } from "../../../../../../node/core/repair/recovery/acknowledgements.ts";
-import { afterLoss, lossToldBy } from "../../../../../../node/core/repair/recovery/own-recovery.ts";
-import { drawId } from "../../../../../../node/core/ports/world.ts";
-import { StoreLife } from "../../../../../../node/core/storage/writer/store-life.ts";
-import { nodeId } from "../../ring-change/made-ring.ts";
+import { noTombstones } from "../../../../../../node/core/ports/database.ts";
+import { drawId } from "../../../../../../node/core/ports/runtime.ts";
+import { Acknowledgements } from "../../../../../../node/core/repair/recovery/ack-log.ts";
+import { afterLoss, lossToldBy } from "../../../../../../node/core/repair/recovery/data-loss.ts";
+import { StoreLife } from "../../../../../../node/core/storage/writer/identity.ts";
+import { scaled } from "../../../../../property-defaults.ts";
+import { nodeId } from "../../reconfig/made-ring.ts";
 import { emptyImage, MemoryDatabase, type MemoryImage } from "../../storage/memory-database.ts";
 import { countingRandom } from "../../storage/sample-writes.ts";
-import { scaled } from "../../../../../property-defaults.ts";
 
 /**
  * A node with a real store life, and one peer. The peer remembers the acknowledgements of the node and

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { afterLoss, lossToldBy } from "../../../../../../node/core/repair/recovery/own-recovery.ts";
+import { afterLoss, lossToldBy } from "../../../../../../node/core/repair/recovery/data-loss.ts";
 import { at, unsealed } from "./store-points.ts";
 
 const opened = {

@@ -1,7 +1,7 @@
 import { expect } from "chai";
-import { join, leave } from "../../ring-change/change-scenes.ts";
-import { changed } from "../../ring-change/changed-rings.ts";
-import { member, membersOf, nodeId, ringOf } from "../../ring-change/made-ring.ts";
+import { join, leave } from "../../reconfig/change-scenes.ts";
+import { changed } from "../../reconfig/changed-rings.ts";
+import { member, membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
 import { emptyImage } from "../../storage/memory-database.ts";
 import { writeOf } from "../../storage/sample-writes.ts";
 import { RecoveryCluster, type RecoveryNode } from "./recovery-rig.ts";

@@ -1,5 +1,5 @@
+import type { StorePoint } from "../../../../../../node/core/codec/codec.ts";
 import { NO_SEALS } from "../../../../../../node/core/ports/database.ts";
-import type { StorePoint } from "../../../../../../node/core/bytes/store-point.ts";
 
 /** Store, run and sequence as small numbers. */
 export function at(store: number, run: number, sequence: number): StorePoint {

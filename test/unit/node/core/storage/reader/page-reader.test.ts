@@ -1,12 +1,12 @@
 import { expect } from "chai";
-import { md5Digester as hash } from "../../../../../../node/adapters/md5.ts";
-import type { PageQuery } from "../../../../../../node/core/bytes/page-shapes.ts";
+import { md5Digester as hash } from "../../../../../../node/adapters/runtime.ts";
 import type { StoredRow } from "../../../../../../node/core/ports/database.ts";
-import { endOfShare, positionOf } from "../../../../../../node/core/ring/position.ts";
-import { readPage } from "../../../../../../node/core/storage/reader/page-reader.ts";
-import { applyCoordinated } from "../../../../../../node/core/storage/writer/apply-write.ts";
-import { ActorMint } from "../../../../../../node/core/version/actor.ts";
-import { decodeRecord } from "../../../../../../node/core/version/record-codec.ts";
+import type { PageQuery } from "../../../../../../node/core/ports/scan.ts";
+import { endOfShare, positionOf } from "../../../../../../node/core/ring/ring.ts";
+import { readPage } from "../../../../../../node/core/storage/reader/reader.ts";
+import { applyCoordinated } from "../../../../../../node/core/storage/writer/apply.ts";
+import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
+import { ActorMint } from "../../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { keyNamed, OWNER_A, writeOf } from "../sample-writes.ts";
 

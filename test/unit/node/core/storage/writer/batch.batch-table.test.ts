@@ -1,14 +1,14 @@
-import { keyNamed, OWNER_A, writeOf } from "../sample-writes.ts";
-import { DatabaseFailure } from "../../../../../../node/core/ports/database.ts";
 import { expect } from "chai";
 import fc from "fast-check";
-import { leafOf } from "../../../../../../node/core/merkle/leaf.ts";
-import { md5Digester } from "../../../../../../node/adapters/md5.ts";
-import { MemoryDatabase } from "../memory-database.ts";
+import { md5Digester } from "../../../../../../node/adapters/runtime.ts";
+import { DatabaseFailure } from "../../../../../../node/core/ports/database.ts";
+import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
 import { compareBytes } from "../../../../../../node/core/version/record.ts";
-import { StoreRig } from "../store-rig.ts";
-import { treeAsStored, treeOfRows } from "../../merkle/tree-model.ts";
 import { scaled } from "../../../../../property-defaults.ts";
+import { MemoryDatabase } from "../memory-database.ts";
+import { treeAsStored, treeOfRows } from "../merkle/tree-model.ts";
+import { keyNamed, OWNER_A, writeOf } from "../sample-writes.ts";
+import { StoreRig } from "../store-rig.ts";
 
 type Step =
   | { readonly kind: "put" | "put_for_another"; readonly key: number }

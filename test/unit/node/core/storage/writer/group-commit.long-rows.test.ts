@@ -1,12 +1,12 @@
 import { expect } from "chai";
-import { decode, encode } from "../../../../../../node/core/bytes/message-shape.ts";
-import { md5Digester } from "../../../../../../node/adapters/md5.ts";
-import { GroupCommit } from "../../../../../../node/core/storage/writer/group-commit.ts";
-import { writesShape } from "../../../../../../node/core/storage/messages/writes.ts";
+import { md5Digester } from "../../../../../../node/adapters/runtime.ts";
+import { decode, encode } from "../../../../../../node/core/codec/codec.ts";
 import {
   type WriterReply,
   writerReplyShape,
-} from "../../../../../../node/core/storage/messages/write-replies.ts";
+  writesShape,
+} from "../../../../../../node/core/storage/messages.ts";
+import { GroupCommit } from "../../../../../../node/core/storage/writer/group-commit.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { PipePair } from "../pipe-pair.ts";
 import { countingRandom, writeOf } from "../sample-writes.ts";

@@ -1,8 +1,8 @@
 import { expect } from "chai";
-import { md5Digester as hash } from "../../../../../../node/adapters/md5.ts";
+import { md5Digester as hash } from "../../../../../../node/adapters/runtime.ts";
 import type { StoredRow } from "../../../../../../node/core/ports/database.ts";
-import { forgetOwner } from "../../../../../../node/core/storage/writer/hint-changes.ts";
 import { withOwners } from "../../../../../../node/core/storage/rows.ts";
+import { forgetOwner } from "../../../../../../node/core/storage/writer/hints.ts";
 import { OWNER_A, OWNER_B } from "../sample-writes.ts";
 
 const digest = new Uint8Array(16).fill(7);

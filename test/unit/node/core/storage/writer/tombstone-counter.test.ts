@@ -3,17 +3,17 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect } from "chai";
 import fc from "fast-check";
-import { md5Digester } from "../../../../../../node/adapters/md5.ts";
-import { SqliteDatabase } from "../../../../../../node/adapters/storage/sqlite-database.ts";
+import { md5Digester } from "../../../../../../node/adapters/runtime.ts";
+import { SqliteDatabase } from "../../../../../../node/adapters/sqlite/database.ts";
 import { type Database, DatabaseFailure } from "../../../../../../node/core/ports/database.ts";
-import { leafOf } from "../../../../../../node/core/merkle/leaf.ts";
+import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
 import { checkRow } from "../../../../../../node/core/storage/rows.ts";
-import { decodeRecord } from "../../../../../../node/core/version/record-codec.ts";
+import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { isTombstone } from "../../../../../../node/core/version/record.ts";
+import { scaled } from "../../../../../property-defaults.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { keyNamed, OWNER_A, seenBytes, writeOf } from "../sample-writes.ts";
 import { StoreRig } from "../store-rig.ts";
-import { scaled } from "../../../../../property-defaults.ts";
 
 const KEYS = 6;
 

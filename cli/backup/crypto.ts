@@ -1,0 +1,166 @@
+import {
+  createCipheriv,
+  createDecipheriv,
+  createPrivateKey,
+  createPublicKey,
+  diffieHellman,
+  generateKeyPairSync,
+  hkdfSync,
+  type KeyObject,
+  randomBytes,
+} from "node:crypto";
+import { existsSync, readFileSync } from "node:fs";
+import { open } from "node:fs/promises";
+import { DynamoError } from "../../client/errors.ts";
+
+/**
+ * How the files of a backup are encrypted, as its manifest says it. Each backup has a key of its own for its
+ * files. The manifest has that key once for each recipient, in a form that only their private key opens. So
+ * who makes backups needs no secret, and cannot read them later.
+ */
+export interface Encryption {
+  readonly recipients: readonly Recipient[];
+}
+
+interface Recipient {
+  /** Their public key. */
+  readonly to: string;
+  /** The public half of a key that was made for this purpose alone, and is forgotten. */
+  readonly from: string;
+  /** The key of the files, encrypted with what only `to` and `from` have in common. Base64. */
+  readonly key: string;
+}
+
+const CIPHER = "aes-256-gcm";
+const KEY_BYTES = 32;
+const NONCE_BYTES = 12;
+const TAG_BYTES = 16;
+const PURPOSE = "dynamokv backup";
+
+/** Encrypts and decrypts the files of one backup. */
+export class BackupCipher {
+  readonly #key: Uint8Array;
+
+  private constructor(key: Uint8Array) {
+    this.#key = key;
+  }
+
+  /** With a new key. Throws DynamoError invalid_argument if a word is no public key. */
+  static forNew(publicKeys: readonly string[]): { cipher: BackupCipher; encryption: Encryption } {
+    const key = randomBytes(KEY_BYTES);
+    const recipients = publicKeys.map((to) => {
+      const once = generateKeyPairSync("x25519");
+      const from = shownPublicKey(once.publicKey);
+      const common = commonKey({ mine: once.privateKey, theirs: parsePublicKey(to) }, { from, to });
+      return { to, from, key: encrypted(common, key, PURPOSE).toString("base64") };
+    });
+    return { cipher: new BackupCipher(key), encryption: { recipients } };
+  }
+
+  /** Throws DynamoError invalid_argument if the backup was not encrypted for this key. */
+  static of({ recipients }: Encryption, privateKey: KeyObject): BackupCipher {
+    const own = shownPublicKey(privateKey);
+    const found = recipients.find(({ to }) => to === own);
+    if (found === undefined) {
+      const names = recipients.map(({ to }) => to).join(" or ");
+      const message = `wrong key: the backup can be read with the private key of ${names}. This one is that of ${own}`;
+      throw new DynamoError(message, { code: "invalid_argument" });
+    }
+    const common = commonKey({ mine: privateKey, theirs: parsePublicKey(found.from) }, found);
+    const key = decrypted(common, Buffer.from(found.key, "base64"), PURPOSE);
+    if (key !== undefined) return new BackupCipher(key);
+    throw new DynamoError("the manifest is damaged: the key of the files does not open", {
+      code: "invalid_argument",
+    });
+  }
+
+  /** @param name of the file: its content does not open under another one */
+  encrypt(name: string, bytes: Uint8Array): Uint8Array {
+    return encrypted(this.#key, bytes, name);
+  }
+
+  /** Undefined if the content is not what was encrypted under this name. */
+  decrypt(name: string, bytes: Uint8Array): Uint8Array | undefined {
+    return decrypted(this.#key, bytes, name);
+  }
+}
+
+function commonKey(
+  { mine, theirs }: { mine: KeyObject; theirs: KeyObject },
+  { from, to }: Pick<Recipient, "from" | "to">,
+): Uint8Array {
+  const secret = diffieHellman({ privateKey: mine, publicKey: theirs });
+  return new Uint8Array(hkdfSync("sha256", secret, `${from} ${to}`, PURPOSE, KEY_BYTES));
+}
+
+/** The nonce, the encrypted bytes, and the tag that proves both and `about`. */
+function encrypted(key: Uint8Array, bytes: Uint8Array, about: string): Buffer {
+  const nonce = randomBytes(NONCE_BYTES);
+  const cipher = createCipheriv(CIPHER, key, nonce, { authTagLength: TAG_BYTES });
+  cipher.setAAD(Buffer.from(about));
+  return Buffer.concat([nonce, cipher.update(bytes), cipher.final(), cipher.getAuthTag()]);
+}
+
+function decrypted(key: Uint8Array, bytes: Uint8Array, about: string): Uint8Array | undefined {
+  if (bytes.length < NONCE_BYTES + TAG_BYTES) return undefined;
+  const end = bytes.length - TAG_BYTES;
+  const cipher = createDecipheriv(CIPHER, key, bytes.subarray(0, NONCE_BYTES), { authTagLength: TAG_BYTES });
+  cipher.setAAD(Buffer.from(about));
+  cipher.setAuthTag(bytes.subarray(end));
+  try {
+    return Buffer.concat([cipher.update(bytes.subarray(NONCE_BYTES, end)), cipher.final()]);
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * The keys of encrypted backups: X25519, in the PEM files that OpenSSL reads too. People pass the public key
+ * around, so it is one word: the middle line of its PEM file.
+ */
+
+/** Makes a file with a new private key, unless it is there already. Returns the public key. */
+export async function keepPrivateKey(path: string): Promise<string> {
+  if (!existsSync(path)) {
+    const { privateKey } = generateKeyPairSync("x25519");
+    // It must outlive a power failure: without it, backups that are made from now on cannot be read.
+    const file = await open(path, "wx", 0o600);
+    try {
+      await file.writeFile(privateKey.export({ type: "pkcs8", format: "pem" }));
+      await file.sync();
+    } finally {
+      await file.close();
+    }
+  }
+  return shownPublicKey(readPrivateKey(path));
+}
+
+/** Throws DynamoError invalid_argument if the file has no such key. */
+export function readPrivateKey(path: string): KeyObject {
+  try {
+    const key = createPrivateKey(readFileSync(path));
+    if (key.asymmetricKeyType === "x25519") return key;
+    throw new TypeError(`it has a key of another kind, ${key.asymmetricKeyType}`);
+  } catch (cause) {
+    const message = `${path} is no private key of \`dynamokv backup key\`: ${(cause as Error).message}`;
+    throw new DynamoError(message, { code: "invalid_argument", cause });
+  }
+}
+
+/** Throws DynamoError invalid_argument for anything else than the word of a public key. */
+export function parsePublicKey(written: string): KeyObject {
+  try {
+    const key = createPublicKey({ key: Buffer.from(written, "base64"), type: "spki", format: "der" });
+    if (key.asymmetricKeyType === "x25519" && shownPublicKey(key) === written) return key;
+  } catch {
+    // The same answer as for a key of another kind.
+  }
+  const message = `not a public key for backups: ${JSON.stringify(written)}. \`dynamokv backup key FILE\` prints one`;
+  throw new DynamoError(message, { code: "invalid_argument" });
+}
+
+/** @param key a private key also has its public one */
+export function shownPublicKey(key: KeyObject): string {
+  const publicKey = key.type === "private" ? createPublicKey(key) : key;
+  return publicKey.export({ type: "spki", format: "der" }).toString("base64");
+}

@@ -1,0 +1,127 @@
+import { createHash } from "node:crypto";
+import {
+  DeleteObjectCommand,
+  GetObjectCommand,
+  ListObjectsV2Command,
+  NoSuchKey,
+  PutObjectCommand,
+  S3Client,
+} from "@aws-sdk/client-s3";
+import type { BackupPlace } from "./storage.ts";
+
+/**
+ * Backups in a bucket of S3, or of a server that speaks the same. Region, credentials and endpoint come from
+ * the variables and files of AWS, such as AWS_REGION, AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL_S3.
+ */
+export class S3Place implements BackupPlace {
+  readonly #client: S3Client;
+  readonly #bucket: string;
+  readonly #prefix: string;
+
+  /** @param folder without slashes at its ends; may be empty */
+  constructor({ bucket, folder }: { bucket: string; folder: string }) {
+    // Which version of Node.js runs is not for the user of this command to decide.
+    process.env["AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED"] ??= "true";
+    this.#bucket = bucket;
+    this.#prefix = folder === "" ? "" : `${folder}/`;
+    this.#client = new S3Client({
+      // Not every server can take the bucket's name into its own.
+      forcePathStyle: true,
+      // Servers other than AWS refuse the newer checksums. Each file has its own in the manifest.
+      requestChecksumCalculation: "WHEN_REQUIRED",
+      responseChecksumValidation: "WHEN_REQUIRED",
+      // The region may be a default, and the bucket elsewhere.
+      followRegionRedirects: true,
+      maxAttempts: ATTEMPTS,
+      requestHandler: {
+        connectionTimeout: CONNECT_MS_MAX,
+        requestTimeout: ANSWER_MS_MAX,
+        throwOnRequestTimeout: true,
+        socketTimeout: IDLE_MS_MAX,
+      },
+    });
+  }
+
+  async write(name: string, bytes: Uint8Array): Promise<void> {
+    const put = new PutObjectCommand({
+      ...this.#at(name),
+      Body: bytes,
+      ContentLength: bytes.length,
+      // A bucket that locks its objects takes nothing without a checksum. Every server knows this one.
+      ContentMD5: createHash("md5").update(bytes).digest("base64"),
+    });
+    await this.#named("write", name, () => this.#client.send(put));
+  }
+
+  read(name: string): Promise<Uint8Array | undefined> {
+    return this.#named("read", name, async () => {
+      for (let attempt = 1; ; attempt++) {
+        const body = await this.#open(name);
+        if (body === undefined) return undefined;
+        try {
+          return await body.transformToByteArray();
+        } catch (error) {
+          // The connection broke in the middle. The library repeats only what breaks before.
+          if (attempt === ATTEMPTS) throw error;
+        }
+      }
+    });
+  }
+
+  list(folder: string): Promise<string[]> {
+    return this.#named("list", folder, async () => {
+      const names: string[] = [];
+      let after: string | undefined;
+      do {
+        const page = await this.#client.send(
+          new ListObjectsV2Command({
+            Bucket: this.#bucket,
+            Prefix: this.#prefix + folder,
+            ContinuationToken: after,
+          }),
+        );
+        for (const { Key = "" } of page.Contents ?? []) names.push(Key.slice(this.#prefix.length));
+        after = page.NextContinuationToken;
+      } while (after !== undefined);
+      return names.sort();
+    });
+  }
+
+  async remove(name: string): Promise<void> {
+    await this.#named("remove", name, () => this.#client.send(new DeleteObjectCommand(this.#at(name))));
+  }
+
+  close(): void {
+    this.#client.destroy();
+  }
+
+  async #open(name: string) {
+    try {
+      return (await this.#client.send(new GetObjectCommand(this.#at(name)))).Body;
+    } catch (error) {
+      if (error instanceof NoSuchKey) return undefined;
+      throw error;
+    }
+  }
+
+  #at(name: string): { Bucket: string; Key: string } {
+    return { Bucket: this.#bucket, Key: this.#prefix + name };
+  }
+
+  /** The library's errors do not say what they are about. */
+  async #named<T>(what: string, name: string, call: () => Promise<T>): Promise<T> {
+    try {
+      return await call();
+    } catch (cause) {
+      const { name: code, message } = cause as Error;
+      const about = `cannot ${what} s3://${this.#bucket}/${this.#prefix}${name}`;
+      throw new Error(`${about}: ${message} (${code})`, { cause });
+    }
+  }
+}
+
+const ATTEMPTS = 5;
+const CONNECT_MS_MAX = 10_000;
+/** For a whole file, so that even 5 MiB come through a slow line. */
+const ANSWER_MS_MAX = 300_000;
+const IDLE_MS_MAX = 30_000;

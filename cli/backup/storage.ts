@@ -1,0 +1,103 @@
+import { randomUUID } from "node:crypto";
+import { mkdir, open, readdir, readFile, rename, rm, rmdir } from "node:fs/promises";
+import path from "node:path";
+import { DynamoError } from "../../client/errors.ts";
+
+/** Where backups lie. Files have names with slashes, such as `manifests/carts/1.json`. */
+export interface BackupPlace {
+  /** Resolves when the file is there for good. A reader sees the whole file or none. */
+  write(name: string, bytes: Uint8Array): Promise<void>;
+  /** Undefined if there is no such file. */
+  read(name: string): Promise<Uint8Array | undefined>;
+  /** The names that begin with `folder`, which ends with a slash. In their order. */
+  list(folder: string): Promise<string[]>;
+  /** If there is no such file, that is no error. */
+  remove(name: string): Promise<void>;
+  close(): void;
+}
+
+/**
+ * `s3://bucket/prefix`, or the path of a directory. Throws DynamoError invalid_argument for anything else.
+ * The library for S3 is loaded only if it is needed, because it takes half a second and 60 MB.
+ */
+export async function openPlace(written: string): Promise<BackupPlace> {
+  const s3 = /^s3:\/\/([^/]+)(?:\/(.*))?$/.exec(written);
+  if (s3 !== null) {
+    const { S3Place } = await import("./s3.ts");
+    return new S3Place({ bucket: s3[1]!, folder: (s3[2] ?? "").replace(/\/+$/, "") });
+  }
+  if (written !== "" && !/^[\w+.-]+:\/\//.test(written)) return new DirectoryPlace(path.resolve(written));
+  const message = `not a place for backups: ${JSON.stringify(written)}. Name a directory, or s3://BUCKET/PREFIX`;
+  throw new DynamoError(message, { code: "invalid_argument" });
+}
+
+/** Backups in a directory, such as a mounted volume. It is made if it is missing. */
+export class DirectoryPlace implements BackupPlace {
+  readonly #root: string;
+
+  constructor(root: string) {
+    this.#root = root;
+  }
+
+  async write(name: string, bytes: Uint8Array): Promise<void> {
+    const target = path.join(this.#root, name);
+    const folder = path.dirname(target);
+    const temporary = `${target}.${randomUUID()}.new`;
+    // The values may be secret.
+    await mkdir(folder, { recursive: true, mode: 0o700 });
+    const file = await open(temporary, "wx", 0o600);
+    try {
+      await file.writeFile(bytes);
+      await file.sync();
+    } catch (error) {
+      await rm(temporary, { force: true });
+      throw error;
+    } finally {
+      await file.close();
+    }
+    await rename(temporary, target);
+    await syncFolder(folder);
+  }
+
+  read(name: string): Promise<Uint8Array | undefined> {
+    return unlessMissing(readFile(path.join(this.#root, name)));
+  }
+
+  async list(folder: string): Promise<string[]> {
+    const found = await unlessMissing(
+      readdir(path.join(this.#root, folder), { recursive: true, withFileTypes: true }),
+    );
+    const files = (found ?? []).filter((entry) => entry.isFile());
+    return files.map((file) => path.relative(this.#root, path.join(file.parentPath, file.name))).sort();
+  }
+
+  async remove(name: string): Promise<void> {
+    const target = path.join(this.#root, name);
+    await rm(target, { force: true });
+    // It stays while it has other files.
+    await rmdir(path.dirname(target)).catch(() => undefined);
+  }
+
+  close(): void {
+    // Nothing stays open.
+  }
+}
+
+/** Without this, a power failure could take back a rename. */
+async function syncFolder(folder: string): Promise<void> {
+  const handle = await open(folder, "r");
+  try {
+    await handle.sync();
+  } finally {
+    await handle.close();
+  }
+}
+
+async function unlessMissing<T>(found: Promise<T>): Promise<T | undefined> {
+  try {
+    return await found;
+  } catch (error) {
+    if (error instanceof Error && "code" in error && error.code === "ENOENT") return undefined;
+    throw error;
+  }
+}

@@ -1,0 +1,43 @@
+import { once } from "node:events";
+import type { Command } from "commander";
+import { type CliIo, EXIT, type ExitCode } from "../io.ts";
+import { localDown, localUp } from "../local/cluster.ts";
+import { dropLockOfNamesake } from "../local/process.ts";
+import { type LocalOptions, OWN_COMMAND, welcome, withPorts } from "./local.ts";
+
+/**
+ * `dynamokv dev`: the local cluster as long as this process runs. It is what a container of the image runs to
+ * try DynamoKV.
+ */
+export function addDevCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
+  withPorts(program.command("dev").description("run three nodes until Ctrl-C, to try DynamoKV")).action(
+    async (_: unknown, command: Command) => {
+      const { dir: directory, portOffset } = command.opts<LocalOptions>();
+      const progress = (line: string): void => io.err(`${line}\n`);
+      dropLockOfNamesake(directory);
+      // Also a signal that comes before the nodes serve.
+      const signalled = Promise.race(SIGNALS.map((signal) => once(process, signal)));
+      // To wait for a signal does not keep a process alive.
+      const life = setInterval(() => undefined, 60_000);
+      try {
+        io.out(welcome(await localUp({ directory, nodes: undefined, portOffset, progress })) + ADVICE);
+        await signalled;
+      } finally {
+        clearInterval(life);
+        await localDown({ directory, progress });
+      }
+      exit(EXIT.ok);
+    },
+  );
+}
+
+const SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
+
+const ADVICE = `
+See it survive, in another terminal: stop node-2, put and get, and start it again.
+  ${OWN_COMMAND} local stop node-2
+  ${OWN_COMMAND} local start node-2
+
+This is not for production: everybody who reaches these ports may read and write.
+Ctrl-C ends all nodes. Their data stays.
+`;

@@ -1,0 +1,130 @@
+import { type Command, Option } from "commander";
+import { nameBytes, pathSegment } from "../../client/http.ts";
+import type { Name } from "../../client/options.ts";
+import { globalOptions, openClient } from "../global-options.ts";
+import { type CliIo, EXIT, type ExitCode } from "../io.ts";
+import { WalkProgress } from "../output.ts";
+import { quorum } from "./get.ts";
+
+/** `dynamokv list`: the names of a bucket's keys. */
+interface ListOptions {
+  readonly prefix?: string;
+  readonly r?: number;
+}
+
+/** What a walk costs. All commands that walk through the store say it. */
+export const WALK_COST = `
+This reads every key of the store, whatever the bucket. A million keys cost some 6 s of a core on each of three
+nodes. It takes longer than that, because it gives way to other requests.`;
+
+export function addListCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
+  program
+    .command("list")
+    .description("print the names of the keys in a bucket, sorted")
+    .argument("<bucket>")
+    .option("--prefix <text>", "only keys that begin with this")
+    .addOption(
+      new Option("--r <n>", "replicas that are asked for each key; 1 may miss keys").argParser(quorum),
+    )
+    .addHelpText(
+      "after",
+      `${WALK_COST}
+With --output json: {"keys": ["alice", "a%2Fb"]}. There, names are written as in a path, so each byte is kept.
+
+Examples:
+  dynamokv list carts
+  dynamokv list carts --prefix ali`,
+    )
+    .action(async (bucket: string, _: unknown, command: Command) => {
+      const options = { ...globalOptions(command), ...command.opts<ListOptions>() };
+      const client = openClient(options);
+      const progress = new WalkProgress(io, "listing");
+      const names = new SortedNames(options.output === "json" ? jsonOutput(io) : textOutput(io));
+      try {
+        const { prefix, r } = options;
+        const asked = { ...(prefix === undefined ? {} : { prefix }), ...(r === undefined ? {} : { r }) };
+        const onProgress = (part: number): void => progress.show(part, () => `${names.count} keys`);
+        for await (const key of client.keys(bucket, { ...asked, onProgress })) names.add(key);
+        progress.close();
+        names.end();
+        if (!names.areSorted) io.err("There were too many keys to sort all of them: pass them to `sort`.\n");
+        exit(EXIT.ok);
+      } finally {
+        progress.close();
+        client.close();
+      }
+    });
+}
+
+interface NameOutput {
+  readonly write: (names: readonly Uint8Array[]) => void;
+  readonly end: () => void;
+}
+
+/**
+ * Keeps names until they fill its memory, then writes them in order. So a list of any length comes through.
+ */
+class SortedNames {
+  readonly #output: NameOutput;
+  #names: Uint8Array[] = [];
+  #bytes = 0;
+  count = 0;
+  areSorted = true;
+
+  constructor(output: NameOutput) {
+    this.#output = output;
+  }
+
+  add(name: Name): void {
+    const bytes = nameBytes(name, "key");
+    if (this.#bytes >= NAMES_BYTES_MAX) {
+      this.areSorted = false;
+      this.#write();
+    }
+    this.#names.push(bytes);
+    this.#bytes += bytes.length + NAME_OVERHEAD_BYTES;
+    this.count += 1;
+  }
+
+  end(): void {
+    this.#write();
+    this.#output.end();
+  }
+
+  #write(): void {
+    if (this.#names.length > 0) this.#output.write(this.#names.sort(Buffer.compare));
+    this.#names = [];
+    this.#bytes = 0;
+  }
+}
+
+/** Some 500,000 short names. */
+const NAMES_BYTES_MAX = 64 * 1024 * 1024;
+const NAME_OVERHEAD_BYTES = 100;
+
+/** A pipe gets the bytes of the names. */
+function textOutput(io: CliIo): NameOutput {
+  const lineEnd = Buffer.from("\n");
+  const write = (names: readonly Uint8Array[]): void =>
+    io.out(
+      io.stdoutIsTerminal
+        ? names.map(onOneLine).join("")
+        : Buffer.concat(names.flatMap((name) => [name, lineEnd])),
+    );
+  return { write, end: () => undefined };
+}
+
+/** A terminal shows each name on one line. `withSafeTerminal` escapes the other control characters. */
+function onOneLine(name: Uint8Array): string {
+  const text = Buffer.from(name).toString("utf8");
+  return `${text.replaceAll("\n", String.raw`\u000a`).replaceAll("\t", String.raw`\u0009`)}\n`;
+}
+
+function jsonOutput(io: CliIo): NameOutput {
+  let before = '{"keys": [';
+  const write = (names: readonly Uint8Array[]): void => {
+    io.out(before + names.map((name) => JSON.stringify(pathSegment(name, "key"))).join(", "));
+    before = ", ";
+  };
+  return { write, end: () => io.out(before === ", " ? "]}\n" : `${before}]}\n`) };
+}

@@ -1,0 +1,43 @@
+import type { Command } from "commander";
+import { askAny } from "../../client/admin.ts";
+import type { AdminPreferenceList } from "../../common/api/admin.ts";
+import { NodeNames } from "../../common/format.ts";
+import { globalOptions, type GlobalOptions, openAdmins } from "../global-options.ts";
+import { type CliIo, EXIT, type ExitCode } from "../io.ts";
+import { nodeTable } from "../output.ts";
+
+/** `dynamokv locate`: where a key lives, i.e. its preference list (Dynamo §4.3). */
+export function addLocateCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
+  program
+    .command("locate")
+    .description("show the nodes that keep a key: its owners, then the stand-ins")
+    .argument("<bucket>")
+    .argument("<key>")
+    .addHelpText("after", "\nExample:\n  dynamokv locate carts alice")
+    .action(async (bucket: string, key: string, _: unknown, command: Command) => {
+      const options = globalOptions(command);
+      const admins = await openAdmins(options);
+      try {
+        const list = await askAny(admins, (admin) => admin.preferenceList(bucket, key));
+        io.out(options.output === "json" ? `${JSON.stringify(list)}\n` : preferenceListText(list, options));
+        exit(EXIT.ok);
+      } finally {
+        for (const admin of admins) admin.close();
+      }
+    });
+}
+
+function preferenceListText(
+  { position, partition, owners, fallbacks }: AdminPreferenceList,
+  options: GlobalOptions,
+): string {
+  const names = new NodeNames([...owners, ...fallbacks]);
+  const rowsOf = (role: string, nodes: AdminPreferenceList["owners"]) =>
+    nodes.map((node, i) => ({
+      name: names.of(node.id),
+      node,
+      cells: [`${role} ${i + 1}`, node.zone || "-"],
+    }));
+  const rows = [...rowsOf("owner", owners), ...rowsOf("stand-in", fallbacks)];
+  return `position ${position}, partition ${partition}\n${nodeTable(["ROLE", "ZONE"], rows, options)}`;
+}

@@ -1,0 +1,153 @@
+import { existsSync, readFileSync } from "node:fs";
+import { type Command, InvalidArgumentError, Option } from "commander";
+import { AdminClient } from "../client/admin.ts";
+import { DynamoClient, type DynamoClientOptions } from "../client/client.ts";
+import { DynamoError } from "../client/errors.ts";
+import { CLUSTER_USER } from "../common/api/credentials.ts";
+import { CLI_ENV } from "../common/api/deployment.ts";
+import {
+  LOCAL_DIRECTORY,
+  type LocalNode,
+  localNodes,
+  localSecretFile,
+  readStoredCluster,
+} from "./local/layout.ts";
+import { adminTokenFrom, clusterPasswordFrom } from "./secrets.ts";
+
+/**
+ * The options that every command shares, and the connections that they lead to. Without endpoints, the
+ * commands talk to the local cluster of the current directory. So a first try needs no option at all.
+ */
+export interface GlobalOptions {
+  readonly endpoint: readonly string[] | undefined;
+  readonly admin: readonly string[] | undefined;
+  readonly secretFile: string;
+  readonly caFile: string | undefined;
+  readonly user: string | undefined;
+  readonly timeoutMs: number;
+  readonly output: "text" | "json";
+  readonly verbose: boolean;
+}
+
+export function addGlobalOptions(program: Command): Command {
+  return program
+    .addOption(
+      new Option("--endpoint <url,...>", "client ports of the nodes (default: the local cluster)")
+        .env(CLI_ENV.endpoints)
+        .argParser(collectList),
+    )
+    .addOption(
+      new Option("--admin <url,...>", "admin ports of the nodes (default: the local cluster)")
+        .env(CLI_ENV.adminEndpoints)
+        .argParser(collectList),
+    )
+    .addOption(
+      new Option(
+        "--secret-file <path>",
+        "the cluster's secret, for commands that change the cluster, and for admin ports with TLS",
+      )
+        .env("DYNAMOKV_CLUSTER_SECRET_FILE")
+        .default(localSecretFile(LOCAL_DIRECTORY), `${LOCAL_DIRECTORY}/cluster-secret`),
+    )
+    .addOption(
+      new Option("--ca-file <path>", "the authority of the nodes' certificates, if it is a private one").env(
+        CLI_ENV.caFile,
+      ),
+    )
+    .addOption(
+      new Option(
+        "--user <name>",
+        `who reads and writes; the password is in ${CLI_ENV.password} (default: cluster, by the secret)`,
+      ).env(CLI_ENV.user),
+    )
+    .addOption(
+      new Option("--timeout-ms <ms>", "for each request, with its retries")
+        .env(CLI_ENV.timeoutMs)
+        .default(5_000)
+        .argParser((text) => parseCount(text, { min: 1, max: 600_000 })),
+    )
+    .addOption(
+      new Option("-o, --output <form>", "for people or for programs")
+        .choices(["text", "json"])
+        .default("text"),
+    )
+    .option("--verbose", "in tables, show ids and addresses of nodes too", false);
+}
+
+export function globalOptions(command: Command): GlobalOptions {
+  return command.optsWithGlobals<GlobalOptions>();
+}
+
+export function openClient(
+  options: GlobalOptions,
+  more: Pick<DynamoClientOptions, "retries"> = {},
+): DynamoClient {
+  const endpoints = options.endpoint ?? localCluster().map(({ client }) => `http://${client}`);
+  const { timeoutMs } = options;
+  return new DynamoClient({ endpoints, timeoutMs, ca: authorityOf(options), ...signInOf(options), ...more });
+}
+
+/**
+ * With the cluster's secret, this command may do everything. But the secret of the local cluster is not shown
+ * to other nodes.
+ */
+function signInOf({
+  user,
+  secretFile,
+  endpoint,
+}: GlobalOptions): Pick<DynamoClientOptions, "user" | "password"> {
+  if (user !== undefined) return { user, password: process.env[CLI_ENV.password] };
+  const isFor = endpoint === undefined || secretFile !== localSecretFile(LOCAL_DIRECTORY);
+  if (!isFor || !existsSync(secretFile)) return {};
+  return { user: CLUSTER_USER, password: clusterPasswordFrom(secretFile) };
+}
+
+/** One client for each admin port, in their order. */
+export async function openAdmins(options: GlobalOptions, token?: string): Promise<AdminClient[]> {
+  const endpoints = options.admin ?? localCluster().map(({ admin }) => `http://${admin}`);
+  // Over TLS, a node answers nothing without it.
+  if (endpoints.some((endpoint) => endpoint.startsWith("https:"))) token ??= await readAdminToken(options);
+  const { timeoutMs } = options;
+  const ca = authorityOf(options);
+  return endpoints.map((endpoint) => new AdminClient({ endpoint, token, timeoutMs, ca }));
+}
+
+function authorityOf({ caFile }: GlobalOptions): string | undefined {
+  if (caFile === undefined) return undefined;
+  try {
+    return readFileSync(caFile, "utf8");
+  } catch (cause) {
+    const message = `cannot read the authority ${caFile}: ${String(cause)}; name it with --ca-file`;
+    throw new DynamoError(message, { code: "invalid_argument", cause });
+  }
+}
+
+/** What to call a node that does not answer: its name in the local cluster, else its admin endpoint. */
+export function nameOfSilent(endpoint: string, { admin }: GlobalOptions): string {
+  const local = admin === undefined ? localCluster() : [];
+  return local.find((node) => endpoint === `http://${node.admin}`)?.name ?? endpoint;
+}
+
+export function readAdminToken(options: GlobalOptions): Promise<string> {
+  return adminTokenFrom(options.secretFile);
+}
+
+/**
+ * A whole number within the bounds. Otherwise it throws an error that commander prints with the option's
+ * name.
+ */
+export function parseCount(text: string, { min, max }: { min: number; max: number }): number {
+  const count = /^\d{1,9}$/.test(text) ? Number(text) : Number.NaN;
+  if (count >= min && count <= max) return count;
+  throw new InvalidArgumentError(`Expected a whole number from ${min} to ${max}.`);
+}
+
+function collectList(text: string, previous: readonly string[] | undefined): readonly string[] {
+  const items = text.split(",").map((item) => item.trim());
+  if (items.includes("")) throw new InvalidArgumentError("Expected addresses separated by commas.");
+  return [...(previous ?? []), ...items];
+}
+
+function localCluster(): LocalNode[] {
+  return localNodes(LOCAL_DIRECTORY, readStoredCluster(LOCAL_DIRECTORY) ?? { nodes: 3, portOffset: 0 });
+}

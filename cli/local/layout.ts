@@ -1,0 +1,183 @@
+import { randomBytes, randomUUID } from "node:crypto";
+import { existsSync, mkdirSync, readFileSync } from "node:fs";
+import path from "node:path";
+import { isObject, parseJson } from "../../client/http.ts";
+import { CLI_ENV, NODE_IDENTITY_FILE, nodeIdentityText } from "../../common/api/deployment.ts";
+import { writeWhole } from "../secrets.ts";
+
+/**
+ * Where everything of a local cluster is. Node i (from 1) listens for clients at 808i, for admin requests at
+ * 908i, for peers at 708i and for Redis clients at 638i. Its files are under `node-i/`. The rest of the
+ * program asks this file and computes no port itself.
+ */
+export interface LocalNode {
+  /** From 1. */
+  readonly index: number;
+  readonly name: string;
+  readonly directory: string;
+  readonly dataDir: string;
+  readonly logFile: string;
+  readonly pidFile: string;
+  /** host:port each. */
+  readonly client: string;
+  readonly admin: string;
+  readonly peer: string;
+  readonly redis: string;
+}
+
+export const LOCAL_NODES_MAX = 9;
+export const LOCAL_DIRECTORY = process.env[CLI_ENV.localDirectory] || ".local";
+
+const HOST = "127.0.0.1";
+
+/** @param portOffset added to every port: a second cluster on one machine needs its own */
+export function localNode(directory: string, index: number, portOffset: number): LocalNode {
+  const name = `node-${index}`;
+  const own = path.resolve(directory, name);
+  const at = (base: number): string => `${HOST}:${base + index + portOffset}`;
+  return {
+    index,
+    name,
+    directory: own,
+    dataDir: path.join(own, "data"),
+    logFile: path.join(own, "log"),
+    pidFile: path.join(own, "pid"),
+    client: at(8_080),
+    admin: at(9_080),
+    peer: at(7_080),
+    redis: at(6_380),
+  };
+}
+
+export function localNodes(directory: string, { nodes, portOffset }: LocalSize): LocalNode[] {
+  return Array.from({ length: nodes }, (_, i) => localNode(directory, i + 1, portOffset));
+}
+
+export interface LocalSize {
+  readonly nodes: number;
+  readonly portOffset: number;
+}
+
+export function localSecretFile(directory: string): string {
+  return path.resolve(directory, "cluster-secret");
+}
+
+/** What the cluster was made with. Written before its first node starts. */
+export function localClusterFile(directory: string): string {
+  return path.resolve(directory, "cluster.json");
+}
+
+/**
+ * What a local cluster is, stored beside its data. A later start must know it even if every node is down, or
+ * if the files of some nodes are gone.
+ */
+export interface StoredCluster extends LocalSize {
+  readonly clusterId: string;
+  /** Copies of each key, fixed when the ring was formed. */
+  readonly replicas: number;
+  /** Number of nodes, from the first on, that the ring had when it was formed or last had the wanted size. */
+  readonly members: number;
+  /**
+   * Ids of all nodes that may keep something, in their order. More than `nodes` until the surplus ones have
+   * left.
+   */
+  readonly ids: readonly string[];
+}
+
+const REPLICAS_MAX = 3;
+
+export function newCluster(size: LocalSize): StoredCluster {
+  const clusterId = `local-${randomBytes(4).toString("hex")}`;
+  return { ...size, clusterId, replicas: Math.min(REPLICAS_MAX, size.nodes), members: size.nodes, ids: [] };
+}
+
+/** Undefined if no cluster is stored. Throws if the file is not ours. */
+export function readStoredCluster(directory: string): StoredCluster | undefined {
+  const file = localClusterFile(directory);
+  let text: string;
+  try {
+    text = readFileSync(file, "utf8");
+  } catch (error) {
+    if (error instanceof Error && "code" in error && error.code === "ENOENT") return undefined;
+    throw error;
+  }
+  const stored = parse(text);
+  if (stored === undefined) {
+    throw new Error(
+      `${file} does not describe a local cluster; remove it, and \`make up\` writes a new one; or delete all data with \`make wipe\``,
+    );
+  }
+  return stored;
+}
+
+export function writeStoredCluster(directory: string, cluster: StoredCluster): void {
+  writeWhole(localClusterFile(directory), `${JSON.stringify(cluster)}\n`);
+}
+
+function parse(text: string): StoredCluster | undefined {
+  let body: unknown;
+  try {
+    body = JSON.parse(text);
+  } catch {
+    return undefined;
+  }
+  if (!isObject(body)) return undefined;
+  const { clusterId, nodes, portOffset, replicas, members, ids } = body;
+  if (typeof clusterId !== "string" || !Number.isInteger(portOffset)) return undefined;
+  if (!isSize(nodes) || !isSize(replicas) || !isSize(members)) return undefined;
+  if (!Array.isArray(ids) || !ids.every((id) => typeof id === "string")) return undefined;
+  return { clusterId, nodes, portOffset: portOffset as number, replicas, members, ids };
+}
+
+function isSize(value: unknown): value is number {
+  return typeof value === "number" && Number.isInteger(value) && value >= 1 && value <= LOCAL_NODES_MAX;
+}
+
+/**
+ * The ids of the nodes of a local cluster. The cluster stores them beside the nodes' folders. If a node's
+ * files are gone, it takes its place in the ring again, and the others fill it.
+ */
+export function identitiesOf(nodes: readonly LocalNode[], remembered: readonly string[]): string[] {
+  return nodes.map((node, i) => {
+    const file = identityFile(node);
+    const id = existsSync(file) ? idIn(file) : undefined;
+    if (id === undefined && remembered[i] === undefined && existsSync(file)) {
+      throw new Error(
+        `${file} is damaged, and nothing else tells which id ${node.name} had: move ${node.directory} away, ` +
+          `and the other nodes fill a new one`,
+      );
+    }
+    return id ?? remembered[i] ?? randomUUID();
+  });
+}
+
+/** Must run before the node starts. */
+export function keepIdentity(node: LocalNode, id: string): void {
+  const file = identityFile(node);
+  if (existsSync(file) && idIn(file) === id) return;
+  // Other users of this machine must not look into it.
+  mkdirSync(node.dataDir, { recursive: true, mode: 0o700 });
+  writeWhole(file, nodeIdentityText(id, new Date().toISOString()));
+}
+
+/** How large a node's ring is, by the node's own file. Undefined if the node has no ring or no such file. */
+export function keptRing({ dataDir }: LocalNode): { members: number; replicas: number } | undefined {
+  const file = path.join(dataDir, "ring.json");
+  if (!existsSync(file)) return undefined;
+  const bytes = readFileSync(file);
+  // The first line has the checksum.
+  const document = parseJson(bytes.subarray(bytes.indexOf("\n") + 1));
+  const ring = isObject(document) ? document["ring"] : undefined;
+  if (!isObject(ring) || !Array.isArray(ring["members"]) || !isObject(ring["parameters"])) return undefined;
+  const { replicas } = ring["parameters"];
+  return typeof replicas === "number" ? { members: ring["members"].length, replicas } : undefined;
+}
+
+function identityFile(node: LocalNode): string {
+  return path.join(node.dataDir, NODE_IDENTITY_FILE);
+}
+
+function idIn(file: string): string | undefined {
+  const document = parseJson(readFileSync(file));
+  return isObject(document) && typeof document["id"] === "string" ? document["id"] : undefined;
+}

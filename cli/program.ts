@@ -1,0 +1,131 @@
+import { readFileSync } from "node:fs";
+import { Command, CommanderError } from "commander";
+import { addGlobalOptions } from "./global-options.ts";
+import { type CliIo, EXIT, type ExitCode, exitCodesHelp, reportError, withSafeTerminal } from "./io.ts";
+
+/**
+ * The command line as a whole: one run from arguments to an exit code. It never throws and never ends the
+ * process.
+ */
+export async function runCli(args: readonly string[], plainIo: CliIo): Promise<ExitCode> {
+  const io = withSafeTerminal(plainIo);
+  let code: ExitCode = EXIT.ok;
+  const program = newProgram(io);
+  try {
+    await addCommands(program, args, io, (chosen) => (code = chosen));
+    await program.parseAsync(args, { from: "user" });
+    return code;
+  } catch (error) {
+    // Commander has already printed its own message. Asking for help is no error.
+    if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.ok : EXIT.usage;
+    return reportError(error, io, program.opts<{ output: "text" | "json" }>().output);
+  }
+}
+
+function newProgram(io: CliIo): Command {
+  const program = new Command("dynamokv")
+    .description("DynamoKV: an always-writable key-value store. This is its command line.")
+    .version(ownVersion(), "--version", "show the version of this command")
+    .exitOverride()
+    .configureOutput({ writeOut: io.out, writeErr: io.err })
+    .showHelpAfterError("(see --help)")
+    .addHelpText("after", `\n${exitCodesHelp}\n\n${examples}`);
+  addGlobalOptions(program);
+  return program.configureHelp({ showGlobalOptions: true });
+}
+
+/**
+ * Loads the command that the arguments name, and no other: to load all takes longer than a request. Help,
+ * completion and the advice on a wrong name are about all commands, so they load all.
+ */
+async function addCommands(program: Command, args: readonly string[], ...rest: Rest): Promise<void> {
+  const named = firstOperand(args);
+  const commands = Object.entries(COMMANDS).flatMap(([heading, loaders]) =>
+    Object.entries<Loader>(loaders).map(([name, load]) => ({ heading, name, load })),
+  );
+  const alone = commands.filter(({ name }) => name === named && name !== "completion");
+  for (const { heading, load } of alone.length > 0 ? alone : commands) {
+    program.commandsGroup(heading);
+    (await load())(program, ...rest);
+  }
+  for (const command of program.commands)
+    command.showHelpAfterError(`Usage: dynamokv ${command.name()} ${command.usage()} (see --help)`);
+  // Beside the last of them.
+  program.helpCommand(true);
+}
+
+/** The first argument that is neither a global option nor its value. Undefined if an option is wrong. */
+function firstOperand(args: readonly string[]): string | undefined {
+  const options = addGlobalOptions(new Command())
+    .exitOverride()
+    .configureOutput({ writeErr: () => undefined });
+  try {
+    return options.parseOptions([...args]).operands[0];
+  } catch {
+    return undefined;
+  }
+}
+
+type Rest = [io: CliIo, exit: (code: ExitCode) => void];
+type Loader = () => Promise<(program: Command, ...rest: Rest) => void>;
+
+/** In the order of the help text. */
+const COMMANDS = {
+  "One key:": {
+    put: async () => (await import("./commands/put.ts")).addPutCommand,
+    get: async () => (await import("./commands/get.ts")).addGetCommand,
+    delete: async () => (await import("./commands/delete.ts")).addDeleteCommand,
+    renew: async () => (await import("./commands/renew.ts")).addRenewCommand,
+    locate: async () => (await import("./commands/locate.ts")).addLocateCommand,
+  },
+  "Many keys:": {
+    list: async () => (await import("./commands/list.ts")).addListCommand,
+    count: async () => (await import("./commands/count.ts")).addCountCommand,
+    buckets: async () => (await import("./commands/count.ts")).addBucketsCommand,
+    export: async () => (await import("./commands/export.ts")).addExportCommand,
+    import: async () => (await import("./commands/import.ts")).addImportCommand,
+  },
+  "Keep a copy:": {
+    backup: async () => (await import("./commands/backup.ts")).addBackupCommand,
+    restore: async () => (await import("./commands/restore.ts")).addRestoreCommand,
+  },
+  "Watch a cluster:": {
+    status: async () => (await import("./commands/status.ts")).addStatusCommand,
+    doctor: async () => (await import("./commands/doctor.ts")).addDoctorCommand,
+    console: async () => (await import("./commands/console.ts")).addConsoleCommand,
+    members: async () => (await import("./commands/members.ts")).addMembersCommand,
+    bench: async () => (await import("./commands/bench.ts")).addBenchCommand,
+  },
+  "Change a cluster:": {
+    ring: async () => (await import("./commands/ring.ts")).addRingCommand,
+    bucket: async () => (await import("./commands/bucket.ts")).addBucketCommand,
+    user: async () => (await import("./commands/user.ts")).addUserCommand,
+    repair: async () => (await import("./commands/repair.ts")).addRepairCommand,
+    "keep-copies": async () => (await import("./commands/keep-copies.ts")).addKeepCopiesCommand,
+  },
+  "Start nodes:": {
+    local: async () => (await import("./commands/local.ts")).addLocalCommand,
+    dev: async () => (await import("./commands/dev.ts")).addDevCommand,
+    secret: async () => (await import("./commands/secret.ts")).addSecretCommand,
+    node: async () => (await import("./commands/servers.ts")).addNodeCommand,
+    operator: async () => (await import("./commands/servers.ts")).addOperatorCommand,
+  },
+  "This command line:": {
+    completion: async () => (await import("./commands/completion.ts")).addCompletionCommand,
+  },
+} satisfies Record<string, Record<string, Loader>>;
+
+function ownVersion(): string {
+  const root = import.meta.url.endsWith(".ts") ? "../" : "../../";
+  const text = readFileSync(new URL(`${root}package.json`, import.meta.url), "utf8");
+  return (JSON.parse(text) as { version: string }).version;
+}
+
+const examples = `Examples:
+  dynamokv local up --nodes 3
+  dynamokv put carts alice '["book"]'
+  dynamokv get carts alice
+  dynamokv get carts alice --output json --endpoint http://10.0.0.7:8080
+  dynamokv list carts
+  dynamokv locate carts alice
+  dynamokv status`;

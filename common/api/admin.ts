@@ -1,0 +1,482 @@
+/**
+ * JSON of the admin API, and of the client port's routing table. It is a contract for the operator, the CLI,
+ * the client and the tests. Fields may be added, never renamed or removed. Node ids are UUIDs, addresses are
+ * `host:port`.
+ *
+ * A `name` is what its node calls itself. Two nodes can have one name (common/format.ts), so requests take ids.
+ */
+import { AccessStamp } from "./auth.ts";
+import { closed, nodeId, nodeIds, type Shape, Type } from "./schema.ts";
+
+/** JSON of bucket settings on the admin port. It belongs to the contract in admin.ts. */
+
+/** Ten years. */
+const TTL_SECONDS_MAX = 315_360_000;
+
+/** What later writes to the bucket get where they say nothing themselves. */
+export const BucketSettings = Type.Object(
+  {
+    name: Type.String({ description: "1 to 255 bytes as UTF-8." }),
+    ttlSeconds: Type.Optional(
+      Type.Integer({
+        minimum: 1,
+        maximum: TTL_SECONDS_MAX,
+        description: "Default `ttl_s`. Without it, values live for ever.",
+      }),
+    ),
+    maxAgeSeconds: Type.Optional(
+      Type.Integer({
+        minimum: 1,
+        maximum: TTL_SECONDS_MAX,
+        description:
+          "Default `max_age_s`, from `ttlSeconds` on. Without it, a renewal cannot raise the " +
+          "first expiry.",
+      }),
+    ),
+    conflicts: Type.Optional(
+      Type.Literal("latest", {
+        description:
+          '"latest": readers see the latest value alone, and an acknowledged one can vanish. ' +
+          "Without it, they see all that were written concurrently.",
+      }),
+    ),
+  },
+  { title: "BucketSettings", ...closed },
+);
+export type BucketSettings = Shape<typeof BucketSettings>;
+
+/**
+ * Answer of GET /admin/v1/buckets, and body of PUT /admin/v1/buckets, to any member. The PUT sets the whole
+ * list, and answers 200 when the ring with it is decided. If the ring has it already, nothing changes.
+ *
+ * - 400 `invalid_request` names the wrong field.
+ * - 409 with the ring. `epoch_passed` or `overtaken`: read the list again. `change_under_way`: members
+ *   change, so wait for the end.
+ * - 503 `no_ring`, or `undecided` with `maybeApplied`: send the request again.
+ */
+export const BucketList = Type.Object(
+  {
+    epoch: Type.Integer({ minimum: 1, description: "Epoch of the ring that the caller has seen." }),
+    buckets: Type.Array(BucketSettings, { maxItems: 256, description: "At most 256, each name once." }),
+  },
+  { title: "BucketList", ...closed },
+);
+export type BucketList = Shape<typeof BucketList>;
+
+/** Answer of the PUT: the ring that has the list. */
+export const BucketListResult = Type.Object(
+  { generation: Type.Integer(), epoch: Type.Integer(), hash: Type.String() },
+  { title: "BucketListResult" },
+);
+export type BucketListResult = Shape<typeof BucketListResult>;
+
+/** The part of GET /admin/v1/status about seal rounds. It belongs to the contract in admin.ts. */
+export const AdminSealRound = Type.Object(
+  {
+    agoMs: Type.Number(),
+    outcome: Type.String({
+      description:
+        '"sealed": the round succeeded, though maybe for no key. Any other outcome says why ' +
+        "it did not. `changing`: the ring was changing. The others are about a member, or " +
+        "about a node that has left and is still waited for. It was `silent`, `recovering` or " +
+        "`unsteady` (blocked or restarted during the round), had `other_ring`, `declined`, or " +
+        "gave a `malformed` answer.",
+    }),
+    node: Type.String({ description: "Id of the node that was the reason. Empty if it was not a node." }),
+    asked: Type.Integer({
+      description:
+        "The number of keys asked about. `sealed` counts those that all members were told to forget.",
+    }),
+    sealed: Type.Integer(),
+  },
+  { title: "AdminSealRound" },
+);
+export type AdminSealRound = Shape<typeof AdminSealRound>;
+
+/** GET /admin/v1/ring. Without a ring: 404 `no_ring`. */
+export const AdminRing = Type.Object(
+  {
+    format: Type.Integer({ description: "The format of the document: 1." }),
+    clusterId: Type.String(),
+    generation: Type.Integer(),
+    epoch: Type.Integer(),
+    hash: Type.String(),
+    parameters: Type.Object({
+      partitions: Type.Integer(),
+      replicas: Type.Integer(),
+      hash: Type.String(),
+      leafFormat: Type.Integer(),
+    }),
+    featureLevel: Type.Integer(),
+    members: Type.Array(
+      Type.Object({
+        id: Type.String(),
+        name: Type.String({ description: "Empty if this node has not heard of it yet." }),
+        zone: Type.String(),
+        state: Type.String(),
+        ringStore: Type.Optional(
+          Type.String({
+            description: "Id of the store in which it keeps its promises about rings.",
+          }),
+        ),
+      }),
+    ),
+    owners: Type.Array(Type.Integer(), {
+      description: "For each partition, the index into `members` of the node that owns it.",
+    }),
+    change: Type.Union([
+      Type.Object({
+        changeId: Type.String(),
+        type: Type.String(),
+        phase: Type.String(),
+        nextOwners: Type.Optional(
+          Type.Array(Type.Integer(), { description: "The `owners` after the change." }),
+        ),
+      }),
+      Type.Null(),
+    ]),
+    acceptsFrom: Type.Integer({
+      description: "The oldest epoch of this generation whose requests replicas serve.",
+    }),
+    departed: Type.Array(Type.String(), {
+      description:
+        "Ids of nodes that were members and may still keep copies or hints. Until they say " +
+        "that they do not, nothing deleted is forgotten.",
+    }),
+    buckets: Type.Array(BucketSettings),
+  },
+  { title: "AdminRing" },
+);
+export type AdminRing = Shape<typeof AdminRing>;
+
+/** Every error of both ports. */
+export const ErrorBody = Type.Object(
+  {
+    error: Type.Object({
+      code: Type.String(),
+      message: Type.String(),
+      requestId: Type.String(),
+      maybeApplied: Type.Optional(
+        Type.Boolean({ description: "Only on 503 and 500. False if the write has certainly left no trace." }),
+      ),
+    }),
+    ring: Type.Optional(
+      Type.With(AdminRing, {
+        description: "On a 409 of a ring change: the ring as it is now. The caller can decide again with it.",
+      }),
+    ),
+  },
+  { title: "ErrorBody" },
+);
+export type ErrorBody = Shape<typeof ErrorBody>;
+
+/** GET /readyz: 200 if ready, otherwise 503. */
+export const Readiness = Type.Object(
+  {
+    ready: Type.Boolean(),
+    reason: Type.String({ description: 'Why it is not ready, for people. "serving" if it is.' }),
+  },
+  { title: "Readiness" },
+);
+export type Readiness = Shape<typeof Readiness>;
+
+export const NodeAddress = Type.Object(
+  {
+    id: Type.String(),
+    name: Type.String({ description: "Empty if this node has not heard of it yet." }),
+    address: Type.String({
+      description: "host:port of its peer listener. Empty if this node has not heard of it yet.",
+    }),
+    zone: Type.String(),
+  },
+  { title: "NodeAddress" },
+);
+export type NodeAddress = Shape<typeof NodeAddress>;
+
+export const NodeState = Type.Enum(
+  ["starting", "no_ring", "serving", "recovering", "obsolete", "read_only", "draining", "left"],
+  {
+    description:
+      "`no_ring`: waits until a ring is formed, or until a change makes it a member. " +
+      "`left`: was a member. It serves no client, and hands over what it still has. " +
+      "`read_only`: gets are served, writes are refused (disk). `obsolete`: its databases " +
+      "are older than the last tombstone GC round, or its GC clock is ahead of most members. " +
+      "It serves no client until it has been refilled, or an administrator has decided.",
+    title: "NodeState",
+  },
+);
+export type NodeState = Shape<typeof NodeState>;
+
+/**
+ * The last comparison that this node began, or that a co-owner began and that found no difference. If a
+ * co-owner began one and found differences, only the co-owner reports it.
+ */
+export const AdminLastExchange = Type.Object(
+  {
+    agoMs: Type.Number(),
+    outcome: Type.Enum(["equal", "repaired", "failed"], {
+      description:
+        '"equal": nothing differed. "failed": not all differences could be copied, and ' +
+        "`reason` says why.",
+    }),
+    reason: Type.String(),
+    recordsMoved: Type.Integer(),
+    equalAgoMs: Type.Union([Type.Number(), Type.Null()], {
+      description:
+        "Time since all that both own was found equal. Null if it never was since this node started.",
+    }),
+  },
+  { title: "AdminLastExchange" },
+);
+export type AdminLastExchange = Shape<typeof AdminLastExchange>;
+
+export const PeerBelief = Type.Enum(["up", "slow", "down"], {
+  description: "`slow`: it is heard, but is late with reads or writes. It is asked after the others.",
+  title: "PeerBelief",
+});
+export type PeerBelief = Shape<typeof PeerBelief>;
+
+/** GET /admin/v1/status */
+export const AdminStatus = Type.Object(
+  {
+    node: Type.Object({
+      ...NodeAddress.properties,
+      version: Type.String(),
+      clientAddress: Type.String({ description: "host:port of its client listener." }),
+    }),
+    state: NodeState,
+    stateReason: Type.String({
+      description: "Why it is not simply serving, for people. Empty if it is, or if the state says it all.",
+    }),
+    clusterId: Type.String(),
+    ring: Type.Object(
+      { generation: Type.Integer(), epoch: Type.Integer(), hash: Type.String() },
+      { description: "Without a ring, the numbers are 0 and the hash is empty." },
+    ),
+    hints: Type.Object({
+      pending: Type.Map(Type.Integer(), {
+        description: "Hints that this node keeps, by the owner that they wait for.",
+      }),
+      count: Type.Integer({ description: "The sum of `pending`." }),
+      markers: Type.Integer({
+        description: "How many of them are markers: not a copy, but a note that an owner missed one.",
+      }),
+      bytes: Type.Number({ description: "Bytes in use in hints.db. At `bytesMax`, new hints are refused." }),
+      bytesMax: Type.Integer(),
+      lost: Type.Union([Type.Enum(["missing", "replaced", "rolled_back"]), Type.Null()], {
+        description:
+          "Why the previous hints.db is gone. Null if it is not, and again when all members compare.",
+      }),
+    }),
+    tombstones: Type.Object(
+      {
+        count: Type.Integer(),
+        inDoubt: Type.Boolean({
+          description: "True while all rows are counted again, because a disk lost or damaged some.",
+        }),
+      },
+      { description: "Keys of data.db whose siblings are all tombstones." },
+    ),
+    access: Type.Object(
+      {
+        ...AccessStamp.properties,
+        problem: Type.String({
+          description: "Why this node lets no client in. Empty unless the document is broken or late.",
+        }),
+      },
+      { description: "The access document that counts here. Version 0 and no hash: there is none." },
+    ),
+    seals: Type.Object(
+      {
+        lastRound: Type.Union([AdminSealRound, Type.Null()], {
+          description: "How the last one ended. Null before the first.",
+        }),
+      },
+      {
+        description:
+          "The seal rounds that this node begins. In them, all members agree on what to forget " +
+          "of deleted keys.",
+      },
+    ),
+    peers: Type.Object(
+      { up: Type.Integer(), slow: Type.Integer(), down: Type.Integer() },
+      {
+        description: "The number of other members, by what this node believes of them.",
+      },
+    ),
+    antiEntropy: Type.Object({
+      lastExchange: Type.Map(AdminLastExchange, {
+        description:
+          "How the last exchange with each co-owner ended, by its id. Missing if there was no exchange.",
+      }),
+    }),
+    secret: Type.Object(
+      {
+        signs: Type.Integer({ description: "The key of new proofs, tokens and contexts." }),
+        accepts: Type.Array(Type.Integer(), { description: "All keys that still verify." }),
+      },
+      { description: "The cluster secret that this node has, by the ids of its keys." },
+    ),
+    storage: Type.Object(
+      {
+        keys: Type.Integer({
+          description: "Keys in data.db, with tombstones and misplaced copies, without hints.",
+        }),
+        bytes: Type.Number({ description: "Size of data.db and its log." }),
+        volumeFreeBytes: Type.Number({ description: "Free bytes for unprivileged users." }),
+      },
+      { description: "Its own copies, and the volume that they are on." },
+    ),
+    misplaced: Type.Object(
+      {
+        keys: Type.Union([Type.Integer(), Type.Null()], {
+          description: "Null until it has looked since the last ring.",
+        }),
+        waitsFor: Type.Array(Type.String(), {
+          description: "Owners that are away. Some of the copies stay until they are back.",
+        }),
+      },
+      { description: "Copies in partitions that it does not own." },
+    ),
+    recovery: Type.Object({
+      recovering: Type.Boolean({
+        description:
+          "True until this node has back what its disk lost. Its writes count, its answers to " +
+          "reads do not.",
+      }),
+      partitionsLeft: Type.Integer({
+        description: "Partitions that were not yet compared with every co-owner. 0 if it is not recovering.",
+      }),
+      waitsFor: Type.Array(Type.String(), {
+        description:
+          "Ids of members that must serve before obsolete databases are set aside. Otherwise empty.",
+      }),
+      peersAhead: Type.Array(Type.String(), {
+        description:
+          "Ids of members that have passed a tombstone GC round which this node has not reached. It " +
+          "exchanges no data with them. Normally empty.",
+      }),
+    }),
+    redisUnsupported: Type.Optional(
+      Type.Array(Type.String(), { description: "What Redis clients asked for in vain in the last hour." }),
+    ),
+    uptimeSeconds: Type.Number(),
+  },
+  { title: "AdminStatus" },
+);
+export type AdminStatus = Shape<typeof AdminStatus>;
+
+export const AdminMember = Type.Object(
+  {
+    ...NodeAddress.properties,
+    version: Type.String(),
+    clientAddress: Type.String({ description: "host:port of its client listener. Empty if unknown." }),
+    state: Type.Enum(["active", "joining", "leaving", "none"], {
+      description: 'Its state in the ring. "none" if it is not a member.',
+    }),
+    reachable: Type.Boolean({ description: "Whether this node can reach it now. True for itself." }),
+    self: Type.Boolean(),
+    believed: Type.With(PeerBelief, {
+      description: 'What this node believes of it. "up" for itself. Other nodes may believe something else.',
+    }),
+    reason: Type.String({
+      description:
+        "Why: heard, late, never_connected, disconnected, silent (sends nothing) or deaf " +
+        "(never answers).",
+    }),
+    downSince: Type.Union([Type.String(), Type.Null()], {
+      description: "ISO 8601. Null if it is not believed down, or if it was never met.",
+    }),
+    incarnation: Type.Integer({
+      description:
+        "The incarnation that it says of itself. It grows with each start. 0 if nothing was " +
+        "heard of the node.",
+    }),
+    condition: Type.String({
+      description:
+        "What it says of its own state (serving, recovering, draining, read_only, no_ring). " +
+        "Empty if unknown.",
+    }),
+    suspectedBy: Type.Array(Type.String(), {
+      description:
+        "Ids of nodes that say that they believe it down. Only nodes that are believed up " +
+        "here are listed.",
+    }),
+  },
+  { title: "AdminMember" },
+);
+export type AdminMember = Shape<typeof AdminMember>;
+
+/** GET /admin/v1/members: members of the ring and other known nodes, ascending by id, with this node. */
+export const AdminMembers = Type.Object({ members: Type.Array(AdminMember) }, { title: "AdminMembers" });
+export type AdminMembers = Shape<typeof AdminMembers>;
+
+/** GET /admin/v1/preference-list/{bucket}/{key} */
+export const AdminPreferenceList = Type.Object(
+  {
+    position: Type.String({ description: "32 hex digits." }),
+    partition: Type.Integer(),
+    owners: Type.Array(NodeAddress),
+    fallbacks: Type.Array(NodeAddress),
+  },
+  { title: "AdminPreferenceList" },
+);
+export type AdminPreferenceList = Shape<typeof AdminPreferenceList>;
+
+const PARTITION_COUNTS = Array.from({ length: 14 }, (_, i) => 8 * 2 ** i);
+
+/** POST /admin/v1/ring/form */
+export const FormRingRequest = Type.Object(
+  {
+    clusterId: Type.String({
+      pattern: "^[a-z0-9-]{1,63}$",
+      description: "1 to 63 lower-case letters, digits and `-`.",
+    }),
+    members: nodeIds({
+      minItems: 1,
+      maxItems: 1_000,
+      description: "Ids of 1 to 1,000 different nodes, with this one.",
+    }),
+    partitions: Type.Optional(
+      Type.Unsafe<number>({
+        enum: PARTITION_COUNTS,
+        description: "Q: a power of two from 8 to 65,536. The default is 256. Fixed for the cluster's life.",
+      }),
+    ),
+    replicas: Type.Optional(
+      Type.Integer({
+        minimum: 1,
+        maximum: 7,
+        description: "N: 1 to 7. The default is 3. Fixed for the cluster's life.",
+      }),
+    ),
+  },
+  { title: "FormRingRequest", ...closed },
+);
+export type FormRingRequest = Shape<typeof FormRingRequest>;
+
+/** Its answer, 200. If the same ring is formed again, the answer is the same. */
+export const FormRingResult = Type.Object(
+  { clusterId: Type.String(), epoch: Type.Integer(), hash: Type.String() },
+  { title: "FormRingResult" },
+);
+export type FormRingResult = Shape<typeof FormRingResult>;
+
+/** POST /admin/v1/copies/keep: accepts the node's data although its GC clock is behind. Idempotent. */
+export const KeptCopies = Type.Object({ kept: Type.Literal(true) }, { title: "KeptCopies" });
+export type KeptCopies = Shape<typeof KeptCopies>;
+
+/** POST /admin/v1/identity, and its answer, 200: an empty node takes over the id of a lost one. */
+export const AdoptedIdentity = Type.Object(
+  { id: Type.With(nodeId, { description: "UUID of the member whose volume was lost." }) },
+  { title: "AdoptedIdentity", ...closed },
+);
+export type AdoptedIdentity = Shape<typeof AdoptedIdentity>;
+
+/** What orders the rings of one cluster: first the generation, then the epoch. */
+export type RingOrder = Pick<AdminRing, "generation" | "epoch">;
+
+/** Negative if `a` is older than `b`. */
+export function compareRings(a: RingOrder, b: RingOrder): number {
+  return a.generation - b.generation || a.epoch - b.epoch;
+}

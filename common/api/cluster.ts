@@ -1,0 +1,195 @@
+import { NodeState, PeerBelief } from "./admin.ts";
+import { RingChangeProgress } from "./ring.ts";
+import { type Shape, Type } from "./schema.ts";
+
+/**
+ * Everything that can be found wrong with a cluster. A code is the name of its trouble everywhere: in the
+ * verdict, in `dynamokv doctor`, in the metric `dynamokv_finding`, as an alert, and in the runbook
+ * (docs/how-to/troubles.md).
+ */
+export const FINDING_LEVELS = {
+  no_ring: "down",
+  two_rings: "down",
+  gc_clock_conflict: "down",
+  quorum_lost: "down",
+  writes_refused: "down",
+  node_away: "degraded",
+  disk_full: "degraded",
+  data_recovering: "degraded",
+  old_copies: "degraded",
+  clients_refused: "degraded",
+  few_copies: "degraded",
+  copies_differ: "degraded",
+  overloaded: "degraded",
+  disk_fills: "degraded",
+  writes_wait: "ok",
+  node_starting: "ok",
+  ring_changes: "ok",
+  versions_differ: "ok",
+  reads_miss_writes: "ok",
+  links_broken: "ok",
+  settings_differ: "ok",
+  clock_wrong: "ok",
+  certificate_ends: "ok",
+  siblings_pile_up: "ok",
+} as const satisfies Readonly<Record<string, VerdictLevel>>;
+
+export const ClusterRing = Type.Object(
+  {
+    generation: Type.Integer({ description: "Counts the recoveries from a lost majority." }),
+    epoch: Type.Integer(),
+    hash: Type.String(),
+    partitions: Type.Integer(),
+    replicas: Type.Integer(),
+    members: Type.Integer(),
+    readQuorum: Type.Integer({
+      description: "R and W of requests that do not name them, at the asked node.",
+    }),
+    writeQuorum: Type.Integer(),
+    owners: Type.Optional(
+      Type.Array(Type.Array(Type.Integer()), {
+        description:
+          "Only with `?owners=true`: for each partition, the indexes into `nodes` of those that " +
+          "are read. It is long, and changes only with `hash`.",
+      }),
+    ),
+  },
+  { title: "ClusterRing" },
+);
+export type ClusterRing = Shape<typeof ClusterRing>;
+
+export const NodeTrends = Type.Object(
+  {
+    refusedShare: Type.Number({
+      description: "Part of the last minute's requests that it refused for load. 0 after a mere burst.",
+    }),
+    fullInMs: Type.Union([Type.Number(), Type.Null()], {
+      description: "When its disk is full, if it fills as in the last hour. Null if it does not.",
+    }),
+    siblings: Type.Number({ description: "The greatest p99 of values in a get, in the last minute." }),
+    clockOffsetSeconds: Type.Number({ description: "How far it is ahead of the median of the members." }),
+    certificateDays: Type.Union([Type.Number(), Type.Null()], {
+      description: "Days until its certificate for clients ends. Null without one.",
+    }),
+  },
+  { title: "NodeTrends" },
+);
+export type NodeTrends = Shape<typeof NodeTrends>;
+
+/** What a node says of itself to the one that was asked. It is made from memory, and has at most 4 KiB. */
+export const NodeReport = Type.Object(
+  {
+    ringHash: Type.String({ description: "Empty without a ring." }),
+    ringGeneration: Type.Integer(),
+    ringEpoch: Type.Integer(),
+    keys: Type.Integer({ description: "With tombstones and misplaced copies." }),
+    tombstones: Type.Integer(),
+    bytes: Type.Number(),
+    freeBytes: Type.Number(),
+    keptFor: Type.Map(Type.Integer(), {
+      description: "Writes that it keeps for others, by id of the owner. The 32 owners with most writes.",
+    }),
+    partitionsLeft: Type.Integer({
+      description: "Partitions that a disk lost and that are not back yet. 0 if none.",
+    }),
+    unequal: Type.Array(Type.Object({ with: Type.String(), agoMs: Type.Number() }), {
+      description: "Ids of co-owners whose copies were not found equal for an hour. The 8 that wait longest.",
+    }),
+    peersAhead: Type.Array(Type.String(), {
+      description: "Ids of up to 8 members whose tombstone GC clock is ahead, so that no data is exchanged.",
+    }),
+    accessProblem: Type.String({ description: "Why it lets no client in. Empty if it does." }),
+    uptimeSeconds: Type.Number(),
+    trends: Type.Optional(NodeTrends),
+  },
+  { title: "NodeReport" },
+);
+export type NodeReport = Shape<typeof NodeReport>;
+
+export const ClusterNode = Type.Object(
+  {
+    name: Type.String(),
+    id: Type.String(),
+    zone: Type.String(),
+    clientAddress: Type.String({ description: "host:port. Empty if unknown." }),
+    version: Type.String(),
+    member: Type.Enum(["active", "joining", "leaving", "none"], {
+      description: 'Its state in the ring. "none" if it is not a member.',
+    }),
+    answered: Type.Boolean({
+      description: "False if it was silent for 800 ms. Then the fields of `report` are missing.",
+    }),
+    state: Type.Union([NodeState, Type.Literal("")], {
+      description: "What it says of itself. If it did not answer: what it said last, empty if unknown.",
+    }),
+    stateReason: Type.String({ description: "Why it is not simply serving, for people." }),
+    believed: Type.With(PeerBelief, {
+      description: "What the asked node believes of it, and why: see AdminMember.",
+    }),
+    reason: Type.String(),
+    downSince: Type.Union([Type.String(), Type.Null()], {
+      description: "ISO 8601. Null if it is not believed down, or if it was never met.",
+    }),
+    suspectedBy: Type.Array(Type.String(), { description: "Other nodes that believe it down." }),
+    writesWaiting: Type.Integer({ description: "Writes that others keep for it until it is back." }),
+    report: Type.Union([NodeReport, Type.Null()]),
+  },
+  { title: "ClusterNode" },
+);
+export type ClusterNode = Shape<typeof ClusterNode>;
+
+export const VerdictLevel = Type.Enum(["ok", "degraded", "down"], { title: "VerdictLevel" });
+export type VerdictLevel = Shape<typeof VerdictLevel>;
+
+export type FindingCode = keyof typeof FINDING_LEVELS;
+export const FindingCode = Type.Unsafe<FindingCode>({
+  enum: Object.keys(FINDING_LEVELS),
+  title: "FindingCode",
+});
+
+export const Finding = Type.Object(
+  {
+    code: FindingCode,
+    level: VerdictLevel,
+    nodes: Type.Array(Type.String(), { description: "Names of the nodes that it is about." }),
+    text: Type.String(),
+    next: Type.String({ description: "What to do about it. Empty if nothing." }),
+  },
+  { title: "Finding" },
+);
+export type Finding = Shape<typeof Finding>;
+
+export const ClusterVerdict = Type.Object(
+  {
+    level: Type.With(VerdictLevel, {
+      description:
+        "`down`: some keys cannot be read or written. `degraded`: all can, but something " +
+        "wants a person.",
+    }),
+    headline: Type.String({ description: "One sentence or two: first whether users are hurt." }),
+    findings: Type.Array(Finding, { description: "The worst first." }),
+  },
+  { title: "ClusterVerdict" },
+);
+export type ClusterVerdict = Shape<typeof ClusterVerdict>;
+
+/**
+ * GET /admin/v1/cluster: the whole cluster, as the asked node sees it. It asks all others at once and waits
+ * 800 ms. All callers share one look a second. The answer is 200 without a ring too.
+ *
+ * Nodes are called by the names that people see (common/format.ts).
+ */
+export const AdminCluster = Type.Object(
+  {
+    askedNode: Type.String(),
+    verdict: ClusterVerdict,
+    clusterId: Type.String({ description: "Empty without a ring." }),
+    ring: Type.Union([ClusterRing, Type.Null()]),
+    change: Type.Union([RingChangeProgress, Type.Null()], {
+      description: "The change of the ring that is under way.",
+    }),
+    nodes: Type.Array(ClusterNode, { description: "Members, and other nodes that are connected. By name." }),
+  },
+  { title: "AdminCluster" },
+);
+export type AdminCluster = Shape<typeof AdminCluster>;

@@ -1,0 +1,404 @@
+import { shownDuration } from "../format.ts";
+import {
+  type ClusterNode,
+  type ClusterRing,
+  type ClusterVerdict,
+  type Finding,
+  FINDING_LEVELS,
+  type VerdictLevel,
+} from "./cluster.ts";
+import type { RingChangeProgress } from "./ring.ts";
+
+/**
+ * One judgement of a cluster for everybody: the command line, the console and the alerts. It answers first
+ * whether users are hurt, then what is wrong, and what to do.
+ */
+export interface ClusterPicture {
+  readonly askedNode: string;
+  readonly ring: ClusterRing | null;
+  /** For each partition, the indexes into `nodes` of the owners that are read. Empty without a ring. */
+  readonly owners: readonly (readonly number[])[];
+  /** A dry run of the write path on the nodes that `canWrite` (node/core/coordinator/sloppy-quorum.ts). */
+  readonly writes: {
+    readonly w: number;
+    readonly failingPartitions: number;
+    readonly failingConditionalPartitions: number;
+  };
+  readonly change: RingChangeProgress | null;
+  readonly nodes: readonly ClusterNode[];
+  readonly nowMs: number;
+}
+
+export function verdictOf(picture: ClusterPicture): ClusterVerdict {
+  const findings = RULES.flatMap((rule) => rule(picture))
+    .map(withLevel)
+    .toSorted((a, b) => LEVELS.indexOf(a.level) - LEVELS.indexOf(b.level));
+  const [worst] = findings;
+  if (worst === undefined || worst.level === "ok")
+    return { level: "ok", headline: "Every key is served by all of its owners.", findings };
+  // Who hears only of reads believes that writes go on.
+  const alsoWrites = findings.slice(1).some(({ code }) => code === "writes_refused");
+  if (worst.level === "down")
+    return { level: "down", headline: worst.text + (alsoWrites ? " Nothing can be written." : ""), findings };
+  // These need a majority of the owners themselves, in both replica sets during a ring change.
+  const { failingConditionalPartitions: failing } = picture.writes;
+  const served =
+    failing === 0
+      ? "Every key is served."
+      : `HTTP gets and puts succeed, but Redis writes and requests with pw fail in ${failing} of ${picture.owners.length} partitions.`;
+  return { level: "degraded", headline: `${served} ${worst.text}`, findings };
+}
+
+/** The worst first. */
+const LEVELS: readonly VerdictLevel[] = ["down", "degraded", "ok"];
+const NAMED_MAX = 3;
+/** What is normal in the first moments of a node is no finding. */
+const STARTING_SECONDS = 30;
+/** Both as in the alerts of the same names. */
+const REFUSED_SHARE_MAX = 0.01;
+const FULL_IN_MS_MIN = 86_400_000;
+
+type Found = Omit<Finding, "level">;
+type Rule = (picture: ClusterPicture) => Found[];
+
+export function withLevel(found: Found): Finding {
+  return { ...found, level: FINDING_LEVELS[found.code] };
+}
+
+const noRing: Rule = ({ ring, askedNode, nodes }) => {
+  if (ring !== null) return [];
+  const member = nodes.find(({ report }) => report !== null && report.ringHash !== "");
+  const finding = { code: "no_ring" } as const;
+  if (member === undefined)
+    return [
+      {
+        ...finding,
+        nodes: [],
+        text: "The nodes have not formed a ring yet, so nothing is served.",
+        next: "On Kubernetes the operator forms it. Elsewhere run `dynamokv ring form`.",
+      },
+    ];
+  return [
+    {
+      ...finding,
+      nodes: [askedNode],
+      text: `${askedNode} is not in the ring, so it cannot judge the cluster.`,
+      next: `Ask ${member.name}, or let ${askedNode} join with \`dynamokv ring join\`.`,
+    },
+  ];
+};
+
+const twoRings: Rule = ({ ring, nodes }) => {
+  if (ring === null) return [];
+  // A node that has not heard of a later epoch or of a recovery yet is only late. Nodes outside this ring
+  // count too: if both sides of a netsplit were recovered, neither lists the other.
+  const others = nodes.filter(
+    ({ report }) =>
+      report?.ringGeneration === ring.generation &&
+      report.ringEpoch === ring.epoch &&
+      report.ringHash !== ring.hash,
+  );
+  const same = nodes.find(({ report }) => report?.ringHash === ring.hash);
+  if (others.length === 0 || same === undefined) return [];
+  const names = [same, ...others].map(({ name }) => name);
+  return [
+    {
+      code: "two_rings",
+      nodes: names,
+      text: `${listed(names)} have different rings.`,
+      next: "Keep all volumes, and let clients write to one side only. Then follow the runbook.",
+    },
+  ];
+};
+
+const quorumLost: Rule = ({ ring, owners, nodes }) => {
+  if (ring === null) return [];
+  const unserved = unservedPartitions({ ...ring, owners }, (index) => canRead(nodes[index]!));
+  if (unserved === 0) return [];
+  const missing = nodes.filter((node) => node.member !== "none" && !canRead(node)).map(({ name }) => name);
+  return [
+    {
+      code: "quorum_lost",
+      nodes: missing,
+      text: `Reads in ${unserved} of ${ring.partitions} partitions fail or may be out of date: ${listed(missing)} cannot be read.`,
+      next: `Bring ${listed(missing)} back.`,
+    },
+  ];
+};
+
+const writesRefused: Rule = ({ writes, nodes }) => {
+  if (writes.failingPartitions === 0) return [];
+  const writable = nodes.filter((node) => node.member !== "none" && canWrite(node)).length;
+  const those = writable === 1 ? "1 node takes writes" : `${writable} nodes take writes`;
+  return [
+    {
+      code: "writes_refused",
+      nodes: nodes.filter((node) => node.member !== "none" && !canWrite(node)).map(({ name }) => name),
+      text: `Nothing can be written: ${those}, and a write needs ${writes.w}.`,
+      next: "Bring nodes back, or free space on their disks.",
+    },
+  ];
+};
+
+const nodeAway: Rule = ({ nodes, nowMs }) => {
+  const away = nodes.filter((node) => node.member !== "none" && isAway(node));
+  const names = away.map(({ name }) => name);
+  const [them, run] = names.length === 1 ? [names[0], "it runs"] : ["them", "they run"];
+  const next = `Start ${them} again, or mend the network if ${run}. A node that is gone for good leaves with \`dynamokv ring leave\`.`;
+  const finding = { code: "node_away", nodes: names, next } as const;
+  const [first, ...more] = away;
+  if (first === undefined) return [];
+  if (more.length > 0) return [{ ...finding, text: `${listed(names)} are away.` }];
+  const { name, downSince, reason } = first;
+  const since = downSince === null ? "is away" : `has been away for ${sinceText(downSince, nowMs)}`;
+  return [{ ...finding, text: `${name} ${since}: ${REASONS[reason] ?? reason}.` }];
+};
+
+const REASONS: Readonly<Record<string, string>> = {
+  never_connected: "it was never reached",
+  disconnected: "its connection closed",
+  silent: "it sends nothing",
+  deaf: "it does not answer",
+};
+
+const diskFull: Rule = ({ nodes }) =>
+  nodes
+    .filter(({ state }) => state === "read_only")
+    .map(({ name, stateReason }) => ({
+      code: "disk_full",
+      nodes: [name],
+      text: `${name} refuses writes: ${stateReason || "its disk is full"}.`,
+      next: "Free space on its volume, or enlarge it. It then takes writes again by itself.",
+    }));
+
+const dataRecovering: Rule = ({ nodes, ring }) =>
+  nodes
+    .filter((node) => node.state === "recovering" && !isStarting(node))
+    .map(({ name, report }) => ({
+      code: "data_recovering",
+      nodes: [name],
+      text:
+        `${name} lost data and copies it back` +
+        (report === null
+          ? "."
+          : `: ${report.partitionsLeft} of ${ring?.partitions ?? "?"} partitions are left.`),
+      next: "Wait, and keep all other nodes running until it is done. Then check its disk.",
+    }));
+
+const oldCopies: Rule = ({ nodes }) =>
+  nodes
+    .filter(({ state }) => state === "obsolete")
+    .map(({ name, stateReason }) => ({
+      code: "old_copies",
+      nodes: [name],
+      text: `${name} serves nobody: ${stateReason || "its databases are an old copy"}`,
+      next: "Start the nodes that it waits for. If it waits for none, follow the runbook.",
+    }));
+
+/** Nodes that both serve, but exchange no data because too few other members can say whose clock is right. */
+const gcClockConflict: Rule = ({ nodes }) => {
+  const candidates = nodes.filter(
+    (node) => node.member !== "none" && node.state !== "obsolete" && !isAway(node),
+  );
+  return candidates.flatMap(({ id, name }) => {
+    const behind = candidates
+      .filter(({ report }) => report?.peersAhead.includes(id))
+      .map((node) => node.name);
+    if (behind.length === 0) return [];
+    return {
+      code: "gc_clock_conflict",
+      nodes: [name, ...behind],
+      text: `The tombstone GC clock of ${name} is ahead of ${listed(behind)}, so requests that need both sides fail.`,
+      next: "Start all members. If that does not resolve it, follow the runbook: it depends on which node was restored.",
+    };
+  });
+};
+
+const clientsRefused: Rule = ({ nodes }) =>
+  nodes
+    .filter(({ report }) => report !== null && report.accessProblem !== "")
+    .map(({ name, report }) => ({
+      code: "clients_refused",
+      nodes: [name],
+      text: `${name} lets no client in: ${report!.accessProblem}.`,
+      next: "It takes the users from the other nodes. If none has them, write them again with `dynamokv user`.",
+    }));
+
+const fewCopies: Rule = ({ ring }) => {
+  if (ring === null || ring.members >= ring.replicas) return [];
+  const copies = ring.members === 1 ? "1 copy" : `${ring.members} copies`;
+  return [
+    {
+      code: "few_copies",
+      nodes: [],
+      text: `Each key has ${copies}. The cluster was meant to have ${ring.replicas}.`,
+      next: "Start more nodes, and let them join with `dynamokv ring join`.",
+    },
+  ];
+};
+
+const copiesDiffer: Rule = ({ nodes }) => {
+  const present = new Map(
+    nodes.filter((node) => node.member !== "none" && !isAway(node)).map((node) => [node.id, node]),
+  );
+  const pairs = [...present.values()].flatMap(({ name, report }) =>
+    (report?.unequal ?? []).flatMap((other) => {
+      const coOwner = present.get(other.with);
+      return coOwner === undefined ? [] : [{ names: [name, coOwner.name], agoMs: other.agoMs }];
+    }),
+  );
+  const [worst] = pairs.toSorted((a, b) => b.agoMs - a.agoMs);
+  if (worst === undefined) return [];
+  return [
+    {
+      code: "copies_differ",
+      nodes: worst.names,
+      text: `${listed(worst.names)} were last equal ${shownDuration(worst.agoMs)} ago.`,
+      next: "Run `dynamokv repair`. If they differ again, look for disk errors on both.",
+    },
+  ];
+};
+
+const overloaded: Rule = ({ nodes }) =>
+  nodes
+    .filter(({ report }) => (report?.trends?.refusedShare ?? 0) > REFUSED_SHARE_MAX)
+    .map(({ name, report }) => ({
+      code: "overloaded",
+      nodes: [name],
+      text: `${name} refused ${Math.round(100 * report!.trends!.refusedShare)} % of the requests of the last minute.`,
+      next: "Add nodes, or give them more CPU. Check whether one client sends far more than the others.",
+    }));
+
+const diskFills: Rule = ({ nodes }) =>
+  nodes
+    .filter(
+      ({ state, report }) => state !== "read_only" && (report?.trends?.fullInMs ?? Infinity) < FULL_IN_MS_MIN,
+    )
+    .map(({ name, report }) => ({
+      code: "disk_fills",
+      nodes: [name],
+      text: `The disk of ${name} is full in ${shownDuration(report!.trends!.fullInMs!)}, if it fills as in the last hour.`,
+      next: "Enlarge the volume, or add nodes.",
+    }));
+
+const writesWait: Rule = ({ nodes }) =>
+  nodes
+    .filter(({ writesWaiting }) => writesWaiting > 0)
+    .map(({ name, writesWaiting }) => ({
+      code: "writes_wait",
+      nodes: [name],
+      text: `${writesWaiting} ${writesWaiting === 1 ? "write waits" : "writes wait"} for ${name}.`,
+      next: "",
+    }));
+
+const nodeStarting: Rule = ({ nodes }) =>
+  nodes.filter(isStarting).map(({ name }) => ({
+    code: "node_starting",
+    nodes: [name],
+    text: `${name} is starting.`,
+    next: "",
+  }));
+
+const ringChanges: Rule = ({ change, nodes }) => {
+  if (change === null) return [];
+  const names = new Map(nodes.map(({ id, name }) => [id, name]));
+  const [movers, verb] = change.joining.length > 0 ? [change.joining, "join"] : [change.leaving, "leave"];
+  const moving = movers.map((id) => names.get(id) ?? id);
+  const orBack = change.phase === "transfer" ? ", or take it back with `dynamokv ring cancel`" : "";
+  const waits = change.waitsFor === "" ? "" : ` It waits: ${change.waitsFor}.`;
+  return [
+    {
+      code: "ring_changes",
+      nodes: moving,
+      text: `${listed(moving)} ${moving.length === 1 ? `${verb}s` : verb}: ${change.moved} of ${change.total} copies are there.${waits}`,
+      next: nodes.some(isAway) ? `Start the nodes that it waits for${orBack}.` : "",
+    },
+  ];
+};
+
+/** Among findings of one level, the earlier rule comes first. */
+const RULES: readonly Rule[] = [
+  noRing,
+  twoRings,
+  gcClockConflict,
+  quorumLost,
+  writesRefused,
+  nodeAway,
+  diskFull,
+  dataRecovering,
+  oldCopies,
+  clientsRefused,
+  fewCopies,
+  copiesDiffer,
+  overloaded,
+  diskFills,
+  writesWait,
+  nodeStarting,
+  ringChanges,
+];
+
+/** A node that is late for once is judged by what it said last. */
+export function isAway({ answered, believed }: ClusterNode): boolean {
+  return !answered && believed === "down";
+}
+
+/** A recovering node has lost data, so its answers are no votes. */
+export function canRead(node: ClusterNode): boolean {
+  return !isAway(node) && (node.state === "serving" || node.state === "read_only");
+}
+
+export function canWrite(node: ClusterNode): boolean {
+  return !isAway(node) && (node.state === "serving" || node.state === "recovering");
+}
+
+function isStarting({ report, state }: ClusterNode): boolean {
+  return (
+    report !== null && report.uptimeSeconds < STARTING_SECONDS && state !== "serving" && state !== "draining"
+  );
+}
+
+function sinceText(since: string, nowMs: number): string {
+  return shownDuration(Math.max(0, nowMs - Date.parse(since)));
+}
+
+/** "a", "a and b", "a, b, c and 4 more". */
+function listed(names: readonly string[]): string {
+  const named = names.slice(0, NAMED_MAX);
+  const more = names.length - named.length;
+  const parts = more === 0 ? named : [...named, `${more} more`];
+  return parts.length < 2 ? (parts[0] ?? "no node") : `${parts.slice(0, -1).join(", ")} and ${parts.at(-1)}`;
+}
+
+/**
+ * Whether every key can be read and written, with the quorums of requests that do not name them.
+ *
+ * A read of an earlier write needs R of the owners themselves. With fewer, a get may still be answered, as
+ * stand-ins vote too. But it can miss the latest write, so such a partition counts as not served. Writes can
+ * go to stand-ins. So they only need W nodes of the ring.
+ */
+export interface Quorums {
+  /** The owners of each partition, as indexes of nodes. */
+  readonly owners: readonly (readonly number[])[];
+  readonly members: number;
+  readonly replicas: number;
+  readonly readQuorum: number;
+  readonly writeQuorum: number;
+}
+
+/** For each partition, whether its reads fail or may be out of date. */
+export function arePartitionsUnserved(
+  { owners, readQuorum }: Quorums,
+  canRead: (index: number) => boolean,
+): boolean[] {
+  return owners.map((indexes) => indexes.filter(canRead).length < Math.min(readQuorum, indexes.length));
+}
+
+/** How many these are. */
+export function unservedPartitions(quorums: Quorums, canRead: (index: number) => boolean): number {
+  return arePartitionsUnserved(quorums, canRead).filter(Boolean).length;
+}
+
+/** Nodes of the ring that must take writes. */
+export function writersNeeded({ writeQuorum, replicas, members }: Omit<Quorums, "owners">): number {
+  return Math.min(writeQuorum, replicas, members);
+}

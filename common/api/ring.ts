@@ -1,0 +1,208 @@
+/** JSON of the admin API about ring changes. It belongs to the contract in admin.ts. */
+import { NodeAddress } from "./admin.ts";
+import { closed, nodeIds, type Shape, Type } from "./schema.ts";
+
+export const RingChangeType = Type.Enum(["join", "leave", "replace"], { title: "RingChangeType" });
+export type RingChangeType = Shape<typeof RingChangeType>;
+
+/**
+ * POST /admin/v1/ring/plan: what a change would move, on the ring as it is now. It changes nothing. It still
+ * needs the token, because it can cost a second of the node's time.
+ */
+export const PlanRingChangeRequest = Type.Object(
+  {
+    type: RingChangeType,
+    joining: Type.Optional(
+      nodeIds({
+        maxItems: 500,
+        description: "Ids of nodes that are not members yet, at most 500. Empty for type leave.",
+      }),
+    ),
+    leaving: Type.Optional(
+      nodeIds({
+        maxItems: 500,
+        description:
+          "Ids of members. Empty for type join. In a replace, each leaves for the joining node " +
+          "at its index.",
+      }),
+    ),
+  },
+  { title: "PlanRingChangeRequest", ...closed },
+);
+export type PlanRingChangeRequest = Shape<typeof PlanRingChangeRequest>;
+
+export const RingPlanNode = Type.Object(
+  {
+    ...NodeAddress.properties,
+    owned: Type.Object(
+      { before: Type.Integer(), after: Type.Integer() },
+      { description: "Partitions that the ring gives it. 0 before it joins and after it has left." },
+    ),
+    copies: Type.Object(
+      { before: Type.Integer(), after: Type.Integer() },
+      { description: "Partitions that it keeps a copy of." },
+    ),
+    bytesGained: Type.Union([Type.Number(), Type.Null()], {
+      description: "What it receives, estimated like `bytesMoved`.",
+    }),
+  },
+  { title: "RingPlanNode" },
+);
+export type RingPlanNode = Shape<typeof RingPlanNode>;
+
+export const RingPlanTransfer = Type.Object(
+  {
+    partition: Type.Integer(),
+    from: Type.Union([Type.String(), Type.Null()], {
+      description:
+        "The node that gives up its copy for this one. Null if the partition gets one copy " +
+        "more than before.",
+    }),
+    to: Type.String(),
+  },
+  { title: "RingPlanTransfer" },
+);
+export type RingPlanTransfer = Shape<typeof RingPlanTransfer>;
+
+/** Its answer, 200. A refusal has the codes of a change (RingChangeRequest). */
+export const RingPlan = Type.Object(
+  {
+    generation: Type.Integer({ description: "The ring that it is planned on." }),
+    epoch: Type.Integer(),
+    hash: Type.String(),
+    type: RingChangeType,
+    joining: Type.Array(Type.String()),
+    leaving: Type.Array(Type.String()),
+    nodes: Type.Array(RingPlanNode, {
+      description: "Every node before or after the change, ascending by id.",
+    }),
+    transfers: Type.Array(RingPlanTransfer, {
+      description: "Copies that are made, in the order of partitions.",
+    }),
+    copiesMovedMin: Type.Integer({
+      description: "The fewest copies that any plan moves that has these copies on each node.",
+    }),
+    ownersMoved: Type.Integer({
+      description:
+        "Partitions that change their owner. `ownersMovedMin`: the fewest in any plan with these loads.",
+    }),
+    ownersMovedMin: Type.Integer(),
+    bytesMoved: Type.Union([Type.Number(), Type.Null()], {
+      description:
+        "An estimate from what the node that was asked keeps. If it keeps nothing of a " +
+        "partition, the mean of the others counts. A key counts as its mean share of data.db. " +
+        "Null if its disk gave no answer.",
+    }),
+  },
+  { title: "RingPlan" },
+);
+export type RingPlan = Shape<typeof RingPlan>;
+
+/**
+ * POST /admin/v1/ring/changes, to any member: asks for a change. The answer is 200 when its begin is decided,
+ * or was decided by an earlier request with the same `changeId`. GET …/current shows how it goes on.
+ *
+ * - 400 `invalid_request`, or a request that no ring could grant: `nothing_to_change`, `wrong_type`,
+ *   `unequal_replacement`, `named_twice`, `invalid_document`.
+ * - 409 with the ring. `epoch_passed`: the ring is no longer the one that the caller has seen. `overtaken`:
+ *   another change was decided. Or `change_under_way`, `unknown_node`, `already_member`, `too_few_members`,
+ *   `too_many_members`.
+ * - 409 `not_joinable`, with the ring. A joining node does not answer, is still starting, or has copies from
+ *   an earlier membership.
+ * - 503 `no_ring`.
+ * - 503 `undecided` with `maybeApplied: true`. No majority decided in time, and a later proposal may still
+ *   finish the change.
+ */
+export const RingChangeRequest = Type.Object(
+  {
+    ...PlanRingChangeRequest.properties,
+    changeId: Type.String({
+      pattern: "^[A-Za-z0-9._-]{1,128}$",
+      description: "1 to 128 of `A-Z a-z 0-9 . _ -`. If it is sent again, it is not a second change.",
+    }),
+    epoch: Type.Integer({
+      minimum: 1,
+      description: "Epoch of the ring that the caller has seen, from GET /admin/v1/ring.",
+    }),
+  },
+  { title: "RingChangeRequest", ...closed },
+);
+export type RingChangeRequest = Shape<typeof RingChangeRequest>;
+
+/**
+ * POST /admin/v1/ring/changes/cancel: back to the previous owners. The answer is 200 when it is decided. 409,
+ * with the ring: `no_change`, `other_change`, `wrong_phase` (it has flipped: let it end, then ask for the
+ * reverse), `overtaken`. 503 as above.
+ */
+export const CancelRingChangeRequest = Type.Object(
+  { changeId: RingChangeRequest.properties.changeId },
+  { title: "CancelRingChangeRequest", ...closed },
+);
+export type CancelRingChangeRequest = Shape<typeof CancelRingChangeRequest>;
+
+/** Answer of both, 200: the ring that was decided. */
+export const RingChangeResult = Type.Object(
+  { changeId: Type.String(), generation: Type.Integer(), epoch: Type.Integer(), hash: Type.String() },
+  { title: "RingChangeResult" },
+);
+export type RingChangeResult = Shape<typeof RingChangeResult>;
+
+/** GET /admin/v1/ring/changes/current: how far the change is, as this node has heard. `{}` without one. */
+export const RingChangeProgress = Type.Object(
+  {
+    changeId: Type.String(),
+    type: RingChangeType,
+    phase: Type.Enum(["transfer", "flipped"], {
+      description:
+        "transfer: reads go to the previous owners. flipped: reads go to the new ones. Writes " +
+        "go to both.",
+    }),
+    epoch: Type.Integer({ description: "Epoch of the ring that this is about." }),
+    node: Type.String({ description: "The first joining node. If no node joins, the first leaving one." }),
+    joining: Type.Array(Type.String()),
+    leaving: Type.Array(Type.String()),
+    moved: Type.Integer({ description: "Copies that are complete. `total`: copies that must be." }),
+    total: Type.Integer(),
+    nodes: Type.Array(Type.Object({ id: Type.String(), moved: Type.Integer(), total: Type.Integer() }), {
+      description: "The same for each node that gets copies, ascending by id.",
+    }),
+    waitsFor: Type.String({
+      description: "What its next step waits for, for people. Empty if the step is due.",
+    }),
+  },
+  { title: "RingChangeProgress" },
+);
+export type RingChangeProgress = Shape<typeof RingChangeProgress>;
+
+/**
+ * POST /admin/v1/ring/recover, to any survivor, after most voters are lost for good. The survivors go on in a
+ * higher generation.
+ *
+ * - 400 `invalid_document`.
+ * - 409, with the ring: `majority_survives` (use leave or replace), `unknown_node`, `epoch_passed`.
+ * - 503 `members_unreachable` or `undecided`. With `maybeApplied: true`, some may have accepted it: send it
+ *   again.
+ */
+export const RecoverRingRequest = Type.Object(
+  {
+    survivors: nodeIds({
+      minItems: 1,
+      maxItems: 10_000,
+      description: "Ids of all members that survive, with the node that is asked.",
+    }),
+    generation: Type.Integer({
+      minimum: 0,
+      description: "Generation of the ring that the caller has seen, from GET /admin/v1/ring.",
+    }),
+    epoch: Type.Integer({ minimum: 1, description: "Epoch of the same ring." }),
+  },
+  { title: "RecoverRingRequest", ...closed },
+);
+export type RecoverRingRequest = Shape<typeof RecoverRingRequest>;
+
+/** Its answer, 200: the ring that all survivors have accepted. */
+export const RecoverRingResult = Type.Object(
+  { generation: Type.Integer(), epoch: Type.Integer(), hash: Type.String() },
+  { title: "RecoverRingResult" },
+);
+export type RecoverRingResult = Shape<typeof RecoverRingResult>;

@@ -1,0 +1,258 @@
+import { lookup } from "node:dns/promises";
+import { isIP } from "node:net";
+import type { Log } from "../../../common/log.ts";
+import type { NodeId } from "../../core/node-id.ts";
+import type { PeerLimits } from "./connection.ts";
+
+/**
+ * Decides which addresses are dialled, and when.
+ * Intuition: seeds, and the addresses that peers gave, are places to try while the peer behind them is not
+ * connected. Only a hello tells which peer is behind an address. Names among the seeds are looked up again
+ * and again, because behind a Kubernetes Service the answer changes.
+ * Invariant: each address has one attempt at a time. The pause between attempts grows from backoffMsMin to
+ * backoffMsMax. It has jitter, so that restarted peers do not all dial at the same time.
+ */
+export type DialOutcome =
+  | { readonly kind: "connected"; readonly peer: NodeId }
+  /** Another connection to this peer was quicker, in either direction. */
+  | { readonly kind: "already_connected"; readonly peer: NodeId }
+  | { readonly kind: "self" }
+  /** The other side refused, and will not change its answer soon: wrong secret, other cluster. */
+  | { readonly kind: "refused" }
+  | { readonly kind: "failed" };
+
+export interface DialerOptions {
+  readonly limits: PeerLimits;
+  readonly log: Log;
+  dial(target: DialTarget, done: (outcome: DialOutcome) => void): void;
+  isConnected(peer: NodeId): boolean;
+  /** Whether the ring that this node serves lists the peer. */
+  isMember(peer: NodeId): boolean;
+}
+
+export interface DialTarget {
+  readonly address: PeerAddress;
+  /** The peer that answered last time, or that is said to listen there. */
+  readonly peer: NodeId | undefined;
+}
+
+interface Target extends DialTarget {
+  /**
+   * Given at the start, or found behind a name that was. If it leads back to this node, it is tried less
+   * often, but kept.
+   */
+  seed: boolean;
+  /** Learned from a peer's hello or from gossip. */
+  learnt: boolean;
+  peer: NodeId | undefined;
+  dialling: boolean;
+  failures: number;
+  /** When the peer was last connected, or when its address was last learned. */
+  seenMs: number;
+  timer: NodeJS.Timeout | undefined;
+}
+
+/** A seed that led back to this node may lead elsewhere later (a load-balanced name). There is no hurry. */
+const SELF_RETRY_MS = 30_000;
+
+export class PeerDialer {
+  readonly #options: DialerOptions;
+  readonly #targets = new Map<string, Target>();
+  readonly #names: PeerAddress[] = [];
+  /** The addresses that each name led to. */
+  readonly #resolved = new Map<string, Set<string>>();
+  #resolveTimer: NodeJS.Timeout | undefined;
+  #closed = false;
+
+  constructor(options: DialerOptions, seeds: readonly PeerAddress[]) {
+    this.#options = options;
+    for (const seed of seeds) {
+      if (isIP(seed.host) === 0) this.#names.push(seed);
+      else this.#add(seed, { seed: true, peer: undefined });
+    }
+    if (this.#names.length > 0) void this.#resolveNames();
+  }
+
+  /** `peer` is said to listen at `address`. The dialer tries it whenever the peer is not connected. */
+  learn(peer: NodeId, address: PeerAddress): void {
+    this.#add(address, { seed: false, peer });
+  }
+
+  /** The peer gave a newer address. The old one is removed if it is not a seed. */
+  forget(peer: NodeId, address: PeerAddress): void {
+    const key = formatPeerAddress(address);
+    const target = this.#targets.get(key);
+    if (target === undefined || target.peer !== peer) return;
+    target.learnt = false;
+    if (!target.seed) this.#remove(key, target);
+  }
+
+  /** The connection to `peer` was lost: try its addresses now. */
+  wake(peer: NodeId): void {
+    for (const target of this.#targets.values()) {
+      if (target.peer !== peer || target.dialling) continue;
+      target.failures = 0;
+      target.seenMs = performance.now();
+      this.#schedule(target, this.#pauseMs(0));
+    }
+  }
+
+  close(): void {
+    this.#closed = true;
+    clearTimeout(this.#resolveTimer);
+    for (const target of this.#targets.values()) clearTimeout(target.timer);
+    this.#targets.clear();
+  }
+
+  #add(address: PeerAddress, about: { seed: boolean; peer: NodeId | undefined }): void {
+    if (this.#closed) return;
+    const key = formatPeerAddress(address);
+    const known = this.#targets.get(key);
+    if (known !== undefined) {
+      known.seed ||= about.seed;
+      known.learnt ||= !about.seed;
+      known.peer ??= about.peer;
+      known.seenMs = performance.now();
+      return;
+    }
+    if (this.#targets.size >= this.#options.limits.addressesMax) {
+      this.#options.log({
+        level: "warn",
+        event: "peer_address_ignored",
+        message: `ignored the address ${key}: this node already knows ${this.#targets.size} addresses`,
+        throttleBy: "",
+        address: key,
+      });
+      return;
+    }
+    const target: Target = {
+      address,
+      ...about,
+      learnt: !about.seed,
+      dialling: false,
+      failures: 0,
+      seenMs: performance.now(),
+      timer: undefined,
+    };
+    this.#targets.set(key, target);
+    this.#schedule(target, 0);
+  }
+
+  #remove(key: string, target: Target): void {
+    clearTimeout(target.timer);
+    this.#targets.delete(key);
+  }
+
+  #schedule(target: Target, delayMs: number): void {
+    clearTimeout(target.timer);
+    target.timer = setTimeout(() => this.#attempt(target), delayMs);
+  }
+
+  #attempt(target: Target): void {
+    target.timer = undefined;
+    const key = formatPeerAddress(target.address);
+    if (this.#closed || target.dialling || this.#targets.get(key) !== target) return;
+    // When the connection to that peer is lost, wake() schedules the next attempt.
+    if (target.peer !== undefined && this.#options.isConnected(target.peer)) return;
+    target.dialling = true;
+    this.#options.dial(target, (outcome) => {
+      target.dialling = false;
+      if (!this.#closed && this.#targets.get(key) === target) this.#after(key, target, outcome);
+    });
+  }
+
+  #after(key: string, target: Target, outcome: DialOutcome): void {
+    const { backoffMsMax } = this.#options.limits;
+    switch (outcome.kind) {
+      case "connected":
+        target.peer = outcome.peer;
+        target.failures = 0;
+        return;
+      case "already_connected":
+        target.peer = outcome.peer;
+        return this.#schedule(target, this.#pauseMs(3));
+      case "self":
+        if (target.seed) return this.#schedule(target, SELF_RETRY_MS);
+        return this.#remove(key, target);
+      case "refused":
+        if (this.#isGone(target)) return this.#remove(key, target);
+        return this.#schedule(target, backoffMsMax * (0.75 + Math.random() / 2));
+      case "failed":
+        if (this.#isGone(target)) return this.#remove(key, target);
+        return this.#schedule(target, this.#pauseMs(target.failures++));
+    }
+  }
+
+  /** The node connected once and left without joining. If it comes back, it dials its own seeds. */
+  #isGone({ seed, peer, seenMs }: Target): boolean {
+    if (seed || (peer !== undefined && this.#options.isMember(peer))) return false;
+    return performance.now() - seenMs > this.#options.limits.forgetAfterMs;
+  }
+
+  /** 100 ms, 200 ms … 5 s. Jitter takes between half and all of it. */
+  #pauseMs(failures: number): number {
+    const { backoffMsMin, backoffMsMax } = this.#options.limits;
+    const whole = Math.min(backoffMsMax, backoffMsMin * 2 ** Math.min(failures, 16));
+    return whole * (0.5 + Math.random() / 2);
+  }
+
+  async #resolveNames(): Promise<void> {
+    await Promise.all(this.#names.map((name) => this.#resolve(name)));
+    if (this.#closed) return;
+    this.#resolveTimer = setTimeout(() => void this.#resolveNames(), this.#options.limits.resolveIntervalMs);
+  }
+
+  async #resolve(name: PeerAddress): Promise<void> {
+    let hosts: string[];
+    try {
+      hosts = (await lookup(name.host, { all: true })).map((each) => each.address);
+    } catch (error) {
+      const seed = formatPeerAddress(name);
+      this.#options.log({
+        level: "warn",
+        event: "peer_seed_not_resolved",
+        message: `found no address for the seed ${seed}: ${(error as Error).message}; will retry`,
+        throttleBy: name.host,
+        seed,
+      });
+      return;
+    }
+    const text = formatPeerAddress(name);
+    const before = this.#resolved.get(text) ?? new Set();
+    const now = new Set(hosts.map((host) => formatPeerAddress({ host, port: name.port })));
+    this.#resolved.set(text, now);
+    for (const host of hosts) this.#add({ host, port: name.port }, { seed: true, peer: undefined });
+    for (const gone of before) {
+      if (now.has(gone) || [...this.#resolved.values()].some((each) => each.has(gone))) continue;
+      const target = this.#targets.get(gone);
+      if (target === undefined) continue;
+      target.seed = false;
+      if (!target.learnt) this.#remove(gone, target);
+    }
+  }
+}
+
+/** Where a peer listens. Written as host:port, with an IPv6 host in brackets. */
+export interface PeerAddress {
+  readonly host: string;
+  readonly port: number;
+}
+
+/** Undefined if the text is not host:port with a port from 1 to 65535. */
+export function parsePeerAddress(text: string): PeerAddress | undefined {
+  const match = /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]/]{1,253})):(\d{1,5})$/.exec(text);
+  if (match === null) return undefined;
+  const port = Number(match[3]);
+  if (port < 1 || port > 65_535) return undefined;
+  if (match[1] !== undefined && isIP(match[1]) !== 6) return undefined;
+  return { host: match[1] ?? match[2]!, port };
+}
+
+export function formatPeerAddress(address: PeerAddress): string {
+  return address.host.includes(":") ? `[${address.host}]:${address.port}` : `${address.host}:${address.port}`;
+}
+
+/** An address that means "every interface": good to listen on, useless to dial. */
+export function isWildcard(host: string): boolean {
+  return host === "0.0.0.0" || host === "::" || host === "";
+}

@@ -1,0 +1,408 @@
+import { randomBytes } from "node:crypto";
+import { once } from "node:events";
+import { createServer, type Server, type Socket } from "node:net";
+import type { Log } from "../../../common/log.ts";
+import { type NodeId, nodeName } from "../../core/node-id.ts";
+import type {
+  Lane,
+  PeerDescription,
+  PeerDirectory,
+  PeerEvent,
+  Transport,
+} from "../../core/ports/transport.ts";
+import {
+  AUTH_HMAC_SHA256,
+  clustersDiffer,
+  currentHello,
+  type Hello,
+  type LinkLane,
+} from "../../core/rpc/handshake.ts";
+import { Listener } from "../../server/listener.ts";
+import type { ClusterSecret } from "../secret.ts";
+import {
+  defaultPeerLimits,
+  type PeerLimits,
+  PeerLink,
+  TICKS_PER_PING,
+  type TransportCounters,
+} from "./connection.ts";
+import {
+  type DialOutcome,
+  type DialTarget,
+  formatPeerAddress,
+  isWildcard,
+  parsePeerAddress,
+  type PeerAddress,
+  PeerDialer,
+} from "./dialer.ts";
+import type { OwnHello } from "./handshake.ts";
+import { PeerDoor } from "./listener.ts";
+import { type Peer, PeerRegistry } from "./registry.ts";
+
+/**
+ * Peer links over TCP: listens, dials, and carries messages between members.
+ * Intuition: messages of one turn of the event loop are gathered and written at its end (setImmediate). Under
+ * load, one system call then carries many. A single message still leaves in the same turn.
+ * Ownership: `send` takes over the bytes, so the caller must not change them afterwards. Bytes given to the
+ * message handler are never reused, but may be a view into a 64 KiB chunk. A handler that keeps them for
+ * long, or posts them to a thread, must copy them.
+ */
+export interface PeerTransportOptions {
+  readonly self: NodeId;
+  readonly name: string;
+  /** Random for each start of the node, at most 64 characters. */
+  readonly incarnation: string;
+  readonly zone: string;
+  readonly version: string;
+  /** Port 0 takes a free one. Outgoing connections also leave from this host, unless it is a wildcard. */
+  readonly listen: PeerAddress;
+  /** host:port that peers are told. By default, where it listens. */
+  readonly advertise?: string | undefined;
+  /** host:port of the client listener. Peers are told it for the routing table. Empty by default. */
+  readonly clientAddress?: string | undefined;
+  /** Each is host:port. This node's own address may be among them. */
+  readonly seeds: readonly string[];
+  readonly secret: ClusterSecret;
+  /** Empty while the node has no ring. */
+  readonly clusterId: () => string;
+  /** Whether the ring that this node serves lists the node. */
+  readonly isMember: (id: NodeId) => boolean;
+  readonly log: Log;
+  readonly limits?: Partial<PeerLimits>;
+}
+
+/** Listens before it resolves. Rejects with the listener's error, or a TypeError with all malformed seeds. */
+export async function startPeerTransport(options: PeerTransportOptions): Promise<PeerTransport> {
+  const seeds: PeerAddress[] = [];
+  const malformed: string[] = [];
+  for (const text of options.seeds) {
+    const seed = parsePeerAddress(text);
+    if (seed === undefined) malformed.push(JSON.stringify(text));
+    else seeds.push(seed);
+  }
+  if (malformed.length > 0) throw new TypeError(`seeds must be host:port, not ${malformed.join(", ")}`);
+  const server = createServer({ noDelay: true });
+  const { host, port } = options.listen;
+  // For `::`, listens on IPv4 and IPv6, or on the one that exists. See node/http/listen.ts.
+  server.listen({ port, ...(host === "::" ? {} : { host }) });
+  await once(server, "listening");
+  return new PeerTransport(server, seeds, options);
+}
+
+type MessageHandler = (from: NodeId, message: Uint8Array, lane: Lane) => void;
+
+export class PeerTransport implements Transport, PeerDirectory {
+  readonly #options: PeerTransportOptions;
+  readonly #limits: PeerLimits;
+  readonly #log: Log;
+  /** The listener on the peer port. */
+  readonly listener: Listener;
+  readonly #registry: PeerRegistry;
+  readonly #dialer: PeerDialer;
+  readonly #door: PeerDoor;
+  readonly #advertised: string;
+  readonly #ticker: NodeJS.Timeout;
+  /** The last address that gossip gave for each peer. */
+  readonly #hearsay = new Map<NodeId, PeerAddress>();
+  #onMessage: MessageHandler = () => {};
+  #onPeer: (event: PeerEvent) => void = () => {};
+  #dirty: PeerLink[] = [];
+  #toldClusterId: string;
+  #closed = false;
+
+  /** `server` must be listening. Use startPeerTransport. */
+  constructor(server: Server, seeds: readonly PeerAddress[], options: PeerTransportOptions) {
+    this.#options = options;
+    this.#limits = { ...defaultPeerLimits, ...options.limits };
+    this.#log = options.log;
+    this.listener = new Listener(server, { allowHalfOpen: false });
+    this.#toldClusterId = options.clusterId();
+    this.#registry = new PeerRegistry(options.self, this.#limits.peersMax, this.#log);
+    this.#door = new PeerDoor({
+      self: options.self,
+      server,
+      limits: this.#limits,
+      log: this.#log,
+      secret: options.secret,
+      helloFor: (lane) => this.#helloFor(lane),
+      admit: (theirs, socket, dialled) => this.#registry.admit(theirs, socket, dialled),
+      release: (theirs, socket) => this.#registry.release(theirs.nodeId, socket),
+      takeIn: (socket, theirs, dialled, rest) => this.#takeIn(socket, theirs, dialled, rest),
+    });
+    this.#advertised = options.advertise ?? formatPeerAddress(this.#door.listening);
+    this.#dialer = new PeerDialer(
+      {
+        limits: this.#limits,
+        log: this.#log,
+        dial: (target, done) => this.#dialForeground(target, done),
+        isConnected: (peer) => this.isConnected(peer),
+        isMember: options.isMember,
+      },
+      seeds,
+    );
+    this.#ticker = setInterval(() => this.#tick(), this.#limits.pingIntervalMs / TICKS_PER_PING);
+  }
+
+  /** Where it listens. If port 0 was asked for, this has the real port. */
+  get listening(): PeerAddress {
+    return this.#door.listening;
+  }
+
+  send(to: NodeId, message: Uint8Array, lane: Lane): boolean {
+    const peer = this.#registry.get(to);
+    const link = lane === "bulk" ? peer?.bulk : peer?.foreground;
+    if (peer === undefined || link === undefined) {
+      if (peer !== undefined) peer.counters.refusedNotConnected++;
+      return false;
+    }
+    if (!link.offer(message, lane)) {
+      peer.counters.refusedWindowFull++;
+      return false;
+    }
+    peer.counters.messagesSent++;
+    peer.counters.bytesSent += message.length;
+    if (!link.dirty) {
+      link.dirty = true;
+      if (this.#dirty.push(link) === 1) setImmediate(this.#flush);
+    }
+    return true;
+  }
+
+  isConnected(peer: NodeId): boolean {
+    return this.#registry.get(peer)?.foreground !== undefined;
+  }
+
+  /** Messages that arrive before a handler is set are dropped. Set it in the turn of the start. */
+  onMessage(handler: MessageHandler): void {
+    this.#onMessage = handler;
+  }
+
+  onPeer(handler: (event: PeerEvent) => void): void {
+    this.#onPeer = handler;
+  }
+
+  peers(): readonly PeerDescription[] {
+    return this.#registry.descriptions();
+  }
+
+  /** A hello or gossip says that `peer` listens at `address`. False if it cannot be dialled. */
+  learnAddress(peer: NodeId, address: string): boolean {
+    const parsed = parsePeerAddress(address);
+    if (parsed === undefined || isWildcard(parsed.host) || peer === this.#options.self) return false;
+    this.#dialer.learn(peer, parsed);
+    return true;
+  }
+
+  /** Called by gossip. If the peer has moved, its former address is no longer dialled for it. */
+  learn(peer: NodeId, address: string): void {
+    const parsed = parsePeerAddress(address);
+    if (parsed === undefined || !this.learnAddress(peer, address)) return;
+    const before = this.#hearsay.get(peer);
+    if (before !== undefined && formatPeerAddress(before) !== formatPeerAddress(parsed))
+      this.#dialer.forget(peer, before);
+    this.#hearsay.set(peer, parsed);
+  }
+
+  counters(): TransportCounters {
+    const peers = [...this.#registry.all()].map((peer) => ({
+      ...peer.counters,
+      id: peer.id,
+      connected: peer.foreground !== undefined,
+      queuedBytes: (peer.foreground?.queuedBytes ?? 0) + (peer.bulk?.queuedBytes ?? 0),
+    }));
+    return { strangers: this.#door.strangers, handshakesFailed: this.#door.failures, peers };
+  }
+
+  /** Tells every peer and closes every connection. Resolves when the port is free. */
+  async close(): Promise<void> {
+    if (this.#closed) return;
+    this.#closed = true;
+    clearInterval(this.#ticker);
+    this.#dialer.close();
+    const freed = this.listener.close();
+    for (const peer of this.#registry.all()) {
+      clearTimeout(peer.bulkTimer);
+      peer.bulk?.close("this node is shutting down");
+      peer.foreground?.close("this node is shutting down");
+    }
+    this.#door.close();
+    await freed;
+  }
+
+  readonly #flush = (): void => {
+    const links = this.#dirty;
+    this.#dirty = [];
+    for (const link of links) {
+      link.dirty = false;
+      link.flush();
+    }
+  };
+
+  #tick(): void {
+    const clusterId = this.#options.clusterId();
+    const joined = clusterId !== this.#toldClusterId;
+    this.#toldClusterId = clusterId;
+    this.#registry.forgetGone(this.#limits.forgetAfterMs, this.#options.isMember);
+    this.#door.tick();
+    for (const peer of this.#registry.all()) {
+      if (joined && clusterId !== "") peer.foreground?.tellCluster(clusterId);
+      peer.bulk?.tick();
+      peer.foreground?.tick();
+    }
+  }
+
+  #helloFor(lane: LinkLane): OwnHello {
+    const { self, name, incarnation, zone, version, clusterId } = this.#options;
+    const own = {
+      clusterId: clusterId(),
+      nodeId: self,
+      name,
+      incarnation,
+      zone,
+      address: this.#advertised,
+      clientAddress: this.#options.clientAddress ?? "",
+      version,
+      authMethod: AUTH_HMAC_SHA256,
+      nonce: randomBytes(32),
+      lane,
+      messageBytesMax: this.#limits.messageBytesMax,
+    };
+    return currentHello(own);
+  }
+
+  #dialForeground(target: DialTarget, done: (outcome: DialOutcome) => void): void {
+    this.#door.dial(target, "foreground", (outcome) => {
+      if (outcome.kind === "connected") this.#dialBulk(outcome.peer, target.address, 0);
+      done(outcome);
+    });
+  }
+
+  #takeIn(socket: Socket, theirs: Hello, dialled: boolean, rest: Uint8Array): void {
+    if (theirs.lane === "bulk") this.#takeBulkIn(socket, theirs, dialled, rest);
+    else this.#takeForegroundIn(socket, theirs, dialled, rest);
+  }
+
+  #takeForegroundIn(socket: Socket, theirs: Hello, dialled: boolean, rest: Uint8Array): void {
+    const { peer, addressBefore } = this.#registry.record(theirs, socket);
+    if (addressBefore !== undefined) this.#dialer.forget(peer.id, addressBefore);
+    peer.foreground?.close("replaced by a newer connection of yours");
+    const link = this.#open(peer, socket, theirs, dialled);
+    peer.foreground = link;
+    // This node may have joined after its hello, and told the others before this link existed.
+    if (this.#toldClusterId !== "") link.tellCluster(this.#toldClusterId);
+    this.#connected(peer, dialled);
+    if (rest.length > 0) link.receive(rest);
+  }
+
+  #takeBulkIn(socket: Socket, theirs: Hello, dialled: boolean, rest: Uint8Array): void {
+    const peer = this.#registry.get(theirs.nodeId);
+    // The foreground connection may have closed after bulk was admitted.
+    if (peer?.foreground?.peer.incarnation !== theirs.incarnation) {
+      socket.destroy();
+      return;
+    }
+    peer.bulk?.close("replaced by a newer connection of yours");
+    const link = this.#open(peer, socket, theirs, dialled);
+    peer.bulk = link;
+    if (rest.length > 0) link.receive(rest);
+  }
+
+  #open(peer: Peer, socket: Socket, theirs: Hello, dialled: boolean): PeerLink {
+    const { counters } = peer;
+    return new PeerLink({
+      socket,
+      peer: theirs,
+      dialled,
+      limits: this.#limits,
+      message: (lane, bytes) => {
+        counters.messagesReceived++;
+        counters.bytesReceived += bytes.length;
+        this.#onMessage(peer.id, bytes, lane);
+      },
+      pong: (roundTripMs) => {
+        counters.pingMs = roundTripMs;
+      },
+      cluster: (from, clusterId) => this.#judgeCluster(peer, from, clusterId),
+      closed: (ended, reason) => this.#onLinkClosed(peer, ended, reason),
+    });
+  }
+
+  #connected(peer: Peer, dialled: boolean): void {
+    this.#registry.changed();
+    peer.counters.connects++;
+    this.learnAddress(peer.id, peer.address);
+    const { id, address, hello } = peer;
+    this.#log({
+      level: "info",
+      event: "peer_connected",
+      message: `connected with ${nodeName(id)} at ${address}`,
+      peerId: id,
+      address,
+      zone: hello.zone,
+      version: hello.version,
+      dialled,
+    });
+    this.#onPeer({ kind: "connected", peer: id });
+  }
+
+  #onLinkClosed(peer: Peer, link: PeerLink, reason: string): void {
+    if (peer.bulk === link) {
+      peer.bulk = undefined;
+      return;
+    }
+    if (peer.foreground !== link) return;
+    peer.foreground = undefined;
+    peer.seenMs = performance.now();
+    peer.bulk?.close("its foreground connection closed");
+    clearTimeout(peer.bulkTimer);
+    peer.counters.disconnects++;
+    this.#registry.changed();
+    this.#log({
+      level: this.#closed ? "debug" : "warn",
+      event: "peer_disconnected",
+      message: `lost the connection with ${nodeName(peer.id)}: ${reason}`,
+      peerId: peer.id,
+      address: peer.address,
+      reason,
+    });
+    if (this.#closed) return;
+    this.#onPeer({ kind: "disconnected", peer: peer.id });
+    this.#dialer.wake(peer.id);
+  }
+
+  /** Keeps bulk open beside the foreground connection that this node dialled, as long as that one is open. */
+  #dialBulk(id: NodeId, address: PeerAddress, failures: number): void {
+    const peer = this.#registry.get(id);
+    const session = peer?.foreground;
+    if (peer === undefined || session?.dialled !== true || this.#closed) return;
+    const again = (count: number): void => {
+      if (peer.foreground !== session || this.#closed) return;
+      const { backoffMsMin, backoffMsMax } = this.#limits;
+      const pauseMs =
+        Math.min(backoffMsMax, backoffMsMin * 2 ** Math.min(count, 16)) * (0.5 + Math.random() / 2);
+      clearTimeout(peer.bulkTimer);
+      peer.bulkTimer = setTimeout(() => this.#dialBulk(id, address, count), pauseMs);
+    };
+    if (peer.bulk !== undefined) {
+      again(failures);
+      return;
+    }
+    this.#door.dial({ address, peer: id }, "bulk", (outcome) =>
+      again(outcome.kind === "connected" ? 4 : failures + 1),
+    );
+  }
+
+  #judgeCluster(peer: Peer, link: PeerLink, clusterId: string): void {
+    const mine = this.#options.clusterId();
+    if (!clustersDiffer(mine, clusterId)) return;
+    this.#log({
+      level: "error",
+      event: "peer_cluster_differed",
+      message: `${nodeName(peer.id)} belongs to cluster ${clusterId}, and this node to ${mine}`,
+      peerId: peer.id,
+      ours: mine,
+      theirs: clusterId,
+    });
+    link.close(`other cluster: this node is of ${mine}, you are of ${clusterId}`);
+  }
+}

@@ -1,0 +1,371 @@
+import Sqlite from "better-sqlite3";
+import {
+  type Database,
+  DatabaseFailure,
+  type HintCounts,
+  type RebuiltIndexes,
+  type StoredRow,
+  type StoreIdentity,
+} from "../../core/ports/database.ts";
+import type { RowDigest } from "../../core/ports/replica-store.ts";
+import { addTo } from "../../core/storage/rows.ts";
+import { compareBytes } from "../../core/version/record.ts";
+import {
+  type ConnectionOptions,
+  damagedFile,
+  DROP_INDEXES,
+  isDamage,
+  openConnection,
+  READ_DISPLACED,
+  REBUILD_INDEXES,
+  toDatabaseFailure,
+} from "./schema.ts";
+import {
+  isPosition,
+  MARKER,
+  ownersOf,
+  SideTable,
+  SqliteDue,
+  SqliteIdentity,
+  SqliteReplaced,
+  SqliteTree,
+  textOf,
+  toDigests,
+  toRow,
+  toRows,
+  unreadableRow,
+} from "./tables.ts";
+
+/** One SQLite file behind the core's Database port. Statements are prepared once and bound by position. */
+export class SqliteDatabase implements Database {
+  readonly tree: SqliteTree;
+  readonly due: SqliteDue;
+  readonly replaced: SqliteReplaced;
+  readonly #sideTables: readonly SideTable[];
+  readonly #file: string;
+  readonly #connection: Sqlite.Database;
+  readonly #begin: Sqlite.Statement;
+  readonly #commit: Sqlite.Statement;
+  readonly #rollback: Sqlite.Statement;
+  readonly #read: Sqlite.Statement;
+  readonly #positionInRow: Sqlite.Statement;
+  readonly #write: Sqlite.Statement;
+  readonly #remove: Sqlite.Statement;
+  readonly #scan: Sqlite.Statement;
+  readonly #digests: Sqlite.Statement;
+  readonly #positions: Sqlite.Statement;
+  readonly #count: Sqlite.Statement;
+  readonly #usedBytes: Sqlite.Statement;
+  readonly #identity: SqliteIdentity;
+  readonly #isWriter: boolean;
+  /** A statement met damage. Most often an index is damaged, so the next transaction rebuilds the indexes. */
+  #areIndexesSuspect = false;
+  /** A rebuild did not help, because rows are damaged too. Each further rebuild would read all rows. */
+  #isBeyondRebuilding = false;
+  /** Rows that lost their place in a rebuild by the open transaction. */
+  #displaced: StoredRow[] | undefined;
+  readonly #countKeptFor: Sqlite.Statement;
+  readonly #nextKeptFor: Sqlite.Statement;
+  readonly #positionsKeptFor: Sqlite.Statement;
+
+  /** Throws DatabaseFailure. */
+  constructor(options: ConnectionOptions) {
+    const connection = openConnection(options);
+    this.#file = options.path;
+    this.#isWriter = options.role === "write";
+    this.#connection = connection;
+    this.#begin = connection.prepare(options.role === "write" ? "BEGIN IMMEDIATE" : "BEGIN");
+    // A reader has nothing to commit. And a transaction that met a damaged page cannot be committed.
+    this.#commit = connection.prepare(options.role === "write" ? "COMMIT" : "ROLLBACK");
+    this.#rollback = connection.prepare("ROLLBACK");
+    const columns = "position, digest, mine, kept_for, record";
+    this.#read = connection.prepare(`SELECT ${columns} FROM record WHERE position = ?`).raw(true);
+    // Reads the row by its id. SQLite would answer a query by position from the index, not from the row.
+    this.#positionInRow = connection
+      .prepare("SELECT position FROM record WHERE id = (SELECT id FROM record WHERE position = ?)")
+      .pluck();
+    this.#write = connection.prepare(
+      `INSERT INTO record (${columns}) VALUES (?, ?, ?, ?, ?)
+       ON CONFLICT (position) DO UPDATE SET digest = excluded.digest, mine = excluded.mine,
+       kept_for = excluded.kept_for, record = excluded.record`,
+    );
+    this.#remove = connection.prepare("DELETE FROM record WHERE position = ?");
+    this.#scan = connection
+      .prepare(`SELECT ${columns} FROM record WHERE position > ? ORDER BY position LIMIT ?`)
+      .raw(true);
+    this.#digests = connection
+      .prepare(
+        `SELECT position, digest FROM record WHERE position > ? AND position < ? ORDER BY position LIMIT ?`,
+      )
+      .raw(true);
+    // The index has all of it.
+    this.#positions = connection
+      .prepare("SELECT position FROM record WHERE position > ? AND position < ? ORDER BY position LIMIT ?")
+      .pluck();
+    // Reads in the order of the file. In the order of positions, each row would cost a random page.
+    const hints = "record INDEXED BY record_kept_for WHERE kept_for <> ''";
+    this.#countKeptFor = connection
+      .prepare(`SELECT kept_for, count(*) FROM ${hints} GROUP BY kept_for`)
+      .raw(true);
+    this.#nextKeptFor = connection
+      .prepare(`SELECT kept_for FROM ${hints} AND kept_for > ? ORDER BY kept_for LIMIT 1`)
+      .pluck();
+    this.#positionsKeptFor = connection
+      .prepare(`SELECT position FROM ${hints} AND kept_for = ? AND position > ? ORDER BY position LIMIT ?`)
+      .pluck();
+    this.#identity = new SqliteIdentity(connection, options.path);
+    this.#usedBytes = connection
+      .prepare(
+        `SELECT (page_count - freelist_count) * page_size
+         FROM pragma_page_count, pragma_freelist_count, pragma_page_size`,
+      )
+      .pluck();
+    this.#count = connection.prepare("SELECT count(*) FROM record INDEXED BY record_position").pluck();
+    this.tree = new SqliteTree(connection, options.path);
+    const of = { file: options.path, isWriter: this.#isWriter };
+    const [due, replaced] = [new SideTable(connection, "due", of), new SideTable(connection, "replaced", of)];
+    this.#sideTables = [due, replaced];
+    this.due = new SqliteDue(connection, due);
+    this.replaced = new SqliteReplaced(connection, replaced);
+  }
+
+  begin(): void {
+    this.#run(this.#begin);
+    for (const table of this.#sideTables) if (table.isDamaged) this.#renew(table);
+    if (!this.#areIndexesSuspect) return;
+    this.#areIndexesSuspect = false;
+    try {
+      this.rebuildIndexes();
+    } catch (error) {
+      this.rollback();
+      if (!(error instanceof DatabaseFailure)) throw error;
+      this.#isBeyondRebuilding = true;
+      this.#run(this.#begin);
+    }
+  }
+
+  #renew(table: SideTable): void {
+    try {
+      table.renew();
+    } catch (error) {
+      this.rollback();
+      if (!(error instanceof DatabaseFailure)) throw error;
+      this.#run(this.#begin);
+      if (table.isDamaged) table.renew();
+    }
+  }
+
+  commit(): void {
+    this.#run(this.#commit);
+  }
+
+  /** After some failures SQLite has already rolled back. Then no transaction is open. */
+  rollback(): void {
+    this.#displaced = undefined;
+    if (this.#connection.inTransaction) this.#run(this.#rollback);
+  }
+
+  /** In a damaged file, a reader returns a row that fails its check. Other reads of its message go on. */
+  read(position: Uint8Array): StoredRow | undefined {
+    try {
+      const columns = this.#read.get(position) as unknown[] | undefined;
+      return columns === undefined ? undefined : toRow(columns, position);
+    } catch (error) {
+      if (!this.#isWriter && isDamage(error)) return unreadableRow(position);
+      throw this.#failureOf(error);
+    }
+  }
+
+  positionInRow(position: Uint8Array): Uint8Array | undefined {
+    try {
+      const found = this.#positionInRow.get(position);
+      return isPosition(found) ? found : undefined;
+    } catch (error) {
+      throw this.#failureOf(error);
+    }
+  }
+
+  write({ position, digest, mine, keptFor, record }: StoredRow): void {
+    this.#change(this.#write, position, digest, mine, textOf(keptFor, record), record);
+  }
+
+  remove(position: Uint8Array): void {
+    this.#change(this.#remove, position);
+  }
+
+  scan(after: Uint8Array | undefined, limit: number): StoredRow[] {
+    try {
+      return toRows(this.#scan.all(after ?? beforeAll, limit) as unknown[][]);
+    } catch (error) {
+      throw this.#failureOf(error);
+    }
+  }
+
+  /**
+   * The owners of a row share one column. So this steps through the index, one step for each set of owners
+   * that exists. It reads the positions of the sets that include `owner`.
+   */
+  positionsKeptFor(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[] {
+    const positions: Uint8Array[] = [];
+    const seen = new Set<unknown>();
+    try {
+      for (let set = this.#setAfter(""); set !== undefined; set = this.#setAfter(set)) {
+        // If the order of the index is damaged, the loop would otherwise never end.
+        if (typeof set !== "string" || seen.has(set)) throw this.#ownersDamaged();
+        seen.add(set);
+        if (!isSetOf(ownersOf(set), owner)) continue;
+        const found = this.#positionsKeptFor.all(set, after ?? beforeAll, limit);
+        if (!found.every(isPosition)) throw this.#ownersDamaged();
+        positions.push(...found);
+      }
+    } catch (error) {
+      throw this.#failureOf(error);
+    }
+    return positions.sort(compareBytes).slice(0, limit);
+  }
+
+  digests(after: Uint8Array, before: Uint8Array, limit: number): RowDigest[] {
+    try {
+      return (this.#digests.all(after, before, limit) as unknown[][]).flatMap(toDigests);
+    } catch (error) {
+      throw this.#failureOf(error);
+    }
+  }
+
+  positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
+    try {
+      return this.#positions.all(after, before, limit).filter(isPosition);
+    } catch (error) {
+      throw this.#failureOf(error);
+    }
+  }
+
+  count(): number {
+    try {
+      return Number(this.#count.get());
+    } catch (error) {
+      throw this.#failureOf(error);
+    }
+  }
+
+  rebuildIndexes(): void {
+    try {
+      this.#connection.exec(DROP_INDEXES);
+      const displaced = toRows(this.#connection.prepare(READ_DISPLACED).raw(true).all() as unknown[][]);
+      this.#displaced = [...(this.#displaced ?? []), ...displaced];
+      this.#connection.exec(REBUILD_INDEXES);
+    } catch (error) {
+      throw toDatabaseFailure(error, this.#file);
+    }
+  }
+
+  forgetPages(): void {
+    this.#connection.pragma("shrink_memory");
+  }
+
+  takeRebuilt(): RebuiltIndexes | undefined {
+    const displaced = this.#displaced;
+    this.#displaced = undefined;
+    return displaced === undefined ? undefined : { displaced };
+  }
+
+  usedBytes(): number {
+    try {
+      return Number(this.#usedBytes.get());
+    } catch (error) {
+      throw this.#failureOf(error);
+    }
+  }
+
+  identity(): StoreIdentity | undefined {
+    return this.#identity.read();
+  }
+
+  writeIdentity(identity: StoreIdentity): void {
+    this.#identity.write(identity);
+  }
+
+  countKept(): Omit<HintCounts, "hints"> {
+    const hintsByOwner = new Map<string, number>();
+    let markers = 0;
+    try {
+      for (const [keptFor, count] of this.#countKeptFor.all() as [unknown, number][]) {
+        if (typeof keptFor !== "string") continue;
+        if (keptFor.startsWith(MARKER)) markers += count;
+        for (const owner of ownersOf(keptFor) ?? []) addTo(hintsByOwner, owner, count);
+      }
+    } catch (error) {
+      throw this.#failureOf(error);
+    }
+    return { markers, hintsByOwner };
+  }
+
+  /**
+   * Ends a checkpoint that another connection has nearly finished. Then the next commit starts the log from
+   * its beginning again. Gives up after `waitMs` if a reader still needs the log.
+   */
+  restartLog(waitMs: number): void {
+    try {
+      const timeoutMs = Number(this.#connection.pragma("busy_timeout", { simple: true }));
+      this.#connection.pragma(`busy_timeout = ${waitMs}`);
+      this.#connection.pragma("wal_checkpoint(RESTART)");
+      this.#connection.pragma(`busy_timeout = ${timeoutMs}`);
+    } catch (error) {
+      throw this.#failureOf(error);
+    }
+  }
+
+  close(): void {
+    this.#connection.close();
+  }
+
+  /**
+   * If a bit rots in an index or in an indexed column, the two disagree. Then each attempt to change or
+   * remove such a row would fail, until the indexes are rebuilt.
+   */
+  #change(statement: Sqlite.Statement, ...values: readonly unknown[]): void {
+    try {
+      statement.run(...values);
+    } catch (error) {
+      if (!isIndexDamaged(error) || this.#isBeyondRebuilding) throw this.#failureOf(error);
+      this.rebuildIndexes();
+      this.#run(statement, ...values);
+    }
+  }
+
+  /** After SQLITE_CORRUPT a transaction cannot write again. So only the next one can rebuild the indexes. */
+  #failureOf(error: unknown): unknown {
+    if (isDamage(error)) {
+      if (this.#displaced !== undefined) this.#isBeyondRebuilding = true;
+      this.#areIndexesSuspect = this.#isWriter && !this.#isBeyondRebuilding;
+    }
+    return toDatabaseFailure(error, this.#file);
+  }
+
+  #setAfter(set: string): unknown {
+    return this.#nextKeptFor.get(set);
+  }
+
+  #ownersDamaged(): DatabaseFailure {
+    return damagedFile(this.#file, "the index of owners");
+  }
+
+  #run(statement: Sqlite.Statement, ...parameters: unknown[]): void {
+    try {
+      statement.run(...parameters);
+    } catch (error) {
+      throw this.#failureOf(error);
+    }
+  }
+}
+
+/** The empty owner stands for the sets that cannot be read. */
+function isSetOf(owners: readonly string[] | undefined, owner: string): boolean {
+  return owner === "" ? owners === undefined : owners?.includes(owner) === true;
+}
+
+function isIndexDamaged(error: unknown): boolean {
+  return error instanceof Sqlite.SqliteError && error.code === "SQLITE_CORRUPT_INDEX";
+}
+
+const beforeAll = new Uint8Array(0);

@@ -1,0 +1,30 @@
+import { type MessagePort, workerData } from "node:worker_threads";
+import { ReplicaReader } from "../../core/storage/reader/reader.ts";
+import { md5Digester } from "../runtime.ts";
+import { storageFiles } from "./data-dir.ts";
+import { SqliteDatabase } from "./database.ts";
+import { PortPipe, serveThread } from "./worker.ts";
+
+/** A thread that reads committed rows on connections of its own, so that no get waits for an fsync. */
+export interface ReaderThreadData {
+  readonly dataDir: string;
+  readonly cacheBytes: number;
+  readonly port: MessagePort;
+}
+
+const { dataDir, cacheBytes, port } = workerData as ReaderThreadData;
+
+serveThread(() => {
+  const files = storageFiles(dataDir);
+  const data = new SqliteDatabase({ path: files.data, role: "read", cacheBytes });
+  const hints = new SqliteDatabase({ path: files.hints, role: "read", cacheBytes });
+  const clock = { monotonicMs: () => performance.now() };
+  new ReplicaReader({ data, hints, pipe: new PortPipe(port), hash: md5Digester, clock });
+  return {
+    facts: {},
+    close: () => {
+      data.close();
+      hints.close();
+    },
+  };
+});

@@ -1,0 +1,367 @@
+import { createHash } from "node:crypto";
+import type Sqlite from "better-sqlite3";
+import {
+  type DueEntry,
+  type DueTable,
+  type ReplacedPage,
+  type ReplacedTable,
+  type StoredRow,
+  type StoreIdentity,
+  type TreeBlock,
+  type TreeBlockHead,
+  type TreeChanges,
+  type TreeTables,
+  UNREADABLE_RECORD,
+} from "../../core/ports/database.ts";
+import type { RowDigest } from "../../core/ports/replica-store.ts";
+import { decodeIdentity, encodeIdentity } from "../../core/storage/identity-codec.ts";
+import { md5Digester } from "../runtime.ts";
+import { damagedFile, isDamage, renewTable, type SideTableName, toDatabaseFailure } from "./schema.ts";
+
+/**
+ * Converts a row's columns as SQLite gives them. If a bit rots in the header of a row, the type of a column
+ * changes. What was a blob comes back as null or as a number, whatever the schema says. Such a row is passed
+ * on as one that fails its check (storage/rows.ts). So it is reported and copied from another owner, like any
+ * damaged row.
+ */
+const POSITION_BYTES = 16;
+const DIGEST_BYTES = 16;
+const nothing = new Uint8Array(0);
+const noDigest = new Uint8Array(DIGEST_BYTES);
+const nobody: readonly string[] = [];
+
+/** @param columns position, digest, mine, kept_for, record */
+export function toRow(columns: readonly unknown[], position: Uint8Array): StoredRow {
+  const [, digest, mine, owners, record] = columns;
+  const keptFor = typeof owners === "string" ? ownersOf(owners) : undefined;
+  const isWhole = isBytes(digest, DIGEST_BYTES) && isBytes(mine) && isBytes(record) && keptFor !== undefined;
+  if (isWhole) return { position, digest, mine, keptFor, record };
+  return { ...unreadableRow(position), keptFor: keptFor ?? nobody };
+}
+
+/** There is, or was, a row at this position. It fails its check. */
+export function unreadableRow(position: Uint8Array): StoredRow {
+  return { position, digest: noDigest, mine: nothing, keptFor: nobody, record: UNREADABLE_RECORD };
+}
+
+/** Skips rows without a valid position, because no request can ask for them. */
+export function toRows(rows: readonly (readonly unknown[])[]): StoredRow[] {
+  return rows.flatMap((columns) => (isPosition(columns[0]) ? [toRow(columns, columns[0])] : []));
+}
+
+/** @param columns position, digest */
+export function toDigests([position, digest]: readonly unknown[]): RowDigest[] {
+  if (!isPosition(position)) return [];
+  return [{ position, digest: isBytes(digest, DIGEST_BYTES) ? digest : noDigest }];
+}
+
+/** Comes before the owners of a marker. So markers can be counted without reading a row. */
+export const MARKER = "marker ";
+
+/** Separates the owners from their checksum. */
+const SEAL = " #";
+const SEAL_HEX = 8;
+
+/** The column kept_for: "marker "? · owners · " #" · checksum. The row's digest does not cover it. */
+export function textOf(keptFor: readonly string[], record: Uint8Array): string {
+  if (keptFor.length === 0) return "";
+  const owners = keptFor.join(" ");
+  return sealed(record.length === 0 ? MARKER + owners : owners);
+}
+
+/** Adds the checksum. It is equal for all rows with the same owners: they stay together in the index. */
+export function sealed(owners: string): string {
+  return owners + SEAL + createHash("md5").update(owners).digest("hex").slice(0, SEAL_HEX);
+}
+
+/** Undefined if a bit rotted. Then the owners of the row are unknown. */
+export function ownersOf(keptFor: string): readonly string[] | undefined {
+  if (keptFor === "") return nobody;
+  const owners = keptFor.slice(0, -(SEAL.length + SEAL_HEX));
+  if (sealed(owners) !== keptFor) return undefined;
+  return (owners.startsWith(MARKER) ? owners.slice(MARKER.length) : owners).split(" ");
+}
+
+export function isPosition(value: unknown): value is Uint8Array {
+  return isBytes(value, POSITION_BYTES);
+}
+
+function isBytes(value: unknown, length?: number): value is Uint8Array {
+  return value instanceof Uint8Array && (length === undefined || value.length === length);
+}
+
+/** The list of due rows behind the core's port. If it was damaged and begins again, the scrub fills it. */
+export class SqliteDue implements DueTable {
+  readonly #table: SideTable;
+  readonly #add: Sqlite.Statement;
+  readonly #remove: Sqlite.Statement;
+  readonly #has: Sqlite.Statement;
+  readonly #through: Sqlite.Statement;
+  readonly #forSeals: Sqlite.Statement;
+
+  constructor(connection: Sqlite.Database, table: SideTable) {
+    this.#table = table;
+    this.#add = connection.prepare("INSERT OR IGNORE INTO due (minute, position) VALUES (?, ?)");
+    this.#remove = connection.prepare("DELETE FROM due WHERE minute = ? AND position = ?");
+    this.#has = connection.prepare("SELECT 1 FROM due WHERE minute = ? AND position = ?").pluck();
+    this.#through = connection
+      .prepare(
+        "SELECT minute, position FROM due WHERE minute BETWEEN 1 AND ? ORDER BY minute, position LIMIT ?",
+      )
+      .raw(true);
+    this.#forSeals = connection
+      .prepare(
+        `SELECT position FROM due WHERE minute = 0 AND position > ? AND position < ?
+         ORDER BY position LIMIT ?`,
+      )
+      .pluck();
+  }
+
+  add({ minute, position }: DueEntry): void {
+    this.#table.run(() => this.#add.run(minute, position), undefined);
+  }
+
+  remove({ minute, position }: DueEntry): void {
+    this.#table.run(() => this.#remove.run(minute, position), undefined);
+  }
+
+  has({ minute, position }: DueEntry): boolean {
+    return this.#table.run(() => this.#has.get(minute, position), undefined) !== undefined;
+  }
+
+  through(minute: number, limit: number): DueEntry[] {
+    const rows = this.#table.run(() => this.#through.all(minute, limit), []) as [number, Uint8Array][];
+    return rows.map(([at, position]) => ({ minute: at, position }));
+  }
+
+  forSeals(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
+    return this.#table.run(() => this.#forSeals.all(after, before, limit), []).filter(isPosition);
+  }
+}
+
+/** The log of replaced attempts behind the core's port. Row 0 is the tail, and the pages count up from 1. */
+export class SqliteReplaced implements ReplacedTable {
+  readonly #table: SideTable;
+  readonly #tail: Sqlite.Statement;
+  readonly #writeTail: Sqlite.Statement;
+  readonly #addPage: Sqlite.Statement;
+  readonly #dropPages: Sqlite.Statement;
+  readonly #pagesWith: Sqlite.Statement;
+
+  constructor(connection: Sqlite.Database, table: SideTable) {
+    this.#table = table;
+    this.#tail = connection.prepare("SELECT entries FROM replaced WHERE id = 0").pluck();
+    // It leaves the index alone, so a commit writes one page for it.
+    this.#writeTail = connection.prepare(
+      `INSERT INTO replaced (id, latest_ms, entries) VALUES (0, 0, ?)
+       ON CONFLICT (id) DO UPDATE SET entries = excluded.entries`,
+    );
+    this.#addPage = connection.prepare("INSERT INTO replaced (latest_ms, entries) VALUES (?, ?)");
+    this.#dropPages = connection.prepare("DELETE FROM replaced WHERE id BETWEEN 1 AND ?");
+    this.#pagesWith = connection
+      .prepare("SELECT entries FROM replaced WHERE latest_ms > ? AND instr(entries, ?) > 0")
+      .pluck();
+  }
+
+  tail(): Uint8Array {
+    const found = this.#table.run(() => this.#tail.get(), undefined);
+    return found instanceof Uint8Array ? found : new Uint8Array(0);
+  }
+
+  writeTail(entries: Uint8Array): void {
+    this.#table.run(() => this.#writeTail.run(entries), undefined);
+  }
+
+  addPage({ latestMs, entries }: ReplacedPage, pagesMax: number): void {
+    this.#table.run(() => {
+      const { lastInsertRowid } = this.#addPage.run(latestMs, entries);
+      this.#dropPages.run(Number(lastInsertRowid) - pagesMax);
+    }, undefined);
+  }
+
+  pagesWith(name: Uint8Array, afterMs: number): Uint8Array[] {
+    const pages = this.#table.run(() => this.#pagesWith.all(afterMs, name), []);
+    return pages.filter((entries) => entries instanceof Uint8Array);
+  }
+}
+
+/**
+ * The tables of the Merkle tree behind the core's port. They share the connection of the rows, and so their
+ * transactions. The small columns of a block come before its leaves: heads are read without the leaves.
+ */
+export class SqliteTree implements TreeTables {
+  readonly #file: string;
+  readonly #block: Sqlite.Statement;
+  readonly #heads: Sqlite.Statement;
+  readonly #writeBlock: Sqlite.Statement;
+  readonly #changes: Sqlite.Statement;
+  readonly #writeChanges: Sqlite.Statement;
+  readonly #dropChanges: Sqlite.Statement;
+
+  constructor(connection: Sqlite.Database, file: string) {
+    this.#file = file;
+    this.#block = connection
+      .prepare("SELECT through, keys, root, leaves FROM merkle_block WHERE block = ?")
+      .raw(true);
+    this.#heads = connection
+      .prepare(
+        "SELECT block, through, keys, root FROM merkle_block WHERE block BETWEEN 0 AND 255 ORDER BY block",
+      )
+      .raw(true);
+    this.#writeBlock = connection.prepare(
+      `INSERT INTO merkle_block (block, through, keys, root, leaves) VALUES (?, ?, ?, ?, ?)
+       ON CONFLICT (block) DO UPDATE SET through = excluded.through, keys = excluded.keys,
+       root = excluded.root, leaves = excluded.leaves`,
+    );
+    this.#changes = connection
+      .prepare(`SELECT seq, changes FROM merkle_changes WHERE seq > ? AND seq < ${IDENTITY_SEQ} ORDER BY seq`)
+      .raw(true);
+    this.#writeChanges = connection.prepare(
+      `INSERT INTO merkle_changes (seq, changes) VALUES (?, ?)
+       ON CONFLICT (seq) DO UPDATE SET changes = excluded.changes`,
+    );
+    this.#dropChanges = connection.prepare(
+      `DELETE FROM merkle_changes WHERE seq <= ? AND seq < ${IDENTITY_SEQ}`,
+    );
+  }
+
+  block(block: number): TreeBlock | undefined {
+    const columns = this.#try(() => this.#block.get(block)) as
+      [through: number, keys: number, root: Uint8Array, leaves: Uint8Array] | undefined;
+    if (columns === undefined) return undefined;
+    const [through, keys, root, leaves] = columns;
+    this.#requireBytes(root, leaves);
+    return { block, through, keys, root, leaves };
+  }
+
+  heads(): TreeBlockHead[] {
+    const rows = this.#try(() => this.#heads.all()) as [number, number, number, Uint8Array][];
+    return rows.map(([block, through, keys, root]) => {
+      this.#requireBytes(root);
+      return { block, through, keys, root };
+    });
+  }
+
+  writeBlock({ block, through, keys, root, leaves }: TreeBlock): void {
+    this.#try(() => this.#writeBlock.run(block, through, keys, root, leaves));
+  }
+
+  changes(after: number): TreeChanges[] {
+    const rows = this.#try(() => this.#changes.all(after)) as [number, Uint8Array][];
+    return rows.map(([seq, changes]) => {
+      this.#requireBytes(changes);
+      return { seq, changes };
+    });
+  }
+
+  writeChanges({ seq, changes }: TreeChanges): void {
+    this.#try(() => this.#writeChanges.run(seq, changes));
+  }
+
+  dropChanges(through: number): void {
+    this.#try(() => this.#dropChanges.run(through));
+  }
+
+  /** If a bit rots in the header of a row, the types of its columns change. */
+  #requireBytes(...values: readonly unknown[]): void {
+    if (!values.every((value) => value instanceof Uint8Array)) throw damagedFile(this.#file, "its hash tree");
+  }
+
+  #try<T>(run: () => T): T {
+    try {
+      return run();
+    } catch (error) {
+      throw toDatabaseFailure(error, this.#file);
+    }
+  }
+}
+
+/**
+ * What a database says about itself (node/core/storage/writer/identity.ts), as one row. Every commit writes it, so its place
+ * matters. In a table of its own, it would cost each commit one more page of 4 KiB: a quarter of what a
+ * single put writes. So it is the last row of the list of changes, on a page that every commit writes anyway.
+ */
+export const IDENTITY_SEQ = Number.MAX_SAFE_INTEGER;
+
+export class SqliteIdentity {
+  readonly #file: string;
+  readonly #read: Sqlite.Statement;
+  readonly #write: Sqlite.Statement;
+
+  constructor(connection: Sqlite.Database, file: string) {
+    this.#file = file;
+    this.#read = connection.prepare(`SELECT changes FROM merkle_changes WHERE seq = ${IDENTITY_SEQ}`).pluck();
+    this.#write = connection.prepare(
+      `INSERT INTO merkle_changes (seq, changes) VALUES (${IDENTITY_SEQ}, ?)
+       ON CONFLICT (seq) DO UPDATE SET changes = excluded.changes`,
+    );
+  }
+
+  /** Undefined if it was never written or is damaged: then the file counts as new. Throws DatabaseFailure. */
+  read(): StoreIdentity | undefined {
+    try {
+      const stored = this.#read.get();
+      return Buffer.isBuffer(stored) ? decodeIdentity(stored, md5Digester) : undefined;
+    } catch (error) {
+      throw toDatabaseFailure(error, this.#file);
+    }
+  }
+
+  /** Throws DatabaseFailure. */
+  write(identity: StoreIdentity): void {
+    try {
+      this.#write.run(encodeIdentity(identity, md5Digester));
+    } catch (error) {
+      throw toDatabaseFailure(error, this.#file);
+    }
+  }
+}
+
+/**
+ * A table beside the rows, whose damage must not stop the writes. If it is damaged, a reader finds nothing in
+ * it. The writer begins a new one in its next transaction.
+ */
+export class SideTable {
+  readonly #connection: Sqlite.Database;
+  readonly #name: SideTableName;
+  readonly #file: string;
+  readonly #isWriter: boolean;
+  /** What happens to the damaged table in the next transaction; undefined if it is sound. */
+  #renewal: "drop" | "set_aside" | undefined;
+
+  constructor(connection: Sqlite.Database, name: SideTableName, of: { file: string; isWriter: boolean }) {
+    this.#connection = connection;
+    this.#name = name;
+    this.#file = of.file;
+    this.#isWriter = of.isWriter;
+  }
+
+  /** True if the next transaction must begin with `renew`. */
+  get isDamaged(): boolean {
+    return this.#renewal !== undefined;
+  }
+
+  /** Throws DatabaseFailure. Then roll back, and call it once more. */
+  renew(): void {
+    const how = this.#renewal!;
+    this.#renewal = how === "drop" ? "set_aside" : undefined;
+    this.run(() => renewTable(this.#connection, this.#name, how), undefined);
+    this.#renewal = undefined;
+  }
+
+  /**
+   * Runs statements on the table. Throws DatabaseFailure.
+   * @param ifDamaged what a reader answers then
+   */
+  run<T>(statements: () => T, ifDamaged: T): T {
+    try {
+      return statements();
+    } catch (error) {
+      if (isDamage(error)) {
+        if (!this.#isWriter) return ifDamaged;
+        this.#renewal ??= "drop";
+      }
+      throw toDatabaseFailure(error, this.#file);
+    }
+  }
+}

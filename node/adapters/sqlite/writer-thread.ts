@@ -1,0 +1,67 @@
+import { type MessagePort, workerData } from "node:worker_threads";
+import type { StorageLimits } from "../../core/storage/writer/apply.ts";
+import { GroupCommit } from "../../core/storage/writer/group-commit.ts";
+import { CryptoRandom, md5Digester, wallClock } from "../runtime.ts";
+import { SHARED, storageFiles } from "./data-dir.ts";
+import { SqliteDatabase } from "./database.ts";
+import { PortPipe, serveThread } from "./worker.ts";
+
+/** The only thread that writes. It moves messages. core/storage cuts the batches and acknowledges them. */
+export interface WriterThreadData {
+  readonly dataDir: string;
+  readonly cacheBytes: number;
+  readonly fileBytesMax: number | undefined;
+  readonly limits: StorageLimits;
+  /** See SHARED in data-dir.ts. */
+  readonly shared: Int32Array;
+  readonly port: MessagePort;
+}
+
+/** A reader in the middle of a message holds the log for about a millisecond. */
+const RESTART_WAIT_MS = 20;
+
+const { dataDir, cacheBytes, fileBytesMax, limits, shared, port } = workerData as WriterThreadData;
+
+serveThread(() => {
+  const files = storageFiles(dataDir);
+  const data = new SqliteDatabase({ path: files.data, role: "write", cacheBytes, fileBytesMax });
+  const hints = new SqliteDatabase({
+    path: files.hints,
+    role: "write",
+    cacheBytes,
+    fileBytesMax,
+    shrinks: true,
+  });
+  const pipe = new PortPipe(port, commitAll);
+  const engine = new GroupCommit({
+    data,
+    hints,
+    pipe,
+    limits,
+    hash: md5Digester,
+    random: new CryptoRandom(),
+    clock: wallClock,
+  });
+
+  function commitAll(): void {
+    while (engine.apply()) {
+      engine.commit();
+      if (Atomics.exchange(shared, SHARED.restartData, 0) === 1) data.restartLog(RESTART_WAIT_MS);
+      if (Atomics.exchange(shared, SHARED.restartHints, 0) === 1) hints.restartLog(RESTART_WAIT_MS);
+      pipe.drain();
+    }
+  }
+
+  return {
+    facts: {
+      rows: { data: data.count(), hints: hints.count(), ...hints.countKept() },
+      hintBytes: hints.usedBytes(),
+      tombstones: engine.tombstones,
+      opened: engine.opened,
+    },
+    close: () => {
+      data.close();
+      hints.close();
+    },
+  };
+});

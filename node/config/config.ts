@@ -1,0 +1,462 @@
+import { isIP } from "node:net";
+import { CLI_ENV, isLoopback, type SettingName } from "../../common/api/deployment.ts";
+import { invariant } from "../core/errors.ts";
+import { isNodeName } from "../core/node-id.ts";
+import { defaultSettings, type NodeSettings, SAFE_SEAL_PAUSE_MS } from "../core/settings.ts";
+import { type SettingDescription, settingsTable } from "./settings.ts";
+
+/**
+ * The settings of a node, read once at its start into one frozen object. All problems are reported together,
+ * each with the name under which the value was given. So a person who must fix five settings does not need
+ * five restarts. Settings that must agree in the whole cluster (Q, N) are in the ring document, not here.
+ */
+export interface NodeConfig {
+  readonly name: string;
+  readonly dataDir: string;
+  readonly clusterSecretFile: string;
+  /** PEM files. If there is neither this nor an authority, clients and administrators connect without TLS. */
+  readonly certificate: { readonly certificateFile: string; readonly keyFile: string } | undefined;
+  readonly authority: { readonly authorityFile: string; readonly names: readonly string[] } | undefined;
+  readonly clientListen: HostAndPort;
+  readonly adminListen: HostAndPort;
+  readonly peerListen: HostAndPort;
+  /** Addresses without TLS, where the ports themselves speak it. Undefined: none. */
+  readonly plainClientListen: HostAndPort | undefined;
+  /** Undefined: Redis clients are not served. */
+  readonly redisListen: HostAndPort | undefined;
+  /** Where Redis clients are sent before the node stops. Undefined: nowhere. */
+  readonly redisAddress: string | undefined;
+  readonly probeListen: HostAndPort | undefined;
+  readonly consoleListen: HostAndPort | undefined;
+  /** Port 0 stands for the port that the listener gets. */
+  readonly advertise: HostAndPort;
+  readonly advertiseClient: HostAndPort;
+  readonly hostNames: readonly string[];
+  /** What requests without credentials may do while the cluster has no access document. */
+  readonly anonymous: "none" | "read" | "write";
+  readonly seeds: readonly string[];
+  readonly zone: string;
+  readonly logLevel: LogLevel;
+  readonly settings: Omit<NodeSettings, "hintBytesMax">;
+  /** If undefined, the size of the volume decides (node/adapters/sqlite/disk-space.ts). */
+  readonly hintBytesMax: number | undefined;
+  /** The other HTTP limits are defaults of node/http/limits.ts. */
+  readonly valueBytesMax: number;
+  readonly requestsMax: number;
+  readonly writeQueueBytesMax: number;
+  /** Page cache for each database file: the writer's, and each reader's. */
+  readonly writerCacheBytes: number;
+  readonly readerCacheBytes: number;
+  readonly connectionsMax: number;
+  readonly readers: number;
+  readonly shutdownServeMs: number;
+}
+
+export type LogLevel = "error" | "warn" | "info" | "debug";
+
+export type ConfigOutcome =
+  | { readonly ok: true; readonly config: NodeConfig; readonly warnings: readonly string[] }
+  | { readonly ok: false; readonly problems: readonly string[] };
+
+export interface ConfigSource {
+  readonly env: Readonly<Record<string, string | undefined>>;
+  /** By flag name, with its two dashes. */
+  readonly flags: Readonly<Record<string, string | undefined>>;
+  /** Name of this machine or pod. */
+  readonly hostName: string;
+  /** The memory that this process may use. Undefined if the caller has not looked. */
+  readonly memoryBytes?: number;
+}
+
+export function parseNodeConfig(source: ConfigSource): ConfigOutcome {
+  const reader = new SettingReader(source);
+  const config = readAll(reader, memoryShares(source.memoryBytes));
+  if ((source.memoryBytes ?? Infinity) < MEMORY_BYTES_MIN)
+    reader.problems.push(tooLittle(source.memoryBytes!));
+  crossCheck(config, reader);
+  if (reader.problems.length > 0) return { ok: false, problems: reader.problems };
+  const warnings = [...unknownVariables(source), ...unsafeSettings(config)];
+  return { ok: true, config: deepFreeze(config), warnings };
+}
+
+function unsafeSettings({ settings: { sealPauseMs } }: NodeConfig): string[] {
+  if (sealPauseMs >= SAFE_SEAL_PAUSE_MS) return [];
+  return [
+    `seal-pause-ms ${sealPauseMs} is for tests: below ${SAFE_SEAL_PAUSE_MS}, deleted values can come back`,
+  ];
+}
+
+const ZONE = /^[A-Za-z0-9._-]{0,63}$/;
+
+function readAll(reader: SettingReader, shares: MemoryShares): NodeConfig {
+  const clientListen = reader.address("clientListen");
+  const peerListen = reader.address("peerListen");
+  const advertise = reader.advertised("advertiseAddress", peerListen);
+  const clientFallback = { host: advertise.host, port: clientListen.port };
+  const certificate = reader.certificate();
+  const advertiseClient = reader.advertised("advertiseClientAddress", clientFallback);
+  const authority = reader.authority(advertiseClient.host);
+  const speaksTls = certificate !== undefined || authority !== undefined;
+  const plainClientListen = reader.sideAddress("plainClientListen", speaksTls);
+  const redisListen = reader.optionalAddress("redisListen");
+  const forClients = [clientListen, plainClientListen, redisListen];
+  const connectionsMax = speaksTls ? shares.tlsConnectionsMax : shares.connectionsMax;
+  return {
+    name: reader.name(),
+    dataDir: reader.required("dataDir"),
+    clusterSecretFile: reader.required("clusterSecretFile"),
+    certificate,
+    authority,
+    clientListen,
+    adminListen: reader.address("adminListen"),
+    peerListen,
+    plainClientListen,
+    redisListen,
+    redisAddress: reader.optionalAdvertised("redisAddress"),
+    probeListen: reader.sideAddress("probeListen", speaksTls),
+    consoleListen: reader.sideAddress("consoleListen", speaksTls),
+    advertise,
+    advertiseClient,
+    hostNames: reader.value("hostNames", parseHostNames, []),
+    anonymous: reader.value("anonymous", parseAnonymous, "none") ?? loopbackOnly(forClients),
+    seeds: reader.value("seeds", parseAddresses, []),
+    zone: reader.value("zone", parseZone, ""),
+    logLevel: reader.value("logLevel", parseLogLevel, "info"),
+    settings: {
+      ...defaultSettings,
+      ...reader.coreCounts(),
+      heldBytesMax: reader.optionalCount("heldBytesMax") ?? shares.heldBytesMax,
+      readCacheBytesMax: reader.optionalCount("readCacheBytesMax") ?? shares.readCacheBytesMax,
+    },
+    hintBytesMax: reader.optionalCount("hintBytesMax"),
+    valueBytesMax: reader.count("valueBytesMax"),
+    requestsMax: reader.count("requestsMax"),
+    writeQueueBytesMax: shares.writeQueueBytesMax,
+    writerCacheBytes: shares.writerCacheBytes,
+    readerCacheBytes: shares.readerCacheBytes,
+    connectionsMax: reader.optionalCount("connectionsMax") ?? connectionsMax,
+    readers: reader.count("readers"),
+    shutdownServeMs: reader.count("shutdownServeMs"),
+  };
+}
+
+function crossCheck(config: NodeConfig, reader: SettingReader): void {
+  const { settings, valueBytesMax, consoleListen } = config;
+  if (consoleListen !== undefined && !isLoopback(consoleListen.host))
+    reader.refuse(
+      "consoleListen",
+      "is not on the loopback, and everyone who reaches it could read the state",
+    );
+  if (settings.requestTimeoutMs > settings.requestTimeoutMsMax) {
+    reader.conflict("requestTimeoutMs", "exceeds", "requestTimeoutMsMax");
+  }
+  if (valueBytesMax > settings.heldBytesMax) reader.conflict("valueBytesMax", "exceeds", "heldBytesMax");
+  if (valueBytesMax > settings.recordBytesMax) reader.conflict("valueBytesMax", "exceeds", "recordBytesMax");
+}
+
+/** Looks up settings and collects every problem. After a problem it goes on, to find them all. */
+class SettingReader {
+  readonly problems: string[] = [];
+  readonly #source: ConfigSource;
+  readonly #rows = new Map(settingsTable.map((row) => [row.name, row]));
+
+  constructor(source: ConfigSource) {
+    this.#source = source;
+    const known = new Set(settingsTable.map((row) => row.flag));
+    for (const flag of Object.keys(source.flags)) {
+      if (!known.has(flag)) this.problems.push(`${flag} is not a setting`);
+    }
+  }
+
+  required(name: SettingName): string {
+    const { text } = this.#look(name);
+    const { env, flag, description } = this.#row(name);
+    if (text === "") this.problems.push(`${env} (or ${flag}) is missing: ${description}`);
+    return text;
+  }
+
+  certificate(): NodeConfig["certificate"] {
+    const [certificateFile, keyFile] = [this.#look("tlsCertificateFile").text, this.#look("tlsKeyFile").text];
+    if (certificateFile === "" && keyFile === "") return undefined;
+    if (certificateFile === "" || keyFile === "") {
+      const { env, flag } = this.#row(keyFile === "" ? "tlsKeyFile" : "tlsCertificateFile");
+      this.problems.push(`${env} (or ${flag}) is missing: a certificate and its key belong together`);
+    }
+    return { certificateFile, keyFile };
+  }
+
+  authority(advertisedHost: string): NodeConfig["authority"] {
+    const { text: authorityFile } = this.#look("tlsAuthorityFile");
+    const names = this.value("tlsNames", parseTlsNames, []);
+    if (authorityFile === "") return undefined;
+    const own = ["localhost", "127.0.0.1", "::1", advertisedHost];
+    return { authorityFile, names: [...new Set([...own, ...names])] };
+  }
+
+  sideAddress(name: SettingName, speaksTls: boolean): HostAndPort | undefined {
+    if (this.#look(name).text === "") return undefined;
+    if (!speaksTls) this.refuse(name, "is for nodes with TLS: this one has no certificate and no authority");
+    return this.address(name);
+  }
+
+  optionalAddress(name: SettingName): HostAndPort | undefined {
+    return this.#look(name).text === "" ? undefined : this.address(name);
+  }
+
+  /** By default the host name. */
+  name(): string {
+    const { text, shown } = this.#look("name");
+    const { hostName } = this.#source;
+    const name = text === "" ? hostName : text;
+    if (isNodeName(name)) return name;
+    const found = text === "" ? `${this.#row("name").env} is missing, and the host name ${hostName}` : shown;
+    this.problems.push(
+      `${found} is not 1 to 64 letters, digits, '.', '_' or '-' that begin with a letter or digit`,
+    );
+    return name;
+  }
+
+  value<T>(name: SettingName, parse: (text: string) => Parsed<T>, standIn: T): T {
+    const { text, shown } = this.#look(name);
+    const parsed = parse(text);
+    if (parsed.ok) return parsed.value;
+    this.problems.push(`${shown} ${parsed.problem}`);
+    return standIn;
+  }
+
+  count(name: SettingName): number {
+    const { defaultText, bounds } = this.#row(name);
+    invariant(bounds !== undefined, `${name} has no bounds in settings-table.ts`);
+    const [min, max] = bounds;
+    return this.value(name, (text) => parseCount(text, { min, max }), Number(defaultText));
+  }
+
+  /** Undefined if the setting is not given. */
+  optionalCount(name: SettingName): number | undefined {
+    return this.#look(name).text === "" ? undefined : this.count(name);
+  }
+
+  /** The settings of the core that have a default in the table. */
+  coreCounts(): Partial<NodeSettings> {
+    const names = settingsTable.flatMap(({ name, defaultText }) =>
+      name in defaultSettings && defaultText !== "" ? [name] : [],
+    );
+    return Object.fromEntries(names.map((name) => [name, this.count(name)]));
+  }
+
+  address(name: SettingName): HostAndPort {
+    return this.value(name, parseHostAndPort, { host: "127.0.0.1", port: 0 });
+  }
+
+  /** The address that others are told. It must not be a wildcard, even if it comes from another setting. */
+  advertised(name: SettingName, fallback: HostAndPort): HostAndPort {
+    const { text, shown } = this.#look(name);
+    const address = text === "" ? fallback : this.address(name);
+    if (isWildcard(address.host)) {
+      const found = text === "" ? `${this.#row(name).env} is missing, and the address listened on` : shown;
+      this.problems.push(`${found} (${formatHostAndPort(address)}) is no address that others can connect to`);
+    }
+    return address;
+  }
+
+  optionalAdvertised(name: SettingName): string | undefined {
+    if (this.#look(name).text === "") return undefined;
+    return formatHostAndPort(this.advertised(name, { host: "", port: 0 }));
+  }
+
+  conflict(left: SettingName, relation: string, right: SettingName): void {
+    this.problems.push(`${this.#look(left).shown} ${relation} ${this.#look(right).shown}`);
+  }
+
+  refuse(name: SettingName, why: string): void {
+    this.problems.push(`${this.#look(name).shown} ${why}`);
+  }
+
+  #look(name: SettingName): { text: string; shown: string } {
+    const { env, flag, defaultText } = this.#row(name);
+    const given = this.#source.flags[flag];
+    const text = (given ?? this.#source.env[env] ?? "").trim() || (defaultText ?? "");
+    return { text, shown: `${given === undefined ? env : flag}=${text}` };
+  }
+
+  #row(name: SettingName): SettingDescription {
+    return this.#rows.get(name)!;
+  }
+}
+
+function tooLittle(memoryBytes: number): string {
+  const mebibytes = (bytes: number): number => Math.floor(bytes / 1024 ** 2);
+  return (
+    `this process may use ${mebibytes(memoryBytes)} MiB of memory, and a node needs ${mebibytes(MEMORY_BYTES_MIN)} MiB: ` +
+    "raise the container's memory limit"
+  );
+}
+
+function parseZone(text: string): Parsed<string> {
+  if (ZONE.test(text)) return { ok: true, value: text };
+  return { ok: false, problem: "is not at most 63 letters, digits, '.', '_' or '-'" };
+}
+
+/** Undefined for empty text. */
+function parseAnonymous(text: string): Parsed<NodeConfig["anonymous"] | undefined> {
+  if (text === "") return { ok: true, value: undefined };
+  if (text === "none" || text === "read" || text === "write") return { ok: true, value: text };
+  return { ok: false, problem: "is not none, read or write" };
+}
+
+/** Programs on this machine are trusted. Those that only reach it over a network are not. */
+function loopbackOnly(addresses: readonly NodeConfig["redisListen"][]): "none" | "write" {
+  return addresses.every((each) => each === undefined || isLoopback(each.host)) ? "write" : "none";
+}
+
+function parseLogLevel(text: string): Parsed<LogLevel> {
+  switch (text) {
+    case "error":
+    case "warn":
+    case "info":
+    case "debug":
+      return { ok: true, value: text };
+    default:
+      return { ok: false, problem: "is not error, warn, info or debug" };
+  }
+}
+
+/**
+ * An unknown name is only a warning. Kubernetes adds variables that are named after Services, and a Service
+ * may be called "dynamo".
+ */
+function unknownVariables({ env }: ConfigSource): string[] {
+  const known = new Set<string>([...settingsTable.map((row) => row.env), ...Object.values(CLI_ENV)]);
+  return Object.keys(env)
+    .filter((name) => name.startsWith("DYNAMOKV_") && !known.has(name))
+    .map((name) => `${name} is set but is not a setting of a node`);
+}
+
+function deepFreeze(config: NodeConfig): NodeConfig {
+  for (const part of Object.values(config) as unknown[]) Object.freeze(part);
+  return Object.freeze(config);
+}
+
+/** Turns the texts of settings into values. Each parser returns the value, or the problem as text. */
+export type Parsed<T> =
+  { readonly ok: true; readonly value: T } | { readonly ok: false; readonly problem: string };
+
+export interface HostAndPort {
+  /** Without the brackets of an IPv6 address. */
+  readonly host: string;
+  /** 0: any free port. */
+  readonly port: number;
+}
+
+const HOST = /^(?:[A-Za-z0-9](?:[A-Za-z0-9._-]{0,251}[A-Za-z0-9.])?|\[[0-9A-Fa-f:.]{2,45}\])$/;
+
+export function parseHostAndPort(text: string): Parsed<HostAndPort> {
+  const colon = text.lastIndexOf(":");
+  const host = text.slice(0, Math.max(colon, 0));
+  const port = parseCount(text.slice(colon + 1), { min: 0, max: 65_535 });
+  if (!HOST.test(host) || !port.ok)
+    return { ok: false, problem: "is not host:port (an IPv6 host in brackets)" };
+  return { ok: true, value: { host: host.replace(/^\[|\]$/g, ""), port: port.value } };
+}
+
+export function formatHostAndPort({ host, port }: HostAndPort): string {
+  return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
+}
+
+/** A comma-separated list. Empty text is an empty list. */
+export function parseAddresses(text: string): Parsed<readonly string[]> {
+  const addresses: string[] = [];
+  for (const part of text.split(",").map((piece) => piece.trim())) {
+    if (part === "") continue;
+    const address = parseHostAndPort(part);
+    if (!address.ok || address.value.port === 0) {
+      return { ok: false, problem: `has ${JSON.stringify(part)}, which is not host:port` };
+    }
+    addresses.push(formatHostAndPort(address.value));
+  }
+  return { ok: true, value: [...new Set(addresses)] };
+}
+
+/** A comma-separated list of names without ports. Empty text is an empty list. */
+export function parseHostNames(text: string): Parsed<readonly string[]> {
+  const names = text.split(",").map((piece) => piece.trim());
+  const bad = names.find((name) => name !== "" && (!HOST.test(name) || name.startsWith("[")));
+  if (bad !== undefined) return { ok: false, problem: `has ${JSON.stringify(bad)}, which is no host name` };
+  return { ok: true, value: names.filter((name) => name !== "") };
+}
+
+/** The same for names in a certificate. They may also be IP addresses, or begin with `*.` */
+export function parseTlsNames(text: string): Parsed<readonly string[]> {
+  const names = text.split(",").flatMap((piece) => piece.trim() || []);
+  const bad = names.find((name) => isIP(name) === 0 && !TLS_NAME.test(name));
+  if (bad === undefined) return { ok: true, value: names };
+  return { ok: false, problem: `has ${JSON.stringify(bad)}, which is no host name and no IP address` };
+}
+
+const TLS_NAME = /^(?:\*\.)?[A-Za-z0-9](?:[A-Za-z0-9.-]{0,250}[A-Za-z0-9])?$/;
+
+/** A plain decimal integer from `min` to `max`, both included. */
+export function parseCount(text: string, { min, max }: { min: number; max: number }): Parsed<number> {
+  const value = /^[0-9]{1,15}$/.test(text) ? Number(text) : NaN;
+  if (value >= min && value <= max) return { ok: true, value };
+  return { ok: false, problem: `is not an integer from ${min} to ${max}` };
+}
+
+/** True if the address means "every interface". A node can listen on it, but others cannot connect to it. */
+export function isWildcard(host: string): boolean {
+  return host === "0.0.0.0" || /^[0:]+$/.test(host);
+}
+
+/**
+ * What a node may keep in memory, depending on how much memory it has. Code, stacks, the heap and messages of
+ * peers always need about the same. The rest is shared out. Above `MEMORY_BYTES_FULL`, more memory would not
+ * make the node faster (docs/explanation/decisions/0016, 0018).
+ */
+export interface MemoryShares {
+  readonly heldBytesMax: number;
+  readonly readCacheBytesMax: number;
+  /** Writes that wait for the disk. Peers send whole records, however little memory is here. */
+  readonly writeQueueBytesMax: number;
+  /** Page cache for each database file: the writer's, and each reader's. */
+  readonly writerCacheBytes: number;
+  readonly readerCacheBytes: number;
+  /** Each connection may bring an unfinished head of 24 KiB. */
+  readonly connectionsMax: number;
+  /** The same with TLS. An unfinished handshake may hold 240 KiB. */
+  readonly tlsConnectionsMax: number;
+}
+
+const MEBIBYTE = 1024 * 1024;
+
+/** With less memory a node does not start: values of 1 MB would make the kernel kill it. */
+export const MEMORY_BYTES_MIN = 256 * MEBIBYTE;
+/** Code, heaps, and what the threads' collectors have not freed yet. */
+const FIXED_BYTES = 192 * MEBIBYTE;
+const MEMORY_BYTES_FULL = 1024 * MEBIBYTE;
+
+const FULL: MemoryShares = {
+  heldBytesMax: defaultSettings.heldBytesMax,
+  readCacheBytesMax: defaultSettings.readCacheBytesMax,
+  writeQueueBytesMax: 64 * MEBIBYTE,
+  writerCacheBytes: 4 * MEBIBYTE,
+  // SQLite empties it after each commit of the writer. The kernel keeps the pages anyway.
+  readerCacheBytes: MEBIBYTE,
+  connectionsMax: 8_192,
+  tlsConnectionsMax: 2_048,
+};
+
+/** `memoryBytes` is undefined if nothing limits it. */
+export function memoryShares(memoryBytes = MEMORY_BYTES_FULL): MemoryShares {
+  const sharedBytes = Math.max(memoryBytes, MEMORY_BYTES_MIN) - FIXED_BYTES;
+  const share = Math.min(1, sharedBytes / (MEMORY_BYTES_FULL - FIXED_BYTES));
+  const of = (most: number): number => Math.floor(most * share);
+  return {
+    heldBytesMax: of(FULL.heldBytesMax),
+    readCacheBytesMax: of(FULL.readCacheBytesMax),
+    writeQueueBytesMax: of(FULL.writeQueueBytesMax),
+    writerCacheBytes: of(FULL.writerCacheBytes),
+    readerCacheBytes: of(FULL.readerCacheBytes),
+    connectionsMax: of(FULL.connectionsMax),
+    tlsConnectionsMax: of(FULL.tlsConnectionsMax),
+  };
+}

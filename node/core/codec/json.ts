@@ -1,0 +1,80 @@
+import type { Digester } from "../ports/runtime.ts";
+import { decodeUtf8, MalformedBytes } from "./bytes.ts";
+
+/** No document of ours is that deep. Up to this depth it is safe to walk a parsed value recursively. */
+export const JSON_DEPTH_MAX = 64;
+
+/**
+ * Parses JSON from outside this process. `JSON.parse` accepts any depth. But a hundred thousand nested arrays
+ * end the first recursion over them, such as a digest, with a RangeError. Throws MalformedBytes.
+ *
+ * @param partsMax of lists, objects and commas. `JSON.parse` makes an object of each pair of brackets. For
+ * 8 MiB of them it needs 600 MiB, and two seconds.
+ */
+export function parseBoundedJson(bytes: Uint8Array, partsMax = Infinity): unknown {
+  checkSize(bytes, partsMax);
+  try {
+    return JSON.parse(decodeUtf8(bytes));
+  } catch (error) {
+    throw new MalformedBytes(`not JSON in UTF-8 (${error instanceof Error ? error.message : "unreadable"})`);
+  }
+}
+
+/** Counts brackets and commas outside strings. It is exact for valid JSON. */
+function checkSize(bytes: Uint8Array, partsMax: number): void {
+  let depth = 0;
+  let parts = 0;
+  let inString = false;
+  for (let i = 0; i < bytes.length; i++) {
+    const byte = bytes[i];
+    if (inString) {
+      if (byte === BACKSLASH) i += 1;
+      else if (byte === QUOTE) inString = false;
+    } else if (byte === QUOTE) inString = true;
+    else if (byte === CLOSE_BRACKET || byte === CLOSE_BRACE) depth -= 1;
+    else if (byte === OPEN_BRACKET || byte === OPEN_BRACE || byte === COMMA) {
+      if (byte !== COMMA && ++depth > JSON_DEPTH_MAX)
+        throw new MalformedBytes(`JSON nested ${depth} deep, more than ${JSON_DEPTH_MAX}`);
+      if (++parts > partsMax) throw new MalformedBytes(`JSON of more than ${partsMax} parts`);
+    }
+  }
+}
+
+const COMMA = 0x2c;
+const QUOTE = 0x22;
+const BACKSLASH = 0x5c;
+const OPEN_BRACKET = 0x5b;
+const CLOSE_BRACKET = 0x5d;
+const OPEN_BRACE = 0x7b;
+const CLOSE_BRACE = 0x7d;
+
+const CHECKSUM_PREFIX = '{"md5":"';
+const CONTENT_PREFIX = '","content":';
+const CONTENT_OFFSET = CHECKSUM_PREFIX.length + 32 + CONTENT_PREFIX.length;
+const utf8 = new TextEncoder();
+
+/**
+ * Encodes `{"md5":"<hex>","content":<value>}`, where the checksum covers the exact text of the content. The
+ * result is still JSON, so that an administrator can read it with ordinary tools.
+ */
+export function encodeChecksummedJson(value: object, hash: Digester): Uint8Array {
+  return utf8.encode(wrap(JSON.stringify(value), hash));
+}
+
+/** Returns the content, or undefined if any byte differs from what `encodeChecksummedJson` wrote. */
+export function decodeChecksummedJson(bytes: Uint8Array, hash: Digester): unknown {
+  try {
+    const text = decodeUtf8(bytes);
+    const content = text.slice(CONTENT_OFFSET, -1);
+    return text === wrap(content, hash) ? JSON.parse(content) : undefined;
+  } catch (error) {
+    if (error instanceof MalformedBytes || error instanceof SyntaxError) return undefined;
+    throw error;
+  }
+}
+
+function wrap(content: string, hash: Digester): string {
+  let checksum = "";
+  for (const byte of hash.md5(utf8.encode(content))) checksum += byte.toString(16).padStart(2, "0");
+  return `${CHECKSUM_PREFIX}${checksum}${CONTENT_PREFIX}${content}}`;
+}

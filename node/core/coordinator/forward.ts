@@ -1,0 +1,518 @@
+import { ByteReader, ByteWriter, MalformedBytes } from "../codec/bytes.ts";
+import { optional, struct, varint } from "../codec/codec.ts";
+import type { NodeId } from "../node-id.ts";
+import type { CancelTimer } from "../ports/runtime.ts";
+import { readCoverage, readDot, writeCoverage, writeDot } from "../version/codec.ts";
+import { sealContext } from "../version/context.ts";
+import { timeShape } from "../version/record.ts";
+import { withDot } from "../version/vector-clock.ts";
+import {
+  bestFirst,
+  type CoordinatorParts,
+  failure,
+  handOnDelayMs,
+  noRoom,
+  remainingMs,
+  type RequestPlan,
+} from "./plan.ts";
+import { type HandedWrite, timestampsOf } from "./put.ts";
+import type { Renewal } from "./renew.ts";
+import type {
+  Failure,
+  FailureCode,
+  GetRequest,
+  ReadOutcome,
+  RenewOutcome,
+  RequestOptions,
+  ShownSibling,
+  WriteOutcome,
+} from "./types.ts";
+
+export type Outcome = WriteOutcome | ReadOutcome | RenewOutcome;
+
+/**
+ * Finds a coordinator for a request that this node does not own, or cannot coordinate (Dynamo §5). It asks
+ * the best healthy owner first. If that node refuses, is lost, or stays silent for the hand-on delay, it asks
+ * the next one. After two silences, this node coordinates as a stand-in. The first success is the answer. A
+ * failure is the answer only when no node is left to wait for.
+ *
+ * If two nodes took a write, it has the same dot at both (docs/explanation/decisions/0002, 0007). A node that
+ * gets the write late refuses it.
+ *
+ * Worst case for a put, if a netsplit drops packets while connections stay open:
+ *
+ * - 3 × 75 ms to hand on. This is one more than there are silences: the first owner may have answered
+ *   something at its last moment.
+ * - 250 ms to hedge (replication.ts), if a node is silent that this request has not met yet.
+ * - One durable round.
+ *
+ * That is below 500 ms with disks that sync in 20 ms. Usual: 100 ms. If an owner was found silent here,
+ * replication.ts asks a stand-in as well, without a delay.
+ */
+export function routeRequest(
+  asked: ForwardedRequest,
+  plan: RequestPlan,
+  parts: CoordinatorParts,
+  own: OwnAttempt,
+): Promise<Outcome> {
+  return new RequestRoute(asked, plan, parts, own).run();
+}
+
+/** What this node can do itself. */
+export interface OwnAttempt {
+  readonly coordinate: (plan: RequestPlan) => Promise<Outcome>;
+  /** Why this node could not coordinate; undefined if it has not tried. */
+  readonly failed: Failure | undefined;
+}
+
+/** "not_taken": the node has certainly not begun, or beginning twice does no harm, unlike for a write. */
+type Attempted = Outcome | "not_taken" | "lost";
+
+class RequestRoute {
+  readonly #asked: ForwardedRequest;
+  readonly #plan: RequestPlan;
+  readonly #parts: CoordinatorParts;
+  readonly #own: OwnAttempt;
+  /** Nodes that can still be tried, best first. */
+  readonly #candidates: NodeId[];
+  /** All candidates so far, including those that were tried. */
+  readonly #listed: NodeId[];
+  readonly #silent = new Set<NodeId>();
+  #failure: Failure | undefined;
+  /** True if a node got the write and did not say what happened to it. */
+  #mayBeTaken = false;
+  /** The number of the latest attempt, and how many attempts have not ended. */
+  #latest = 0;
+  #underWay = 0;
+  #timer: CancelTimer | undefined;
+  #finish: ((outcome: Outcome) => void) | undefined;
+  #broken: ((error: unknown) => void) | undefined;
+
+  constructor(asked: ForwardedRequest, plan: RequestPlan, parts: CoordinatorParts, own: OwnAttempt) {
+    this.#asked = asked;
+    this.#plan = plan;
+    this.#parts = parts;
+    this.#own = own;
+    this.#failure = own.failed;
+    this.#candidates = candidates(plan, parts, own);
+    this.#listed = [...this.#candidates];
+  }
+
+  run(): Promise<Outcome> {
+    return new Promise((resolve, reject) => {
+      this.#broken = reject;
+      this.#finish = (outcome) => {
+        this.#timer?.();
+        this.#finish = undefined;
+        resolve(outcome);
+      };
+      this.#next();
+    });
+  }
+
+  #next(): void {
+    this.#timer?.();
+    this.#timer = undefined;
+    const node = remainingMs(this.#plan, this.#parts) > 0 ? this.#pick() : undefined;
+    if (node === undefined) {
+      if (this.#underWay === 0) this.#finish?.(this.#failed());
+      return;
+    }
+    const attempt = ++this.#latest;
+    this.#underWay += 1;
+    const ended = node === this.#parts.self ? this.#coordinateHere() : this.#forward(node, attempt);
+    void ended.then((attempted) => this.#ended(attempt, attempted), this.#broken);
+  }
+
+  /** After two silences, this node trusts no other node to answer soon. */
+  #pick(): NodeId | undefined {
+    const own = this.#silent.size < SILENCES_MAX ? -1 : this.#candidates.indexOf(this.#parts.self);
+    return own < 0 ? this.#candidates.shift() : this.#candidates.splice(own, 1)[0];
+  }
+
+  /**
+   * Adds one more candidate in place of a node that cannot write, so that any writable member is found in the
+   * end. An overloaded node is not replaced, because that would spread the overload.
+   */
+  #addFallback(): void {
+    const { self, isHealthy } = this.#parts;
+    const next = this.#plan.routes.read.fallbacks.find(
+      (node) => node !== self && isHealthy(node) && !this.#listed.includes(node),
+    );
+    if (next === undefined) return;
+    this.#listed.push(next);
+    this.#candidates.push(next);
+  }
+
+  #coordinateHere(): Promise<Outcome> {
+    return this.#own.coordinate({ ...this.#plan, silent: this.#silent });
+  }
+
+  #ended(attempt: number, attempted: Attempted): void {
+    this.#underWay -= 1;
+    if (this.#finish === undefined) return;
+    let goesOn = true;
+    if (attempted === "lost") this.#mayBeTaken = true;
+    else if (attempted !== "not_taken") {
+      if (attempted.kind !== "failed" || attempted === noRoom) return this.#finish(attempted);
+      if (DECISIVE.includes(attempted.code)) return this.#finish(this.#inDoubt(attempted));
+      if (attempted.maybeApplied || this.#failure?.maybeApplied !== true) this.#failure = attempted;
+      // This is safe even if the write may be applied: the next node writes it under the same dot.
+      goesOn = OWN_TROUBLE.includes(attempted.code);
+      if (goesOn && attempted.code !== "overloaded") this.#addFallback();
+    }
+    if (goesOn && attempt === this.#latest) this.#next();
+    else if (this.#underWay === 0) this.#finish(this.#failed());
+  }
+
+  async #forward(node: NodeId, attempt: number): Promise<Attempted> {
+    const { calls, clock, observer } = this.#parts;
+    const timeoutMs = Math.floor(remainingMs(this.#plan, this.#parts));
+    if (timeoutMs <= 0) return "not_taken";
+    // The coordinator gets less time than is left here. Its outcome may be late and must still travel back.
+    const returnMs = Math.min(RETURN_MS_MAX, Math.ceil(timeoutMs / 10));
+    const options = { ...this.#asked.request.options, timeoutMs: timeoutMs - returnMs };
+    const handed = { ...this.#asked, request: { ...this.#asked.request, options } } as ForwardedRequest;
+    const delayMs = handOnDelayMs(this.#parts);
+    const sentAtMs = clock.monotonicMs();
+    const timing = { sentAtMs: Math.floor(sentAtMs), beginWithinMs: Math.ceil(delayMs) };
+    const body = encodeForwarded(handed, timing);
+    const request = { kind: "forward", body, planned: this.#plan.ring } as const;
+    observer.event({ kind: "request_forwarded", peerId: node });
+    this.#plan.footprint?.awaitPeers(true);
+    const answering = calls.call(node, request, { timeoutMs, lane: "foreground" });
+    this.#handOnLater(node, attempt, { delayMs, sentAtMs });
+    const answer = await answering;
+    if (answer.status === "answered") return this.#outcomeFrom(node, answer.body);
+    return answer.status === "lost" && this.#asked.operation === "write" ? "lost" : "not_taken";
+  }
+
+  /**
+   * Checks after each delay whether the node has answered anything. A node that answers is busy, not gone.
+   * Handing its request on would only make more work, and a write makes work for three nodes. So if a node
+   * has been quiet, a write pings it first.
+   */
+  #handOnLater(node: NodeId, attempt: number, waited: { delayMs: number; sentAtMs: number }): void {
+    const { timers, clock, calls } = this.#parts;
+    const isOver = (): boolean => this.#finish === undefined || attempt !== this.#latest;
+    const lookedMs = clock.monotonicMs();
+    const look = (): void => {
+      if (isOver()) return;
+      const isBusy = calls.hasAnsweredSince(node, lookedMs);
+      if (isBusy && clock.monotonicMs() - waited.sentAtMs < BUSY_MS_MAX)
+        return this.#handOnLater(node, attempt, waited);
+      this.#silent.add(node);
+      if (this.#candidates.length === 0) return;
+      this.#parts.observer.event({ kind: "request_handed_on", peerId: node });
+      this.#next();
+    };
+    const quietMs = waited.delayMs * PROBE_AFTER;
+    this.#timer = timers.after(quietMs, () => {
+      if (isOver()) return;
+      if (this.#asked.operation === "write" && !calls.hasAnsweredSince(node, lookedMs))
+        this.#parts.probe(node);
+      this.#timer = timers.after(waited.delayMs - quietMs, look);
+    });
+  }
+
+  #outcomeFrom(node: NodeId, body: Uint8Array): Attempted {
+    const { footprint } = this.#plan;
+    footprint?.grow(body.length);
+    if (footprint?.isOver === true && this.#asked.operation !== "write") return noRoom;
+    try {
+      return decodeOutcome(body);
+    } catch (error) {
+      if (!(error instanceof MalformedBytes)) throw error;
+      this.#parts.observer.event({ kind: "peer_message_refused", peerId: node, reason: error.message });
+      return this.#asked.operation === "write" ? "lost" : "not_taken";
+    }
+  }
+
+  #failed(): Failure {
+    const known = this.#failure;
+    if (known !== undefined && (known.maybeApplied || !this.#mayBeTaken)) return this.#inDoubt(known);
+    return this.#inDoubt(this.#mayBeTaken ? coordinatorLost : nobodyCoordinates);
+  }
+
+  /**
+   * Returns the failure. If another node has begun the write, or may be carrying it out, the failure says
+   * that the write may be applied. It then has a context with the write's dot. If the client writes again
+   * with this context, it replaces the write, wherever that turns up.
+   */
+  #inDoubt(known: Failure): Failure {
+    if (this.#asked.operation !== "write") return known;
+    const isElsewhere = this.#mayBeTaken || this.#underWay > 0 || this.#failure?.maybeApplied === true;
+    if (!known.maybeApplied && !isElsewhere) return known;
+    const { request } = this.#asked;
+    // No node has said what the write has replaced there.
+    const shown = {
+      coverage: withDot(request.seen, request.handed.dot),
+      untilMs: Infinity,
+      ...timestampsOf(request),
+    };
+    const context = sealContext(shown, this.#plan, this.#parts.hash, request);
+    return { ...known, maybeApplied: true, context };
+  }
+}
+
+/**
+ * Nodes that can coordinate, best first: healthy owners, this node, the first other healthy fallback. If this
+ * node has tried and failed, it is left out.
+ */
+function candidates(plan: RequestPlan, parts: CoordinatorParts, own: OwnAttempt): NodeId[] {
+  const { owners, fallbacks } = plan.routes.read;
+  const others = bestFirst(owners, plan, parts).filter((node) => node !== parts.self);
+  if (own.failed === undefined) others.push(parts.self);
+  const standIn = fallbacks.find((node) => node !== parts.self && parts.isHealthy(node));
+  return standIn === undefined ? others : [...others, standIn];
+}
+
+/** True if the coordinating node itself is the cause, and left no trace. Another node may succeed. */
+export function isOwnTrouble(outcome: Outcome): outcome is Failure {
+  if (outcome.kind !== "failed" || outcome.maybeApplied) return false;
+  return OWN_TROUBLE.includes(outcome.code);
+}
+
+const OWN_TROUBLE: readonly FailureCode[] = ["read_only", "storage_failed", "overloaded", "no_ring"];
+
+/** Failures caused by the request itself: every other node would answer the same. */
+const DECISIVE: readonly FailureCode[] = [
+  "invalid_context",
+  "context_mismatch",
+  "invalid_quorum",
+  "too_many_siblings",
+  "record_too_large",
+  "key_collision",
+  "key_not_found",
+];
+
+const SILENCES_MAX = 2;
+/** Share of the hand-on delay after which a quiet node is pinged. Its answer has the rest to arrive. */
+const PROBE_AFTER = 0.6;
+/** A forwarded write can begin until this time after it was sent. The queue of a slow disk takes as long. */
+export const MINT_WITHIN_MS = 600;
+/**
+ * If a node answers other calls, it has this much time for a request before the request is handed on. If it
+ * has not begun a write by then, it never will. If it has begun, the write has had a hedge delay and the
+ * commit of a slow disk to end.
+ */
+const BUSY_MS_MAX = MINT_WITHIN_MS + 300;
+/** Time for the outcome of a forwarded request to travel back. */
+const RETURN_MS_MAX = 50;
+
+const nothing = new Uint8Array(0);
+
+const nobodyCoordinates = failure(
+  "quorum_unreachable",
+  "no owner of this key and no stand-in answered in time: retry",
+);
+
+const coordinatorLost: Failure = {
+  kind: "failed",
+  code: "coordinator_lost",
+  message:
+    "the node that got this write went away or is silent. The write may be applied: retry with the same request id.",
+  maybeApplied: true,
+  context: nothing,
+};
+
+/**
+ * A client's request on its way to another coordinator, and the outcome on its way back. A request is handed
+ * on only by the node that the client asked. The node that receives it coordinates it.
+ */
+export type ForwardedRequest =
+  | { readonly operation: "get"; readonly request: GetRequest }
+  | { readonly operation: "renew"; readonly request: Renewal }
+  | { readonly operation: "write"; readonly request: HandedWrite };
+
+/** Until when the receiver can begin. Afterwards the sender hands the request to another node. */
+export interface ForwardTiming {
+  /** On the sender's monotonic clock; whole milliseconds. */
+  readonly sentAtMs: number;
+  readonly beginWithinMs: number;
+}
+
+const NAME_BYTES_MAX = 64 * 1024;
+const BODY_BYTES_MAX = 256 * 1024 * 1024;
+const OPERATION = { get: 1, put: 2, delete: 3, renew: 4 } as const;
+
+/** `timeoutMs` in the options is what is left of the client's time. */
+export function encodeForwarded(asked: ForwardedRequest, timing: ForwardTiming): Uint8Array {
+  const { operation, request } = asked;
+  const isWrite = operation === "write";
+  const writer = new ByteWriter(256 + (isWrite ? request.value.length : 0));
+  writer.u8(OPERATION[isWrite ? (request.tombstone ? "delete" : "put") : operation]);
+  writer.varint(timing.sentAtMs).varint(timing.beginWithinMs);
+  writer.bytes(request.bucket).bytes(request.key).text(request.requestId);
+  writeOptions(writer, request.options);
+  if (!isWrite) writer.u8(request.isLatest === true ? 1 : 0);
+  if (operation === "renew") writer.varint(request.ttlMs);
+  if (!isWrite) return writer.finish();
+  stampShape.write(writer, request.stampMs);
+  if (request.stampMs !== undefined) stampShape.write(writer, request.originMs);
+  writeDot(writer, request.handed.dot);
+  writer.varint(request.handed.modifiedMs);
+  timeToLiveShape.write(writer, request.timeToLive);
+  writeCoverage(writer, request.seen);
+  timeShape.write(writer, request.seenUntilMs);
+  return writer.text(request.contentType).raw(request.value).finish();
+}
+
+/** Throws MalformedBytes. */
+export function decodeForwarded(bytes: Uint8Array): ForwardedRequest & { readonly timing: ForwardTiming } {
+  const reader = new ByteReader(bytes);
+  const operation = reader.u8();
+  const timing = { sentAtMs: reader.varint(), beginWithinMs: reader.varint() };
+  const common = {
+    bucket: reader.bytes(NAME_BYTES_MAX),
+    key: reader.bytes(NAME_BYTES_MAX),
+    requestId: reader.text(NAME_BYTES_MAX),
+    options: readOptions(reader),
+  };
+  if (operation === OPERATION.get || operation === OPERATION.renew) {
+    const asked = { isLatest: reader.u8() === 1, ...common };
+    if (operation === OPERATION.get) return { operation: "get", request: asked, timing };
+    return { operation: "renew", request: { ttlMs: reader.varint(), ...asked }, timing };
+  }
+  if (operation !== OPERATION.put && operation !== OPERATION.delete)
+    throw new MalformedBytes(`unknown forwarded operation ${operation}`);
+  const stampMs = stampShape.read(reader);
+  const originMs = stampMs === undefined ? undefined : stampShape.read(reader);
+  const handed = { dot: readDot(reader), modifiedMs: reader.varint() };
+  const timeToLive = timeToLiveShape.read(reader);
+  const seen = readCoverage(reader);
+  const seenUntilMs = timeShape.read(reader);
+  const contentType = reader.text(NAME_BYTES_MAX);
+  const value = reader.raw(reader.remaining);
+  const tombstone = operation === OPERATION.delete;
+  const what = { tombstone, contentType, value, timeToLive };
+  return {
+    operation: "write",
+    request: { stampMs, originMs, handed, seen, seenUntilMs, ...common, ...what },
+    timing,
+  };
+}
+
+const stampShape = optional(varint);
+const timeToLiveShape = optional(struct({ ttlMs: varint, maxAgeMs: varint }));
+
+/** Undefined is 0, any value v is v + 1. */
+function writeOptions(writer: ByteWriter, { r, w, pr, pw, timeoutMs }: RequestOptions): void {
+  for (const value of [r, w, pr, pw, timeoutMs]) writer.varint(value === undefined ? 0 : value + 1);
+}
+
+function readOptions(reader: ByteReader): RequestOptions {
+  const next = (): number | undefined => {
+    const value = reader.varint();
+    return value === 0 ? undefined : value - 1;
+  };
+  return { r: next(), w: next(), pr: next(), pw: next(), timeoutMs: next() };
+}
+
+const OUTCOME = { failed: 0, written: 1, read: 2, renewed: 3 } as const;
+
+export function encodeOutcome(outcome: WriteOutcome | ReadOutcome | RenewOutcome): Uint8Array {
+  const writer = new ByteWriter(256).u8(OUTCOME[outcome.kind]);
+  if (outcome.kind !== "renewed") writer.bytes(outcome.context);
+  switch (outcome.kind) {
+    case "written":
+    case "renewed":
+      timeShape.write(writer, outcome.expiresAtMs ?? Infinity);
+      return writer.finish();
+    case "failed":
+      return writer
+        .u8(outcome.maybeApplied ? 1 : 0)
+        .text(outcome.code)
+        .text(outcome.message)
+        .finish();
+    case "read":
+      writer.u8(outcome.ownersAnswered).u8(outcome.ownersTotal).varint(outcome.siblings.length);
+      for (const sibling of outcome.siblings) {
+        writeDot(writer, sibling.dot);
+        writer.text(sibling.contentType).varint(sibling.modifiedMs).bytes(sibling.value);
+        timeShape.write(writer, sibling.lifetime.expiresAtMs);
+      }
+      return writer.finish();
+  }
+}
+
+/** Throws MalformedBytes. */
+export function decodeOutcome(bytes: Uint8Array): WriteOutcome | ReadOutcome | RenewOutcome {
+  const reader = new ByteReader(bytes);
+  const kind = reader.u8();
+  if (kind === OUTCOME.renewed) return { kind: "renewed", expiresAtMs: readExpiry(reader) };
+  const context = reader.bytes(BODY_BYTES_MAX);
+  if (kind === OUTCOME.written) return { kind: "written", context, expiresAtMs: readExpiry(reader) };
+  if (kind === OUTCOME.failed) return readFailure(reader, context);
+  if (kind !== OUTCOME.read) throw new MalformedBytes(`unknown outcome ${kind}`);
+  const ownersAnswered = reader.u8();
+  const ownersTotal = reader.u8();
+  const siblings: ShownSibling[] = [];
+  for (let left = reader.varint(); left > 0; left--) {
+    const dot = readDot(reader);
+    const contentType = reader.text(NAME_BYTES_MAX);
+    const modifiedMs = reader.varint();
+    const value = reader.bytes(BODY_BYTES_MAX);
+    const lifetime = { expiresAtMs: timeShape.read(reader) };
+    siblings.push({ dot, contentType, modifiedMs, value, lifetime });
+  }
+  return { kind: "read", context, ownersAnswered, ownersTotal, siblings };
+}
+
+function readExpiry(reader: ByteReader): number | undefined {
+  const expiresAtMs = timeShape.read(reader);
+  return expiresAtMs === Infinity ? undefined : expiresAtMs;
+}
+
+function readFailure(reader: ByteReader, context: Uint8Array): Failure {
+  const maybeApplied = reader.u8() === 1;
+  const code = reader.text(NAME_BYTES_MAX) as FailureCode;
+  return { kind: "failed", maybeApplied, code, message: reader.text(NAME_BYTES_MAX), context };
+}
+
+/**
+ * Measures how long a message was under way, although no two nodes agree on the time. Each sender writes the
+ * time of its own clock into the message. The age is how much later a message came than the quickest recent
+ * one of its sender.
+ *
+ * If a node was stopped, or a netsplit dropped packets to it, it later gets all its messages in one burst.
+ * Their age tells it that the senders have gone on.
+ *
+ * The first message of a peer has the age 0. Clocks drift apart by at most 0.05 ms a second in practice. The
+ * quickest message is forgotten 5 to 10 s later, if other messages came in that time. Silence alone removes
+ * nothing.
+ */
+export class MessageAges {
+  readonly #peers = new Map<NodeId, Offsets>();
+
+  /** Returns the age in ms, ≥ 0. Both times are monotonic: the sender's clock, and this node's. */
+  observe(from: NodeId, sentAtMs: number, nowMs: number): number {
+    const offsetMs = nowMs - sentAtMs;
+    const known = this.#peers.get(from);
+    if (known === undefined) {
+      this.#peers.set(from, { sinceMs: nowMs, leastMs: offsetMs, earlierMs: offsetMs });
+      return 0;
+    }
+    const quickestMs = Math.min(known.leastMs, known.earlierMs);
+    if (nowMs - known.sinceMs > WINDOW_MS) {
+      this.#peers.set(from, { sinceMs: nowMs, leastMs: offsetMs, earlierMs: known.leastMs });
+    } else if (offsetMs < known.leastMs) known.leastMs = offsetMs;
+    return Math.max(0, offsetMs - quickestMs);
+  }
+
+  /** Called when the peer disconnects. If it comes back, it may be a new process with a new clock. */
+  forget(peer: NodeId): void {
+    this.#peers.delete(peer);
+  }
+}
+
+const WINDOW_MS = 5_000;
+
+/** This node's clock minus the sender's at arrival. */
+interface Offsets {
+  readonly sinceMs: number;
+  /** Since `sinceMs`. */
+  leastMs: number;
+  /** The least offset of the window before. */
+  readonly earlierMs: number;
+}

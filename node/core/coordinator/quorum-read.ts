@@ -1,0 +1,312 @@
+import type { NodeId } from "../node-id.ts";
+import type { ReplicaRead } from "../ports/replica-store.ts";
+import type { CancelTimer } from "../ports/runtime.ts";
+import type { RingNumber } from "../ring/ring.ts";
+import { askToRead, type StaleRing } from "../rpc/replica-client.ts";
+import { decodeRecord, encodeRecord } from "../version/codec.ts";
+import { KnownRecord } from "../version/context.ts";
+import { compareBytes, merge } from "../version/record.ts";
+import {
+  beforeDeadline,
+  bestFirst,
+  type CoordinatorParts,
+  hedgeDelayMs,
+  isFencedHere,
+  remainingMs,
+  replan,
+  type RequestPlan,
+} from "./plan.ts";
+import { ReadTally, type Vote } from "./quorum.ts";
+import { standIns } from "./sloppy-quorum.ts";
+import type { KeyOfBucket } from "./types.ts";
+
+/** The merged answers of the replicas for one key. */
+export interface ReadRoundResult {
+  readonly reached: boolean;
+  /** The plan by a later ring, if a replica refused this one. Then nothing else in the result counts. */
+  readonly replanned: RequestPlan | undefined;
+  /** True if more was read than this node may hold. */
+  readonly isTooMuch: boolean;
+  readonly answered: number;
+  readonly ownersAnswered: number;
+  readonly votes: ReadonlyMap<NodeId, Vote>;
+  /** Nodes whose copy failed its check. They have no vote, but need repair. */
+  readonly corrupt: ReadonlySet<NodeId>;
+  /** Undefined if no node that counts has the key. */
+  readonly merged: { readonly known: KnownRecord; readonly digest: Uint8Array } | undefined;
+}
+
+/**
+ * Reads the replicas once. It asks as few nodes as the quorum needs. If a node is lost or slow, it asks the
+ * next one. If digests differ, it fetches the record behind each. It ends when R votes count and the record
+ * behind each is known.
+ */
+export async function readReplicas(
+  key: KeyOfBucket,
+  plan: RequestPlan,
+  parts: CoordinatorParts,
+): Promise<ReadRoundResult> {
+  const round = new ReadRound(key, plan, parts);
+  for (;;) {
+    const reached = await round.quorum();
+    if (!reached) return round.result(false);
+    const unknown = round.votersWithUnknownRecord();
+    if (unknown.length === 0) return round.result(true);
+    await round.fetchRecords(unknown);
+  }
+}
+
+class ReadRound {
+  readonly #key: KeyOfBucket;
+  readonly #plan: RequestPlan;
+  readonly #parts: CoordinatorParts;
+  readonly #tally: ReadTally;
+  /** Nodes to ask, in order: this node if it is an owner, healthy owners, a write's stand-ins, the rest. */
+  readonly #candidates: NodeId[];
+  /** True while the rest is not listed yet. It can be long, and is rarely asked if all owners are well. */
+  #lacksOthers = false;
+  readonly #corrupt = new Set<NodeId>();
+  #started = false;
+  #timer: CancelTimer | undefined;
+  #wake: ((reached: boolean) => void) | undefined;
+  #replanned: RequestPlan | undefined;
+
+  constructor(key: KeyOfBucket, plan: RequestPlan, parts: CoordinatorParts) {
+    this.#key = key;
+    this.#plan = plan;
+    this.#parts = parts;
+    const { routes, zoneOf, quorum } = plan;
+    const list = routes.read;
+    const healthyOwners = list.owners.filter(parts.isHealthy);
+    this.#tally = new ReadTally(quorum, { owners: list.owners, healthyOwners });
+    const owners = bestFirst(partnerFirst(list.owners, parts.self), plan, parts);
+    this.#candidates = owners;
+    this.#lacksOthers = owners.length === list.owners.length;
+    if (this.#lacksOthers) return;
+    const others = bestFirst(list.fallbacks, plan, parts);
+    // Reads and writes use the same first N healthy nodes. Else R + W > N fails while an owner is away.
+    const firstN = standIns({ list, zoneOf, isHealthy: parts.isHealthy }).map(({ node }) => node);
+    this.#candidates = [...new Set([...owners, ...firstN, ...others])];
+  }
+
+  /** True when R votes count. False if they cannot in time, or if the read must stop or be replanned. */
+  quorum(): Promise<boolean> {
+    return new Promise((resolve) => {
+      this.#wake = (reached) => {
+        this.#timer?.();
+        this.#wake = undefined;
+        resolve(reached);
+      };
+      if (!this.#started) this.#askFirst();
+      this.#hedgeLater();
+      this.#check();
+    });
+  }
+
+  #askFirst(): void {
+    this.#started = true;
+    this.#plan.footprint?.awaitPeers(true);
+    const count = Math.max(this.#plan.quorum.r, this.#plan.quorum.pr);
+    const first = this.#candidates.splice(0, count);
+    first.forEach((node, index) => this.#ask(node, index === 0 ? "record" : "digest"));
+  }
+
+  #ask(node: NodeId, want: "record" | "digest"): void {
+    this.#tally.asked(node);
+    void this.#read(node, want).then((read) => {
+      void this.#heard(node, read);
+      this.#check();
+    });
+  }
+
+  /** Counts the answer. Returns a promise if a later ring must be fetched before. */
+  #heard(node: NodeId, read: ReplicaRead | StaleRing): Promise<void> | undefined {
+    if (read.status === "stale") return this.#refused(node, read.theirs);
+    if (node === this.#parts.self && isFencedHere(this.#plan, this.#parts))
+      return this.#refused(node, this.#plan.ring);
+    const { footprint } = this.#plan;
+    if (node === this.#parts.self) footprint?.awaitPeers(true);
+    if (read.status === "found" && read.record !== undefined) footprint?.grow(read.record.length);
+    this.#count(node, read);
+    return undefined;
+  }
+
+  /** If the node's later ring cannot be fetched, the round goes on without the node. */
+  async #refused(node: NodeId, theirs: RingNumber): Promise<void> {
+    await this.#parts.ring.catchUp(node, theirs);
+    this.#replanned ??= replan(this.#plan, this.#parts);
+    this.#count(node, { status: "failed", message: "stale ring" });
+    this.#check();
+  }
+
+  #count(node: NodeId, read: ReplicaRead): void {
+    const isVote = !("recovering" in read && read.recovering) && this.#parts.isVoter(node);
+    if (read.status === "found") {
+      const { digest, record, known, keptFor } = read;
+      const found = { kind: "found", digest, record, known, keptFor: keptFor as NodeId[] } as const;
+      if (isVote) this.#tally.voted(node, found);
+      else this.#tally.shown(node, found);
+    } else if (read.status === "not_found") {
+      if (isVote) this.#tally.voted(node, { kind: "not_found" });
+      else this.#tally.shown(node, undefined);
+    } else {
+      this.#tally.lost(node);
+      this.#tally.dropUnhealthyOwners(this.#parts.isHealthy);
+    }
+    if (read.status === "corrupt") this.#corrupt.add(node);
+  }
+
+  #read(node: NodeId, want: "record" | "digest"): Promise<ReplicaRead | StaleRing> {
+    const { bucket, key } = this.#key;
+    const query = { bucket, key, position: this.#plan.position, want };
+    if (node === this.#parts.self) {
+      this.#plan.footprint?.awaitPeers(false);
+      return this.#parts.store.read(query);
+    }
+    const terms = {
+      timeoutMs: remainingMs(this.#plan, this.#parts),
+      lane: "foreground",
+      planned: this.#plan.ring,
+    } as const;
+    return askToRead(node, query, terms, this.#parts);
+  }
+
+  #check(): void {
+    if (this.#wake === undefined) return;
+    if (this.#replanned !== undefined || this.#isTooMuch) return this.#wake(false);
+    while (!this.#tally.reached && this.#needsAnother()) {
+      const next = this.#nextCandidate();
+      if (next === undefined) break;
+      this.#ask(next, "digest");
+    }
+    if (this.#tally.reached) this.#wake(true);
+    else if (this.#tally.waitingCount === 0) this.#wake(false);
+  }
+
+  get #isTooMuch(): boolean {
+    return this.#plan.footprint?.isOver === true;
+  }
+
+  #nextCandidate(): NodeId | undefined {
+    if (this.#candidates.length === 0 && this.#lacksOthers) {
+      this.#lacksOthers = false;
+      const { fallbacks } = this.#plan.routes.read;
+      this.#candidates.push(...bestFirst(fallbacks, this.#plan, this.#parts));
+    }
+    return this.#candidates.shift();
+  }
+
+  /** True if too few nodes are left that can vote. Some were lost, or have no vote. */
+  #needsAnother(): boolean {
+    const { votes, waitingCount } = this.#tally;
+    return waitingCount === 0 || votes.size + waitingCount < this.#plan.quorum.r;
+  }
+
+  #hedgeLater(): void {
+    const delayMs = Math.min(hedgeDelayMs("read", this.#parts), remainingMs(this.#plan, this.#parts));
+    this.#timer = this.#parts.timers.after(Math.max(0, delayMs), () => {
+      if (remainingMs(this.#plan, this.#parts) <= 0) return this.#wake?.(false);
+      const next = this.#nextCandidate();
+      if (next !== undefined) {
+        this.#parts.observer.event({ kind: "hedge_sent", operation: "get" });
+        this.#ask(next, "digest");
+      }
+      this.#tally.dropUnhealthyOwners(this.#parts.isHealthy);
+      this.#hedgeLater();
+      this.#check();
+    });
+  }
+
+  /** Nodes whose digest belongs to no record that was read; only the first of those with one digest. */
+  votersWithUnknownRecord(): NodeId[] {
+    const known = this.#recordVotes().map(({ digest }) => digest);
+    const unknown: NodeId[] = [];
+    this.#tally.forEachFound((node, { record, digest }) => {
+      if (record !== undefined || known.some((other) => compareBytes(other, digest) === 0)) return;
+      known.push(digest);
+      unknown.push(node);
+    });
+    return unknown;
+  }
+
+  /**
+   * Asks these nodes for the whole record. A node may have stopped since its digest. So if it is slow, it has
+   * no vote until its record comes, and the round asks others meanwhile. A recovering node has no vote, and
+   * may have the only copy: the round waits for it.
+   */
+  async fetchRecords(nodes: readonly NodeId[]): Promise<void> {
+    const awaited = new Set(nodes);
+    const fetched = nodes.map(async (node) => {
+      const read = await this.#read(node, "record");
+      awaited.delete(node);
+      await this.#heard(node, read);
+      this.#check();
+    });
+    const { clock, settings } = this.#parts;
+    const leftMs = remainingMs(this.#plan, this.#parts);
+    const areVoters = nodes.every((node) => this.#tally.votes.has(node));
+    const soonMs = clock.monotonicMs() + Math.min(settings.hedgeDelayMsMax, leftMs / 2);
+    await beforeDeadline(Promise.all(fetched), areVoters ? { deadlineMs: soonMs } : this.#plan, this.#parts);
+    for (const node of awaited) {
+      this.#tally.lost(node);
+      this.#tally.asked(node);
+    }
+    if (remainingMs(this.#plan, this.#parts) > 0) return;
+    for (let late = this.votersWithUnknownRecord(); late.length > 0; late = this.votersWithUnknownRecord())
+      for (const node of late) this.#tally.lost(node);
+  }
+
+  result(reached: boolean): ReadRoundResult {
+    const { votes, ownersAnswered } = this.#tally;
+    return {
+      reached,
+      replanned: this.#replanned,
+      isTooMuch: this.#isTooMuch,
+      answered: votes.size,
+      ownersAnswered,
+      votes,
+      corrupt: this.#corrupt,
+      merged: reached ? this.#merged() : undefined,
+    };
+  }
+
+  #merged(): ReadRoundResult["merged"] {
+    const distinct: FoundRecord[] = [];
+    for (const vote of this.#recordVotes()) {
+      if (!distinct.some((other) => compareBytes(other.digest, vote.digest) === 0)) distinct.push(vote);
+    }
+    if (distinct.length === 0) return undefined;
+    const [first, ...others] = distinct;
+    const known = first!.known ?? new KnownRecord(first!.record);
+    if (others.length === 0) return { known, digest: first!.digest };
+    let record = known.decode();
+    for (const other of others) record = merge(record, decodeRecord(other.record));
+    const bytes = encodeRecord(record);
+    return { known: new KnownRecord(bytes), digest: this.#parts.hash.md5(bytes) };
+  }
+
+  #recordVotes(): FoundRecord[] {
+    const found: FoundRecord[] = [];
+    this.#tally.forEachFound((_, { record, known, digest }) => {
+      if (record !== undefined) found.push({ record, known, digest });
+    });
+    return found;
+  }
+}
+
+/**
+ * Puts first the owner whose id follows this node's, in a circle. So an owner asks the same peer for most
+ * keys, and its questions leave together. A write to a socket costs more than the question in it.
+ */
+function partnerFirst(owners: readonly NodeId[], self: NodeId): readonly NodeId[] {
+  if (!owners.includes(self)) return owners;
+  const comesBefore = (a: NodeId, b: NodeId): boolean => (a > self === b > self ? a < b : a > self);
+  const partner = owners.reduce((first, node) => (comesBefore(node, first) ? node : first));
+  return partner === owners[0] ? owners : [partner, ...owners.filter((node) => node !== partner)];
+}
+
+interface FoundRecord {
+  readonly record: Uint8Array;
+  readonly known: KnownRecord | undefined;
+  readonly digest: Uint8Array;
+}

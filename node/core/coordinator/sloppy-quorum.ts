@@ -1,0 +1,112 @@
+import { invariant } from "../errors.ts";
+import type { NodeId } from "../node-id.ts";
+import type { PartitionRoutes } from "../ring/preference-list.ts";
+import type { PreferenceList } from "../ring/ring.ts";
+import {
+  majorityQuorum,
+  type QuorumDefaults,
+  type QuorumOverrides,
+  resolveQuorumFor,
+  WriteTally,
+} from "./quorum.ts";
+
+/**
+ * Chooses the nodes that take a write now: "the first N healthy nodes from the preference list, which may not
+ * always be the first N nodes encountered" (Dynamo §4.6). Each fallback stands in for one owner, and keeps
+ * the record as a hint.
+ *
+ * If possible, a stand-in comes from the zone of its owner, or from a zone that has no copy yet. So the loss
+ * of a zone costs as few copies as with all owners up.
+ *
+ * Invariant: the nodes are distinct and healthy. Healthy owners keep their place, and each missing owner has
+ * at most one stand-in. Without zones the result is exactly the first N healthy nodes of the list, in the
+ * order of the list.
+ */
+export interface QuorumMember {
+  readonly node: NodeId;
+  /** The owner for which this fallback keeps the record. Undefined if the node is an owner itself. */
+  readonly standsInFor: NodeId | undefined;
+}
+
+export interface SloppyQuorumInput {
+  readonly list: PreferenceList;
+  readonly isHealthy: (node: NodeId) => boolean;
+  /** Failure domain of a member, empty if it has none. Without this function all nodes count as one zone. */
+  readonly zoneOf?: (node: NodeId) => string;
+}
+
+/** Returns healthy owners, then stand-ins: as many as the list has owners, or fewer if fewer are healthy. */
+export function standIns({ list, isHealthy, zoneOf = () => "" }: SloppyQuorumInput): QuorumMember[] {
+  const quorum: QuorumMember[] = [];
+  const missing: NodeId[] = [];
+  for (const owner of list.owners) {
+    if (isHealthy(owner)) quorum.push({ node: owner, standsInFor: undefined });
+    else missing.push(owner);
+  }
+  if (missing.length === 0) return quorum;
+  const takenZones = new Set(quorum.map(({ node }) => zoneOf(node)));
+  const available = list.fallbacks.filter(isHealthy);
+  for (const owner of missing) {
+    const apart = available.findIndex(
+      (node) => zoneOf(node) === zoneOf(owner) || !takenZones.has(zoneOf(node)),
+    );
+    const [node] = available.splice(Math.max(apart, 0), 1);
+    if (node === undefined) break;
+    takenZones.add(zoneOf(node));
+    quorum.push({ node, standsInFor: owner });
+  }
+  return quorum;
+}
+
+/**
+ * The copies that a write starts with: a sloppy quorum for each replica set. A node is listed more than once
+ * if it has a different role in each set, for example owner in one and fallback node in the other.
+ */
+export function writeTargets(
+  sets: readonly PreferenceList[],
+  health: Omit<SloppyQuorumInput, "list">,
+): QuorumMember[] {
+  const targets = standIns({ list: sets[0]!, ...health });
+  if (sets.length === 1) return targets;
+  const isNew = ({ node, standsInFor }: QuorumMember): boolean =>
+    !targets.some((target) => target.node === node && target.standsInFor === standsInFor);
+  return [...targets, ...standIns({ list: sets[1]!, ...health }).filter(isNew)];
+}
+
+export interface WriteAvailability {
+  /** The default W, limited to the size of the largest replica set. */
+  readonly w: number;
+  /** Partitions in which a put with the default quorum fails. */
+  readonly failingPartitions: number;
+  /** Partitions in which a conditional write fails, because a replica set lacks a majority of its owners. */
+  readonly failingConditionalPartitions: number;
+}
+
+const NO_OVERRIDES: QuorumOverrides = { r: undefined, w: undefined, pr: undefined, pw: undefined };
+
+/**
+ * Predicts which writes succeed, for health reports. It is a dry run of the routing and counting code that
+ * coordinators use, so that the report cannot disagree with them.
+ */
+export function predictWrites(
+  partitions: readonly PartitionRoutes[],
+  defaults: QuorumDefaults,
+  isWritable: (node: NodeId) => boolean,
+): WriteAvailability {
+  const result = { w: 0, failingPartitions: 0, failingConditionalPartitions: 0 };
+  for (const routes of partitions) {
+    const targets = writeTargets(routes.writeSets, { isHealthy: isWritable });
+    const dryRun = (overrides: QuorumOverrides) => {
+      const resolved = resolveQuorumFor(routes, overrides, defaults);
+      invariant(resolved.ok, "a default or majority quorum is out of range");
+      const tally = new WriteTally(resolved.quorum, routes.writeSets);
+      for (const { node, standsInFor } of targets) tally.acked(node, standsInFor);
+      return { w: resolved.quorum.w, succeeds: tally.reached };
+    };
+    const put = dryRun(NO_OVERRIDES);
+    result.w = Math.max(result.w, put.w);
+    if (!put.succeeds) result.failingPartitions += 1;
+    if (!dryRun(majorityQuorum(routes)).succeeds) result.failingConditionalPartitions += 1;
+  }
+  return result;
+}

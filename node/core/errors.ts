@@ -1,0 +1,27 @@
+/**
+ * One way to say no: a code for programs, and a message for people that says what is wrong and what to do.
+ */
+export interface Refusal<Code extends string> {
+  readonly kind: "refused";
+  readonly code: Code;
+  readonly message: string;
+}
+
+export function refuse<Code extends string>(code: Code, message: string): Refusal<Code> {
+  return { kind: "refused", code, message };
+}
+
+/**
+ * A broken invariant is a programming error. The process must not continue with a state that it does not
+ * understand. Expected outcomes, such as a silent peer or bad input, are values and never use this.
+ */
+export function invariant(condition: boolean, explanation: string): asserts condition {
+  if (!condition) throw new InvariantBroken(explanation);
+}
+
+export class InvariantBroken extends Error {
+  constructor(explanation: string) {
+    super(`invariant broken: ${explanation}`);
+    this.name = "InvariantBroken";
+  }
+}

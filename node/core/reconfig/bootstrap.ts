@@ -1,0 +1,249 @@
+import { type Refusal, refuse } from "../errors.ts";
+import { type NodeId, nodeName } from "../node-id.ts";
+import type { Digester, World } from "../ports/runtime.ts";
+import type { ControlCalls, ControlMessage, PeerDirectory } from "../ports/transport.ts";
+import { type Formation, formedRing, ringDigest, RingInvalid } from "../ring/document.ts";
+import { compareRings, describe, FORMED, type NumberedRing, type Ring } from "../ring/ring.ts";
+import {
+  type Answer,
+  commitMessage,
+  parseAnswer,
+  parseState,
+  type PeerRing,
+  proposeMessage,
+  stateMessage,
+} from "./messages.ts";
+import { conflictMessage, type KeptRing, type RingRefusal, sameParameters } from "./ring-state.ts";
+
+/**
+ * Gives a cluster its first ring. A person or the operator asks one node, which proposes the ring:
+ *
+ * 1. Every listed member says that it has no ring, and names its ring store. Every other node that can be
+ *    reached says that it has no ring either.
+ * 2. Every member stores the proposal.
+ * 3. The proposer asks the other nodes again. If there are two proposals at once without a common member, at
+ *    least one of them sees the other.
+ * 4. The proposer tells the members that all have accepted, and they serve the ring. A member that misses
+ *    this learns it from the next peer that it meets.
+ *
+ * After a crash at any point, the same request to any member continues where the last one stopped: if a
+ * member has accepted a ring for this request, the proposer goes on with that ring. Some member may have lost
+ * its disk since. Then the ring lists its old ring store, and the next epoch admits the new one.
+ *
+ * For two rings with a common member, step 2 alone gives safety. A node accepts one proposal, ever
+ * (ring-state.ts), and no node serves before all have accepted.
+ */
+export type FormOutcome =
+  | {
+      readonly kind: "formed";
+      readonly ring: Ring;
+      readonly digest: string;
+      /**
+       * Members that accepted, but have not confirmed that they serve. They learn the ring from their peers.
+       */
+      readonly unconfirmed: readonly NodeId[];
+    }
+  | FormRefusal;
+
+/** After `member_unreachable`, `storage_failed` and `busy`, the same request can be sent again. */
+export interface FormRefusal extends Refusal<RingRefusal["code"] | "member_unreachable"> {
+  /** The node that caused the refusal, if one did. */
+  readonly member: NodeId | undefined;
+}
+
+/** The proposer's own ring, which its keeper changes, and its means to reach the others. */
+export interface Proposer extends Pick<World, "self"> {
+  readonly calls: ControlCalls;
+  readonly directory: Pick<PeerDirectory, "peers">;
+  readonly hash: Digester;
+  kept(): KeptRing;
+  /** Says whether this node would accept. Saves nothing. */
+  wouldAccept(proposal: NumberedRing): Answer;
+  accept(proposal: NumberedRing): Promise<Answer>;
+  commit(ring: NumberedRing): Promise<Answer>;
+}
+
+/** Takes at most `timeoutMs`. If it stops halfway, the same request completes it. */
+export function formRing(proposer: Proposer, request: Formation, timeoutMs: number): Promise<FormOutcome> {
+  return new FormationRound(proposer, request, Math.floor(timeoutMs / 4)).form();
+}
+
+class FormationRound {
+  readonly #proposer: Proposer;
+  readonly #request: Formation;
+  readonly #others: readonly NodeId[];
+  readonly #phaseMs: number;
+  /** The ring store of each member that has no ring. */
+  readonly #ringStores = new Map<NodeId, string>();
+  /** The first ring that a member has accepted for an equal request. */
+  #begun: NumberedRing | undefined;
+
+  constructor(proposer: Proposer, request: Formation, phaseMs: number) {
+    this.#proposer = proposer;
+    this.#request = request;
+    this.#others = request.members.map(({ id }) => id).filter((id) => id !== proposer.self);
+    this.#phaseMs = phaseMs;
+  }
+
+  async form(): Promise<FormOutcome> {
+    const { self } = this.#proposer;
+    const kept = this.#proposer.kept();
+    // An answer may have been lost, and the ring may have gone on since.
+    if (kept.state === "serving" && isAskedFor(kept.ring, this.#request)) return this.#announce(kept);
+    const own = this.#look(self, stateMessage(kept, { withRing: true }), "listed");
+    const refusal =
+      refusalIn([{ node: self, answer: own }]) ??
+      refusalIn((await Promise.all([this.#ask(this.#others, "listed"), this.#askUnlisted()])).flat());
+    if (refusal !== undefined) return refusal;
+    const proposal = this.#begun ?? this.#firstRing();
+    if ("kind" in proposal) return proposal;
+    return (
+      refusalIn([{ node: self, answer: this.#proposer.wouldAccept(proposal) }]) ??
+      refusalIn(await this.#propose(proposal)) ??
+      refusalIn(await this.#askUnlisted()) ??
+      this.#announce(proposal)
+    );
+  }
+
+  #firstRing(): NumberedRing | FormRefusal {
+    try {
+      const ring = formedRing(this.#request, this.#ringStores);
+      return { ring, digest: ringDigest(ring, this.#proposer.hash) };
+    } catch (error) {
+      if (!(error instanceof RingInvalid)) throw error;
+      return { ...refuse("invalid_request", error.message), member: undefined };
+    }
+  }
+
+  async #announce({ ring, digest }: NumberedRing): Promise<FormOutcome> {
+    const { self } = this.#proposer;
+    const own = refusalIn([{ node: self, answer: await this.#proposer.commit({ ring, digest }) }]);
+    if (own !== undefined) return own;
+    // Sent twice: a member that misses it would be idle until it meets a peer again.
+    const timeoutMs = Math.floor(this.#phaseMs / 2);
+    let silent = await this.#tell(this.#others, { ring, digest }, timeoutMs);
+    if (silent.length > 0) silent = await this.#tell(silent, { ring, digest }, timeoutMs);
+    return { kind: "formed", ring, digest, unconfirmed: silent };
+  }
+
+  async #propose(proposal: NumberedRing): Promise<Said[]> {
+    const { self, calls } = this.#proposer;
+    const terms = { calls, digest: proposal.digest, timeoutMs: this.#phaseMs };
+    const others = askAll(this.#others, proposeMessage(proposal), terms);
+    const answer = await this.#proposer.accept(proposal);
+    return [{ node: self, answer }, ...(await others)];
+  }
+
+  /** Asks connected peers that are not listed. They must not have a ring either, nor be about to get one. */
+  async #askUnlisted(): Promise<Said[]> {
+    const members = new Set(this.#request.members.map(({ id }) => id));
+    const peers = this.#proposer.directory
+      .peers()
+      .filter(({ id, connected }) => connected && !members.has(id));
+    const said = await this.#ask(
+      peers.map(({ id }) => id),
+      "unlisted",
+    );
+    // A silent one may be gone. It must not block a ring that does not list it.
+    return said.filter(({ answer }) => answer.kind !== "silent");
+  }
+
+  async #ask(nodes: readonly NodeId[], as: "listed" | "unlisted"): Promise<Said[]> {
+    // A node without a ring gets the whole ring of each peer.
+    const question = stateMessage({ state: "none", store: this.#proposer.kept().store }, { withRing: false });
+    const asked = nodes.map(async (node): Promise<Said> => {
+      const reply = await this.#proposer.calls.call(node, question, this.#phaseMs);
+      return { node, answer: this.#look(node, reply, as) };
+    });
+    return Promise.all(asked);
+  }
+
+  /** Notes what a node has. Says whether the ring that is asked for is possible beside it. */
+  #look(node: NodeId, reply: ControlMessage | undefined, as: "listed" | "unlisted"): Answer {
+    if (reply === undefined) return { kind: "silent" };
+    let theirs: PeerRing;
+    try {
+      theirs = parseState(reply, this.#proposer.hash);
+    } catch (error) {
+      if (!(error instanceof RingInvalid)) throw error;
+      const message = `the answer of ${nodeName(node)} cannot be read: ${error.message}`;
+      return { kind: "refused", code: "busy", message };
+    }
+    if (theirs.state === "none") {
+      this.#ringStores.set(node, theirs.ringStore);
+      return { kind: "done" };
+    }
+    const { numbered } = theirs;
+    const isFirst = as === "listed" && compareRings(theirs, FORMED) === 0;
+    if (isFirst && numbered !== undefined && isAskedFor(numbered.ring, this.#request)) {
+      this.#begun ??= numbered;
+      return { kind: "done" };
+    }
+    if (theirs.state === "proposed" && numbered !== undefined)
+      return { kind: "refused", code: "proposal_conflict", message: conflictMessage(node, numbered.ring) };
+    const message = `${nodeName(node)} already serves ${describe(theirs)}`;
+    return { kind: "refused", code: "ring_exists", message };
+  }
+
+  /** Returns the members that did not confirm it. */
+  async #tell(nodes: readonly NodeId[], ring: NumberedRing, timeoutMs: number): Promise<NodeId[]> {
+    const terms = { calls: this.#proposer.calls, digest: ring.digest, timeoutMs };
+    const said = await askAll(nodes, commitMessage(ring), terms);
+    return said.filter(({ answer }) => answer.kind !== "done").map(({ node }) => node);
+  }
+}
+
+/** True if the request asks for this ring. A later epoch with the same members counts too. */
+function isAskedFor(ring: Ring, { clusterId, members, parameters }: Formation): boolean {
+  const zones = new Map(members.map(({ id, zone }) => [id, zone]));
+  return (
+    ring.change === null &&
+    ring.clusterId === clusterId &&
+    sameParameters(ring, { parameters }) &&
+    ring.members.length === members.length &&
+    ring.members.every(({ id, zone }) => zones.get(id) === zone)
+  );
+}
+
+function refusalIn(said: readonly Said[]): FormRefusal | undefined {
+  const objection = objectionIn(said);
+  if (objection === undefined) return undefined;
+  const { node, answer } = objection;
+  if (answer.kind === "refused")
+    return { ...refuse(answer.code, answer.message), member: answer.because ?? node };
+  const message =
+    `node ${node} did not answer: check that it runs and that its peer port can be reached, ` +
+    `then repeat the same request`;
+  return { ...refuse("member_unreachable", message), member: node };
+}
+
+/**
+ * A first ring and a recovered ring need the word of every member, not of a majority. Every member stores the
+ * ring. Only then are they told to serve it.
+ */
+export interface Said {
+  readonly node: NodeId;
+  readonly answer: Answer;
+}
+
+/** Sends a message about the ring with this digest, and waits for all answers. */
+export function askAll(
+  nodes: readonly NodeId[],
+  message: ControlMessage,
+  { calls, digest, timeoutMs }: { calls: ControlCalls; digest: string; timeoutMs: number },
+): Promise<Said[]> {
+  return Promise.all(
+    nodes.map(async (node) => {
+      const reply = await calls.call(node, message, timeoutMs);
+      return { node, answer: parseAnswer(reply, digest) };
+    }),
+  );
+}
+
+/** The first refusal, else the first silence. A refusal comes first because a retry does not help. */
+export function objectionIn(said: readonly Said[]): Said | undefined {
+  return (
+    said.find(({ answer }) => answer.kind === "refused") ??
+    said.find(({ answer }) => answer.kind === "silent")
+  );
+}

@@ -1,0 +1,124 @@
+import { type Refusal, refuse } from "../errors.ts";
+import { type NodeId, nodeName } from "../node-id.ts";
+import type { Digester, World } from "../ports/runtime.ts";
+import type { ControlCalls, ControlMessage } from "../ports/transport.ts";
+import { ringDigest } from "../ring/document.ts";
+import type { NumberedRing, Ring } from "../ring/ring.ts";
+import { askAll, objectionIn, type Said } from "./bootstrap.ts";
+import { decidedOf, noRing, type RecoveryAttempt, type Reports, type SubmittedRecovery } from "./changes.ts";
+import { type Answer, commitMessage, proposeMessage } from "./messages.ts";
+import { recoveredRing, type RingRefusal, type ServingRing, type Survivor } from "./ring-state.ts";
+
+/**
+ * Lets the survivors of a lost majority agree on the ring with which they go on. As with a first ring, each
+ * of them stores it, then all serve it. After a crash, the same request goes on with the ring that this node
+ * has accepted.
+ */
+export interface RecoveryAgreementParts extends Pick<World, "self"> {
+  readonly calls: ControlCalls;
+  readonly hash: Digester;
+  readonly reported: Reports;
+  readonly serving: () => ServingRing | undefined;
+  readonly accept: (proposal: NumberedRing) => Promise<Answer>;
+  readonly serve: (ring: NumberedRing, from: NodeId) => Promise<Answer>;
+}
+
+const PHASE_TIMEOUT_MS = 2_500;
+/**
+ * Most generations to try. An earlier attempt, with other survivors, may have stopped halfway. Then some node
+ * has accepted one generation more.
+ */
+const GENERATIONS_TRIED_MAX = 8;
+
+export class RecoveryAgreement {
+  readonly #parts: RecoveryAgreementParts;
+
+  constructor(parts: RecoveryAgreementParts) {
+    this.#parts = parts;
+  }
+
+  /** Never rejects. Takes at most a little more than 20 s. */
+  async recover({ survivors, generation, epoch }: SubmittedRecovery): Promise<RecoveryAttempt> {
+    const served = this.#parts.serving();
+    if (served === undefined) return noRing;
+    const { ring } = served;
+    // The survivors have agreed already. Tell those that may have missed it.
+    if (ring.generation > generation && isRingOf(ring.members, survivors)) return this.#announce(served);
+    if (ring.generation !== generation || ring.epoch !== epoch) {
+      const now = `epoch ${ring.epoch} of generation ${ring.generation}`;
+      const message = `the recovery was planned for epoch ${epoch} of generation ${generation}, but the ring is at ${now}. Look at it, then retry.`;
+      return refuse("epoch_passed", message);
+    }
+    const stores = this.#storesOf(survivors);
+    if ("kind" in stores) return stores;
+    const outcome = recoveredRing(ring, stores);
+    if (outcome.kind === "refused") return outcome;
+    return this.#agree(served, outcome.ring);
+  }
+
+  /** Proposes one generation after another, until it is higher than all that survivors have accepted. */
+  async #agree({ ballots: { recovery } }: ServingRing, recovered: Ring): Promise<RecoveryAttempt> {
+    const accepted = recovery?.ring;
+    const from = Math.max(recovered.generation, (accepted?.generation ?? 0) + 1);
+    const again = accepted && { ...recovered, generation: accepted.generation };
+    const first =
+      again !== undefined && this.#numbered(again).digest === recovery?.digest ? again.generation : from;
+    let message = "";
+    for (let generation = first; generation < first + GENERATIONS_TRIED_MAX; generation++) {
+      const proposal = this.#numbered({ ...recovered, generation });
+      const refusal = await this.#propose(proposal);
+      if (refusal === undefined) return this.#announce(proposal);
+      message = refusal.message;
+      if (refusal.code !== "proposal_conflict") break;
+    }
+    return { kind: "undecided", message };
+  }
+
+  /** Undefined once every survivor has stored it, also this node. */
+  async #propose(proposal: NumberedRing): Promise<Pick<RingRefusal, "code" | "message"> | undefined> {
+    const own = await this.#parts.accept(proposal);
+    if (own.kind === "refused") return own;
+    const objection = objectionIn(await this.#askOthers(proposal, proposeMessage(proposal)));
+    if (objection === undefined) return undefined;
+    const { node, answer } = objection;
+    if (answer.kind === "refused") return answer;
+    const message = `${nodeName(node)} did not answer. Check that it runs, or leave it out, then retry.`;
+    return { code: "busy", message };
+  }
+
+  async #announce(proposal: NumberedRing): Promise<RecoveryAttempt> {
+    const own = await this.#parts.serve(proposal, this.#parts.self);
+    // A node that misses it learns it by gossip, like any later ring.
+    await this.#askOthers(proposal, commitMessage(proposal));
+    if (own.kind === "refused") return { kind: "undecided", message: own.message };
+    return { kind: "recovered", decided: decidedOf(proposal) };
+  }
+
+  #askOthers({ ring, digest }: NumberedRing, message: ControlMessage): Promise<Said[]> {
+    const { self, calls } = this.#parts;
+    const others = ring.members.map(({ id }) => id).filter((id) => id !== self);
+    return askAll(others, message, { calls, digest, timeoutMs: PHASE_TIMEOUT_MS });
+  }
+
+  #storesOf(survivors: readonly NodeId[]): Survivor[] | Refusal<"members_unreachable"> {
+    const stores: Survivor[] = [];
+    for (const id of survivors) {
+      const node = this.#parts.reported(id);
+      if (node?.isHealthy !== true || node.ringStore === undefined) {
+        const message = `${nodeName(id)} does not answer or is still starting. Check that it runs, or leave it out, then retry.`;
+        return refuse("members_unreachable", message);
+      }
+      stores.push({ id, ringStore: node.ringStore });
+    }
+    return stores;
+  }
+
+  #numbered(ring: Ring): NumberedRing {
+    return { ring, digest: ringDigest(ring, this.#parts.hash) };
+  }
+}
+
+function isRingOf(members: readonly { readonly id: NodeId }[], survivors: readonly NodeId[]): boolean {
+  const named = new Set(survivors);
+  return members.length === named.size && members.every(({ id }) => named.has(id));
+}

@@ -1,0 +1,265 @@
+import { type Refusal, refuse } from "../errors.ts";
+import { type NodeId, nodeName } from "../node-id.ts";
+import { claim } from "../ring/claim.ts";
+import { preferenceLists } from "../ring/preference-list.ts";
+import type { PreferenceList, Ring, RingMember } from "../ring/ring.ts";
+
+/**
+ * Plans who owns each partition after a change (Dynamo §6.2, strategy 3).
+ *
+ * - Join and leave: the claim starts from the current owners, so the fewest partitions move (claim.ts).
+ * - Replace: the joining node takes the place of the leaving one, and nothing else moves. Only if it is in
+ *   another zone, the claim moves more, so that copies stay in different zones.
+ *
+ * The plan is deterministic, but a later release may plan differently. So members agree on the planned
+ * owners, never on the request alone (transitions.ts).
+ */
+export interface ChangePlan {
+  readonly kind: "planned";
+  readonly request: ChangeRequest;
+  /** The members after the change, ascending by id. */
+  readonly members: readonly Pick<RingMember, "id" | "zone">[];
+  /** The owner of each partition after the change. */
+  readonly nextOwners: readonly NodeId[];
+}
+
+/**
+ * Moves that repair clashes, as a fraction of those that a change needs. Measured over 600 changes in a row,
+ * more repairs made the copies at most 3 % more even. They raised the copies moved from 1.04 to 1.07 times
+ * the minimum, and in the worst case from 1.35 to 1.94 times (docs/explanation/decisions/0015).
+ */
+const REPAIR_PART = 0.05;
+
+export function planChange(
+  ring: Pick<Ring, "members" | "owners" | "change" | "parameters">,
+  request: ChangeRequest,
+): ChangePlan | ChangeRefusal {
+  const refusal = refusalOf(ring, request);
+  if (refusal !== undefined) return refusal;
+  const leaving = new Set(request.leaving);
+  const members = [...ring.members.filter(({ id }) => !leaving.has(id)), ...request.joining]
+    .map(({ id, zone }) => ({ id, zone }))
+    .sort((a, b) => (a.id < b.id ? -1 : 1));
+  return { kind: "planned", request, members, nextOwners: plannedOwners(ring, request, members) };
+}
+
+function plannedOwners(
+  { members: before, owners, parameters }: Pick<Ring, "members" | "owners" | "parameters">,
+  { type, joining, leaving }: ChangeRequest,
+  members: ChangePlan["members"],
+): readonly NodeId[] {
+  const zoneOf = new Map(before.map(({ id, zone }) => [id, zone]));
+  const successors = new Map(type === "replace" ? leaving.map((id, place) => [id, joining[place]!.id]) : []);
+  const previousOwners = owners.map((owner) => {
+    const { id } = before[owner]!;
+    return successors.get(id) ?? id;
+  });
+  const keepsZones = leaving.every((id, place) => joining[place]?.zone === zoneOf.get(id));
+  if (type === "replace" && keepsZones) return previousOwners;
+  const { partitions, replicas } = parameters;
+  const claimed = claim({ partitions, replicas, members, previousOwners, repairPart: REPAIR_PART });
+  return claimed.map((index) => members[index]!.id);
+}
+
+/**
+ * A change that a person or the operator asks for. The functions below check whether the present ring allows
+ * it. Each refusal says what is wrong and what to do.
+ */
+export interface ChangeRequest {
+  readonly type: "join" | "leave" | "replace";
+  /** Nodes that are not members yet. Empty for a leave. */
+  readonly joining: readonly Pick<RingMember, "id" | "zone">[];
+  /** Members. Empty for a join. In a replace, each makes room for the joining node at the same index. */
+  readonly leaving: readonly NodeId[];
+}
+
+export type ChangeRefusal = Refusal<
+  | "change_under_way"
+  | "nothing_to_change"
+  | "wrong_type"
+  | "unequal_replacement"
+  | "named_twice"
+  | "unknown_node"
+  | "already_member"
+  | "too_few_members"
+  | "too_many_members"
+>;
+
+/**
+ * The largest number that was tried: a plan of 500 joins takes about a second (decision 3). For more nodes,
+ * make one change after another.
+ */
+export const CHANGED_NODES_MAX = 500;
+
+/** The first reason why this request cannot be planned on this ring. Undefined if it can. */
+export function refusalOf(
+  ring: Pick<Ring, "members" | "change" | "parameters">,
+  request: ChangeRequest,
+): ChangeRefusal | undefined {
+  return refusedByRing(ring) ?? refusedByShape(request) ?? refusedByMembers(ring, request);
+}
+
+function refusedByRing({ change }: Pick<Ring, "change">): ChangeRefusal | undefined {
+  if (change === null) return undefined;
+  return refuse(
+    "change_under_way",
+    `change ${change.changeId} (${change.type}) is under way. Wait for its end or cancel it, then retry.`,
+  );
+}
+
+function refusedByShape({ type, joining, leaving }: ChangeRequest): ChangeRefusal | undefined {
+  if (joining.length + leaving.length === 0) return refuse("nothing_to_change", `the ${type} names no node`);
+  if (type === "join" && leaving.length > 0)
+    return refuse("wrong_type", `a join cannot remove nodes (${namesOf(leaving)}): use replace`);
+  if (type === "leave" && joining.length > 0) {
+    const names = namesOf(joining.map(({ id }) => id));
+    return refuse("wrong_type", `a leave cannot add nodes (${names}): use replace`);
+  }
+  if (type === "replace" && joining.length !== leaving.length) {
+    const counts = `${leaving.length} leaving and ${joining.length} joining nodes`;
+    return refuse(
+      "unequal_replacement",
+      `a replace needs as many joining nodes as leaving ones, not ${counts}. Use join or leave for the rest.`,
+    );
+  }
+  const twice = repeated([...joining.map(({ id }) => id), ...leaving]);
+  if (twice !== undefined) return refuse("named_twice", `${nodeName(twice)} is named twice`);
+  const changed = Math.max(joining.length, leaving.length);
+  if (changed > CHANGED_NODES_MAX) {
+    return refuse(
+      "too_many_members",
+      `one change has at most ${CHANGED_NODES_MAX} nodes, not ${changed}: split it`,
+    );
+  }
+  return undefined;
+}
+
+function refusedByMembers(
+  { members, parameters: { replicas } }: Pick<Ring, "members" | "parameters">,
+  { joining, leaving }: ChangeRequest,
+): ChangeRefusal | undefined {
+  const ids = new Set(members.map(({ id }) => id));
+  const known = joining.find(({ id }) => ids.has(id));
+  if (known !== undefined) return refuse("already_member", `${nodeName(known.id)} is already a member`);
+  const unknown = leaving.find((id) => !ids.has(id));
+  if (unknown !== undefined)
+    return refuse("unknown_node", `${nodeName(unknown)} is not a member of this ring`);
+  const left = members.length - leaving.length;
+  if (leaving.length > joining.length && left < replicas) {
+    return refuse(
+      "too_few_members",
+      `only ${left} members would be left for ${replicas} copies of each key. Let others join first, or use replace.`,
+    );
+  }
+  return undefined;
+}
+
+function namesOf(ids: readonly NodeId[]): string {
+  return ids.map(nodeName).join(", ");
+}
+
+function repeated(ids: readonly NodeId[]): NodeId | undefined {
+  const seen = new Set<NodeId>();
+  return ids.find((id) => seen.size === seen.add(id).size);
+}
+
+/**
+ * What a planned change would move, to be seen before it begins. It counts copies, not only owners. A
+ * partition is on the N nodes of its preference list, so a new owner of one partition changes N lists.
+ *
+ * `copiesMovedMin` is the minimum for any plan that gives each node this number of copies: what a node has
+ * gained must come from other nodes.
+ */
+export interface ChangePreview {
+  /** One entry for each copy that is made, in the order of partitions. */
+  readonly transfers: readonly Transfer[];
+  readonly copiesMovedMin: number;
+  /** Partitions that change their owner, and the minimum for any plan with these loads. */
+  readonly ownersMoved: number;
+  readonly ownersMovedMin: number;
+  /** Every member before or after the change, ascending by id. */
+  readonly nodes: readonly NodeShare[];
+  /** Undefined if the sizes of the partitions are not known. */
+  readonly bytesMoved: number | undefined;
+}
+
+export interface Transfer {
+  readonly partition: number;
+  /**
+   * The node that gives up its copy for this one. Undefined if the partition gets one copy more than before.
+   */
+  readonly from: NodeId | undefined;
+  readonly to: NodeId;
+}
+
+/** What one node has before and after the change. 0 if it is not a member at that time. */
+export interface NodeShare {
+  readonly id: NodeId;
+  /** Partitions that the ring assigns to it. */
+  readonly owned: { readonly before: number; readonly after: number };
+  /** Partitions of which it keeps a copy. */
+  readonly copies: { readonly before: number; readonly after: number };
+}
+
+/** `partitionBytes`: size of one copy of each partition, as far as it was measured. */
+export function previewChange(
+  ring: Ring,
+  { members, nextOwners }: Pick<ChangePlan, "members" | "nextOwners">,
+  partitionBytes?: readonly number[],
+): ChangePreview {
+  const indexOf = new Map(members.map(({ id }, index) => [id, index]));
+  const before = preferenceLists(ring);
+  const after = preferenceLists({
+    parameters: ring.parameters,
+    members,
+    owners: nextOwners.map((id) => indexOf.get(id)!),
+  });
+  const ownersBefore = ring.owners.map((owner) => ring.members[owner]!.id);
+  const owned = { before: countsOf(ownersBefore), after: countsOf(nextOwners) };
+  const copies = { before: countsOf(copiesOf(before)), after: countsOf(copiesOf(after)) };
+  const ids = [...new Set([...ring.members, ...members].map(({ id }) => id))].sort();
+  const transfers = before.flatMap((list, partition) => transfersOf(list, after[partition]!));
+  return {
+    transfers,
+    copiesMovedMin: gainsOf(ids, copies),
+    ownersMoved: ownersBefore.filter((id, partition) => id !== nextOwners[partition]).length,
+    ownersMovedMin: gainsOf(ids, owned),
+    nodes: ids.map((id) => ({ id, owned: shareOf(id, owned), copies: shareOf(id, copies) })),
+    bytesMoved:
+      partitionBytes === undefined
+        ? undefined
+        : transfers.reduce((sum, { partition }) => sum + (partitionBytes[partition] ?? 0), 0),
+  };
+}
+
+function transfersOf(before: PreferenceList, after: PreferenceList): Transfer[] {
+  const lost = before.owners.filter((id) => !after.owners.includes(id));
+  const gained = after.owners.filter((id) => !before.owners.includes(id));
+  return gained.map((to, place) => ({ partition: before.partition, from: lost[place], to }));
+}
+
+function copiesOf(lists: readonly PreferenceList[]): NodeId[] {
+  return lists.flatMap(({ owners }) => owners);
+}
+
+interface Counts {
+  readonly before: ReadonlyMap<NodeId, number>;
+  readonly after: ReadonlyMap<NodeId, number>;
+}
+
+function countsOf(ids: readonly NodeId[]): Map<NodeId, number> {
+  const counts = new Map<NodeId, number>();
+  for (const id of ids) counts.set(id, (counts.get(id) ?? 0) + 1);
+  return counts;
+}
+
+function shareOf(id: NodeId, { before, after }: Counts): NodeShare["owned"] {
+  return { before: before.get(id) ?? 0, after: after.get(id) ?? 0 };
+}
+
+function gainsOf(ids: readonly NodeId[], counts: Counts): number {
+  return ids.reduce((sum, id) => {
+    const { before, after } = shareOf(id, counts);
+    return sum + Math.max(0, after - before);
+  }, 0);
+}

@@ -1,0 +1,198 @@
+import type { Refusal } from "../errors.ts";
+import { type NodeId, nodeName } from "../node-id.ts";
+import type { Digester, World } from "../ports/runtime.ts";
+import type { ControlCalls, ControlMessage } from "../ports/transport.ts";
+import { ringDigest, RingInvalid } from "../ring/document.ts";
+import type { NumberedRing } from "../ring/ring.ts";
+import { pause } from "../scheduling.ts";
+import { type Answer, paxosFromControl, paxosToControl } from "./messages.ts";
+import { type PaxosAnswer, type PaxosMessage, type PaxosQuestion, Proposal } from "./paxos.ts";
+import type { RingRefusal, ServingRing } from "./ring-state.ts";
+import type { RingVotes } from "./ring-store.ts";
+import { type Step, type StepRefusalCode, takeStep } from "./transitions.ts";
+
+/**
+ * Has the next epoch decided, by the rules of paxos.ts. It sends ballots to the voters, and waits between
+ * two of them. Then it serves the decided ring and sends it to all members, before and after. A node that
+ * misses it learns it by gossip.
+ */
+export interface EpochProposerParts extends Pick<World, "self" | "clock" | "timers" | "random" | "observer"> {
+  readonly calls: ControlCalls;
+  readonly hash: Digester;
+  readonly votes: RingVotes;
+  /** The ring that this node serves. */
+  readonly serving: () => ServingRing | undefined;
+  /** Stores a decided ring, then serves it. */
+  readonly serve: (ring: NumberedRing, from: NodeId) => Promise<Answer>;
+}
+
+export type Decision =
+  /** The proposed step was decided. */
+  | { readonly kind: "decided"; readonly ring: NumberedRing }
+  /** Another ring was decided, and is served now. The client has to decide again, by that ring. */
+  | { readonly kind: "overtaken"; readonly ring: NumberedRing }
+  /** This step cannot follow the ring that is served. Nothing was proposed. */
+  | Refusal<StepRefusalCode>
+  /** This node cannot propose now. Nothing was proposed. */
+  | { readonly kind: "unable"; readonly message: string }
+  /**
+   * No majority decided in time. `mayFollow`: some voters were asked to accept it, so a later proposal may
+   * still finish it.
+   */
+  | { readonly kind: "undecided"; readonly message: string; readonly mayFollow: boolean };
+
+type Begun = Exclude<Decision, { kind: "refused" }>;
+
+const ANSWER_TIMEOUT_MS = 1_000;
+const PAUSE_MS_MIN = 50;
+const PAUSE_MS_MAX = 500;
+export const PROPOSAL_TIMEOUT_MS = 10_000;
+
+export class EpochProposer {
+  readonly #parts: EpochProposerParts;
+
+  constructor(parts: EpochProposerParts) {
+    this.#parts = parts;
+  }
+
+  /** Never rejects. Takes at most a little more than `timeoutMs` and one ballot. */
+  async propose(step: Step, timeoutMs = PROPOSAL_TIMEOUT_MS): Promise<Decision> {
+    const { self, hash, serving } = this.#parts;
+    const served = serving();
+    if (served === undefined) return { kind: "unable", message: `${nodeName(self)} has no ring` };
+    const taken = takeStep(served.ring, step);
+    if (taken.kind === "refused") return taken;
+    const wanted = { ring: taken.ring, digest: ringDigest(taken.ring, hash) };
+    const { clock, observer } = this.#parts;
+    const startedMs = clock.monotonicMs();
+    const changeId = "changeId" in step ? step.changeId : "";
+    const told = { step: step.kind, changeId, epoch: taken.ring.epoch };
+    observer.event({ kind: "epoch_proposed", ...told });
+    const { decision, ballots } = await this.#decide(
+      new Proposal({ self, served, wanted }),
+      wanted,
+      timeoutMs,
+    );
+    const message = "message" in decision ? decision.message : "";
+    const durationMs = clock.monotonicMs() - startedMs;
+    const ended = { outcome: decision.kind, ballots, message, durationMs };
+    observer.event({ kind: "epoch_proposal_ended", ...told, ...ended });
+    return decision;
+  }
+
+  async #decide(
+    proposal: Proposal,
+    wanted: NumberedRing,
+    timeoutMs: number,
+  ): Promise<{ readonly decision: Begun; readonly ballots: number }> {
+    const { clock, timers, random, votes } = this.#parts;
+    const untilMs = clock.monotonicMs() + timeoutMs;
+    let ballots = 0;
+    let failure: RingRefusal | undefined;
+    for (
+      let pauseMs = PAUSE_MS_MIN;
+      clock.monotonicMs() < untilMs;
+      pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX)
+    ) {
+      const first = await votes.attempt(proposal);
+      failure = first !== undefined && isRefusal(first) ? first : undefined;
+      if (first === undefined || isRefusal(first)) break;
+      ballots++;
+      await this.#runBallot(proposal, first);
+      if (proposal.decided !== undefined) break;
+      await pause(PAUSE_MS_MIN + random.below(pauseMs), timers);
+    }
+    return { decision: await this.#outcome(proposal, wanted, { ballots, failure }), ballots };
+  }
+
+  async #outcome(
+    proposal: Proposal,
+    wanted: NumberedRing,
+    { ballots, failure }: { ballots: number; failure: RingRefusal | undefined },
+  ): Promise<Begun> {
+    const { self, serve, serving } = this.#parts;
+    const { decided } = proposal;
+    if (decided !== undefined) {
+      // The ring is decided, even if this node cannot save it now. Then it learns it again from the others.
+      await serve(decided, self);
+      this.#tell(decided, proposal.served);
+      return { kind: proposal.won ? "decided" : "overtaken", ring: decided };
+    }
+    const now = serving();
+    if (now !== undefined && now.ring.epoch >= wanted.ring.epoch)
+      return { kind: now.digest === wanted.digest ? "decided" : "overtaken", ring: now };
+    if (ballots > 0) {
+      const message = this.#standstill(proposal, wanted);
+      return { kind: "undecided", message, mayFollow: proposal.wasOffered };
+    }
+    const newStore = `${nodeName(self)} has a new ring store and cannot propose changes yet. Ask another member.`;
+    return { kind: "unable", message: failure?.message ?? newStore };
+  }
+
+  #standstill({ voters, majority, abstained }: Proposal, { ring }: NumberedRing): string {
+    const reasons = [...abstained.values()].slice(0, REASONS_MAX).map((reason) => `; ${reason}`);
+    return (
+      `epoch ${ring.epoch} was not decided: ${majority} of ${voters.length} voters must answer${reasons.join("")}. ` +
+      `Check that they run and reach each other, then retry.`
+    );
+  }
+
+  /** Resolves once the ballot has decided, or once every question was answered or has timed out. */
+  #runBallot(proposal: Proposal, first: PaxosMessage): Promise<void> {
+    return new Promise((resolve) => {
+      let open = 0;
+      const tell = (message: PaxosMessage): void => {
+        open += proposal.voters.length;
+        for (const voter of proposal.voters)
+          void this.#ask(voter, message).then((answer) => heard(voter, answer));
+      };
+      const heard = (voter: NodeId, answer: PaxosAnswer | undefined): void => {
+        const next = answer && proposal.answered(voter, answer);
+        if (next !== undefined) tell(next);
+        open--;
+        if (open === 0 || proposal.decided !== undefined) resolve();
+      };
+      tell(first);
+    });
+  }
+
+  async #ask(voter: NodeId, message: PaxosMessage): Promise<PaxosAnswer | undefined> {
+    const { self, calls, hash, votes } = this.#parts;
+    if (voter === self) {
+      const vote = isQuestion(message) ? await votes.vote(message) : undefined;
+      return vote === undefined || isRefusal(vote) ? undefined : vote;
+    }
+    const answer = await calls.call(voter, paxosToControl(message), ANSWER_TIMEOUT_MS);
+    return answer && answerOf(answer, hash);
+  }
+
+  /** Tells the members before and after: joining nodes have to begin, and leaving nodes have to stop. */
+  #tell(decided: NumberedRing, { ring: before }: NumberedRing): void {
+    const { self, calls } = this.#parts;
+    const message = paxosToControl({ kind: "decided", ring: decided });
+    for (const id of new Set([...decided.ring.members, ...before.members].map((member) => member.id)))
+      if (id !== self) void calls.call(id, message, ANSWER_TIMEOUT_MS);
+  }
+}
+
+/** Most reasons of abstaining voters in one message. */
+const REASONS_MAX = 3;
+
+/** Undefined if this is not an answer to a ballot. Older nodes, and those without a ring, send others. */
+function answerOf(message: ControlMessage, hash: Digester): PaxosAnswer | undefined {
+  try {
+    const answer = paxosFromControl(message, hash);
+    return answer === undefined || isQuestion(answer) ? undefined : answer;
+  } catch (error) {
+    if (error instanceof RingInvalid) return undefined;
+    throw error;
+  }
+}
+
+function isQuestion(message: PaxosMessage): message is PaxosQuestion {
+  return message.kind === "prepare" || message.kind === "accept";
+}
+
+function isRefusal(value: PaxosMessage | RingRefusal): value is RingRefusal {
+  return value.kind === "refused";
+}

@@ -1,0 +1,435 @@
+import { invariant } from "../errors.ts";
+import { type NodeId, nodeName } from "../node-id.ts";
+import type { Digester, RingStore, World } from "../ports/runtime.ts";
+import type { ControlCalls, ControlMessage, PeerDirectory } from "../ports/transport.ts";
+import { type Formation, RingInvalid } from "../ring/document.ts";
+import { type PartitionRoutes, type PlanningRing, routesOf } from "../ring/preference-list.ts";
+import {
+  compareRings,
+  describe,
+  isAdmitted,
+  mayAcknowledgeUnlisted,
+  type NumberedRing,
+  type PreferenceList,
+  type Ring,
+  type RingNumber,
+  standingOf,
+} from "../ring/ring.ts";
+import { type FormOutcome, formRing } from "./bootstrap.ts";
+import {
+  type Answer,
+  doneMessage,
+  parseRingField,
+  parseState,
+  paxosFromControl,
+  paxosToControl,
+  type PeerRing,
+  refusedMessage,
+  stateMessage,
+} from "./messages.ts";
+import type { PaxosQuestion } from "./paxos.ts";
+import {
+  decideProposal,
+  decideServing,
+  type KeptRing,
+  refusalToServe,
+  type ServingDecision,
+  type ServingRing,
+  showsLoss,
+} from "./ring-state.ts";
+import { RingVotes, StoredRing } from "./ring-store.ts";
+
+/**
+ * Keeps this node's ring: on disk, in memory for the data path, and in step with the peers. formation.ts
+ * gives a cluster its first ring. Later rings come from ring-manager.ts, if a peer has one.
+ *
+ * Invariant: state changes run one after another, and each is on disk before it is visible. If a node has
+ * served or accepted a ring, no other ring with the same number replaces it. A peer with such a ring is a
+ * fork, reported as ring_conflict.
+ */
+export interface RingKeeperOptions extends Pick<World, "self" | "observer"> {
+  /** Failure domain of this node, empty if it has none. */
+  readonly zone: string;
+  readonly store: RingStore;
+  readonly calls: ControlCalls;
+  readonly directory: Pick<PeerDirectory, "peers">;
+  readonly hash: Digester;
+  /**
+   * Awaited before a first ring is stored: data.db must first have all that this node knows about its lost
+   * data. False if that takes too long.
+   * @param isLoss the ring shows that this node has lost its ring store (ring-state.ts `showsLoss`)
+   */
+  readonly beforeFirstRing: (isLoss: boolean) => Promise<boolean>;
+  /** True if the member reports another ring store than this ring lists (changes.ts `isStoreLost`). */
+  readonly isStoreLost: (member: NodeId, ring: Ring) => boolean;
+}
+
+export class RingKeeper implements PlanningRing {
+  readonly #options: RingKeeperOptions;
+  readonly #stored: StoredRing;
+  readonly #exchange: RingExchange;
+  /** This node's part in deciding the next epoch. */
+  readonly votes: RingVotes;
+  #routes: readonly PartitionRoutes[] = [];
+  #isMember = false;
+  #isAdmitted = true;
+  readonly #installedHandlers: ((ring: Ring) => void)[] = [];
+
+  constructor(options: RingKeeperOptions) {
+    this.#options = options;
+    this.#stored = new StoredRing({ ...options, onServed: (kept) => this.#install(kept) });
+    this.#exchange = new RingExchange({
+      ...options,
+      kept: () => this.#stored.kept,
+      serve: (ring, from) => this.#commit(ring, from),
+    });
+    this.votes = new RingVotes(options.self, this.#stored);
+  }
+
+  /** Reads what this node knew when it stopped. Throws if the store cannot be read or understood. */
+  load(): void {
+    this.#stored.load();
+  }
+
+  /** This node's state in the ring. "left" if the ring no longer lists it, "none" without a ring. */
+  standing(): ReturnType<typeof standingOf> | "none" {
+    const kept = this.#stored.kept;
+    return kept.state === "serving" ? standingOf(kept.ring, this.#options.self) : "none";
+  }
+
+  /**
+   * The ring store that votes for this node (ring.ts `RingMember`). Undefined while it has accepted a first
+   * ring and does not serve it: until then, no other ring may list the node.
+   */
+  ringStore(): string | undefined {
+    const kept = this.#stored.kept;
+    return kept.state === "proposed" ? undefined : kept.store;
+  }
+
+  current(): Ring | undefined {
+    return this.#stored.kept.state === "serving" ? this.#stored.kept.ring : undefined;
+  }
+
+  hash(): string {
+    return this.#stored.kept.state === "serving" ? this.#stored.kept.digest : "";
+  }
+
+  preferenceList(partition: number): PreferenceList {
+    return this.routes(partition).read;
+  }
+
+  routes(partition: number): PartitionRoutes {
+    const routes = this.#routes[partition];
+    invariant(
+      routes !== undefined,
+      `no preference list of partition ${partition}: ${this.#routes.length} partitions`,
+    );
+    return routes;
+  }
+
+  isMember(): boolean {
+    return this.#isMember;
+  }
+
+  mayAcknowledge(): boolean {
+    if (this.#isAdmitted) return true;
+    const { self, isStoreLost } = this.#options;
+    const ring = this.current();
+    return ring !== undefined && mayAcknowledgeUnlisted(ring, self, (id) => isStoreLost(id, ring));
+  }
+
+  catchUp(peer: NodeId, ring: RingNumber): Promise<void> {
+    return this.#exchange.catchUp(peer, ring);
+  }
+
+  /** What is on this node's disk, for the admin API and later decisions. */
+  kept(): KeptRing {
+    return this.#stored.kept;
+  }
+
+  /** Called with each ring that this node begins to serve, after it is on disk. */
+  onInstalled(handler: (ring: Ring) => void): void {
+    this.#installedHandlers.push(handler);
+  }
+
+  /** Serves a ring that is decided, according to `from`. Never rejects. */
+  serve(ring: NumberedRing, from: NodeId): Promise<Answer> {
+    return this.#commit(ring, from);
+  }
+
+  /** Accepts a ring that is served once all members accept it (see `decideProposal`). Never rejects. */
+  accept(proposal: NumberedRing): Promise<Answer> {
+    return this.#accept(proposal);
+  }
+
+  /** Gives the listed members, also this node, their first ring. Never rejects. Takes at most `timeoutMs`. */
+  form(request: Formation, timeoutMs: number): Promise<FormOutcome> {
+    const proposer = {
+      ...this.#options,
+      kept: () => this.#stored.kept,
+      wouldAccept: (proposal: NumberedRing) => this.#wouldAccept(proposal),
+      accept: (proposal: NumberedRing) => this.#accept(proposal),
+      commit: (ring: NumberedRing) => this.#commit(ring, this.#options.self),
+    };
+    return formRing(proposer, request, timeoutMs);
+  }
+
+  /** Compares rings with a connected peer. Call it again from time to time while the peer stays connected. */
+  peerConnected(id: NodeId): void {
+    void this.#exchange.with(id);
+  }
+
+  /** Answers a message whose type starts with "ring.". A malformed one is refused and reported. */
+  async handleControl(from: NodeId, message: ControlMessage): Promise<ControlMessage> {
+    try {
+      switch (message.type) {
+        case "ring.state":
+          return this.#exchange.answer(from, parseState(message, this.#options.hash));
+        case "ring.propose":
+          return await this.#answerRing(from, message, (ring) => this.#accept(ring));
+        case "ring.commit":
+          return await this.#answerRing(from, message, (ring) => this.#commit(ring, from));
+        default:
+          return await this.#answerPaxos(from, message);
+      }
+    } catch (error) {
+      if (error instanceof RingInvalid) return this.#refuseMessage(from, error.message);
+      throw error;
+    }
+  }
+
+  async #answerRing(
+    from: NodeId,
+    message: ControlMessage,
+    act: (ring: NumberedRing) => Promise<Answer>,
+  ): Promise<ControlMessage> {
+    const ring = parseRingField(message, this.#options.hash);
+    if (!ring.ring.members.some(({ id }) => id === from)) {
+      return this.#refuseMessage(from, `${message.type} of a ring that does not list its sender`);
+    }
+    const answer = await act(ring);
+    if (answer.kind === "refused") return refusedMessage(answer);
+    return doneMessage(ring.digest);
+  }
+
+  async #answerPaxos(from: NodeId, message: ControlMessage): Promise<ControlMessage> {
+    const ballot = paxosFromControl(message, this.#options.hash);
+    if (ballot?.kind === "prepare" || ballot?.kind === "accept") return this.#answerBallot(from, ballot);
+    if (ballot?.kind !== "decided")
+      return this.#refuseMessage(from, `unknown message ${message.type.slice(0, 64)}`);
+    const answer = await this.#commit(ballot.ring, from);
+    return answer.kind === "refused" ? refusedMessage(answer) : doneMessage(ballot.ring.digest);
+  }
+
+  async #answerBallot(from: NodeId, ballot: PaxosQuestion): Promise<ControlMessage> {
+    const answer = await this.votes.vote(ballot);
+    if (answer.kind === "refused") return refusedMessage(answer);
+    // The sender knows an epoch that this node missed. This node gets it before the next ballot comes.
+    const kept = this.#stored.kept;
+    if (kept.state === "serving" && compareRings(ballot.base, kept.ring) > 0) void this.#exchange.with(from);
+    return paxosToControl(answer);
+  }
+
+  #refuseMessage(from: NodeId, reason: string): ControlMessage {
+    this.#options.observer.event({ kind: "peer_message_refused", peerId: from, reason });
+    return refusedMessage({ code: "invalid_request", message: reason });
+  }
+
+  #wouldAccept(proposal: NumberedRing): Answer {
+    const decision = decideProposal(this.#stored.kept, proposal, this.#options);
+    if (decision.kind === "refused") return decision;
+    // Only for a first ring: in a recovery, peers that serve the older ring are expected.
+    if (decision.kind === "save" && decision.next.state === "proposed") {
+      const other = this.#exchange.peerServingOther(proposal.digest);
+      if (other !== undefined) {
+        const message = `${nodeName(other.id)} already serves ${describe(other.ring)}`;
+        return { kind: "refused", code: "ring_exists", message, because: other.id };
+      }
+    }
+    return { kind: "done" };
+  }
+
+  #accept(proposal: NumberedRing): Promise<Answer> {
+    return this.#stored.oneByOne(async () => {
+      const answer = this.#wouldAccept(proposal);
+      if (answer.kind !== "done") return answer;
+      const decision = decideProposal(this.#stored.kept, proposal, this.#options);
+      if (decision.kind !== "save") return answer;
+      return (await this.#stored.keep(decision.next)) ?? answer;
+    });
+  }
+
+  /** Serves a ring that `from` says is decided, or accepted by all members. `decideServing` may refuse it. */
+  #commit(ring: NumberedRing, from: NodeId): Promise<Answer> {
+    return this.#stored.oneByOne(async () => {
+      const { self, beforeFirstRing, observer } = this.#options;
+      const decision = decideServing(this.#stored.kept, ring, self);
+      if (decision.kind !== "install") return this.#notInstalled(decision, ring, from);
+      const { next } = decision;
+      // To the next process, a ring beside an old data.db means that nothing was lost (repair/recovery/data-loss.ts).
+      const isFirst = this.#stored.kept.state !== "serving";
+      const isLoss = showsLoss(this.#stored.kept, next, self);
+      const mayStore = !(isFirst || isLoss) || (await beforeFirstRing(isLoss));
+      const failure = mayStore
+        ? await this.#stored.keep(next)
+        : this.#stored.failed("data.db takes no write");
+      if (failure !== undefined) {
+        observer.event({ kind: "commit_failed", code: failure.code, message: failure.message });
+        return failure;
+      }
+      // Peers that miss this ring then ask for it. Otherwise a member that lost the commit would stay idle.
+      // Later rings come from their proposer or by gossip: all nodes telling all others would be too much.
+      if (isFirst) this.#exchange.withAll();
+      return { kind: "done" };
+    });
+  }
+
+  #notInstalled(
+    decision: Exclude<ServingDecision, { kind: "install" }>,
+    theirs: NumberedRing,
+    from: NodeId,
+  ): Answer {
+    const { self, observer } = this.#options;
+    const refusal = refusalToServe(decision, theirs.ring, { self, from });
+    if (refusal !== undefined && decision.kind === "other_cluster")
+      observer.event({ kind: "peer_message_refused", peerId: from, reason: refusal.message });
+    if (decision.kind === "conflict") this.#exchange.reportConflict(from, decision.ours, theirs.digest);
+    return refusal ?? { kind: "done" };
+  }
+
+  #install(kept: ServingRing): void {
+    const { self, observer } = this.#options;
+    const { generation, epoch, members } = kept.ring;
+    this.#routes = routesOf(kept.ring);
+    this.#isMember = members.some(({ id }) => id === self);
+    this.#isAdmitted = isAdmitted(kept.ring, self, kept.store);
+    observer.event({ kind: "ring_installed", generation, epoch, hash: kept.digest, members: members.length });
+    for (const handler of this.#installedHandlers) handler(kept.ring);
+  }
+}
+
+/**
+ * Compares this node's ring with those of its peers. Nodes do this whenever they meet. The one that is behind
+ * takes the later ring.
+ */
+export interface RingExchangeParts extends Pick<World, "observer"> {
+  readonly calls: ControlCalls;
+  readonly directory: Pick<PeerDirectory, "peers">;
+  readonly hash: Digester;
+  readonly kept: () => KeptRing;
+  /** Serves a ring that `from` serves, if it is later. Never rejects. */
+  readonly serve: (ring: NumberedRing, from: NodeId) => Promise<unknown>;
+}
+
+interface PeerWithRing {
+  readonly id: NodeId;
+  readonly ring: Pick<Ring, "clusterId" | keyof RingNumber>;
+}
+
+/** Time for a peer to say which ring it has, and how often it is asked if it does not. */
+const EXCHANGE_TIMEOUT_MS = 2_000;
+const EXCHANGE_ATTEMPTS = 3;
+
+export class RingExchange {
+  readonly #parts: RingExchangeParts;
+  /** What each peer reported last. Used only while the peer is connected. */
+  readonly #peerRings = new Map<NodeId, PeerRing>();
+  readonly #underWay = new Map<NodeId, Promise<void>>();
+
+  constructor(parts: RingExchangeParts) {
+    this.#parts = parts;
+  }
+
+  /** Asks a peer for its ring, and takes it over if it is later. One exchange with a peer at a time. */
+  with(peer: NodeId): Promise<void> {
+    const underWay = this.#underWay.get(peer);
+    if (underWay !== undefined) return underWay;
+    const exchange = this.#ask(peer).finally(() => this.#underWay.delete(peer));
+    this.#underWay.set(peer, exchange);
+    return exchange;
+  }
+
+  withAll(): void {
+    for (const { id, connected } of this.#parts.directory.peers()) if (connected) void this.with(id);
+  }
+
+  /** Waits for an exchange that is under way. If this node is still behind `ring`, it begins another one. */
+  async catchUp(peer: NodeId, ring: RingNumber): Promise<void> {
+    if (this.#serves(ring)) return;
+    // An exchange that is under way may have got its answer before the peer had that ring.
+    await this.#underWay.get(peer);
+    if (!this.#serves(ring)) await this.with(peer);
+  }
+
+  /** Answers a peer that has said which ring it has. */
+  answer(from: NodeId, theirs: PeerRing): ControlMessage {
+    this.#noted(from, theirs);
+    if (this.#isBehind(theirs)) void this.with(from);
+    const kept = this.#parts.kept();
+    const isKnown = kept.state !== "none" && theirs.state !== "none" && kept.digest === theirs.digest;
+    // A peer with a later ring does not need this one. At each new epoch, that is the case with every member.
+    const isOutdated = kept.state === "serving" && this.#isBehind(theirs);
+    return stateMessage(kept, { withRing: !isKnown && !isOutdated });
+  }
+
+  /** A connected peer that serves another ring than this one. */
+  peerServingOther(digest: string): PeerWithRing | undefined {
+    for (const { id, connected } of this.#parts.directory.peers()) {
+      const ring = connected ? this.#peerRings.get(id) : undefined;
+      if (ring?.state === "serving" && ring.digest !== digest) return { id, ring };
+    }
+    return undefined;
+  }
+
+  reportConflict(peer: NodeId, ours: NumberedRing, theirs: string): void {
+    const { epoch } = ours.ring;
+    this.#parts.observer.event({ kind: "ring_conflict", epoch, ours: ours.digest, theirs, peerId: peer });
+  }
+
+  #serves(ring: RingNumber): boolean {
+    const kept = this.#parts.kept();
+    return kept.state === "serving" && compareRings(kept.ring, ring) >= 0;
+  }
+
+  async #ask(peer: NodeId): Promise<void> {
+    const { kept, calls, hash, serve, observer } = this.#parts;
+    try {
+      for (let attempt = 0; attempt < EXCHANGE_ATTEMPTS; attempt++) {
+        const question = stateMessage(kept(), { withRing: false });
+        const answer = await calls.call(peer, question, EXCHANGE_TIMEOUT_MS);
+        if (answer === undefined) continue;
+        const theirs = parseState(answer, hash);
+        this.#noted(peer, theirs);
+        const served = this.#servedBy(theirs);
+        if (served !== undefined) await serve(served, peer);
+        return;
+      }
+    } catch (error) {
+      if (!(error instanceof RingInvalid)) throw error;
+      observer.event({ kind: "peer_message_refused", peerId: peer, reason: error.message });
+    }
+  }
+
+  /** The ring that a peer serves, if the peer sent it, or if this node has accepted the same one. */
+  #servedBy(theirs: PeerRing): NumberedRing | undefined {
+    if (theirs.state !== "serving") return undefined;
+    const kept = this.#parts.kept();
+    return theirs.numbered ?? (kept.state === "proposed" && kept.digest === theirs.digest ? kept : undefined);
+  }
+
+  #noted(peer: NodeId, theirs: PeerRing): void {
+    this.#peerRings.set(peer, theirs.state === "none" ? theirs : { ...theirs, numbered: undefined });
+    const kept = this.#parts.kept();
+    // The summary is enough to see a fork: the peer need not send its whole ring.
+    if (kept.state !== "serving" || theirs.state !== "serving" || theirs.numbered !== undefined) return;
+    if (theirs.clusterId !== kept.ring.clusterId || theirs.digest === kept.digest) return;
+    if (compareRings(theirs, kept.ring) === 0) this.reportConflict(peer, kept, theirs.digest);
+  }
+
+  #isBehind(theirs: PeerRing): boolean {
+    if (theirs.state !== "serving") return false;
+    const kept = this.#parts.kept();
+    if (kept.state !== "serving") return true;
+    return theirs.clusterId === kept.ring.clusterId && compareRings(theirs, kept.ring) > 0;
+  }
+}

@@ -1,0 +1,280 @@
+import { type Refusal, refuse } from "../errors.ts";
+import { type NodeId, nodeName } from "../node-id.ts";
+import { claim } from "../ring/claim.ts";
+import { checkRing, RingInvalid } from "../ring/document.ts";
+import {
+  compareRings,
+  departedOf,
+  departing,
+  describe,
+  FORMED,
+  isAdmitted,
+  type NumberedRing,
+  type Ring,
+  ringAt,
+  type RingMember,
+  votersOf,
+} from "../ring/ring.ts";
+import { type Ballots, serveDecided } from "./paxos.ts";
+
+/**
+ * What a node has stored about the ring, and how that may change. A node starts with nothing. It accepts one
+ * proposal of a first ring, and then never another one. It serves a ring once it knows that every member has
+ * accepted it.
+ *
+ * These functions only decide. ring-manager.ts saves a new state before any other node learns of it.
+ *
+ * Invariant: from "proposed" a node goes to that ring, or to a later one of the same cluster. From "serving"
+ * it goes only to later ones. So if two rings share a member, their members cannot all accept both.
+ */
+export type KeptRing = NoRing | ProposedRing | ServingRing;
+
+interface Kept {
+  /** The id of the ring store (ring.ts `RingMember`), drawn when it was created. */
+  readonly store: string;
+}
+
+export interface NoRing extends Kept {
+  readonly state: "none";
+}
+
+export interface ProposedRing extends Kept, NumberedRing {
+  readonly state: "proposed";
+}
+
+/**
+ * `store`, `ring` and `digest` are those of `ballots`. If the ring does not list this node, it has left.
+ */
+export interface ServingRing extends Kept, NumberedRing {
+  readonly state: "serving";
+  readonly ballots: Ballots;
+}
+
+export function serving(ballots: Ballots): ServingRing {
+  const { served, store } = ballots;
+  return { state: "serving", store, ...served, ballots };
+}
+
+export type RefusalCode = "invalid_request" | "ring_exists" | "proposal_conflict" | "storage_failed" | "busy";
+
+export interface RingRefusal extends Refusal<RefusalCode> {
+  /** The node that caused the refusal, if it is not the one that refuses. */
+  readonly because?: NodeId;
+}
+
+export type ProposalDecision =
+  | { readonly kind: "keep" }
+  | { readonly kind: "save"; readonly next: ProposedRing | ServingRing }
+  | RingRefusal;
+
+/**
+ * Decides whether the node `self`, in failure domain `zone`, accepts this ring. All members must accept it
+ * before it is served. It is a first ring or a recovered one (ring-state.ts). The same proposal is
+ * accepted again.
+ *
+ * A first ring may list another ring store than this node has. Then the node lost its disk after the proposer
+ * had asked it, or after it had accepted the ring. An epoch after the first one admits the new store.
+ */
+export function decideProposal(
+  kept: KeptRing,
+  proposal: NumberedRing,
+  { self, zone }: { self: NodeId; zone: string },
+): ProposalDecision {
+  const { ring, digest } = proposal;
+  const listed = memberOf(ring, self);
+  if (listed === undefined)
+    return refuse(
+      "invalid_request",
+      `${nodeName(self)} is not among the members: add it, or ask one of them`,
+    );
+  if (kept.state === "serving" && ring.generation > 0) return decideRecovery(kept, proposal, listed);
+  if (listed.zone !== zone) {
+    const zones = `${JSON.stringify(zone)}, not ${JSON.stringify(listed.zone)}`;
+    return refuse("invalid_request", `${nodeName(self)} is in zone ${zones}`);
+  }
+  if (compareRings(ring, FORMED) !== 0 || ring.change !== null) {
+    return refuse("invalid_request", `a first ring has epoch 1 and generation 0, not ${describe(ring)}`);
+  }
+  if (kept.state !== "none" && kept.digest === digest) return { kind: "keep" };
+  if (kept.state === "serving") {
+    return refuse("ring_exists", `${nodeName(self)} already serves ${describe(kept.ring)}`);
+  }
+  if (kept.state === "proposed") return refuse("proposal_conflict", conflictMessage(self, kept.ring));
+  return { kind: "save", next: { state: "proposed", store: kept.store, ring, digest } };
+}
+
+/**
+ * An accepted ring is replaced by one of a later generation, because the proposer of the earlier one may be
+ * gone. If the earlier one is served somewhere after all, it is fenced like any older generation.
+ */
+function decideRecovery(kept: ServingRing, proposal: NumberedRing, listed: RingMember): ProposalDecision {
+  const { ring, digest } = proposal;
+  const { store, recovery } = kept.ballots;
+  const self = listed.id;
+  if (kept.digest === digest || recovery?.digest === digest) return { kind: "keep" };
+  if (kept.ring.clusterId !== ring.clusterId || !sameParameters(ring, kept.ring) || ring.change !== null)
+    return refuse("invalid_request", `${describe(ring)} does not continue the ring of ${nodeName(self)}`);
+  if (ring.generation <= kept.ring.generation || ring.epoch <= kept.ring.epoch) {
+    return refuse(
+      "ring_exists",
+      `${nodeName(self)} already serves ${describe(kept.ring)}. Send the recovery to this node.`,
+    );
+  }
+  if (listed.ringStore !== store)
+    return refuse(
+      "invalid_request",
+      `${nodeName(self)} has another ring store than the one listed. Retry in a few seconds.`,
+    );
+  if (recovery !== undefined && recovery.ring.generation >= ring.generation)
+    return refuse("proposal_conflict", `${nodeName(self)} has already accepted ${describe(recovery.ring)}`);
+  if (ring.epoch === kept.ring.epoch + 1) {
+    const possible = recoveredRing(kept.ring, ring.members);
+    if (possible.kind === "refused") return refuse("invalid_request", possible.message);
+  }
+  return { kind: "save", next: serving({ ...kept.ballots, recovery: { ring, digest } }) };
+}
+
+/** The message says how to go on. Only a person knows whether the other proposal was a mistake. */
+export function conflictMessage(node: NodeId, accepted: Ring): string {
+  const members = accepted.members.map(({ id }) => nodeName(id)).join(", ");
+  return (
+    `${nodeName(node)} has accepted another first ring, for cluster ${accepted.clusterId} with ${members}. ` +
+    `Repeat that request to complete it. If it was a mistake and no node serves that ring, stop these nodes, ` +
+    `remove their ring.json and start them again.`
+  );
+}
+
+export type ServingDecision =
+  | { readonly kind: "install"; readonly next: ServingRing }
+  | { readonly kind: "same" | "older" | "not_member" }
+  | { readonly kind: "other_cluster" | "conflict"; readonly ours: NumberedRing };
+
+/**
+ * Decides what a node does with a ring that is ready to be served. Either it was decided, or a peer serves
+ * it, or a peer says that all its members have accepted it.
+ */
+export function decideServing(kept: KeptRing, theirs: NumberedRing, self: NodeId): ServingDecision {
+  const { ring, digest } = theirs;
+  if (kept.state !== "none") {
+    if (kept.ring.clusterId !== ring.clusterId) return { kind: "other_cluster", ours: kept };
+    const order = compareRings(ring, kept.ring);
+    const isFork = kept.digest !== digest && (order === 0 || !sameParameters(ring, kept.ring));
+    if (isFork) return { kind: "conflict", ours: kept };
+    if (order < 0) return { kind: "older" };
+  }
+  if (kept.state === "serving") {
+    const next = serveDecided(kept.ballots, theirs);
+    return next === undefined ? { kind: "same" } : { kind: "install", next: serving(next) };
+  }
+  // A departed node that has lost its ring store takes the ring too. Else it would never hand over its copies
+  // and hints.
+  if (memberOf(ring, self) === undefined && !departedOf(ring).includes(self)) return { kind: "not_member" };
+  const served = { ring, digest };
+  const next = serving({ served, store: kept.store, promised: undefined, accepted: undefined });
+  return { kind: "install", next };
+}
+
+/** Says why such a ring is not served. Undefined if nothing is wrong with it. */
+export function refusalToServe(
+  decision: Exclude<ServingDecision, { kind: "install" }>,
+  theirs: Ring,
+  { self, from }: { self: NodeId; from: NodeId },
+): RingRefusal | undefined {
+  switch (decision.kind) {
+    case "same":
+    case "older":
+      return undefined;
+    case "not_member":
+      return refuse("invalid_request", `${nodeName(self)} is not a member of ${describe(theirs)}`);
+    case "other_cluster": {
+      const ours = describe(decision.ours.ring);
+      return refuse("ring_exists", `${nodeName(self)} belongs to ${ours}, not to ${describe(theirs)}`);
+    }
+    case "conflict": {
+      const ours = describe(decision.ours.ring);
+      return refuse(
+        "ring_exists",
+        `${nodeName(self)} and ${nodeName(from)} have different rings, both called ${ours}`,
+      );
+    }
+  }
+}
+
+/**
+ * True if the next ring tells this node that it has lost its ring store, and perhaps more: it lists the node
+ * with another store. That is news unless the node was a member already.
+ */
+export function showsLoss(kept: KeptRing, { ring }: NumberedRing, self: NodeId): boolean {
+  if (kept.state === "serving" && memberOf(kept.ring, self) !== undefined) return false;
+  return memberOf(ring, self) !== undefined && !isAdmitted(ring, self, kept.store);
+}
+
+function memberOf({ members }: Ring, id: NodeId): RingMember | undefined {
+  return members.find((member) => member.id === id);
+}
+
+export function sameParameters(a: Pick<Ring, "parameters">, b: Pick<Ring, "parameters">): boolean {
+  const [mine, theirs] = [a.parameters, b.parameters];
+  return mine.partitions === theirs.partitions && mine.replicas === theirs.replicas;
+}
+
+/**
+ * The ring with which a cluster goes on after most voters are lost for good. No epoch can be decided then. So
+ * a person names the survivors, and they go on with a higher generation. It fences every epoch of the older
+ * one on every node. A change that was under way ends, and the copies that it had moved are misplaced.
+ *
+ * This is safe only if the person is right. A lost node that still runs elsewhere serves the older generation
+ * until it meets this one.
+ *
+ * So recovery is refused while the survivors can decide an epoch. Only those with the listed ring store count
+ * for that. If most voters have lost their stores, no epoch can admit the new ones. Then all that are left
+ * recover in this way too.
+ */
+export type RecoveryOutcome =
+  | { readonly kind: "recovered"; readonly ring: Ring }
+  | Refusal<"majority_survives" | "unknown_node" | "invalid_document">;
+
+export interface Survivor {
+  readonly id: NodeId;
+  /** ring.ts `RingMember.ringStore`, as the survivor reports it. */
+  readonly ringStore: string;
+}
+
+export function recoveredRing(ring: Ring, survivors: readonly Survivor[]): RecoveryOutcome {
+  const stores = new Map(survivors.map(({ id, ringStore }) => [id, ringStore]));
+  const unknown = survivors.find(({ id }) => !ring.members.some((listed) => listed.id === id));
+  if (unknown !== undefined) {
+    return refuse("unknown_node", `${nodeName(unknown.id)} is not a member of this ring`);
+  }
+  const voters = votersOf(ring);
+  const surviving = voters.filter(({ id }) => {
+    const store = stores.get(id);
+    return store !== undefined && isAdmitted(ring, id, store);
+  }).length;
+  if (surviving > voters.length / 2) {
+    const message = `${surviving} of ${voters.length} voters survive, and these can still decide. Use leave or replace.`;
+    return refuse("majority_survives", message);
+  }
+  const epoch = ring.epoch + 1;
+  const members = ring.members
+    .filter(({ id }) => stores.has(id))
+    .map((member) => ({ ...member, state: "active", ringStore: stores.get(member.id)! }) as const);
+  try {
+    const generation = ring.generation + 1;
+    const owners = members.length === 0 ? [] : survivorsOwn(ring, members);
+    const recovered = { ...ring, generation, epoch, members, owners, change: null, acceptsFrom: epoch };
+    const lost = ring.members.map(({ id }) => id);
+    return { kind: "recovered", ring: checkRing(departing(recovered, lost)) };
+  } catch (error) {
+    if (!(error instanceof RingInvalid)) throw error;
+    return refuse("invalid_document", error.message);
+  }
+}
+
+/** The claim starts from the owners that reads went to, because they have the most data. */
+function survivorsOwn(ring: Ring, members: Ring["members"]): number[] {
+  const { members: serving, owners } = ringAt(ring, ring.change?.phase === "flipped" ? "after" : "before");
+  const { partitions, replicas } = ring.parameters;
+  const previousOwners = owners.map((owner) => serving[owner]!.id);
+  return claim({ partitions, replicas, members, previousOwners });
+}

@@ -1,0 +1,212 @@
+import { MalformedBytes } from "../codec/bytes.ts";
+import { parseBoundedJson } from "../codec/json.ts";
+import { type NodeId, nodeName } from "../node-id.ts";
+import type { Digester, RingStore, World } from "../ports/runtime.ts";
+import { RingInvalid } from "../ring/document.ts";
+import {
+  acceptanceFromJson,
+  acceptanceToJson,
+  ballotFromJson,
+  numberedFromJson,
+  ringStoreFromJson,
+} from "./messages.ts";
+import {
+  answerBallot,
+  type Ballots,
+  type PaxosAnswer,
+  type PaxosMessage,
+  type PaxosQuestion,
+  type Proposal,
+} from "./paxos.ts";
+import { type KeptRing, type RingRefusal, serving, type ServingRing } from "./ring-state.ts";
+
+/** The format of the file in which a node keeps its ring (ring-state.ts). */
+const VERSION = 1;
+
+/** The content of a new ring store: no ring yet. `store`: its id, drawn with `drawId` (ports/runtime.ts). */
+export function newRingStore(store: string): Uint8Array {
+  return encodeKept({ state: "none", store });
+}
+
+/** A JSON object. For a served ring it has what `ballotsToJson` returns. */
+export function encodeKept(kept: KeptRing): Uint8Array {
+  const { state, store } = kept;
+  const fields =
+    state === "none" ? {} : state === "proposed" ? { ring: kept.ring } : ballotsToJson(kept.ballots);
+  return new TextEncoder().encode(JSON.stringify({ version: VERSION, state, ringStore: store, ...fields }));
+}
+
+/** Throws RingInvalid. A node that cannot read its promises must not continue as if it had made none. */
+export function decodeKept(bytes: Uint8Array, hash: Digester): KeptRing {
+  const document = parsed(bytes);
+  const { version, state, ring, ringStore } = document;
+  if (version !== VERSION) {
+    throw new RingInvalid(
+      "stored ring",
+      `version ${JSON.stringify(version)} is not ${VERSION}. If it is from a development build, run \`make wipe\``,
+    );
+  }
+  const store = ringStoreFromJson(ringStore);
+  switch (state) {
+    case "none":
+      return { state, store };
+    case "proposed":
+      return { state, store, ...numberedFromJson(ring, hash) };
+    case "serving":
+      return serving(ballotsFromJson(document, store, hash));
+    default:
+      throw new RingInvalid(
+        "stored ring",
+        `state ${JSON.stringify(state)} is neither none, proposed nor serving`,
+      );
+  }
+}
+
+function parsed(bytes: Uint8Array): Readonly<Record<string, unknown>> {
+  let document: unknown;
+  try {
+    document = parseBoundedJson(bytes);
+  } catch (error) {
+    if (!(error instanceof MalformedBytes)) throw error;
+    throw new RingInvalid("stored ring", error.message);
+  }
+  if (typeof document !== "object" || document === null)
+    throw new RingInvalid("stored ring", "is not an object");
+  return document as Readonly<Record<string, unknown>>;
+}
+
+function ballotsToJson({ served, promised, accepted, recovery }: Ballots): object {
+  return {
+    ring: served.ring,
+    promised,
+    accepted: accepted && acceptanceToJson(accepted),
+    recovery: recovery?.ring,
+  };
+}
+
+function ballotsFromJson(fields: Readonly<Record<string, unknown>>, store: string, hash: Digester): Ballots {
+  const { ring, promised, accepted, recovery } = fields;
+  return {
+    served: numberedFromJson(ring, hash),
+    store,
+    promised: promised === undefined ? undefined : ballotFromJson(promised, "promised"),
+    accepted: acceptanceFromJson(accepted, hash),
+    ...(recovery !== undefined && { recovery: numberedFromJson(recovery, hash) }),
+  };
+}
+
+/**
+ * What a node keeps of the ring, in memory and on its disk. Changes run one after another, so that each
+ * starts from the result of the one before.
+ *
+ * Invariant: what `kept` shows is on stable storage.
+ */
+export interface StoredRingParts extends Pick<World, "self"> {
+  readonly store: RingStore;
+  readonly hash: Digester;
+  /** Called at the same moment at which `kept` begins to show another served ring. */
+  readonly onServed: (kept: ServingRing) => void;
+}
+
+/** Most changes that wait for the disk. Further ones are refused, and the caller tries again. */
+const WAITING_MAX = 64;
+/** Before `load`. */
+const UNREAD: KeptRing = { state: "none", store: "" };
+
+export class StoredRing {
+  readonly #parts: StoredRingParts;
+  #kept: KeptRing = UNREAD;
+  #lastChange: Promise<unknown> = Promise.resolve();
+  #waiting = 0;
+
+  constructor(parts: StoredRingParts) {
+    this.#parts = parts;
+  }
+
+  get kept(): KeptRing {
+    return this.#kept;
+  }
+
+  /** Throws if the store cannot be read or understood. */
+  load(): void {
+    const { store, hash } = this.#parts;
+    this.#show(decodeKept(store.load(), hash));
+  }
+
+  /** Runs `change` after all earlier ones. Refused as "busy" if too many wait. */
+  async oneByOne<T>(change: () => Promise<T>): Promise<T | RingRefusal> {
+    if (this.#waiting >= WAITING_MAX) {
+      const message = `${nodeName(this.#parts.self)} still has to store ${WAITING_MAX} ring changes. Retry in a few seconds.`;
+      return { kind: "refused", code: "busy", message };
+    }
+    this.#waiting++;
+    const done = this.#lastChange.then(change);
+    this.#lastChange = done.then(
+      () => this.#waiting--,
+      () => this.#waiting--,
+    );
+    return done;
+  }
+
+  /** Saves the state, then shows it. Only for use within `oneByOne`. Undefined if saved. Never rejects. */
+  async keep(next: KeptRing): Promise<RingRefusal | undefined> {
+    try {
+      await this.#parts.store.save(encodeKept(next));
+    } catch (error) {
+      return this.failed(error instanceof Error ? error.message : "unknown error");
+    }
+    this.#show(next);
+    return undefined;
+  }
+
+  failed(reason: string): RingRefusal {
+    const message = `${nodeName(this.#parts.self)} could not store the ring: ${reason}`;
+    return { kind: "refused", code: "storage_failed", message };
+  }
+
+  #show(next: KeptRing): void {
+    const before = this.#kept;
+    this.#kept = next;
+    const wasServed = before.state === "serving" && next.state === "serving" && before.digest === next.digest;
+    if (next.state === "serving" && !wasServed) this.#parts.onServed(next);
+  }
+}
+
+/** This node's part in deciding the next epoch. A vote is on its disk before any other node learns of it. */
+export class RingVotes {
+  readonly #self: NodeId;
+  readonly #stored: StoredRing;
+
+  constructor(self: NodeId, stored: StoredRing) {
+    this.#self = self;
+    this.#stored = stored;
+  }
+
+  /** Never rejects. A refusal does not count as a vote. */
+  vote(message: PaxosQuestion): Promise<PaxosAnswer | RingRefusal> {
+    return this.#change((ballots) => {
+      const { next, answer } = answerBallot(ballots, message, this.#self);
+      return { next, value: answer };
+    });
+  }
+
+  /** Begins this node's next ballot. Undefined if the proposal cannot begin one (paxos.ts `attempt`). */
+  attempt(proposal: Proposal): Promise<PaxosMessage | undefined | RingRefusal> {
+    return this.#change<PaxosMessage | undefined>((ballots) => {
+      const begun = proposal.attempt(ballots);
+      return { next: begun?.next ?? ballots, value: begun?.message };
+    });
+  }
+
+  /** Saves the votes that `change` returns, then returns its value. */
+  #change<T>(change: (ballots: Ballots) => { next: Ballots; value: T }): Promise<T | RingRefusal> {
+    return this.#stored.oneByOne(async (): Promise<T | RingRefusal> => {
+      const { kept } = this.#stored;
+      if (kept.state !== "serving")
+        return { kind: "refused", code: "invalid_request", message: `${nodeName(this.#self)} has no ring` };
+      const { next, value } = change(kept.ballots);
+      const failure = next === kept.ballots ? undefined : await this.#stored.keep(serving(next));
+      return failure ?? value;
+    });
+  }
+}

@@ -1,0 +1,134 @@
+import type { NodeId } from "../../node-id.ts";
+import { LEAF_COUNT, type LeafHash, type LeafRange, LEAVES_PER_READ_MAX } from "../../ports/replica-store.ts";
+import type { RingState } from "../../ring/preference-list.ts";
+import { compareBytes, isWithin, type Sibling } from "../../version/record.ts";
+import { type Coverage, covers, includes, sameDot } from "../../version/vector-clock.ts";
+
+/** What differs between two copies of the same range: decisions on values, without I/O (Dynamo §4.7). */
+
+/** Leaves whose hashes differ or that only one side has; ascending, as both lists are. */
+export function differingLeaves(ours: readonly LeafHash[], theirs: readonly LeafHash[]): number[] {
+  const differing: number[] = [];
+  let o = 0;
+  let t = 0;
+  while (o < ours.length || t < theirs.length) {
+    const our = ours[o];
+    const their = theirs[t];
+    const order = our === undefined ? 1 : their === undefined ? -1 : our.leaf - their.leaf;
+    if (order <= 0) o++;
+    if (order >= 0) t++;
+    if (order !== 0) differing.push(order < 0 ? our!.leaf : their!.leaf);
+    else if (compareBytes(our!.hash, their!.hash) !== 0) differing.push(our!.leaf);
+  }
+  return differing;
+}
+
+/** The numbers of the first list that are also in the second. Both are ascending, and so is the result. */
+export function inBoth(first: readonly number[], second: readonly number[]): number[] {
+  const known = new Set(second);
+  return first.filter((each) => known.has(each));
+}
+
+/** What a copy of a key says about its versions, without the values. */
+export interface Versions {
+  readonly coverage: Coverage;
+  /** In any order. */
+  readonly siblings: readonly Pick<Sibling, "dot" | "lifetime">[];
+}
+
+export type Direction = "pull" | "push" | "both";
+
+/**
+ * Which way a record must travel so that both sides hold the merge:
+ *
+ * - "pull" (from the peer): the peer lacks nothing.
+ * - "push" (to the peer): this node lacks nothing.
+ * - "both": otherwise. Copies of the same versions can differ in bytes, in fields that only one side knows.
+ *   They go both ways too.
+ */
+export function directionOf(ours: Versions, theirs: Versions): Direction {
+  const weLackNothing = lacksNothing(ours, theirs);
+  const theyLackNothing = lacksNothing(theirs, ours);
+  if (weLackNothing === theyLackNothing) return "both";
+  return weLackNothing ? "push" : "pull";
+}
+
+/** True if merging `other` into `copy` would change nothing. */
+function lacksNothing(copy: Versions, other: Versions): boolean {
+  if (!includes(copy.coverage, other.coverage)) return false;
+  // What the other copy has replaced must be gone here, and what it has renewed must live as long here.
+  return copy.siblings.every(({ dot, lifetime }) => {
+    if (!covers(other.coverage, dot)) return true;
+    const same = other.siblings.find((theirs) => sameDot(dot, theirs.dot));
+    return same !== undefined && isWithin(same.lifetime, lifetime);
+  });
+}
+
+/**
+ * Which part of the hash space two nodes have in common (Dynamo §4.7: "the key ranges that they host in
+ * common"), as partitions and as leaves. Both sides compute it from the same ring document, so it is never
+ * sent.
+ */
+
+/** Ascending. Empty without a ring. */
+export function sharedPartitions(ring: RingState, one: NodeId, other: NodeId): number[] {
+  const count = ring.current()?.parameters.partitions ?? 0;
+  const shared: number[] = [];
+  for (let partition = 0; partition < count; partition++) {
+    if (areOwners(ring, partition, one, other)) shared.push(partition);
+  }
+  return shared;
+}
+
+/** The ring must have this partition. */
+export function areOwners(ring: RingState, partition: number, one: NodeId, other: NodeId): boolean {
+  const { owners } = ring.preferenceList(partition);
+  return owners.includes(one) && owners.includes(other);
+}
+
+/** Every other node that owns a partition which `self` owns too, ascending by id. */
+export function coOwners(ring: RingState, self: NodeId): NodeId[] {
+  const found = new Set<NodeId>();
+  const count = ring.current()?.parameters.partitions ?? 0;
+  for (let partition = 0; partition < count; partition++) {
+    const { owners } = ring.preferenceList(partition);
+    if (owners.includes(self)) for (const owner of owners) found.add(owner);
+  }
+  found.delete(self);
+  return [...found].sort();
+}
+
+/** The partition of a leaf, if there are `partitions` partitions. */
+export function partitionOfLeaf(leaf: number, partitions: number): number {
+  return Math.floor(leaf / (LEAF_COUNT / partitions));
+}
+
+/**
+ * The leaves of these partitions (ascending), in groups. One question can ask for one group. A group has at
+ * most LEAVES_PER_READ_MAX leaves, and neighbours are joined to one range.
+ */
+export function leafGroups(partitions: readonly number[], partitionCount: number): LeafRange[][] {
+  const leavesOfOne = LEAF_COUNT / partitionCount;
+  const groups: LeafRange[][] = [];
+  let room = 0;
+  for (const partition of partitions) {
+    const end = (partition + 1) * leavesOfOne;
+    for (let first = partition * leavesOfOne; first < end;) {
+      if (room === 0) {
+        groups.push([]);
+        room = LEAVES_PER_READ_MAX;
+      }
+      const count = Math.min(room, end - first);
+      append(groups.at(-1)!, { first, count });
+      first += count;
+      room -= count;
+    }
+  }
+  return groups;
+}
+
+function append(ranges: LeafRange[], range: LeafRange): void {
+  const last = ranges.at(-1);
+  if (last === undefined || last.first + last.count !== range.first) ranges.push(range);
+  else ranges[ranges.length - 1] = { first: last.first, count: last.count + range.count };
+}

@@ -1,0 +1,214 @@
+import { MalformedBytes } from "../../codec/bytes.ts";
+import {
+  byteString,
+  checked,
+  list,
+  literal,
+  md5,
+  oneOf,
+  optional,
+  sentence,
+  type Shape,
+  struct,
+  text,
+  type TypeOf,
+  varint,
+} from "../../codec/codec.ts";
+import { LEAF_COUNT, type LeafRange, LEAVES_PER_READ_MAX } from "../../ports/replica-store.ts";
+import { coverageShape, dotShape, RECORD_BYTES_MAX } from "../../version/codec.ts";
+import { compareBytes, lifetimeShape } from "../../version/record.ts";
+
+/**
+ * What one node asks another while they compare their copies, and the answers: the bodies of messages of kind
+ * "anti_entropy" and of their replies. Every list is bounded. All but roots and dots are ascending.
+ */
+
+/** The most positions that one question names. */
+export const POSITIONS_MAX = 256;
+/** The most rows that one answer has: 256 KiB. */
+export const ROWS_PER_ANSWER_MAX = 8_192;
+const PARTITIONS_MAX = 65_536;
+
+/** Nodes with different rings disagree about what they share. */
+export interface RingName {
+  readonly epoch: number;
+  /** Hex digest of the ring document. */
+  readonly digest: string;
+}
+const ring: Shape<RingName> = struct({ epoch: varint, digest: text(64) });
+
+const roots = list(md5, PARTITIONS_MAX);
+const positions = checked(
+  list(md5, POSITIONS_MAX),
+  (all) => all.length > 0 && isAscending(all),
+  "positions of a question are missing or not ascending",
+);
+
+export type Question = TypeOf<typeof questionShape>;
+export const questionShape = oneOf(
+  {
+    /** Of all partitions that both nodes own. */
+    roots: struct({ kind: literal("roots"), ring, partitions: literal(undefined), roots }),
+    leaves: struct({
+      kind: literal("leaves"),
+      ring,
+      ranges: checked(
+        list(struct({ first: varint, count: varint }), LEAVES_PER_READ_MAX),
+        areReadable,
+        "ranges of leaves overlap, are empty or too long, or lie beyond the last leaf",
+      ),
+    }),
+    rows: struct({
+      kind: literal("rows"),
+      ring,
+      leaves: checked(
+        ascending(LEAF_COUNT, LEAVES_PER_READ_MAX),
+        (leaves) => leaves.length > 0,
+        "a question for the rows of no leaf",
+      ),
+      after: optional(md5),
+    }),
+    /** Asks for the versions at these positions, without their values. */
+    versions: struct({ kind: literal("versions"), ring, positions }),
+    records: struct({ kind: literal("records"), ring, positions }),
+    /** Of partitions that a ring change moves to the asking node. */
+    rootsOfSome: checked(
+      struct({ kind: literal("roots"), ring, partitions: ascending(PARTITIONS_MAX), roots }),
+      (question) => question.partitions.length > 0 && question.partitions.length === question.roots.length,
+      "not one root for each partition",
+    ),
+  },
+  (question) =>
+    question.kind === "roots" && question.partitions !== undefined ? "rootsOfSome" : question.kind,
+);
+
+const siblingShape = struct({ dot: dotShape, lifetime: lifetimeShape });
+
+/**
+ * Long answers are cut and say where to continue (`next`, `positionsRead`). So no answer exceeds about 1 MiB,
+ * except one with a single large record.
+ */
+const bodies = {
+  /** Indexes into the list of roots that was sent. */
+  roots: struct({ differing: ascending(PARTITIONS_MAX) }),
+  leaves: struct({
+    leaves: numbered("leaf", ascending(LEAF_COUNT, LEAVES_PER_READ_MAX), struct({ hash: md5 })),
+  }),
+  rows: struct({
+    rows: checked(
+      list(struct({ position: md5, digest: md5 }), ROWS_PER_ANSWER_MAX),
+      (rows) => isAscending(rows.map(({ position }) => position)),
+      "rows of an answer are not ascending",
+    ),
+    next: optional(md5),
+  }),
+  versions: lookedAt(struct({ coverage: coverageShape, siblings: list(siblingShape, Infinity) })),
+  records: lookedAt(struct({ digest: md5, record: byteString(RECORD_BYTES_MAX) })),
+};
+export type AnswerKind = keyof typeof bodies;
+export type Answers = { readonly [K in AnswerKind]: TypeOf<(typeof bodies)[K]> };
+
+/** Why there is no answer. "other_ring", "busy": ask later. "refused": never ask. "failed": its disk. */
+export interface Declined {
+  readonly status: "other_ring" | "busy" | "refused" | "failed";
+  readonly message: string;
+}
+
+export type Answer<K extends AnswerKind> = { readonly status: "ok"; readonly body: Answers[K] } | Declined;
+export const answerShapes: { readonly [K in AnswerKind]: Shape<Answer<K>> } = {
+  roots: orDeclined(bodies.roots),
+  leaves: orDeclined(bodies.leaves),
+  rows: orDeclined(bodies.rows),
+  versions: orDeclined(bodies.versions),
+  records: orDeclined(bodies.records),
+};
+
+function orDeclined<T>(body: Shape<T>): Shape<{ readonly status: "ok"; readonly body: T } | Declined> {
+  return oneOf(
+    {
+      ok: struct({ status: literal("ok"), body }),
+      other_ring: struct({ status: literal("other_ring"), message: sentence }),
+      busy: struct({ status: literal("busy"), message: sentence }),
+      refused: struct({ status: literal("refused"), message: sentence }),
+      failed: struct({ status: literal("failed"), message: sentence }),
+    },
+    ({ status }) => status,
+  );
+}
+
+/**
+ * The first `positionsRead` positions were looked at. What is not found among them is not there. `corrupt`
+ * are those whose row failed its check.
+ */
+function lookedAt<T extends object>(found: Shape<T>) {
+  return checked(
+    struct({
+      positionsRead: varint,
+      corrupt: ascending(POSITIONS_MAX),
+      found: numbered("index", ascending(POSITIONS_MAX), found),
+    }),
+    (body) =>
+      body.positionsRead > 0 &&
+      body.positionsRead <= POSITIONS_MAX &&
+      [...body.corrupt, ...body.found.map(({ index }) => index)].every((index) => index < body.positionsRead),
+    "an answer about positions that were not looked at",
+  );
+}
+
+/** Numbers below `below`: the count, then the distance of each from the one before. */
+function ascending(below: number, most = below): Shape<readonly number[]> {
+  const distances = list(varint, most);
+  return {
+    write: (writer, numbers) =>
+      distances.write(
+        writer,
+        numbers.map((number, i) => number - (i === 0 ? 0 : numbers[i - 1]! + 1)),
+      ),
+    read: (reader) => {
+      let next = -1;
+      return distances.read(reader).map((distance) => {
+        next += distance + 1;
+        if (next >= below) throw new MalformedBytes(`number ${next} of a list is not below ${below}`);
+        return next;
+      });
+    },
+    bytesMax: distances.bytesMax,
+  };
+}
+
+/** Items with an ascending number each. All numbers come first, then the rest of each item. */
+function numbered<K extends string, T extends object>(
+  name: K,
+  numbers: Shape<readonly number[]>,
+  rest: Shape<T>,
+): Shape<readonly ({ readonly [P in K]: number } & T)[]> {
+  return {
+    write: (writer, items) => {
+      numbers.write(
+        writer,
+        items.map((item) => item[name]),
+      );
+      for (const item of items) rest.write(writer, item);
+    },
+    read: (reader) =>
+      numbers
+        .read(reader)
+        .map((number) => ({ [name]: number, ...rest.read(reader) }) as { [P in K]: number } & T),
+    bytesMax: (items) => items.reduce((sum, item) => sum + 8 + rest.bytesMax(item), 8),
+  };
+}
+
+function isAscending(all: readonly Uint8Array[]): boolean {
+  return all.every((position, i) => i === 0 || compareBytes(all[i - 1]!, position) < 0);
+}
+
+function areReadable(ranges: readonly LeafRange[]): boolean {
+  let end = 0;
+  let leaves = 0;
+  return ranges.every(({ first, count }) => {
+    const isApart = first >= end && count > 0;
+    end = first + count;
+    leaves += count;
+    return isApart && end <= LEAF_COUNT && leaves <= LEAVES_PER_READ_MAX;
+  });
+}

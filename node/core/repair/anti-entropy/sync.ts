@@ -1,0 +1,301 @@
+import type { NodeId } from "../../node-id.ts";
+import type { MerkleStore, RecordRow, ReplicaStore, RowDigest } from "../../ports/replica-store.ts";
+import type { Digester, World } from "../../ports/runtime.ts";
+import type { RingState } from "../../ring/preference-list.ts";
+import { askToStore } from "../../rpc/replica-client.ts";
+import type { PeerCalls } from "../../rpc/rpc.ts";
+import { fateOfAnswer, pause, storedWithin } from "../../scheduling.ts";
+import { compareBytes } from "../../version/record.ts";
+import { ExchangeStopped, type PeerQuestions, readOrStop } from "./client.ts";
+import { type Direction, directionOf, type Versions } from "./diff.ts";
+import { POSITIONS_MAX } from "./messages.ts";
+import { versionsOf } from "./server.ts";
+
+/**
+ * Moves whole records between this node and a peer. Both sides merge what arrives and never overwrite. So a
+ * record that changed meanwhile, or arrives twice, does no harm.
+ *
+ * Invariant: a record counts as moved only after the receiving side has acknowledged it from stable storage.
+ */
+export interface RecordMovesParts extends Pick<World, "timers" | "observer"> {
+  /** For writing. What it gets must go through this node's cache, if there is one. */
+  readonly store: Pick<ReplicaStore, "store">;
+  readonly ring: Pick<RingState, "current">;
+  readonly merkle: MerkleStore;
+  readonly calls: PeerCalls;
+  readonly hash: Digester;
+  readonly isReachable: (peer: NodeId) => boolean;
+}
+
+/** What happened to the positions that were pulled. Each is in exactly one list. */
+export interface Pulled {
+  readonly stored: readonly Uint8Array[];
+  /** The peer has no sound row there. */
+  readonly missing: readonly Uint8Array[];
+  /** This node's store will never take what the peer has. */
+  readonly refused: readonly Uint8Array[];
+}
+
+/** The positions, ascending, at which something is left to do. */
+export interface Pushed {
+  /** This node's own row failed its check. */
+  readonly corrupt: readonly Uint8Array[];
+  /** This node no longer has a row there. */
+  readonly absent: readonly Uint8Array[];
+  /** The peer will never take the record. */
+  readonly refused: readonly Uint8Array[];
+}
+
+/** Bytes of the records that are read and under way at once. */
+const BATCH_BYTES = 1024 * 1024;
+/** Kind, call, time, ring, position and count of owners of a message that carries a record. */
+const REPLICATE_HEADER_BYTES = 28;
+const PUSH_ATTEMPTS_MAX = 4;
+const PUSH_PAUSE_MS = 50;
+
+/**
+ * Throws ExchangeStopped if the peer does not answer, or if this node's store cannot take records now.
+ * @param how `rewrite`: see IncomingRecord; empty if what arrives is only merged
+ */
+export async function pullRecords(
+  positions: readonly Uint8Array[],
+  questions: PeerQuestions,
+  parts: RecordMovesParts,
+  how: { readonly rewrite?: true } = {},
+): Promise<Pulled> {
+  const stored: Uint8Array[] = [];
+  const missing: Uint8Array[] = [];
+  const refused: Uint8Array[] = [];
+  for (let at = 0; at < positions.length;) {
+    const asked = positions.slice(at, at + POSITIONS_MAX);
+    const { found, positionsRead } = await questions.ask({ kind: "records", positions: asked });
+    const looked = asked.slice(0, positionsRead);
+    const fates = await Promise.all(
+      found.map(async ({ index, digest, record }) => {
+        if (compareBytes(parts.hash.md5(record), digest) !== 0)
+          throw new ExchangeStopped("failed", "a record of the peer does not match its digest");
+        const position = looked[index]!;
+        const storing = parts.store.store({ position, record, keptFor: [], ...how });
+        return { position, answer: await storedWithin(storing, parts.timers) };
+      }),
+    );
+    for (const { position, answer } of fates) {
+      const fate = fateOfAnswer(answer);
+      if (fate === "delivered") stored.push(position);
+      if (fate === "refused") refused.push(position);
+    }
+    questions.tally.recordsPulled += fates.filter(({ answer }) => answer.ok).length;
+    const failed = fates.find(({ answer }) => fateOfAnswer(answer) === "failed");
+    if (failed !== undefined && !failed.answer.ok)
+      throw new ExchangeStopped("failed", `this node could not store a record: ${failed.answer.message}`);
+    const indexes = new Set(found.map(({ index }) => index));
+    missing.push(...looked.filter((_, index) => !indexes.has(index)));
+    at += looked.length;
+  }
+  return { stored, missing, refused };
+}
+
+/** Throws ExchangeStopped if the peer does not acknowledge. */
+export async function pushRecords(
+  positions: readonly Uint8Array[],
+  questions: PeerQuestions,
+  parts: RecordMovesParts,
+): Promise<Pushed> {
+  const corrupt: Uint8Array[] = [];
+  const absent: Uint8Array[] = [];
+  const refused: Uint8Array[] = [];
+  for (let at = 0; at < positions.length;) {
+    const asked = positions.slice(at, at + POSITIONS_MAX);
+    const read = readOrStop(await parts.merkle.recordsAt({ positions: asked, bytesMax: BATCH_BYTES }));
+    const fates = await Promise.all(read.rows.map((row) => pushRecord(row, questions, parts)));
+    const failed = fates.find(({ answer }) => fateOfAnswer(answer) === "failed");
+    if (failed !== undefined && !failed.answer.ok)
+      throw new ExchangeStopped("failed", `the peer could not store a record: ${failed.answer.message}`);
+    refused.push(...fates.filter(({ answer }) => !answer.ok).map(({ position }) => position));
+    corrupt.push(...read.corrupt);
+    const found = new Set([...read.rows.map(({ position }) => position), ...read.corrupt].map(nameOf));
+    absent.push(...asked.slice(0, read.positionsRead).filter((position) => !found.has(nameOf(position))));
+    at += Math.max(1, read.positionsRead);
+  }
+  return { corrupt, absent, refused };
+}
+
+/** If there is no answer, the record is sent again. Merging it twice changes nothing. */
+async function pushRecord(
+  { position, record }: RecordRow,
+  questions: PeerQuestions,
+  parts: RecordMovesParts,
+) {
+  for (let attempt = 1; ; attempt++) {
+    const planned = parts.ring.current()!;
+    const terms = { timeoutMs: questions.timeoutMs(attempt), lane: "bulk", planned } as const;
+    questions.tally.bytesSent += REPLICATE_HEADER_BYTES + record.length;
+    const answer = await askToStore(questions.peer, { position, record, keptFor: [] }, terms, parts);
+    if (answer.ok) questions.tally.recordsPushed += 1;
+    const isSilence = !answer.ok && (answer.message === "lost" || answer.message === "not_sent");
+    if (!isSilence || attempt === PUSH_ATTEMPTS_MAX || !parts.isReachable(questions.peer))
+      return { position, answer };
+    await pause(PUSH_PAUSE_MS * attempt, parts.timers);
+  }
+}
+
+function nameOf(position: Uint8Array): string {
+  return position.join();
+}
+
+/**
+ * Compares two ascending lists of rows: one from this node's disk, one from a peer. Both come page by page.
+ * Each page is read once, and at most one page of each side is in memory.
+ */
+export interface RowPage {
+  readonly rows: readonly RowDigest[];
+  /** Where the next page begins; undefined if this was the last one. */
+  readonly next: Uint8Array | undefined;
+}
+
+export type ReadPage = (after: Uint8Array | undefined) => Promise<RowPage>;
+
+/** A position that only one side has, or where the digests differ. */
+export interface DifferingRow {
+  readonly position: Uint8Array;
+  readonly side: "ours" | "theirs" | "both";
+}
+
+export class RowComparison {
+  /** Rows of both sides that were looked at. */
+  rowsCompared = 0;
+  readonly #ours: PagedRows;
+  readonly #theirs: PagedRows;
+
+  constructor(ours: ReadPage, theirs: ReadPage) {
+    this.#ours = new PagedRows(ours);
+    this.#theirs = new PagedRows(theirs);
+  }
+
+  /** The next `most` differences, ascending; fewer only at the end. Rejects if a reader rejects. */
+  async next(most: number): Promise<DifferingRow[]> {
+    const differing: DifferingRow[] = [];
+    while (differing.length < most) {
+      if (this.#ours.isEmpty) await this.#ours.fill();
+      if (this.#theirs.isEmpty) await this.#theirs.fill();
+      const our = this.#ours.peek();
+      const their = this.#theirs.peek();
+      if (our === undefined && their === undefined) break;
+      const order = orderOf(our, their);
+      if (order <= 0) this.#take(this.#ours);
+      if (order >= 0) this.#take(this.#theirs);
+      if (order < 0) differing.push({ position: our!.position, side: "ours" });
+      else if (order > 0) differing.push({ position: their!.position, side: "theirs" });
+      else if (compareBytes(our!.digest, their!.digest) !== 0)
+        differing.push({ position: our!.position, side: "both" });
+    }
+    return differing;
+  }
+
+  #take(rows: PagedRows): void {
+    rows.take();
+    this.rowsCompared += 1;
+  }
+}
+
+function orderOf(our: RowDigest | undefined, their: RowDigest | undefined): number {
+  if (our === undefined) return 1;
+  if (their === undefined) return -1;
+  return compareBytes(our.position, their.position);
+}
+
+class PagedRows {
+  readonly #read: ReadPage;
+  #rows: readonly RowDigest[] = [];
+  #at = 0;
+  #next: Uint8Array | undefined;
+  #hasEnded = false;
+
+  constructor(read: ReadPage) {
+    this.#read = read;
+  }
+
+  /** True if the current page is used up and there may be another one. */
+  get isEmpty(): boolean {
+    return this.#at === this.#rows.length && !this.#hasEnded;
+  }
+
+  /** Reads on until there is a row or the end. */
+  async fill(): Promise<void> {
+    while (this.isEmpty) {
+      const { rows, next } = await this.#read(this.#next);
+      if (next !== undefined && this.#next !== undefined && compareBytes(next, this.#next) <= 0)
+        throw new ExchangeStopped(
+          "failed",
+          "the peer's next list of rows does not begin where the last one ended",
+        );
+      this.#rows = rows;
+      this.#at = 0;
+      this.#next = next;
+      this.#hasEnded = next === undefined;
+    }
+  }
+
+  peek(): RowDigest | undefined {
+    return this.#rows[this.#at];
+  }
+
+  take(): void {
+    this.#at += 1;
+  }
+}
+
+/** Which way the records go at positions where both sides have a row, and the rows differ. */
+export interface RowDirections {
+  /** One for each position, in order. If a row fails its check on one side, the other side replaces it. */
+  readonly directions: readonly Direction[];
+  /** Positions at which the peer has a row that it cannot read. */
+  readonly unreadable: readonly Uint8Array[];
+  /** Positions at which this node has a row that it cannot read, or no longer has a row. */
+  readonly ownUnreadable: readonly Uint8Array[];
+}
+
+/** Bytes of this node's own records that are in memory while their versions are read. */
+const READ_BYTES_MAX = 4 * 1024 * 1024;
+
+/** @param positions ascending. Throws ExchangeStopped. */
+export async function directionsOf(
+  positions: readonly Uint8Array[],
+  questions: PeerQuestions,
+  merkle: Pick<MerkleStore, "recordsAt">,
+): Promise<RowDirections> {
+  const directions: Direction[] = [];
+  const unreadable: Uint8Array[] = [];
+  const ownUnreadable: Uint8Array[] = [];
+  while (directions.length < positions.length) {
+    const asked = positions.slice(directions.length, directions.length + POSITIONS_MAX);
+    const theirs = await questions.ask({ kind: "versions", positions: asked });
+    const looked = asked.slice(0, theirs.positionsRead);
+    const found = new Map(theirs.found.map((each) => [each.index, each]));
+    const ours = await ownVersions(looked, merkle);
+    for (let i = 0; i < looked.length; i++) {
+      const our = ours[i];
+      const their = found.get(i);
+      if (our === undefined) {
+        directions.push("pull");
+        ownUnreadable.push(looked[i]!);
+      } else directions.push(their === undefined ? "push" : directionOf(our, their));
+    }
+    unreadable.push(...theirs.corrupt.flatMap((index) => looked[index] ?? []));
+  }
+  return { directions, unreadable, ownUnreadable };
+}
+
+async function ownVersions(
+  positions: readonly Uint8Array[],
+  merkle: Pick<MerkleStore, "recordsAt">,
+): Promise<(Versions | undefined)[]> {
+  const versions = new Map<string, Versions | undefined>();
+  for (let at = 0; at < positions.length;) {
+    const asked = positions.slice(at);
+    const read = readOrStop(await merkle.recordsAt({ positions: asked, bytesMax: READ_BYTES_MAX }));
+    for (const { position, record } of read.rows) versions.set(position.join(), versionsOf(record));
+    at += Math.max(1, read.positionsRead);
+  }
+  return positions.map((position) => versions.get(position.join()));
+}

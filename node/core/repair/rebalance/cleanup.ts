@@ -1,0 +1,387 @@
+import type { NodeId } from "../../node-id.ts";
+import { type DroppedRow, type MisplacedStore, ROWS_PER_DROP_MAX } from "../../ports/node-store.ts";
+import {
+  LEAVES_PER_READ_MAX,
+  type MerkleStore,
+  type PartitionSummary,
+  type ReplicaStore,
+  type RowDigest,
+} from "../../ports/replica-store.ts";
+import type { World } from "../../ports/runtime.ts";
+import { keepersOf, type KeepersRing } from "../../ring/preference-list.ts";
+import { isGivenUp, type Ring } from "../../ring/ring.ts";
+import { pause, pauseBetweenMs, ROWS_PER_DROP_MIN, rowsOfNextDrop, storedWithin } from "../../scheduling.ts";
+import type { NodeSettings } from "../../settings.ts";
+import { leafOf } from "../../storage/merkle/leaves.ts";
+import { compareBytes } from "../../version/record.ts";
+import {
+  ExchangeStopped,
+  noExchange,
+  PeerQuestions,
+  type PeerQuestionsParts,
+} from "../anti-entropy/client.ts";
+import { leafGroups } from "../anti-entropy/diff.ts";
+import { POSITIONS_MAX } from "../anti-entropy/messages.ts";
+import { directionsOf, pushRecords, type RecordMovesParts, RowComparison } from "../anti-entropy/sync.ts";
+
+/**
+ * Handles rows in partitions that this node does not own. A ring change has moved them elsewhere, or was
+ * cancelled, or the rows came by a late plan. They are given to every owner, page by page and with pauses.
+ * They are removed only when all owners have them (decision 15). If an owner is away, the others get the rows
+ * all the same, once a ring. Then the rows wait until it is back. If this node's copies are given up
+ * (ring/ring.ts), no node gets them: they are set aside.
+ *
+ * Invariants: a row is removed only with the digest that it had when every owner had it. It is removed only
+ * under the ring that names these owners and not this node. That is checked in the same turn in which the
+ * command leaves. Commands keep their order, so what arrives under a later ring stays.
+ */
+export interface MisplacedCopiesParts extends PageParts, PeerQuestionsParts, Pick<World, "self"> {
+  readonly ring: KeepersRing;
+  /** For writing and removing. Both must go through this node's cache, if there is one. */
+  readonly store: Pick<ReplicaStore, "store" | "oldestWriteAgeMs"> & MisplacedStore;
+  readonly merkle: MerkleStore;
+  readonly hasHints: () => boolean;
+  /** Called at each look that finds rows or hints while they are given up. */
+  readonly setCopiesAside: () => void;
+  readonly settings: Pick<NodeSettings, "antiEntropyIntervalMs" | "handoffIntervalMs">;
+}
+
+export interface MisplacedState {
+  /** Keys in partitions that this node does not own; undefined until it has looked under the current ring. */
+  readonly keys: number | undefined;
+  /** Absent owners that some of these keys wait for; ascending. */
+  readonly waitsFor: readonly NodeId[];
+}
+
+/** Pause after a new ring. Hints and transfers can go first. */
+const SETTLE_MS = 2_000;
+const PAGE_MS_MAX = 60_000;
+/** Leaves of one page. The next walk comes to the others. */
+const REFILED_LEAVES_MAX = 16;
+
+export class MisplacedCopies {
+  readonly #parts: MisplacedCopiesParts;
+  readonly #drops = new Set<Promise<unknown>>();
+  #rowsPerDrop = ROWS_PER_DROP_MIN;
+  /** Partitions that were offered to all connected owners under `#ring`. */
+  readonly #offered = new Set<number>();
+  #ring: Ring | undefined;
+  #keys: number | undefined;
+  #waitsFor = new Set<NodeId>();
+  #disarm: () => void = () => undefined;
+  #isWalking = false;
+
+  constructor(parts: MisplacedCopiesParts) {
+    this.#parts = parts;
+  }
+
+  /** Call it for each new ring, and once at the start. */
+  ringChanged(): void {
+    this.#ring = this.#parts.ring.current();
+    this.#offered.clear();
+    this.#keys = undefined;
+    this.#arm(SETTLE_MS);
+  }
+
+  peerConnected(peer: NodeId): void {
+    if (this.#waitsFor.has(peer)) this.#arm(SETTLE_MS);
+  }
+
+  state(): MisplacedState {
+    return { keys: this.#keys, waitsFor: [...this.#waitsFor].sort() };
+  }
+
+  /** Resolves when no row is being removed. */
+  async settled(): Promise<void> {
+    while (this.#drops.size > 0) await Promise.all(this.#drops);
+  }
+
+  #arm(delayMs: number): void {
+    this.#disarm();
+    this.#disarm = this.#parts.timers.after(delayMs, () => void this.#walk());
+  }
+
+  async #walk(): Promise<void> {
+    // The walk under way sets the timer again when it ends.
+    if (this.#isWalking) return;
+    this.#isWalking = true;
+    const isDone = await this.#handOverAll();
+    this.#isWalking = false;
+    const { settings } = this.#parts;
+    this.#arm(isDone ? settings.antiEntropyIntervalMs : settings.handoffIntervalMs);
+  }
+
+  /** False if something is left to do. */
+  async #handOverAll(): Promise<boolean> {
+    const ring = this.#parts.ring.current();
+    if (ring === undefined) return true;
+    const left = await this.#misplaced(ring.parameters.partitions);
+    if (left === undefined) return false;
+    if (isGivenUp(ring, this.#parts.self)) return this.#giveUp(left.length > 0);
+    if (left.length === 0) return true;
+    const waitsFor = new Set<NodeId>();
+    for (const partitions of this.#byOwners(left)) {
+      if (!this.#isCurrent(ring)) return false;
+      await this.#handOver(partitions, ring, waitsFor);
+    }
+    this.#waitsFor = waitsFor;
+    const after = await this.#misplaced(ring.parameters.partitions);
+    return after?.length === 0;
+  }
+
+  #giveUp(hasRows: boolean): boolean {
+    const hasHints = this.#parts.hasHints();
+    if (!hasRows && !hasHints) return true;
+    this.#parts.observer.event({ kind: "copies_given_up", keys: this.#keys ?? 0, hasHints });
+    this.#parts.setCopiesAside();
+    return false;
+  }
+
+  /** Partitions with rows that this node owns neither before nor after a change. Undefined on failure. */
+  async #misplaced(partitions: number): Promise<readonly number[] | undefined> {
+    const ring = this.#ring;
+    // What the writer got earlier must be in what is read. A disk that hangs may not have taken any copy yet.
+    if (!(await storedWithin(this.#parts.store.dropRows([]), this.#parts.timers)).ok) return undefined;
+    const read = await this.#parts.merkle.partitionRoots(partitions);
+    if (read.status === "failed" || ring === undefined || !this.#isCurrent(ring)) return undefined;
+    const left = [...read.partitions.keys()].filter(
+      (partition) => !isEmpty(read.partitions[partition]!) && !this.#isKeeper(partition),
+    );
+    // A node that says 0 can be released. So a partition with rows counts as one key at least.
+    this.#keys = left.reduce((sum, partition) => sum + Math.max(1, read.partitions[partition]!.keys), 0);
+    if (left.length === 0) this.#waitsFor = new Set();
+    return left;
+  }
+
+  /** Groups partitions with the same owners. A page costs the same, whatever partitions its rows are in. */
+  #byOwners(partitions: readonly number[]): (readonly number[])[] {
+    const groups = new Map<string, number[]>();
+    for (const partition of partitions) {
+      const owners = [...keepersOf(this.#parts.ring, partition)].sort().join();
+      const group = groups.get(owners);
+      if (group === undefined) groups.set(owners, [partition]);
+      else group.push(partition);
+    }
+    return [...groups.values()];
+  }
+
+  async #handOver(partitions: readonly number[], ring: Ring, waitsFor: Set<NodeId>): Promise<void> {
+    const { isReachable, observer } = this.#parts;
+    const owners = keepersOf(this.#parts.ring, partitions[0]!);
+    const away = owners.filter((owner) => !isReachable(owner));
+    for (const owner of away) waitsFor.add(owner);
+    if (away.length > 0 && partitions.every((partition) => this.#offered.has(partition))) return;
+    const occupied = await this.#occupiedLeaves(partitions, ring);
+    if (occupied === undefined) return;
+    let rowsDropped = 0;
+    let isOffered = true;
+    for (let at = 0; at < occupied.length; at += LEAVES_PER_READ_MAX) {
+      const leaves = occupied.slice(at, at + LEAVES_PER_READ_MAX);
+      const handed = await this.#handOverLeaves(leaves, owners, ring);
+      if (handed === undefined) return;
+      rowsDropped += handed.rowsDropped;
+      isOffered &&= owners.every((owner) => away.includes(owner) || !handed.failed.has(owner));
+    }
+    if (isOffered) for (const partition of partitions) this.#offered.add(partition);
+    observer.event({
+      kind: "misplaced_handed_over",
+      partitions: partitions.length,
+      rowsDropped,
+      waitsFor: away,
+    });
+  }
+
+  /** The leaves that have rows, ascending; undefined if the disk fails. */
+  async #occupiedLeaves(partitions: readonly number[], ring: Ring): Promise<number[] | undefined> {
+    const occupied: number[] = [];
+    for (const ranges of leafGroups(partitions, ring.parameters.partitions)) {
+      for (const range of ranges) {
+        const read = await this.#parts.merkle.leafHashes(range);
+        if (read.status === "failed") return undefined;
+        occupied.push(...read.leaves.map(({ leaf }) => leaf));
+      }
+    }
+    return occupied;
+  }
+
+  /** Undefined if the ring has changed, or if this node's disk fails. */
+  async #handOverLeaves(
+    leaves: readonly number[],
+    owners: readonly NodeId[],
+    ring: Ring,
+  ): Promise<{ readonly rowsDropped: number; readonly failed: ReadonlySet<NodeId> } | undefined> {
+    const { merkle, clock, store } = this.#parts;
+    const failed = new Set<NodeId>();
+    let rowsDropped = 0;
+    for (let after: Uint8Array | undefined; ;) {
+      const startMs = clock.monotonicMs();
+      const read = await merkle.rowsOfLeaves({ leaves, after, rowsMax: ROWS_PER_DROP_MAX });
+      if (read.status === "failed") return undefined;
+      if (read.rows.length > 0) {
+        const taken = await this.#offer({ rows: read.rows, after }, owners, ring);
+        if (!this.#isCurrent(ring)) return undefined;
+        for (const owner of owners) if (!taken.has(owner)) failed.add(owner);
+        await this.#refile([...taken.values()].flatMap(({ refused }) => refused));
+        const rows = droppableRows(read.rows, owners, taken);
+        rowsDropped += rows.length;
+        if (!(await this.#drop(rows, ring))) return undefined;
+        await pause(
+          pauseBetweenMs(clock.monotonicMs() - startMs, store.oldestWriteAgeMs()),
+          this.#parts.timers,
+        );
+      }
+      if (read.next === undefined) return { rowsDropped, failed };
+      after = read.next;
+    }
+  }
+
+  /** The result for each connected owner. Owners that failed are left out. */
+  async #offer(
+    page: MisplacedPage,
+    owners: readonly NodeId[],
+    ring: Ring,
+  ): Promise<ReadonlyMap<NodeId, PageTaken>> {
+    const taken = new Map<NodeId, PageTaken>();
+    for (const owner of owners) {
+      if (!this.#parts.isReachable(owner) || !this.#isCurrent(ring)) continue;
+      try {
+        taken.set(owner, await givePage(page, this.#questionsTo(owner, ring), this.#parts));
+      } catch (error) {
+        if (!(error instanceof ExchangeStopped)) throw error;
+        this.#parts.observer.event({
+          kind: "misplaced_not_taken",
+          peerId: owner,
+          reason: error.message,
+        });
+      }
+    }
+    return taken;
+  }
+
+  #questionsTo(peer: NodeId, ring: Ring): PeerQuestions {
+    const { clock } = this.#parts;
+    const named = { peer, ring: { epoch: ring.epoch, digest: this.#parts.ring.hash() } };
+    const deadlineMs = clock.monotonicMs() + PAGE_MS_MAX;
+    const allowed = { deadlineMs, isWanted: () => this.#isCurrent(ring) };
+    return new PeerQuestions({ ...named, ...allowed }, noExchange(), this.#parts);
+  }
+
+  /** If an owner will never take a row, the row may lie at a wrong place here (storage/writer/batch.ts). */
+  async #refile(refused: readonly Uint8Array[]): Promise<void> {
+    const leaves = [...new Set(refused.map(leafOf))].sort((a, b) => a - b).slice(0, REFILED_LEAVES_MAX);
+    if (leaves.length > 0) await this.#parts.merkle.rebuildLeaves(leaves);
+  }
+
+  /** False if the ring has changed, or if this node's disk did not do it in time. */
+  async #drop(rows: readonly DroppedRow[], ring: Ring): Promise<boolean> {
+    const { clock, store, timers } = this.#parts;
+    for (let at = 0; at < rows.length;) {
+      // Checked in the same turn in which the command leaves.
+      if (!this.#isCurrent(ring)) return false;
+      const startMs = clock.monotonicMs();
+      const step = rows.slice(at, at + this.#rowsPerDrop);
+      const dropped = store.dropRows(step);
+      this.#drops.add(dropped);
+      void dropped.then(() => this.#drops.delete(dropped));
+      if (!(await storedWithin(dropped, timers)).ok) return false;
+      at += step.length;
+      const tookMs = clock.monotonicMs() - startMs;
+      this.#rowsPerDrop = rowsOfNextDrop(this.#rowsPerDrop, tookMs);
+      if (at < rows.length) await pause(pauseBetweenMs(tookMs, store.oldestWriteAgeMs()), this.#parts.timers);
+    }
+    return true;
+  }
+
+  #isKeeper(partition: number): boolean {
+    return keepersOf(this.#parts.ring, partition).includes(this.#parts.self);
+  }
+
+  #isCurrent(ring: Ring): boolean {
+    return this.#parts.ring.current() === ring;
+  }
+}
+
+function isEmpty({ root, keys }: PartitionSummary): boolean {
+  return keys <= 0 && root.every((byte) => byte === 0);
+}
+
+/**
+ * Neighbouring rows of this node, ascending. `after` is less than the first, and no other row lies between
+ * `after` and the last.
+ */
+export interface MisplacedPage {
+  readonly rows: readonly RowDigest[];
+  readonly after: Uint8Array | undefined;
+}
+
+export interface PageParts extends RecordMovesParts {
+  /** Called for each row of this node that failed its check. */
+  readonly onCorrupt: (position: Uint8Array) => void;
+}
+
+/**
+ * Gives an owner what it lacks of a page. It asks for nothing in return, because this node does not need what
+ * the owner has more. A row is not sent if the owner has the same digest, or all its versions. If this node
+ * cannot read a row, it reports the row and hands over nothing of it.
+ *
+ * Throws ExchangeStopped if the owner cannot be given everything now.
+ */
+export async function givePage(
+  { rows, after }: MisplacedPage,
+  questions: PeerQuestions,
+  parts: PageParts,
+): Promise<PageTaken> {
+  const leaves = [...new Set(rows.map(({ position }) => leafOf(position)))];
+  const comparison = new RowComparison(
+    () => Promise.resolve({ rows, next: undefined }),
+    (cursor) => questions.ask({ kind: "rows", leaves, after: cursor ?? after }),
+  );
+  const refused: Uint8Array[] = [];
+  const unread: Uint8Array[] = [];
+  for (;;) {
+    const differing = await comparison.next(POSITIONS_MAX);
+    const onBoth = differing.flatMap(({ side, position }) => (side === "both" ? [position] : []));
+    const { directions, ownUnreadable } = await directionsOf(onBoth, questions, parts.merkle);
+    const lacking = differing.flatMap(({ side, position }) => (side === "ours" ? [position] : []));
+    lacking.push(...onBoth.filter((_, index) => directions[index] !== "pull"));
+    const pushed = await pushRecords(lacking.sort(compareBytes), questions, parts);
+    for (const position of [...ownUnreadable, ...pushed.corrupt]) parts.onCorrupt(position);
+    unread.push(...ownUnreadable, ...pushed.corrupt, ...pushed.absent);
+    refused.push(...pushed.refused);
+    if (differing.length < POSITIONS_MAX) return { refused, unread };
+  }
+}
+
+/** The result of giving a page to an owner. It durably holds what all rows say, except those named here. */
+export interface PageTaken {
+  /** Rows that the owner will never take. */
+  readonly refused: readonly Uint8Array[];
+  /** Rows that this node could not read, so that the owner got nothing of them. */
+  readonly unread: readonly Uint8Array[];
+}
+
+/**
+ * Which rows of a page this node can remove, if it does not own them. These are rows that every owner durably
+ * holds, and rows that no node can read. While one of the owners has not answered for the page, no row can be
+ * removed. W owners would be enough for a read. But an acknowledged write must not depend on fewer disks than
+ * before.
+ *
+ * @param owners of the page's partition, before and after a change under way; without this node
+ */
+export function droppableRows(
+  page: readonly RowDigest[],
+  owners: readonly NodeId[],
+  taken: ReadonlyMap<NodeId, PageTaken>,
+): readonly DroppedRow[] {
+  if (owners.length === 0 || !owners.every((owner) => taken.has(owner))) return [];
+  const refused = namesOf(owners.flatMap((owner) => taken.get(owner)!.refused));
+  const unread = namesOf(owners.flatMap((owner) => taken.get(owner)!.unread));
+  if (refused.size + unread.size === 0) return page;
+  return page
+    .filter(({ position }) => !refused.has(position.join()))
+    .map((row) => (unread.has(row.position.join()) ? { ...row, isUnread: true } : row));
+}
+
+function namesOf(positions: readonly Uint8Array[]): ReadonlySet<string> {
+  return new Set(positions.map((position) => position.join()));
+}

@@ -1,0 +1,372 @@
+import type { NodeId } from "../../node-id.ts";
+import {
+  type DatabaseName,
+  type IdentityStore,
+  laterSeals,
+  parseSealClock,
+  type SealClock,
+  type VolumePart,
+} from "../../ports/database.ts";
+import type { World } from "../../ports/runtime.ts";
+import type { ControlCalls, ControlMessage } from "../../ports/transport.ts";
+import type { KeepersRing } from "../../ring/preference-list.ts";
+import { departedOf, standingOf } from "../../ring/ring.ts";
+import { pause } from "../../scheduling.ts";
+
+/**
+ * Detects databases that were restored from a copy older than the last tombstone GC round. Their rows may
+ * have been deleted since, and no tombstone is left to say so.
+ *
+ * Every database has a GC clock (ports/database.ts). All members have `reached` a round before any of them
+ * has `passed` it, and nothing is purged before all have passed it (repair/tombstone-gc.ts). So if this node has
+ * not reached a round that a peer has passed, either its data is stale or the peer's clock is wrong. The
+ * response depends on the evidence:
+ *
+ * 1. One peer's claim is a *conflict*. The two nodes exchange no rows, and both keep serving.
+ * 2. The claim of two witnesses (`Role`) makes this node *obsolete*: it stops serving. So does a claim that
+ *    this node's own disk supports. A node that is ahead of a majority of the members stops serving too,
+ *    because it is *outvoted*, but it keeps its data.
+ * 3. An obsolete data.db is quarantined only when enough of the replicas that will refill it have confirmed
+ *    that they reached the round.
+ *
+ * Invariants: no row goes to a peer or comes from it before its clock was received and this node is not
+ * behind it. A witness never takes `passed` from a single peer, so one wrong clock does not become two.
+ */
+export interface ObsoleteCopiesParts extends Pick<World, "self" | "timers" | "observer"> {
+  readonly store: Pick<IdentityStore, "opened" | "rows" | "reachSeals">;
+  readonly ring: KeepersRing;
+  readonly calls: ControlCalls;
+  readonly writeQuorum: number;
+  readonly recovery: {
+    readonly isRecovering: boolean;
+    /** True if this node's own files show that it lost data, whatever its peers claim. */
+    readonly hasLocalEvidence: boolean;
+    /** True if this node has all data of the partitions that it owns in its current ring. */
+    readonly hasOwnCopies: boolean;
+  };
+  /** Stops this node in good order. It then starts again without these files. */
+  readonly setCopiesAside: (parts: readonly VolumePart[]) => void;
+}
+
+/**
+ * How much a node's clock counts. A witness is a member that serves and has lost no data. Other nodes that
+ * serve are unverified, because they may have copied their clock from a single peer.
+ */
+type Role = (typeof ROLES)[number];
+const ROLES = ["witness", "unverified", "outvoted", "obsolete"] as const;
+
+/** What a node reports about itself to one peer. */
+export interface ClockReport {
+  readonly clock: SealClock;
+  readonly role: Role;
+  /** True if the sender has not reached a round that the receiver has passed. */
+  readonly isBehind: boolean;
+}
+
+/** Undefined if the value is malformed or its clock is impossible. */
+export function parseClockReport(value: unknown): ClockReport | undefined {
+  const fields = (value ?? {}) as Partial<Record<keyof ClockReport, unknown>>;
+  const clock = parseSealClock(fields.clock);
+  const role = ROLES.find((each) => each === fields.role);
+  return clock && role && { clock, role, isBehind: fields.isBehind === true };
+}
+
+export const CONFIRM_REFILL = "recovery.confirm_refill";
+const CONFIRM_TIMEOUT_MS = 1_000;
+const CONFIRM_RETRY_MS = 500;
+const DATABASES: readonly DatabaseName[] = ["data", "hints"];
+
+export class ObsoleteCopies {
+  readonly #parts: ObsoleteCopiesParts;
+  /** The last report of each peer, also of those that have disconnected since. */
+  readonly #reports = new Map<NodeId, ClockReport>();
+  readonly #open = new Set<NodeId>();
+  /** What is on stable storage. */
+  #clocks: Readonly<Record<DatabaseName, SealClock>>;
+  /** The clock that both databases should have. Obsolete databases do not advance to it. */
+  #accepted: SealClock;
+  #obsolete: readonly DatabaseName[] = [];
+  /** The round that the obsolete databases have missed. */
+  #missedRound = 0;
+  #isQuarantining = false;
+  #isOutvoted = false;
+  #waitsFor: readonly NodeId[] = [];
+  #onHeard: (peer: NodeId) => void = () => undefined;
+
+  constructor(parts: ObsoleteCopiesParts) {
+    this.#parts = parts;
+    this.#clocks = parts.store.opened().seals;
+    this.#accepted = laterSeals(this.#clocks.data, this.#clocks.hints);
+  }
+
+  /** The clock that this node reports to its peers. */
+  get clock(): SealClock {
+    return this.#clocks.data;
+  }
+
+  get isObsolete(): boolean {
+    return this.#obsolete.length > 0;
+  }
+
+  /** True while this node must reject client requests: it is obsolete or outvoted. */
+  get isExcluded(): boolean {
+    return this.isObsolete || this.#isOutvoted;
+  }
+
+  /** Replicas that have yet to confirm the quarantine. Empty if only an administrator can decide. */
+  get waitsFor(): readonly NodeId[] {
+    return this.isObsolete ? this.#waitsFor : [];
+  }
+
+  /** Members that have passed a round which this node has not reached. */
+  get peersAhead(): readonly NodeId[] {
+    return this.#membersWhere(({ clock }) => this.#isBehind(clock));
+  }
+
+  /** Witnesses that have not reached a round which this node has passed. */
+  get peersBehind(): readonly NodeId[] {
+    return this.#membersWhere(({ role, isBehind }) => role === "witness" && isBehind);
+  }
+
+  /** True if rows can go to this peer, and come from it. */
+  mayExchange(peer: NodeId): boolean {
+    return !this.isObsolete && this.#open.has(peer);
+  }
+
+  /** `listener` gets each peer when `mayExchange` becomes true for it. */
+  onHeard(listener: (peer: NodeId) => void): void {
+    this.#onHeard = listener;
+  }
+
+  reportTo(peer: NodeId): ClockReport {
+    const theirs = this.#reports.get(peer)?.clock;
+    return {
+      clock: this.clock,
+      role: this.#role(),
+      isBehind: theirs !== undefined && this.#isBehind(theirs),
+    };
+  }
+
+  /** Records a peer's report. Undefined stands for an invalid one, which ends all exchange with the peer. */
+  heard(peer: NodeId, report: ClockReport | undefined): void {
+    if (report === undefined) {
+      this.#reports.delete(peer);
+      this.#open.delete(peer);
+      return;
+    }
+    const wasBehind = this.reportTo(peer).isBehind;
+    this.#reports.set(peer, report);
+    // Nearly all reports agree with this node. They must not cost a pass over all peers.
+    if (!this.isExcluded && !report.isBehind && this.#hasStored(report.clock)) return this.#updateGate(peer);
+    this.evaluate();
+    const { passed } = report.clock;
+    if (!wasBehind && this.#isBehind(report.clock) && this.#databasesBehind(passed).length > 0)
+      this.#parts.observer.event({ kind: "gc_clock_conflict", peerId: peer, ...this.clock, passed });
+  }
+
+  /** Applies the rules to the current reports. Call it once the ring is loaded, and whenever it changes. */
+  evaluate(): void {
+    this.#acceptCorroborated();
+    // A single claim is not accepted for good while it condemns rows: a witness may still contradict it.
+    const claim = this.#trustedSingleClaim();
+    if (claim > this.#accepted.passed && this.#databasesBehind(claim).length === 0) this.#acceptPassed(claim);
+    const { hasLocalEvidence } = this.#parts.recovery;
+    this.#judge(Math.max(this.#accepted.passed, hasLocalEvidence ? claim : 0));
+    const members = this.#parts.ring.current()?.members.length ?? 0;
+    this.#isOutvoted = this.peersBehind.length > Math.max(1, members / 2);
+    this.#updateGates();
+    if (!this.isObsolete && !this.#hasStored(this.#accepted))
+      void this.#reach(this.#accepted).then(() => this.#updateGates());
+  }
+
+  /**
+   * For a GC round: advances the clocks of both databases, and returns the round that was reached before.
+   * Undefined if the write failed, this node is obsolete, or it is to pass a round that it has not reached.
+   */
+  async stamp(clock: SealClock): Promise<number | undefined> {
+    const { reached } = this.#accepted;
+    if (this.isObsolete || clock.passed > reached) return undefined;
+    return (await this.#reach(clock)) ? reached : undefined;
+  }
+
+  /** Handles `CONFIRM_REFILL`: confirms if this node can refill one whose data misses the given round. */
+  confirmRefill({ round, ring }: ControlMessage): ControlMessage {
+    const { ring: ownRing, recovery } = this.#parts;
+    const hasReached = typeof round === "number" && this.clock.reached >= round;
+    const isConfirmed = hasReached && !this.isExcluded && recovery.hasOwnCopies && ring === ownRing.hash();
+    return { type: CONFIRM_REFILL, isConfirmed };
+  }
+
+  /**
+   * An administrator accepts this node's data, whatever was deleted since: the clock advances so that no peer
+   * is ahead of it. Idempotent. Returns false if the write failed.
+   */
+  async keep(): Promise<boolean> {
+    const claims = [...this.#reports.values()].map(({ clock }) => clock.passed);
+    const reached = Math.max(this.#accepted.passed, ...claims);
+    const databases = DATABASES.filter((name) => this.#clocks[name].reached < reached);
+    if (databases.length === 0) return true;
+    if (!(await this.#reach({ reached, passed: 0 }))) return false;
+    this.#parts.observer.event({ kind: "obsolete_copies_kept", databases });
+    this.evaluate();
+    return true;
+  }
+
+  #role(): Role {
+    if (this.isObsolete) return "obsolete";
+    if (this.#isOutvoted) return "outvoted";
+    const { recovery } = this.#parts;
+    const standing = this.#standing();
+    return (standing === "active" || standing === "leaving") && !recovery.isRecovering
+      ? "witness"
+      : "unverified";
+  }
+
+  #standing(): ReturnType<typeof standingOf> {
+    const ring = this.#parts.ring.current();
+    return ring === undefined ? "left" : standingOf(ring, this.#parts.self);
+  }
+
+  /** Includes departed nodes, which take part in GC rounds like members. */
+  #membersWhere(matches: (report: ClockReport) => boolean): NodeId[] {
+    const ring = this.#parts.ring.current();
+    return [...(ring?.members ?? []).map(({ id }) => id), ...departedOf(ring)].flatMap((id) => {
+      const report = this.#reports.get(id);
+      return report !== undefined && matches(report) ? [id] : [];
+    });
+  }
+
+  #witnessClocks(): SealClock[] {
+    return [...this.#reports.values()].filter(({ role }) => role === "witness").map(({ clock }) => clock);
+  }
+
+  /** Follows the witnesses. Rounds do not stamp non-members, and a member may have missed a stamp. */
+  #acceptCorroborated(): void {
+    const clocks = this.#witnessClocks().filter((clock) => isLater(clock, this.#accepted));
+    const [, second = 0] = clocks.map(({ passed }) => passed).sort((a, b) => b - a);
+    if (second > this.#accepted.passed) this.#acceptPassed(second);
+    // A witness that is not ahead has purged nothing that this node missed, up to the round that it reached.
+    for (const clock of clocks)
+      if (!this.#isBehind(clock))
+        this.#accepted = laterSeals(this.#accepted, { reached: clock.reached, passed: 0 });
+  }
+
+  /**
+   * The latest round that one peer has passed and no witness has missed, or 0. Only a node that is joining or
+   * knows of its own loss relies on it: it must take rows even if it reaches a single peer.
+   */
+  #trustedSingleClaim(): number {
+    if (!this.#parts.recovery.hasLocalEvidence && this.#standing() !== "joining") return 0;
+    const reachedByAll = Math.min(...this.#witnessClocks().map(({ reached }) => reached));
+    const claims = [...this.#reports.values()].filter(({ role }) => isServing(role));
+    return Math.max(0, ...claims.map(({ clock }) => clock.passed).filter((round) => round <= reachedByAll));
+  }
+
+  #acceptPassed(round: number): void {
+    const hadReached = this.#accepted.reached >= round;
+    this.#accepted = laterSeals(this.#accepted, { reached: round, passed: round });
+    if (hadReached) return;
+    // These peers do not know yet that they are now behind this node. Their next report will say so.
+    for (const [peer, report] of this.#reports)
+      if (report.clock.reached < round) {
+        this.#reports.delete(peer);
+        this.#open.delete(peer);
+      }
+  }
+
+  #isBehind({ passed }: SealClock): boolean {
+    return passed > this.#accepted.reached;
+  }
+
+  /** A database without rows has nothing stale. */
+  #databasesBehind(round: number): DatabaseName[] {
+    const rows = this.#parts.store.rows();
+    return DATABASES.filter((name) => rows[name] > 0 && this.#clocks[name].reached < round);
+  }
+
+  #hasStored(clock: SealClock): boolean {
+    return DATABASES.every((name) => !isLater(clock, this.#clocks[name]));
+  }
+
+  #updateGates(): void {
+    for (const peer of this.#reports.keys()) this.#updateGate(peer);
+  }
+
+  #updateGate(peer: NodeId): void {
+    const { clock, role, isBehind } = this.#reports.get(peer)!;
+    const isAhead = DATABASES.some((name) => this.#clocks[name].reached < clock.passed);
+    if (this.isObsolete || role === "obsolete" || isBehind || isAhead) this.#open.delete(peer);
+    else if (!this.#open.has(peer)) {
+      this.#open.add(peer);
+      this.#onHeard(peer);
+    }
+  }
+
+  /** Resolves to true when the clock is on stable storage. */
+  async #reach(clock: SealClock): Promise<boolean> {
+    const { ok } = await this.#parts.store.reachSeals(clock);
+    if (!ok) return false;
+    const { data, hints } = this.#clocks;
+    this.#clocks = { data: laterSeals(data, clock), hints: laterSeals(hints, clock) };
+    this.#accepted = laterSeals(this.#accepted, clock);
+    return true;
+  }
+
+  #judge(passed: number): void {
+    const wasObsolete = this.isObsolete;
+    this.#obsolete = this.#databasesBehind(passed);
+    this.#missedRound = passed;
+    if (wasObsolete || !this.isObsolete) return;
+    const reached = Math.min(...this.#obsolete.map((name) => this.#clocks[name].reached));
+    this.#parts.observer.event({ kind: "copies_obsolete", databases: this.#obsolete, reached, passed });
+    if (!this.#isQuarantining) void this.#quarantine();
+  }
+
+  async #quarantine(): Promise<void> {
+    const { timers, setCopiesAside } = this.#parts;
+    this.#isQuarantining = true;
+    while (this.#obsolete.includes("data") && !(await this.#isRefillConfirmed()))
+      await pause(CONFIRM_RETRY_MS, timers);
+    this.#isQuarantining = false;
+    // Most likely the whole volume was restored. Then the ring store has forgotten what it promised.
+    const ring = this.#obsolete.includes("data") ? (["ring"] as const) : [];
+    if (this.isObsolete) setCopiesAside([...this.#obsolete, ...ring]);
+  }
+
+  /** Always false for a node without a ring, and for the only replica of a partition. */
+  async #isRefillConfirmed(): Promise<boolean> {
+    const { self, ring, calls, writeQuorum } = this.#parts;
+    const partitions = [...Array(ring.current()?.parameters.partitions ?? 0).keys()];
+    const replicaSets = partitions
+      .map((partition) => ring.preferenceList(partition).owners)
+      .filter((owners) => owners.includes(self))
+      .map((owners) => owners.filter((owner) => owner !== self));
+    if (partitions.length === 0 || replicaSets.some((others) => others.length === 0)) {
+      this.#waitsFor = [];
+      return false;
+    }
+    const request = { type: CONFIRM_REFILL, round: this.#missedRound, ring: ring.hash() };
+    const confirmed = new Set<NodeId>();
+    const ask = async (peer: NodeId): Promise<void> => {
+      const response = await calls.call(peer, request, CONFIRM_TIMEOUT_MS);
+      if (response?.["isConfirmed"] === true) confirmed.add(peer);
+    };
+    await Promise.all([...new Set(replicaSets.flat())].map(ask));
+    const missing = replicaSets.flatMap((others) => {
+      const unconfirmed = others.filter((owner) => !confirmed.has(owner));
+      // N - W + 1 other replicas include one copy of every write that W replicas acknowledged.
+      const needed = Math.min(others.length, Math.max(1, others.length + 2 - writeQuorum));
+      return others.length - unconfirmed.length < needed ? unconfirmed : [];
+    });
+    this.#waitsFor = [...new Set(missing)].sort();
+    return missing.length === 0 && ring.hash() === request.ring;
+  }
+}
+
+function isServing(role: Role): boolean {
+  return role === "witness" || role === "unverified";
+}
+
+function isLater(one: SealClock, other: SealClock): boolean {
+  return one.reached > other.reached || one.passed > other.passed;
+}

@@ -1,0 +1,550 @@
+import { MalformedBytes } from "../codec/bytes.ts";
+import { decode, encode } from "../codec/codec.ts";
+import { type NodeId, nodeName } from "../node-id.ts";
+import type { SealClock } from "../ports/database.ts";
+import type { SealOutcome } from "../ports/events.ts";
+import type { SealableRead, SealStore } from "../ports/node-store.ts";
+import { LEAF_COUNT, type ReplicaStore } from "../ports/replica-store.ts";
+import type { World } from "../ports/runtime.ts";
+import type { RingState } from "../ring/preference-list.ts";
+import type { PeerCalls } from "../rpc/rpc.ts";
+import { answeredWithin, NO_ANSWER, pause, pauseBetweenMs } from "../scheduling.ts";
+import type { NodeSettings } from "../settings.ts";
+import { boundOf } from "../storage/merkle/leaves.ts";
+import { type SealedRow, sealedRowShape, type WatchMark } from "../version/gc.ts";
+import {
+  firstPass,
+  type NoRoundReason,
+  type Pass,
+  pauseOf,
+  type SealAnswer,
+  SEALED_AT_ONCE_MAX,
+  sealPauseMs,
+  type SealReply,
+  sealReplyShape,
+  type SealRequest,
+  sealRequestShape,
+  secondPass,
+} from "./gc-protocol.ts";
+
+/**
+ * The seal rounds of one node, which forget what the clock alone cannot. gc-protocol.ts says when that is
+ * safe. Once an interval, the node walks over the partitions of which it is the first owner. It puts up to
+ * `GROUPS_MAX` groups of rows through a round at once, because most of a round is its pause. While a member
+ * is away, no round begins.
+ *
+ * A round leaves nothing on disk but its number. If it ends early, or is lost with its process, a later sweep
+ * begins again. Rows that some members have forgotten and others have not are garbage for that sweep.
+ */
+export interface SealsParts extends Omit<SealServerParts, "store">, Pick<World, "clock" | "random"> {
+  readonly store: SealStore & Pick<ReplicaStore, "oldestWriteAgeMs">;
+  /** In cluster time. Values that ended by then are over (expiry.ts). */
+  readonly overMs: () => number;
+  readonly calls: PeerCalls;
+  readonly isReachable: (peer: NodeId) => boolean;
+  /** Nodes that have left the ring. They may still have copies or hints that come to members. */
+  readonly departed: () => readonly NodeId[];
+  readonly settings: SealServerParts["settings"] & Pick<NodeSettings, "sealIntervalMs">;
+}
+
+/** How the last round that this node began has ended. */
+export interface LastRound {
+  readonly agoMs: number;
+  readonly outcome: SealOutcome;
+  /** The node that was the reason; undefined if there was no reason, or no single node. */
+  readonly node: NodeId | undefined;
+  /** Rows that were asked about, and rows that all members were told to forget. */
+  readonly asked: number;
+  readonly sealed: number;
+}
+
+/** A round has at most this number of groups, each with at most `SEALED_AT_ONCE_MAX` rows. */
+const GROUPS_MAX = 8;
+/** Clocks drift, so the pause is longer by this factor. */
+const PAUSE_MARGIN = 1.01;
+
+type Ended = Omit<LastRound, "agoMs">;
+
+interface Group {
+  readonly rows: readonly SealedRow[];
+  readonly marks: ReadonlyMap<NodeId, WatchMark>;
+}
+
+export class Seals {
+  readonly #parts: SealsParts;
+  readonly #server: SealServer;
+  readonly #calls: SealCalls;
+  #last: (Ended & { readonly endedMs: number }) | undefined;
+
+  constructor(parts: SealsParts) {
+    this.#parts = parts;
+    this.#server = new SealServer(parts);
+    this.#calls = new SealCalls({ ...parts, server: this.#server });
+  }
+
+  /** Runs until the process ends. */
+  start(): void {
+    const { sealIntervalMs } = this.#parts.settings;
+    if (sealIntervalMs > 0) this.#sweepAfter(this.#parts.random.below(sealIntervalMs));
+  }
+
+  /** Answers a message of kind "seal". Throws MalformedBytes. */
+  answer(from: NodeId, body: Uint8Array): Promise<Uint8Array> {
+    return this.#server.answer(from, body);
+  }
+
+  lastRound(): LastRound | undefined {
+    if (this.#last === undefined) return undefined;
+    const { endedMs, ...ended } = this.#last;
+    return { ...ended, agoMs: this.#nowMs() - endedMs };
+  }
+
+  #sweepAfter(delayMs: number): void {
+    const { timers, random, settings } = this.#parts;
+    timers.after(delayMs, () => {
+      void this.#sweep().then(() => {
+        const { sealIntervalMs } = settings;
+        this.#sweepAfter(sealIntervalMs / 2 + random.below(sealIntervalMs));
+      });
+    });
+  }
+
+  async #sweep(): Promise<void> {
+    const { ring, self, store, overMs } = this.#parts;
+    const digest = ring.hash();
+    const sweep = new SealableSweep(store, ring, self, overMs());
+    while (!sweep.isDone && ring.hash() === digest) {
+      const groups = await this.#gather(sweep);
+      if (groups === undefined) return;
+      if (groups.length === 0) continue;
+      const hindrance = this.#hindrance();
+      if (hindrance !== undefined) return this.#ended({ ...hindrance, asked: 0, sealed: 0 });
+      const ended = await this.#round(groups, digest);
+      this.#ended(ended);
+      if (ended.outcome !== "sealed") return;
+    }
+  }
+
+  /** Why no round would succeed, as far as this node knows by itself. */
+  #hindrance(): Pick<Ended, "outcome" | "node"> | undefined {
+    const { ring, self, isReachable, isRecovering } = this.#parts;
+    if ((ring.current()?.change ?? null) !== null) return { outcome: "changing", node: undefined };
+    if (isRecovering()) return { outcome: "recovering", node: self };
+    const away = this.#asked().find(({ id }) => id !== self && !isReachable(id));
+    return away && { outcome: "silent", node: away.id };
+  }
+
+  /** Undefined if rows cannot be read. The scrub reports why. */
+  async #gather(sweep: SealableSweep): Promise<readonly SealedRow[][] | undefined> {
+    const gathered = new SealGroups();
+    while (!sweep.isDone && gathered.groups.length < GROUPS_MAX) {
+      const startMs = this.#nowMs();
+      const read = await sweep.step();
+      if (read.status === "failed") return undefined;
+      for (const row of read.rows) gathered.add(row);
+      await this.#yield(startMs);
+    }
+    return gathered.groups;
+  }
+
+  async #round(groups: readonly SealedRow[][], digest: string): Promise<Ended> {
+    const asked = groups.reduce((sum, { length }) => sum + length, 0);
+    const begunMs = this.#nowMs();
+    const passed: Group[] = [];
+    let pauseMs = 0;
+    for (const rows of groups) {
+      const { pass, group, answers } = await this.#first(rows, digest);
+      if (pass.kind === "no_round") return { outcome: pass.reason, node: pass.node, asked, sealed: 0 };
+      if (group.rows.length > 0) passed.push(group);
+      pauseMs = Math.max(pauseMs, pauseOf(answers));
+    }
+    const firstMs = this.#nowMs();
+    let sealed = 0;
+    if (passed.length > 0) {
+      const unstamped = await this.#pauseAndStamp(PAUSE_MARGIN * pauseMs, digest);
+      if (unstamped !== undefined) return { outcome: unstamped.reason, node: unstamped.node, asked, sealed };
+    }
+    for (const group of passed) {
+      const { pass, rows } = await this.#second(group, { digest, begunMs, firstMs });
+      if (pass.kind === "no_round") return { outcome: pass.reason, node: pass.node, asked, sealed };
+      await this.#tell(rows);
+      sealed += rows.length;
+    }
+    return { outcome: "sealed", node: undefined, asked, sealed };
+  }
+
+  async #first(rows: readonly SealedRow[], digest: string) {
+    const { answers, marks, declined } = await this.#askAll(() => ({ kind: "ask", since: undefined, rows }));
+    const pass = orDeclined(firstPass(this.#question(rows), answers), declined);
+    const group: Group = { rows: coveredOf(rows, pass), marks };
+    const isSame = this.#parts.ring.hash() === digest;
+    return {
+      pass: isSame ? pass : ({ kind: "no_round", node: undefined, reason: "changing" } as const),
+      group,
+      answers: answers.values(),
+    };
+  }
+
+  /** Runs between the passes. Resolves to undefined if all members have passed the round. */
+  async #pauseAndStamp(pauseMs: number, digest: string): Promise<Unstamped | undefined> {
+    const members = this.#asked().map(({ id }) => id);
+    const reached = await reachRound(members, this.#parts.clock.wallMs(), this.#calls);
+    if ("reason" in reached) return reached;
+    await pause(pauseMs, this.#parts.timers);
+    // A node that joined during the pause may not have reached the round, and would then count as stale.
+    if (this.#parts.ring.hash() !== digest) return { node: undefined, reason: "changing" };
+    return passRound(members, reached.round, this.#calls);
+  }
+
+  async #second(
+    { rows, marks }: Group,
+    { digest, begunMs, firstMs }: { digest: string; begunMs: number; firstMs: number },
+  ) {
+    const stranger = this.#asked().find(({ id }) => !marks.has(id));
+    if (stranger !== undefined)
+      return { pass: { kind: "no_round", node: stranger.id, reason: "changing" } as const, rows: [] };
+    const pausedMs = this.#nowMs() - firstMs;
+    const { answers, declined } = await this.#askAll((id) => ({ kind: "ask", since: marks.get(id), rows }));
+    const since = { firstDigest: digest, pausedMs, sinceFirstMs: this.#nowMs() - begunMs };
+    const pass = orDeclined(secondPass(this.#question(rows), answers, since), declined);
+    return { pass, rows: coveredOf(rows, pass) };
+  }
+
+  #asked(): { readonly id: NodeId }[] {
+    const members = this.#parts.ring.current()?.members ?? [];
+    return [...members.map(({ id }) => ({ id })), ...this.#parts.departed().map((id) => ({ id }))];
+  }
+
+  #question(rows: readonly SealedRow[]) {
+    const { ring } = this.#parts;
+    return {
+      ring: { members: this.#asked(), change: ring.current()?.change ?? null },
+      digest: ring.hash(),
+      records: rows.length,
+    };
+  }
+
+  async #askAll(requestTo: (member: NodeId) => SealRequest) {
+    const startMs = this.#nowMs();
+    const answers = new Map<NodeId, SealAnswer>();
+    const marks = new Map<NodeId, WatchMark>();
+    const declined = new Set<NodeId>();
+    const ask = async (id: NodeId): Promise<void> => {
+      const reply = await this.#calls.ask(id, requestTo(id));
+      if (reply?.status === "declined") declined.add(id);
+      if (reply?.status !== "answered") return;
+      answers.set(id, reply);
+      marks.set(id, reply.mark);
+    };
+    await Promise.all(this.#asked().map(({ id }) => ask(id)));
+    await this.#yield(startMs);
+    return { answers, marks, declined };
+  }
+
+  /** If a member is not reached, it keeps its rows. They are garbage for a later round. */
+  async #tell(rows: readonly SealedRow[]): Promise<void> {
+    if (rows.length === 0) return;
+    await Promise.all(this.#asked().map(({ id }) => this.#calls.ask(id, { kind: "seal", rows })));
+  }
+
+  #ended(ended: Ended): void {
+    this.#last = { ...ended, endedMs: this.#nowMs() };
+    const { outcome, node, asked, sealed } = ended;
+    this.#parts.observer.event({ kind: "seal_round_ended", outcome, peerId: node ?? "", asked, sealed });
+  }
+
+  /** Clients' writes go first. */
+  #yield(startMs: number): Promise<void> {
+    return pause(
+      pauseBetweenMs(this.#nowMs() - startMs, this.#parts.store.oldestWriteAgeMs()),
+      this.#parts.timers,
+    );
+  }
+
+  #nowMs(): number {
+    return this.#parts.clock.monotonicMs();
+  }
+}
+
+function coveredOf(rows: readonly SealedRow[], pass: Pass): SealedRow[] {
+  return pass.kind === "passed" ? pass.covered.map((index) => rows[index]!) : [];
+}
+
+/** A member that answered that it cannot take part was not silent. */
+function orDeclined(pass: Pass, declined: ReadonlySet<NodeId>): Pass {
+  if (pass.kind === "passed" || pass.node === undefined || !declined.has(pass.node)) return pass;
+  return { ...pass, reason: "declined" };
+}
+
+/**
+ * The side of a seal round that answers, also to this node's own questions. Between the passes, it keeps only
+ * the writer's watch over the rows. It works on few requests at once and declines others.
+ */
+export interface SealServerParts extends Pick<World, "self" | "timers" | "observer"> {
+  readonly ring: RingState;
+  readonly store: Pick<SealStore, "askSealed">;
+  /** Forgets rows in the store and in any cache before it. */
+  readonly seal: SealStore["seal"];
+  /**
+   * Sets the seal clocks of the databases forward. Resolves to the round that they had reached before, or to
+   * undefined if the clock was rejected or could not be written.
+   */
+  readonly stamp: (clock: SealClock) => Promise<number | undefined>;
+  readonly isRecovering: () => boolean;
+  readonly steadyMs: () => number;
+  readonly settings: Pick<NodeSettings, "requestTimeoutMsMax" | "sealPauseMs">;
+}
+
+/** Requests worked on at once. */
+const SERVED_MAX = 4;
+
+export class SealServer {
+  readonly #parts: SealServerParts;
+  #served = 0;
+
+  constructor(parts: SealServerParts) {
+    this.#parts = parts;
+  }
+
+  /** Answers a message of kind "seal". Throws MalformedBytes. */
+  async answer(from: NodeId, body: Uint8Array): Promise<Uint8Array> {
+    const request = decode(sealRequestShape, body);
+    const { self, ring } = this.#parts;
+    const isMember = ring.current()?.members.some(({ id }) => id === from) ?? false;
+    if (isMember) return encode(sealReplyShape, await this.reply(request));
+    const message = `${nodeName(from)} is not in the ring of ${nodeName(self)}`;
+    return encode(sealReplyShape, { status: "declined", message });
+  }
+
+  async reply(request: SealRequest): Promise<SealReply> {
+    if (this.#served >= SERVED_MAX)
+      return {
+        status: "declined",
+        message: `${nodeName(this.#parts.self)} is busy with ${SERVED_MAX} questions of seal rounds`,
+      };
+    this.#served += 1;
+    try {
+      if (request.kind === "stamp") return await this.#stamp(request.clock);
+      return await (request.kind === "ask" ? this.#ask(request) : this.#seal(request));
+    } finally {
+      this.#served -= 1;
+    }
+  }
+
+  async #ask({ rows, since }: Extract<SealRequest, { kind: "ask" }>): Promise<SealReply> {
+    const { store, ring, settings, timers } = this.#parts;
+    const answered = await answeredWithin(store.askSealed({ rows, since }), timers, noAnswer);
+    if (answered.status === "failed") return { status: "declined", message: answered.message };
+    return {
+      status: "answered",
+      ring: ring.hash(),
+      // Asked after the store, so that a loss that was found meanwhile counts too.
+      isRecovering: this.#parts.isRecovering(),
+      steadyMs: Math.floor(this.#parts.steadyMs()),
+      pauseMs: Math.ceil(sealPauseMs(settings)),
+      mark: answered.mark,
+      covered: answered.covered,
+    };
+  }
+
+  async #stamp(clock: SealClock): Promise<SealReply> {
+    const reachedBefore = await this.#parts.stamp(clock);
+    if (reachedBefore === undefined)
+      return { status: "declined", message: "could not write the GC clock, or has not reached this round" };
+    return { status: "stamped", reachedBefore };
+  }
+
+  async #seal({ rows }: Extract<SealRequest, { kind: "seal" }>): Promise<SealReply> {
+    const sealing = await answeredWithin(this.#parts.seal(rows), this.#parts.timers, noAnswer);
+    if (sealing.status === "failed") return { status: "declined", message: sealing.message };
+    const { dropped, pruned } = sealing;
+    this.#parts.observer.event({ kind: "rows_sealed", dropped, pruned });
+    return { status: "sealed", dropped, pruned };
+  }
+}
+
+const noAnswer = { status: "failed", message: NO_ANSWER } as const;
+
+/** Requests of a seal round to members, this node included, on the bulk lane. All can be repeated. */
+export interface SealCallsParts extends Pick<World, "self" | "timers" | "observer"> {
+  readonly calls: PeerCalls;
+  readonly server: SealServer;
+}
+
+const ANSWER_TIMEOUT_MS = 10_000;
+const ATTEMPTS_MAX = 3;
+const AGAIN_MS = 500;
+
+export class SealCalls {
+  readonly #parts: SealCallsParts;
+
+  constructor(parts: SealCallsParts) {
+    this.#parts = parts;
+  }
+
+  /** Undefined if the member was silent. Takes half a minute at most. */
+  async ask(member: NodeId, request: SealRequest): Promise<SealReply | undefined> {
+    let reply: SealReply | undefined;
+    for (let attempt = 1; attempt <= ATTEMPTS_MAX; attempt++) {
+      if (attempt > 1) await pause(AGAIN_MS, this.#parts.timers);
+      reply = await this.#askOnce(member, request);
+      if (reply !== undefined && reply.status !== "declined") return reply;
+    }
+    return reply;
+  }
+
+  async #askOnce(member: NodeId, request: SealRequest): Promise<SealReply | undefined> {
+    const { self, server, calls, observer } = this.#parts;
+    if (member === self) return server.reply(request);
+    const message = { kind: "seal", body: encode(sealRequestShape, request) } as const;
+    const answer = await calls.call(member, message, { timeoutMs: ANSWER_TIMEOUT_MS, lane: "bulk" });
+    if (answer.status !== "answered") return undefined;
+    try {
+      return decode(sealReplyShape, answer.body);
+    } catch (error) {
+      if (!(error instanceof MalformedBytes)) throw error;
+      observer.event({ kind: "peer_message_refused", peerId: member, reason: error.message });
+      return undefined;
+    }
+  }
+}
+
+/**
+ * Before a round makes members forget anything, the databases of all members note its number. After the first
+ * pass, each database has `reached` the round. A pause later, each has `passed` it. If a database is restored
+ * later from a copy older than the first pass, it has reached less than all others have passed. Any member
+ * that it meets can see that (repair/recovery/stale-data.ts).
+ *
+ * Invariant: both stamps come between the passes. The second pass finds members that have restarted since the
+ * first. Such a member may run on an older disk. It may have heard from others of a round that its copies had
+ * not reached.
+ */
+
+/**
+ * Returns the number that all members have reached now. It is greater than any number that a member had
+ * reached before, so no older copy has it. If the time of day is greater, the number is the time of day.
+ * People can read it, and a cluster that was restored as a whole uses no number twice.
+ */
+export async function reachRound(
+  members: readonly NodeId[],
+  wallMs: number,
+  calls: Pick<SealCalls, "ask">,
+): Promise<Unstamped | { readonly round: number }> {
+  let round = Math.max(1, Math.floor(wallMs));
+  for (let attempt = 1; attempt <= MAX_STAMP_ATTEMPTS; attempt++) {
+    const stamped = await stampAll(members, { reached: round, passed: 0 }, calls);
+    if ("reason" in stamped) return stamped;
+    if (stamped.reachedBefore < round) return { round };
+    round = stamped.reachedBefore + 1;
+  }
+  // Other rounds stamp at the same time, again and again.
+  return { node: undefined, reason: "declined" };
+}
+
+/**
+ * Call it a pause after `reachRound`, so that nodes that are about to join have heard of the round. Returns
+ * undefined if all members have passed it.
+ */
+export async function passRound(
+  members: readonly NodeId[],
+  round: number,
+  calls: Pick<SealCalls, "ask">,
+): Promise<Unstamped | undefined> {
+  const stamped = await stampAll(members, { reached: round, passed: round }, calls);
+  return "reason" in stamped ? stamped : undefined;
+}
+
+/** Why there is no round. `node` is the node that was the reason, if there is one. */
+export interface Unstamped {
+  readonly node: NodeId | undefined;
+  readonly reason: NoRoundReason;
+}
+
+const MAX_STAMP_ATTEMPTS = 5;
+
+/** Returns the greatest number that a member had reached before. */
+async function stampAll(
+  members: readonly NodeId[],
+  clock: SealClock,
+  calls: Pick<SealCalls, "ask">,
+): Promise<Unstamped | { readonly reachedBefore: number }> {
+  const replies = await Promise.all(members.map((id) => calls.ask(id, { kind: "stamp", clock })));
+  let reachedBefore = 0;
+  for (const [i, reply] of replies.entries()) {
+    if (reply?.status !== "stamped")
+      return { node: members[i], reason: reply === undefined ? "silent" : "declined" };
+    reachedBefore = Math.max(reachedBefore, reply.reachedBefore);
+  }
+  return { reachedBefore };
+}
+
+/**
+ * One walk over the partitions of which this node is the first owner. It reads the rows that are listed for
+ * seal rounds (storage/writer/gc.ts). A step reads few rows, and the caller pauses after each step.
+ */
+const ROWS_PER_STEP = 512;
+const BYTES_PER_GROUP = 512 * 1024;
+
+export class SealableSweep {
+  readonly #store: Pick<SealStore, "sealableRows">;
+  readonly #ranges: { after: Uint8Array; readonly before: Uint8Array }[];
+
+  readonly #overMs: number;
+
+  /** @param overMs values that ended by then are over */
+  constructor(store: Pick<SealStore, "sealableRows">, ring: RingState, self: NodeId, overMs: number) {
+    this.#store = store;
+    this.#overMs = overMs;
+    this.#ranges = rangesOf(ring, self);
+  }
+
+  get isDone(): boolean {
+    return this.#ranges.length === 0;
+  }
+
+  /** Returns some rows, ascending; often an empty list. */
+  async step(): Promise<SealableRead> {
+    const range = this.#ranges[0];
+    if (range === undefined) return { status: "read", rows: [], next: undefined };
+    const read = await this.#store.sealableRows({ ...range, rowsMax: ROWS_PER_STEP, overMs: this.#overMs });
+    if (read.status === "failed") return read;
+    if (read.next === undefined) this.#ranges.shift();
+    else range.after = read.next;
+    return read;
+  }
+}
+
+/** Neighbouring partitions are joined to one range. */
+function rangesOf(ring: RingState, self: NodeId): { after: Uint8Array; before: Uint8Array }[] {
+  const count = ring.current()?.parameters.partitions ?? 0;
+  const ranges: { first: number; end: number }[] = [];
+  for (let partition = 0; partition < count; partition++) {
+    if (ring.preferenceList(partition).owners[0] !== self) continue;
+    const last = ranges.at(-1);
+    if (last?.end === partition) last.end = partition + 1;
+    else ranges.push({ first: partition, end: partition + 1 });
+  }
+  const leaves = LEAF_COUNT / Math.max(1, count);
+  return ranges.map(({ first, end }) => ({ after: boundOf(first * leaves), before: boundOf(end * leaves) }));
+}
+
+/** Collects rows into groups. One question asks about one group. */
+export class SealGroups {
+  readonly groups: SealedRow[][] = [];
+  #bytes = Infinity;
+
+  add(row: SealedRow): void {
+    const bytes = sealedRowShape.bytesMax(row);
+    // A single row makes a group, whatever its size.
+    if (this.#bytes + bytes > BYTES_PER_GROUP || this.groups.at(-1)!.length >= SEALED_AT_ONCE_MAX) {
+      this.groups.push([]);
+      this.#bytes = 0;
+    }
+    // These are copies. The views would keep the whole message of a reader in memory.
+    const { bucket, key, position } = row;
+    this.groups
+      .at(-1)!
+      .push({ ...row, bucket: bucket.slice(), key: key.slice(), position: position.slice() });
+    this.#bytes += bytes;
+  }
+}

@@ -1,0 +1,381 @@
+import { ByteReader, ByteWriter, decodeUtf8, MalformedBytes } from "../codec/bytes.ts";
+import { isNodeName, type NodeId, parseNodeId } from "../node-id.ts";
+
+/**
+ * What a node says of itself when a peer connection opens, before anything is proven.
+ * Intuition: a list of tagged fields (u8 tag · u16 length · value). A reader skips tags that it does not
+ * know. So a newer node can say more to an older one, for example during a rolling upgrade.
+ * Invariant: a stranger can send at most HELLO_BYTES_MAX. The hello either decodes fully or is refused.
+ */
+export interface Hello {
+  /** Versions of the link protocol that this node speaks, inclusive, 0–65535. */
+  readonly protocolMin: number;
+  readonly protocolMax: number;
+  /** Bit set of optional abilities, u32; both sides use what both have. */
+  readonly features: number;
+  /** Empty while the node is in no ring. */
+  readonly clusterId: string;
+  readonly nodeId: NodeId;
+  readonly name: string;
+  /** Random per process start: tells a restarted node from a second process with the same identity. */
+  readonly incarnation: string;
+  readonly zone: string;
+  /** host:port where the node wants to be dialled. */
+  readonly address: string;
+  /** host:port of its client listener, for the routing table that clients read; may be empty. */
+  readonly clientAddress: string;
+  readonly version: string;
+  readonly authMethod: string;
+  /** 16–64 random bytes, fresh for each connection. */
+  readonly nonce: Uint8Array;
+  /** "foreground" carries the control lane as well. */
+  readonly lane: LinkLane;
+  /** Longest message that the node accepts on this connection. */
+  readonly messageBytesMax: number;
+}
+
+export type LinkLane = "foreground" | "bulk";
+
+export const PROTOCOL_VERSION = 1;
+export const AUTH_HMAC_SHA256 = "hmac-sha256";
+export const HELLO_BYTES_MAX = 4096;
+const NONCE_BYTES_MIN = 16;
+const NONCE_BYTES_MAX = 64;
+const TEXT_BYTES_MAX = 512;
+
+const TAG = {
+  protocol: 1,
+  features: 2,
+  clusterId: 3,
+  nodeId: 4,
+  incarnation: 5,
+  zone: 6,
+  address: 7,
+  version: 8,
+  authMethod: 9,
+  nonce: 10,
+  lane: 11,
+  messageBytesMax: 12,
+  clientAddress: 13,
+  name: 14,
+} as const;
+
+/** Throws a RangeError if a field is too long: then the node's own configuration is wrong. */
+export function encodeHello(hello: Hello): Uint8Array {
+  const writer = new ByteWriter(512);
+  field(writer, TAG.protocol, [...u16(hello.protocolMin), ...u16(hello.protocolMax)]);
+  field(writer, TAG.features, u32(hello.features));
+  text(writer, TAG.clusterId, hello.clusterId);
+  text(writer, TAG.nodeId, hello.nodeId);
+  text(writer, TAG.incarnation, hello.incarnation);
+  text(writer, TAG.zone, hello.zone);
+  text(writer, TAG.address, hello.address);
+  text(writer, TAG.version, hello.version);
+  text(writer, TAG.authMethod, hello.authMethod);
+  field(writer, TAG.nonce, hello.nonce);
+  field(writer, TAG.lane, [hello.lane === "bulk" ? 1 : 0]);
+  field(writer, TAG.messageBytesMax, u32(hello.messageBytesMax));
+  text(writer, TAG.clientAddress, hello.clientAddress);
+  text(writer, TAG.name, hello.name);
+  if (writer.length > HELLO_BYTES_MAX)
+    throw new RangeError(`hello of ${writer.length} bytes exceeds ${HELLO_BYTES_MAX}`);
+  return writer.finish();
+}
+
+/** Throws MalformedBytes. The nonce is a view into `bytes`. */
+export function decodeHello(bytes: Uint8Array): Hello {
+  const fields = readFields(bytes);
+  const protocol = new ByteReader(need(fields, TAG.protocol, "protocol"));
+  const nonce = need(fields, TAG.nonce, "nonce");
+  if (nonce.length < NONCE_BYTES_MIN || nonce.length > NONCE_BYTES_MAX) {
+    throw new MalformedBytes(`nonce of ${nonce.length} bytes`);
+  }
+  const hello: Hello = {
+    protocolMin: readU16(protocol),
+    protocolMax: readU16(protocol),
+    features: optionalU32(fields, TAG.features),
+    clusterId: optionalText(fields, TAG.clusterId),
+    nodeId: nodeId(textOf(need(fields, TAG.nodeId, "node id"), TAG.nodeId)),
+    name: textOf(need(fields, TAG.name, "name"), TAG.name),
+    incarnation: textOf(need(fields, TAG.incarnation, "incarnation"), TAG.incarnation),
+    zone: optionalText(fields, TAG.zone),
+    address: optionalText(fields, TAG.address),
+    clientAddress: optionalText(fields, TAG.clientAddress),
+    version: optionalText(fields, TAG.version),
+    authMethod: textOf(need(fields, TAG.authMethod, "auth method"), TAG.authMethod),
+    nonce,
+    lane: lane(need(fields, TAG.lane, "lane")),
+    messageBytesMax: new ByteReader(need(fields, TAG.messageBytesMax, "message limit")).u32(),
+  };
+  if (hello.protocolMin > hello.protocolMax) throw new MalformedBytes("protocol range is upside down");
+  if (!isNodeName(hello.name)) throw new MalformedBytes("node name is malformed");
+  if (hello.incarnation === "") throw new MalformedBytes("incarnation is empty");
+  if (hello.messageBytesMax === 0) throw new MalformedBytes("message limit is zero");
+  return hello;
+}
+
+function readFields(bytes: Uint8Array): Map<number, Uint8Array> {
+  if (bytes.length > HELLO_BYTES_MAX) throw new MalformedBytes(`hello of ${bytes.length} bytes`);
+  const reader = new ByteReader(bytes);
+  const fields = new Map<number, Uint8Array>();
+  while (reader.remaining > 0) {
+    const tag = reader.u8();
+    const value = reader.raw(readU16(reader));
+    if (fields.has(tag)) throw new MalformedBytes(`hello field ${tag} twice`);
+    fields.set(tag, value);
+  }
+  return fields;
+}
+
+function need(fields: Map<number, Uint8Array>, tag: number, name: string): Uint8Array {
+  const value = fields.get(tag);
+  if (value === undefined) throw new MalformedBytes(`hello without ${name}`);
+  return value;
+}
+
+function optionalText(fields: Map<number, Uint8Array>, tag: number): string {
+  const value = fields.get(tag);
+  return value === undefined ? "" : textOf(value, tag);
+}
+
+function optionalU32(fields: Map<number, Uint8Array>, tag: number): number {
+  const value = fields.get(tag);
+  return value === undefined ? 0 : new ByteReader(value).u32();
+}
+
+function textOf(value: Uint8Array, tag: number): string {
+  if (value.length > TEXT_BYTES_MAX) throw new MalformedBytes(`hello field ${tag} of ${value.length} bytes`);
+  return decodeUtf8(value);
+}
+
+function nodeId(value: string): NodeId {
+  try {
+    return parseNodeId(value);
+  } catch {
+    throw new MalformedBytes("node id is not a UUID");
+  }
+}
+
+function lane(value: Uint8Array): LinkLane {
+  const code = new ByteReader(value).u8();
+  if (code > 1) throw new MalformedBytes(`unknown lane ${code}`);
+  return code === 1 ? "bulk" : "foreground";
+}
+
+function field(writer: ByteWriter, tag: number, value: ArrayLike<number>): void {
+  writer
+    .u8(tag)
+    .u8(value.length >>> 8)
+    .u8(value.length);
+  writer.raw(Uint8Array.from(value));
+}
+
+function text(writer: ByteWriter, tag: number, value: string): void {
+  const bytes = utf8.encode(value);
+  if (bytes.length > TEXT_BYTES_MAX) throw new RangeError(`hello field ${tag} of ${bytes.length} bytes`);
+  field(writer, tag, bytes);
+}
+
+function u16(value: number): number[] {
+  return [value >>> 8, value & 0xff];
+}
+
+function u32(value: number): number[] {
+  return [value >>> 24, (value >>> 16) & 0xff, (value >>> 8) & 0xff, value & 0xff];
+}
+
+function readU16(reader: ByteReader): number {
+  return reader.u8() * 256 + reader.u8();
+}
+
+const utf8 = new TextEncoder();
+
+/**
+ * The exchange that opens a peer connection. Each message is: magic DB 4B 56 · letter · u16 length · body.
+ *
+ *     dialer → H(ello)      listener → H(ello) P(roof)
+ *     dialer → P(roof)      listener → A(ccept), then frames
+ *
+ * Either side may send R(efusal) instead of its next message, and close. A proof is an HMAC-SHA-256 under the
+ * cluster secret. It covers a label of the direction and both hellos, hence both nonces. So it cannot be
+ * replayed or reflected, and a hello that was changed on the way is noticed. All of this happens inside TLS.
+ * There it tells which node is at the other end, and is a second lock.
+ */
+export type HandshakeMessage =
+  | { readonly kind: "hello"; readonly hello: Hello; readonly body: Uint8Array }
+  | { readonly kind: "proof"; readonly keyId: number; readonly mac: Uint8Array }
+  | { readonly kind: "accept" }
+  | { readonly kind: "refusal"; readonly refusal: HandshakeRefusal };
+
+export type HandshakeRole = "dialer" | "listener";
+
+export interface HandshakeRefusal {
+  readonly code: RefusalCode;
+  /** For the person who reads the log of the other side. */
+  readonly reason: string;
+}
+
+const REFUSAL_CODES = [
+  "malformed",
+  "protocol",
+  "cluster",
+  "secret",
+  "auth_method",
+  "self",
+  "duplicate_identity",
+  "already_connected",
+  "no_session",
+  "busy",
+] as const;
+
+/** "other" is a code that a newer peer sent and this node does not know. */
+export type RefusalCode = (typeof REFUSAL_CODES)[number] | "other";
+
+const MAGIC = [0xdb, 0x4b, 0x56] as const;
+const LETTER = { hello: 0x48, proof: 0x50, accept: 0x41, refusal: 0x52 } as const;
+const HEADER_BYTES = 6;
+const MAC_BYTES = 32;
+const REASON_BYTES_MAX = 1024;
+
+/** `body` is the result of encodeHello: exactly the bytes that the proofs cover. */
+export function helloMessage(body: Uint8Array): Uint8Array {
+  return wrap(LETTER.hello, body);
+}
+
+/** `mac` is 32 bytes: HMAC-SHA-256 over proofInput under the key named `keyId` (0–255). */
+export function proofMessage(keyId: number, mac: Uint8Array): Uint8Array {
+  return wrap(LETTER.proof, new ByteWriter(1 + MAC_BYTES).u8(keyId).raw(mac).finish());
+}
+
+export function acceptMessage(): Uint8Array {
+  return wrap(LETTER.accept, new Uint8Array(0));
+}
+
+export function refusalMessage(refusal: HandshakeRefusal): Uint8Array {
+  return wrap(
+    LETTER.refusal,
+    new ByteWriter(128).text(refusal.code).text(refusal.reason.slice(0, 256)).finish(),
+  );
+}
+
+/** What `prover` must authenticate: a label of the direction, then both hellos with their lengths. */
+export function proofInput(
+  prover: HandshakeRole,
+  dialerHello: Uint8Array,
+  listenerHello: Uint8Array,
+): Uint8Array {
+  return new ByteWriter(64 + dialerHello.length + listenerHello.length)
+    .text(`dynamokv peer proof 1: ${prover}`)
+    .bytes(dialerHello)
+    .bytes(listenerHello)
+    .finish();
+}
+
+/** Why two nodes must not talk, judged by their hellos alone. The text addresses the other node as "you". */
+export function mismatch(mine: Hello, theirs: Hello): HandshakeRefusal | undefined {
+  if (mine.protocolMax < theirs.protocolMin || theirs.protocolMax < mine.protocolMin) {
+    const whom = theirs.protocolMax < mine.protocolMin ? "upgrade your node" : "this node has to be upgraded";
+    const reason = `no common protocol: this node speaks ${range(mine)}, you speak ${range(theirs)}: ${whom}`;
+    return { code: "protocol", reason };
+  }
+  if (clustersDiffer(mine.clusterId, theirs.clusterId)) {
+    const reason = `other cluster: this node is of ${mine.clusterId}, you are of ${theirs.clusterId}`;
+    return { code: "cluster", reason };
+  }
+  if (mine.nodeId === theirs.nodeId) {
+    return mine.incarnation === theirs.incarnation
+      ? { code: "self", reason: "this address leads back to yourself" }
+      : { code: "duplicate_identity", reason: `another live process already is node ${mine.nodeId}` };
+  }
+  if (mine.authMethod !== theirs.authMethod) {
+    const reason = `this node authenticates by ${mine.authMethod}, you by ${theirs.authMethod}`;
+    return { code: "auth_method", reason };
+  }
+  return undefined;
+}
+
+/** A node with an empty id is in no ring yet. It may talk to any cluster, so that it can join one. */
+export function clustersDiffer(mine: string, theirs: string): boolean {
+  return mine !== "" && theirs !== "" && mine !== theirs;
+}
+
+function range(hello: Hello): string {
+  return hello.protocolMin === hello.protocolMax
+    ? String(hello.protocolMax)
+    : `${hello.protocolMin}–${hello.protocolMax}`;
+}
+
+function wrap(letter: number, body: Uint8Array): Uint8Array {
+  const writer = new ByteWriter(HEADER_BYTES + body.length);
+  for (const byte of MAGIC) writer.u8(byte);
+  return writer
+    .u8(letter)
+    .u8(body.length >>> 8)
+    .u8(body.length)
+    .raw(body)
+    .finish();
+}
+
+/** Reads the exchange from a byte stream. What follows the last message (frames) stays in `rest`. */
+export class HandshakeReader {
+  #bytes: Uint8Array = new Uint8Array(0);
+
+  push(chunk: Uint8Array): void {
+    if (this.#bytes.length === 0) {
+      this.#bytes = chunk;
+      return;
+    }
+    const joined = new Uint8Array(this.#bytes.length + chunk.length);
+    joined.set(this.#bytes);
+    joined.set(chunk, this.#bytes.length);
+    this.#bytes = joined;
+  }
+
+  get rest(): Uint8Array {
+    return this.#bytes;
+  }
+
+  /** The next whole message; undefined if bytes are missing. Throws MalformedBytes at the first wrong one. */
+  next(): HandshakeMessage | undefined {
+    const bytes = this.#bytes;
+    for (let i = 0; i < MAGIC.length && i < bytes.length; i++) {
+      if (bytes[i] !== MAGIC[i]) throw new MalformedBytes("not a DynamoKV handshake");
+    }
+    if (bytes.length < HEADER_BYTES) return undefined;
+    const length = bytes[4]! * 256 + bytes[5]!;
+    if (length > HELLO_BYTES_MAX) throw new MalformedBytes(`handshake message of ${length} bytes`);
+    if (bytes.length < HEADER_BYTES + length) return undefined;
+    this.#bytes = bytes.subarray(HEADER_BYTES + length);
+    return decode(bytes[3]!, bytes.subarray(HEADER_BYTES, HEADER_BYTES + length));
+  }
+}
+
+function decode(letter: number, body: Uint8Array): HandshakeMessage {
+  switch (letter) {
+    case LETTER.hello:
+      return { kind: "hello", hello: decodeHello(body), body };
+    case LETTER.proof: {
+      if (body.length !== 1 + MAC_BYTES) throw new MalformedBytes(`proof of ${body.length} bytes`);
+      return { kind: "proof", keyId: body[0]!, mac: body.subarray(1) };
+    }
+    case LETTER.accept:
+      return { kind: "accept" };
+    case LETTER.refusal: {
+      const reader = new ByteReader(body);
+      const code = reader.text(64);
+      const known = REFUSAL_CODES.find((each) => each === code) ?? "other";
+      return { kind: "refusal", refusal: { code: known, reason: reader.text(REASON_BYTES_MAX) } };
+    }
+    default:
+      throw new MalformedBytes(`unknown handshake message 0x${letter.toString(16)}`);
+  }
+}
+
+/** The hello of this release, with the caller's fields. */
+export function currentHello(fields: Omit<Hello, "protocolMin" | "protocolMax" | "features">): {
+  hello: Hello;
+  body: Uint8Array;
+} {
+  const hello = { ...fields, protocolMin: PROTOCOL_VERSION, protocolMax: PROTOCOL_VERSION, features: 0 };
+  return { hello, body: encodeHello(hello) };
+}

@@ -1,0 +1,456 @@
+import { decode, type Shape, type StorePoint } from "../codec/codec.ts";
+import { invariant } from "../errors.ts";
+import type { NodeId } from "../node-id.ts";
+import {
+  type KeptIdentity,
+  noTombstones,
+  type OpenedStore,
+  type SealClock,
+  type TombstoneCount,
+} from "../ports/database.ts";
+import type { CoreEvent, Observer } from "../ports/events.ts";
+import type {
+  DeliveredHint,
+  DroppedRow,
+  HintBatch,
+  HintPlace,
+  HintQuery,
+  NodeStore,
+  PageStore,
+  SealableQuery,
+  SealableRead,
+  SealedAnswer,
+  SealedQuestion,
+  Sealing,
+  Sweep,
+  Swept,
+} from "../ports/node-store.ts";
+import type {
+  CoordinatedWrite,
+  IncomingRecord,
+  LeafRange,
+  LeafRowsQuery,
+  LeafRowsRead,
+  LeavesRead,
+  Merged,
+  MissedByOwners,
+  RecordsQuery,
+  RecordsRead,
+  ReplicaQuery,
+  ReplicaRead,
+  RootsRead,
+  Stored,
+  StoreFailureCode,
+  VerifyQuery,
+  VerifyRead,
+} from "../ports/replica-store.ts";
+import type { MessagePipe, Timers, World } from "../ports/runtime.ts";
+import type { PageQuery, PageRead } from "../ports/scan.ts";
+import { storedWithin } from "../scheduling.ts";
+import type { SealedRow, WatchMark } from "../version/gc.ts";
+import {
+  type BatchFacts,
+  type BulkAnswers,
+  type BulkKind,
+  type BulkQuery,
+  SEALED_ROWS_MAX,
+  sealedAnswerShape,
+  sealingShape,
+  sweptShape,
+  type WriteCommand,
+} from "./messages.ts";
+import {
+  bulkQuestion,
+  type CorruptRows,
+  ReadLane,
+  type ReadLaneLimits,
+  TAKEN_READ_ONLY,
+  WriteLane,
+  type WriteLaneLimits,
+} from "./queues.ts";
+import { addCounts, noRows, recounted, type RowCounts } from "./rows.ts";
+
+/**
+ * This node's copies as the network thread sees them. Commands leave as packed messages for the writer and
+ * the readers, and answers come back as values. If the disk is full, writes are refused here, before they
+ * cost anything. What the storage threads report becomes events here.
+ */
+export interface StoreClientParts extends Pick<World, "clock" | "timers" | "observer"> {
+  readonly writer: MessagePipe;
+  /** One end per reader thread; at least one. */
+  readonly readers: readonly MessagePipe[];
+  readonly limits?: StoreClientLimits;
+  /** Rows in the databases when they were opened; none if undefined. */
+  readonly rows?: RowCounts | undefined;
+  /** Bytes in use in hints.db when it was opened. */
+  readonly hintBytes?: number | undefined;
+  /** Tombstones in data.db when it was opened; none if undefined. */
+  readonly tombstones?: TombstoneCount | undefined;
+  /** What data.db said of itself when it was opened. */
+  readonly opened: OpenedStore;
+}
+
+export interface StoreClientLimits {
+  readonly writes: WriteLaneLimits;
+  readonly reads: ReadLaneLimits;
+}
+
+export const defaultStoreClientLimits: StoreClientLimits = {
+  writes: { writesMax: 16_384, bytesMax: 64 * 1024 * 1024, messagesMax: 2 },
+  reads: { queriesMax: 16_384, messagesPerReaderMax: 2, bulkWaitMsMax: 30_000 },
+};
+
+export interface WriteRefusal {
+  readonly ok: false;
+  readonly code: StoreFailureCode;
+  readonly message: string;
+}
+
+/** With a hundred million rows a leaf has some 400 of them: a millisecond of the writer's time. */
+const LEAVES_PER_REBUILD = 16;
+
+const overloaded: WriteRefusal = {
+  ok: false,
+  code: "overloaded",
+  message: "too many writes wait for this node's disk: retry",
+};
+
+export class StoreClient implements NodeStore {
+  readonly #writes: WriteLane;
+  readonly #reads: ReadLane;
+  readonly #timers: Timers;
+  readonly #observer: Observer;
+  #refusal: WriteRefusal | undefined;
+  #onRowsRestored: () => void = () => undefined;
+  #rows: RowCounts;
+  #hintBytes: number;
+  #tombstones: TombstoneCount;
+  readonly #opened: OpenedStore;
+  #point: StorePoint;
+
+  constructor({
+    writer,
+    readers,
+    clock,
+    timers,
+    observer,
+    limits = defaultStoreClientLimits,
+    rows = noRows,
+    hintBytes = 0,
+    tombstones = noTombstones,
+    opened,
+  }: StoreClientParts) {
+    this.#timers = timers;
+    this.#observer = observer;
+    this.#rows = rows;
+    this.#hintBytes = hintBytes;
+    this.#tombstones = tombstones;
+    this.#opened = opened;
+    this.#point = opened;
+    const onBatch = (batch: BatchFacts): void => this.#observeBatch(batch);
+    this.#writes = new WriteLane({ pipe: writer, clock, timers, limits: limits.writes, onBatch });
+    const onCorrupt = (found: CorruptRows): void => corruptRows(found).forEach((row) => observer.event(row));
+    this.#reads = new ReadLane({ pipes: readers, timers, limits: limits.reads, onCorrupt });
+  }
+
+  coordinate(write: CoordinatedWrite): { merged: Promise<Merged>; durable: Promise<Stored> } {
+    let merged!: (result: Merged) => void;
+    let settled!: (result: Stored) => void;
+    const answers = {
+      merged: new Promise<Merged>((resolve) => (merged = resolve)),
+      durable: new Promise<Stored>((resolve) => (settled = resolve)),
+    };
+    const refusal = this.#refusalOf({ command: { kind: "coordinate", write }, merged, settled });
+    if (refusal === undefined) return answers;
+    merged(refusal);
+    settled(refusal);
+    return answers;
+  }
+
+  store(incoming: IncomingRecord): Promise<Stored> {
+    return this.#settled({ kind: "store", incoming });
+  }
+
+  mark(missed: MissedByOwners): Promise<Stored> {
+    return this.#settled({ kind: "mark", missed });
+  }
+
+  forgetHint(hint: DeliveredHint): Promise<Stored> {
+    return this.#settledInTime({ kind: "forget", hint });
+  }
+
+  mendHint(place: HintPlace): Promise<Stored> {
+    return this.#settledInTime({ kind: "mend", place });
+  }
+
+  acceptHints(): Promise<Stored> {
+    return this.#settledInTime({ kind: "accept_hints" });
+  }
+
+  tombstones(): TombstoneCount {
+    return this.#tombstones;
+  }
+
+  countTombstones(): Promise<Stored> {
+    return this.#settled({ kind: "count_tombstones" });
+  }
+
+  dropRows(rows: readonly DroppedRow[]): Promise<Stored> {
+    return this.#settled({
+      kind: "drop",
+      rows: rows.map(({ isUnread = false, ...row }) => ({ ...row, isUnread })),
+    });
+  }
+
+  read(query: ReplicaQuery): Promise<ReplicaRead> {
+    return new Promise((answer) => this.#reads.submit(query, answer));
+  }
+
+  hintOwners(): readonly NodeId[] {
+    return [...this.#rows.hintsByOwner.keys()] as NodeId[];
+  }
+
+  hintsFor(query: HintQuery): Promise<HintBatch> {
+    return this.#ask("hints", query);
+  }
+
+  hintsCounted(owner: NodeId): number {
+    return this.#rows.hintsByOwner.get(owner) ?? 0;
+  }
+
+  partitionRoots(partitions: number): Promise<RootsRead> {
+    return this.#ask("roots", partitions);
+  }
+
+  leafHashes(range: LeafRange): Promise<LeavesRead> {
+    return this.#ask("leaves", range);
+  }
+
+  rowsOfLeaves(query: LeafRowsQuery): Promise<LeafRowsRead> {
+    return this.#ask("rows", query);
+  }
+
+  recordsAt(query: RecordsQuery): Promise<RecordsRead> {
+    return this.#ask("records", query);
+  }
+
+  verifyRows(query: VerifyQuery): Promise<VerifyRead> {
+    return this.#ask("verify", query);
+  }
+
+  /** Sends short commands one after the other, so that puts need not wait for all leaves. */
+  async rebuildLeaves(leaves: readonly number[]): Promise<Stored> {
+    let last: Stored = { ok: true };
+    for (let i = 0; i < leaves.length && last.ok; i += LEAVES_PER_REBUILD) {
+      last = await this.#settledInTime({ kind: "rebuild", leaves: leaves.slice(i, i + LEAVES_PER_REBUILD) });
+    }
+    return last;
+  }
+
+  rereadRows(leaf: number): Promise<Stored> {
+    return this.#settledInTime({ kind: "reread", leaf });
+  }
+
+  relistRows(positions: readonly Uint8Array[]): Promise<Stored> {
+    return this.#settledInTime({ kind: "relist", positions });
+  }
+
+  sealableRows(query: SealableQuery): Promise<SealableRead> {
+    return this.#ask("sealable", query);
+  }
+
+  readPage(query: PageQuery): Promise<PageRead> {
+    return this.#ask("page", query);
+  }
+
+  /** Sends short commands one after the other, as `rebuildLeaves` does. */
+  async askSealed({ rows, since }: SealedQuestion): Promise<SealedAnswer> {
+    const covered: boolean[] = [];
+    let mark: WatchMark = { life: "", at: 0 };
+    for (let i = 0; i < rows.length; i += SEALED_ROWS_MAX) {
+      const question = { rows: rows.slice(i, i + SEALED_ROWS_MAX), since };
+      const answered = await this.#answered({ kind: "ask_sealed", question }, sealedAnswerShape);
+      if (answered.status === "failed") return answered;
+      covered.push(...answered.answer.covered);
+      ({ mark } = answered.answer);
+    }
+    return { status: "answered", covered, mark };
+  }
+
+  async seal(rows: readonly SealedRow[]): Promise<Sealing> {
+    const sum = { dropped: 0, pruned: 0 };
+    for (let i = 0; i < rows.length; i += SEALED_ROWS_MAX) {
+      const command = { kind: "seal", rows: rows.slice(i, i + SEALED_ROWS_MAX) } as const;
+      const answered = await this.#answered(command, sealingShape);
+      if (answered.status === "failed") return answered;
+      sum.dropped += answered.answer.dropped;
+      sum.pruned += answered.answer.pruned;
+    }
+    return { status: "sealed", ...sum };
+  }
+
+  async sweep(sweep: Sweep): Promise<Swept> {
+    const answered = await this.#answered({ kind: "sweep", sweep }, sweptShape);
+    return answered.status === "failed" ? answered : { status: "swept", ...answered.answer };
+  }
+
+  onRowsRestored(listener: () => void): void {
+    this.#onRowsRestored = listener;
+  }
+
+  oldestWriteAgeMs(): number {
+    return this.#writes.oldestAgeMs();
+  }
+
+  /** Writes and reads that have not been answered. */
+  get pending(): number {
+    return this.#writes.pending + this.#reads.pending;
+  }
+
+  /** Number of rows, as of the writer's last report. */
+  rows(): RowCounts {
+    return this.#rows;
+  }
+
+  opened(): OpenedStore {
+    return this.#opened;
+  }
+
+  point(): StorePoint {
+    return this.#point;
+  }
+
+  keepIdentity(identity: KeptIdentity): Promise<Stored> {
+    return this.#settledInTime({ kind: "identity", identity });
+  }
+
+  reachSeals(clock: SealClock): Promise<Stored> {
+    return this.#settledInTime({ kind: "reach_seals", clock });
+  }
+
+  /** Bytes in use in hints.db, as of the writer's last report. */
+  hintBytes(): number {
+    return this.#hintBytes;
+  }
+
+  /**
+   * From now on every write is answered with `refusal`. With undefined, writes are accepted again. If the
+   * disk is only too full (`read_only`), commands that free space are still accepted: hints may be what
+   * filled it.
+   */
+  refuseWrites(refusal: WriteRefusal | undefined): void {
+    this.#refusal = refusal;
+  }
+
+  /** The storage threads are gone: answers all that is unanswered, and every write from now on. */
+  fail(message: string): void {
+    this.#refusal = { ok: false, code: "storage_failed", message };
+    this.#writes.fail(message);
+    this.#reads.fail(message);
+  }
+
+  #ask<K extends BulkKind>(kind: K, query: BulkQuery<K>): Promise<BulkAnswers[K]> {
+    return new Promise((answer) => this.#reads.submitBulk(bulkQuestion(kind, query, answer)));
+  }
+
+  #settled(command: WriteCommand, answered?: (answer: Uint8Array) => void): Promise<Stored> {
+    return new Promise((settled) => {
+      const refusal = this.#refusalOf({ command, merged: undefined, answered, settled });
+      if (refusal !== undefined) settled(refusal);
+    });
+  }
+
+  async #answered<T>(
+    command: WriteCommand,
+    shape: Shape<T>,
+  ): Promise<{ status: "answered"; answer: T } | { status: "failed"; message: string }> {
+    let answer: T | undefined;
+    const stored = await this.#settled(command, (bytes) => (answer = decode(shape, bytes)));
+    if (!stored.ok) return { status: "failed", message: stored.message };
+    invariant(answer !== undefined, "the writer settled a question without an answer to it");
+    return { status: "answered", answer };
+  }
+
+  #settledInTime(command: WriteCommand): Promise<Stored> {
+    return storedWithin(this.#settled(command), this.#timers);
+  }
+
+  #refusalOf(write: Parameters<WriteLane["submit"]>[0]): WriteRefusal | undefined {
+    const refusal = this.#refusal;
+    if (refusal !== undefined && !(refusal.code === "read_only" && TAKEN_READ_ONLY.has(write.command.kind)))
+      return refusal;
+    return this.#writes.submit(write) ? undefined : overloaded;
+  }
+
+  #observeBatch(batch: BatchFacts): void {
+    this.#point = batch.at;
+    this.#tombstones = batch.tombstones;
+    // Also if the batch failed: data.db may have been committed before hints.db failed.
+    if (batch.areRowsRestored) this.#onRowsRestored();
+    this.#rows = recounted(addCounts(this.#rows, batch.rowsAdded), batch.rowsCounted);
+    if (batch.failure === undefined) this.#hintBytes = batch.hintBytes ?? this.#hintBytes;
+    for (const event of batchEvents(batch, this.#hintBytes)) this.#observer.event(event);
+  }
+}
+
+/** What a batch of the writer means for the log and the metrics. `hintBytes`: in use after it. */
+export function batchEvents(batch: BatchFacts, hintBytes: number): CoreEvent[] {
+  const events: CoreEvent[] = [];
+  if (batch.hintsRefused > 0) events.push({ kind: "hints_refused", count: batch.hintsRefused, hintBytes });
+  events.push(...corruptRows(batch));
+  for (const database of ["data", "hints"] as const) {
+    const rowsDisplaced = batch.rowsDisplaced[database];
+    if (rowsDisplaced !== undefined) events.push({ kind: "indexes_rebuilt", database, rowsDisplaced });
+  }
+  const { writes, bytes, durationMs, failure } = batch;
+  if (failure !== undefined) events.push({ kind: "commit_failed", ...failure });
+  else events.push({ kind: "batch_committed", writes, bytes, durationMs });
+  if (failure === undefined && batch.retriesDropped > 0)
+    events.push({ kind: "retries_dropped", count: batch.retriesDropped });
+  return events;
+}
+
+export function corruptRows({ dataRowsCorrupt, hintRowsCorrupt }: CorruptRows): CoreEvent[] {
+  return [
+    ...Array.from({ length: dataRowsCorrupt }, () => ({ kind: "row_corrupt", database: "data" }) as const),
+    ...Array.from({ length: hintRowsCorrupt }, () => ({ kind: "row_corrupt", database: "hints" }) as const),
+  ];
+}
+
+/**
+ * Reads parts of scans for all members, one after the other. After each it rests for as long as that took. So
+ * scans take at most half of one core from this node's other work, however many clients scan.
+ */
+export class PacedPages implements PageStore {
+  readonly #parts: Pick<World, "clock" | "timers"> & { readonly store: PageStore };
+  /** Ends when the next part may be read. */
+  #turn: Promise<void> = Promise.resolve();
+  #waiting = 0;
+
+  constructor(parts: Pick<World, "clock" | "timers"> & { readonly store: PageStore }) {
+    this.#parts = parts;
+  }
+
+  async readPage(query: PageQuery): Promise<PageRead> {
+    if (this.#waiting >= WAITING_MAX) return crowded;
+    this.#waiting += 1;
+    const read = this.#turn.then(() => this.#parts.store.readPage(query));
+    this.#turn = this.#restAfter(read);
+    const page = await read;
+    this.#waiting -= 1;
+    return page;
+  }
+
+  async #restAfter(read: Promise<PageRead>): Promise<void> {
+    const { clock, timers } = this.#parts;
+    await this.#turn;
+    const beganMs = clock.monotonicMs();
+    await read;
+    const tookMs = clock.monotonicMs() - beganMs;
+    await new Promise<void>((resolve) => timers.after(tookMs, resolve));
+  }
+}
+
+/** Each of them takes up to 50 ms, and the rest. Who asks for more may ask another owner. */
+const WAITING_MAX = 16;
+const crowded: PageRead = { status: "failed", message: "too many scans wait for this node's disk: retry" };

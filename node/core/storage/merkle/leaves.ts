@@ -1,0 +1,272 @@
+import type { TreeBlock } from "../../ports/database.ts";
+import { LEAF_BITS, LEAF_COUNT } from "../../ports/replica-store.ts";
+
+/**
+ * The geometry of the Merkle tree. A leaf is the range of all positions with the same top 18 bits. A block is
+ * 1,024 consecutive leaves, which is one partition of the default ring.
+ *
+ * Both are contiguous ranges in the index on positions. They do not depend on the number of partitions.
+ */
+export const BLOCK_COUNT = 256;
+export const LEAVES_PER_BLOCK = LEAF_COUNT / BLOCK_COUNT;
+export const HASH_BYTES = 16;
+
+const BLOCK_SHIFT = LEAF_BITS - 8;
+
+export function leafOf(position: Uint8Array): number {
+  return (position[0]! << 10) | (position[1]! << 2) | (position[2]! >> 6);
+}
+
+export function blockOf(leaf: number): number {
+  return leaf >> BLOCK_SHIFT;
+}
+
+/**
+ * Bytes that sort after every position before the leaf, and before every position in it. For LEAF_COUNT they
+ * sort after all positions.
+ */
+export function boundOf(leaf: number): Uint8Array {
+  if (leaf >= LEAF_COUNT) return new Uint8Array(HASH_BYTES + 1).fill(0xff);
+  return Uint8Array.of(leaf >> 10, (leaf >> 2) & 0xff, (leaf & 3) << 6);
+}
+
+/** target ^= source, 16 bytes each. */
+export function xorHash(target: Uint8Array, at: number, source: Uint8Array, from = 0): void {
+  for (let i = 0; i < HASH_BYTES; i++) target[at + i]! ^= source[from + i]!;
+}
+
+export function isZeroHash(bytes: Uint8Array, at = 0): boolean {
+  for (let i = 0; i < HASH_BYTES; i++) if (bytes[at + i] !== 0) return false;
+  return true;
+}
+
+/**
+ * One block of leaves in the form in which it is stored: all hashes, then the number of rows of each leaf (4
+ * bytes, signed). It always takes 20 KiB. So a fold changes only the leaves concerned, and the database
+ * overwrites the block in place.
+ *
+ * Any bytes can be read as a block. If a bad disk changed them, some hash is wrong. The check against the
+ * rows finds and repairs it.
+ */
+const KEYS_AT = LEAVES_PER_BLOCK * HASH_BYTES;
+const KEYS_BYTES = 4;
+const BLOCK_BYTES = KEYS_AT + LEAVES_PER_BLOCK * KEYS_BYTES;
+
+export class LeafBlock {
+  readonly block: number;
+  readonly #root: Uint8Array;
+  readonly #leaves: Uint8Array;
+  #keys: number;
+
+  /** Uses the bytes of `stored` without a copy, and changes them. */
+  constructor(block: number, stored: TreeBlock | undefined) {
+    this.block = block;
+    this.#root = sized(stored?.root, HASH_BYTES);
+    this.#leaves = sized(stored?.leaves, BLOCK_BYTES);
+    this.#keys = stored?.keys ?? 0;
+  }
+
+  /** Applies the changes that belong to this block. */
+  apply(changes: LeafChanges): void {
+    for (let i = 0; i < changes.count; i++) {
+      const leaf = changes.leafAt(i);
+      if (blockOf(leaf) !== this.block) continue;
+      const index = leaf % LEAVES_PER_BLOCK;
+      changes.xorInto(this.#leaves, index * HASH_BYTES, i);
+      changes.xorInto(this.#root, 0, i);
+      this.#addKeys(index, changes.keysAt(i));
+    }
+  }
+
+  keysOf(leaf: number): number {
+    return readInt(this.#leaves, KEYS_AT + (leaf % LEAVES_PER_BLOCK) * KEYS_BYTES);
+  }
+
+  /** True if the hash is that of an empty leaf. It creates no view. */
+  isZero(leaf: number): boolean {
+    return isZeroHash(this.#leaves, (leaf % LEAVES_PER_BLOCK) * HASH_BYTES);
+  }
+
+  /** The leaves that have a hash or count rows, ascending. In a small store, these are few. */
+  occupiedLeaves(): number[] {
+    const words = new DataView(this.#leaves.buffer, this.#leaves.byteOffset, BLOCK_BYTES);
+    const occupied: number[] = [];
+    for (let index = 0; index < LEAVES_PER_BLOCK; index++) {
+      const at = index * HASH_BYTES;
+      const hash =
+        words.getInt32(at) | words.getInt32(at + 4) | words.getInt32(at + 8) | words.getInt32(at + 12);
+      if (hash !== 0 || words.getInt32(KEYS_AT + index * KEYS_BYTES) !== 0)
+        occupied.push(this.block * LEAVES_PER_BLOCK + index);
+    }
+    return occupied;
+  }
+
+  /** A view: later changes show in it. */
+  hashOf(leaf: number): Uint8Array {
+    const at = (leaf % LEAVES_PER_BLOCK) * HASH_BYTES;
+    return this.#leaves.subarray(at, at + HASH_BYTES);
+  }
+
+  /** The block as it is stored, with all lists of changes up to `through`. It shares its bytes with this. */
+  stored(through: number): TreeBlock {
+    return { block: this.block, through, keys: this.#keys, root: this.#root, leaves: this.#leaves };
+  }
+
+  /** Computes root and number of rows again from the leaves. True if they were right before. */
+  sumAgain(): boolean {
+    // Not slice(): SQLite returns a Buffer, whose slice is not a copy.
+    const before = { root: new Uint8Array(this.#root), keys: this.#keys };
+    this.#root.fill(0);
+    this.#keys = 0;
+    for (const leaf of this.occupiedLeaves()) {
+      xorHash(this.#root, 0, this.#leaves, (leaf % LEAVES_PER_BLOCK) * HASH_BYTES);
+      this.#keys += this.keysOf(leaf);
+    }
+    return this.#keys === before.keys && this.#root.every((byte, i) => byte === before.root[i]);
+  }
+
+  #addKeys(index: number, keys: number): void {
+    if (keys === 0) return;
+    const at = KEYS_AT + index * KEYS_BYTES;
+    writeInt(this.#leaves, at, readInt(this.#leaves, at) + keys);
+    this.#keys += keys;
+  }
+}
+
+function sized(bytes: Uint8Array | undefined, length: number): Uint8Array {
+  if (bytes?.length === length) return bytes;
+  const right = new Uint8Array(length);
+  if (bytes !== undefined) right.set(bytes.subarray(0, length));
+  return right;
+}
+
+/**
+ * A packed list of leaf changes. Each change is: leaf (4 bytes) · added rows (4, signed) · hash to XOR in
+ * (16).
+ *
+ * The changes of one leaf add up in any order. So lists can be split, joined and replayed freely. A list
+ * grows in place: a put adds one change and creates no object. Any bytes can be read as changes. An
+ * incomplete one at the end is ignored.
+ */
+export class LeafChanges {
+  #bytes: Uint8Array;
+  #length = 0;
+
+  constructor(bytes?: Uint8Array) {
+    this.#bytes = bytes ?? new Uint8Array(8 * CHANGE_BYTES);
+    if (bytes !== undefined) this.#length = bytes.length - (bytes.length % CHANGE_BYTES);
+  }
+
+  get count(): number {
+    return this.#length / CHANGE_BYTES;
+  }
+
+  leafAt(index: number): number {
+    return readInt(this.#bytes, index * CHANGE_BYTES) & LEAF_MASK;
+  }
+
+  keysAt(index: number): number {
+    return readInt(this.#bytes, index * CHANGE_BYTES + 4);
+  }
+
+  /** True if one of the changes belongs to this block. */
+  concern(block: number): boolean {
+    for (let i = 0; i < this.count; i++) if (blockOf(this.leafAt(i)) === block) return true;
+    return false;
+  }
+
+  /** target ^= the hash. */
+  xorInto(target: Uint8Array, at: number, index: number): void {
+    xorHash(target, at, this.#bytes, index * CHANGE_BYTES + HASH_AT);
+  }
+
+  /** The digest of the row at `position` changed from `before` to `after`. Undefined stands for no row. */
+  replaced(position: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | undefined): void {
+    const at = this.#next(leafOf(position), Number(after !== undefined) - Number(before !== undefined));
+    this.#bytes.fill(0, at, at + HASH_BYTES);
+    if (before !== undefined) xorHash(this.#bytes, at, before);
+    if (after !== undefined) xorHash(this.#bytes, at, after);
+  }
+
+  add(leaf: number, keys: number, hash: Uint8Array): void {
+    const at = this.#next(leaf, keys);
+    this.#bytes.set(hash, at);
+  }
+
+  copyFrom(other: LeafChanges, index: number): void {
+    const at = this.#next(other.leafAt(index), other.keysAt(index));
+    const from = index * CHANGE_BYTES + HASH_AT;
+    for (let i = 0; i < HASH_BYTES; i++) this.#bytes[at + i] = other.#bytes[from + i]!;
+  }
+
+  /** Returns a copy. */
+  bytes(): Uint8Array {
+    return new Uint8Array(this.#bytes.subarray(0, this.#length));
+  }
+
+  clear(): void {
+    this.#length = 0;
+  }
+
+  /**
+   * Writes everything except the hash. Returns the offset for the hash in `#bytes`, which may be a new array.
+   */
+  #next(leaf: number, keys: number): number {
+    if (this.#length + CHANGE_BYTES > this.#bytes.length) {
+      const grown = new Uint8Array(Math.max(8 * CHANGE_BYTES, 2 * this.#length));
+      grown.set(this.#bytes.subarray(0, this.#length));
+      this.#bytes = grown;
+    }
+    const at = this.#length;
+    writeInt(this.#bytes, at, leaf);
+    writeInt(this.#bytes, at + 4, keys);
+    this.#length += CHANGE_BYTES;
+    return at + HASH_AT;
+  }
+}
+
+/** Changes that wait to be folded into their blocks, grouped by block. */
+export class WaitingChanges {
+  readonly #byBlock = new Map<number, LeafChanges>();
+
+  /** Adds the changes from index `first` on. */
+  take(changes: LeafChanges, first: number): void {
+    for (let i = first; i < changes.count; i++) {
+      this.#ofOrNew(blockOf(changes.leafAt(i))).copyFrom(changes, i);
+    }
+  }
+
+  /** The same without the changes that their block already has: it has all lists up to `through[block]`. */
+  takeLater(changes: LeafChanges, seq: number, through: readonly number[]): void {
+    for (let i = 0; i < changes.count; i++) {
+      const block = blockOf(changes.leafAt(i));
+      if (seq > through[block]!) this.#ofOrNew(block).copyFrom(changes, i);
+    }
+  }
+
+  of(block: number): LeafChanges | undefined {
+    return this.#byBlock.get(block);
+  }
+
+  #ofOrNew(block: number): LeafChanges {
+    let changes = this.#byBlock.get(block);
+    if (changes === undefined) this.#byBlock.set(block, (changes = new LeafChanges()));
+    return changes;
+  }
+}
+
+const CHANGE_BYTES = 4 + 4 + HASH_BYTES;
+const HASH_AT = 8;
+const LEAF_MASK = BLOCK_COUNT * LEAVES_PER_BLOCK - 1;
+
+export function writeInt(bytes: Uint8Array, at: number, value: number): void {
+  bytes[at] = value >> 24;
+  bytes[at + 1] = value >> 16;
+  bytes[at + 2] = value >> 8;
+  bytes[at + 3] = value;
+}
+
+/** Signed. */
+export function readInt(bytes: Uint8Array, at: number): number {
+  return (bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!;
+}

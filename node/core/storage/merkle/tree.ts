@@ -1,0 +1,317 @@
+import type { Database, TreeBlockHead, TreeTables } from "../../ports/database.ts";
+import {
+  LEAF_COUNT,
+  type LeafHash,
+  type LeafRange,
+  type PartitionSummary,
+} from "../../ports/replica-store.ts";
+import {
+  BLOCK_COUNT,
+  blockOf,
+  boundOf,
+  HASH_BYTES,
+  isZeroHash,
+  LeafBlock,
+  LeafChanges,
+  LEAVES_PER_BLOCK,
+  WaitingChanges,
+  xorHash,
+} from "./leaves.ts";
+
+/**
+ * The tree as one read transaction sees it: blocks, and the changes that wait for them (tree.ts).
+ *
+ * With up to 256 partitions, their roots are sums of block roots, and no leaf is read. With more partitions,
+ * the roots are computed from the leaves.
+ */
+export class TreeReader {
+  readonly #tree: TreeTables;
+  readonly #heads: readonly TreeBlockHead[];
+  /** For each block, the number of the last list that it contains. */
+  readonly #through = new Array<number>(BLOCK_COUNT).fill(0);
+  /** Not grouped by block as in the writer: most questions are about one block, and come once. */
+  readonly #lists: readonly { readonly seq: number; readonly changes: LeafChanges }[];
+
+  constructor(tree: TreeTables) {
+    this.#tree = tree;
+    this.#heads = tree.heads();
+    for (const head of this.#heads) this.#through[head.block] = head.through;
+    this.#lists = tree.changes(0).map(({ seq, changes }) => ({ seq, changes: new LeafChanges(changes) }));
+  }
+
+  /** `partitions`: a power of two up to LEAF_COUNT. */
+  partitions(partitions: number): PartitionSummary[] {
+    const summaries = Array.from({ length: partitions }, () => ({
+      root: new Uint8Array(HASH_BYTES),
+      keys: 0,
+    }));
+    const leavesPerPartition = LEAF_COUNT / partitions;
+    if (partitions > BLOCK_COUNT) this.#sumLeaves(summaries, leavesPerPartition);
+    else this.#sumBlocks(summaries, leavesPerPartition);
+    this.#addWaiting(summaries, leavesPerPartition);
+    return summaries;
+  }
+
+  /** Leaves of the range whose hash is not zero, ascending. */
+  leaves({ first, count }: LeafRange): LeafHash[] {
+    const found: LeafHash[] = [];
+    const end = Math.min(first + count, LEAF_COUNT);
+    for (let block = blockOf(first); block * LEAVES_PER_BLOCK < end; block++) {
+      if (!this.#isOccupied(block)) continue;
+      const leaves = this.block(block);
+      for (const leaf of leaves.occupiedLeaves()) {
+        if (leaf >= first && leaf < end && !leaves.isZero(leaf))
+          found.push({ leaf, hash: leaves.hashOf(leaf) });
+      }
+    }
+    return found;
+  }
+
+  /** Finds blocks in the range whose root is not the sum of their leaves. Returns the last leaf of each. */
+  rootsWrong({ first, count }: LeafRange): number[] {
+    const wrong: number[] = [];
+    const end = Math.min(first + count, LEAF_COUNT);
+    for (let block = blockOf(first); block * LEAVES_PER_BLOCK < end; block++) {
+      if (this.#isOccupied(block) && !this.block(block).sumAgain())
+        wrong.push((block + 1) * LEAVES_PER_BLOCK - 1);
+    }
+    return wrong;
+  }
+
+  block(block: number): LeafBlock {
+    const leaves = new LeafBlock(block, this.#tree.block(block));
+    for (const { seq, changes } of this.#lists) if (seq > this.#through[block]!) leaves.apply(changes);
+    return leaves;
+  }
+
+  /** Blocks that have a non-empty leaf, or had one lately. Ascending. */
+  occupiedBlocks(): number[] {
+    const occupied = new Set(this.#heads.map(({ block }) => block));
+    for (const { changes } of this.#lists) {
+      for (let i = 0; i < changes.count; i++) occupied.add(blockOf(changes.leafAt(i)));
+    }
+    // A damaged table can name any block.
+    return [...occupied]
+      .filter((block) => Number.isInteger(block) && block >= 0 && block < BLOCK_COUNT)
+      .sort((a, b) => a - b);
+  }
+
+  #isOccupied(block: number): boolean {
+    if (this.#heads.some((head) => head.block === block)) return true;
+    return this.#lists.some(({ changes }) => changes.concern(block));
+  }
+
+  #sumBlocks(summaries: Summary[], leavesPerPartition: number): void {
+    for (const { block, root, keys } of this.#heads) {
+      const summary = summaries[Math.floor((block * LEAVES_PER_BLOCK) / leavesPerPartition)]!;
+      xorHash(summary.root, 0, root);
+      summary.keys += keys;
+    }
+  }
+
+  #sumLeaves(summaries: Summary[], leavesPerPartition: number): void {
+    for (const { block } of this.#heads) {
+      const leaves = new LeafBlock(block, this.#tree.block(block));
+      for (const leaf of leaves.occupiedLeaves()) {
+        const summary = summaries[Math.floor(leaf / leavesPerPartition)]!;
+        xorHash(summary.root, 0, leaves.hashOf(leaf));
+        summary.keys += leaves.keysOf(leaf);
+      }
+    }
+  }
+
+  #addWaiting(summaries: Summary[], leavesPerPartition: number): void {
+    for (const { seq, changes } of this.#lists) {
+      for (let i = 0; i < changes.count; i++) {
+        const leaf = changes.leafAt(i);
+        if (seq <= this.#through[blockOf(leaf)]!) continue;
+        const summary = summaries[Math.floor(leaf / leavesPerPartition)]!;
+        changes.xorInto(summary.root, 0, i);
+        summary.keys += changes.keysAt(i);
+      }
+    }
+  }
+}
+
+interface Summary {
+  readonly root: Uint8Array;
+  keys: number;
+}
+
+/**
+ * The Merkle tree of data.db (Dynamo §4.7). It is written in the same transactions as the rows.
+ *
+ * A put changes one of 2^18 leaves. If leaves were written in place, nearly every put would dirty one more
+ * page of 4 KiB. So each transaction appends its changes to one open list, which is the same page again and
+ * again. After CHANGES_PER_FOLD changes the list is closed. Then one block takes in all changes that wait for
+ * it. The blocks take turns.
+ *
+ * Invariant at every commit: a leaf is what its block says, plus all its changes in lists with a number above
+ * the block's `through`.
+ *
+ * Lists are numbered by turns, and turn v folds block v mod 256. After 256 turns all blocks have a list, and
+ * it is dropped. So all lists together always have at most some 256 × CHANGES_PER_FOLD changes.
+ */
+export const CHANGES_PER_FOLD = 128;
+
+interface State {
+  readonly open: LeafChanges;
+  openSeq: number;
+  /** Numbers of the lists on the disk, ascending; the open one is the last, if it was written. */
+  readonly seqs: number[];
+  /** Changes in all lists that are not in their blocks yet. */
+  readonly waiting: WaitingChanges;
+}
+
+export class TreeWriter {
+  readonly #database: Database;
+  readonly #changesPerFold: number;
+  readonly #doubtful = new Set<number>();
+  readonly #doubtfulBlocks = new Set<number>();
+  /** Number of changes of the open list that are in `waiting`. The commit brings them to the disk. */
+  #flushed = 0;
+  /** Undefined before the first transaction, and after one that failed. */
+  #state: State | undefined;
+
+  constructor(database: Database, changesPerFold = CHANGES_PER_FOLD) {
+    this.#database = database;
+    this.#changesPerFold = changesPerFold;
+  }
+
+  /** To be called in the transaction, before its first change. */
+  begin(): void {
+    this.#state ??= this.#load();
+  }
+
+  /** A row was written or removed; undefined stands for no row. */
+  replaced(position: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | undefined): void {
+    this.#state!.open.replaced(position, before, after);
+  }
+
+  /** The leaf's hash may not match its rows. Before the commit it is computed again from them. */
+  doubt(leaf: number): void {
+    this.#doubtful.add(leaf);
+  }
+
+  /** Like `doubt`, but the root of its block may be wrong too. So the block is also written again. */
+  rebuild(leaf: number): void {
+    this.#doubtful.add(leaf);
+    this.#doubtfulBlocks.add(blockOf(leaf));
+  }
+
+  /**
+   * Writes the changes. To be called in the transaction, after its last change. Returns true if a doubtful
+   * leaf did not match its rows.
+   */
+  flush(): boolean {
+    const state = this.#state!;
+    if (state.open.count === this.#flushed && this.#doubtful.size === 0) return false;
+    this.#take(state);
+    const wereWrong = this.#settleDoubts(state);
+    const seq = state.openSeq;
+    this.#database.tree.writeChanges({ seq, changes: state.open.bytes() });
+    if (state.seqs.at(-1) !== seq) state.seqs.push(seq);
+    const turns = Math.floor(state.open.count / this.#changesPerFold);
+    const turnsMin = this.#doubtfulBlocks.size > 0 ? 1 : 0;
+    if (Math.max(turns, turnsMin) > 0) this.#close(state, Math.max(turns, turnsMin));
+    return wereWrong;
+  }
+
+  /** The transaction failed. Its changes are void, and what it read from the disk may no longer be there. */
+  forget(): void {
+    this.#doubtful.clear();
+    this.#doubtfulBlocks.clear();
+    this.#flushed = 0;
+    this.#state = undefined;
+  }
+
+  #load(): State {
+    const { tree } = this.#database;
+    const through = new Array<number>(BLOCK_COUNT).fill(0);
+    for (const head of tree.heads()) through[head.block] = head.through;
+    const lists = tree.changes(0).map(({ seq, changes }) => ({ seq, changes: new LeafChanges(changes) }));
+    const waiting = new WaitingChanges();
+    for (const { seq, changes } of lists) waiting.takeLater(changes, seq, through);
+    const seqs = lists.map(({ seq }) => seq);
+    const last = lists.at(-1);
+    // If a block contains a list, the list is closed. Further changes in it would never reach that block.
+    const closed = Math.max(...through);
+    if (last !== undefined && last.seq > closed) {
+      this.#flushed = last.changes.count;
+      return { open: last.changes, openSeq: last.seq, seqs, waiting };
+    }
+    this.#flushed = 0;
+    return { open: new LeafChanges(), openSeq: closed + 1, seqs, waiting };
+  }
+
+  #take({ open, waiting }: State): void {
+    waiting.take(open, this.#flushed);
+    this.#flushed = open.count;
+  }
+
+  #close(state: State, turns: number): void {
+    const through = state.openSeq + turns - 1;
+    for (const block of this.#doubtfulBlocks) this.#fold(block, state, through);
+    this.#doubtfulBlocks.clear();
+    for (let turn = 0; turn < Math.min(turns, BLOCK_COUNT); turn++) {
+      this.#fold((state.openSeq + turn) % BLOCK_COUNT, state, through);
+    }
+    state.openSeq = through + 1;
+    state.open.clear();
+    this.#flushed = 0;
+    const old = through + 1 - BLOCK_COUNT;
+    if (state.seqs[0]! > old) return;
+    this.#database.tree.dropChanges(old);
+    while (state.seqs.length > 0 && state.seqs[0]! <= old) state.seqs.shift();
+  }
+
+  #fold(block: number, { waiting }: State, through: number): void {
+    const changes = waiting.of(block);
+    const isDoubtful = this.#doubtfulBlocks.has(block);
+    // The block may stay at its old `through`: the lists in between have no change for it.
+    if (!isDoubtful && (changes === undefined || changes.count === 0)) return;
+    const leaves = new LeafBlock(block, this.#database.tree.block(block));
+    if (changes !== undefined) leaves.apply(changes);
+    changes?.clear();
+    if (isDoubtful) leaves.sumAgain();
+    this.#database.tree.writeBlock(leaves.stored(through));
+  }
+
+  #settleDoubts(state: State): boolean {
+    if (this.#doubtful.size === 0) return false;
+    let wereWrong = false;
+    for (const leaf of this.#doubtful) if (this.#correct(leaf, state)) wereWrong = true;
+    this.#doubtful.clear();
+    this.#take(state);
+    return wereWrong;
+  }
+
+  /** Adds the change that makes the leaf match its rows. Returns true if it did not match. */
+  #correct(leaf: number, { open, waiting }: State): boolean {
+    const block = blockOf(leaf);
+    const leaves = new LeafBlock(block, this.#database.tree.block(block));
+    const changes = waiting.of(block);
+    if (changes !== undefined) leaves.apply(changes);
+    const { keys, hash } = leafOfRows(this.#database, leaf);
+    xorHash(hash, 0, leaves.hashOf(leaf));
+    const keysMissed = keys - leaves.keysOf(leaf);
+    open.add(leaf, keysMissed, hash);
+    return keysMissed !== 0 || !isZeroHash(hash);
+  }
+}
+
+const ROWS_PER_READ = 1_024;
+
+/** The correct leaf: XOR of the digests of its rows, and their number. */
+function leafOfRows(database: Database, leaf: number): { keys: number; hash: Uint8Array } {
+  const hash = new Uint8Array(HASH_BYTES);
+  const before = boundOf(leaf + 1);
+  let keys = 0;
+  for (let after = boundOf(leaf); ;) {
+    const rows = database.digests(after, before, ROWS_PER_READ);
+    for (const { digest } of rows) xorHash(hash, 0, digest);
+    keys += rows.length;
+    if (rows.length < ROWS_PER_READ) return { keys, hash };
+    after = rows.at(-1)!.position;
+  }
+}

@@ -1,0 +1,528 @@
+import { ByteReader, ByteWriter, MalformedBytes } from "../codec/bytes.ts";
+import {
+  bool,
+  byteString,
+  list,
+  literal,
+  md5,
+  oneOf,
+  optional,
+  pointShape,
+  sentence,
+  type Shape,
+  type StorePoint,
+  struct,
+  text,
+  type TypeOf,
+  varint,
+} from "../codec/codec.ts";
+import type { NodeId } from "../node-id.ts";
+import type { TombstoneCount } from "../ports/database.ts";
+import type { HintBatch, SealableRead } from "../ports/node-store.ts";
+import type {
+  CoordinatedWrite,
+  IncomingRecord,
+  LeafRowsRead,
+  LeavesRead,
+  RecordsRead,
+  ReplicaQuery,
+  ReplicaRead,
+  RootsRead,
+  StoreFailureCode,
+  VerifyRead,
+} from "../ports/replica-store.ts";
+import { pageQueryShape, type PageRead, pageReadShape } from "../ports/scan.ts";
+import { dotShape, readDot, RECORD_BYTES_MAX, writeDot } from "../version/codec.ts";
+import { markShape, sealClockShape, sealedRowShape } from "../version/gc.ts";
+import { type Expiry, timeShape } from "../version/record.ts";
+import type { Dot } from "../version/vector-clock.ts";
+import type { RowCounts, RowRecount } from "./rows.ts";
+
+/**
+ * Writes on their way from the network thread to the writer thread. One message carries all writes of a tick.
+ * Both ends are the same build in one process, so the format has no version. Only the first call number is
+ * sent, the others follow from it.
+ *
+ * Each value is copied once, into the message. The message itself is moved, not copied.
+ */
+const NAME_BYTES_MAX = 64 * 1024;
+const FIXED_BYTES = 112;
+const OWNER_BYTES = 48;
+/** Stands for a missing `mintBeforeMs`: a clock in use never shows 0. */
+const UNLIMITED = 0;
+/** Most sealed rows of one command: they take some milliseconds of the writer's time. */
+export const SEALED_ROWS_MAX = 64;
+
+const originShape = optional(varint);
+
+/** Every put is one on its coordinator, and one of the next kind on other nodes. Both are written by hand. */
+const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: CoordinatedWrite }> = {
+  write: (writer, { write }) => {
+    writeOwners(writer.raw(write.position), write.keptFor);
+    writer.bytes(write.bucket).bytes(write.key).bytes(write.seen);
+    const kind = write.tombstone ? TOMBSTONE : write.expiry === undefined ? 0 : EXPIRES;
+    writer.u8(write.isLatest === true ? kind | LATEST : kind).bytes(write.value);
+    timeShape.write(writer, write.seenUntilMs ?? Infinity);
+    if (write.expiry !== undefined && kind === EXPIRES) expiryShape.write(writer, write.expiry);
+    writer.text(write.contentType).varint(write.modifiedMs).text(write.requestId);
+    originShape.write(writer, write.originMs);
+    writer.varint(write.mintBeforeMs ?? UNLIMITED).u8(write.dot === undefined ? 0 : 1);
+    if (write.dot !== undefined) writeDot(writer, write.dot);
+  },
+  read: (reader) => {
+    const position = reader.raw(16);
+    const keptFor = readOwners(reader);
+    const bucket = reader.bytes(NAME_BYTES_MAX);
+    const key = reader.bytes(NAME_BYTES_MAX);
+    const seen = reader.bytes(RECORD_BYTES_MAX);
+    const flags = reader.u8();
+    const kind = flags & ~LATEST;
+    const write: CoordinatedWrite & { mintBeforeMs?: number; dot?: Dot } = {
+      position,
+      keptFor,
+      bucket,
+      key,
+      seen,
+      isLatest: (flags & LATEST) !== 0,
+      tombstone: kind === TOMBSTONE,
+      value: reader.bytes(RECORD_BYTES_MAX),
+      seenUntilMs: timeShape.read(reader),
+      expiry: kind === EXPIRES ? expiryShape.read(reader) : undefined,
+      contentType: reader.text(NAME_BYTES_MAX),
+      modifiedMs: reader.varint(),
+      requestId: reader.text(NAME_BYTES_MAX),
+      originMs: originShape.read(reader),
+    };
+    const mintBeforeMs = reader.varint();
+    if (mintBeforeMs !== UNLIMITED) write.mintBeforeMs = mintBeforeMs;
+    if (reader.u8() === 1) write.dot = readDot(reader);
+    return { kind: "coordinate", write };
+  },
+  bytesMax: ({ write: { bucket, key, seen, value, contentType, requestId, keptFor } }) => {
+    const texts = 3 * (contentType.length + requestId.length);
+    const names = bucket.length + key.length;
+    return FIXED_BYTES + keptFor.length * OWNER_BYTES + names + seen.length + value.length + texts;
+  },
+};
+
+const storeShape: Shape<{ readonly kind: "store"; readonly incoming: IncomingRecord }> = {
+  write: (writer, { incoming: { position, keptFor, rewrite, record } }) => {
+    writeOwners(writer.raw(position), keptFor);
+    writer.u8(rewrite === true ? 1 : 0).bytes(record);
+  },
+  read: (reader) => {
+    const position = reader.raw(16);
+    const keptFor = readOwners(reader);
+    const rewrite = reader.u8() === 1;
+    const incoming = { position, keptFor, record: reader.bytes(RECORD_BYTES_MAX) };
+    return { kind: "store", incoming: rewrite ? { ...incoming, rewrite } : incoming };
+  },
+  bytesMax: ({ incoming: { keptFor, record } }) => FIXED_BYTES + keptFor.length * OWNER_BYTES + record.length,
+};
+
+const TOMBSTONE = 1;
+const EXPIRES = 2;
+/** Beside one of these. */
+const LATEST = 4;
+const expiryShape: Shape<Expiry> = struct({ expiresAtMs: timeShape, renewableUntilMs: timeShape });
+
+const noOwners: readonly NodeId[] = [];
+
+export function writeOwners(writer: ByteWriter, owners: readonly string[]): void {
+  writer.varint(owners.length);
+  for (const owner of owners) writer.text(owner);
+}
+
+export function readOwners(reader: ByteReader): readonly NodeId[] {
+  const count = reader.varint();
+  if (count === 0) return noOwners;
+  const owners: NodeId[] = [];
+  for (let i = 0; i < count; i++) owners.push(reader.text(NAME_BYTES_MAX) as NodeId);
+  return owners;
+}
+
+export const ownerShape = text<NodeId>(NAME_BYTES_MAX);
+
+const storeId = text(NAME_BYTES_MAX);
+const identityShape = struct({
+  storeId,
+  lostStores: list(storeId, Infinity),
+  recovering: bool,
+  hasLocalEvidence: bool,
+});
+const sealedRows = list(sealedRowShape, SEALED_ROWS_MAX);
+
+export type WriteCommand = TypeOf<typeof commandShape>;
+export const commandShape = oneOf(
+  {
+    coordinate: coordinateShape,
+    store: storeShape,
+    forget: struct({
+      kind: literal("forget"),
+      hint: struct({ position: md5, owner: ownerShape, digest: md5 }),
+    }),
+    mark: struct({
+      kind: literal("mark"),
+      missed: struct({ position: md5, owners: list(ownerShape, Infinity) }),
+    }),
+    mend: struct({ kind: literal("mend"), place: struct({ position: md5, owner: ownerShape }) }),
+    accept_hints: struct({ kind: literal("accept_hints") }),
+    count_tombstones: struct({ kind: literal("count_tombstones") }),
+    drop: struct({
+      kind: literal("drop"),
+      rows: list(struct({ position: md5, digest: md5, isUnread: bool }), Infinity),
+    }),
+    rebuild: struct({ kind: literal("rebuild"), leaves: list(varint, Infinity) }),
+    reread: struct({ kind: literal("reread"), leaf: varint }),
+    relist: struct({ kind: literal("relist"), positions: list(md5, Infinity) }),
+    identity: struct({ kind: literal("identity"), identity: identityShape }),
+    reach_seals: struct({ kind: literal("reach_seals"), clock: sealClockShape }),
+    ask_sealed: struct({
+      kind: literal("ask_sealed"),
+      question: struct({ rows: sealedRows, since: optional(markShape) }),
+    }),
+    seal: struct({ kind: literal("seal"), rows: sealedRows }),
+    sweep: struct({ kind: literal("sweep"), sweep: struct({ overMs: varint, rowsMax: varint }) }),
+  },
+  ({ kind }) => kind,
+);
+
+export const writesShape = struct({ firstCall: varint, commands: list(commandShape, Infinity) });
+
+/**
+ * Questions to a reader thread, and its answers. A pipe keeps order: the n-th answer of a reader belongs to
+ * its n-th question. Both ends are the same build in one process, so the format has no version.
+ */
+export type ReaderQuestion = TypeOf<typeof questionShape>;
+
+/** The queries of a tick. Every get sends one, so they and their answers are written by hand. */
+const getsShape: Shape<{ readonly kind: "gets"; readonly queries: readonly ReplicaQuery[] }> = {
+  write: (writer, { queries }) => {
+    writer.varint(queries.length);
+    for (const { position, bucket, key, want } of queries) {
+      writer
+        .raw(position)
+        .u8(want === "record" ? 1 : 0)
+        .bytes(bucket)
+        .bytes(key);
+    }
+  },
+  read: (reader) => {
+    const queries: ReplicaQuery[] = [];
+    for (let left = reader.varint(); left > 0; left--) {
+      const position = reader.raw(16);
+      const want = reader.u8() === 1 ? "record" : "digest";
+      const bucket = reader.bytes(NAME_BYTES_MAX);
+      queries.push({ position, want, bucket, key: reader.bytes(NAME_BYTES_MAX) });
+    }
+    return { kind: "gets", queries };
+  },
+  bytesMax: ({ queries }) => {
+    let bytes = 8;
+    for (const { bucket, key } of queries) bytes += 33 + bucket.length + key.length;
+    return bytes;
+  },
+};
+const TEXT_BYTES_MAX = 64 * 1024;
+
+const after = optional(md5);
+const numbers = list(varint, Infinity);
+const positions = list(md5, Infinity);
+
+export const questionShape = oneOf(
+  {
+    gets: getsShape,
+    hints: struct({
+      kind: literal("hints"),
+      query: struct({ owner: ownerShape, after, limits: struct({ rows: varint, bytes: varint }) }),
+    }),
+    roots: struct({ kind: literal("roots"), query: varint }),
+    leaves: struct({ kind: literal("leaves"), query: struct({ first: varint, count: varint }) }),
+    rows: struct({ kind: literal("rows"), query: struct({ leaves: numbers, after, rowsMax: varint }) }),
+    records: struct({ kind: literal("records"), query: struct({ positions, bytesMax: varint }) }),
+    verify: struct({ kind: literal("verify"), query: struct({ after, rowsMax: varint }) }),
+    sealable: struct({
+      kind: literal("sealable"),
+      query: struct({ after: byteString(64), before: byteString(64), rowsMax: varint, overMs: varint }),
+    }),
+    page: struct({ kind: literal("page"), query: pageQueryShape }),
+  },
+  ({ kind }) => kind,
+);
+
+/** The answers to all questions but gets. */
+export interface BulkAnswers {
+  readonly hints: HintBatch;
+  readonly roots: RootsRead;
+  readonly leaves: LeavesRead;
+  readonly rows: LeafRowsRead;
+  readonly records: RecordsRead;
+  readonly verify: VerifyRead;
+  readonly sealable: SealableRead;
+  readonly page: PageRead;
+}
+export type BulkKind = keyof BulkAnswers;
+export type BulkQuery<K extends BulkKind> = Extract<ReaderQuestion, { kind: K }>["query"];
+
+const recordBytes = byteString(RECORD_BYTES_MAX);
+const database = oneOf({ data: literal("data"), hints: literal("hints") }, (name) => name);
+
+export const bulkAnswerShapes: { readonly [K in BulkKind]: Shape<BulkAnswers[K]> } = {
+  hints: orFailed(
+    struct({
+      status: literal("read"),
+      hints: list(struct({ position: md5, digest: md5, record: optional(recordBytes) }), Infinity),
+      rotten: list(struct({ position: md5, database }), Infinity),
+      next: after,
+    }),
+  ),
+  roots: orFailed(
+    struct({ status: literal("read"), partitions: list(struct({ root: md5, keys: varint }), Infinity) }),
+  ),
+  leaves: orFailed(
+    struct({
+      status: literal("read"),
+      leaves: list(struct({ leaf: varint, hash: md5 }), Infinity),
+      rootsWrong: numbers,
+    }),
+  ),
+  rows: orFailed(
+    struct({
+      status: literal("read"),
+      rows: list(struct({ position: md5, digest: md5 }), Infinity),
+      next: after,
+    }),
+  ),
+  records: orFailed(
+    struct({
+      status: literal("read"),
+      rows: list(struct({ position: md5, digest: md5, record: recordBytes }), Infinity),
+      positionsRead: varint,
+      corrupt: positions,
+    }),
+  ),
+  verify: orFailed(
+    struct({
+      status: literal("read"),
+      rowsChecked: varint,
+      corrupt: positions,
+      leavesWrong: numbers,
+      mislisted: positions,
+      next: after,
+    }),
+  ),
+  sealable: orFailed(struct({ status: literal("read"), rows: list(sealedRowShape, Infinity), next: after })),
+  page: pageReadShape,
+};
+
+function orFailed<T extends { readonly status: "read" }>(answer: Shape<T>) {
+  return oneOf(
+    { read: answer, failed: struct({ status: literal("failed"), message: sentence }) },
+    ({ status }) => status,
+  );
+}
+
+export interface AnsweredQueries {
+  /** Rows that failed their check while these queries were answered. */
+  readonly dataRowsCorrupt: number;
+  readonly hintRowsCorrupt: number;
+  /** Answers to the first queries, at least to one: the records of all may be too large for one message. */
+  readonly reads: readonly ReplicaRead[];
+}
+
+const STATUS = { notFound: 0, found: 1, digest: 2, corrupt: 3, failed: 4 } as const;
+
+export function encodeAnswers({ dataRowsCorrupt, hintRowsCorrupt, reads }: AnsweredQueries): Uint8Array {
+  let bytes = 16;
+  for (const read of reads) bytes += 64 + (read.status === "found" ? (read.record?.length ?? 0) : 0);
+  const writer = ByteWriter.forTransfer(bytes);
+  writer.varint(dataRowsCorrupt).varint(hintRowsCorrupt).varint(reads.length);
+  for (const read of reads) writeRead(writer, read);
+  return writer.finish();
+}
+
+function writeRead(writer: ByteWriter, read: ReplicaRead): void {
+  switch (read.status) {
+    case "not_found":
+      writer.u8(STATUS.notFound);
+      return;
+    case "corrupt":
+      writer.u8(STATUS.corrupt);
+      return;
+    case "failed":
+      writer.u8(STATUS.failed).text(read.message);
+      return;
+    case "found":
+      writer.u8(read.record === undefined ? STATUS.digest : STATUS.found).raw(read.digest);
+      writeOwners(writer, read.keptFor);
+      if (read.record !== undefined) writer.bytes(read.record);
+  }
+}
+
+/** Records and digests are views into `message`. */
+export function decodeAnswers(message: Uint8Array): AnsweredQueries {
+  const reader = new ByteReader(message);
+  const dataRowsCorrupt = reader.varint();
+  const hintRowsCorrupt = reader.varint();
+  const reads: ReplicaRead[] = [];
+  for (let left = reader.varint(); left > 0; left--) reads.push(readRead(reader));
+  reader.end();
+  return { dataRowsCorrupt, hintRowsCorrupt, reads };
+}
+
+const notFound: ReplicaRead = { status: "not_found" };
+const corrupt: ReplicaRead = { status: "corrupt" };
+
+function readRead(reader: ByteReader): ReplicaRead {
+  const status = reader.u8();
+  switch (status) {
+    case STATUS.notFound:
+      return notFound;
+    case STATUS.corrupt:
+      return corrupt;
+    case STATUS.failed:
+      return { status: "failed", message: reader.text(TEXT_BYTES_MAX) };
+    case STATUS.found:
+    case STATUS.digest: {
+      const digest = reader.raw(16);
+      const keptFor = readOwners(reader);
+      const record = status === STATUS.found ? reader.bytes(RECORD_BYTES_MAX) : undefined;
+      return { status: "found", record, digest, keptFor };
+    }
+    default:
+      throw new MalformedBytes(`unknown status of a read ${status}`);
+  }
+}
+
+const refused = struct({
+  ok: literal(false),
+  code: text<StoreFailureCode>(64),
+  message: text(TEXT_BYTES_MAX),
+});
+
+/** Whether the write is on stable storage; see `Stored`. The batch says at which point. */
+const settled = oneOf({ stored: struct({ ok: literal(true) }), refused }, ({ ok }) =>
+  ok ? "stored" : "refused",
+);
+
+/** See `Merged`. */
+const merged = oneOf(
+  {
+    accepted: struct({ ok: literal(true), dot: dotShape, record: byteString(RECORD_BYTES_MAX) }),
+    refused,
+  },
+  ({ ok }) => (ok ? "accepted" : "refused"),
+);
+
+/** Changes of a number have a sign: 0, −1, 1, −2, … are 0, 1, 2, 3, … */
+const signed: Shape<number> = {
+  write: (writer, value) => writer.varint(value < 0 ? -2 * value - 1 : 2 * value),
+  read: (reader) => {
+    const value = reader.varint();
+    return value % 2 === 0 ? value / 2 : -(value + 1) / 2;
+  },
+  bytesMax: varint.bytesMax,
+};
+
+const milliseconds: Shape<number> = {
+  write: (writer, value) => writer.varint(Math.round(value * 1_000)),
+  read: (reader) => reader.varint() / 1_000,
+  bytesMax: varint.bytesMax,
+};
+
+const ownerCounts = list(struct({ owner: text(TEXT_BYTES_MAX), count: signed }), Infinity);
+const countByOwner: Shape<ReadonlyMap<string, number>> = {
+  write: (writer, counts) =>
+    ownerCounts.write(
+      writer,
+      [...counts].map(([owner, count]) => ({ owner, count })),
+    ),
+  read: (reader) => new Map(ownerCounts.read(reader).map(({ owner, count }) => [owner, count])),
+  bytesMax: (counts) => 8 + 64 * counts.size,
+};
+
+const hintCounts = { hints: signed, markers: signed, hintsByOwner: countByOwner };
+
+export interface BatchFacts {
+  readonly writes: number;
+  readonly bytes: number;
+  readonly durationMs: number;
+  /** Change of the number of rows; negative if there are fewer now. 0 for a database whose commit failed. */
+  readonly rowsAdded: RowCounts;
+  /** New totals that replace the sums; undefined for a database that was not counted again. */
+  readonly rowsCounted: RowRecount;
+  readonly rowsDisplaced: RowsDisplaced;
+  /** Rows that failed their check. */
+  readonly dataRowsCorrupt: number;
+  readonly hintRowsCorrupt: number;
+  /** True if rows that no command wrote may now read differently (CacheableStore.onRowsRestored). */
+  readonly areRowsRestored: boolean;
+  /** Retries whose first attempts had been replaced (storage/writer/apply.ts). */
+  readonly retriesDropped: number;
+  /** Copies and markers for other owners that were refused, because hints.db is at its limit. */
+  readonly hintsRefused: number;
+  /** Bytes in use in hints.db; undefined if the batch did not touch it. */
+  readonly hintBytes: number | undefined;
+  /** The tombstones as of the last commit. */
+  readonly tombstones: TombstoneCount;
+  /** Why the batch failed; undefined if it was committed. */
+  readonly failure: { readonly code: string; readonly message: string } | undefined;
+  /** The last commit of data.db. */
+  readonly at: StorePoint;
+}
+
+/** Rows whose position a later row took when the indexes were rebuilt; undefined if they were not. */
+export interface RowsDisplaced {
+  readonly data: number | undefined;
+  readonly hints: number | undefined;
+}
+
+const batchShape: Shape<BatchFacts> = struct({
+  writes: varint,
+  bytes: varint,
+  durationMs: milliseconds,
+  rowsAdded: struct({ data: signed, ...hintCounts }),
+  rowsCounted: struct({ data: optional(varint), hints: optional(struct(hintCounts)) }),
+  rowsDisplaced: struct({ data: optional(varint), hints: optional(varint) }),
+  dataRowsCorrupt: varint,
+  hintRowsCorrupt: varint,
+  areRowsRestored: bool,
+  retriesDropped: varint,
+  hintsRefused: varint,
+  hintBytes: optional(varint),
+  tombstones: struct({ count: varint, inDoubt: bool }),
+  failure: optional(struct({ code: text(64), message: text(TEXT_BYTES_MAX) })),
+  at: pointShape,
+});
+
+/** Consecutive calls with the same result. */
+export type SettledRun = TypeOf<typeof runShape>;
+const runShape = struct({ firstCall: varint, count: varint, result: settled });
+
+/**
+ * The writer thread answers in two waves. "merged" carries the records of coordinated writes before they are
+ * committed. "settled" says for every write of a batch whether it is on stable storage, and what the commit
+ * cost. If the commit succeeded, "answered" comes right before "settled". It carries the results that some
+ * commands have besides.
+ */
+export type WriterReply = TypeOf<typeof writerReplyShape>;
+export const writerReplyShape = oneOf(
+  {
+    merged: struct({
+      kind: literal("merged"),
+      merged: list(struct({ call: varint, result: merged }), Infinity),
+    }),
+    answered: struct({
+      kind: literal("answered"),
+      answers: list(struct({ call: varint, answer: byteString(TEXT_BYTES_MAX) }), Infinity),
+    }),
+    settled: struct({ kind: literal("settled"), batch: batchShape, runs: list(runShape, Infinity) }),
+  },
+  ({ kind }) => kind,
+);
+
+/** What "answered" carries for the two commands of a seal round: `SealedAnswer` and `Sealing`. */
+export const sealedAnswerShape = struct({ covered: list(bool, Infinity), mark: markShape });
+export const sealingShape = struct({ dropped: varint, pruned: varint });
+/** The same for a sweep: `Swept`. */
+export const sweptShape = struct({ removed: list(md5, Infinity), isDone: bool });

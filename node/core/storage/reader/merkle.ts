@@ -1,0 +1,152 @@
+import { MalformedBytes } from "../../codec/bytes.ts";
+import { type Database, DatabaseFailure } from "../../ports/database.ts";
+import type { SealableQuery, SealableRead } from "../../ports/node-store.ts";
+import type {
+  LeafRange,
+  LeafRowsQuery,
+  LeafRowsRead,
+  LeavesRead,
+  RecordRow,
+  RecordsQuery,
+  RecordsRead,
+  RootsRead,
+  RowDigest,
+} from "../../ports/replica-store.ts";
+import type { Digester } from "../../ports/runtime.ts";
+import { decodeRecord } from "../../version/codec.ts";
+import { sealedRecord, type SealedRow } from "../../version/gc.ts";
+import { compareBytes } from "../../version/record.ts";
+import { boundOf } from "../merkle/leaves.ts";
+import { TreeReader } from "../merkle/tree.ts";
+import type { BulkAnswers, ReaderQuestion } from "../messages.ts";
+import { hasSoundDigest } from "../rows.ts";
+import { verifyRows } from "./verify.ts";
+
+/**
+ * Answers one question of anti-entropy or of a seal round. It reads committed data in one short transaction,
+ * so that the answer about the tree matches the answer about the rows.
+ */
+export function answerMerkle(question: MerkleQuestion, data: Database, hash: Digester): MerkleAnswer {
+  try {
+    data.begin();
+    const answer = answerTo(question, data, hash);
+    data.commit();
+    return answer;
+  } catch (error) {
+    data.rollback();
+    if (!(error instanceof DatabaseFailure)) throw error;
+    return { status: "failed", message: error.message };
+  }
+}
+
+type MerkleQuestion = Exclude<ReaderQuestion, { kind: "gets" | "hints" | "page" }>;
+type MerkleAnswer = BulkAnswers[MerkleQuestion["kind"]];
+
+function answerTo(question: MerkleQuestion, data: Database, hash: Digester): MerkleAnswer {
+  switch (question.kind) {
+    case "roots":
+      return readRoots(question.query, data);
+    case "leaves":
+      return readLeaves(question.query, data);
+    case "rows":
+      return readRows(question.query, data);
+    case "records":
+      return readRecords(question.query, data, hash);
+    case "verify":
+      return verifyRows(question.query, data, hash);
+    case "sealable":
+      return readSealableRows(question.query, data, hash);
+  }
+}
+
+function readLeaves(range: LeafRange, data: Database): LeavesRead {
+  const tree = new TreeReader(data.tree);
+  return { status: "read", leaves: tree.leaves(range), rootsWrong: tree.rootsWrong(range) };
+}
+
+function readRoots(partitions: number, data: Database): RootsRead {
+  const summaries = new TreeReader(data.tree).partitions(partitions);
+  // A damaged tree can count less than no key.
+  const sound = summaries.map(({ root, keys }) => ({ root, keys: Math.max(0, keys) }));
+  return { status: "read", partitions: sound };
+}
+
+function readRows({ leaves, after, rowsMax }: LeafRowsQuery, data: Database): LeafRowsRead {
+  const rows: RowDigest[] = [];
+  for (const { first, end } of rangesOf(leaves)) {
+    const start = boundOf(first);
+    const from = after !== undefined && compareBytes(after, start) > 0 ? after : start;
+    // Reads one row more than wanted, to learn whether more rows follow.
+    rows.push(...data.digests(from, boundOf(end), rowsMax + 1 - rows.length));
+    if (rows.length <= rowsMax) continue;
+    rows.length = rowsMax;
+    return { status: "read", rows, next: rows.at(-1)!.position };
+  }
+  return { status: "read", rows, next: undefined };
+}
+
+/** Neighbouring leaves as one range each; `end` is exclusive. */
+function rangesOf(leaves: readonly number[]): { first: number; end: number }[] {
+  const ranges: { first: number; end: number }[] = [];
+  for (const leaf of leaves) {
+    const last = ranges.at(-1);
+    if (last?.end === leaf) last.end = leaf + 1;
+    else ranges.push({ first: leaf, end: leaf + 1 });
+  }
+  return ranges;
+}
+
+function readRecords({ positions, bytesMax }: RecordsQuery, data: Database, hash: Digester): RecordsRead {
+  const rows: RecordRow[] = [];
+  const corrupt: Uint8Array[] = [];
+  let positionsRead = 0;
+  let bytes = 0;
+  for (const position of positions) {
+    const row = data.read(position);
+    if (row !== undefined && rows.length > 0 && bytes + row.record.length > bytesMax) break;
+    positionsRead += 1;
+    if (row === undefined) continue;
+    if (!hasSoundDigest(row, hash)) {
+      corrupt.push(position);
+      continue;
+    }
+    bytes += row.record.length;
+    rows.push({ position, digest: row.digest, record: row.record });
+  }
+  return { status: "read", rows, positionsRead, corrupt };
+}
+
+/** A step ends with the row that exceeds this. */
+const BYTES_PER_STEP = 4 * 1024 * 1024;
+
+/** The sound rows of a range that are listed for seal rounds. The scrub takes care of the damaged ones. */
+function readSealableRows(
+  { after, before, rowsMax, overMs }: SealableQuery,
+  data: Database,
+  hash: Digester,
+): SealableRead {
+  const wanted = data.due.forSeals(after, before, rowsMax + 1);
+  const rows: SealedRow[] = [];
+  let bytes = 0;
+  let rowsRead = 0;
+  for (const position of wanted.slice(0, rowsMax)) {
+    if (bytes > BYTES_PER_STEP) break;
+    rowsRead += 1;
+    const row = data.read(position);
+    if (row === undefined || !hasSoundDigest(row, hash)) continue;
+    bytes += row.record.length;
+    const sealed = sealedOf(row.record, overMs);
+    if (sealed !== undefined) rows.push({ ...sealed, position });
+  }
+  const next = rowsRead < wanted.length ? wanted[rowsRead - 1] : undefined;
+  return { status: "read", rows, next };
+}
+
+function sealedOf(record: Uint8Array, overMs: number): ReturnType<typeof sealedRecord> {
+  try {
+    return sealedRecord(decodeRecord(record), overMs);
+  } catch (error) {
+    if (error instanceof MalformedBytes) return undefined;
+    throw error;
+  }
+}

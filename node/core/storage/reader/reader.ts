@@ -1,0 +1,386 @@
+import { MalformedBytes } from "../../codec/bytes.ts";
+import { decode, encode, type Shape } from "../../codec/codec.ts";
+import { type Database, DatabaseFailure, type StoredRow } from "../../ports/database.ts";
+import {
+  FIRST_PLACE,
+  type HintBatch,
+  type HintQuery,
+  type KeptHint,
+  type RottenHint,
+} from "../../ports/node-store.ts";
+import type { ReplicaQuery, ReplicaRead } from "../../ports/replica-store.ts";
+import type { Clock, Digester, MessagePipe } from "../../ports/runtime.ts";
+import type { PageContent, PageQuery, PageRange, PageRead, PageRow } from "../../ports/scan.ts";
+import { decodeRecord, encodeRecord } from "../../version/codec.ts";
+import { compareBytes, merge } from "../../version/record.ts";
+import { withoutCarried } from "../../version/superseded.ts";
+import {
+  type BulkAnswers,
+  bulkAnswerShapes,
+  type BulkKind,
+  encodeAnswers,
+  questionShape,
+  type ReaderQuestion,
+} from "../messages.ts";
+import { hasSoundDigest, isMarker, keyOfRecord, owedRecord, sameKey } from "../rows.ts";
+import { answerMerkle } from "./merkle.ts";
+
+/**
+ * The engine of a reader thread. It answers queries from committed data only. Each message is one short read
+ * transaction, so that no read delays a checkpoint. Every row is checked before it is sent (rows.ts). A key
+ * may be in both databases: as this node's own copy, and as a copy for other owners. Then the answer is their
+ * merge.
+ */
+export interface ReplicaReaderParts {
+  readonly data: Database;
+  readonly hints: Database;
+  readonly pipe: MessagePipe;
+  readonly hash: Digester;
+  readonly clock: Pick<Clock, "monotonicMs">;
+}
+
+/**
+ * Limit for the records that are read for one message, even if only their digests are sent. Queries that then
+ * have no answer are asked again. A single record may be larger.
+ */
+const MESSAGE_BYTES_MAX = 1024 * 1024;
+
+type FoundRow = StoredRow | "absent" | "corrupt" | "collision";
+
+const COLLISION = "another key with the same MD5 is stored";
+
+export class ReplicaReader {
+  readonly #parts: ReplicaReaderParts;
+  #dataRowsCorrupt = 0;
+  #hintRowsCorrupt = 0;
+  #bytesRead = 0;
+
+  constructor(parts: ReplicaReaderParts) {
+    this.#parts = parts;
+    parts.pipe.onMessage((message) => this.#receive(message));
+  }
+
+  #receive(message: Uint8Array): void {
+    const { pipe } = this.#parts;
+    const question = decode(questionShape, message);
+    if (question.kind === "gets") {
+      this.#answer(question.queries);
+      return;
+    }
+    const answer = this.#answerBulk(question);
+    pipe.post(encode(bulkAnswerShapes[question.kind] as Shape<BulkAnswers[BulkKind]>, answer));
+  }
+
+  #answerBulk(question: Exclude<ReaderQuestion, { kind: "gets" }>): BulkAnswers[BulkKind] {
+    const { data, hash } = this.#parts;
+    if (question.kind === "hints") return readHints(question.query, this.#parts, hash);
+    if (question.kind === "page") return readPage(question.query, this.#parts, this.#parts);
+    return answerMerkle(question, data, hash);
+  }
+
+  #answer(queries: readonly ReplicaQuery[]): void {
+    this.#dataRowsCorrupt = 0;
+    this.#hintRowsCorrupt = 0;
+    this.#bytesRead = 0;
+    const reads = this.#readAll(queries);
+    const facts = { dataRowsCorrupt: this.#dataRowsCorrupt, hintRowsCorrupt: this.#hintRowsCorrupt };
+    this.#parts.pipe.post(encodeAnswers({ reads, ...facts }));
+  }
+
+  #readAll(queries: readonly ReplicaQuery[]): ReplicaRead[] {
+    const { data, hints } = this.#parts;
+    try {
+      data.begin();
+      hints.begin();
+      const anyHints = mayHoldRows(hints);
+      const reads: ReplicaRead[] = [];
+      for (const query of queries) {
+        reads.push(this.#read(query, anyHints));
+        if (this.#bytesRead >= MESSAGE_BYTES_MAX) break;
+      }
+      hints.commit();
+      data.commit();
+      return reads;
+    } catch (error) {
+      data.rollback();
+      hints.rollback();
+      if (!(error instanceof DatabaseFailure)) throw error;
+      const { message } = error;
+      return queries.map(() => ({ status: "failed", message }));
+    }
+  }
+
+  #read(query: ReplicaQuery, anyHints: boolean): ReplicaRead {
+    const own = this.#find(this.#parts.data, query);
+    const kept = anyHints ? this.#find(this.#parts.hints, query) : "absent";
+    if (own === "corrupt") this.#dataRowsCorrupt += 1;
+    if (kept === "corrupt") this.#hintRowsCorrupt += 1;
+    if (own === "collision" || kept === "collision") return { status: "failed", message: COLLISION };
+    // A damaged hint does not affect this node's own copy. A hint cannot replace a damaged own copy.
+    if (own === "corrupt" || (own === "absent" && kept === "corrupt")) return { status: "corrupt" };
+    if (own === "absent" && kept === "absent") return { status: "not_found" };
+    if (own === "absent") return this.#foundKept(kept as StoredRow, query);
+    if (kept === "absent" || kept === "corrupt") return found(own, query);
+    return this.#foundBoth(own, kept, query);
+  }
+
+  #find(database: Database, query: ReplicaQuery): FoundRow {
+    const row = database.read(query.position);
+    if (row === undefined || isMarker(row)) return "absent";
+    this.#bytesRead += row.record.length;
+    if (!hasSoundDigest(row, this.#parts.hash)) return "corrupt";
+    return unlessMalformed(() => (sameKey(keyOfRecord(row.record), query) ? row : "collision"));
+  }
+
+  /** Without what the hint carries: it would differ from the owners' copies, and each get would repair it. */
+  #foundKept(kept: StoredRow, query: ReplicaQuery): ReplicaRead {
+    const decoded = unlessMalformed(() => decodeRecord(kept.record));
+    if (decoded === "corrupt") return { status: "corrupt" };
+    if (decoded.replaced === undefined) return found(kept, query);
+    const record = encodeRecord(withoutCarried(decoded));
+    return found({ ...kept, record, digest: this.#parts.hash.md5(record) }, query);
+  }
+
+  #foundBoth(own: StoredRow, kept: StoredRow, query: ReplicaQuery): ReplicaRead {
+    const record = unlessMalformed(() =>
+      encodeRecord(merge(decodeRecord(own.record), decodeRecord(kept.record))),
+    );
+    if (record === "corrupt") return { status: "corrupt" };
+    return found({ ...kept, record, digest: this.#parts.hash.md5(record) }, query);
+  }
+}
+
+/** False if the database is empty, which saves a lookup for each query. True if the file is damaged. */
+function mayHoldRows(database: Database): boolean {
+  try {
+    return database.scan(undefined, 1).length > 0;
+  } catch (error) {
+    if (error instanceof DatabaseFailure && error.code === "damaged") return true;
+    throw error;
+  }
+}
+
+function found({ record, digest, keptFor }: StoredRow, { want }: ReplicaQuery): ReplicaRead {
+  return { status: "found", record: want === "record" ? record : undefined, digest, keptFor };
+}
+
+function unlessMalformed<T>(read: () => T): T | "corrupt" {
+  try {
+    return read();
+  } catch (error) {
+    if (error instanceof MalformedBytes) return "corrupt";
+    throw error;
+  }
+}
+
+/**
+ * Reads one bounded batch of hints for one owner, in one short transaction. Two kinds of hints cannot be
+ * delivered. They are left out and listed in `rotten`, so that the hints behind them do not wait:
+ *
+ * - a row that failed its check;
+ * - a position that the index names, but that has no row. One of the two indexes is damaged, and the row may
+ *   be where no lookup finds it.
+ *
+ * A marker whose record is lost is in the batch without a record, so that the loss is logged.
+ */
+export interface HintTables {
+  readonly hints: Database;
+  readonly data: Database;
+}
+
+export function readHints(query: HintQuery, tables: HintTables, hash: Digester): HintBatch {
+  const { hints, data } = tables;
+  try {
+    data.begin();
+    hints.begin();
+    const answer = collectHints(query, tables, hash);
+    hints.commit();
+    data.commit();
+    return answer;
+  } catch (error) {
+    hints.rollback();
+    data.rollback();
+    if (!(error instanceof DatabaseFailure)) throw error;
+    return { status: "failed", message: error.message };
+  }
+}
+
+function collectHints({ owner, after, limits }: HintQuery, tables: HintTables, hash: Digester): HintBatch {
+  const positions = positionsFor({ owner, after, limits }, tables.hints);
+  // The writer rebuilds the index if it finds no row at the reported position. At `after` there may be a row.
+  if (positions === "damaged") {
+    const rotten = [{ position: FIRST_PLACE, database: "hints" }] as const;
+    return { status: "read", hints: [], rotten, next: undefined };
+  }
+  const hints: KeptHint[] = [];
+  const rotten: RottenHint[] = [];
+  let next = positions.length < limits.rows ? undefined : positions.at(-1);
+  let bytes = 0;
+  for (const [i, position] of positions.entries()) {
+    const row = tables.hints.read(position);
+    // The index says that this hint is for the owner. If the row does not, one of the two is damaged.
+    const owed = row?.keptFor.includes(owner)
+      ? owedRecord(row, tables.data.read(position), hash)
+      : ({ state: "corrupt", database: "hints" } as const);
+    if (owed.state === "corrupt") {
+      rotten.push({ position, database: owed.database });
+      continue;
+    }
+    const record = owed.state === "record" ? owed.record : undefined;
+    bytes += record?.length ?? 0;
+    if (i > 0 && bytes > limits.bytes) {
+      next = positions[i - 1];
+      break;
+    }
+    hints.push({ position, record, digest: owed.digest });
+  }
+  return { status: "read", hints, rotten, next };
+}
+
+function positionsFor({ owner, after, limits }: HintQuery, hints: Database): Uint8Array[] | "damaged" {
+  try {
+    return hints.positionsKeptFor(owner, after, limits.rows);
+  } catch (error) {
+    if (error instanceof DatabaseFailure && error.code === "damaged") return "damaged";
+    throw error;
+  }
+}
+
+/**
+ * Reads one part of a scan, in the order of positions. What this node keeps for others is merged in, as in a
+ * get. The time is bounded too, because gets may wait for this thread. At least one row is read, so every
+ * scan comes to its end.
+ */
+export interface PageTables {
+  readonly data: Database;
+  readonly hints: Database;
+}
+
+const ROWS_READ_MAX = 10_000;
+const READ_MS_MAX = 50;
+const BYTES_MAX = 1024 * 1024;
+const POSITIONS_PER_READ = 256;
+
+export function readPage(
+  query: PageQuery,
+  { data, hints }: PageTables,
+  world: { readonly hash: Digester; readonly clock: Pick<Clock, "monotonicMs"> },
+): PageRead {
+  try {
+    data.begin();
+    hints.begin();
+    const answer = collectPage(query, { data, hints }, world);
+    hints.commit();
+    data.commit();
+    return answer;
+  } catch (error) {
+    data.rollback();
+    hints.rollback();
+    if (!(error instanceof DatabaseFailure)) throw error;
+    return { status: "failed", message: error.message };
+  }
+}
+
+function collectPage(
+  query: PageQuery,
+  tables: PageTables,
+  { hash, clock }: Parameters<typeof readPage>[2],
+): PageRead {
+  const untilMs = clock.monotonicMs() + READ_MS_MAX;
+  const bytesMax = Math.min(BYTES_MAX, query.bytesMax);
+  const rows: PageRow[] = [];
+  const corrupt: Uint8Array[] = [];
+  let rowsRead = 0;
+  let bytes = 0;
+  let through: Uint8Array | undefined;
+  for (const range of query.ranges) {
+    for (const place of placesOf(range, tables)) {
+      const isFull = rows.length >= query.rowsMax || bytes >= bytesMax;
+      if (rowsRead > 0 && (isFull || rowsRead >= ROWS_READ_MAX || clock.monotonicMs() >= untilMs))
+        return { status: "read", rows, through, corrupt };
+      rowsRead += 1;
+      through = place.position;
+      const row = rowAt(place, query, { ...tables, hash, content: range.content });
+      if (row === "corrupt") corrupt.push(place.position);
+      else if (row !== undefined) {
+        rows.push(row);
+        bytes += row.bucket.length + row.key.length + (row.record?.length ?? 0);
+      }
+    }
+  }
+  return { status: "read", rows, through: undefined, corrupt };
+}
+
+interface Place {
+  readonly position: Uint8Array;
+  readonly isInHints: boolean;
+}
+
+/** The positions of both databases, each of them once. */
+function* placesOf(range: PageRange, { data, hints }: PageTables): Generator<Place, void, undefined> {
+  const kept = positionsIn(hints, range);
+  let hint = kept.next();
+  for (const position of positionsIn(data, range)) {
+    for (; hint.done !== true && compareBytes(hint.value, position) < 0; hint = kept.next())
+      yield { position: hint.value, isInHints: true };
+    const isInHints = hint.done !== true && compareBytes(hint.value, position) === 0;
+    yield { position, isInHints };
+    if (isInHints) hint = kept.next();
+  }
+  for (; hint.done !== true; hint = kept.next()) yield { position: hint.value, isInHints: true };
+}
+
+function* positionsIn(
+  database: Database,
+  { after, through }: PageRange,
+): Generator<Uint8Array, void, undefined> {
+  // A longer string comes after its prefix.
+  const before = new Uint8Array(through.length + 1);
+  before.set(through);
+  for (let from = after; ;) {
+    const found = database.positions(from, before, POSITIONS_PER_READ);
+    yield* found;
+    if (found.length < POSITIONS_PER_READ) return;
+    from = found.at(-1)!;
+  }
+}
+
+/** Undefined if there is no record, or one that the scan does not look for. */
+function rowAt(
+  { position, isInHints }: Place,
+  query: PageQuery,
+  { data, hints, hash, content }: PageTables & { readonly hash: Digester; readonly content: PageContent },
+): PageRow | "corrupt" | undefined {
+  const own = data.read(position);
+  const hint = isInHints ? hints.read(position) : undefined;
+  try {
+    const kept = hint === undefined || isMarker(hint) ? undefined : owedRecord(hint, own, hash);
+    // A damaged hint does not affect this node's own copy.
+    const copy = kept?.state === "record" ? kept : own;
+    if (copy === undefined) return kept === undefined ? undefined : "corrupt";
+    const { bucket, key } = keyOfRecord(copy.record);
+    if (!isWanted(bucket, key, query)) return undefined;
+    if (copy === own && !hasSoundDigest(own, hash)) return "corrupt";
+    return { position, digest: copy.digest, bucket, key, record: contentOf(copy.record, content) };
+  } catch (error) {
+    if (error instanceof MalformedBytes) return "corrupt";
+    throw error;
+  }
+}
+
+function isWanted(bucket: Uint8Array, key: Uint8Array, { bucket: wanted, prefix }: PageQuery): boolean {
+  if (wanted !== undefined && compareBytes(bucket, wanted) !== 0) return false;
+  return prefix.length === 0 || compareBytes(key.subarray(0, prefix.length), prefix) === 0;
+}
+
+const nothing = new Uint8Array(0);
+
+function contentOf(bytes: Uint8Array, content: PageContent): Uint8Array | undefined {
+  if (content === "digests") return undefined;
+  if (content === "records") return bytes;
+  const record = decodeRecord(bytes);
+  return encodeRecord({
+    ...record,
+    siblings: record.siblings.map((sibling) => ({ ...sibling, value: nothing })),
+  });
+}

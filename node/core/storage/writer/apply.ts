@@ -1,0 +1,356 @@
+import { ByteReader, encodeUtf8, MalformedBytes } from "../../codec/bytes.ts";
+import type { StoredRow } from "../../ports/database.ts";
+import type { CoordinatedWrite, IncomingRecord, StoreFailureCode } from "../../ports/replica-store.ts";
+import type { Digester } from "../../ports/runtime.ts";
+import { positionOf } from "../../ring/ring.ts";
+import { decodeRecord, encodeRecord, readCoverage } from "../../version/codec.ts";
+import {
+  compareBytes,
+  emptyRecord,
+  forgetAt,
+  isOfRetry,
+  type KeyRecord,
+  merge,
+  put,
+  type Sibling,
+  siblingOfWrite,
+} from "../../version/record.ts";
+import {
+  carrying,
+  hasDot,
+  hasFirstAttempt,
+  type ReplacedAttempt,
+  replacedOf,
+  withoutCarried,
+  withoutHiddenRetries,
+} from "../../version/superseded.ts";
+import {
+  type ActorId,
+  type ActorMint,
+  type Coverage,
+  covers,
+  type Dot,
+  emptyCoverage,
+  highestOf,
+  sameDot,
+} from "../../version/vector-clock.ts";
+import { type CheckedRow, sameKey, union } from "../rows.ts";
+import type { DueRows } from "./gc.ts";
+import type { LoggedAttempt } from "./superseded-log.ts";
+
+/**
+ * How a write changes a row: the read-merge-write of Dynamo §4.4, as pure functions of the old row and the
+ * command. Writes that this node coordinates for clients are limited in size. Records from other nodes are
+ * not, because otherwise replicas could never converge again. A row that failed its check counts as absent:
+ * the record that arrives replaces it, under a new epoch.
+ */
+export interface WriteLimits {
+  /** A coordinated write that leaves more siblings than this is refused. */
+  readonly siblingsMax: number;
+  /** The same for the bytes of the encoded record. */
+  readonly recordBytesMax: number;
+}
+
+/** All limits of a node's storage. */
+export interface StorageLimits extends WriteLimits {
+  /** Bytes of hints.db; beyond it copies for other owners are refused (hints.ts). */
+  readonly hintBytesMax: number;
+}
+
+export type Refused = {
+  readonly outcome: "refused";
+  readonly code: StoreFailureCode;
+  readonly message: string;
+};
+
+interface Accepted {
+  readonly outcome: "accepted";
+  /** Undefined if nothing has to be written. */
+  readonly row: StoredRow | undefined;
+  /** Its record, decoded. */
+  readonly after: KeyRecord;
+  /** They count even if the row stays as it is. */
+  readonly retries?: SettledRetries;
+}
+
+export type Coordinated = (Accepted & { readonly record: Uint8Array; readonly dot: Dot }) | Refused;
+
+export type MergedRow = Accepted | Refused;
+
+/** The answer to a write that comes after its `mintBeforeMs`. */
+export const tooLate: Refused = {
+  outcome: "refused",
+  code: "too_late",
+  message: "the write waited too long for this node's disk, and another node may have it",
+};
+
+const nobody = new Uint8Array(0);
+
+export interface MergeTools extends HiddenRetryTools {
+  readonly hash: Digester;
+}
+
+export interface CoordinationTools extends MergeTools {
+  readonly mint: ActorMint;
+  readonly limits: WriteLimits;
+}
+
+/**
+ * Applies a client's write: it replaces what the client saw, and keeps the rest as siblings. The write keeps
+ * the dot that it came with, or gets a new one. If the record covers that dot, it already has the write, or
+ * what has replaced it: another node was quicker.
+ */
+export function applyCoordinated(
+  before: CheckedRow,
+  write: CoordinatedWrite,
+  tools: CoordinationTools,
+): Coordinated {
+  if (compareBytes(positionOf(write, tools.hash), write.position) !== 0) return misplaced();
+  if (before.state === "sound" && !sameKey(before.record, write)) return collision();
+  const seen = decodeSeen(write.seen);
+  if (seen === undefined) return refused("invalid_record", "the context's coverage cannot be decoded");
+  if (write.dot !== undefined && covers(seen, write.dot))
+    return refused("invalid_record", "the context covers the write itself");
+  const record = before.state === "sound" ? before.record : emptyRecord(write);
+  const known = knownDot(record, seen, write);
+  if (known !== undefined && before.state === "sound") {
+    const row = withKeptFor(before.row, write.keptFor);
+    return { outcome: "accepted", row, after: record, record: before.row.record, dot: known };
+  }
+  const mine = before.state === "sound" ? actorText(before.row.mine) : "";
+  const dot = write.dot ?? tools.mint.nextDot({ mine, coverage: record.coverage, seen });
+  const { seenUntilMs, isLatest } = write;
+  const { overMs } = tools.due;
+  const written = put(record, { seen, seenUntilMs, dot, value: write, overMs, isLatest });
+  const { after, retries } = settleRetries(written, { row: write, before: record, dot }, tools);
+  const siblings = after.siblings.length;
+  if (siblings > tools.limits.siblingsMax) return tooManySiblings(siblings, tools.limits);
+  // What a hint carries goes to its owners once, with its delivery.
+  const bytes = encodeRecord(withoutCarried(after));
+  if (bytes.length > tools.limits.recordBytesMax) return tooLarge(bytes.length, tools.limits);
+  const keptFor = union(ownersBefore(before), write.keptFor);
+  const kept = after.replaced === undefined ? bytes : encodeRecord(after);
+  const minted = encodeUtf8(write.dot === undefined ? dot.actor : mine);
+  return {
+    outcome: "accepted",
+    row: { position: write.position, record: kept, digest: tools.hash.md5(kept), mine: minted, keptFor },
+    after,
+    retries,
+    record: bytes,
+    dot,
+  };
+}
+
+/**
+ * The dot under which the record already has the write; undefined if the write must be stored.
+ *
+ * In two cases it must be stored although its first attempt may be here:
+ *
+ * - It has the dot that all retries share (version/record.ts). Another node may store that dot too, so a
+ *   client that replaces one of the two must cover both.
+ * - It came with another dot, and its client has already seen the first attempt.
+ */
+function knownDot(record: KeyRecord, seen: Coverage, write: CoordinatedWrite): Dot | undefined {
+  if (write.dot !== undefined && covers(record.coverage, write.dot)) return write.dot;
+  if (write.dot !== undefined && isOfRetry(write.dot)) return undefined;
+  const earlier = siblingOfWrite(record, write)?.dot;
+  if (write.dot !== undefined && earlier !== undefined && covers(seen, earlier)) return undefined;
+  return earlier !== undefined && supersedesNothingElse(record, seen, earlier) ? earlier : undefined;
+}
+
+/**
+ * If it replaces other siblings too, it is more than a retry: a delete that read the key again and found
+ * newer siblings.
+ */
+function supersedesNothingElse({ siblings }: KeyRecord, seen: Coverage, earlier: Dot): boolean {
+  return siblings.every(({ dot }) => sameDot(dot, earlier) || !covers(seen, dot));
+}
+
+/**
+ * Merges another node's record into the row. A known or older record is written only for `rewrite`.
+ *
+ * If the record was over by `overMs` and this node has nothing of the key, the record counts as stored. Nodes
+ * do not forget a record in the same moment. Otherwise they would hand it back to each other.
+ */
+export function applyIncoming(
+  before: CheckedRow,
+  incoming: Pick<IncomingRecord, "position" | "record" | "rewrite"> & Pick<StoredRow, "keptFor">,
+  tools: MergeTools,
+): MergedRow {
+  const { hash, due } = tools;
+  const arrived = decodeIncoming(incoming.record);
+  if (arrived === undefined) return refused("invalid_record", "the record cannot be decoded");
+  if (compareBytes(positionOf(arrived, hash), incoming.position) !== 0) return misplaced();
+  if (before.state === "absent" && forgetAt(arrived) <= due.overMs) return unmerged(undefined, arrived);
+  const { position } = incoming;
+  if (before.state !== "sound") {
+    const { after, retries } = settleRetries(arrived, { row: incoming, arrived }, tools);
+    const record = after === arrived ? incoming.record : encodeRecord(after);
+    const keptFor = union(ownersBefore(before), incoming.keptFor);
+    const row = { position, record, digest: hash.md5(record), mine: nobody, keptFor };
+    return { outcome: "accepted", row, after, retries };
+  }
+  if (!sameKey(before.record, arrived)) return collision();
+  const unchanged = incoming.rewrite === true ? before.row : undefined;
+  const kept = withKeptFor(before.row, incoming.keptFor) ?? unchanged;
+  if (compareBytes(incoming.record, before.row.record) === 0) return unmerged(kept, before.record);
+  const merged = merge(before.record, arrived);
+  const { after, retries } = settleRetries(merged, { row: incoming, before: before.record, arrived }, tools);
+  const record = encodeRecord(after);
+  const digest = hash.md5(record);
+  if (compareBytes(digest, before.row.digest) === 0) return { retries, ...unmerged(kept, before.record) };
+  const mine = isBehind(before, arrived) ? nobody : before.row.mine;
+  const keptFor = kept?.keptFor ?? before.row.keptFor;
+  return { outcome: "accepted", row: { position, record, digest, mine, keptFor }, after, retries };
+}
+
+/** The row at this position belongs to another key. */
+export function isCollision(applied: Coordinated | MergedRow): boolean {
+  return applied.outcome === "refused" && applied.code === "key_collision";
+}
+
+function unmerged(row: StoredRow | undefined, after: KeyRecord): Accepted {
+  return { outcome: "accepted", row, after };
+}
+
+/** True if another node knows a later counter of this node than the row does: the row was rolled back. */
+function isBehind(before: { row: StoredRow; record: KeyRecord }, arrived: KeyRecord): boolean {
+  const actor = actorText(before.row.mine) as ActorId;
+  return highestOf(arrived.coverage, actor) > highestOf(before.record.coverage, actor);
+}
+
+/** The row with these owners added; undefined if it already names all of them. */
+function withKeptFor(row: StoredRow, owners: readonly string[]): StoredRow | undefined {
+  if (owners.every((owner) => row.keptFor.includes(owner))) return undefined;
+  return { ...row, keptFor: union(row.keptFor, owners) };
+}
+
+/** The owners that wait for the row. They still wait if the row is damaged. */
+function ownersBefore(before: CheckedRow): readonly string[] {
+  if (before.state === "corrupt") return before.owners;
+  return before.state === "absent" ? [] : before.row.keptFor;
+}
+
+function decodeSeen(bytes: Uint8Array): Coverage | undefined {
+  if (bytes.length === 0) return emptyCoverage;
+  return unlessMalformed(() => {
+    const reader = new ByteReader(bytes);
+    const seen = readCoverage(reader);
+    reader.end();
+    return seen;
+  });
+}
+
+function decodeIncoming(bytes: Uint8Array): KeyRecord | undefined {
+  return unlessMalformed(() => decodeRecord(bytes));
+}
+
+function unlessMalformed<T>(decode: () => T): T | undefined {
+  try {
+    return decode();
+  } catch (error) {
+    if (error instanceof MalformedBytes) return undefined;
+    throw error;
+  }
+}
+
+function actorText(mine: Uint8Array): string {
+  let text = "";
+  for (let i = 0; i < mine.length; i++) text += String.fromCharCode(mine[i]!);
+  return text;
+}
+
+function tooManySiblings(siblings: number, { siblingsMax }: WriteLimits): Refused {
+  const advice = "Get the key, merge its siblings, and put the result with the context of that get.";
+  return refused(
+    "too_many_siblings",
+    `the key would have ${siblings} siblings, more than ${siblingsMax}. ${advice}`,
+  );
+}
+
+function tooLarge(bytes: number, { recordBytesMax }: WriteLimits): Refused {
+  const advice = "Put a smaller value, or merge the siblings and put the result with the context of a get.";
+  return refused(
+    "record_too_large",
+    `all siblings of the key would have ${bytes} bytes, more than ${recordBytesMax}. ${advice}`,
+  );
+}
+
+function misplaced(): Refused {
+  return refused("invalid_record", "the position is not the hash of bucket and key");
+}
+
+function collision(): Refused {
+  return refused("key_collision", "another key with the same MD5 is stored: choose another key");
+}
+
+function refused(code: StoreFailureCode, message: string): Refused {
+  return { outcome: "refused", code, message };
+}
+
+export interface HiddenRetryTools {
+  readonly due: Pick<DueRows, "overMs">;
+  /** Asks the log of data.db (superseded-log.ts `has`). */
+  readonly wasReplaced: (position: Uint8Array, retry: Sibling, coverage: Coverage) => boolean;
+}
+
+export interface SettledRetries {
+  /** What goes into the log of replaced attempts. */
+  readonly toLog: readonly LoggedAttempt[];
+  /** How many siblings were dropped. */
+  readonly dropped: number;
+}
+
+/** What a changed record was made of. */
+interface Change {
+  /** It is a hint if it is kept for others. */
+  readonly row: Pick<StoredRow, "position" | "keptFor">;
+  readonly before?: KeyRecord;
+  /** The record of another node. */
+  readonly arrived?: KeyRecord;
+  /** The dot of a client's write. A retry may replace its own first attempt, and must stay then. */
+  readonly dot?: Dot;
+}
+
+/**
+ * The last step of each change of a record: it drops retries of replaced attempts, and notes the attempts
+ * that this change replaces (version/superseded.ts). A hint carries them. An owner's record does not,
+ * so that the owners' copies stay equal: they go into its log.
+ */
+export function settleRetries(
+  changed: KeyRecord,
+  { row, before, arrived, dot }: Change,
+  { due, wasReplaced }: HiddenRetryTools,
+): { readonly after: KeyRecord; readonly retries: SettledRetries } {
+  const attempts: ReplacedAttempt[] = [];
+  for (const copy of [before, arrived]) {
+    for (const attempt of copy === undefined ? [] : replacedOf(copy, changed, due.overMs))
+      if (attempt.retry !== dot?.actor) attempts.push(attempt);
+  }
+  const isHint = row.keptFor.length > 0;
+  // A search of a full log takes some 50 ms. So a retry is looked for once, when it comes to a row. A row
+  // that is new here has replaced nothing here. If the first attempt is back, its replacement was lost.
+  const isLogged = (retry: Sibling): boolean =>
+    before !== undefined &&
+    !hasDot(before, retry) &&
+    wasReplaced(row.position, retry, changed.coverage) &&
+    !hasFirstAttempt(changed, retry);
+  const after = isHint
+    ? carrying(
+        withoutHiddenRetries(changed, attempts, () => false),
+        attempts,
+      )
+    : withoutHiddenRetries(withoutCarried(changed), attempts, isLogged);
+  const dropped = changed.siblings.length - after.siblings.length;
+  const toLog = isHint ? [] : attempts.flatMap((attempt) => witnessed(attempt, arrived ?? after));
+  return { after, retries: { toLog, dropped } };
+}
+
+/**
+ * A row has what replaced an attempt if it covers the attempt's dot, and lacks its sibling. A hint does not
+ * carry that dot, so its latest write stands in.
+ */
+function witnessed({ retry, replacedMs, dot }: ReplacedAttempt, { siblings }: KeyRecord): LoggedAttempt[] {
+  const witness = dot ?? siblings.toSorted((a, b) => b.modifiedMs - a.modifiedMs)[0]?.dot;
+  return witness === undefined ? [] : [{ retry, replacedMs, witness }];
+}

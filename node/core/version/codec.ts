@@ -1,0 +1,425 @@
+import { ByteReader, ByteWriter, MalformedBytes, varintBytes } from "../codec/bytes.ts";
+import type { Shape } from "../codec/codec.ts";
+import {
+  ETERNAL,
+  isOfRetry,
+  type KeyRecord,
+  type Lifetime,
+  type Sibling,
+  type UnknownField,
+} from "./record.ts";
+import type { ReplacedAttempt } from "./superseded.ts";
+import { type ActorId, compareDots, type Coverage, covers, type Dot, EPOCH_MAX } from "./vector-clock.ts";
+
+/**
+ * The bytes of a record: on disk, between nodes, and as input of the Merkle leaves.
+ *
+ * The form is canonical: equal records have equal bytes, and decoded bytes encode to the same bytes. The form
+ * is also open: fields are tagged, in ascending order, and unknown tags are kept. Layout of version 1:
+ *
+ *   u8 version · bucket · key · coverage · count of siblings · siblings · fields of the record
+ *   sibling = dot · fields;  fields = count · (tag, length, bytes)…
+ *
+ * Limits apply to what the bytes claim, never to the number of actors or siblings. So every record that a
+ * merge can make can be written and read again.
+ */
+export const RECORD_VERSION = 1;
+
+/** Hard limit of an encoded record. No configured limit is higher: repair and replication must always fit. */
+export const RECORD_BYTES_MAX = 256 * 1024 * 1024;
+const KEY_BYTES_MAX = 64 * 1024;
+const TEXT_BYTES_MAX = 64 * 1024;
+/** Each tag occurs once. So this also limits the number of fields, even after a merge of unknown ones. */
+const FIELD_TAG_MAX = 255;
+/** Dot 10, count 1, and the four fields that every sibling has: 2 + 2 + 3 + 2. */
+const SIBLING_BYTES_MIN = 20;
+
+/**
+ * Every sibling has the first four, in this order. Only a newer version would write others between them.
+ *
+ * A value without an expiry has none of the next four. Of their three times, only those are written that say
+ * more than the one before; in tags 7 and 8, 0 means forever. The last two exist only in last-write-wins buckets.
+ */
+const TAG = {
+  value: 1,
+  contentType: 2,
+  modifiedMs: 3,
+  requestId: 4,
+  expiresAtMs: 5,
+  tombstone: 6,
+  renewableUntilMs: 7,
+  replacedUntilMs: 8,
+  originMs: 9,
+  deletedMs: 10,
+} as const;
+
+/** The one known field of a record. Its bytes: (dot of the retry, time)… */
+const REPLACED_TAG = 1;
+
+export function encodeRecord(record: KeyRecord): Uint8Array {
+  let size = 64 + record.bucket.length + record.key.length + 24 * record.coverage.vector.size;
+  for (const sibling of record.siblings) size += 128 + sibling.value.length;
+  const writer = new ByteWriter(size);
+  writer.u8(RECORD_VERSION).bytes(record.bucket).bytes(record.key);
+  writeCoverage(writer, record.coverage);
+  writer.varint(record.siblings.length);
+  for (const sibling of record.siblings) writeSibling(writer, sibling);
+  writer.varint(Number(record.replaced !== undefined) + record.unknownFields.length);
+  if (record.replaced !== undefined) writer.varint(REPLACED_TAG).bytes(encodeReplaced(record.replaced));
+  writeFields(writer, record.unknownFields);
+  return writer.finish();
+}
+
+/** Throws MalformedBytes. Byte strings are views into `bytes`. */
+export function decodeRecord(bytes: Uint8Array): KeyRecord {
+  const reader = new ByteReader(bytes);
+  const version = reader.u8();
+  if (version !== RECORD_VERSION)
+    throw new MalformedBytes(`record format ${version} is not ${RECORD_VERSION}`);
+  const bucket = reader.bytes(KEY_BYTES_MAX);
+  const key = reader.bytes(KEY_BYTES_MAX);
+  const coverage = readCoverage(reader);
+  const count = reader.varint();
+  if (count * SIBLING_BYTES_MIN > reader.remaining) {
+    throw new MalformedBytes(`record of ${count} siblings in ${reader.remaining} bytes`);
+  }
+  const siblings: Sibling[] = [];
+  for (let i = 0; i < count; i++) {
+    const sibling = readSibling(reader);
+    if (i > 0 && compareDots(siblings[i - 1]!.dot, sibling.dot) >= 0) {
+      throw new MalformedBytes("siblings are not ascending by dot");
+    }
+    if (!covers(coverage, sibling.dot)) throw new MalformedBytes("a sibling's dot is not covered");
+    siblings.push(sibling);
+  }
+  const fields = readFields(reader);
+  reader.end();
+  if (fields[0]?.tag !== REPLACED_TAG) return { bucket, key, coverage, siblings, unknownFields: fields };
+  const replaced = decodeReplaced(fields[0].bytes);
+  return { bucket, key, coverage, siblings, replaced, unknownFields: fields.slice(1) };
+}
+
+function encodeReplaced(attempts: readonly ReplacedAttempt[]): Uint8Array {
+  const writer = new ByteWriter(20 * attempts.length);
+  for (const { retry, replacedMs } of attempts) {
+    writeDot(writer, { actor: retry, n: 1 });
+    writer.varint(replacedMs);
+  }
+  return writer.finish();
+}
+
+function decodeReplaced(bytes: Uint8Array): ReplacedAttempt[] {
+  const reader = new ByteReader(bytes);
+  const attempts: ReplacedAttempt[] = [];
+  do {
+    const dot = readDot(reader);
+    if (!isOfRetry(dot) || dot.n !== 1) throw new MalformedBytes("a replaced attempt names no retry");
+    attempts.push({ retry: dot.actor, replacedMs: reader.varint() });
+  } while (reader.remaining > 0);
+  return attempts;
+}
+
+function writeSibling(writer: ByteWriter, sibling: Sibling): void {
+  const { lifetime, tombstone, originMs, deletedMs, unknownFields } = sibling;
+  writeDot(writer, sibling.dot);
+  const optionalFields =
+    (lifetime === ETERNAL ? 0 : fieldsOfLifetime(sibling)) +
+    Number(originMs !== undefined) +
+    Number(deletedMs !== undefined);
+  writer.varint(4 + optionalFields + unknownFields.length);
+  writer.varint(TAG.value).bytes(sibling.value);
+  writer.varint(TAG.contentType).text(sibling.contentType);
+  writeNumberField(writer, TAG.modifiedMs, sibling.modifiedMs);
+  writer.varint(TAG.requestId).text(sibling.requestId);
+  if (lifetime !== ETERNAL) {
+    const { expiresAtMs, renewableUntilMs, replacedUntilMs } = lifetime;
+    if (tombstone) writer.varint(TAG.tombstone).varint(0);
+    else if (expiresAtMs < Infinity) writeNumberField(writer, TAG.expiresAtMs, expiresAtMs);
+    if (renewableUntilMs > expiresAtMs) writeTimeField(writer, TAG.renewableUntilMs, renewableUntilMs);
+    if (replacedUntilMs > expiresAtMs) writeTimeField(writer, TAG.replacedUntilMs, replacedUntilMs);
+  }
+  if (originMs !== undefined) writeNumberField(writer, TAG.originMs, originMs);
+  if (deletedMs !== undefined) writeNumberField(writer, TAG.deletedMs, deletedMs);
+  writeFields(writer, unknownFields);
+}
+
+function fieldsOfLifetime({ tombstone, lifetime }: Sibling): number {
+  const { expiresAtMs, renewableUntilMs, replacedUntilMs } = lifetime;
+  return (
+    Number(tombstone || expiresAtMs < Infinity) +
+    Number(renewableUntilMs > expiresAtMs) +
+    Number(replacedUntilMs > expiresAtMs)
+  );
+}
+
+function writeTimeField(writer: ByteWriter, tag: number, timeMs: number): void {
+  writeNumberField(writer, tag, timeMs === Infinity ? 0 : timeMs);
+}
+
+function writeNumberField(writer: ByteWriter, tag: number, value: number): void {
+  writer.varint(tag).varint(varintBytes(value)).varint(value);
+}
+
+function writeFields(writer: ByteWriter, fields: readonly UnknownField[]): void {
+  for (const field of fields) writer.varint(field.tag).bytes(field.bytes);
+}
+
+function readSibling(reader: ByteReader): Sibling {
+  const dot = readDot(reader);
+  const count = reader.varint();
+  if (count < TAG.requestId) throw new MalformedBytes("a sibling lacks a field");
+  expectTag(reader, TAG.value);
+  const value = reader.bytes(RECORD_BYTES_MAX);
+  expectTag(reader, TAG.contentType);
+  const contentType = reader.text(TEXT_BYTES_MAX);
+  expectTag(reader, TAG.modifiedMs);
+  const modifiedMs = readNumberField(reader);
+  expectTag(reader, TAG.requestId);
+  const requestId = reader.text(TEXT_BYTES_MAX);
+  const { tombstone, lifetime, history, unknownFields } =
+    count === TAG.requestId ? LIVE_FOR_EVER : readFurtherFields(reader, count - TAG.requestId);
+  if (tombstone && value.length > 0) throw new MalformedBytes("a tombstone has a value");
+  if (history?.originMs === modifiedMs || history?.deletedMs === 0)
+    throw new MalformedBytes("a sibling has a field with its default value");
+  const sibling = { dot, tombstone, value, contentType, modifiedMs, requestId, lifetime, unknownFields };
+  return history === undefined ? sibling : { ...sibling, ...history };
+}
+
+type FurtherFields = Pick<Sibling, "tombstone" | "lifetime" | "unknownFields"> & {
+  readonly history?: Pick<Sibling, "originMs" | "deletedMs"> | undefined;
+};
+
+function readFurtherFields(reader: ByteReader, count: number): FurtherFields {
+  const times: Times = {};
+  let tombstone = false;
+  let history: FurtherFields["history"];
+  let unknownFields = noFields;
+  for (let tag: number = TAG.requestId, left = count; left > 0; left--) {
+    tag = readTag(reader, tag);
+    if (tag === TAG.expiresAtMs) times.expiresAtMs = readNumberField(reader);
+    else if (tag === TAG.tombstone) tombstone = reader.bytes(0).length === 0;
+    else if (tag === TAG.renewableUntilMs) times.renewableUntilMs = readNumberField(reader);
+    else if (tag === TAG.replacedUntilMs) times.replacedUntilMs = readNumberField(reader);
+    else if (tag === TAG.originMs) history = { originMs: readNumberField(reader) };
+    else if (tag === TAG.deletedMs) history = { ...history, deletedMs: readNumberField(reader) };
+    else unknownFields = [...unknownFields, { tag, bytes: reader.bytes(RECORD_BYTES_MAX) }];
+  }
+  return { tombstone, lifetime: lifetimeIn(times, tombstone), history, unknownFields };
+}
+
+/** As they are in the fields. */
+type Times = { -readonly [Name in keyof Lifetime]?: Lifetime[Name] };
+
+/** Throws MalformedBytes unless `writeSibling` would write exactly these fields. */
+function lifetimeIn(times: Times, tombstone: boolean): Lifetime {
+  const { renewableUntilMs, replacedUntilMs } = times;
+  if (tombstone) {
+    if (times.expiresAtMs !== undefined) throw new MalformedBytes("a tombstone expires");
+    if (replacedUntilMs === undefined)
+      throw new MalformedBytes("a tombstone does not say how long it is needed");
+  } else if (times.expiresAtMs === undefined) {
+    if (renewableUntilMs === undefined && replacedUntilMs === undefined) return ETERNAL;
+    throw new MalformedBytes("a value without an expiry has other times");
+  }
+  const expiresAtMs = times.expiresAtMs ?? 0;
+  return {
+    expiresAtMs,
+    renewableUntilMs: laterThan(expiresAtMs, renewableUntilMs),
+    replacedUntilMs: laterThan(expiresAtMs, replacedUntilMs),
+  };
+}
+
+function laterThan(expiresAtMs: number, field: number | undefined): number {
+  if (field === undefined) return expiresAtMs;
+  if (field === 0) return Infinity;
+  if (field <= expiresAtMs) throw new MalformedBytes("a time of a sibling says nothing beyond its expiry");
+  return field;
+}
+
+function readFields(reader: ByteReader): readonly UnknownField[] {
+  const count = reader.varint();
+  if (count === 0) return noFields;
+  const fields: UnknownField[] = [];
+  for (let i = 0, tag = 0; i < count; i++) {
+    tag = readTag(reader, tag);
+    fields.push({ tag, bytes: reader.bytes(RECORD_BYTES_MAX) });
+  }
+  return fields;
+}
+
+const noFields: readonly UnknownField[] = [];
+const LIVE_FOR_EVER: FurtherFields = { tombstone: false, lifetime: ETERNAL, unknownFields: noFields };
+
+function expectTag(reader: ByteReader, tag: number): void {
+  const found = reader.varint();
+  if (found !== tag) throw new MalformedBytes(`field ${found} of a sibling where ${tag} belongs`);
+}
+
+function readTag(reader: ByteReader, last: number): number {
+  const tag = reader.varint();
+  if (tag <= last) throw new MalformedBytes("field tags are not ascending");
+  if (tag > FIELD_TAG_MAX) throw new MalformedBytes(`field tag ${tag} exceeds ${FIELD_TAG_MAX}`);
+  return tag;
+}
+
+function readNumberField(reader: ByteReader): number {
+  const length = reader.varint();
+  const start = reader.offset;
+  const value = reader.varint();
+  if (reader.offset - start !== length) throw new MalformedBytes(`a number of ${length} bytes`);
+  return value;
+}
+
+/**
+ * A dot as bytes: 8 bytes of database actor, then epoch and counter as varints.
+ *
+ * In memory an actor is text: it is the key of a Map, and easy to read at 3 a.m. On disk and between nodes it
+ * is binary, which takes 10 bytes instead of 19. The hot path reads every actor twice: in the coverage and at
+ * its sibling. The memo of texts below makes that cheap. Its content can always be made again from the bytes.
+ */
+const DATABASE_ACTOR_DIGITS = 16;
+const EPOCH_AT = DATABASE_ACTOR_DIGITS + 1;
+
+export function writeDot(writer: ByteWriter, dot: Dot): void {
+  const actor = dot.actor;
+  writer.u32(hexWord(actor, 0)).u32(hexWord(actor, 8));
+  let epoch = 0;
+  for (let at = EPOCH_AT; at < actor.length; at++) epoch = epoch * 10 + actor.charCodeAt(at) - 48;
+  writer.varint(epoch).varint(dot.n);
+}
+
+/** The 32 bits of eight lower-case hex digits that begin at `at`. */
+function hexWord(text: string, at: number): number {
+  let word = 0;
+  for (let i = at; i < at + 8; i++) {
+    const code = text.charCodeAt(i);
+    word = (word << 4) | (code <= 57 ? code - 48 : code - 87);
+  }
+  return word >>> 0;
+}
+
+/** Throws MalformedBytes if the epoch exceeds 32 bits or the counter is 0. */
+export function readDot(reader: ByteReader): Dot {
+  const high = reader.u32();
+  const low = reader.u32();
+  const epoch = reader.varint();
+  if (epoch > EPOCH_MAX) throw new MalformedBytes("epoch of an actor exceeds 32 bits");
+  const n = reader.varint();
+  if (n === 0) throw new MalformedBytes("counter of a dot is 0");
+  return { actor: actorText(high, low, epoch), n };
+}
+
+interface ActorText {
+  readonly high: number;
+  readonly low: number;
+  readonly epoch: number;
+  readonly text: ActorId;
+}
+
+/** Random bits of the database actor choose the slot. A cluster uses few database actors at a time. */
+const MEMO_SLOTS = 64;
+const memo = new Array<ActorText | undefined>(MEMO_SLOTS).fill(undefined);
+
+function actorText(high: number, low: number, epoch: number): ActorId {
+  const slot = low % MEMO_SLOTS;
+  const known = memo[slot];
+  const sameDatabase = known !== undefined && known.high === high && known.low === low;
+  if (sameDatabase && known.epoch === epoch) return known.text;
+  const prefix = sameDatabase ? known.text.slice(0, EPOCH_AT) : `${hexDigits(high)}${hexDigits(low)}#`;
+  const text = `${prefix}${epoch}` as ActorId;
+  memo[slot] = { high, low, epoch, text };
+  return text;
+}
+
+function hexDigits(word: number): string {
+  return word.toString(16).padStart(8, "0");
+}
+
+/**
+ * A count is refused if the remaining bytes cannot hold that many entries, before any memory is used for it.
+ */
+const ENTRY_BYTES_MIN = 10;
+
+/** Canonical: actors ascending, each once; loose dots after the vector, ascending. */
+export function writeCoverage(writer: ByteWriter, coverage: Coverage): void {
+  writer.varint(coverage.vector.size);
+  for (const [actor, n] of inOrder(coverage.vector)) writeDot(writer, { actor, n });
+  let looseCount = 0;
+  for (const counters of coverage.loose.values()) looseCount += counters.length;
+  writer.varint(looseCount);
+  if (looseCount === 0) return;
+  for (const [actor, counters] of inOrder(coverage.loose)) {
+    for (const n of counters) writeDot(writer, { actor, n });
+  }
+}
+
+/** A coverage on its own, for a message to a storage thread. */
+export function encodeCoverage(coverage: Coverage): Uint8Array {
+  const writer = new ByteWriter(64);
+  writeCoverage(writer, coverage);
+  return writer.finish();
+}
+
+/** In the order of compareDots, by the text of the actor: #10 comes before #9. */
+function inOrder<Value>(map: ReadonlyMap<ActorId, Value>): Iterable<readonly [ActorId, Value]> {
+  return map.size < 2 ? map : [...map].sort(([left], [right]) => (left < right ? -1 : 1));
+}
+
+const DOT_BYTES_MAX = 24;
+
+/** Both are written by hand, because every record contains them. */
+export const dotShape: Shape<Dot> = { write: writeDot, read: readDot, bytesMax: () => DOT_BYTES_MAX };
+
+export const coverageShape: Shape<Coverage> = {
+  write: writeCoverage,
+  read: readCoverage,
+  bytesMax: ({ vector, loose }) => {
+    let dots = vector.size;
+    for (const counters of loose.values()) dots += counters.length;
+    return 16 + DOT_BYTES_MAX * dots;
+  },
+};
+
+/** Throws MalformedBytes unless the entries are canonical. */
+export function readCoverage(reader: ByteReader): Coverage {
+  const vector = new Map<ActorId, number>();
+  let last = "";
+  for (let left = readCount(reader); left > 0; left--) {
+    const { actor, n } = readDot(reader);
+    if (actor <= last) throw new MalformedBytes("actors of a coverage are not ascending");
+    vector.set(actor, n);
+    last = actor;
+  }
+  return { vector, loose: readLoose(reader, vector) };
+}
+
+function readLoose(reader: ByteReader, vector: ReadonlyMap<ActorId, number>): Coverage["loose"] {
+  const count = readCount(reader);
+  if (count === 0) return noLooseDots;
+  const loose = new Map<ActorId, number[]>();
+  let last: Dot | undefined;
+  for (let left = count; left > 0; left--) {
+    const dot = readDot(reader);
+    const ascending =
+      last === undefined || dot.actor > last.actor || (dot.actor === last.actor && dot.n > last.n);
+    if (!ascending) throw new MalformedBytes("loose dots are not ascending");
+    const counters = loose.get(dot.actor);
+    if (counters === undefined && dot.n <= (vector.get(dot.actor) ?? 0) + 1) {
+      throw new MalformedBytes("a loose dot belongs into the vector");
+    }
+    if (counters === undefined) loose.set(dot.actor, [dot.n]);
+    else counters.push(dot.n);
+    last = dot;
+  }
+  return loose;
+}
+
+const noLooseDots: Coverage["loose"] = new Map();
+
+function readCount(reader: ByteReader): number {
+  const count = reader.varint();
+  if (count * ENTRY_BYTES_MIN > reader.remaining) {
+    throw new MalformedBytes(`coverage of ${count} entries in ${reader.remaining} bytes`);
+  }
+  return count;
+}

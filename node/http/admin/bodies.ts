@@ -1,0 +1,159 @@
+import type { NextFunction, Request, Response } from "express";
+import type { TSchema } from "typebox";
+import { Errors } from "typebox/schema";
+import type { AdminRing } from "../../../common/api/admin.ts";
+import type { Shape } from "../../../common/api/schema.ts";
+import type { Refusal } from "../../core/errors.ts";
+import type { RecoveryRefusalCode, SubmissionRefusalCode } from "../../core/reconfig/changes.ts";
+import { sendError } from "../express.ts";
+import { readBody } from "../request.ts";
+
+/**
+ * Why the admin API refuses a request. 400: no cluster could grant it. 409: this one cannot, as it is now.
+ * 503: try again.
+ */
+const STATUS = {
+  nothing_to_change: 400,
+  wrong_type: 400,
+  unequal_replacement: 400,
+  named_twice: 400,
+  invalid_document: 400,
+  invalid_request: 400,
+  no_replica: 404,
+  change_under_way: 409,
+  unknown_node: 409,
+  already_member: 409,
+  too_few_members: 409,
+  too_many_members: 409,
+  no_change: 409,
+  other_change: 409,
+  wrong_phase: 409,
+  nothing_to_admit: 409,
+  nothing_to_release: 409,
+  nothing_to_configure: 409,
+  epoch_passed: 409,
+  overtaken: 409,
+  not_joinable: 409,
+  majority_survives: 409,
+  ring_exists: 409,
+  busy: 409,
+  identity_refused: 409,
+  version_passed: 412,
+  no_ring: 503,
+  members_unreachable: 503,
+  storage_failed: 503,
+} as const satisfies Readonly<Record<SubmissionRefusalCode | RecoveryRefusalCode, number>> &
+  Readonly<Record<string, number>>;
+
+export type AdminRefusal<Code extends keyof typeof STATUS = keyof typeof STATUS> = Refusal<Code>;
+
+/** Sends what was asked for as JSON, or why it is refused. `ring`: the one that a 409 of a change shows. */
+export function answer(response: Response, outcome: object | AdminRefusal, ring?: AdminRing): void {
+  if (!isRefusal(outcome)) {
+    response.json(outcome);
+    return;
+  }
+  const { code, message } = outcome;
+  const status = STATUS[code];
+  const more = status === 503 ? { maybeApplied: false } : status === 409 ? { ring } : {};
+  sendError(response, { status, code, message, ...more });
+}
+
+function isRefusal(outcome: object | AdminRefusal): outcome is AdminRefusal {
+  return "kind" in outcome && outcome.kind === "refused";
+}
+
+export type Parsed<T> =
+  { readonly ok: true; readonly value: T } | { readonly ok: false; readonly message: string };
+
+/** Checks a JSON body with the schema that also documents it. The message names the first wrong field. */
+export function checkBody<Schema extends TSchema>(schema: Schema, body: unknown): Parsed<Shape<Schema>> {
+  const [isRight, errors] = Errors(schema, body);
+  if (isRight) return { ok: true, value: body as Shape<Schema> };
+  return { ok: false, message: problemOf(errors[0]!, schema) };
+}
+
+type SchemaError = ReturnType<typeof Errors>[1][number];
+
+function problemOf(error: SchemaError, schema: TSchema): string {
+  const { instancePath, message } = error;
+  const field = fieldOf(instancePath);
+  const place = at(schema, error.schemaPath);
+  // The schema of an unknown field is false.
+  if (error.keyword === "boolean") {
+    const end = instancePath.lastIndexOf("/");
+    const name = instancePath
+      .slice(end + 1)
+      .replaceAll("~1", "/")
+      .replaceAll("~0", "~");
+    return `${within(fieldOf(instancePath.slice(0, end)), ": ")}unknown field ${JSON.stringify(name.slice(0, 40))}`;
+  }
+  if (error.keyword === "required") {
+    const name = error.params.requiredProperties[0]!;
+    return `${within(field, ".")}${name} is missing${meaningOf(at(place, `#/properties/${name}`))}`;
+  }
+  if (error.keyword === "enum")
+    return `${field} is not one of ${error.params.allowedValues.join(", ")}${meaningOf(place)}`;
+  // The description says it for people.
+  if (error.keyword === "pattern") return `${field} has a wrong form${meaningOf(place)}`;
+  return `${field === "" ? "the body" : field} ${message}${meaningOf(place)}`;
+}
+
+const within = (field: string, separator: string): string => (field === "" ? "" : field + separator);
+
+/** A description says what the field should be. */
+const meaningOf = (place: unknown): string => {
+  const { description } = place as { readonly description?: string };
+  return description === undefined ? "" : `. It is: ${description}`;
+};
+
+/** Takes a JSON pointer, such as "/buckets/1/name". Answers it as programs write it: buckets[1].name. */
+const fieldOf = (pointer: string): string =>
+  pointer
+    .slice(1)
+    .replaceAll(/\/(\d+)(?=\/|$)/g, "[$1]")
+    .replaceAll("/", ".");
+
+const at = (schema: unknown, pointer: string): unknown =>
+  pointer
+    .split("/")
+    .slice(1)
+    .reduce<unknown>((place, name) => (place as Readonly<Record<string, unknown>>)[name], schema);
+
+/**
+ * Reads a JSON body into `request.body`. It replaces `express.json`, which refuses a body that is too long
+ * only after its end. A client can declare terabytes.
+ */
+export function jsonBody(bytesMax: number) {
+  return (request: Request, response: Response, next: NextFunction): void => {
+    const { headers } = request;
+    const refuse = (status: number, code: string, message: string): void =>
+      sendError(response, { status, code, message });
+    const tooLarge = (): void => refuse(413, "body_too_large", `the body is longer than ${bytesMax} bytes`);
+    if (!JSON_TYPE.test(headers["content-type"] ?? "")) {
+      refuse(400, "invalid_request", "the body must be JSON, with Content-Type: application/json");
+      return;
+    }
+    if (Number(headers["content-length"] ?? 0) > bytesMax) {
+      tooLarge();
+      return;
+    }
+    // Other expectations have already been refused.
+    if (headers.expect !== undefined && request.httpVersionMinor === 1) response.writeContinue();
+    readBody(request, { bytesMax }, (body) => {
+      if (typeof body === "string") {
+        if (body === "too_large") tooLarge();
+        return;
+      }
+      try {
+        request.body = JSON.parse(Buffer.from(body).toString("utf8")) as unknown;
+      } catch {
+        refuse(400, "invalid_request", "the body is not JSON");
+        return;
+      }
+      next();
+    });
+  };
+}
+
+const JSON_TYPE = /^application\/json[ \t]*(?:;|$)/i;

@@ -1,0 +1,350 @@
+import type { AdminMember, AdminStatus, NodeState } from "../../../common/api/admin.ts";
+import type {
+  AdminCluster,
+  ClusterNode,
+  ClusterRing,
+  Finding,
+  NodeReport,
+  NodeTrends,
+} from "../../../common/api/cluster.ts";
+import { sharedLookMs } from "../../../common/api/deployment.ts";
+import { canWrite, verdictOf } from "../../../common/api/health.ts";
+import type { AdminHistory, Measured } from "../../../common/api/replicas.ts";
+import type { RingChangeProgress } from "../../../common/api/ring.ts";
+import { NodeNames, sortedByName } from "../../../common/format.ts";
+import { predictWrites } from "../../core/coordinator/sloppy-quorum.ts";
+import { refuse } from "../../core/errors.ts";
+import type { NodeId } from "../../core/node-id.ts";
+import type { AnswerQuestion, PassedQuestions } from "../../core/ports/transport.ts";
+import type { PartitionRoutes, PlanningRing } from "../../core/ring/preference-list.ts";
+import type { Ring } from "../../core/ring/ring.ts";
+import { BadRequest } from "../errors.ts";
+import { parseBucketAndKey } from "../params.ts";
+import type { AdminRefusal } from "./bodies.ts";
+import type { NodeStatus } from "./status.ts";
+
+export interface ClusterViewParts {
+  readonly status: Pick<NodeStatus, "members">;
+  readonly ring: Pick<PlanningRing, "current" | "hash" | "routes">;
+  readonly change: () => RingChangeProgress | undefined;
+  readonly settings: Pick<ClusterRing, "readQuorum" | "writeQuorum">;
+  readonly questions: PassedQuestions;
+  /** Answers for this node. */
+  readonly answer: AnswerQuestion;
+  readonly nowMs: () => number;
+}
+
+/** A node answers from memory. So one that is silent for this long is in trouble, or very busy. */
+const ANSWER_MS_MAX = 800;
+/** A question that a person has asked may read the disk. */
+const PASSED_MS_MAX = 5_000;
+
+/** The whole cluster, as this node sees it. It asks the others over the links that exist already. */
+export class ClusterView {
+  readonly #parts: ClusterViewParts;
+  #last: { readonly atMs: number; readonly nodes: number; readonly seen: Promise<Seen> } | undefined;
+
+  constructor(parts: ClusterViewParts) {
+    this.#parts = parts;
+  }
+
+  /** What another node says to one of the questions in cluster.ts. `node`: its name or id. */
+  async ask(
+    node: string,
+    question: string,
+  ): Promise<object | AdminRefusal<"unknown_node" | "members_unreachable">> {
+    const { members } = this.#parts.status.members();
+    const names = new NodeNames(members);
+    const found = members.find(({ id }) => id === node || names.of(id) === node);
+    if (found === undefined)
+      return refuse("unknown_node", `this node knows no ${node}: see /admin/v1/members`);
+    const answer = found.self
+      ? await this.#parts.answer(question)
+      : await this.#parts.questions.ask(found.id as NodeId, question, PASSED_MS_MAX);
+    return answer ?? refuse("members_unreachable", `${names.of(found.id)} does not answer this node`);
+  }
+
+  /** Every member that can be reached begins to compare its copies. The answer has the names of those. */
+  async compareAll(): Promise<readonly string[]> {
+    const { members } = this.#parts.status.members();
+    const names = new NodeNames(members);
+    const asked = members.filter(({ state, reachable }) => state !== "none" && reachable);
+    const begun = await Promise.all(asked.map((member) => this.#tell(member, COMPARE)));
+    return asked.filter((_, i) => begun[i] !== undefined).map(({ id }) => names.of(id));
+  }
+
+  /** Takes at most 800 ms. `owners`: with the owners of each partition. */
+  async read({ owners }: { readonly owners: boolean }): Promise<AdminCluster> {
+    const seen = await this.#look();
+    const { cluster, ring } = seen;
+    return owners && ring !== null ? { ...cluster, ring: { ...ring, owners: seen.owners } } : cluster;
+  }
+
+  /**
+   * What this node finds by itself, without asking others. So a scrape of its metrics costs the others
+   * nothing. All nodes together find what `read` finds, but not two rings: nodes count these when they meet.
+   */
+  async ownFindings(): Promise<readonly Finding[]> {
+    const { cluster } = await this.#see(this.#present(), (member) =>
+      member.self ? this.#ask(member) : Promise.resolve(undefined),
+    );
+    // A spare node has no ring while others serve one. It cannot judge them.
+    const isSpare =
+      cluster.ring === null && cluster.nodes.some(({ answered, state }) => !answered && state === "serving");
+    return isSpare ? [] : cluster.verdict.findings;
+  }
+
+  #look(): Promise<Seen> {
+    const { nowMs } = this.#parts;
+    const atMs = nowMs();
+    if (this.#last !== undefined) {
+      const freshMs = sharedLookMs(this.#last.nodes);
+      if (atMs - this.#last.atMs < freshMs) return this.#last.seen;
+    }
+    const present = this.#present();
+    this.#last = {
+      atMs,
+      nodes: present.length,
+      seen: this.#see(present, (member) => this.#ask(member)),
+    };
+    return this.#last.seen;
+  }
+
+  #present(): readonly AdminMember[] {
+    const { members } = this.#parts.status.members();
+    return members.filter(({ state, reachable }) => state !== "none" || reachable);
+  }
+
+  async #see(
+    members: readonly AdminMember[],
+    ask: (member: AdminMember) => Promise<OwnReport | undefined>,
+  ): Promise<Seen> {
+    // The ring can change while nodes are asked. Then it has owners that `members` does not list.
+    const current = this.#parts.ring.current();
+    const ring = current === undefined ? null : this.#ring(current);
+    const routes = current === undefined ? [] : this.#routes(current);
+    const reports = await Promise.all(members.map(ask));
+    const names = new NodeNames(members);
+    const nodes = sortedByName(
+      members.map((member, i) => describeNode(member, { names, report: reports[i], reports })),
+      ({ name }) => name,
+    );
+    const indexes = new Map(nodes.map(({ id }, index) => [id, index]));
+    const owners = routes.map(({ read }) => read.owners.map((id) => indexes.get(id)!));
+    const writable = new Set(nodes.filter(canWrite).map(({ id }) => id));
+    const writes = predictWrites(routes, this.#parts.settings, (id) => writable.has(id));
+    const askedNode = names.of(members.find(({ self }) => self)!.id);
+    const change = this.#parts.change() ?? null;
+    const picture = { askedNode, ring, owners, writes, change, nodes, nowMs: Date.now() };
+    const cluster = {
+      askedNode,
+      verdict: verdictOf(picture),
+      clusterId: current?.clusterId ?? "",
+      ring,
+      change,
+      nodes,
+    };
+    return { cluster, ring, owners };
+  }
+
+  #tell({ id, self }: AdminMember, question: string): Promise<object | undefined> {
+    return self
+      ? this.#parts.answer(question)
+      : this.#parts.questions.ask(id as NodeId, question, ANSWER_MS_MAX);
+  }
+
+  async #ask(member: AdminMember): Promise<OwnReport | undefined> {
+    if (!member.self && !member.reachable) return undefined;
+    const told = await this.#tell(member, REPORT_QUESTION);
+    return told !== undefined && "state" in told && "report" in told ? (told as OwnReport) : undefined;
+  }
+
+  #ring({ generation, epoch, parameters, members }: Ring): ClusterRing {
+    const { readQuorum, writeQuorum } = this.#parts.settings;
+    const { partitions, replicas } = parameters;
+    const hash = this.#parts.ring.hash();
+    return {
+      generation,
+      epoch,
+      hash,
+      partitions,
+      replicas,
+      members: members.length,
+      readQuorum,
+      writeQuorum,
+    };
+  }
+
+  #routes({ parameters }: Ring): PartitionRoutes[] {
+    return Array.from({ length: parameters.partitions }, (_, partition) =>
+      this.#parts.ring.routes(partition),
+    );
+  }
+}
+
+interface Seen {
+  readonly cluster: AdminCluster;
+  readonly ring: ClusterRing | null;
+  readonly owners: readonly (readonly number[])[];
+}
+
+function describeNode(
+  member: AdminMember,
+  {
+    names,
+    report: own,
+    reports,
+  }: {
+    readonly names: NodeNames;
+    readonly report: OwnReport | undefined;
+    readonly reports: readonly (OwnReport | undefined)[];
+  },
+): ClusterNode {
+  const { id, zone, clientAddress, version, state, believed, reason, downSince, suspectedBy } = member;
+  const writesWaiting = reports.reduce((sum, each) => sum + (each?.report.keptFor[id] ?? 0), 0);
+  return {
+    name: names.of(id),
+    id,
+    zone,
+    clientAddress,
+    version,
+    member: state,
+    answered: own !== undefined,
+    state: own?.state ?? (believed === "down" ? "" : (member.condition as NodeState | "")),
+    stateReason: own?.stateReason ?? "",
+    believed,
+    reason,
+    downSince,
+    suspectedBy: suspectedBy.map((other) => names.of(other)),
+    writesWaiting,
+    report: own?.report ?? null,
+  };
+}
+
+/** What one node says of itself to the node that was asked about the cluster. */
+export interface OwnReport {
+  readonly state: NodeState;
+  readonly stateReason: string;
+  readonly report: NodeReport;
+}
+
+const OWNERS_MAX = 32;
+const UNEQUAL_MAX = 8;
+const MAX_PEERS_AHEAD = 8;
+/** Co-owners compare their copies every few minutes. */
+const EQUAL_AGO_MS_MAX = 60 * 60_000;
+
+/** At most 4 KiB, however large the cluster is. */
+export function ownReport(status: AdminStatus, history: AdminHistory): OwnReport {
+  const {
+    state,
+    stateReason,
+    ring,
+    storage,
+    tombstones,
+    hints,
+    recovery,
+    antiEntropy,
+    access,
+    uptimeSeconds,
+  } = status;
+  const kept = Object.entries(hints.pending).toSorted(([, a], [, b]) => b - a);
+  const unequal = Object.entries(antiEntropy.lastExchange)
+    .map(([other, { equalAgoMs }]) => ({ with: other, agoMs: equalAgoMs ?? uptimeSeconds * 1_000 }))
+    .filter(({ agoMs }) => agoMs > EQUAL_AGO_MS_MAX)
+    .toSorted((a, b) => b.agoMs - a.agoMs);
+  return {
+    state,
+    stateReason,
+    report: {
+      ringHash: ring.hash,
+      ringGeneration: ring.generation,
+      ringEpoch: ring.epoch,
+      keys: storage.keys,
+      tombstones: tombstones.count,
+      bytes: storage.bytes,
+      freeBytes: storage.volumeFreeBytes,
+      keptFor: Object.fromEntries(kept.slice(0, OWNERS_MAX)),
+      partitionsLeft: recovery.recovering ? recovery.partitionsLeft : 0,
+      unequal: unequal.slice(0, UNEQUAL_MAX),
+      peersAhead: recovery.peersAhead.slice(0, MAX_PEERS_AHEAD),
+      accessProblem: access.problem,
+      trends: trendsOf(history),
+      uptimeSeconds,
+    },
+  };
+}
+
+const STEPS_OF_MINUTE = 6;
+/** A burst is no overload. */
+const REFUSING_STEPS_MIN = 4;
+const DISK_WATCHED_MS_MIN = 50 * 60_000;
+
+/** What only the past of a node shows. */
+export function trendsOf(history: AdminHistory): NodeTrends {
+  const refused = lastMinute(history.refused);
+  const lasts = refused.filter((count) => count > 0).length >= REFUSING_STEPS_MIN;
+  return {
+    refusedShare: lasts ? Math.min(1, sum(refused) / sum(lastMinute(history.requests))) : 0,
+    fullInMs: fullInMs(history),
+    siblings: Math.max(0, ...lastMinute(history.siblingsP99)),
+    clockOffsetSeconds: history.clockOffsetSeconds.at(-1) ?? 0,
+    certificateDays: history.certificateDays.at(-1) ?? null,
+  };
+}
+
+/** The slower half of the history counts, so that one large import says nothing. */
+function fullInMs({ atMs, freeBytes }: AdminHistory): number | null {
+  const last = atMs.length - 1;
+  if (last < 2 || atMs[last]! - atMs[0]! < DISK_WATCHED_MS_MIN) return null;
+  const middle = Math.floor(last / 2);
+  const rate = (from: number, to: number): number =>
+    (freeBytes[from]! - freeBytes[to]!) / (atMs[to]! - atMs[from]!);
+  const slower = Math.min(rate(0, middle), rate(middle, last));
+  return slower > 0 ? Math.round(freeBytes[last]! / slower) : null;
+}
+
+function lastMinute(values: readonly Measured[]): number[] {
+  return values.slice(-STEPS_OF_MINUTE).map((value) => value ?? 0);
+}
+
+function sum(values: readonly number[]): number {
+  return values.reduce((total, value) => total + value, 0);
+}
+
+/**
+ * The questions of the admin API that travel from the asked node to another one. Each has a short answer. All
+ * but `COMPARE` only read. Their names are the paths below `/admin/v1/`, except the first two.
+ */
+export const REPORT_QUESTION = "report";
+/** Begins to compare copies with all co-owners, and does not wait for the end. */
+export const COMPARE = "compare";
+const STATUS = "status";
+const MEMBERS = "members";
+const HISTORY = "history";
+const REPLICA = "replica/";
+
+/** True if `path`, below `/admin/v1/`, can be answered by another node for this one. */
+export function canBePassed(path: string): boolean {
+  return [STATUS, MEMBERS, HISTORY].includes(path) || path.startsWith(REPLICA);
+}
+
+/** Answers what other nodes were asked about this one. */
+export function answersOf(
+  status: Pick<NodeStatus, "status" | "members" | "history" | "replica">,
+  compare: () => void,
+): AnswerQuestion {
+  return async (question) => {
+    if (question === REPORT_QUESTION) return ownReport(status.status(), status.history());
+    if (question === STATUS) return status.status();
+    if (question === MEMBERS) return status.members();
+    if (question === COMPARE) {
+      compare();
+      return {};
+    }
+    if (question === HISTORY) return status.history();
+    if (!question.startsWith(REPLICA)) return undefined;
+    const key = parseBucketAndKey(question.slice(REPLICA.length));
+    return key instanceof BadRequest ? undefined : status.replica(key);
+  };
+}

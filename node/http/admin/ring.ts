@@ -1,0 +1,325 @@
+import type { Express, Request, Response } from "express";
+import type { TSchema } from "typebox";
+import { type AdminRing, FormRingRequest } from "../../../common/api/admin.ts";
+import {
+  CancelRingChangeRequest,
+  PlanRingChangeRequest,
+  RecoverRingRequest,
+  type RecoverRingResult,
+  type RingChangeProgress,
+  RingChangeRequest,
+  type RingChangeResult,
+  type RingPlan,
+} from "../../../common/api/ring.ts";
+import type { Shape } from "../../../common/api/schema.ts";
+import { refuse } from "../../core/errors.ts";
+import { type NodeId, nodeName, parseNodeId } from "../../core/node-id.ts";
+import type { MerkleStore, PartitionSummary } from "../../core/ports/replica-store.ts";
+import type { Timers } from "../../core/ports/runtime.ts";
+import type { PeerDescription } from "../../core/ports/transport.ts";
+import {
+  type ChangeOutcome,
+  type DecidedRing,
+  noRing,
+  type RecoveryAttempt,
+  type SubmittedChange,
+  type SubmittedRecovery,
+  type SubmittedSettings,
+} from "../../core/reconfig/changes.ts";
+import {
+  type ChangePlan,
+  type ChangePreview,
+  planChange,
+  previewChange,
+  type Transfer,
+} from "../../core/reconfig/plan.ts";
+import type { RingChanges } from "../../core/reconfig/reconfig.ts";
+import { type Blocker, copiesMoved } from "../../core/reconfig/transitions.ts";
+import type { RingState } from "../../core/ring/preference-list.ts";
+import type { Ring } from "../../core/ring/ring.ts";
+import { readInTime } from "../../core/scheduling.ts";
+import { methodNotAllowed, sendError } from "../express.ts";
+import { type AdminRefusal, answer, checkBody, jsonBody, type Parsed } from "./bodies.ts";
+import { knownNames, knownPeers, type PeerSources, withNames } from "./status.ts";
+
+/** What operators can do to an existing ring. ring.ts offers it over HTTP. */
+export interface RingAdminParts extends PeerSources {
+  readonly ring: RingState;
+  readonly changes: Pick<RingChanges, "submit" | "cancel" | "configure" | "recover">;
+  /** What the change under way waits for, as far as this node has heard. Empty if its next step is due. */
+  readonly blockers: () => readonly Blocker[];
+  readonly store: Pick<MerkleStore, "partitionRoots">;
+  readonly storage: () => { readonly keys: number; readonly bytes: number };
+  readonly timers: Pick<Timers, "after">;
+}
+
+export class RingAdmin {
+  readonly #parts: RingAdminParts;
+
+  constructor(parts: RingAdminParts) {
+    this.#parts = parts;
+  }
+
+  async submit(change: SubmittedChange): Promise<ChangeOutcome> {
+    return withNames(await this.#parts.changes.submit(change), this.#parts);
+  }
+
+  async cancel(changeId: string): Promise<ChangeOutcome> {
+    return withNames(await this.#parts.changes.cancel(changeId), this.#parts);
+  }
+
+  async configure(settings: SubmittedSettings): Promise<ChangeOutcome> {
+    return withNames(await this.#parts.changes.configure(settings), this.#parts);
+  }
+
+  async recover(recovery: SubmittedRecovery): Promise<RecoveryAttempt> {
+    return withNames(await this.#parts.changes.recover(recovery), this.#parts);
+  }
+
+  async plan({ type, joining, leaving }: PlannedChange): Promise<RingPlan | AdminRefusal> {
+    const ring = this.#parts.ring.current();
+    const hash = this.#parts.ring.hash();
+    if (ring === undefined) return noRing;
+    const known = knownPeers(this.#parts);
+    const unknown = joining.filter((id) => !known.has(id));
+    if (unknown.length > 0) {
+      const message = `this node was never connected to ${unknown.map(nodeName).join(", ")}. Check their seeds, secret and network, then retry.`;
+      return refuse("not_joinable", message);
+    }
+    const request = { type, leaving, joining: joining.map((id) => ({ id, zone: known.get(id)!.zone })) };
+    const plan = planChange(ring, request);
+    if (plan.kind === "refused") return withNames(plan, this.#parts);
+    const bytes = await this.#partitionBytes(ring.parameters.partitions);
+    const preview = previewChange(ring, plan, bytes);
+    return describePlan({ ring, hash, plan, preview, bytes, known });
+  }
+
+  /** Undefined without a change. */
+  progress(): RingChangeProgress | undefined {
+    const ring = this.#parts.ring.current();
+    if (ring === undefined || ring.change === null) return undefined;
+    const progress = describeProgress(ring, this.#parts.blockers());
+    return { ...progress, waitsFor: knownNames(this.#parts).inText(progress.waitsFor) };
+  }
+
+  async #partitionBytes(partitions: number): Promise<number[] | undefined> {
+    const { store, storage, timers } = this.#parts;
+    const read = await readInTime(store.partitionRoots(partitions), timers);
+    return read.status === "read" ? partitionBytes(read.partitions, storage()) : undefined;
+  }
+}
+
+function describePlan({
+  ring,
+  hash,
+  plan,
+  preview,
+  bytes,
+  known,
+}: {
+  ring: Ring;
+  hash: string;
+  plan: ChangePlan;
+  preview: ChangePreview;
+  bytes: readonly number[] | undefined;
+  known: ReadonlyMap<NodeId, PeerDescription>;
+}): RingPlan {
+  const zones = new Map([...ring.members, ...plan.members].map(({ id, zone }) => [id, zone]));
+  const gained = (id: NodeId, transfers: readonly Transfer[]): number | null =>
+    bytes === undefined
+      ? null
+      : transfers.reduce((sum, { to, partition }) => (to === id ? sum + bytes[partition]! : sum), 0);
+  return {
+    generation: ring.generation,
+    epoch: ring.epoch,
+    hash,
+    type: plan.request.type,
+    joining: plan.request.joining.map(({ id }) => id),
+    leaving: plan.request.leaving,
+    nodes: preview.nodes.map(({ id, owned, copies }) => ({
+      id,
+      name: known.get(id)?.name ?? "",
+      address: known.get(id)?.address ?? "",
+      zone: zones.get(id) ?? "",
+      owned,
+      copies,
+      bytesGained: gained(id, preview.transfers),
+    })),
+    transfers: preview.transfers.map(({ partition, from, to }) => ({ partition, from: from ?? null, to })),
+    copiesMovedMin: preview.copiesMovedMin,
+    ownersMoved: preview.ownersMoved,
+    ownersMovedMin: preview.ownersMovedMin,
+    bytesMoved: preview.bytesMoved ?? null,
+  };
+}
+
+function describeProgress(ring: Ring, blockers: readonly Blocker[]): RingChangeProgress {
+  const { changeId, type, phase } = ring.change!;
+  const inState = (state: string): NodeId[] =>
+    ring.members.filter((member) => member.state === state).map(({ id }) => id);
+  const [joining, leaving] = [inState("joining"), inState("leaving")];
+  return {
+    changeId,
+    type,
+    phase,
+    epoch: ring.epoch,
+    node: joining[0] ?? leaving[0] ?? "",
+    joining,
+    leaving,
+    ...copiesMoved(ring, blockers),
+    waitsFor: waitsFor(phase, blockers),
+  };
+}
+
+function waitsFor(phase: "transfer" | "flipped", blockers: readonly Blocker[]): string {
+  const [first] = blockers;
+  if (first === undefined) return "";
+  const { partition, node, has, needs } = first;
+  if (phase === "transfer" && node !== undefined)
+    return `${blockers.length} copies are not complete; partition ${partition} at ${node} is level with ${has} of ${needs} owners`;
+  return `owners of ${blockers.length} partitions have yet to take over this epoch; of partition ${partition} ${has} of ${needs} have`;
+}
+
+/**
+ * Estimates the bytes of one copy of each partition, because bytes are not counted by partition. Each key
+ * counts as its mean share of data.db. If this node keeps nothing of a partition, that partition counts as
+ * the mean of the others. Positions are hashes, so partitions have about the same number of keys.
+ */
+export function partitionBytes(
+  summaries: readonly PartitionSummary[],
+  { keys, bytes }: { readonly keys: number; readonly bytes: number },
+): number[] {
+  const bytesPerKey = keys === 0 ? 0 : bytes / keys;
+  const kept = summaries.filter((summary) => summary.keys > 0);
+  const keysKept = kept.reduce((sum, summary) => sum + summary.keys, 0);
+  const mean = kept.length === 0 ? 0 : keysKept / kept.length;
+  return summaries.map((summary) => Math.round((summary.keys || mean) * bytesPerKey));
+}
+
+/**
+ * Reads the bodies of requests that change the ring, or plan a change. Whether the ring allows the change is
+ * checked elsewhere.
+ */
+export type PlannedChange = Pick<SubmittedChange, "type" | "joining" | "leaving">;
+
+export const parsePlannedChange = reader(PlanRingChangeRequest, plannedChangeOf);
+
+export const parseSubmittedChange = reader(RingChangeRequest, (body): SubmittedChange => ({
+  changeId: body.changeId,
+  epoch: body.epoch,
+  ...plannedChangeOf(body),
+}));
+
+export const parseCancellation = reader(CancelRingChangeRequest, ({ changeId }) => changeId);
+
+export const parseRecovery = reader(
+  RecoverRingRequest,
+  ({ survivors, generation, epoch }): SubmittedRecovery => ({
+    survivors: survivors.map(parseNodeId),
+    generation,
+    epoch,
+  }),
+);
+
+function reader<Schema extends TSchema, T>(schema: Schema, read: (body: Shape<Schema>) => T) {
+  return (body: unknown): Parsed<T> => {
+    const checked = checkBody(schema, body);
+    return checked.ok ? { ok: true, value: read(checked.value) } : checked;
+  };
+}
+
+function plannedChangeOf({ type, joining = [], leaving = [] }: PlanRingChangeRequest): PlannedChange {
+  return { type, joining: joining.map(parseNodeId), leaving: leaving.map(parseNodeId) };
+}
+
+const PARTITIONS_DEFAULT = 256;
+const REPLICAS_DEFAULT = 3;
+
+/** A FormRingRequest with its defaults. */
+export interface RingFormation {
+  readonly clusterId: string;
+  readonly members: readonly NodeId[];
+  readonly partitions: number;
+  readonly replicas: number;
+}
+
+export function parseRingFormation(body: unknown): Parsed<RingFormation> {
+  const checked = checkBody(FormRingRequest, body);
+  if (!checked.ok) return checked;
+  const { clusterId, members, partitions = PARTITIONS_DEFAULT, replicas = REPLICAS_DEFAULT } = checked.value;
+  if (members.length >= replicas)
+    return { ok: true, value: { clusterId, members: members.map(parseNodeId), partitions, replicas } };
+  const message = `${members.length} members cannot keep ${replicas} copies: name more members, or fewer replicas`;
+  return { ok: false, message };
+}
+
+/** Plan, begin, cancel and progress of ring changes, and recovery. Answers: common/api/ring.ts. */
+export interface RingChangeRoutes {
+  readonly changes: Pick<RingAdmin, keyof RingAdmin>;
+  /** The ring that is served now. A 409 shows it. */
+  readonly ring: () => AdminRing | undefined;
+}
+
+const BODY_BYTES_MAX = 512 * 1024;
+
+export function addRingChangeRoutes(app: Express, { changes, ring }: RingChangeRoutes): void {
+  addPost(app, "/admin/v1/ring/plan", parsePlannedChange, async (change, response) =>
+    answer(response, await changes.plan(change), ring()),
+  );
+  addPost(app, "/admin/v1/ring/changes", parseSubmittedChange, async (change, response) =>
+    sendChange(await changes.submit(change), { changeId: change.changeId, response, ring }),
+  );
+  addPost(app, "/admin/v1/ring/changes/cancel", parseCancellation, async (changeId, response) =>
+    sendChange(await changes.cancel(changeId), { changeId, response, ring }),
+  );
+  addPost(app, "/admin/v1/ring/recover", parseRecovery, async (recovery, response) =>
+    sendRecovery(await changes.recover(recovery), response, ring),
+  );
+  app.get("/admin/v1/ring/changes/current", (_request, response) => {
+    response.json(changes.progress() ?? {});
+  });
+  app.all("/admin/v1/ring/changes/current", methodNotAllowed("GET", "HEAD"));
+}
+
+function addPost<T>(
+  app: Express,
+  path: string,
+  parse: (body: unknown) => Parsed<T>,
+  act: (value: T, response: Response) => Promise<void>,
+): void {
+  app.post(path, jsonBody(BODY_BYTES_MAX), async (request: Request, response: Response) => {
+    const parsed = parse(request.body);
+    if (parsed.ok) await act(parsed.value, response);
+    else sendError(response, { status: 400, code: "invalid_request", message: parsed.message });
+  });
+  app.all(path, methodNotAllowed("POST"));
+}
+
+type ShownRing = RingChangeRoutes["ring"];
+
+function sendChange(
+  outcome: ChangeOutcome,
+  { changeId, response, ring }: { changeId: string; response: Response; ring: ShownRing },
+): void {
+  if (outcome.kind === "undecided") {
+    sendUndecided(outcome.message, response, outcome.mayFollow);
+  } else if (outcome.kind === "refused") {
+    answer(response, outcome, ring());
+  } else {
+    const result: RingChangeResult = { changeId, ...numberOf(outcome.decided) };
+    response.json(result);
+  }
+}
+
+function sendRecovery(outcome: RecoveryAttempt, response: Response, ring: ShownRing): void {
+  if (outcome.kind === "undecided") sendUndecided(outcome.message, response, true);
+  else answer(response, outcome.kind === "refused" ? outcome : numberOf(outcome.decided), ring());
+}
+
+export function sendUndecided(message: string, response: Response, maybeApplied: boolean): void {
+  sendError(response, { status: 503, code: "undecided", message, maybeApplied });
+}
+
+function numberOf({ generation, epoch, hash }: DecidedRing): RecoverRingResult {
+  return { generation, epoch, hash };
+}

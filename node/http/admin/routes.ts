@@ -1,0 +1,254 @@
+import type { Express, Request, RequestHandler, Response } from "express";
+import {
+  type AdminRing,
+  BucketList,
+  type BucketListResult,
+  type FormRingResult,
+  type KeptCopies,
+} from "../../../common/api/admin.ts";
+import type { AccessRules, AccessStamp } from "../../../common/api/auth.ts";
+import type { AdminRepair } from "../../../common/api/replicas.ts";
+import type { AccessKeeper } from "../../core/auth/acl-replicator.ts";
+import { ACCESS_BYTES_MAX, AccessInvalid, checkAccessRules } from "../../core/auth/acl.ts";
+import { refuse } from "../../core/errors.ts";
+import { type NodeId, nodeName } from "../../core/node-id.ts";
+import type { PeerDirectory } from "../../core/ports/transport.ts";
+import type { SubmittedSettings } from "../../core/reconfig/changes.ts";
+import type { RingKeeper } from "../../core/reconfig/ring-manager.ts";
+import type { AntiEntropy } from "../../core/repair/anti-entropy/scheduler.ts";
+import type { Recovery } from "../../core/repair/recovery/recovery.ts";
+import { checkBuckets, RingInvalid } from "../../core/ring/document.ts";
+import { methodNotAllowed, sendError } from "../express.ts";
+import { type AdminRefusal, answer, checkBody, jsonBody, type Parsed } from "./bodies.ts";
+import { type RingAdmin, type RingFormation, sendUndecided } from "./ring.ts";
+import { describeRepair, knownNames, knownPeers, noRingYet, type PeerSources, withNames } from "./status.ts";
+
+/** GET and PUT of users and their rights. Answers: common/api/auth.ts. */
+export interface AccessRoutes {
+  readonly access: Pick<AccessKeeper, "rules" | "stamp" | "replace">;
+  /** Lets only those pass who may see users' data. */
+  readonly signedIn: RequestHandler;
+}
+
+export const ACCESS_PATH = "/admin/v1/access";
+
+export function addAccessRoutes(app: Express, { access, signedIn }: AccessRoutes): void {
+  app.get(ACCESS_PATH, signedIn, (_request, response) => {
+    const rules: AccessRules = access.rules();
+    response.set("ETag", tagOf(access.stamp()?.version ?? 0));
+    response.json({ anonymous: rules.anonymous, users: rules.users });
+  });
+  app.put(ACCESS_PATH, jsonBody(ACCESS_BYTES_MAX), async (request: Request, response: Response) => {
+    const seen = versionIn(request.headers["if-match"]);
+    if (seen === undefined) {
+      const message =
+        'If-Match must have the version that you have read, such as "12"; "0" if there was none';
+      sendError(response, { status: 428, code: "precondition_required", message });
+      return;
+    }
+    const rules = parseRules(request.body);
+    if (!rules.ok) {
+      sendError(response, { status: 400, code: "invalid_request", message: rules.message });
+      return;
+    }
+    const outcome = await access.replace(rules.value, seen);
+    if (!("kind" in outcome)) response.set("ETag", tagOf(outcome.version));
+    answer(response, outcome satisfies AccessStamp | object);
+  });
+  app.all(ACCESS_PATH, methodNotAllowed("GET", "HEAD", "PUT"));
+}
+
+function tagOf(version: number): string {
+  return `"${version}"`;
+}
+
+/** People forget the quotes. */
+function versionIn(header: string | undefined): number | undefined {
+  const digits = /^"?(\d{1,16})"?$/.exec(header ?? "")?.[1];
+  return digits === undefined ? undefined : Number(digits);
+}
+
+function parseRules(body: unknown): Parsed<ReturnType<typeof checkAccessRules>> {
+  try {
+    return { ok: true, value: checkAccessRules(body) };
+  } catch (error) {
+    if (error instanceof AccessInvalid) return { ok: false, message: error.message };
+    throw error;
+  }
+}
+
+/** GET and PUT of the bucket settings. Answers: common/api/admin.ts. */
+export interface BucketRoutes {
+  readonly changes: Pick<RingAdmin, "configure">;
+  readonly ring: () => AdminRing | undefined;
+}
+
+/** 256 names of 255 bytes, each written as \u0000. */
+const BODY_BYTES_MAX = 512 * 1024;
+
+export function addBucketRoutes(app: Express, { changes, ring }: BucketRoutes): void {
+  app.get("/admin/v1/buckets", (_request, response) => {
+    const served = ring();
+    if (served === undefined) {
+      answer(response, noRingYet);
+      return;
+    }
+    const list: BucketList = { epoch: served.epoch, buckets: served.buckets };
+    response.json(list);
+  });
+  app.put("/admin/v1/buckets", jsonBody(BODY_BYTES_MAX), async (request: Request, response: Response) => {
+    const parsed = parseBucketList(request.body);
+    if (!parsed.ok) {
+      sendError(response, { status: 400, code: "invalid_request", message: parsed.message });
+      return;
+    }
+    const outcome = await changes.configure(parsed.value);
+    if (outcome.kind === "undecided") {
+      sendUndecided(outcome.message, response, outcome.mayFollow);
+    } else if (outcome.kind === "refused") {
+      answer(response, outcome, ring());
+    } else {
+      const result: BucketListResult = outcome.decided;
+      response.json(result);
+    }
+  });
+  app.all("/admin/v1/buckets", methodNotAllowed("GET", "HEAD", "PUT"));
+}
+
+/** The core knows what belongs together, such as `maxAgeSeconds` and `ttlSeconds`. */
+function parseBucketList(body: unknown): Parsed<SubmittedSettings> {
+  const checked = checkBody(BucketList, body);
+  if (!checked.ok || checked.value.buckets.length === 0) return checked;
+  const { epoch, buckets } = checked.value;
+  try {
+    return { ok: true, value: { epoch, buckets: checkBuckets(buckets) } };
+  } catch (error) {
+    if (error instanceof RingInvalid) return { ok: false, message: `${error.field}: ${error.problem}` };
+    throw error;
+  }
+}
+
+/** What operators can do to one node. ring.ts has what they can do to an existing ring. */
+export interface AdminParts extends PeerSources {
+  readonly ring: RingKeeper;
+  readonly antiEntropy: Pick<AntiEntropy, "compareNow">;
+  readonly copies: Pick<Recovery["copies"], "keep">;
+  /** Rows in both databases. */
+  readonly rows: () => number;
+  /** Stores the id. The node then starts again with it. */
+  readonly adopt: (id: NodeId) => void;
+}
+
+/** After `members_unreachable` no node serves the ring: send the request again. */
+type FormRingRefusal = AdminRefusal<"ring_exists" | "members_unreachable" | "invalid_request">;
+
+const FORM_TIMEOUT_MS = 10_000;
+
+export class NodeAdmin {
+  readonly #parts: AdminParts;
+
+  constructor(parts: AdminParts) {
+    this.#parts = parts;
+  }
+
+  /**
+   * Compares this node's copies with those of every co-owner. It takes little more than `timeoutMs`, and ends
+   * early when `isWanted` returns false.
+   */
+  async repair(
+    timeoutMs: number,
+    isWanted: () => boolean,
+  ): Promise<AdminRepair | AdminRefusal<"no_ring" | "busy">> {
+    const compared = await this.#parts.antiEntropy.compareNow(timeoutMs, isWanted);
+    if (compared.status === "compared") return describeRepair(compared.exchanges, knownNames(this.#parts));
+    if (compared.status === "no_ring") return noRingYet;
+    return refuse("busy", "this node is already comparing its copies: retry when it has finished");
+  }
+
+  async formRing(formation: RingFormation): Promise<FormRingResult | FormRingRefusal> {
+    return withNames(await this.#formRing(formation), this.#parts);
+  }
+
+  async #formRing({
+    clusterId,
+    members,
+    partitions,
+    replicas,
+  }: RingFormation): Promise<FormRingResult | FormRingRefusal> {
+    const known = knownPeers(this.#parts);
+    const unknown = members.filter((id) => !known.has(id));
+    if (unknown.length > 0) {
+      const message = `this node was never connected to ${unknown.map(nodeName).join(", ")}. Check their seeds, secret and network, then retry.`;
+      return refuse("members_unreachable", message);
+    }
+    const outcome = await this.#parts.ring.form(
+      {
+        clusterId,
+        members: members.map((id) => ({ id, zone: known.get(id)!.zone })),
+        parameters: { partitions, replicas, hash: "md5", leafFormat: 1 },
+      },
+      FORM_TIMEOUT_MS,
+    );
+    if (outcome.kind === "formed")
+      return { clusterId, epoch: outcome.ring.epoch, hash: this.#parts.ring.hash() };
+    switch (outcome.code) {
+      case "ring_exists":
+      case "proposal_conflict":
+        return refuse("ring_exists", outcome.message);
+      case "member_unreachable":
+      case "storage_failed":
+      case "busy":
+        return refuse("members_unreachable", outcome.message);
+      case "invalid_request":
+        return refuse("invalid_request", outcome.message);
+    }
+  }
+
+  /** An operator says that obsolete copies count (node/core/repair/recovery/stale-data.ts). */
+  async keepCopies(): Promise<KeptCopies | AdminRefusal<"storage_failed">> {
+    if (await this.#parts.copies.keep()) return { kept: true };
+    return refuse("storage_failed", "could not write the GC clock: check the disk, then retry");
+  }
+
+  /**
+   * Takes over the id of a member whose volume was lost. The node starts again by itself, and then serves
+   * under this id.
+   */
+  adoptIdentity(id: NodeId): { readonly id: NodeId } | AdminRefusal<"identity_refused"> {
+    const { self, ring, directory, rows, adopt } = this.#parts;
+    const objection = objectionTo(id, { self: self.id, ring, directory, rows: rows() });
+    if (objection !== undefined) return withNames(refuse("identity_refused", objection), this.#parts);
+    if (id !== self.id) adopt(id);
+    return { id };
+  }
+}
+
+/**
+ * A node that lost its volume starts with a new id, but the ring waits for the old one. An operator may tell
+ * the node to take over the old id. Co-owners then recognise a member that lost its disk: they do not rely on
+ * its copies, and fill it (docs/explanation/decisions). The node refuses if this could put two nodes behind
+ * one id, or data behind a wrong one.
+ */
+export interface AdoptionFacts {
+  readonly self: NodeId;
+  readonly ring: RingKeeper;
+  readonly directory: PeerDirectory;
+  /** Rows in both databases. */
+  readonly rows: number;
+}
+
+/** The reason to refuse. Undefined if the node may take over the id. */
+export function objectionTo(id: NodeId, { self, ring, directory, rows }: AdoptionFacts): string | undefined {
+  if (id === self) return undefined;
+  const { state } = ring.kept();
+  if (state !== "none")
+    return `${nodeName(self)} ${state === "serving" ? "has a ring" : "is about to form a ring"}: ${ONLY_EMPTY}`;
+  if (rows > 0) return `${nodeName(self)} has ${rows} rows: ${ONLY_EMPTY}`;
+  const peers = directory.peers().filter(({ connected }) => connected);
+  if (peers.length === 0)
+    return `${nodeName(self)} has no connection yet, and cannot know whether ${nodeName(id)} runs. Retry in a few seconds.`;
+  if (peers.some((peer) => peer.id === id)) return `${nodeName(id)} still runs: this node is connected to it`;
+  return undefined;
+}
+
+const ONLY_EMPTY = "only an empty node may take over an id";

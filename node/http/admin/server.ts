@@ -1,0 +1,366 @@
+import { timingSafeEqual } from "node:crypto";
+import type { IncomingMessage, Server, ServerResponse } from "node:http";
+import { TLSSocket } from "node:tls";
+import type { Express, NextFunction, Request, Response } from "express";
+import { type AdminRing, AdoptedIdentity } from "../../../common/api/admin.ts";
+import { adminToken, type Role, signedInAs } from "../../../common/api/credentials.ts";
+import { LIVENESS_PATH, METRICS_PATH, READINESS_PATH } from "../../../common/api/deployment.ts";
+import { adminDocument } from "../../../common/api/openapi/admin-api.ts";
+import type { KeyOfBucket } from "../../core/coordinator/types.ts";
+import { parseNodeId } from "../../core/node-id.ts";
+import { Listener } from "../../server/listener.ts";
+import { answerConnectionErrors, type Connections, parseInTurns, refuseRequest } from "../connections.ts";
+import { BadRequest, SHED_MESSAGES } from "../errors.ts";
+import {
+  addFallbacks,
+  addOpenApi,
+  createApp,
+  methodNotAllowed,
+  readGate,
+  refuseBody,
+  sendError,
+} from "../express.ts";
+import type { HttpLimits, HttpObserver } from "../limits.ts";
+import {
+  closeGracefully,
+  connectionsOf,
+  createServer,
+  type HostPort,
+  listen,
+  openSideDoors,
+  type PortOptions,
+} from "../listen.ts";
+import { parseBucketAndKey } from "../params.ts";
+import { connectionState, isSafeMethod, refusalOfHead, ServedHosts } from "../request.ts";
+import { answer, checkBody, jsonBody } from "./bodies.ts";
+import { canBePassed, type ClusterView } from "./cluster.ts";
+import {
+  addConsole,
+  KEY_LIST_PATH,
+  KEY_PATH,
+  listsKeys,
+  replacesKey,
+  showsKey,
+  type StoredData,
+  valueBody,
+} from "./console.ts";
+import { addRingChangeRoutes, parseRingFormation, type RingAdmin } from "./ring.ts";
+import {
+  ACCESS_PATH,
+  type AccessRoutes,
+  addAccessRoutes,
+  addBucketRoutes,
+  type NodeAdmin,
+} from "./routes.ts";
+import { type NodeStatus, noRingYet } from "./status.ts";
+
+/**
+ * Health, metrics and the admin API, on a port that clients need not reach. Every change needs the token made
+ * from the cluster secret. Over TLS, reads need it too. Live means "the process answers". Ready means "send
+ * it clients".
+ */
+export interface AdminServerOptions {
+  readonly status: Pick<NodeStatus, keyof NodeStatus>;
+  readonly admin: Pick<NodeAdmin, keyof NodeAdmin>;
+  readonly ringChanges: Pick<RingAdmin, keyof RingAdmin>;
+  readonly cluster: Pick<ClusterView, "read" | "ask" | "compareAll">;
+  /** The keys of the cluster secret that are valid now. See server.ts. */
+  readonly keys: () => readonly Uint8Array[];
+  readonly access: AccessRoutes["access"];
+  readonly data: StoredData;
+  readonly metrics: () => Promise<{ contentType: string; text: string }>;
+  readonly limits: HttpLimits;
+  readonly observer: HttpObserver;
+}
+
+export class AdminServer {
+  readonly listener: Listener<Server>;
+  readonly #connections: Connections;
+  readonly #app: Express;
+  readonly #options: AdminServerOptions;
+  #hosts = new ServedHosts("localhost");
+
+  constructor(options: AdminServerOptions) {
+    this.#options = options;
+    this.#app = adminApp(options);
+    const server = createServer(options.limits);
+    parseInTurns(server, options.observer);
+    this.listener = new Listener(server, { allowHalfOpen: true });
+    this.#connections = connectionsOf(server, options);
+    // "100 Continue" is sent only where a body is read (bodies.ts).
+    for (const event of ["request", "checkContinue", "checkExpectation"])
+      server.on(event, (request: IncomingMessage, response: ServerResponse) =>
+        this.#dispatch(request, response),
+      );
+    answerConnectionErrors(server, options.observer);
+  }
+
+  async start(address: HostPort, options: PortOptions = {}): Promise<HostPort> {
+    this.#hosts = new ServedHosts(address.host, options.hostNames);
+    await openSideDoors(this.listener, options);
+    return listen(this.listener.server, address, options);
+  }
+
+  async stop(graceMs: number): Promise<void> {
+    await closeGracefully(this.listener, this.#connections, graceMs);
+  }
+
+  #dispatch(request: IncomingMessage, response: ServerResponse): void {
+    const connection = connectionState(request.socket);
+    connection.found(request, response);
+    const refusal = refusalOfHead(request, connection, this.#hosts);
+    const isClosed = connection.sideDoor?.serves === "probes" && !PROBED.has(request.url ?? "");
+    if (refusal !== undefined || isClosed) {
+      refuseRequest(request, response, refusal ?? TLS_REQUIRED);
+      return;
+    }
+    const { pipeline } = connection;
+    const place = pipeline.enter(isSafeMethod(request.method ?? ""));
+    response.once("close", () => pipeline.leave(place));
+    if (pipeline.length > this.#options.limits.pipelinedRequestsMax)
+      refuseRequest(request, response, CROWDED);
+    else if (place.isFirst) this.#app(request, response);
+    else place.begin = () => this.#app(request, response);
+  }
+}
+
+const CROWDED = { status: 503, code: "overloaded", message: SHED_MESSAGES.pipeline, maybeApplied: false };
+
+const PROBED: ReadonlySet<string> = new Set([LIVENESS_PATH, READINESS_PATH, METRICS_PATH]);
+const TLS_REQUIRED = {
+  status: 403,
+  code: "tls_required",
+  message: `without TLS this address serves only ${[...PROBED].join(", ")}: use the admin port that speaks TLS`,
+};
+
+const FORM_BODY_BYTES_MAX = 64 * 1024;
+
+function adminApp(options: AdminServerOptions): Express {
+  const { status, admin, ringChanges, keys, data, metrics, observer } = options;
+  const app = createApp({ versioned: [ACCESS_PATH] });
+  addProbes(app, status);
+  // What strangers may read has places of its own. So they cannot keep the operator out.
+  app.use(["/console", "/openapi.json", METRICS_PATH], readGate());
+  addConsole(app);
+  addOpenApi(app, adminDocument);
+  addMetrics(app, metrics);
+  const [lookGate, otherGate] = [readGate(LOOKS_AT_ONCE_MAX), readGate()];
+  app.use(requireToken(keys), (request, response, next) =>
+    (request.path === "/admin/v1/cluster" ? lookGate : otherGate)(request, response, next),
+  );
+  addCluster(app, options.cluster);
+  addDocuments(app, status);
+  app.use(
+    "/admin/v1/preference-list",
+    readsKey((key, response) => answer(response, status.preferenceList(key) ?? noRingYet)),
+  );
+  app.use(
+    "/admin/v1/replica",
+    readsKey(async (key, response) => answer(response, await status.replica(key))),
+  );
+  app.post("/admin/v1/anti-entropy", refuseBody, async (request, response) => {
+    if (request.url === COMPARE_ALL) {
+      response.status(202).json({ nodes: await options.cluster.compareAll() });
+      return;
+    }
+    const timeoutMs = parseTimeoutMs(request.url);
+    // A client that has gone looks like one that has only ended its side of the connection. In both cases the
+    // comparison stops, because it could take hours.
+    const isWanted = (): boolean => !response.closed && !request.socket.readableEnded;
+    if (timeoutMs !== undefined) answer(response, await admin.repair(timeoutMs, isWanted));
+    else sendError(response, { status: 400, code: "invalid_query", message: BAD_TIMEOUT });
+  });
+  app.all("/admin/v1/anti-entropy", methodNotAllowed("POST"));
+  app.post(
+    "/admin/v1/ring/form",
+    jsonBody(FORM_BODY_BYTES_MAX),
+    async (request: Request, response: Response) => {
+      const parsed = parseRingFormation(request.body);
+      if (parsed.ok) answer(response, await admin.formRing(parsed.value));
+      else sendError(response, { status: 400, code: "invalid_request", message: parsed.message });
+    },
+  );
+  app.all("/admin/v1/ring/form", methodNotAllowed("POST"));
+  app.post("/admin/v1/copies/keep", refuseBody, async (_request, response) => {
+    answer(response, await admin.keepCopies());
+  });
+  app.all("/admin/v1/copies/keep", methodNotAllowed("POST"));
+  addIdentity(app, admin);
+  const signedIn = requireToken(keys, { ofReads: true });
+  app.get(KEY_LIST_PATH, signedIn, listsKeys(data));
+  app.get(KEY_PATH, signedIn, showsKey(data));
+  app.put(KEY_PATH, valueBody, replacesKey(data));
+  app.delete(KEY_PATH, refuseBody, replacesKey(data));
+  const ring = (): AdminRing | undefined => status.ring();
+  addRingChangeRoutes(app, { changes: ringChanges, ring });
+  addAccessRoutes(app, { access: options.access, signedIn });
+  addBucketRoutes(app, { changes: ringChanges, ring });
+  addFallbacks(app, (error, requestId) => observer.handlerFailed(error, requestId));
+  return app;
+}
+
+function addIdentity(app: Express, admin: AdminServerOptions["admin"]): void {
+  app.post(
+    "/admin/v1/identity",
+    jsonBody(IDENTITY_BODY_BYTES_MAX),
+    (request: Request, response: Response) => {
+      const body = checkBody(AdoptedIdentity, request.body);
+      if (body.ok) answer(response, admin.adoptIdentity(parseNodeId(body.value.id)));
+      else sendError(response, { status: 400, code: "invalid_request", message: body.message });
+    },
+  );
+  app.all("/admin/v1/identity", methodNotAllowed("POST"));
+}
+
+const IDENTITY_BODY_BYTES_MAX = 1_024;
+
+/** The probes come before the read gate, so they are answered however many other requests there are. */
+function addProbes(app: Express, status: AdminServerOptions["status"]): void {
+  app.get(LIVENESS_PATH, (_request, response) => {
+    response.json({ live: true });
+  });
+  app.get(READINESS_PATH, (_request, response) => {
+    const readiness = status.ready();
+    response.status(readiness.ready ? 200 : 503).json(readiness);
+  });
+  for (const path of [LIVENESS_PATH, READINESS_PATH]) app.all(path, methodNotAllowed("GET", "HEAD"));
+}
+
+function addMetrics(app: Express, metrics: AdminServerOptions["metrics"]): void {
+  app.get(METRICS_PATH, async (_request, response) => {
+    const { contentType, text } = await metrics();
+    response.set("Content-Type", contentType).end(text);
+  });
+  app.all(METRICS_PATH, methodNotAllowed("GET", "HEAD"));
+}
+
+const NOT_PASSED = "only status, members, history and replica take `node`: ask that node itself";
+
+/** The whole cluster, and what other nodes say of themselves: one port that can be reached is enough. */
+function addCluster(app: Express, cluster: AdminServerOptions["cluster"]): void {
+  app.use("/admin/v1", async (request: Request, response: Response, next: NextFunction) => {
+    const [, path = "", node] = /^\/([^?]*)\?node=([\w.~-]{1,128})$/.exec(request.url) ?? [];
+    if (node === undefined || !isSafeMethod(request.method)) next();
+    else if (canBePassed(path)) answer(response, await cluster.ask(node, path));
+    else sendError(response, { status: 400, code: "invalid_query", message: NOT_PASSED });
+  });
+  app.get("/admin/v1/cluster", async (request, response) => {
+    const query = /\?.*$/.exec(request.url)?.[0] ?? "";
+    if (query === "" || query === "?owners=true") response.json(await cluster.read({ owners: query !== "" }));
+    else
+      sendError(response, { status: 400, code: "invalid_query", message: "the only query is owners=true" });
+  });
+  app.all("/admin/v1/cluster", methodNotAllowed("GET", "HEAD"));
+}
+
+function addDocuments(app: Express, status: AdminServerOptions["status"]): void {
+  app.get("/admin/v1/status", (_request, response) => {
+    response.json(status.status());
+  });
+  app.get("/admin/v1/members", (_request, response) => {
+    response.json(status.members());
+  });
+  app.get("/admin/v1/history", (_request, response) => {
+    response.json(status.history());
+  });
+  app.get("/admin/v1/ring", (_request, response) => {
+    const ring = status.ring();
+    if (ring !== undefined) response.json(ring);
+    else sendError(response, { ...noRingYet, status: 404 });
+  });
+  app.get("/admin/v1/partitions", async (_request, response) => {
+    answer(response, await status.partitions());
+  });
+  for (const name of ["status", "members", "history", "ring", "partitions"])
+    app.all(`/admin/v1/${name}`, methodNotAllowed("GET", "HEAD"));
+}
+
+/** Bucket and key are bytes. So they are taken from the target as sent, not from Express's parameters. */
+function readsKey(handle: (key: KeyOfBucket, response: Response) => void | Promise<void>) {
+  return async (request: Request, response: Response): Promise<void> => {
+    if (request.method !== "GET" && request.method !== "HEAD") {
+      methodNotAllowed("GET", "HEAD")(request, response);
+      return;
+    }
+    const key = parseBucketAndKey(request.url.slice(1));
+    if (key instanceof BadRequest) sendError(response, key);
+    else await handle(key, response);
+  };
+}
+
+const REPAIR_TIMEOUT_MS = 60_000;
+const REPAIR_TIMEOUT_MS_MAX = 3_600_000;
+const BAD_TIMEOUT = `the query is all=true, or timeout_ms with a whole number from 1 to ${REPAIR_TIMEOUT_MS_MAX}`;
+
+/** Undefined for any other query. */
+function parseTimeoutMs(url: string): number | undefined {
+  const mark = url.indexOf("?");
+  if (mark === -1) return REPAIR_TIMEOUT_MS;
+  const timeoutMs = Number(/^timeout_ms=(\d{1,7})$/.exec(url.slice(mark + 1))?.[1] ?? 0);
+  return timeoutMs >= 1 && timeoutMs <= REPAIR_TIMEOUT_MS_MAX ? timeoutMs : undefined;
+}
+
+/** They share one collection, and all of them wait while a node is silent. So they have their own places. */
+const LOOKS_AT_ONCE_MAX = 128;
+
+/**
+ * Every request that is not a read needs the cluster's token (common/api/credentials.ts). Over TLS, reads need
+ * it too, so that port can be closed to strangers. No route has to ask for the token. `keys` are those of the
+ * cluster secret. They are asked for at each request, so a rotated secret counts at once. While keys overlap,
+ * several tokens are valid. Without a key, every write is refused.
+ *
+ * `ofReads`: reads always need it, because they show users' data. For reads and for what the console offers,
+ * a person's sign-in is enough (common/api/credentials.ts).
+ */
+export function requireToken(keys: () => readonly Uint8Array[], { ofReads = false } = {}) {
+  return (request: Request, response: Response, next: NextFunction): void => {
+    const isRead = isSafeMethod(request.method);
+    if (isRead && !ofReads && !isEncrypted(request)) {
+      next();
+      return;
+    }
+    const given = /^Bearer ([\x21-\x7e]{1,256})$/i.exec(request.headers.authorization ?? "")?.[1] ?? "";
+    const roles: readonly Role[] = isRead ? ["view", "act"] : isOffered(request) ? ["act"] : [];
+    const signedIn = keys().flatMap((key) => signedInAs(given, key, Date.now()) ?? []);
+    if (
+      keys().some((key) => sameText(given, adminToken(key))) ||
+      signedIn.some((role) => roles.includes(role))
+    ) {
+      next();
+      return;
+    }
+    if (roles.length > 0 && signedIn.length > 0) {
+      sendError(response, { status: 403, code: "forbidden", message: ONLY_VIEWS });
+      return;
+    }
+    response.set("WWW-Authenticate", 'Bearer realm="dynamokv admin"');
+    const what = ofReads ? "users' keys" : isRead ? "admin reads over TLS" : "admin writes";
+    const message = `${what} need Authorization: Bearer <token made from the cluster secret>`;
+    sendError(response, { status: 401, code: "unauthorized", message });
+  };
+}
+
+function isEncrypted({ socket }: Request): boolean {
+  return socket instanceof TLSSocket;
+}
+
+export const COMPARE_ALL = "/admin/v1/anti-entropy?all=true";
+const ACTIONS: readonly string[] = [
+  COMPARE_ALL,
+  "/admin/v1/ring/plan",
+  "/admin/v1/ring/changes",
+  "/admin/v1/ring/changes/cancel",
+];
+
+/** Whether the web console offers it to who has signed in to act. */
+function isOffered({ method, url }: Pick<Request, "method" | "url">): boolean {
+  return method === "POST" ? ACTIONS.includes(url) : KEY_PATH.test(url.split("?", 1)[0]!);
+}
+
+const ONLY_VIEWS = "this sign-in only shows data: sign in with `dynamokv console`, without --view";
+
+function sameText(left: string, right: string): boolean {
+  const a = Buffer.from(left);
+  const b = Buffer.from(right);
+  return a.length === b.length && timingSafeEqual(a, b);
+}

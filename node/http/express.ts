@@ -1,0 +1,164 @@
+import { randomUUID } from "node:crypto";
+import type { ServerResponse } from "node:http";
+import type { Socket } from "node:net";
+import express from "express";
+import type { Express, NextFunction, Request, Response } from "express";
+import { REQUEST_ID_HEADER } from "../../common/api/http.ts";
+import { BadRequest, type ErrorAnswer, errorHeaders, errorText } from "./errors.ts";
+import { bodyRefusal, endAndLinger, hasBody, isSafeMethod, requestIdOf, unsupportedIn } from "./request.ts";
+
+/**
+ * Express as this project wants it, on both ports. Routes match exactly (case, trailing slash). Every answer
+ * has a request id and is never cached. Every error is the same JSON. Express's own defaults are lax routing
+ * and HTML. `versioned`: paths that read If-Match.
+ */
+export function createApp({ versioned = [] }: { readonly versioned?: readonly string[] } = {}): Express {
+  const app = express();
+  app.disable("x-powered-by");
+  app.disable("etag");
+  app.set("query parser", false);
+  app.enable("case sensitive routing");
+  app.enable("strict routing");
+  app.use((request, response, next) => {
+    const given = requestIdOf(request.headers);
+    response.locals["requestId"] = typeof given === "string" ? given : randomUUID();
+    response.set(REQUEST_ID_HEADER, requestIdIn(response));
+    response.set("Cache-Control", "no-store");
+    const isVersioned = versioned.includes(request.url);
+    const refusal = given instanceof BadRequest ? given : unsupportedIn(request, { isVersioned });
+    if (refusal !== undefined) sendError(response, refusal);
+    else if (request.url.includes("#")) sendError(response, FRAGMENT);
+    else if (isSafeMethod(request.method)) refuseBody(request, response, next);
+    else next();
+  });
+  return app;
+}
+
+/** Express would read such a target by other rules than the checks and handlers do. */
+const FRAGMENT = new BadRequest(400, "invalid_target", "a request target has no #: write it as %23");
+
+/** Says in OpenAPI what the port serves. The text is made once, when somebody asks for it. */
+export function addOpenApi(app: Express, document: () => object): void {
+  let text: string | undefined;
+  app.get("/openapi.json", (_request, response) => {
+    text ??= JSON.stringify(document());
+    response.type("json").end(text);
+  });
+  app.all("/openapi.json", methodNotAllowed("GET", "HEAD"));
+}
+
+/** For requests that need no body. Nobody would read it, and the connection could not go on. */
+export function refuseBody(request: Request, response: Response, next: NextFunction): void {
+  if (hasBody(request)) sendError(response, bodyRefusal(request.method));
+  else next();
+}
+
+/** Comes after the last route. It answers what no route took, and what a route threw. */
+export function addFallbacks(app: Express, onFailure: (error: unknown, requestId: string) => void): void {
+  app.use((request: Request, response: Response) => {
+    const message = `nothing is served at ${request.method} ${request.path.slice(0, 200)} on this port; GET /openapi.json lists what is`;
+    sendError(response, { status: 404, code: "not_found", message });
+  });
+  app.use((error: unknown, _request: Request, response: Response, _next: NextFunction) => {
+    const status = statusIn(error);
+    if (response.headersSent) {
+      response.destroy();
+    } else if (status === 413) {
+      sendError(response, { status, code: "body_too_large", message: "the body is too long" });
+    } else if (status !== undefined && status >= 400 && status < 500) {
+      sendError(response, { status: 400, code: "invalid_request", message: "the request could not be read" });
+    } else {
+      onFailure(error, requestIdIn(response));
+      const message =
+        "this request failed because of a bug in the node: its log has the reason under this request id";
+      sendError(response, { status: 500, code: "internal_error", message });
+    }
+  });
+}
+
+/** A route for the methods that a path has no handler for. */
+export function methodNotAllowed(...allowed: readonly string[]) {
+  return (request: Request, response: Response): void => {
+    response.set("Allow", allowed.join(", "));
+    const message = `${request.method} is not a method of ${request.path}; allowed: ${allowed.join(", ")}`;
+    sendError(response, { status: 405, code: "method_not_allowed", message });
+  };
+}
+
+export function sendError(response: Response, answer: ErrorAnswer): void {
+  const requestId = requestIdIn(response);
+  const text = errorText(answer, requestId);
+  const headers = errorHeaders(answer, requestId, text);
+  for (let i = 0; i < headers.length; i += 2) response.setHeader(headers[i]!, headers[i + 1]!);
+  response.statusCode = answer.status;
+  const request = response.req;
+  if (request.complete || !hasBody(request)) {
+    response.end(text);
+  } else {
+    response.setHeader("Connection", "close");
+    endAndLinger(request, response, text);
+  }
+}
+
+function requestIdIn(response: Response): string {
+  return String(response.locals["requestId"]);
+}
+
+/** Body parsers and Express itself throw errors that have a status. */
+function statusIn(error: unknown): number | undefined {
+  if (typeof error !== "object" || error === null || !("status" in error)) return undefined;
+  return typeof error.status === "number" ? error.status : undefined;
+}
+
+/**
+ * Limits how many documents about the node, its members and its ring are read at once. Everyone may ask for
+ * them, and they keep the event loop busy. Keys and values have their own admission (admission.ts), but wait
+ * for the same event loop. A read counts until its answer has left and the turn of the event loop is over.
+ * This matters because most are answered within their turn.
+ */
+export const READS_AT_ONCE_MAX = 16;
+
+export function readGate(
+  readsMax = READS_AT_ONCE_MAX,
+): (request: Request, response: Response, next: NextFunction) => void {
+  const message = `this node answers at most ${readsMax} such reads at once: retry, or ask another node`;
+  let reads = 0;
+  return (request, response, next) => {
+    if (request.method !== "GET" && request.method !== "HEAD") {
+      next();
+    } else if (reads >= readsMax) {
+      sendError(response, { status: 503, code: "overloaded", message });
+    } else {
+      reads += 1;
+      whenOver(response, () => setImmediate(() => (reads -= 1)));
+      next();
+    }
+  };
+}
+
+/** One listener for each connection, however many answers wait on it. */
+const waiting = new WeakMap<Socket, Set<() => void>>();
+
+/**
+ * Calls `over` once, when the answer has left or never will. Its own `close` is not enough. If it waits
+ * behind another answer, Node does not tell it that the connection has closed.
+ */
+export function whenOver(response: ServerResponse, over: () => void): void {
+  const { socket } = response.req;
+  if (socket.destroyed) return over();
+  const ends = waiting.get(socket) ?? watch(socket);
+  const end = (): void => {
+    if (ends.delete(end)) over();
+  };
+  ends.add(end);
+  response.once("close", end);
+}
+
+function watch(socket: Socket): Set<() => void> {
+  const ends = new Set<() => void>();
+  waiting.set(socket, ends);
+  socket.once("close", () => {
+    for (const end of ends) end();
+  });
+  return ends;
+}

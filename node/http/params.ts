@@ -1,0 +1,447 @@
+import type { IncomingHttpHeaders, IncomingMessage } from "node:http";
+import {
+  ATTEMPT_HEADER,
+  BUCKET_BYTES_MAX,
+  CONTENT_TYPE_DEFAULT,
+  CONTENT_TYPE_LENGTH_MAX,
+  CONTEXT_HEADER,
+  CONTEXT_HEADER_LENGTH_MAX,
+  FAILED_CONTEXT_HEADER,
+  KEY_BYTES_MAX,
+  NOTHING_SEEN,
+  REQUEST_ID_HEADER,
+  TTL_SECONDS_MAX,
+} from "../../common/api/http.ts";
+import type {
+  AskedTimeToLive,
+  KeyOfBucket,
+  PageRequest,
+  PutRequest,
+  RequestOptions,
+} from "../core/coordinator/types.ts";
+import { endOfShare } from "../core/ring/ring.ts";
+import { BadRequest, type BadRequestCode } from "./errors.ts";
+
+/**
+ * Reads a request target `/v1/kv/{bucket}/{key}?query` by hand. Buckets and keys are opaque bytes, so nothing
+ * is normalised: no `..`, no `//`, no trailing slash, no case folding, no Unicode. A slash, a question mark,
+ * a percent sign or a byte outside printable ASCII is written `%XX`. Any byte may be written like this,
+ * including NUL. URL parsers would resolve `..` and reject `%ff`, so this file uses none.
+ */
+const PREFIX = "/v1/kv/";
+
+export interface KvTarget extends KeyOfBucket {
+  /** What follows the question mark. Empty without one. */
+  readonly query: string;
+}
+
+export function isKvTarget(target: string): boolean {
+  return target.startsWith(PREFIX);
+}
+
+/** `target` must start with `/v1/kv/`. */
+export function parseKvTarget(target: string): KvTarget | BadRequest {
+  const mark = target.indexOf("?", PREFIX.length);
+  const path = mark === -1 ? target : target.slice(0, mark);
+  const slash = path.indexOf("/", PREFIX.length);
+  if (slash === -1 || path.indexOf("/", slash + 1) !== -1) {
+    return new BadRequest(
+      404,
+      "not_found",
+      "expected /v1/kv/{bucket}/{key}; write a slash inside a key as %2F",
+    );
+  }
+  const bucket = decodeSegment(path.slice(PREFIX.length, slash), bucketRules);
+  if (bucket instanceof BadRequest) return bucket;
+  const key = decodeSegment(path.slice(slash + 1), keyRules);
+  if (key instanceof BadRequest) return key;
+  return { bucket, key, query: mark === -1 ? "" : target.slice(mark + 1) };
+}
+
+/** Decodes `{bucket}/{key}`, for the admin routes that have one. */
+export function parseBucketAndKey(path: string): KeyOfBucket | BadRequest {
+  return parseKvTarget(PREFIX + path);
+}
+
+export function decodeBucket(text: string): Uint8Array | BadRequest {
+  return decodeSegment(text, bucketRules);
+}
+
+/** The beginning of a key. It may be empty. */
+export function decodePrefix(text: string): Uint8Array | BadRequest {
+  return text === "" ? new Uint8Array(0) : decodeSegment(text, prefixRules);
+}
+
+interface SegmentRules {
+  readonly code: BadRequestCode;
+  readonly name: string;
+  readonly bytesMax: number;
+}
+
+const bucketRules: SegmentRules = { code: "invalid_bucket", name: "bucket", bytesMax: BUCKET_BYTES_MAX };
+const keyRules: SegmentRules = { code: "invalid_key", name: "key", bytesMax: KEY_BYTES_MAX };
+
+const prefixRules: SegmentRules = { code: "invalid_query", name: "prefix", bytesMax: KEY_BYTES_MAX };
+
+/** Printable ASCII without `#`, which would start a fragment. No client may send a fragment. */
+const PLAIN = /^[\x21\x22\x24-\x7e]*$/;
+
+function decodeSegment(text: string, rules: SegmentRules): Uint8Array | BadRequest {
+  if (text.length === 0) return new BadRequest(400, rules.code, `the ${rules.name} is empty`);
+  if (text.length > 3 * rules.bytesMax) return tooLong(rules);
+  if (!PLAIN.test(text)) {
+    const message = `the ${rules.name} has a byte that must be percent-encoded (not printable ASCII, or #)`;
+    return new BadRequest(400, rules.code, message);
+  }
+  const bytes = Buffer.allocUnsafe(text.length);
+  const length = text.includes("%") ? percentDecode(text, bytes) : bytes.write(text, "latin1");
+  if (length === -1) {
+    return new BadRequest(400, rules.code, `the ${rules.name} has a % that two hex digits do not follow`);
+  }
+  if (length > rules.bytesMax) return tooLong(rules);
+  return length === bytes.length ? bytes : bytes.subarray(0, length);
+}
+
+/** Returns the number of bytes written, or −1 for a malformed escape. */
+function percentDecode(text: string, into: Uint8Array): number {
+  let length = 0;
+  for (let i = 0; i < text.length; i++) {
+    const unit = text.charCodeAt(i);
+    if (unit !== 0x25) {
+      into[length++] = unit;
+      continue;
+    }
+    const high = hexDigit(text.charCodeAt(i + 1));
+    const low = hexDigit(text.charCodeAt(i + 2));
+    if (high === -1 || low === -1) return -1;
+    into[length++] = high * 16 + low;
+    i += 2;
+  }
+  return length;
+}
+
+/** `unit` is NaN past the end of the text. */
+function hexDigit(unit: number): number {
+  if (unit >= 0x30 && unit <= 0x39) return unit - 0x30;
+  const lower = unit | 0x20;
+  return lower >= 0x61 && lower <= 0x66 ? lower - 0x57 : -1;
+}
+
+function tooLong({ code, name, bytesMax }: SegmentRules): BadRequest {
+  return new BadRequest(400, code, `the ${name} is longer than ${bytesMax} bytes`);
+}
+
+/**
+ * The query of a key-value request: r, w, pr, pw, timeout_ms, ttl_s, max_age_s, modified_ms. Each comes at
+ * most once, and each is a plain decimal integer. An unknown name is refused, because a misspelt `w=3` that
+ * is ignored is a durability bug. The coordinator checks whether a quorum fits N, and whether the value can
+ * live as long as asked: N and the settings of the bucket are in the ring.
+ */
+export interface KvQuery {
+  readonly options: RequestOptions;
+  readonly timeToLive: AskedTimeToLive;
+  /** When the value of a put was first written. */
+  readonly modifiedMs?: number | undefined;
+}
+
+const noQuery: KvQuery = {
+  options: { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined },
+  timeToLive: {},
+};
+
+/** No ring has more replicas. See RingParameters. */
+const QUORUM_MAX = 7;
+
+type Writable<T> = { -readonly [K in keyof T]: T[K] };
+
+/** A timeout beyond `timeoutMsMax` is cut to it. */
+export function parseKvQuery(query: string, timeoutMsMax: number): KvQuery | BadRequest {
+  if (query === "") return noQuery;
+  const options: Writable<RequestOptions> = { ...noQuery.options };
+  const timeToLive: Writable<AskedTimeToLive> = {};
+  let modifiedMs: number | undefined;
+  for (const part of query.split("&")) {
+    const equals = part.indexOf("=");
+    const name = equals === -1 ? part : part.slice(0, equals);
+    const text = equals === -1 ? "" : part.slice(equals + 1);
+    if (name === "ttl_s" || name === "max_age_s") {
+      const field = name === "ttl_s" ? "ttlMs" : "maxAgeMs";
+      if (timeToLive[field] !== undefined)
+        return new BadRequest(400, "invalid_ttl", `${name} is given twice`);
+      const seconds = parseInteger(text);
+      if (seconds === undefined || seconds > TTL_SECONDS_MAX)
+        return new BadRequest(400, "invalid_ttl", `${name} is not an integer from 0 to ${TTL_SECONDS_MAX}`);
+      timeToLive[field] = 1_000 * seconds;
+      continue;
+    }
+    if (name === "modified_ms") {
+      if (modifiedMs !== undefined || !parseInteger(text)) return BAD_MODIFIED;
+      modifiedMs = Number(text);
+      continue;
+    }
+    const field = fieldOf(name);
+    if (field === undefined) {
+      const known = "r, w, pr, pw, timeout_ms, ttl_s, max_age_s, modified_ms";
+      return new BadRequest(
+        400,
+        "invalid_query",
+        `unknown query parameter ${quoted(name)}; known are ${known}`,
+      );
+    }
+    const code: BadRequestCode = field === "timeoutMs" ? "invalid_timeout" : "invalid_quorum";
+    if (options[field] !== undefined) return new BadRequest(400, code, `${name} is given twice`);
+    const value = parseInteger(text);
+    if (value === undefined || value < 1 || (field !== "timeoutMs" && value > QUORUM_MAX)) {
+      const range =
+        field === "timeoutMs"
+          ? "a whole number of milliseconds from 1"
+          : `an integer from 1 to ${QUORUM_MAX}`;
+      return new BadRequest(400, code, `${name} is not ${range}`);
+    }
+    options[field] = field === "timeoutMs" ? Math.min(value, timeoutMsMax) : value;
+  }
+  return { options, timeToLive, modifiedMs };
+}
+
+const BAD_MODIFIED = new BadRequest(
+  400,
+  "invalid_query",
+  "modified_ms is not one time, in milliseconds since 1970",
+);
+
+/** The timeout in a target that was not checked yet: enough to refuse it. Undefined if it gives none. */
+export function timeoutIn(target: string): number | undefined {
+  const found = TIMEOUT.exec(target);
+  return found === null ? undefined : Number(found[1]);
+}
+
+const TIMEOUT = /[?&]timeout_ms=(\d+)/;
+
+function fieldOf(name: string): keyof RequestOptions | undefined {
+  switch (name) {
+    case "r":
+    case "w":
+    case "pr":
+    case "pw":
+      return name;
+    case "timeout_ms":
+      return "timeoutMs";
+    default:
+      return undefined;
+  }
+}
+
+/** Only digits: no sign, space or exponent. At most 15 of them, so that the number is exact. */
+export function parseInteger(text: string): number | undefined {
+  return /^[0-9]{1,15}$/.test(text) ? Number(text) : undefined;
+}
+
+function quoted(name: string): string {
+  return JSON.stringify(name.slice(0, 40));
+}
+
+/**
+ * The headers of a key-value request, checked by hand and strictly. Content type and request id are stored,
+ * and sent to other readers later. A context must decode to exactly what was sent.
+ */
+const CONTENT_TYPE = new RegExp(`^[\\x20-\\x7e]{1,${CONTENT_TYPE_LENGTH_MAX}}$`);
+const ATTEMPT = /^[1-9][0-9]{0,2}$/;
+const BASE64URL = /^[A-Za-z0-9_-]+$/;
+
+/** Which attempt of a write this is, and the context that a failed attempt was answered with. */
+export type Attempt = Pick<PutRequest, "attempt" | "failedContext">;
+
+export function attemptOf(headers: IncomingHttpHeaders): Attempt | BadRequest {
+  const attempt = headers["x-dynamo-attempt"] as string | undefined;
+  const failedContext = contextOf(headers, FAILED_CONTEXT_HEADER);
+  if (failedContext instanceof BadRequest) return failedContext;
+  if (attempt === undefined || attempt === "1") {
+    if (failedContext === undefined) return { attempt: 1 };
+    const message = `${FAILED_CONTEXT_HEADER} needs ${ATTEMPT_HEADER}, from 2 on`;
+    return new BadRequest(400, "invalid_attempt", message);
+  }
+  if (!ATTEMPT.test(attempt)) {
+    const message = `${ATTEMPT_HEADER} is not a number from 1 to 999: the first attempt of a write is 1`;
+    return new BadRequest(400, "invalid_attempt", message);
+  }
+  if (headers["x-dynamo-request-id"] !== undefined) return { attempt: Number(attempt), failedContext };
+  const message = `${ATTEMPT_HEADER} needs ${REQUEST_ID_HEADER}: send the id of the first attempt again`;
+  return new BadRequest(400, "invalid_attempt", message);
+}
+
+/** What a write without a context has seen. */
+export const NO_CONTEXT = new Uint8Array(0);
+
+/** A sealed context. Undefined if the client sent none. Only its spelling is checked here. */
+export function contextOf(
+  headers: IncomingHttpHeaders,
+  name: typeof CONTEXT_HEADER | typeof FAILED_CONTEXT_HEADER = CONTEXT_HEADER,
+): Uint8Array | BadRequest | undefined {
+  const text = headers[name.toLowerCase()] as string | undefined;
+  if (text === undefined) return undefined;
+  if (text === NOTHING_SEEN) return NO_CONTEXT;
+  if (text.length > CONTEXT_HEADER_LENGTH_MAX) {
+    return invalidContext(name, `is longer than ${CONTEXT_HEADER_LENGTH_MAX} characters`);
+  }
+  if (!BASE64URL.test(text) || text.length % 4 === 1 || hasStrayBits(text)) {
+    return invalidContext(
+      name,
+      "is not base64url without padding; send back exactly what a get answered, or leave it out",
+    );
+  }
+  return Buffer.from(text, "base64url");
+}
+
+/**
+ * The last character of a partial group has bits that no byte holds. If they could have any value, two texts
+ * would be one context.
+ */
+function hasStrayBits(text: string): boolean {
+  const rest = text.length % 4;
+  if (rest === 0) return false;
+  const last = Buffer.from(`AAA${text.slice(-1)}`, "base64url")[2]!;
+  return (last & (rest === 2 ? 0x0f : 0x03)) !== 0;
+}
+
+function invalidContext(name: string, reason: string): BadRequest {
+  return new BadRequest(400, "invalid_context", `${name} ${reason}`);
+}
+
+export function contentTypeOf({ headers, rawHeaders }: HeadersAsSent): string | BadRequest {
+  const type = headers["content-type"];
+  if (type === undefined || type === "") return CONTENT_TYPE_DEFAULT;
+  // Two headers arrive as one with a comma. But a parameter of a single one may also have a comma.
+  if (type.includes(",") && countOf("content-type", rawHeaders) > 1)
+    return new BadRequest(400, "invalid_content_type", "Content-Type is given twice");
+  if (CONTENT_TYPE.test(type)) return type;
+  const rule = `at most ${CONTENT_TYPE_LENGTH_MAX} printable ASCII characters`;
+  return new BadRequest(400, "invalid_content_type", `Content-Type is not ${rule}`);
+}
+
+interface HeadersAsSent extends Pick<IncomingMessage, "headers"> {
+  readonly rawHeaders: readonly string[];
+}
+
+/** `rawHeaders` has names and values in turns. */
+function countOf(name: string, rawHeaders: readonly string[]): number {
+  return rawHeaders.filter((text, i) => i % 2 === 0 && text.toLowerCase() === name).length;
+}
+
+/**
+ * The two requests for one page of a scan: `GET /v1/scan` shows records, and `GET /v1/kv/{bucket}` lists the
+ * keys of a bucket.
+ */
+export type PageTarget = Omit<PageRequest, "footprint">;
+
+const LIMIT_DEFAULT = 1_000;
+const LIMIT_MAX = 10_000;
+const LIMIT_WITH_VALUES_MAX = 1_000;
+const SEGMENTS_MAX = 1_024;
+
+const LIST_PARAMETERS = ["prefix", "limit", "after", "r", "timeout_ms"] as const;
+const SCAN_PARAMETERS = [
+  "bucket",
+  "limit",
+  "values",
+  "after",
+  "segment",
+  "segments",
+  "r",
+  "timeout_ms",
+] as const;
+type Parameter = (typeof LIST_PARAMETERS)[number] | (typeof SCAN_PARAMETERS)[number];
+
+const PAGE = /^\/v1\/(?:scan|kv\/([^/?]+))(?:\?(.*))?$/;
+
+export function isPageRequest({
+  method,
+  url = "",
+}: {
+  method?: string | undefined;
+  url?: string | undefined;
+}): boolean {
+  return (method === "GET" || method === "HEAD") && PAGE.test(url);
+}
+
+/** `target` must be that of a page request. A timeout beyond `timeoutMsMax` is cut to it. */
+export function parsePageTarget(target: string, timeoutMsMax: number): PageTarget | BadRequest {
+  const [, bucket, query = ""] = PAGE.exec(target)!;
+  const given = parametersOf(query, bucket === undefined ? SCAN_PARAMETERS : LIST_PARAMETERS);
+  if (given instanceof BadRequest) return given;
+  const text = (name: Parameter): string | undefined => given.get(name);
+  const ofCore = (["r", "timeout_ms"] as const).filter((name) => given.has(name));
+  const core = parseKvQuery(ofCore.map((name) => `${name}=${text(name)}`).join("&"), timeoutMsMax);
+  if (core instanceof BadRequest) return core;
+  const name = bucket ?? text("bucket");
+  const named = name === undefined ? undefined : decodeBucket(name);
+  if (named instanceof BadRequest) return named;
+  const prefix = decodePrefix(text("prefix") ?? "");
+  if (prefix instanceof BadRequest) return prefix;
+  const values = text("values") ?? "true";
+  if (values !== "true" && values !== "false") return invalid("values is neither true nor false");
+  const shows = bucket !== undefined ? "keys" : values === "true" ? "records" : "outlines";
+  const limit = numberIn(given, "limit", { most: shows === "records" ? LIMIT_WITH_VALUES_MAX : LIMIT_MAX });
+  if (limit instanceof BadRequest) return limit;
+  const place = placeOf(given);
+  if (place instanceof BadRequest) return place;
+  const { options } = core;
+  return { bucket: named, prefix, ...place, limit: limit ?? LIMIT_DEFAULT, shows, options };
+}
+
+/** As sent, by name. A misspelt name is refused: it would change what is listed. */
+function parametersOf(query: string, known: readonly Parameter[]): Map<Parameter, string> | BadRequest {
+  const given = new Map<Parameter, string>();
+  for (const part of query === "" ? [] : query.split("&")) {
+    const equals = part.indexOf("=");
+    const text = equals === -1 ? part : part.slice(0, equals);
+    const name = known.find((each) => each === text);
+    if (name === undefined)
+      return invalid(
+        `unknown query parameter ${JSON.stringify(text.slice(0, 40))}; known are ${known.join(", ")}`,
+      );
+    if (given.has(name)) return invalid(`${name} is given twice`);
+    const value = equals === -1 ? "" : part.slice(equals + 1);
+    // Forms write a space like this, paths a plus.
+    if (value.includes("+")) return invalid(`${name} has a +: write %20 for a space, or %2B for a plus`);
+    given.set(name, value);
+  }
+  return given;
+}
+
+function placeOf(given: ReadonlyMap<Parameter, string>): Pick<PageRequest, "after" | "segment"> | BadRequest {
+  const of = numberIn(given, "segments", { most: SEGMENTS_MAX });
+  if (of instanceof BadRequest) return of;
+  if ((of === undefined) !== !given.has("segment")) return invalid("segment and segments need each other");
+  const index = numberIn(given, "segment", { least: 0, most: (of ?? 1) - 1 });
+  if (index instanceof BadRequest) return index;
+  const segment = of === undefined || index === undefined ? undefined : { index, of };
+  const token = given.get("after");
+  if (token === undefined) return { after: undefined, segment };
+  if (!TOKEN.test(token)) return invalid("after is not the `next` of an earlier page");
+  const after = Buffer.from(token, "hex");
+  if (segment !== undefined && !isIn(segment, after))
+    return invalid("after is the `next` of another segment");
+  return { after, segment };
+}
+
+function isIn({ index, of }: NonNullable<PageRequest["segment"]>, position: Buffer): boolean {
+  return position.compare(endOfShare(index - 1, of)) > 0 && position.compare(endOfShare(index, of)) <= 0;
+}
+
+const TOKEN = /^[0-9a-f]{32}$/;
+
+function numberIn(
+  given: ReadonlyMap<Parameter, string>,
+  name: Parameter,
+  { least = 1, most }: { least?: number; most: number },
+): number | BadRequest | undefined {
+  const text = given.get(name);
+  if (text === undefined) return undefined;
+  const value = parseInteger(text);
+  if (value !== undefined && value >= least && value <= most) return value;
+  return invalid(`${name} is not an integer from ${least} to ${most}`);
+}
+
+function invalid(message: string): BadRequest {
+  return new BadRequest(400, "invalid_query", message);
+}

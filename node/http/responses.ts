@@ -1,0 +1,452 @@
+import { isUtf8 } from "node:buffer";
+import { hash } from "node:crypto";
+import type { IncomingMessage, ServerResponse } from "node:http";
+import { StringDecoder } from "node:string_decoder";
+import {
+  CONTEXT_HEADER,
+  EXPIRES_HEADER,
+  MODIFIED_HEADER,
+  NOTHING_SEEN,
+  OWNERS_HEADER,
+  REQUEST_ID_HEADER,
+  SIBLINGS_TYPE,
+} from "../../common/api/http.ts";
+import type { Caller } from "../core/auth/acl.ts";
+import type {
+  Failure,
+  ListedRecord,
+  PageOutcome,
+  PageRequest,
+  ReadOutcome,
+  RenewOutcome,
+  ShownSibling,
+  WriteOutcome,
+} from "../core/coordinator/types.ts";
+import { BadRequest, type ErrorAnswer, errorHeaders, errorText, SHED_MESSAGES, statusOf } from "./errors.ts";
+import type { PlainAnswer, PlainRequest } from "./fast-path.ts";
+import { isoTime } from "./iso-time.ts";
+import { DRAINED_BYTES_MAX, type HttpObserver, type ShedReason } from "./limits.ts";
+import {
+  type ConnectionState,
+  connectionState,
+  endAndLinger,
+  hasBody,
+  isSafeMethod,
+  type Place,
+} from "./request.ts";
+
+/** Node's parser reads most requests. fast-path.ts reads the plain ones, and writes their answers. */
+export type KvRequest = IncomingMessage | PlainRequest;
+export type KvResponse = ServerResponse | PlainAnswer;
+
+/** How a request came. */
+export interface Arrival {
+  readonly caller: Caller;
+  /** Before it sends the body, the client waits for "100 Continue" or for another expectation. */
+  readonly expectsContinue: boolean;
+}
+
+const ONE_PIECE_BYTES_MAX = 16 * 1024;
+
+/**
+ * One key-value request and its one answer. Node gets head and body in one go, and there is no framework in
+ * between: this makes the hot path cheap. Invariant: exactly one of the `end…` methods or `abandon` is
+ * called, once.
+ */
+export class Exchange {
+  readonly request: KvRequest;
+  readonly response: KvResponse;
+  readonly connection: ConnectionState;
+  readonly method: string;
+  /** Every answer sends it back. It is set before anything can be answered. */
+  requestId = "";
+  /** Whose places it takes. It is set before the request is let in. */
+  user = "";
+  readonly expectsContinue: boolean;
+  readonly #observer: HttpObserver;
+  readonly #closesAfterwards: () => boolean;
+  readonly #startMs: number;
+  readonly #place: Place;
+
+  constructor(
+    request: KvRequest,
+    response: KvResponse,
+    options: { observer: HttpObserver; expectsContinue: boolean; closesAfterwards: () => boolean },
+  ) {
+    this.#startMs = performance.now();
+    this.request = request;
+    this.response = response;
+    this.connection = connectionState(request.socket);
+    this.method = request.method ?? "";
+    this.#place = this.connection.pipeline.enter(isSafeMethod(this.method));
+    this.expectsContinue = options.expectsContinue;
+    this.#observer = options.observer;
+    this.#closesAfterwards = options.closesAfterwards;
+  }
+
+  /** True when no earlier request on the connection blocks this one. */
+  get isFirst(): boolean {
+    return this.#place.isFirst;
+  }
+
+  /** Call this only while `isFirst` is false. */
+  whenFirst(begin: () => void): void {
+    this.#place.begin = begin;
+  }
+
+  /**
+   * `headers`: flat name-value pairs, which this may change. They include Content-Length, except for 204 and
+   * 304.
+   */
+  end(status: number, headers: string[], body?: Uint8Array | string): void {
+    // This is asked now, not when the request came. If the client were not told, its next request would meet
+    // a closed connection.
+    if (this.#closesAfterwards()) headers.push("Connection", "close");
+    this.#settle(status);
+    this.response.writeHead(status, headers);
+    // A small value leaves with the head in one piece, as text of bytes. A Buffer would be a second piece to
+    // write. The request would then cost a tenth to a third more (measured on node:http alone, 1 KiB).
+    if (body instanceof Uint8Array && body.length <= ONE_PIECE_BYTES_MAX) {
+      this.response.end(Buffer.from(body.buffer, body.byteOffset, body.length).toString("latin1"), "latin1");
+    } else {
+      this.response.end(body);
+    }
+  }
+
+  /** Sends a long text, made while the client reads it. Whole, it would be in memory several times. */
+  endInPieces(status: number, headers: string[], pieces: Iterator<string>): void {
+    if (this.#closesAfterwards()) headers.push("Connection", "close");
+    this.#settle(status);
+    const { response } = this;
+    response.writeHead(status, headers);
+    const write = (): void => {
+      for (let next = pieces.next(); next.done !== true; next = pieces.next()) {
+        if (response.write(next.value)) continue;
+        response.once("drain", write);
+        return;
+      }
+      response.end();
+    };
+    write();
+  }
+
+  endWithError(answer: ErrorAnswer, extraHeaders: readonly string[] = []): void {
+    const text = errorText(answer, this.requestId);
+    const headers = errorHeaders(answer, this.requestId, text);
+    for (const part of extraHeaders) headers.push(part);
+    if (this.request.complete || !hasBody(this.request) || this.#restIsSmall()) {
+      // Node reads and drops the rest. For both sides this is cheaper than a new connection.
+      this.end(answer.status, headers, text);
+    } else {
+      headers.push("Connection", "close");
+      this.#settle(answer.status);
+      this.response.writeHead(answer.status, headers);
+      endAndLinger(this.request, this.response, text);
+    }
+  }
+
+  #restIsSmall(): boolean {
+    if (this.expectsContinue) return false;
+    return Number(this.request.headers["content-length"] ?? Infinity) <= DRAINED_BYTES_MAX;
+  }
+
+  /** The client left before its request was complete, so there is no answer. */
+  abandon(): void {
+    this.#settle(0);
+  }
+
+  #settle(status: number): void {
+    this.connection.pipeline.leave(this.#place);
+    this.#observer.answered(this.method, status, performance.now() - this.#startMs, this.requestId);
+  }
+}
+
+/**
+ * Turns the coordinator's outcomes into HTTP: 200 for one value, 300 for several, 404 for none, 204 for a
+ * write. If the key was deleted, the 404 has a context. A reader gets the context of all that it is shown. A
+ * writer gets the context of what it saw and wrote. So the answer is all that a client needs for its next
+ * write.
+ *
+ * A client that accepts SIBLINGS_TYPE gets 200 and one shape for all three. A client that has the version
+ * already gets 304.
+ */
+export function answerRead(exchange: Exchange, outcome: ReadOutcome): void {
+  if (outcome.kind === "failed") {
+    answerFailure(exchange, outcome, { write: false });
+    return;
+  }
+  const { siblings, ownersAnswered, ownersTotal } = outcome;
+  const { accept, "if-none-match": known } = exchange.request.headers;
+  const withText = accept !== undefined && accept.toLowerCase().includes(SIBLINGS_TYPE);
+  const context = outcome.context.length > 0 ? base64url(outcome.context) : withText ? NOTHING_SEEN : "";
+  const tag = tagOf(siblings);
+  const headers = [REQUEST_ID_HEADER, exchange.requestId, "Cache-Control", "no-store"];
+  headers.push("Vary", "Accept", "ETag", tag, OWNERS_HEADER, `${ownersAnswered}/${ownersTotal}`);
+  if (context !== "") headers.push(CONTEXT_HEADER, context);
+  const expiresAtMs = siblings.reduce(
+    (earliest, { lifetime }) => Math.min(earliest, lifetime.expiresAtMs),
+    Infinity,
+  );
+  if (expiresAtMs < Infinity) headers.push(EXPIRES_HEADER, isoTime(expiresAtMs));
+  const first = siblings[0];
+  // Proxies may send the tag without its "W/".
+  if (known?.includes(tag.slice(2)) === true) {
+    exchange.end(304, headers);
+  } else if (withText || siblings.length > 1) {
+    const body = { siblings, context, ownersAnswered, ownersTotal, withText };
+    answerSiblings(exchange, withText ? 200 : 300, headers, body);
+  } else if (first === undefined) {
+    exchange.endWithError(
+      { status: 404, code: "key_not_found", message: "no value is stored under this key" },
+      headers.slice(4),
+    );
+  } else {
+    answerValue(exchange, headers, first);
+  }
+}
+
+/**
+ * An entity tag. It changes exactly if other versions are shown. Mostly there is one, and its dot is the tag:
+ * a hash would cost every read more than that.
+ */
+function tagOf(siblings: readonly ShownSibling[]): string {
+  const [first] = siblings;
+  if (first === undefined) return 'W/"none"';
+  if (siblings.length === 1) return `W/"${first.dot.actor}.${first.dot.n}"`;
+  const dots = siblings.map(({ dot }) => `${dot.actor}.${dot.n}`).join();
+  return `W/"${hash("md5", dots, "base64url")}"`;
+}
+
+/** A stored value is the user's data: a browser must neither guess its type nor run what is in it. */
+function answerValue(exchange: Exchange, headers: string[], sibling: ShownSibling): void {
+  const { contentType, value, modifiedMs } = sibling;
+  headers.push("Content-Type", contentType, "Content-Length", String(value.length));
+  headers.push(MODIFIED_HEADER, isoTime(modifiedMs));
+  headers.push("X-Content-Type-Options", "nosniff", "Content-Security-Policy", "sandbox");
+  exchange.end(200, headers, sibling.value);
+}
+
+const ONE_TEXT_BYTES_MAX = 64 * 1024;
+
+function answerSiblings(exchange: Exchange, status: number, headers: string[], body: SiblingsBody): void {
+  headers.push("Content-Type", SIBLINGS_TYPE, "X-Content-Type-Options", "nosniff");
+  let valueBytes = 0;
+  for (const { value } of body.siblings) valueBytes += value.length;
+  if (valueBytes <= ONE_TEXT_BYTES_MAX) {
+    const text = [...siblingsText(body)].join("");
+    headers.push("Content-Length", String(Buffer.byteLength(text)));
+    exchange.end(status, headers, text);
+    return;
+  }
+  // The length of a text is known when it is written. To write a long one twice would take the event loop too
+  // long. So it leaves in chunks, without a length.
+  if (!body.withText) headers.push("Content-Length", String(siblingsLength(body)));
+  exchange.endInPieces(status, headers, siblingsText(body));
+}
+
+export function answerPage(
+  exchange: Exchange,
+  outcome: PageOutcome,
+  { shows }: Pick<PageRequest, "shows">,
+): void {
+  if (outcome.kind === "failed") {
+    answerFailure(exchange, outcome, { write: false });
+    return;
+  }
+  const headers = [REQUEST_ID_HEADER, exchange.requestId, "Cache-Control", "no-store"];
+  headers.push("Content-Type", "application/json", "X-Content-Type-Options", "nosniff");
+  if (shows !== "keys") {
+    exchange.endInPieces(200, headers, recordsText(outcome, { withValues: shows === "records" }));
+    return;
+  }
+  const text = keysText(outcome);
+  headers.push("Content-Length", String(text.length));
+  exchange.end(200, headers, text);
+}
+
+export function answerWrite(exchange: Exchange, outcome: WriteOutcome | RenewOutcome): void {
+  if (outcome.kind === "failed") {
+    answerFailure(exchange, outcome, { write: true });
+    return;
+  }
+  const headers = [REQUEST_ID_HEADER, exchange.requestId, "Cache-Control", "no-store"];
+  if (outcome.kind === "written" && outcome.context.length > 0)
+    headers.push(CONTEXT_HEADER, base64url(outcome.context));
+  if (outcome.expiresAtMs !== undefined) headers.push(EXPIRES_HEADER, isoTime(outcome.expiresAtMs));
+  exchange.end(204, headers);
+}
+
+/** A read never applies anything, whatever its outcome says. */
+function answerFailure(exchange: Exchange, failure: Failure, { write }: { write: boolean }): void {
+  const { code, message } = failure;
+  const status = statusOf(code);
+  const extra = failure.context.length > 0 ? [CONTEXT_HEADER, base64url(failure.context)] : [];
+  if (status !== 503) exchange.endWithError({ status, code, message }, extra);
+  else exchange.endWithError({ status, code, message, maybeApplied: write && failure.maybeApplied }, extra);
+}
+
+export function answerBadRequest(exchange: Exchange, { status, code, message }: BadRequest): void {
+  exchange.endWithError({ status, code, message }, MORE_HEADERS.get(status));
+}
+
+const MORE_HEADERS: ReadonlyMap<number, readonly string[]> = new Map([
+  [401, ["WWW-Authenticate", 'Basic realm="dynamokv", charset="UTF-8"']],
+  [405, ["Allow", "GET, HEAD, PUT, PATCH, DELETE"]],
+]);
+
+export function answerShed(exchange: Exchange, reason: ShedReason): void {
+  exchange.endWithError({
+    status: 503,
+    code: "overloaded",
+    message: SHED_MESSAGES[reason],
+    maybeApplied: false,
+  });
+}
+
+/** A handler or the coordinator threw an error, against its contract. Nothing is known about the write. */
+export function answerBroken(exchange: Exchange, { write }: { write: boolean }): void {
+  const message =
+    "this request failed because of a bug in the node: its log has the reason under this request id";
+  exchange.endWithError({ status: 500, code: "internal_error", message, maybeApplied: write });
+}
+
+function base64url(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("base64url");
+}
+
+/**
+ * The JSON that shows none, one or many values in one shape. It begins with a field of its own, so a node
+ * recognises it when a client stores it by mistake.
+ */
+export interface SiblingsBody {
+  readonly siblings: readonly ShownSibling[];
+  /** As in the header. */
+  readonly context: string;
+  readonly ownersAnswered: number;
+  readonly ownersTotal: number;
+  /** Whether values that are valid UTF-8 are also shown as text. */
+  readonly withText: boolean;
+}
+
+/** As text, a control character takes six bytes. So a long value is written in pieces. */
+const PIECE_BYTES = 64 * 1024;
+
+/** Made while the client reads it: whole, a long body would be in memory several times. */
+export function* siblingsText(
+  body: SiblingsBody,
+  base64Of: (value: Uint8Array) => string = base64,
+): Generator<string, void, void> {
+  const { siblings, withText, context, ownersAnswered: answered, ownersTotal: total } = body;
+  let text = '{"dynamokv":"siblings","siblings":[';
+  let before = "";
+  for (const { value, contentType, modifiedMs, lifetime } of siblings) {
+    text += `${before}{"value":"${base64Of(value)}",`;
+    if (withText && isUtf8(value)) {
+      text += '"text":"';
+      for (const piece of utf8Pieces(value)) {
+        yield text + JSON.stringify(piece).slice(1, -1);
+        text = "";
+      }
+      text += '",';
+    }
+    const expires = lifetime.expiresAtMs < Infinity ? isoTime(lifetime.expiresAtMs) : undefined;
+    const about = JSON.stringify({ contentType, modified: isoTime(modifiedMs), expires });
+    yield text + about.slice(1);
+    text = "";
+    before = ",";
+  }
+  yield `${text}],${JSON.stringify({ context, owners: { answered, total } }).slice(1)}`;
+}
+
+/** In bytes, for a body without text. The values are not encoded for it. */
+export function siblingsLength(body: SiblingsBody): number {
+  let bytes = 0;
+  for (const piece of siblingsText(body, () => "")) bytes += piece.length;
+  for (const { value } of body.siblings) bytes += 4 * Math.ceil(value.length / 3);
+  return bytes;
+}
+
+/** In any layout that JSON libraries use. */
+const OPENING = /^\{\s*"dynamokv"\s*:\s*"siblings"/;
+const OPENING_BYTES_MAX = 32;
+
+/** Whether a value is such a body, which a client has changed and sent back. */
+export function isSiblingsBody(value: Uint8Array): boolean {
+  if (value[0] !== 0x7b) return false;
+  const length = Math.min(value.length, OPENING_BYTES_MAX);
+  return OPENING.test(Buffer.from(value.buffer, value.byteOffset, length).toString("latin1"));
+}
+
+function* utf8Pieces(value: Uint8Array): Generator<string, void, void> {
+  const decoder = new StringDecoder("utf8");
+  for (let at = 0; at < value.length; at += PIECE_BYTES)
+    yield decoder.write(asBuffer(value.subarray(at, at + PIECE_BYTES)));
+}
+
+function base64(value: Uint8Array): string {
+  return asBuffer(value).toString("base64");
+}
+
+function asBuffer(bytes: Uint8Array): Buffer {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+}
+
+export const wrapperAsValue = new BadRequest(
+  400,
+  "wrapper_as_value",
+  "this is the answer of a GET, not a value: merge its siblings first, and put the result",
+);
+
+/**
+ * The JSON of a page. Names are written as in a path. So they can be put into one as they are, and no byte is
+ * lost.
+ */
+type Page = Extract<PageOutcome, { kind: "page" }>;
+
+export function keysText({ records, next }: Page): string {
+  const keys = records.map(({ key }) => nameText(key));
+  // A position is as good as a random number. So its place says how much lies before it.
+  const scanned = next === undefined ? 1 : asBuffer(next).readUInt32BE() / 2 ** 32;
+  return JSON.stringify({ keys, scanned: Math.round(scanned * 1e4) / 1e4, next: tokenOf(next) });
+}
+
+/** Made while the client reads it, record by record. */
+export function* recordsText(
+  { records, next }: Page,
+  { withValues }: { withValues: boolean },
+): Generator<string, void, void> {
+  let before = '{"records":[';
+  for (const record of records) {
+    yield before + JSON.stringify(shown(record, withValues));
+    before = ",";
+  }
+  if (records.length === 0) yield before;
+  yield next === undefined ? "]}" : `],"next":"${tokenOf(next)}"}`;
+}
+
+function shown({ bucket, key, context, siblings }: ListedRecord, withValues: boolean): object {
+  return {
+    bucket: nameText(bucket),
+    key: nameText(key),
+    context: asBuffer(context).toString("base64url"),
+    siblings: siblings.map(({ value, contentType, modifiedMs, lifetime: { expiresAtMs } }) => ({
+      value: withValues ? asBuffer(value).toString("base64") : undefined,
+      contentType,
+      modified: isoTime(modifiedMs),
+      expires: expiresAtMs < Infinity ? isoTime(expiresAtMs) : undefined,
+    })),
+  };
+}
+
+function tokenOf(position: Uint8Array | undefined): string | undefined {
+  return position === undefined ? undefined : asBuffer(position).toString("hex");
+}
+
+/** What `encodeURIComponent` escapes too. But a name may be no UTF-8. */
+const ESCAPED = /[^A-Za-z0-9\-_.!~*'()]/g;
+
+function nameText(name: Uint8Array): string {
+  const escape = (character: string): string =>
+    `%${character.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
+  return asBuffer(name).toString("latin1").replace(ESCAPED, escape);
+}

@@ -1,0 +1,263 @@
+import { setImmediate as turn } from "node:timers/promises";
+import { BUCKETS, busy, type KeyPage, type Keys, LongAnswer, type WalkScope } from "../keyspace.ts";
+import { BUFFER_BYTES, RedisError, type Reply } from "../resp.ts";
+import { type Command, forEachOf, integerOf, syntaxError, wordOf } from "./command.ts";
+
+/** Each page asks other nodes. So it has some keys at least, however few the client asks for. */
+const PAGE_KEYS_MIN = 100;
+const PAGE_KEYS = 1_000;
+/** For a page or a delete of a long walk. One slow moment must not end it. */
+const STEP_MS = 5_000;
+/** They share their syncs to disk. */
+const DELETES_AT_ONCE = 256;
+const POSITION_BYTES = 16;
+const CURSORS = 2n ** 53n;
+
+/**
+ * The cursor is the first 53 bits of a position, because some clients keep it as a floating-point number. The
+ * next page begins behind all positions with these bits.
+ */
+export function cursorOf(position: Uint8Array): bigint {
+  return Buffer.from(position).readBigUInt64BE() >> 11n;
+}
+
+export function positionAfter(cursor: bigint): Uint8Array {
+  const position = Buffer.alloc(POSITION_BYTES, 0xff);
+  position.writeBigUInt64BE((cursor << 11n) | 0x7ffn);
+  return position;
+}
+
+async function scan(keys: Keys, [start, ...options]: readonly Buffer[]): Promise<Reply> {
+  const text = start!.toString("latin1");
+  if (!/^\d{1,16}$/.test(text) || BigInt(text) >= CURSORS) throw new RedisError("ERR", "invalid cursor");
+  const { pattern, count, isOtherType } = scanOptions(options);
+  const untilMs = performance.now() + keys.node.walkMsMax;
+  const limit = Math.max(PAGE_KEYS_MIN, Math.min(count, PAGE_KEYS));
+  const cursor = BigInt(text);
+  const page = await keys.page(cursor === 0n ? undefined : positionAfter(cursor), limit, untilMs);
+  const { found, next } = await endedBetweenCursors(keys, page, untilMs);
+  const shown = isOtherType ? [] : await matchingOf(found, pattern);
+  return [Buffer.from(next === undefined ? "0" : String(cursorOf(next))), shown];
+}
+
+/** A page must not end between two keys with one cursor, nor at cursor 0, which means the end. */
+async function endedBetweenCursors(
+  keys: Keys,
+  { keys: first, next: end }: KeyPage,
+  untilMs: number,
+): Promise<{ found: readonly Uint8Array[]; next: Uint8Array | undefined }> {
+  const found = [...first];
+  let next = end;
+  while (next !== undefined) {
+    const more = await keys.page(next, 1, untilMs);
+    const isClean = more.next !== undefined && cursorOf(more.next) !== cursorOf(next) && cursorOf(next) > 0n;
+    if (isClean) break;
+    found.push(...more.keys);
+    ({ next } = more);
+  }
+  return { found, next };
+}
+
+function scanOptions(options: readonly Buffer[]): {
+  pattern: Buffer | undefined;
+  count: number;
+  isOtherType: boolean;
+} {
+  let pattern: Buffer | undefined;
+  let count = PAGE_KEYS_MIN;
+  let isOtherType = false;
+  if (options.length % 2 === 1) throw syntaxError();
+  for (let at = 0; at < options.length; at += 2) {
+    const argument = options[at + 1]!;
+    const word = wordOf(options[at]);
+    if (word === "MATCH") pattern = argument;
+    else if (word === "COUNT") count = integerOf(argument);
+    else if (word === "TYPE") isOtherType = wordOf(argument) !== "STRING";
+    else throw syntaxError();
+  }
+  if (count < 1) throw syntaxError();
+  return { pattern, count, isOtherType };
+}
+
+/** Calls `visit` with all keys of a database, some at a time. `advice`: if that takes too long. */
+async function walk(
+  keys: Keys,
+  advice: () => string,
+  visit: (page: KeyPage) => Promise<void>,
+  scope: WalkScope = {},
+): Promise<void> {
+  const untilMs = performance.now() + keys.node.walkMsMax;
+  const read = (after: Uint8Array | undefined): Promise<KeyPage> =>
+    keys.briefly((own) => own.page(after, PAGE_KEYS, performance.now() + STEP_MS, scope));
+  let page = await read(undefined);
+  while (page.next !== undefined) {
+    // Nodes rest while they read a page. A flush deletes in that time.
+    const coming = read(page.next);
+    // Its failure counts when the visit has ended: no delete may go on behind the answer.
+    coming.catch(() => undefined);
+    await visit(page);
+    if (performance.now() >= untilMs)
+      throw busy(`${keys.node.walkMsMax} ms are not enough for this database: ${advice()}`);
+    page = await coming;
+  }
+  await visit(page);
+}
+
+async function listKeys(keys: Keys, [pattern]: readonly Buffer[]): Promise<Reply> {
+  const found: Uint8Array[] = [];
+  const answer = new LongAnswer();
+  await walk(
+    keys,
+    () => "use SCAN",
+    async ({ keys: some }) => {
+      const matching = await matchingOf(some, pattern);
+      const bytes = matching.reduce((sum, { length }) => sum + length, 0);
+      answer.grow(bytes);
+      keys.hold(bytes + matching.length * BUFFER_BYTES);
+      // A view would keep its whole page in memory.
+      found.push(...matching.map((key) => Buffer.from(key)));
+    },
+  );
+  return found;
+}
+
+async function countKeys(keys: Keys): Promise<Reply> {
+  let count = 0;
+  await walk(
+    keys,
+    () => "use `dynamokv count`",
+    async ({ keys: some }) => void (count += some.length),
+  );
+  return count;
+}
+
+/** Touches no bucket but the databases. What is written meanwhile may stay. */
+function flush(scope: WalkScope): Command["run"] {
+  return async (keys, args) => {
+    if (args.length > 1 || (args.length === 1 && !["ASYNC", "SYNC"].includes(wordOf(args[0]))))
+      throw syntaxError();
+    let deleted = 0;
+    // With the context of the page, a delete needs no read of its own.
+    const remove = async (record: KeyPage["records"][number]): Promise<void> => {
+      const database = BUCKETS.findIndex((each) => each.equals(record.bucket));
+      if (database === -1) return;
+      await keys.briefly((own) => own.remove(record.key, record, STEP_MS), database);
+      deleted += 1;
+    };
+    await walk(
+      keys,
+      () => `${deleted} keys are deleted, send it again for the rest`,
+      async ({ records }) => void (await forEachOf(records, remove, DELETES_AT_ONCE)),
+      { ...scope, shows: "outlines" },
+    );
+    return "OK";
+  };
+}
+
+export const WALK_COMMANDS: Readonly<Record<string, Command>> = {
+  SCAN: { arity: -2, keys: "all", rights: ["read"], run: scan },
+  KEYS: { arity: 2, keys: "all", rights: ["read"], run: listKeys },
+  DBSIZE: { arity: 1, keys: "all", rights: ["read"], run: countKeys },
+  FLUSHDB: { arity: -1, keys: "all", rights: ["write"], run: flush({ isOfAllBuckets: false }) },
+  FLUSHALL: {
+    arity: -1,
+    keys: "all",
+    isForAllDatabases: true,
+    rights: ["write"],
+    run: flush({ isOfAllBuckets: true }),
+  },
+};
+
+/** As long as a key may be. */
+const PATTERN_BYTES_MAX = 1_024;
+const TURN_MS_MAX = 2;
+
+/** Undefined matches all. The longest patterns take a millisecond for each name, so others get their turn. */
+export async function matchingOf(
+  names: readonly Uint8Array[],
+  pattern: Uint8Array | undefined,
+): Promise<readonly Uint8Array[]> {
+  if (pattern === undefined) return names;
+  if (pattern.length > PATTERN_BYTES_MAX)
+    throw new RedisError("TOOLARGE", `a pattern has at most ${PATTERN_BYTES_MAX} bytes`);
+  const found: Uint8Array[] = [];
+  let sinceMs = performance.now();
+  for (const name of names) {
+    if (matches(pattern, name)) found.push(name);
+    if (performance.now() - sinceMs < TURN_MS_MAX) continue;
+    await turn();
+    sinceMs = performance.now();
+  }
+  return found;
+}
+
+/**
+ * Whether a name matches a pattern of KEYS and SCAN: `*`, `?`, `[a-c]`, `[^a]`, and `\` before a character
+ * that stands for itself. The search goes back to the last star only. So no pattern takes longer than the
+ * product of both lengths; some stopped Redis itself (CVE-2022-36021).
+ */
+export function matches(pattern: Uint8Array, name: Uint8Array): boolean {
+  let [at, inName] = [0, 0];
+  let star: { readonly after: number; inName: number } | undefined;
+  while (inName < name.length || at < pattern.length) {
+    if (pattern[at] === STAR) {
+      at += 1;
+      star = { after: at, inName };
+      continue;
+    }
+    const next = inName < name.length ? afterMatch(pattern, at, name[inName]!) : undefined;
+    if (next !== undefined) {
+      at = next;
+      inName += 1;
+    } else if (star !== undefined && star.inName < name.length) {
+      star.inName += 1;
+      ({ after: at, inName } = star);
+    } else {
+      return false;
+    }
+  }
+  return true;
+}
+
+/** Where the pattern goes on if its part at `at` matches this byte; else undefined. */
+function afterMatch(pattern: Uint8Array, at: number, byte: number): number | undefined {
+  switch (pattern[at]) {
+    case undefined:
+      return undefined;
+    case QUESTION_MARK:
+      return at + 1;
+    case BACKSLASH:
+      if (at + 1 === pattern.length) return byte === BACKSLASH ? at + 1 : undefined;
+      return pattern[at + 1] === byte ? at + 2 : undefined;
+    case OPENING:
+      return afterSet(pattern, at + 1, byte);
+    default:
+      return pattern[at] === byte ? at + 1 : undefined;
+  }
+}
+
+/** `at`: behind the bracket. A set that is not closed ends with the pattern, as in Redis. */
+function afterSet(pattern: Uint8Array, at: number, byte: number): number | undefined {
+  const isNegated = pattern[at] === CARET;
+  let isIn = false;
+  let next = isNegated ? at + 1 : at;
+  for (; next < pattern.length && pattern[next] !== CLOSING; next += 1) {
+    if (pattern[next] === BACKSLASH && next + 1 < pattern.length) next += 1;
+    const first = pattern[next]!;
+    let last = first;
+    if (pattern[next + 1] === HYPHEN && next + 2 < pattern.length) {
+      next += 2;
+      last = pattern[next]!;
+    }
+    if (byte >= Math.min(first, last) && byte <= Math.max(first, last)) isIn = true;
+  }
+  return isIn === isNegated ? undefined : Math.min(next + 1, pattern.length);
+}
+
+const STAR = 42;
+const QUESTION_MARK = 63;
+const BACKSLASH = 92;
+const OPENING = 91;
+const CLOSING = 93;
+const CARET = 94;
+const HYPHEN = 45;

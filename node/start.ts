@@ -1,0 +1,459 @@
+import { randomBytes } from "node:crypto";
+import { join } from "node:path";
+import { NodeNames } from "../common/format.ts";
+import type { Log } from "../common/log.ts";
+import { createRegistry, sharedMetrics } from "../common/metrics.ts";
+import { type NodeCertificates, openCertificates } from "./adapters/certificates.ts";
+import { FileAccessStore, FileAcknowledgementStore, FileRingStore } from "./adapters/files.ts";
+import { tuneHeapFor } from "./adapters/heap-settings.ts";
+import { type NodeIdentity, openNodeIdentity } from "./adapters/node-identity.ts";
+import { startPeerTransport } from "./adapters/peers/transport.ts";
+import { CryptoRandom, KeyedHash, LifeTimers, wallClock } from "./adapters/runtime.ts";
+import { ClusterSecret, readSecretFile, watchSecretFile } from "./adapters/secret.ts";
+import {
+  SET_ASIDE_ADVICE,
+  type SetAside,
+  setAsideIn,
+  setCopiesAside,
+  storageFiles,
+} from "./adapters/sqlite/data-dir.ts";
+import { hintRoomIn } from "./adapters/sqlite/disk-space.ts";
+import { startStorage, type Storage } from "./adapters/sqlite/threads.ts";
+import { type AdministeredNode, clusterView, nodeAdmin, nodeStatus, ringAdmin } from "./admin.ts";
+import { formatHostAndPort, type NodeConfig } from "./config/config.ts";
+import { nodeName } from "./core/node-id.ts";
+import { DynamoNode, type NodePorts } from "./core/node.ts";
+import type { VolumePart } from "./core/ports/database.ts";
+import { drawId } from "./core/ports/runtime.ts";
+import type { AnswerQuestion, PeerDescription } from "./core/ports/transport.ts";
+import { newRingStore } from "./core/reconfig/ring-store.ts";
+import { isGivenUp, type Ring } from "./core/ring/ring.ts";
+import { defaultSettings, type NodeSettings } from "./core/settings.ts";
+import { answersOf, type ClusterView } from "./http/admin/cluster.ts";
+import type { NodeAdmin } from "./http/admin/routes.ts";
+import { AdminServer } from "./http/admin/server.ts";
+import { knownNames, type NodeStatus, RoutingTableText } from "./http/admin/status.ts";
+import { adminHttpLimits, defaultHttpLimits, type HttpLimits } from "./http/limits.ts";
+import { type HostPort, shutDownGracefully, type SideDoor } from "./http/listen.ts";
+import { ClientServer } from "./http/server.ts";
+import type { RedisObserver } from "./redis/connection.ts";
+import { RedisServer } from "./redis/server.ts";
+import { SignIns } from "./server/authenticator.ts";
+import { copyListeners } from "./server/listener.ts";
+import { registerGauges } from "./telemetry/gauges.ts";
+import { History } from "./telemetry/history.ts";
+import { nodeLog, TelemetryObserver, withPeerNames } from "./telemetry/observer.ts";
+import { httpEvents, redisEvents, UnservedAsks } from "./telemetry/requests.ts";
+
+export interface RunningNode {
+  /** Its lines say which node writes them. */
+  readonly log: Log;
+  /** Drains and closes everything. Resolves when all of it is closed. */
+  shutDown(): Promise<void>;
+}
+
+export interface NodeSurroundings {
+  readonly version: string;
+  readonly log: Log;
+  /** Counted since the process began. */
+  readonly logLinesDropped: () => number;
+  /** Storage has failed, or its state is unknown: the process must end. */
+  readonly onFatal: (error: Error) => void;
+  /** The node must stop in good order. Then it starts again, with another identity or fewer databases. */
+  readonly onRestartDue: () => void;
+}
+
+const STOP_GRACE_MS = 5_000;
+/** How long a comparison may take that a person has begun for all nodes. */
+const COMPARE_MS = 60_000;
+/**
+ * The most connections that a port accepts in one turn of the event loop: docs/explanation/decisions/0013.
+ */
+const LISTENERS = 32;
+
+/** Starts a member on real sockets, threads and disks. Rejects with the error of the one that failed. */
+export async function startNode(config: NodeConfig, around: NodeSurroundings): Promise<RunningNode> {
+  const { version } = around;
+  const identity = openNodeIdentity(config.dataDir);
+  const self = selfOf(identity, config, version);
+  let names = (): NodeNames => new NodeNames([self]);
+  const log = nodeLog(around.log, identity.id, () => names());
+  const surroundings = { ...around, log };
+  let draining = false;
+  let dueAside: readonly VolumePart[] = [];
+  const setAside = (parts: readonly VolumePart[]): void => {
+    dueAside = parts;
+    surroundings.onRestartDue();
+  };
+  const isDraining = (): boolean => draining;
+  const member = await openMember(config, { ...surroundings, self, isDraining, setAside });
+  const { registry, transport, storage, node, certificates } = member;
+  names = () => knownNames({ self, directory: transport, membership: node.membership });
+  const admin = nodeAdmin(member, config, surroundings);
+  const { clients, redis, administration, cluster } = serversOf(member, config, { names, admin, log });
+  const certificate = certificates.clients;
+  registerGauges(registry, { ...member, certificate, version, clients, redis, cluster });
+  await node.clusterClock.settled(member.timers);
+  await openPorts(config, { clients, redis, administration, certificates });
+  // Until then, each port accepts one connection a turn.
+  const copied = copyListeners(
+    [transport.listener, administration.listener, clients.listener].flatMap((port) => [port, ...port.sides]),
+    LISTENERS - 1,
+  ).then((missing) => {
+    const message = `could not copy a listening socket ${missing} times; the ports accept connections more slowly`;
+    if (missing > 0 && !draining) log({ level: "warn", event: "listeners_missing", message, missing });
+  });
+  logStart(log, { ...member, identity, version });
+  return {
+    log,
+    shutDown: () =>
+      shutDownGracefully({
+        becomeUnready: () => {
+          draining = true;
+          clients.drain();
+          redis.drain(config.shutdownServeMs);
+        },
+        // A node without a ring, or with obsolete copies, serves no client. So there is no reason to wait.
+        serveMs:
+          node.ring.current() === undefined || node.recovery.copies.isExcluded ? 0 : config.shutdownServeMs,
+        stopClients: async () =>
+          void (await Promise.all([clients.stop(STOP_GRACE_MS), redis.stop(STOP_GRACE_MS)])),
+        closeRest: async () => {
+          await node.stop();
+          await transport.close();
+          await storage.close();
+          member.timers.end();
+          await administration.stop(STOP_GRACE_MS);
+          await copied;
+          // The copies stay if a later ring, or an operator, has said meanwhile that they count.
+          const ring = node.ring.current();
+          const isDue =
+            node.recovery.copies.isObsolete || (ring !== undefined && isGivenUp(ring, identity.id));
+          if (dueAside.length > 0 && isDue) putAside(config.dataDir, dueAside, log);
+        },
+      }),
+  };
+}
+
+function logStart(
+  log: Log,
+  { setAside, identity, version }: Pick<Member, "setAside"> & { identity: NodeIdentity; version: string },
+): void {
+  if (setAside.bytes > 0)
+    log({
+      level: "warn",
+      event: "copies_set_aside_kept",
+      message: `old copies still use ${setAside.bytes} bytes of the volume`,
+      advice: SET_ASIDE_ADVICE,
+      ...setAside,
+    });
+  const message = `${nodeName(identity.id)} has started with version ${version}`;
+  log({ level: "info", event: "node_started", message, created: identity.created, version });
+}
+
+/** One member, and the parts that it runs on. */
+interface Member extends AdministeredNode {
+  readonly status: NodeStatus;
+  readonly unserved: UnservedAsks;
+  readonly answerQuestion: AnswerQuestion;
+  readonly registry: ReturnType<typeof createRegistry>;
+  readonly certificates: NodeCertificates;
+  /** What was set aside before this start. */
+  readonly setAside: SetAside;
+}
+
+interface MemberSurroundings extends NodeSurroundings {
+  readonly self: PeerDescription;
+  readonly isDraining: () => boolean;
+  readonly setAside: (parts: readonly VolumePart[]) => void;
+}
+
+async function openMember(
+  config: NodeConfig,
+  { self, version, log, logLinesDropped, onFatal, isDraining, setAside }: MemberSurroundings,
+): Promise<Member> {
+  const timers = new LifeTimers();
+  const secret = await openSecret(config.clusterSecretFile, { timers, log });
+  const certificates = await openCertificates(config, { timers, log });
+  const [registry, unserved] = [createRegistry(logLinesDropped), new UnservedAsks()];
+  const observer = new TelemetryObserver(registry, log);
+  const hash = new KeyedHash(secret);
+  const settings = await settingsOf(config);
+  const before = setAsideIn(config.dataDir);
+  const storage = await openStorage(config, settings, { observer, timers, log, onFatal });
+  const random = new CryptoRandom();
+  const ringStore = await openRingStore(config.dataDir, random);
+  let ring = (): Ring | undefined => undefined;
+  const transport = await startPeerTransport({
+    self: self.id,
+    name: self.name,
+    incarnation: randomBytes(16).toString("hex"),
+    zone: self.zone,
+    version,
+    listen: config.peerListen,
+    advertise: self.address,
+    clientAddress: self.clientAddress,
+    seeds: config.seeds,
+    secret,
+    clusterId: () => ring()?.clusterId ?? "",
+    isMember: (id) => ring()?.members.some((member) => member.id === id) ?? false,
+    log,
+  });
+  const node = new DynamoNode({
+    self: self.id,
+    zone: self.zone,
+    about: { name: self.name, address: self.address, clientAddress: self.clientAddress, software: version },
+    condition: () => conditionOf(storage, isDraining()),
+    settings,
+    clock: wallClock,
+    timers,
+    random,
+    hash,
+    observer,
+    transport,
+    directory: transport,
+    store: storage.store,
+    ringStore,
+    accessStore: new FileAccessStore(storageFiles(config.dataDir).access),
+    anonymous: config.anonymous,
+    acknowledgements: new FileAcknowledgementStore(join(config.dataDir, "acknowledgements.json")),
+    setCopiesAside: setAside,
+    answerQuestion: (question) => answerQuestion(question),
+  });
+  const parts = { self, settings, secret, hash, storage, timers, transport, node };
+  const history = new History({ registry, timers, clock: wallClock }).start();
+  const status = nodeStatus(parts, { isDraining, unserved, history: () => history.read() });
+  const answerQuestion = answersOf(status, () => void node.antiEntropy.compareNow(COMPARE_MS));
+  node.start();
+  ring = () => node.ring.current();
+  return { ...parts, status, unserved, answerQuestion, registry, certificates, setAside: before };
+}
+
+function openRingStore(dataDir: string, random: CryptoRandom): Promise<FileRingStore> {
+  return FileRingStore.open(storageFiles(dataDir).ring, () => newRingStore(drawId(random)));
+}
+
+interface FileSurroundings {
+  readonly timers: LifeTimers;
+  readonly log: Log;
+}
+
+async function openSecret(path: string, around: FileSurroundings): Promise<ClusterSecret> {
+  const { keys, warnings } = await readSecretFile(path);
+  for (const message of warnings) around.log({ level: "warn", event: "secret_file_suspicious", message });
+  const secret = new ClusterSecret(keys, () => Date.now());
+  watchSecretFile({ path, secret, ...around });
+  return secret;
+}
+
+type StorageSurroundings = Pick<NodeSurroundings, "log" | "onFatal"> & Pick<NodePorts, "observer" | "timers">;
+
+function openStorage(
+  { dataDir, readers, writeQueueBytesMax, writerCacheBytes, readerCacheBytes }: NodeConfig,
+  limits: NodeSettings,
+  { observer, timers, log, onFatal }: StorageSurroundings,
+): Promise<Storage> {
+  return startStorage({
+    dataDir,
+    readers,
+    writerCacheBytes,
+    readerCacheBytes,
+    limits,
+    writeQueueBytesMax,
+    clock: wallClock,
+    timers,
+    observer,
+    onFatal,
+    onMode: (mode, reason) =>
+      log({
+        level: mode === "read_only" ? "error" : "info",
+        event: "storage_mode_changed",
+        message:
+          mode === "read_only"
+            ? `the node refuses writes: ${reason}`
+            : `the node takes writes again: ${reason}`,
+        mode,
+        reason,
+      }),
+  });
+}
+
+/** The databases must be closed. Throws if the disk fails: the process ends, and its next start retries. */
+function putAside(dataDir: string, parts: readonly VolumePart[], log: Log): void {
+  const directory = setCopiesAside(dataDir, parts, new Date().toISOString());
+  log({
+    level: "warn",
+    event: "copies_set_aside",
+    message: `moved old copies to ${directory}`,
+    advice: SET_ASIDE_ADVICE,
+    directory,
+    parts,
+  });
+}
+
+/** The data directory must exist. */
+async function settingsOf({ settings, hintBytesMax, dataDir }: NodeConfig): Promise<NodeSettings> {
+  const room = hintBytesMax ?? (await hintRoomIn(dataDir, defaultSettings.hintBytesMax));
+  return { ...settings, hintBytesMax: room };
+}
+
+/** The state that this node tells the other nodes. */
+function conditionOf(storage: Storage, draining: boolean): "draining" | "read_only" | "serving" {
+  if (draining) return "draining";
+  return storage.mode() === "read_only" ? "read_only" : "serving";
+}
+
+function selfOf({ id }: NodeIdentity, config: NodeConfig, version: string): PeerDescription {
+  const { name, zone, advertise, advertiseClient } = config;
+  const addresses = {
+    address: formatHostAndPort(advertise),
+    clientAddress: formatHostAndPort(advertiseClient),
+  };
+  return { id, name, ...addresses, zone, version, connected: true };
+}
+
+interface Faces {
+  readonly names: () => NodeNames;
+  readonly admin: NodeAdmin;
+  readonly log: Log;
+}
+
+function clientLimitsOf({ valueBytesMax, requestsMax, connectionsMax }: NodeConfig): HttpLimits {
+  return { ...defaultHttpLimits, valueBytesMax, requestsMax, connectionsMax };
+}
+
+function serversOf(
+  member: Member,
+  config: NodeConfig,
+  { names, admin, log }: Faces,
+): { clients: ClientServer; redis: RedisServer; administration: AdminServer; cluster: ClusterView } {
+  const limits = clientLimitsOf(config);
+  const { self, node, status, secret, registry, transport } = member;
+  const { membership, ring, budget } = node;
+  const observer = httpEvents(registry, log, config.logLevel);
+  const redisObserver = redisEvents(registry, log, member.unserved);
+  const { requestTimeoutMs, requestTimeoutMsMax } = config.settings;
+  const routingTable = new RoutingTableText({ self, directory: transport, membership, ring });
+  const ringChanges = ringAdmin(member);
+  // All that the cluster still accepts. So a rotation locks no client out.
+  const clusterKeys = (): readonly Uint8Array[] => secret.accepted.map(({ bytes }) => bytes);
+  const cluster = clusterView(member, { status, answer: member.answerQuestion, ringChanges });
+  const nowMs = (): number => node.clusterClock.nowMs();
+  const signIns = new SignIns({ access: () => node.access.current, clusterKeys, nowMs, observer });
+  const clients = new ClientServer({
+    service: node,
+    nowMs,
+    signIns,
+    routingTable: () => routingTable.read(),
+    hasLeft: () => ring.standing() === "left",
+    limits,
+    budget,
+    requestTimeoutMs,
+    requestTimeoutMsMax,
+    observer,
+    onLine: tuneHeapFor,
+  });
+  return {
+    cluster,
+    clients,
+    redis: redisServer({ node, clients, signIns, limits, config, observer: redisObserver }),
+    administration: new AdminServer({
+      status,
+      admin,
+      ringChanges,
+      cluster,
+      keys: clusterKeys,
+      access: node.access,
+      data: {
+        page: (request) => node.page(request),
+        get: (request) => node.get(request),
+        put: (request) => node.put(request),
+        delete: (request) => node.delete(request),
+        budget,
+        requestTimeoutMsMax,
+      },
+      metrics: withPeerNames(sharedMetrics(registry), names),
+      limits: adminHttpLimits,
+      observer,
+    }),
+  };
+}
+
+interface Ports {
+  readonly clients: ClientServer;
+  readonly redis: RedisServer;
+  readonly administration: AdminServer;
+  readonly certificates: NodeCertificates;
+}
+
+/** Opens the ports for clients and administrators, at all their addresses. */
+export async function openPorts(
+  config: NodeConfig,
+  { clients, redis, administration, certificates }: Ports,
+): Promise<void> {
+  const { hostNames, plainClientListen, redisListen, probeListen, consoleListen } = config;
+  await clients.start(config.clientListen, {
+    hostNames,
+    certificate: certificates.clients,
+    sideDoors: sideDoor(plainClientListen, "all"),
+  });
+  // Like HTTP clients, those of Redis may come without TLS if there is an address for that.
+  const isPlainAllowed = certificates.clients === undefined || plainClientListen !== undefined;
+  if (redisListen !== undefined)
+    await redis.start({ ...redisListen, certificate: certificates.clients, isPlainAllowed });
+  // The last one: it says whether the node is ready for clients.
+  await administration.start(config.adminListen, {
+    hostNames,
+    certificate: certificates.administration,
+    sideDoors: [...sideDoor(consoleListen, "all"), ...sideDoor(probeListen, "probes")],
+  });
+}
+
+function sideDoor(address: HostPort | undefined, serves: SideDoor["serves"]): readonly SideDoor[] {
+  return address === undefined ? [] : [{ address, serves }];
+}
+
+/** The port for Redis clients, put together from the parts of a running node. */
+export function redisServer({
+  node,
+  clients,
+  signIns,
+  limits,
+  config: { settings, redisAddress: address },
+  observer,
+}: {
+  readonly node: DynamoNode;
+  readonly clients: ClientServer;
+  readonly signIns: SignIns;
+  readonly limits: Pick<HttpLimits, "valueBytesMax" | "connectionsMax">;
+  readonly config: Pick<NodeConfig, "settings" | "redisAddress">;
+  readonly observer: RedisObserver;
+}): RedisServer {
+  const nowMs = (): number => node.clusterClock.nowMs();
+  return new RedisServer({
+    node: {
+      service: node,
+      change: (request) => node.change(request),
+      admission: clients.admission,
+      ownersNeeded: () => {
+        // All partitions have the same number of owners. A small ring has fewer than N.
+        const owners = node.ring.current() === undefined ? 0 : node.ring.routes(0).read.owners.length;
+        return { pr: Math.min(settings.readQuorum, owners), pw: Math.min(settings.writeQuorum, owners) };
+      },
+      valueBytesMax: limits.valueBytesMax,
+      walkMsMax: settings.requestTimeoutMsMax,
+      nowMs,
+    },
+    signIns,
+    servesRing: () => node.ring.current() !== undefined,
+    nowMs,
+    address,
+    isCutOff: () => {
+      if (node.ring.standing() === "left") return true;
+      const members = node.ring.current()?.members ?? [];
+      return 2 * members.filter(({ id }) => node.membership.isHealthy(id)).length <= members.length;
+    },
+    observer,
+    connectionsMax: limits.connectionsMax,
+  });
+}

@@ -1,0 +1,426 @@
+import type { Registry } from "prom-client";
+import { counted } from "../../common/log.ts";
+import { HotHistogram, talliesIn } from "../../common/metrics.ts";
+import { nodeName } from "../core/node-id.ts";
+import type {
+  AntiEntropyEvent,
+  HandoffEvent,
+  SealEvent,
+  SealOutcome,
+  TransferEvent,
+} from "../core/ports/events.ts";
+import type { EventTable } from "./event-table.ts";
+
+/** The scrub, and exchanges on both sides: the node that began them and the one that served them. */
+export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof antiEntropyMetrics>> = {
+  antientropy_exchanged: {
+    count: ({ exchanges, durations, records, bytes }, event) => {
+      exchanges.add(event.outcome);
+      durations.observe(event.durationMs / 1_000);
+      records.increase(event.recordsPulled, "pulled");
+      records.increase(event.recordsPushed, "pushed");
+      bytes.increase(event.bytesSent, "sent");
+      bytes.increase(event.bytesReceived, "received");
+    },
+    log: ({ outcome, peerId, reason, recordsPulled, recordsPushed }) => {
+      if (outcome === "repaired")
+        return {
+          event: "copies_repaired",
+          level: "info",
+          message: `copied ${counted(recordsPulled, "record")} from ${nodeName(peerId)} and ${recordsPushed} to it`,
+          throttleBy: peerId,
+        };
+      if (outcome !== "failed") return undefined;
+      return {
+        event: "copies_not_repaired",
+        level: "warn",
+        message: `could not compare all copies with ${nodeName(peerId)}: ${reason}; will retry`,
+        throttleBy: `${peerId} ${reason}`,
+      };
+    },
+  },
+  antientropy_served: {
+    count: ({ questions, served }, { question, answer, bytes: length }) => {
+      questions.add(question, answer);
+      served.increase(length);
+    },
+  },
+  scrub_stepped: {
+    count: ({ rows, corruptRows, leaves }, { rows: read, corrupt, leavesRebuilt }) => {
+      rows.increase(read);
+      corruptRows.increase(corrupt, "found");
+      leaves.increase(leavesRebuilt);
+    },
+    log: ({ corrupt, leavesRebuilt }) =>
+      corrupt + leavesRebuilt === 0
+        ? undefined
+        : {
+            event: "scrub_found_damage",
+            level: "error",
+            message: `the scrub found ${counted(corrupt, "corrupt row")} and ${counted(leavesRebuilt, "wrong hash", "wrong hashes")}`,
+            advice: "check the disk; the node repairs the rows from other owners",
+            throttleBy: "",
+          },
+  },
+  tree_roots_rebuilt: {
+    count: ({ leaves }, { blocks }) => leaves.increase(blocks),
+    log: ({ blocks }) => ({
+      level: "error",
+      message: `the disk changed ${counted(blocks, "root")} of the Merkle tree; they were computed again`,
+      advice: "check the disk",
+      throttleBy: "",
+    }),
+  },
+  scrub_failed: {
+    count: ({ failures }) => failures.add(),
+    log: ({ message }) => ({
+      level: "error",
+      message: `the scrub could not read rows: ${message}; will retry`,
+      advice: "check the disk",
+      throttleBy: message,
+    }),
+  },
+  corrupt_rows_repaired: {
+    count: ({ corruptRows }, { rows: repaired }) => corruptRows.increase(repaired, "repaired"),
+    log: ({ peerId, rows }) => ({
+      level: "warn",
+      message: `replaced ${counted(rows, "corrupt row")} by the copies of ${nodeName(peerId)}`,
+      throttleBy: peerId,
+    }),
+  },
+  corrupt_rows_not_repaired: {
+    count: ({ corruptRows }) => corruptRows.add("not_answered"),
+    log: ({ peerId, reason }) => ({
+      level: "warn",
+      message: `could not get good copies of corrupt rows from ${nodeName(peerId)}: ${reason}; will retry`,
+      throttleBy: `${peerId} ${reason}`,
+    }),
+  },
+  corrupt_row_lost: {
+    count: ({ corruptRows }) => corruptRows.add("lost"),
+    log: ({ partition, isOwner }) =>
+      isOwner
+        ? {
+            level: "error",
+            message: `no owner has a good copy of a corrupt row in partition ${partition}`,
+            advice: "restore a backup of one of the owners, or delete the key",
+            throttleBy: String(partition),
+          }
+        : {
+            level: "warn",
+            message: `a misplaced copy in partition ${partition} is corrupt; the owners have their own copies`,
+            throttleBy: String(partition),
+          },
+  },
+};
+
+export function antiEntropyMetrics(registry: Registry) {
+  const tally = talliesIn(registry);
+  return {
+    exchanges: tally("dynamokv_antientropy_exchanges_total", "exchanges that this node began", "outcome"),
+    durations: new HotHistogram(registry, {
+      name: "dynamokv_antientropy_exchange_duration_seconds",
+      help: "from the first question of an exchange to its end, with a pause of one second",
+    }),
+    records: tally(
+      "dynamokv_antientropy_records_total",
+      "records pulled and pushed by exchanges that this node began",
+      "direction",
+    ),
+    bytes: tally(
+      "dynamokv_antientropy_bytes_total",
+      "bytes sent and received by exchanges that this node began",
+      "direction",
+    ),
+    questions: tally(
+      "dynamokv_antientropy_served_total",
+      "questions in exchanges that peers began",
+      "question",
+      "answer",
+    ),
+    served: tally("dynamokv_antientropy_served_bytes_total", "bytes of the answers to questions of peers"),
+    rows: tally(
+      "dynamokv_antientropy_scrub_rows_total",
+      "rows that the scrub has read; it reads all in DYNAMOKV_SCRUB_INTERVAL_MS",
+    ),
+    failures: tally(
+      "dynamokv_antientropy_scrub_failures_total",
+      "steps of the scrub that failed because of the disk",
+    ),
+    corruptRows: tally(
+      "dynamokv_antientropy_corrupt_rows_total",
+      "corrupt rows; above 0, suspect the disk",
+      "result",
+    ),
+    leaves: tally(
+      "dynamokv_antientropy_leaves_rebuilt_total",
+      "wrong hashes in the tree that were computed again; above 0, suspect the disk",
+    ),
+  };
+}
+
+const WHY_LOST = {
+  missing: "hints.db was missing or had a corrupt identity row",
+  replaced: "hints.db is not the file that data.db knows",
+  rolled_back: "hints.db lacks commits that it had: an old copy, or a disk that lost synced data",
+} as const;
+
+/** Hints on both sides: the node that keeps and sends them, and the owner that gets them. */
+export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMetrics>> = {
+  hints_sent: {
+    count: ({ hints, batches }, { fates, durationMs }) => {
+      for (const fate of fates) hints.add(fate);
+      batches.observe(durationMs / 1_000);
+    },
+  },
+  orphans_sent: {
+    count: ({ orphans, batches }, { fates, durationMs }) => {
+      for (const fate of fates) orphans.add(fate);
+      batches.observe(durationMs / 1_000);
+    },
+  },
+  orphans_handed_over: {
+    count: ({ rounds }) => rounds.add("completed"),
+    log: ({ peerId, delivered }) => ({
+      level: "info",
+      message: `${nodeName(peerId)} is not in the ring; the current owners now have its ${counted(delivered, "hint")}`,
+      throttleBy: peerId,
+    }),
+  },
+  orphans_waiting: {
+    count: ({ rounds }) => rounds.add("interrupted"),
+    log: ({ peerId, waitsFor }) => ({
+      level: "warn",
+      message: `hints for ${nodeName(peerId)} wait for ${waitsFor.map(nodeName).join(", ")}`,
+      advice:
+        "all current owners must have these hints, and all that a ring change adds: start those nodes, or check their disks",
+      throttleBy: peerId,
+    }),
+  },
+  handoff_completed: {
+    count: ({ rounds }) => rounds.add("completed"),
+    log: ({ peerId, delivered }) => ({
+      level: "info",
+      message: `delivered ${counted(delivered, "missed write")} to ${nodeName(peerId)}`,
+      throttleBy: peerId,
+    }),
+  },
+  handoff_interrupted: {
+    count: ({ rounds }) => rounds.add("interrupted"),
+    log: ({ peerId, delivered }) => ({
+      level: "warn",
+      message: `delivered ${counted(delivered, "missed write")} to ${nodeName(peerId)}, then it or a disk failed; will retry`,
+      throttleBy: peerId,
+    }),
+  },
+  hints_refused: {
+    count: ({ refused }, { count }) => refused.increase(count),
+    log: ({ count, hintBytes }) => ({
+      level: "error",
+      message: `refused ${counted(count, "hint")}: hints.db has reached its limit with ${hintBytes} bytes`,
+      advice:
+        "start the absent nodes again; replace a node whose disk is lost (docs/how-to/operate-in-kubernetes.md, Hosts); or raise hint-bytes-max",
+      throttleBy: "",
+    }),
+  },
+  hint_received: { count: ({ received }, { peerId }) => received.add(peerId) },
+  // Metrics have it as a hint whose outcome is "record_lost".
+  marker_dropped: {
+    log: ({ peerId }) => ({
+      level: "error",
+      message: `lost a write that ${nodeName(peerId)} missed; anti-entropy will copy it from another owner`,
+      advice: "check the disk",
+      throttleBy: peerId,
+    }),
+  },
+  hint_lost: {
+    count: ({ lost }) => lost.add(),
+    log: ({ peerId, partition }) => ({
+      level: "error",
+      message: `removed a corrupt hint for ${peerId === "unknown" ? "an unknown node" : nodeName(peerId)}; the owners of partition ${partition} compare their copies now`,
+      advice: "check the disk; a write is lost only if no other node has it",
+      throttleBy: peerId,
+    }),
+  },
+  hints_database_lost: {
+    count: ({ databasesLost }, { reason }) => databasesLost.add(reason),
+    log: ({ reason }) => ({
+      level: "error",
+      message: `lost all hints for other nodes: ${WHY_LOST[reason]}; all members compare their copies now`,
+      advice: "check the disk; if you have the right hints.db, stop the node and put the file back",
+    }),
+  },
+};
+
+export function handoffMetrics(registry: Registry) {
+  const tally = talliesIn(registry);
+  return {
+    hints: tally("dynamokv_handoff_hints_total", "hints sent to their owner", "outcome"),
+    orphans: tally(
+      "dynamokv_handoff_orphans_total",
+      "hints for former members, sent to the current owners",
+      "outcome",
+    ),
+    batches: new HotHistogram(registry, {
+      name: "dynamokv_handoff_batch_duration_seconds",
+      help: "time to read, send and remove a batch of at most 128 hints",
+    }),
+    rounds: tally(
+      "dynamokv_handoff_rounds_total",
+      "deliveries to one owner: completed, or interrupted by the owner's silence or a disk",
+      "outcome",
+    ),
+    refused: tally("dynamokv_handoff_hints_refused_total", "hints refused because hints.db was full"),
+    received: tally("dynamokv_handoff_received_total", "hints that this node received and stored", "peer"),
+    lost: tally(
+      "dynamokv_handoff_hints_lost_total",
+      "corrupt hints that were removed, counted once for each owner",
+    ),
+    databasesLost: tally(
+      "dynamokv_handoff_databases_lost_total",
+      "starts that found hints.db lost",
+      "reason",
+    ),
+  };
+}
+
+/** The seal rounds that began here, and the rows that seal rounds removed or shortened here. */
+export const sealEvents: EventTable<SealEvent, ReturnType<typeof sealMetrics>> = {
+  seal_round_ended: {
+    count: ({ rounds }, { outcome }) => rounds.add(outcome),
+    log: ({ outcome, peerId, sealed }) => {
+      if (outcome !== "sealed")
+        return {
+          event: "deleted_keys_not_forgotten",
+          level: "info",
+          message: `tombstones are kept for now: ${WHY_NOT[outcome](peerId === "" ? "a node" : nodeName(peerId))}`,
+          throttleBy: `${outcome} ${peerId}`,
+        };
+      if (sealed === 0) return undefined;
+      return {
+        event: "deleted_keys_forgotten",
+        level: "info",
+        message: `all nodes agreed to remove tombstones and idle vector entries of ${counted(sealed, "key")}`,
+      };
+    },
+  },
+  rows_sealed: {
+    count: ({ rows }, { dropped, pruned }) => {
+      rows.increase(dropped, "dropped");
+      rows.increase(pruned, "pruned");
+    },
+  },
+};
+
+export function sealMetrics(registry: Registry) {
+  const tally = talliesIn(registry);
+  return {
+    rounds: tally("dynamokv_seal_rounds_total", "seal rounds that this node began", "outcome"),
+    rows: tally("dynamokv_seal_rows_total", "rows of this node that seal rounds changed", "result"),
+  };
+}
+
+const WHY_NOT: Readonly<Record<Exclude<SealOutcome, "sealed">, (node: string) => string>> = {
+  changing: () => "the ring is changing",
+  silent: (node) => `${node} does not answer`,
+  declined: (node) => `${node} cannot take part`,
+  other_ring: (node) => `${node} has another ring`,
+  recovering: (node) => `${node} is recovering lost data`,
+  malformed: (node) => `the answer of ${node} cannot be read`,
+  unsteady: (node) => `${node} was blocked or restarted`,
+};
+
+/** What moves because the ring changes: copies that come here, and copies given away afterwards. */
+export const transferEvents: EventTable<TransferEvent, ReturnType<typeof transferMetrics>> = {
+  partitions_transferred: {
+    count: ({ exchanges, partitions, records, bytes }, event) => {
+      exchanges.add(event.outcome);
+      partitions.increase(event.equal);
+      records.increase(event.recordsPulled, "pulled");
+      records.increase(event.recordsPushed, "pushed");
+      bytes.increase(event.bytesSent, "sent");
+      bytes.increase(event.bytesReceived, "received");
+    },
+    log: ({ peerId, outcome, reason, partitions, equal, recordsPulled }) =>
+      outcome === "failed" || outcome === "postponed"
+        ? {
+            event: "transfer_not_complete",
+            level: outcome === "failed" ? "warn" : "info",
+            message: `could not get all copies from ${nodeName(peerId)}: ${reason}; will retry, also with others`,
+            throttleBy: `${peerId} ${reason}`,
+          }
+        : {
+            level: "info",
+            message: `got ${counted(recordsPulled, "record")} from ${nodeName(peerId)}; ${equal} of ${partitions} partitions are complete`,
+            throttleBy: peerId,
+          },
+  },
+  misplaced_handed_over: {
+    count: ({ dropped }, { rowsDropped }) => dropped.increase(rowsDropped),
+    log: ({ partitions, rowsDropped, waitsFor }) => {
+      if (waitsFor.length > 0)
+        return {
+          event: "misplaced_waiting",
+          level: "info",
+          message: `this node keeps copies of ${counted(partitions, "partition")} for ${waitsFor.map(nodeName).join(", ")}`,
+          advice: "start these nodes: the copies stay here until all owners have them",
+          throttleBy: waitsFor.join(),
+        };
+      if (rowsDropped === 0) return undefined;
+      return {
+        level: "info",
+        message: `gave ${counted(rowsDropped, "misplaced row")} to the owners and removed them here`,
+        throttleBy: "",
+      };
+    },
+  },
+  misplaced_not_taken: {
+    count: ({ notTaken }) => notTaken.add(),
+    log: ({ peerId, reason }) => ({
+      level: "warn",
+      message: `${nodeName(peerId)} did not take misplaced rows: ${reason}; will retry`,
+      throttleBy: `${peerId} ${reason}`,
+    }),
+  },
+  // A gauge shows the copies after the node's next start.
+  copies_given_up: {
+    log: ({ keys }) => ({
+      level: "error",
+      message: `this node left the ring and was away for too long; it moves its copies of ${counted(keys, "key")} aside`,
+      advice: "nothing to do: the copies may contain deleted keys; the node starts again empty and can join",
+    }),
+  },
+};
+
+export function transferMetrics(registry: Registry) {
+  const tally = talliesIn(registry);
+  return {
+    exchanges: tally(
+      "dynamokv_transfer_exchanges_total",
+      "exchanges that this node began to get its copies in a ring change",
+      "outcome",
+    ),
+    partitions: tally(
+      "dynamokv_transfer_partitions_total",
+      "partitions found equal with a previous owner in a ring change; each owner counts",
+    ),
+    records: tally(
+      "dynamokv_transfer_records_total",
+      "records pulled and pushed to move copies in a ring change",
+      "direction",
+    ),
+    bytes: tally(
+      "dynamokv_transfer_bytes_total",
+      "bytes sent and received to move copies in a ring change",
+      "direction",
+    ),
+    dropped: tally(
+      "dynamokv_misplaced_rows_dropped_total",
+      "misplaced rows that were removed, because all owners have them",
+    ),
+    notTaken: tally(
+      "dynamokv_misplaced_not_taken_total",
+      "times that an owner did not take misplaced rows; the log says why",
+    ),
+  };
+}

@@ -1,0 +1,164 @@
+import type { Registry } from "prom-client";
+import { counted } from "../../common/log.ts";
+import { HotHistogram, talliesIn } from "../../common/metrics.ts";
+import { nodeName } from "../core/node-id.ts";
+import type { LossReason, StorageEvent } from "../core/ports/events.ts";
+import type { EventTable } from "./event-table.ts";
+
+const LOSSES: Readonly<Record<LossReason, string>> = {
+  new_database: "data.db is new or has lost its identity, but this node was a member before",
+  replaced_database: "data.db is not the file that acknowledged earlier writes",
+  rolled_back: "data.db lost acknowledged writes",
+  lost_ring: "ring.json is missing, but this node is a member",
+  restarted: "this process continues the recovery of an earlier one",
+};
+
+/** This node's databases: commits, damage, and how it gets back what its disk lost. */
+export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMetrics>> = {
+  batch_committed: {
+    count: ({ commits, batchWrites }, { writes, durationMs }) => {
+      commits.observe(durationMs / 1_000);
+      batchWrites.observe(writes);
+    },
+  },
+  commit_failed: {
+    count: ({ failedCommits }, { code }) => failedCommits.add(code),
+    log: ({ code, message }) => ({
+      level: "error",
+      message: `a transaction failed, and its writes were not acknowledged: ${message}`,
+      throttleBy: code,
+    }),
+  },
+  row_corrupt: {
+    count: ({ corruptRows }, { database }) => corruptRows.add(database),
+    log: ({ database }) => ({
+      level: "error",
+      message:
+        database === "data"
+          ? "a row of data.db has a wrong checksum; the node does not serve it and copies it from another owner"
+          : "a row of hints.db has a wrong checksum; the node repairs it or removes it (hint_lost)",
+      advice: "check the disk",
+      throttleBy: database,
+    }),
+  },
+  retries_dropped: { count: ({ droppedRetries }, { count }) => droppedRetries.increase(count) },
+  rows_expired: { count: ({ expiredRows }, { rows }) => expiredRows.increase(rows) },
+  indexes_rebuilt: {
+    count: ({ indexRebuilds }, { database }) => indexRebuilds.add(database),
+    log: ({ database, rowsDisplaced }) => ({
+      level: "error",
+      message: `rebuilt a corrupt index of ${database}.db from its rows, and found ${counted(rowsDisplaced, "hidden row")} again`,
+      advice: "check the disk",
+    }),
+  },
+  recovery_started: {
+    count: ({ recoveries }, { reason }) => recoveries.add(reason),
+    log: ({ reason }) => ({
+      level: "error",
+      message: `${LOSSES[reason]}; copying everything from the other owners`,
+      advice:
+        "check the disk; until recovery_finished, writes go on and reads do not count this node's answers",
+    }),
+  },
+  recovery_finished: {
+    log: () => ({ level: "info", message: "this node has all its data again" }),
+  },
+  copies_obsolete: {
+    count: ({ recoveries }) => recoveries.add("obsolete"),
+    log: ({ databases, reached, passed }) => ({
+      level: "error",
+      message: `${filesOf(databases)} reached seal round ${timeOf(reached)} and missed ${timeOf(passed)}; this node stops serving`,
+      advice:
+        "stale data could bring deleted keys back, so the node quarantines it once the other replicas confirm that they can refill it; if this takes long, run dynamokv doctor",
+    }),
+  },
+  gc_clock_conflict: {
+    log: ({ peerId, reached, passed }) => ({
+      level: "warn",
+      message: `${nodeName(peerId)} has passed GC round ${timeOf(passed)}, but this node has only reached ${timeOf(reached)}; they exchange no data`,
+      advice:
+        "either this node was restored or that node's metadata is wrong; if this lasts, run dynamokv doctor",
+      throttleBy: peerId,
+    }),
+  },
+  identity_corrupt: {
+    count: ({ corruptRows }) => corruptRows.add("data"),
+    log: () => ({
+      level: "error",
+      message: "the identity row of data.db is corrupt, so the age of its data is unknown",
+      advice:
+        "check the disk; the node recovers from the other replicas, and dynamokv doctor reports if it cannot",
+    }),
+  },
+  obsolete_copies_kept: {
+    log: ({ databases }) => ({
+      level: "warn",
+      message: `${filesOf(databases)} count again, as asked; keys that were deleted since may be back`,
+    }),
+  },
+  acknowledgements_unreadable: {
+    log: () => ({
+      level: "warn",
+      message: "acknowledgements.json is corrupt and is ignored",
+      advice: "check the disk; the file is rebuilt as the other nodes respond",
+    }),
+  },
+  acknowledgements_not_saved: {
+    count: ({ notSaved }) => notSaved.add(),
+    log: ({ message }) => ({
+      level: "warn",
+      message: `could not write acknowledgements.json: ${message}; will retry every second`,
+      throttleBy: "",
+    }),
+  },
+};
+
+export function storageMetrics(registry: Registry) {
+  const tally = talliesIn(registry);
+  return {
+    commits: new HotHistogram(registry, {
+      name: "dynamokv_storage_commit_duration_seconds",
+      help: "one transaction with its fsync; no put is faster",
+    }),
+    batchWrites: new HotHistogram(registry, {
+      name: "dynamokv_storage_batch_writes",
+      help: "writes in one transaction",
+      bounds: [1, 2, 4, 8, 16, 32, 64, 128, 256],
+    }),
+    failedCommits: tally(
+      "dynamokv_storage_commit_failures_total",
+      "transactions that failed; their writes were not acknowledged",
+      "code",
+    ),
+    droppedRetries: tally(
+      "dynamokv_storage_dropped_retries_total",
+      "retries that came after their first attempt was replaced",
+    ),
+    expiredRows: tally("dynamokv_storage_expired_rows_total", "rows of data.db that the clock has removed"),
+    corruptRows: tally(
+      "dynamokv_storage_corrupt_rows_total",
+      "rows with a wrong checksum; above 0, suspect the disk",
+      "database",
+    ),
+    indexRebuilds: tally(
+      "dynamokv_storage_index_rebuilds_total",
+      "times that a corrupt index was rebuilt; above 0, suspect the disk",
+      "database",
+    ),
+    recoveries: tally("dynamokv_recoveries_total", "losses of data that were found", "reason"),
+    notSaved: tally(
+      "dynamokv_recovery_save_failures_total",
+      "failed writes of acknowledgements.json; see the log",
+    ),
+  };
+}
+
+function filesOf(databases: readonly string[]): string {
+  return databases.map((name) => `${name}.db`).join(" and ");
+}
+
+/** The number of a seal round is its time. Some numbers are a little later than their time. */
+function timeOf(round: number): string {
+  // A wrong clock may lie outside the range of dates.
+  return round === 0 ? "none" : (new Date(round).toJSON() ?? String(round));
+}

@@ -1,0 +1,417 @@
+import { accessSchema, networkSchema, redisSchema, tlsSchema } from "./access-schema.ts";
+import { backupSchema, restoreFromSchema } from "./backup.ts";
+import { podSchema, settingsSchema, stringMap } from "./pod.ts";
+import type { FromSchema, Schema, ValidationRule } from "./schema-type.ts";
+import type { statusSchema } from "./status-schema.ts";
+
+/** The resource that a user writes, as the API server returns it: with defaults filled in. */
+
+export const API_GROUP = "dynamokv.io";
+export const API_VERSION = "v1alpha1";
+export const KIND = "DynamoCluster";
+export const PLURAL = "dynamoclusters";
+
+export type DynamoClusterSpec = FromSchema<typeof specSchema>;
+export type DynamoClusterStatus = FromSchema<typeof statusSchema>;
+export type ClusterCondition = NonNullable<DynamoClusterStatus["conditions"]>[number];
+export type NodeStatus = NonNullable<DynamoClusterStatus["nodes"]>[number];
+
+export interface DynamoCluster {
+  readonly apiVersion: `${typeof API_GROUP}/${typeof API_VERSION}`;
+  readonly kind: typeof KIND;
+  readonly metadata: {
+    readonly name: string;
+    readonly namespace: string;
+    readonly uid: string;
+    readonly generation: number;
+    readonly resourceVersion: string;
+    readonly creationTimestamp?: string;
+    readonly deletionTimestamp?: string;
+    readonly labels?: Readonly<Record<string, string>>;
+    readonly annotations?: Readonly<Record<string, string>>;
+  };
+  readonly spec: DynamoClusterSpec;
+  readonly status?: DynamoClusterStatus;
+}
+
+/** The settings of buckets, with the fields and bounds of the admin API (common/api/admin.ts). */
+export const bucketsSchema = {
+  type: "array",
+  description:
+    "Settings of buckets, for writes that say nothing themselves. A bucket needs none. The operator removes settings that are not in this list.",
+  maxItems: 256,
+  items: {
+    type: "object",
+    required: ["name"],
+    properties: {
+      name: {
+        type: "string",
+        description: "Name of the bucket, in printable ASCII.",
+        minLength: 1,
+        maxLength: 255,
+        pattern: "^[ -~]+$",
+      },
+      ttlSeconds: {
+        type: "integer",
+        description: "How long values live, in seconds. If missing, they live for ever.",
+        minimum: 1,
+        maximum: 315_360_000,
+      },
+      maxAgeSeconds: {
+        type: "integer",
+        description: "How long renewals can make values live, in seconds. If missing, it is ttlSeconds.",
+        minimum: 1,
+        maximum: 315_360_000,
+      },
+      conflicts: {
+        type: "string",
+        description:
+          "latest: readers see only the latest of values that were written concurrently. An acknowledged value can vanish. If missing, readers see all of them.",
+        enum: ["latest"],
+      },
+    },
+    "x-kubernetes-validations": [
+      {
+        rule: "!has(self.maxAgeSeconds) || (has(self.ttlSeconds) && self.ttlSeconds <= self.maxAgeSeconds)",
+        message:
+          "maxAgeSeconds needs a ttlSeconds beside it, and must not be less. Raise it, or leave it out",
+      },
+    ],
+  },
+  "x-kubernetes-list-type": "map",
+  "x-kubernetes-list-map-keys": ["name"],
+} as const satisfies Schema;
+
+/**
+ * What a user may ask for. Every field except `size` has a default. Every rule has a message that says what
+ * to do.
+ *
+ * Some fields are fixed for the life of a cluster: N, Q and zones, and the storage class once there is a
+ * volume. The API server refuses a change of them before the operator sees it.
+ */
+
+/** Smallest memory of a node's container. A node cannot work with less. */
+const MEMORY_MIN = "256Mi";
+
+const quantity = (description: string) =>
+  ({
+    type: "string",
+    description,
+    maxLength: 32,
+    "x-kubernetes-validations": [
+      { rule: "isQuantity(self)", message: "not a quantity: use a number with a unit, such as 10Gi" },
+    ],
+  }) as const satisfies Schema;
+
+const quorum = (description: string) =>
+  ({
+    type: "integer",
+    description: `${description}, if the request sets no other number.`,
+    default: 2,
+    minimum: 1,
+    maximum: 7,
+  }) as const satisfies Schema;
+
+const replication = {
+  type: "object",
+  description: "How many copies each key has, and how many must answer.",
+  default: { factor: 3, readQuorum: 2, writeQuorum: 2 },
+  properties: {
+    // Not `n`: YAML reads an unquoted `n` as the word "no".
+    factor: {
+      type: "integer",
+      description: "N: copies of each key, on different nodes. Cannot be changed later.",
+      default: 3,
+      minimum: 1,
+      maximum: 7,
+    },
+    readQuorum: quorum("R: copies that must answer a read"),
+    writeQuorum: quorum("W: copies that must store a write"),
+  },
+  "x-kubernetes-validations": [
+    {
+      rule: "self.readQuorum <= self.factor",
+      message:
+        "replication.readQuorum is larger than replication.factor, the number of copies. Lower it, or create the cluster with a larger factor",
+    },
+    {
+      rule: "self.writeQuorum <= self.factor",
+      message:
+        "replication.writeQuorum is larger than replication.factor, the number of copies. Lower it, or create the cluster with a larger factor",
+    },
+    {
+      rule: "self.factor == oldSelf.factor",
+      message: "replication.factor cannot be changed. Create a new cluster, and copy the data",
+    },
+  ],
+} as const satisfies Schema;
+
+const storage = {
+  type: "object",
+  description: "The volume of each node.",
+  default: { size: "10Gi", reclaimPolicy: "Retain", whenScaled: "Delete" },
+  properties: {
+    size: {
+      ...quantity(
+        "Size of each node's volume. You can raise it. If no volume has reached it, you can lower it again.",
+      ),
+      default: "10Gi",
+    },
+    className: {
+      type: "string",
+      description:
+        "StorageClass of the volumes. If missing, Kubernetes uses its default class. Cannot be changed once there is a volume.",
+      minLength: 1,
+      maxLength: 253,
+    },
+    reclaimPolicy: {
+      type: "string",
+      description:
+        "Whether the volumes and the Secret outlive the DynamoCluster. A new one of the same name then takes them over.",
+      enum: ["Retain", "Delete"],
+      default: "Retain",
+    },
+    whenScaled: {
+      type: "string",
+      description:
+        "What happens to a node's volume after you have lowered size and the node has delivered all its data. Delete a retained volume yourself before you raise size again.",
+      enum: ["Retain", "Delete"],
+      default: "Delete",
+    },
+  },
+  "x-kubernetes-validations": [
+    {
+      rule: "!isQuantity(self.size) || quantity(self.size).compareTo(quantity('64Mi')) >= 0",
+      message: "storage.size is below 64Mi, which is too little for a node. Use at least 64Mi",
+    },
+  ],
+} as const satisfies Schema;
+
+const quantities = {
+  type: "object",
+  additionalProperties: {
+    "x-kubernetes-int-or-string": true,
+    maxLength: 32,
+    "x-kubernetes-validations": [
+      {
+        rule: "isQuantity(string(self))",
+        message: "not a quantity: use a number with a unit, such as 512Mi",
+      },
+    ],
+  },
+  maxProperties: 8,
+} as const satisfies Schema;
+
+const REQUEST = "string(self.requests[name])";
+const LIMIT = "string(self.limits[name])";
+const IS_WITHIN = `!isQuantity(${REQUEST}) || !isQuantity(${LIMIT}) || quantity(${REQUEST}).compareTo(quantity(${LIMIT})) <= 0`;
+
+/** The rule holds if the list names no memory, or enough of it. */
+const enoughMemory = (list: "requests" | "limits"): string => {
+  const memory = `string(self.${list}['memory'])`;
+  const isEnough = `quantity(${memory}).compareTo(quantity('${MEMORY_MIN}')) >= 0`;
+  return `!has(self.${list}) || !('memory' in self.${list}) || !isQuantity(${memory}) || ${isEnough}`;
+};
+
+const resources = {
+  type: "object",
+  description: "CPU and memory of each node's container, as in a pod.",
+  default: { requests: { cpu: "100m", memory: "384Mi" } },
+  properties: { requests: quantities, limits: quantities },
+  "x-kubernetes-validations": [
+    {
+      rule: enoughMemory("limits"),
+      message: `resources.limits.memory is below ${MEMORY_MIN}, so the node would be killed under load. Use at least ${MEMORY_MIN}`,
+    },
+    {
+      rule: enoughMemory("requests"),
+      message: `resources.requests.memory is below ${MEMORY_MIN}, which is too little for a node. Use at least ${MEMORY_MIN}`,
+    },
+    {
+      rule: `!has(self.requests) || !has(self.limits) || self.requests.all(name, !(name in self.limits) || ${IS_WITHIN})`,
+      message:
+        "resources.requests has more than resources.limits, so Kubernetes would make no pod. Lower the request, or raise the limit",
+    },
+  ],
+} as const satisfies Schema;
+
+const service = {
+  type: "object",
+  description: "The Service that clients connect to.",
+  default: { type: "ClusterIP" },
+  properties: {
+    type: {
+      type: "string",
+      description:
+        "As in a Service. With LoadBalancer and NodePort, clients outside of Kubernetes reach it. Name the address in tls.names.",
+      enum: ["ClusterIP", "NodePort", "LoadBalancer"],
+      default: "ClusterIP",
+    },
+    annotations: stringMap("Annotations of the Service, for example for a load balancer."),
+  },
+} as const satisfies Schema;
+
+/**
+ * A node does not start if its longest value exceeds what it may hold for requests. With little memory, that
+ * is a 13th of what exceeds 192 MiB (node/config/config.ts).
+ */
+const MEMORY_FOR_VALUES = "double(self.settings.valueBytesMax * 13 + 192 * 1024 * 1024)";
+const MEMORY = "string(self.resources.limits['memory'])";
+const IS_MEMORY_LIMITED = `has(self.resources.limits) && 'memory' in self.resources.limits && isQuantity(${MEMORY})`;
+
+const rules: readonly ValidationRule[] = [
+  {
+    rule: `!has(self.settings.valueBytesMax) || !(${IS_MEMORY_LIMITED}) || quantity(${MEMORY}).asApproximateFloat() >= ${MEMORY_FOR_VALUES}`,
+    message:
+      "settings.valueBytesMax is too large for resources.limits.memory, so no node would start. The limit must be at least 192Mi, plus 13 times valueBytesMax",
+  },
+  {
+    rule: "self.size >= self.replication.factor",
+    message:
+      "size is less than replication.factor, the number of copies. Raise size, or create the cluster with replication: {factor: 1, readQuorum: 1, writeQuorum: 1}",
+  },
+  {
+    rule: "!has(self.zones) || self.size >= self.zones.size()",
+    message:
+      "size is less than the number of zones, but each zone needs a node. Raise size, or create the cluster with fewer zones",
+  },
+  {
+    rule: "has(self.zones) == has(oldSelf.zones) && (!has(self.zones) || self.zones == oldSelf.zones)",
+    message: "zones cannot be changed, because nodes cannot move between zones. Create a new cluster",
+  },
+  {
+    rule: "!has(self.restoreFrom) || has(oldSelf.restoreFrom)",
+    message:
+      "restoreFrom is for a new cluster, and cannot be added later. To restore into this one, make a DynamoRestore",
+  },
+  {
+    rule: "self.partitions == oldSelf.partitions",
+    message: "partitions cannot be changed. Create a new cluster, and copy the data",
+  },
+];
+
+const HAS_NO_VOLUME = "!has(self.status) || !has(self.status.volumeSize)";
+const SAME_CLASS =
+  "has(self.spec.storage.className) == has(oldSelf.spec.storage.className) && (!has(self.spec.storage.className) || self.spec.storage.className == oldSelf.spec.storage.className)";
+const GROWS = "quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0";
+const HOLDS =
+  "isQuantity(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) > 0";
+
+/**
+ * Rules that need the status too. Before there is a volume, class and size can be corrected freely. If no
+ * volume could get the requested size, the user can lower it again. Kubernetes lets a claim ask for less, as
+ * long as that is more than its volume has.
+ */
+export const clusterRules: readonly ValidationRule[] = [
+  {
+    // Kubernetes labels each pod with the name of its StatefulSet and eleven more characters. A label has at
+    // most 63.
+    rule: "!has(self.spec.zones) || self.spec.zones.all(zone, self.metadata.name.size() + 1 + zone.size() <= 52)",
+    message:
+      "metadata.name and the longest zone have more than 51 characters together, which is too long for a pod. Choose a shorter name",
+  },
+  {
+    rule: `${HAS_NO_VOLUME} || (${SAME_CLASS})`,
+    message:
+      "storage.className cannot be changed, because volumes cannot move to another class. Create a new cluster",
+  },
+  {
+    rule: `${HAS_NO_VOLUME} || !isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || ${GROWS} || (${HOLDS})`,
+    message:
+      "storage.size cannot shrink, because volumes only grow. Use a size above status.volumeSize, which the volumes have now",
+  },
+];
+
+export const specSchema = {
+  type: "object",
+  description: "What you want the cluster to be.",
+  required: ["size"],
+  properties: {
+    size: {
+      type: "integer",
+      description:
+        "Number of nodes. Change it at any time, also with kubectl scale. The cluster serves meanwhile.",
+      minimum: 1,
+      maximum: 100,
+    },
+    replication,
+    partitions: {
+      type: "integer",
+      description: "Q: slices of the ring, a power of two. Cannot be changed later.",
+      default: 256,
+      minimum: 8,
+      maximum: 4_096,
+      "x-kubernetes-validations": [
+        {
+          rule: "self in [8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096]",
+          message: "partitions is not a power of two. If in doubt, use 256",
+        },
+      ],
+    },
+    zones: {
+      type: "array",
+      description:
+        "Zones for nodes and copies: values of the label topology.kubernetes.io/zone. Cannot be changed later.",
+      minItems: 1,
+      maxItems: 9,
+      items: {
+        type: "string",
+        minLength: 1,
+        maxLength: 40,
+        pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$",
+      },
+      "x-kubernetes-list-type": "set",
+    },
+    storage,
+    resources,
+    image: {
+      type: "string",
+      description: "Image of the nodes. If missing, they use the image of the operator.",
+      minLength: 1,
+      maxLength: 512,
+      pattern: "^\\S+$",
+    },
+    imagePullPolicy: {
+      type: "string",
+      description: "As in a pod.",
+      enum: ["Always", "IfNotPresent", "Never"],
+      default: "IfNotPresent",
+    },
+    imagePullSecrets: {
+      type: "array",
+      description: "Names of the Secrets that are needed to pull the image.",
+      maxItems: 8,
+      items: { type: "string", minLength: 1, maxLength: 253 },
+      "x-kubernetes-list-type": "set",
+    },
+    updatePolicy: {
+      type: "string",
+      description:
+        "Whether an upgrade of the operator may restart nodes. OnSpecChange: no, only a change of the spec. Automatic: yes.",
+      enum: ["OnSpecChange", "Automatic"],
+      default: "OnSpecChange",
+    },
+    paused: {
+      type: "boolean",
+      description: "If true, the operator changes nothing. It still reports the status.",
+      default: false,
+    },
+    disruptionBudget: {
+      type: "boolean",
+      description:
+        "Whether drains take at most one node at a time. Without effect if there is only one node or one copy.",
+      default: true,
+    },
+    settings: settingsSchema,
+    buckets: bucketsSchema,
+    backup: backupSchema,
+    access: accessSchema,
+    redis: redisSchema,
+    tls: tlsSchema,
+    network: networkSchema,
+    restoreFrom: restoreFromSchema,
+    service,
+    pod: podSchema,
+  },
+  "x-kubernetes-validations": rules,
+} as const satisfies Schema;

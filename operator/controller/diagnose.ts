@@ -1,0 +1,139 @@
+import type {
+  EventsV1Event,
+  V1Node,
+  V1PersistentVolume,
+  V1PersistentVolumeClaim,
+} from "@kubernetes/client-node";
+import { ApiError, isNotFound } from "../kube/api-connection.ts";
+import { type KubeClient, RESOURCES } from "../kube/client.ts";
+import { isPodReady, type ObservedState } from "../observe/state.ts";
+import { existingPods } from "../plan/pods.ts";
+import { isOfCluster } from "../plan/volumes.ts";
+import { claimName } from "../resources/metadata.ts";
+
+/**
+ * Finds claims whose volumes are lost with their hosts. A volume is lost if it can live only on hosts that
+ * have no Node in Kubernetes. A deleted Node says that the host is gone for good. A host that is merely
+ * silent keeps its Node.
+ *
+ * Only claims whose pods are not ready are checked. With scope=namespace the operator may not read hosts and
+ * volumes, so it finds no lost ones.
+ */
+export class LostVolumes {
+  readonly #client: KubeClient;
+
+  constructor(client: KubeClient) {
+    this.#client = client;
+  }
+
+  /** Returns the names of claims. Rejects with ApiError. */
+  async of({ claims, pods, statefulSets }: ObservedState): Promise<readonly string[]> {
+    const ready = new Set(pods.filter(isPodReady).map(({ metadata }) => claimName(metadata!.name!)));
+    const suspects = claims.filter(
+      ({ metadata, spec }) =>
+        spec?.volumeName !== undefined &&
+        !ready.has(metadata!.name!) &&
+        isOfCluster(metadata!.name!, { statefulSets }),
+    );
+    const lost: string[] = [];
+    for (const claim of suspects) if (await this.#isLost(claim)) lost.push(claim.metadata!.name!);
+    return lost;
+  }
+
+  async #isLost({ spec }: V1PersistentVolumeClaim): Promise<boolean> {
+    try {
+      const name = { namespace: "", name: spec!.volumeName! };
+      const hosts = hostsOf(await this.#client.get<V1PersistentVolume>(RESOURCES.volumes, name));
+      for (const host of hosts) {
+        // Volumes are bound by this label. The name of a Node can differ from it.
+        const nodes = await this.#client.list<V1Node>(RESOURCES.hosts, {
+          labels: `${HOST_NAME_LABEL}=${host}`,
+        });
+        if (nodes.length > 0) return false;
+      }
+      return hosts.length > 0;
+    } catch (error) {
+      if (isNotFound(error) || (error instanceof ApiError && error.status === 403)) return false;
+      throw error;
+    }
+  }
+}
+
+/** The hosts that a volume is bound to by name. Empty if it is bound in another way, or can move. */
+export function hostsOf({ spec }: V1PersistentVolume): readonly string[] {
+  const terms = spec?.nodeAffinity?.required?.nodeSelectorTerms ?? [];
+  const byTerm = terms.map(({ matchExpressions = [] }) =>
+    matchExpressions.flatMap(({ key, operator, values = [] }) =>
+      key === HOST_NAME_LABEL && operator === "In" ? values : [],
+    ),
+  );
+  return byTerm.some((hosts) => hosts.length === 0) ? [] : byTerm.flat();
+}
+
+const HOST_NAME_LABEL = "kubernetes.io/hostname";
+
+/**
+ * Finds out why pods are missing: a quota, an admission policy, a security context that is not allowed.
+ * Kubernetes reports this only in events of the StatefulSet or Job. The operator reads them only while a pod
+ * is missing.
+ */
+export class RefusedPods {
+  readonly #client: KubeClient;
+
+  constructor(client: KubeClient) {
+    this.#client = client;
+  }
+
+  /** Returns the refusals by pod name. Empty if the operator may not read events. Rejects with ApiError. */
+  async of(
+    observed: Pick<ObservedState, "cluster" | "statefulSets" | "pods">,
+  ): Promise<ReadonlyMap<string, string>> {
+    const present = new Set(observed.pods.map(({ metadata }) => metadata?.name));
+    const missing = existingPods(observed).filter((pod) => !present.has(pod));
+    const refusals = new Map<string, string>();
+    if (missing.length === 0) return refusals;
+    for (const { metadata } of observed.statefulSets) {
+      const events = await this.#eventsOf(
+        metadata!.namespace!,
+        `regarding.kind=StatefulSet,regarding.name=${metadata!.name}`,
+      );
+      for (const pod of missing) {
+        const refusal = lastRefusal(events, pod);
+        if (refusal !== undefined) refusals.set(pod, refusal);
+      }
+    }
+    return refusals;
+  }
+
+  /** Why that Job has no pod. Undefined if none was refused since its last one. Rejects with ApiError. */
+  async ofJob(namespace: string, uid: string): Promise<string | undefined> {
+    const events = await this.#eventsOf(namespace, `regarding.uid=${uid}`);
+    const last = latest(events.filter(({ reason = "" }) => reason.endsWith("Create")));
+    return last?.reason === "FailedCreate" ? last.note : undefined;
+  }
+
+  async #eventsOf(namespace: string, fields: string): Promise<readonly EventsV1Event[]> {
+    try {
+      return await this.#client.list<EventsV1Event>(RESOURCES.events, { namespace, fields });
+    } catch (error) {
+      if (error instanceof ApiError && error.status === 403) return [];
+      throw error;
+    }
+  }
+}
+
+/** The refusal in the API server's words. Undefined if the pod was created since, or was never refused. */
+export function lastRefusal(events: readonly EventsV1Event[], pod: string): string | undefined {
+  const ofPod = events.filter(({ note = "" }) => note.split(" ").includes(pod));
+  const [, refusal] = /failed error: (.*)/s.exec(latest(ofPod)?.note ?? "") ?? [];
+  return refusal;
+}
+
+function latest(events: readonly EventsV1Event[]): EventsV1Event | undefined {
+  return events.toSorted((a, b) => (timeOf(a) < timeOf(b) ? -1 : 1)).at(-1);
+}
+
+/** As text, which is what the API server sends. */
+function timeOf({ series, deprecatedLastTimestamp, eventTime }: EventsV1Event): string {
+  return String(series?.lastObservedTime ?? deprecatedLastTimestamp ?? eventTime ?? "");
+}

@@ -1,0 +1,372 @@
+import { createHash, randomBytes } from "node:crypto";
+import type { KubernetesObject, V1Secret } from "@kubernetes/client-node";
+import type { AccessStamp } from "../../common/api/auth.ts";
+import { PASSWORD_LENGTH_MIN } from "../../common/api/credentials.ts";
+import { CA_FIELD } from "../../common/api/deployment.ts";
+import type { Log } from "../../common/log.ts";
+import { ROTATE_ANNOTATION, USER_LABEL } from "../api/v1alpha1/annotations.ts";
+import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import type { DynamoUser } from "../api/v1alpha1/user.ts";
+import { ApiError, isConflict, isNotFound } from "../kube/api-connection.ts";
+import { type KubeClient, RESOURCES } from "../kube/client.ts";
+import { type ClusterCaches, clusterOfUser } from "../kube/informer.ts";
+import type { NodeAccess, NodeInquiry } from "../kube/node-inquiry.ts";
+import type { AnsweredReport, ObservedState, UsersState } from "../observe/state.ts";
+import { digestOf } from "../resources/metadata.ts";
+import {
+  accessRules,
+  bindingSecret,
+  type ClusterUser,
+  clusterUsers,
+  isAdmitted,
+  type RuledUser,
+  unfitUsers,
+} from "../resources/users.ts";
+import { type UserOutcome, userStatus } from "../status/user-status.ts";
+import { clusterKey } from "./errors.ts";
+
+/**
+ * Gives each cluster its users, and each user a Secret.
+ *
+ * The access document comes first. A Secret is made when all nodes have its password. So an application never
+ * holds a password that does not work yet: its pod waits for the Secret.
+ */
+export interface ClusterAccessParts {
+  readonly client: KubeClient;
+  readonly caches: Pick<ClusterCaches, "users">;
+  readonly nodes: NodeInquiry;
+  readonly nowMs: () => number;
+  readonly log: Log;
+}
+
+const APPLIED: UserOutcome = { reason: "Applied", message: "applications can use the Secret" };
+const PENDING: UserOutcome = {
+  reason: "Pending",
+  message: "the nodes learn of the user and its rights. A new user gets its Secret then",
+};
+
+export class ClusterAccess {
+  readonly #parts: ClusterAccessParts;
+  readonly #documents: AccessDocuments;
+  /** By cluster. */
+  readonly #passwords = new Map<string, UserPasswords>();
+
+  constructor(parts: ClusterAccessParts) {
+    this.#parts = parts;
+    this.#documents = new AccessDocuments(parts.nodes);
+  }
+
+  /** Never rejects: trouble with users must not hold up the rest. The outcome says what is wrong. */
+  async keep(observed: ObservedState, access: NodeAccess): Promise<UsersState> {
+    try {
+      return await this.#keep(observed, access);
+    } catch (error) {
+      return { kind: "refused", message: error instanceof Error ? error.message : String(error) };
+    }
+  }
+
+  /** The cluster does not exist. Rejects with ApiError. */
+  async forget(key: string): Promise<void> {
+    this.#passwords.delete(key);
+    this.#documents.forget(key);
+    const message = `there is no DynamoCluster ${key}. Create it, or make another DynamoUser`;
+    for (const user of this.#askedFor(key)) await this.#report(user, { reason: "ClusterMissing", message });
+  }
+
+  async #keep(observed: ObservedState, access: NodeAccess): Promise<UsersState> {
+    const { cluster } = observed;
+    const key = clusterKey(cluster);
+    const asked = this.#askedFor(key);
+    const users = clusterUsers(cluster, asked);
+    const passwords = this.#passwords.get(key) ?? new UserPasswords(this.#parts.client, this.#parts.nowMs);
+    this.#passwords.set(key, passwords);
+    passwords.forgetExcept(users);
+    const held: (readonly [ClusterUser, HeldPassword])[] = [];
+    const unfit = unfitUsers(users);
+    for (const user of users) {
+      const message = unfit.get(user);
+      if (message === undefined) held.push([user, await passwords.of(user)]);
+      else held.push([user, { kind: "refused", reason: "Failed", message }]);
+    }
+    const ruled = held.flatMap(([{ name, buckets }, password]) =>
+      password.kind === "refused" ? [] : [{ name, buckets, sha256: password.sha256 }],
+    );
+    const isSet = await this.#documents.keep(observed, access, ruled);
+    let state: UsersState = isSet ? { kind: "set" } : { kind: "pending" };
+    for (const [user, password] of held) {
+      const outcome = isSet ? await this.#bind(cluster, user, { password, access }) : before(user, password);
+      if (outcome === PENDING) state = { kind: "pending" };
+      if (user.asked !== undefined) await this.#report(user.asked, outcome);
+      else if (outcome.reason !== "Applied" && outcome !== PENDING)
+        state = { kind: "refused", message: outcome.message };
+    }
+    // Anybody may make such a user, also one whose status cannot be written. That must not harm the cluster.
+    for (const user of asked.filter((each) => !isAdmitted(cluster, each)))
+      await this.#report(user, refusalOfNamespace(key)).catch((error: unknown) =>
+        this.#notReported(user, error),
+      );
+    return state;
+  }
+
+  #notReported({ metadata }: DynamoUser, error: unknown): void {
+    const reason = error instanceof Error ? error.message : String(error);
+    this.#parts.log({
+      level: "warn",
+      event: "user_status_not_written",
+      message: `the DynamoUser ${metadata?.namespace}/${metadata?.name} is refused, and its status cannot say so: ${reason}`,
+      throttleBy: "",
+    });
+  }
+
+  #askedFor(key: string): readonly DynamoUser[] {
+    const users = this.#parts.caches.users.list();
+    return users.filter(
+      (user) => clusterOfUser(user) === key && user.metadata.deletionTimestamp === undefined,
+    );
+  }
+
+  /** Makes the Secret if it is missing. Never rejects. */
+  async #bind(
+    cluster: DynamoCluster,
+    user: ClusterUser,
+    { password: held, access }: { readonly password: HeldPassword; readonly access: NodeAccess },
+  ): Promise<UserOutcome> {
+    if (user.asked?.spec.redis !== undefined && !cluster.spec.redis.enabled)
+      return refusalOfRedis(clusterKey(cluster));
+    if (held.kind === "refused") return held;
+    if (held.kind === "held") return held.ca?.includes(access.ca) === false ? formerAuthority(user) : APPLIED;
+    const secret = bindingSecret(cluster, user, { password: held.password, ca: access.ca });
+    try {
+      await this.#passwords.get(clusterKey(cluster))!.create(user, secret, held.sha256);
+      return APPLIED;
+    } catch (error) {
+      // A Secret of this name is there, and may be going. The next pass looks again.
+      if (isConflict(error)) return PENDING;
+      return { reason: "Failed", message: error instanceof Error ? error.message : String(error) };
+    }
+  }
+
+  async #report(user: DynamoUser, outcome: UserOutcome): Promise<void> {
+    const status = userStatus(user, outcome, `${new Date().toISOString().slice(0, 19)}Z`);
+    if (digestOf(status) === digestOf(user.status)) return;
+    const { apiVersion, kind, metadata } = user;
+    const { namespace, name } = metadata;
+    const object = { apiVersion, kind, metadata: { namespace, name }, status } as KubernetesObject;
+    await this.#parts.client.applyStatus(object);
+  }
+}
+
+/** What is true of a user while the nodes may not have the latest document. */
+function before({ asked }: ClusterUser, held: HeldPassword): UserOutcome {
+  if (held.kind === "refused") return held;
+  const ready = asked?.status?.conditions?.find(({ type }) => type === "Ready");
+  const wasApplied = ready?.status === "True" && ready.observedGeneration === asked?.metadata.generation;
+  return held.kind === "held" && wasApplied ? APPLIED : PENDING;
+}
+
+/** A DynamoUser and its Secret outlive their cluster. The operator has no right to change Secrets. */
+function formerAuthority({ secret: { namespace, name }, owner }: ClusterUser): UserOutcome {
+  const remove = `kubectl -n ${namespace} delete secret ${name}`;
+  const tell = `kubectl -n ${namespace} annotate ${owner.kind} ${owner.name} ${ROTATE_ANNOTATION}="$(date)" --overwrite`;
+  const message = `the cluster has another authority than Secret ${name}, so applications do not trust it. Run \`${remove} && ${tell}\`. Then restart them`;
+  return { reason: "AuthorityChanged", message };
+}
+
+function refusalOfRedis(key: string): UserOutcome {
+  const message = `the cluster ${key} does not serve Redis clients. Its owner can set spec.redis.enabled`;
+  return { reason: "RedisClosed", message };
+}
+
+function refusalOfNamespace(key: string): UserOutcome {
+  const message = `the cluster ${key} takes no users of this namespace. Its owner can add the namespace to spec.access.namespaces`;
+  return { reason: "NamespaceRefused", message };
+}
+
+const DAY_MS = 24 * 60 * 60 * 1_000;
+
+/**
+ * Keeps the access document of each cluster. The operator composes the whole document, and changes back what
+ * a person changed by hand. Any one node takes it, and tells the others.
+ */
+export class AccessDocuments {
+  readonly #nodes: NodeInquiry;
+  /** By cluster: what was wanted when the document was last looked at, and what the nodes call it. */
+  readonly #kept = new Map<string, { readonly wanted: string; readonly stamp: AccessStamp }>();
+  /** By cluster. After each failure the next node is asked: one full disk must not keep a removed user in. */
+  readonly #failures = new Map<string, number>();
+
+  constructor(nodes: NodeInquiry) {
+    this.#nodes = nodes;
+  }
+
+  /** True if every node that answers has the document. Rejects with DynamoError. */
+  async keep(
+    { cluster, reports, pods }: ObservedState,
+    access: NodeAccess,
+    users: readonly RuledUser[],
+  ): Promise<boolean> {
+    const answered = reports.filter((report) => report.answered);
+    const [latest] = answered.toSorted(laterFirst);
+    if (latest === undefined) return false;
+    const key = clusterKey(cluster);
+    const present = latest.status.access;
+    const takers = answered.filter(({ status }) => isSame(status.access, present));
+    const failures = this.#failures.get(key) ?? 0;
+    const taker = takers.toSorted((a, b) => (a.pod < b.pod ? -1 : 1))[failures % takers.length];
+    const pod = pods.find(({ metadata }) => metadata?.name === taker?.pod);
+    if (pod === undefined) return false;
+    const wanted = digestOf({ anonymous: cluster.spec.access.anonymous, users });
+    let kept = this.#kept.get(key);
+    if (kept?.wanted !== wanted || !isSame(kept.stamp, present)) {
+      const node = this.#nodes.at(key, pod, access);
+      const { rules, version } = await node.access();
+      const [now, tomorrow] = [0, DAY_MS].map((laterMs) => new Date(Date.now() + laterMs).toISOString());
+      const next = accessRules(cluster, users, { present: rules, now: now!, tomorrow: tomorrow! });
+      const isThere = version === present.version && version > 0 && digestOf(next) === digestOf(rules);
+      const stamp = isThere
+        ? present
+        : await node.setAccess(next, version).catch((error: unknown) => {
+            this.#failures.set(key, failures + 1);
+            throw error;
+          });
+      kept = { wanted, stamp };
+      this.#kept.set(key, kept);
+    }
+    const { stamp } = kept;
+    return answered.every(({ status }) => isSame(stamp, status.access));
+  }
+
+  forget(key: string): void {
+    this.#kept.delete(key);
+    this.#failures.delete(key);
+  }
+}
+
+function laterFirst(a: AnsweredReport, b: AnsweredReport): number {
+  const [one, other] = [a.status.access, b.status.access];
+  return other.version - one.version || (one.hash < other.hash ? 1 : -1);
+}
+
+function isSame(one: AccessStamp, other: AccessStamp): boolean {
+  return one.version === other.version && one.hash === other.hash;
+}
+
+/** What is known of a user's password. */
+export type HeldPassword =
+  /**
+   * The Secret has a password with this hash. Undefined: it cannot be read now. `ca`: the authority that
+   * the operator wrote into it, which may be that of an earlier cluster.
+   */
+  | { readonly kind: "held"; readonly sha256: string | undefined; readonly ca?: string | undefined }
+  /** There is no Secret yet. It will have this password. */
+  | { readonly kind: "drawn"; readonly sha256: string; readonly password: string }
+  /** The Secret cannot be used. `message` says why, and what to do. */
+  | { readonly kind: "refused"; readonly reason: "NameTaken" | "Failed"; readonly message: string };
+
+interface Seen {
+  readonly held: HeldPassword;
+  readonly rotation: string;
+  readonly ownerUid: string;
+  /** When the Secret is read again. */
+  readonly dueMs: number;
+}
+
+/** The operator may not list Secrets, so it cannot watch them. It reads each again within this time. */
+const READ_AGAIN_MS = 3_600_000;
+
+/**
+ * The passwords of users, from their Secrets. The operator keeps the hashes alone, except while it makes a
+ * Secret. If it ends meanwhile, the next one draws another password.
+ */
+export class UserPasswords {
+  readonly #client: KubeClient;
+  readonly #nowMs: () => number;
+  /** By Secret. */
+  readonly #seen = new Map<string, Seen>();
+
+  constructor(client: KubeClient, nowMs: () => number) {
+    this.#client = client;
+    this.#nowMs = nowMs;
+  }
+
+  /** Never rejects with ApiError. */
+  async of(user: ClusterUser): Promise<HeldPassword> {
+    const seen = this.#seen.get(keyOf(user));
+    const isKnown =
+      seen?.held.kind === "held" &&
+      seen.rotation === user.rotation &&
+      seen.ownerUid === user.owner.uid &&
+      this.#nowMs() < seen.dueMs;
+    if (isKnown) return seen.held;
+    let found: HeldPassword | undefined;
+    try {
+      found = await this.#read(user);
+    } catch (error) {
+      if (!(error instanceof ApiError)) throw error;
+      // Nobody loses access because the API server is busy.
+      return seen?.held ?? { kind: "held", sha256: undefined };
+    }
+    const held = found ?? (seen?.held.kind === "drawn" ? seen.held : draw());
+    this.#remember(user, held);
+    return held;
+  }
+
+  /** Forgets the users that are no more. */
+  forgetExcept(users: readonly ClusterUser[]): void {
+    const present = new Set(users.map(keyOf));
+    for (const key of this.#seen.keys()) if (!present.has(key)) this.#seen.delete(key);
+  }
+
+  /** Creates the Secret with the password that `of` has drawn. Rejects with ApiError. */
+  async create(user: ClusterUser, secret: V1Secret, sha256: string): Promise<void> {
+    await this.#client.create(secret);
+    this.#remember(user, { kind: "held", sha256, ca: secret.stringData?.[CA_FIELD] });
+  }
+
+  #remember(user: ClusterUser, held: HeldPassword): void {
+    const { rotation, owner } = user;
+    // Not all at once, because a cluster may have thousands.
+    const dueMs = this.#nowMs() + READ_AGAIN_MS * (0.5 + Math.random() / 2);
+    this.#seen.set(keyOf(user), { held, rotation, ownerUid: owner.uid, dueMs });
+  }
+
+  /** Undefined if there is no Secret, or soon none. */
+  async #read(user: ClusterUser): Promise<HeldPassword | undefined> {
+    let secret: V1Secret;
+    try {
+      secret = await this.#client.get<V1Secret>(RESOURCES.secrets, user.secret);
+    } catch (error) {
+      if (isNotFound(error)) return undefined;
+      throw error;
+    }
+    const { namespace, name } = user.secret;
+    const { labels, ownerReferences = [] } = secret.metadata ?? {};
+    if (labels?.[USER_LABEL] !== user.label) {
+      const isOurs = `kubectl -n ${namespace} label secret ${name} ${USER_LABEL}=${user.label}`;
+      const message = `Secret ${name} exists and belongs to something else. Use another name. If it has a password for this user, run \`${isOurs}\``;
+      return { kind: "refused", reason: "NameTaken", message };
+    }
+    // It belongs to a deleted object of the same name, and is deleted with it soon.
+    if (ownerReferences.some(({ kind, uid }) => kind === user.owner.kind && uid !== user.owner.uid))
+      return undefined;
+    const textOf = (field: string): string => Buffer.from(secret.data?.[field] ?? "", "base64").toString();
+    const password = textOf("password");
+    const ca = ownerReferences.some(({ uid }) => uid === user.owner.uid) ? textOf(CA_FIELD) : undefined;
+    if (password.length >= PASSWORD_LENGTH_MIN) return { kind: "held", sha256: hashOf(password), ca };
+    const message = `the password in Secret ${name} has ${password.length} characters, and needs ${PASSWORD_LENGTH_MIN}. Change it, or delete the Secret`;
+    return { kind: "refused", reason: "Failed", message };
+  }
+}
+
+function draw(): HeldPassword {
+  const password = randomBytes(32).toString("base64url");
+  return { kind: "drawn", sha256: hashOf(password), password };
+}
+
+function hashOf(password: string): string {
+  return createHash("sha256").update(password).digest("hex");
+}
+
+function keyOf({ secret, label }: ClusterUser): string {
+  return `${secret.namespace}/${secret.name} ${label}`;
+}

@@ -1,0 +1,187 @@
+import type { KubernetesObject } from "@kubernetes/client-node";
+import { type ApiConnection, ApiError } from "./api-connection.ts";
+
+/**
+ * What the operator asks of the API server. The server applies the objects: each field has an owner, and the
+ * fields of users and other controllers stay theirs. A request that destroys something names the exact object
+ * that was observed.
+ */
+export const FIELD_MANAGER = "dynamokv-operator";
+/**
+ * The status has its own field manager. So applying the object never takes fields from the status, nor the
+ * reverse.
+ */
+const STATUS_MANAGER = "dynamokv-operator-status";
+const APPLY = "application/apply-patch+yaml";
+
+/** The object must still have this uid, and this version if one is given. */
+export interface Preconditions {
+  readonly uid: string;
+  readonly resourceVersion?: string;
+}
+
+/** A drain has used up the disruption budget. */
+export class EvictionRefused extends Error {
+  override readonly name = "EvictionRefused";
+
+  constructor(pod: string) {
+    super(`${pod} is replaced later, because its PodDisruptionBudget allows no eviction now`);
+  }
+}
+
+export class KubeClient {
+  readonly #api: ApiConnection;
+
+  constructor(api: ApiConnection) {
+    this.#api = api;
+  }
+
+  get<T extends KubernetesObject>(resource: ResourceKind, name: ObjectName): Promise<T> {
+    return this.#api.json<T>({ method: "GET", path: objectPath(resource, name) });
+  }
+
+  /**
+   * The objects that match the label and field selectors, at most the first 500. An empty namespace means
+   * all.
+   */
+  async list<T extends KubernetesObject>(
+    resource: ResourceKind,
+    { namespace = "", labels = "", fields = "" },
+  ): Promise<readonly T[]> {
+    const query = new URLSearchParams({ labelSelector: labels, fieldSelector: fields, limit: "500" });
+    const path = `${collectionPath(resource, namespace)}?${query.toString()}`;
+    return (await this.#api.json<{ items: readonly T[] }>({ method: "GET", path })).items;
+  }
+
+  create<T extends KubernetesObject>(object: T): Promise<T> {
+    const path = collectionPath(resourceOf(object), object.metadata?.namespace ?? "");
+    return this.#api.json<T>({ method: "POST", path: `${path}?fieldManager=${FIELD_MANAGER}`, body: object });
+  }
+
+  /** Creates or changes the object, so that every field that it names has the given value. */
+  apply<T extends KubernetesObject>(object: T): Promise<T> {
+    const path = `${objectPath(resourceOf(object), nameOf(object))}?fieldManager=${FIELD_MANAGER}&force=true`;
+    return this.#api.json<T>({ method: "PATCH", path, body: object, contentType: APPLY });
+  }
+
+  /** The same, for the status alone. */
+  applyStatus<T extends KubernetesObject>(object: T): Promise<T> {
+    const path = `${objectPath(resourceOf(object), nameOf(object))}/status?fieldManager=${STATUS_MANAGER}&force=true`;
+    return this.#api.json<T>({ method: "PATCH", path, body: object, contentType: APPLY });
+  }
+
+  /** Replaces the whole object. Rejects with Conflict if the object has changed since it was read. */
+  replace<T extends KubernetesObject>(resource: ResourceKind, name: ObjectName, object: T): Promise<T> {
+    const path = `${objectPath(resource, name)}?fieldManager=${FIELD_MANAGER}`;
+    return this.#api.json<T>({ method: "PUT", path, body: object });
+  }
+
+  /** Changes only the fields in `patch`; RFC 7396. */
+  mergePatch<T extends KubernetesObject>(
+    resource: ResourceKind,
+    name: ObjectName,
+    patch: unknown,
+  ): Promise<T> {
+    const path = `${objectPath(resource, name)}?fieldManager=${FIELD_MANAGER}`;
+    return this.#api.json<T>({
+      method: "PATCH",
+      path,
+      body: patch,
+      contentType: "application/merge-patch+json",
+    });
+  }
+
+  async delete(
+    resource: ResourceKind,
+    name: ObjectName,
+    {
+      preconditions,
+      orphan = false,
+      graceSeconds,
+    }: { preconditions: Preconditions; orphan?: boolean; graceSeconds?: number },
+  ): Promise<void> {
+    const body = {
+      apiVersion: "v1",
+      kind: "DeleteOptions",
+      preconditions,
+      propagationPolicy: orphan ? "Orphan" : "Background",
+      ...(graceSeconds === undefined ? {} : { gracePeriodSeconds: graceSeconds }),
+    };
+    await this.#api.json({ method: "DELETE", path: objectPath(resource, name), body });
+  }
+
+  /** Deletes a pod if its disruption budget allows it. Otherwise it rejects with EvictionRefused. */
+  async evict(name: ObjectName, preconditions: Preconditions): Promise<void> {
+    const body = {
+      apiVersion: "policy/v1",
+      kind: "Eviction",
+      metadata: { ...name },
+      deleteOptions: { preconditions },
+    };
+    const path = `${objectPath(RESOURCES.pods, name)}/eviction`;
+    try {
+      await this.#api.json({ method: "POST", path, body });
+    } catch (error) {
+      if (error instanceof ApiError && error.status === 429) throw new EvictionRefused(name.name);
+      throw error;
+    }
+  }
+}
+
+function nameOf({ metadata }: KubernetesObject): ObjectName {
+  return { namespace: metadata?.namespace ?? "", name: metadata?.name ?? "" };
+}
+
+/** Where the API server keeps each kind of object that the operator deals with. */
+
+export interface ResourceKind {
+  readonly apiVersion: string;
+  readonly kind: string;
+  readonly plural: string;
+}
+
+export const RESOURCES = {
+  dynamoClusters: { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoCluster", plural: "dynamoclusters" },
+  dynamoUsers: { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", plural: "dynamousers" },
+  dynamoRestores: { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoRestore", plural: "dynamorestores" },
+  statefulSets: { apiVersion: "apps/v1", kind: "StatefulSet", plural: "statefulsets" },
+  pods: { apiVersion: "v1", kind: "Pod", plural: "pods" },
+  claims: { apiVersion: "v1", kind: "PersistentVolumeClaim", plural: "persistentvolumeclaims" },
+  volumes: { apiVersion: "v1", kind: "PersistentVolume", plural: "persistentvolumes" },
+  hosts: { apiVersion: "v1", kind: "Node", plural: "nodes" },
+  services: { apiVersion: "v1", kind: "Service", plural: "services" },
+  configMaps: { apiVersion: "v1", kind: "ConfigMap", plural: "configmaps" },
+  secrets: { apiVersion: "v1", kind: "Secret", plural: "secrets" },
+  serviceAccounts: { apiVersion: "v1", kind: "ServiceAccount", plural: "serviceaccounts" },
+  disruptionBudgets: { apiVersion: "policy/v1", kind: "PodDisruptionBudget", plural: "poddisruptionbudgets" },
+  networkPolicies: {
+    apiVersion: "networking.k8s.io/v1",
+    kind: "NetworkPolicy",
+    plural: "networkpolicies",
+  },
+  cronJobs: { apiVersion: "batch/v1", kind: "CronJob", plural: "cronjobs" },
+  jobs: { apiVersion: "batch/v1", kind: "Job", plural: "jobs" },
+  leases: { apiVersion: "coordination.k8s.io/v1", kind: "Lease", plural: "leases" },
+  events: { apiVersion: "events.k8s.io/v1", kind: "Event", plural: "events" },
+} as const satisfies Readonly<Record<string, ResourceKind>>;
+
+/** Path of a collection. An empty `namespace` means all namespaces. */
+export function collectionPath({ apiVersion, plural }: ResourceKind, namespace: string): string {
+  const root = apiVersion.includes("/") ? `/apis/${apiVersion}` : `/api/${apiVersion}`;
+  return namespace === "" ? `${root}/${plural}` : `${root}/namespaces/${namespace}/${plural}`;
+}
+
+export function objectPath(resource: ResourceKind, { namespace, name }: ObjectName): string {
+  return `${collectionPath(resource, namespace)}/${name}`;
+}
+
+export interface ObjectName {
+  readonly namespace: string;
+  readonly name: string;
+}
+
+export function resourceOf({ apiVersion, kind }: { apiVersion?: string; kind?: string }): ResourceKind {
+  const found = Object.values(RESOURCES).find((each) => each.apiVersion === apiVersion && each.kind === kind);
+  if (found === undefined) throw new TypeError(`the operator does not use ${apiVersion} ${kind}`);
+  return found;
+}

@@ -1,0 +1,339 @@
+import type {
+  V1Affinity,
+  V1Container,
+  V1EnvVar,
+  V1PodSecurityContext,
+  V1PodTemplateSpec,
+  V1Probe,
+  V1TopologySpreadConstraint,
+  V1Volume,
+  V1VolumeMount,
+} from "@kubernetes/client-node";
+import {
+  ADMIN_PORT,
+  AUTHORITY_FIELD,
+  CA_FIELD,
+  CLIENT_PORT,
+  CONSOLE_PORT,
+  CONTAINER_DATA_DIRECTORY,
+  CONTAINER_SECRET_DIRECTORY,
+  CONTAINER_SECRET_FILE,
+  CONTAINER_TEMPORARY_DIRECTORY,
+  ENV,
+  LIVENESS_PATH,
+  NODE_COMMAND,
+  PEER_PORT,
+  READINESS_PATH,
+  REDIS_PORT,
+  SECRET_FIELD,
+  TLS_ADMIN_PORT,
+  TLS_CLIENT_PORT,
+} from "../../common/api/deployment.ts";
+import { bytesOf } from "../api/quantity.ts";
+import { TEMPLATE_HASH, ZONE_LABEL } from "../api/v1alpha1/annotations.ts";
+import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import {
+  DATA_VOLUME,
+  MMAP_THRESHOLD_ENV,
+  NODE_CONTAINER,
+  POD_NAME_ENV,
+  SECRET_VOLUME,
+  TEMPORARY_VOLUME,
+} from "../api/v1alpha1/pod.ts";
+import { nodeSettings } from "./config-map.ts";
+import {
+  authorityName,
+  clientHost,
+  clientServiceName,
+  configMapName,
+  digestOf,
+  nodesServiceName,
+  objectLabels,
+  secretName,
+  selectorLabels,
+  serviceAccountName,
+} from "./metadata.ts";
+
+/**
+ * A node's pod. It meets the restricted pod security standard, and only its volumes can be written.
+ *
+ * The template carries a digest of itself and of the settings. A rollout compares these digests.
+ */
+export interface PodTemplateInput {
+  readonly zone: string;
+  readonly image: string;
+}
+
+/** A user writes these fields as in a pod. The API server checks them together with the pod. */
+interface AddedByUser {
+  readonly env?: V1EnvVar[];
+  readonly volumeMounts?: V1VolumeMount[];
+  readonly volumes?: V1Volume[];
+  readonly containers?: V1Container[];
+  readonly initContainers?: V1Container[];
+  readonly topologySpreadConstraints?: V1TopologySpreadConstraint[];
+  readonly securityContext?: V1PodSecurityContext;
+}
+
+function addedTo(cluster: DynamoCluster): AddedByUser {
+  return cluster.spec.pod as unknown as AddedByUser;
+}
+
+const SECURITY: V1PodSecurityContext = {
+  runAsNonRoot: true,
+  // Of the user that the image runs as. Volumes are given to this group.
+  fsGroup: 1000,
+  fsGroupChangePolicy: "OnRootMismatch",
+  seccompProfile: { type: "RuntimeDefault" },
+};
+
+/** For every pod of the cluster. Some platforms, such as OpenShift, choose user and group themselves. */
+export function podSecurity(cluster: DynamoCluster): V1PodSecurityContext {
+  return addedTo(cluster).securityContext ?? SECURITY;
+}
+
+/** If a user adds a container to the pod, kubectl still takes logs and opens shells in this one. */
+const DEFAULT_CONTAINER = { "kubectl.kubernetes.io/default-container": NODE_CONTAINER };
+
+export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1PodTemplateSpec {
+  const { pod } = cluster.spec;
+  const added = addedTo(cluster);
+  const template: V1PodTemplateSpec = {
+    metadata: {
+      labels: {
+        ...pod.labels,
+        ...objectLabels(cluster),
+        ...(input.zone === "" ? {} : { [ZONE_LABEL]: input.zone }),
+      },
+      annotations: { ...DEFAULT_CONTAINER, ...pod.annotations },
+    },
+    spec: {
+      serviceAccountName: serviceAccountName(cluster),
+      automountServiceAccountToken: false,
+      enableServiceLinks: false,
+      terminationGracePeriodSeconds: pod.terminationGracePeriodSeconds,
+      securityContext: podSecurity(cluster),
+      topologySpreadConstraints: spreading(cluster),
+      ...(added.initContainers === undefined ? {} : { initContainers: added.initContainers }),
+      containers: [container(cluster, input), ...(added.containers ?? [])],
+      volumes: [
+        secretVolume(cluster, [CA_FIELD, AUTHORITY_FIELD], cluster.spec.tls.secretName),
+        { name: TEMPORARY_VOLUME, emptyDir: { sizeLimit: "64Mi" } },
+        ...(added.volumes ?? []),
+      ],
+      ...placement(cluster, input.zone),
+    },
+  };
+  const hash = digestOf({ template, settings: nodeSettings(cluster) });
+  return {
+    ...template,
+    metadata: {
+      ...template.metadata,
+      annotations: { ...template.metadata!.annotations, [TEMPLATE_HASH]: hash },
+    },
+  };
+}
+
+function container(cluster: DynamoCluster, { zone, image }: PodTemplateInput): V1Container {
+  const { imagePullPolicy, resources } = cluster.spec;
+  const added = addedTo(cluster);
+  return {
+    name: NODE_CONTAINER,
+    image,
+    imagePullPolicy,
+    args: [NODE_COMMAND],
+    env: [...environment(cluster, zone), ...(added.env ?? [])],
+    envFrom: [{ configMapRef: { name: configMapName(cluster) } }],
+    ports: [
+      { name: "client", containerPort: TLS_CLIENT_PORT },
+      ...(cluster.spec.access.plaintext ? [{ name: "plain", containerPort: CLIENT_PORT }] : []),
+      ...(cluster.spec.redis.enabled ? [{ name: "redis", containerPort: REDIS_PORT }] : []),
+      { name: "admin", containerPort: TLS_ADMIN_PORT },
+      { name: "probes", containerPort: ADMIN_PORT },
+      { name: "peer", containerPort: PEER_PORT },
+    ],
+    resources: asQuantities(resources),
+    // What a node says before it ends is then in the status of its pod, and in that of the cluster.
+    terminationMessagePolicy: "FallbackToLogsOnError",
+    securityContext: {
+      allowPrivilegeEscalation: false,
+      readOnlyRootFilesystem: true,
+      capabilities: { drop: ["ALL"] },
+    },
+    startupProbe: probe(LIVENESS_PATH, { periodSeconds: 1, failureThreshold: 300 }),
+    livenessProbe: probe(LIVENESS_PATH, { periodSeconds: 10, failureThreshold: 6, timeoutSeconds: 5 }),
+    readinessProbe: probe(READINESS_PATH, { periodSeconds: 2, failureThreshold: 2, timeoutSeconds: 2 }),
+    volumeMounts: [
+      { name: DATA_VOLUME, mountPath: CONTAINER_DATA_DIRECTORY },
+      { name: SECRET_VOLUME, mountPath: CONTAINER_SECRET_DIRECTORY, readOnly: true },
+      { name: TEMPORARY_VOLUME, mountPath: CONTAINER_TEMPORARY_DIRECTORY },
+      ...(added.volumeMounts ?? []),
+    ],
+  };
+}
+
+/** With less the nodes keep less in memory too (node/config/config.ts). */
+const MEMORY_BYTES_FULL = 1024 ** 3;
+
+/**
+ * If memory is short, buffers of this length and more go back to the kernel as soon as they are free.
+ * Otherwise the C library raises the threshold to the longest buffer that it has seen. Then it keeps what
+ * long values have used.
+ */
+function memoryReturn({ limits }: DynamoCluster["spec"]["resources"]): V1EnvVar[] {
+  const isShort = bytesOf(String(limits?.["memory"])) < MEMORY_BYTES_FULL;
+  return isShort ? [{ name: MMAP_THRESHOLD_ENV, value: String(256 * 1024) }] : [];
+}
+
+/** The address contains the pod's own name. DNS may know that name later than the peers do. */
+function environment(cluster: DynamoCluster, zone: string): V1EnvVar[] {
+  const { metadata, spec } = cluster;
+  const { namespace } = metadata;
+  return [
+    { name: POD_NAME_ENV, valueFrom: { fieldRef: { fieldPath: "metadata.name" } } },
+    { name: ENV.dataDir, value: CONTAINER_DATA_DIRECTORY },
+    { name: ENV.clusterSecretFile, value: CONTAINER_SECRET_FILE },
+    { name: ENV.clientListen, value: `[::]:${TLS_CLIENT_PORT}` },
+    ...(spec.access.plaintext ? [{ name: ENV.plainClientListen, value: `[::]:${CLIENT_PORT}` }] : []),
+    ...redisDoor(cluster),
+    { name: ENV.adminListen, value: `[::]:${TLS_ADMIN_PORT}` },
+    { name: ENV.probeListen, value: `[::]:${ADMIN_PORT}` },
+    { name: ENV.consoleListen, value: `127.0.0.1:${CONSOLE_PORT}` },
+    ...certificates(cluster),
+    { name: ENV.peerListen, value: `[::]:${PEER_PORT}` },
+    {
+      name: ENV.advertiseAddress,
+      value: `$(POD_NAME).${nodesServiceName(cluster)}.${namespace}.svc:${PEER_PORT}`,
+    },
+    {
+      name: ENV.advertiseClientAddress,
+      value: `$(POD_NAME).${nodesServiceName(cluster)}.${namespace}.svc:${TLS_CLIENT_PORT}`,
+    },
+    { name: ENV.zone, value: zone },
+    ...memoryReturn(cluster.spec.resources),
+  ];
+}
+
+/**
+ * A node that stops sends its Redis clients to the Service, and they keep that address. So it is given only
+ * if no client can have come by a name from outside Kubernetes.
+ */
+function redisDoor(cluster: DynamoCluster): V1EnvVar[] {
+  const { redis, access, tls } = cluster.spec;
+  if (!redis.enabled) return [];
+  const hasOtherNames = access.plaintext || tls.secretName !== undefined || (tls.names ?? []).length > 0;
+  return [
+    { name: ENV.redisListen, value: `[::]:${REDIS_PORT}` },
+    ...(hasOtherNames ? [] : [{ name: ENV.redisAddress, value: `${clientHost(cluster)}:${REDIS_PORT}` }]),
+  ];
+}
+
+/**
+ * Each node makes its own certificate, for all names that Kubernetes gives to the Services. A node cannot
+ * know the domain of this Kubernetes, but almost all have the usual one.
+ */
+function certificates(cluster: DynamoCluster): V1EnvVar[] {
+  const { namespace } = cluster.metadata;
+  const { secretName, names = [] } = cluster.spec.tls;
+  const services = [clientServiceName(cluster), `*.${nodesServiceName(cluster)}`];
+  const domains = ["", `.${namespace}`, `.${namespace}.svc`, `.${namespace}.svc.cluster.local`];
+  const own = services.flatMap((service) => domains.map((domain) => service + domain));
+  const file = (name: string): string => `${CONTAINER_SECRET_DIRECTORY}/${name}`;
+  return [
+    { name: ENV.tlsAuthorityFile, value: file(AUTHORITY_FIELD) },
+    { name: ENV.tlsNames, value: [...own, ...names].join(",") },
+    ...(secretName === undefined
+      ? []
+      : [
+          { name: ENV.tlsCertificateFile, value: file("tls.crt") },
+          { name: ENV.tlsKeyFile, value: file("tls.key") },
+        ]),
+  ];
+}
+
+/** Prefers different hosts, unless the user sets other constraints. */
+function spreading(cluster: DynamoCluster): V1TopologySpreadConstraint[] {
+  const labelSelector = { matchLabels: { ...selectorLabels(cluster) } };
+  const preferred = {
+    maxSkew: 1,
+    topologyKey: "kubernetes.io/hostname",
+    whenUnsatisfiable: "ScheduleAnyway",
+  };
+  const wanted = addedTo(cluster).topologySpreadConstraints ?? [preferred];
+  return wanted.map((constraint) => ({ labelSelector, ...constraint }));
+}
+
+function placement(cluster: DynamoCluster, zone: string) {
+  const { pod, imagePullSecrets = [] } = cluster.spec;
+  const affinity =
+    zone === "" ? (pod.affinity as V1Affinity | undefined) : inZone(pod.affinity as V1Affinity, zone);
+  return {
+    ...(affinity === undefined ? {} : { affinity }),
+    ...(pod.nodeSelector === undefined ? {} : { nodeSelector: { ...pod.nodeSelector } }),
+    ...(pod.tolerations === undefined ? {} : { tolerations: [...pod.tolerations] as object[] }),
+    ...(pod.priorityClassName === undefined ? {} : { priorityClassName: pod.priorityClassName }),
+    ...(imagePullSecrets.length === 0
+      ? {}
+      : { imagePullSecrets: imagePullSecrets.map((name) => ({ name })) }),
+  };
+}
+
+/** The user's terms are alternatives, so the zone is added to each of them. */
+function inZone(affinity: V1Affinity | undefined, zone: string): V1Affinity {
+  const wanted = { key: "topology.kubernetes.io/zone", operator: "In", values: [zone] };
+  const required = affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution;
+  const terms = required?.nodeSelectorTerms ?? [{}];
+  return {
+    ...affinity,
+    nodeAffinity: {
+      ...affinity?.nodeAffinity,
+      requiredDuringSchedulingIgnoredDuringExecution: {
+        nodeSelectorTerms: terms.map((term) => ({
+          ...term,
+          matchExpressions: [...(term.matchExpressions ?? []), wanted],
+        })),
+      },
+    },
+  };
+}
+
+function probe(path: string, timing: Omit<V1Probe, "httpGet">): V1Probe {
+  return { httpGet: { path, port: "probes" }, ...timing };
+}
+
+/**
+ * The API server returns numbers as text. They are text here too, so that a second apply sees no difference.
+ */
+function asQuantities({ requests, limits }: DynamoCluster["spec"]["resources"]) {
+  const texts = (amounts: Readonly<Record<string, string | number>>) =>
+    Object.fromEntries(Object.entries(amounts).map(([name, amount]) => [name, String(amount)]));
+  return {
+    ...(requests === undefined ? {} : { requests: texts(requests) }),
+    ...(limits === undefined ? {} : { limits: texts(limits) }),
+  };
+}
+
+/**
+ * The cluster secret, and these fields of the authority, as files of one directory. `certificate`: a Secret
+ * of the user, with a certificate and its key.
+ */
+export function secretVolume(
+  cluster: DynamoCluster,
+  authorityFields: readonly string[],
+  certificate?: string,
+): V1Volume {
+  const source = (name: string, fields: readonly string[]) => ({
+    secret: { name, items: fields.map((field) => ({ key: field, path: field })) },
+  });
+  return {
+    name: SECRET_VOLUME,
+    projected: {
+      defaultMode: 0o440,
+      sources: [
+        source(secretName(cluster), [SECRET_FIELD]),
+        source(authorityName(cluster), authorityFields),
+        ...(certificate === undefined ? [] : [source(certificate, ["tls.crt", "tls.key"])]),
+      ],
+    },
+  };
+}

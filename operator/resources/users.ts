@@ -1,0 +1,208 @@
+import type { V1OwnerReference, V1Secret } from "@kubernetes/client-node";
+import type { AccessRules, AccessUser, BucketRights } from "../../common/api/auth.ts";
+import { CA_FIELD, REDIS_PORT, TLS_CLIENT_PORT } from "../../common/api/deployment.ts";
+import { BUCKET_BYTES_MAX } from "../../common/api/http.ts";
+import { CLUSTER_LABEL, ROTATE_ANNOTATION, USER_LABEL } from "../api/v1alpha1/annotations.ts";
+import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import type { DynamoUser } from "../api/v1alpha1/user.ts";
+import { appSecretName, clientEndpoint, clientHost, ownerOf } from "./metadata.ts";
+
+/** A user of a cluster, and the Secret from which applications have its password. */
+export interface ClusterUser {
+  /** With which clients sign in. */
+  readonly name: string;
+  readonly buckets: readonly BucketRights[];
+  readonly secret: { readonly namespace: string; readonly name: string };
+  /** The Secret has it. Another Secret of that name belongs to somebody else. */
+  readonly label: string;
+  readonly owner: V1OwnerReference;
+  /** A person changes it to have the Secret looked at. */
+  readonly rotation: string;
+  /** Undefined for the user `app`. */
+  readonly asked: DynamoUser | undefined;
+}
+
+const APP = "app";
+
+/** `asked`: the DynamoUsers that are for this cluster. */
+export function clusterUsers(cluster: DynamoCluster, asked: readonly DynamoUser[]): readonly ClusterUser[] {
+  const app: ClusterUser = {
+    name: APP,
+    buckets: [{ name: "*", can: ["read", "write"] }],
+    secret: { namespace: cluster.metadata.namespace, name: appSecretName(cluster) },
+    label: APP,
+    owner: ownerOf(cluster),
+    rotation: cluster.metadata.annotations?.[ROTATE_ANNOTATION] ?? "",
+    asked: undefined,
+  };
+  return [
+    ...(cluster.spec.access.app ? [app] : []),
+    ...asked.filter((user) => isAdmitted(cluster, user)).map(userOf),
+  ];
+}
+
+/** Whether the cluster takes users of that namespace. */
+export function isAdmitted({ metadata, spec }: DynamoCluster, user: DynamoUser): boolean {
+  const { namespaces = [metadata.namespace] } = spec.access;
+  return namespaces.includes("*") || namespaces.includes(user.metadata.namespace);
+}
+
+function userOf(user: DynamoUser): ClusterUser {
+  const { metadata, spec, apiVersion, kind } = user;
+  const buckets: readonly BucketRights[] =
+    spec.redis === undefined
+      ? (spec.buckets ?? [])
+      : [{ name: `redis.${spec.redis.database}`, can: ["read", "write"] }];
+  const { namespace, name, uid } = metadata;
+  return {
+    // Namespaces have no dot, so two users never get one name.
+    name: `${name}.${namespace}`,
+    buckets: buckets.map((bucket) => ({ name: bucket.name, can: [...bucket.can] })),
+    secret: { namespace, name },
+    label: name,
+    owner: { apiVersion, kind, name, uid, controller: true, blockOwnerDeletion: true },
+    rotation: metadata.annotations?.[ROTATE_ANNOTATION] ?? "",
+    asked: user,
+  };
+}
+
+/**
+ * What an application needs to use the cluster, as the service-binding specification has it
+ * (servicebinding.io). `ca`: the authority of the nodes' certificates, as PEM.
+ */
+export function bindingSecret(
+  cluster: DynamoCluster,
+  user: ClusterUser,
+  { password, ca }: { readonly password: string; readonly ca: string },
+): V1Secret {
+  return {
+    apiVersion: "v1",
+    kind: "Secret",
+    metadata: {
+      ...user.secret,
+      labels: {
+        "app.kubernetes.io/name": "dynamokv",
+        "app.kubernetes.io/managed-by": "dynamokv-operator",
+        [CLUSTER_LABEL]: cluster.metadata.name,
+        [USER_LABEL]: user.label,
+      },
+      ownerReferences: [user.owner],
+    },
+    type: `servicebinding.io/${user.asked?.spec.redis === undefined ? "dynamokv" : "redis"}`,
+    stringData: {
+      ...addressFor(cluster, user, password),
+      provider: "dynamokv",
+      host: clientHost(cluster),
+      username: user.name,
+      password,
+      [CA_FIELD]: ca,
+      certificates: ca,
+    },
+  };
+}
+
+/** Redis clients take one URL, so theirs has the password in it. */
+function addressFor(
+  cluster: DynamoCluster,
+  { name, asked }: ClusterUser,
+  password: string,
+): Record<string, string> {
+  const redis = asked?.spec.redis;
+  if (redis === undefined)
+    return { type: "dynamokv", port: String(TLS_CLIENT_PORT), uri: clientEndpoint(cluster) };
+  const [port, database] = [String(REDIS_PORT), String(redis.database)];
+  const uri = `rediss://${name}:${password}@${clientHost(cluster)}:${port}/${database}`;
+  return { type: "redis", port, database, uri };
+}
+
+/**
+ * A user, and the hash of the password that its Secret has or will have. Without a hash, the Secret could not
+ * be read. Then the user keeps the passwords that it has.
+ */
+export type RuledUser = Pick<ClusterUser, "name" | "buckets"> & { readonly sha256: string | undefined };
+
+/** A node takes eight. */
+const PASSWORDS_MAX = 8;
+/** For two passwords of each user there is always room (users.ts). */
+const PASSWORDS_OF_FULL_MAX = 2;
+/** Nodes take 1 MiB, with the version. */
+const RULES_BYTES_MAX = 1023 * 1024;
+
+/**
+ * The access document of a cluster (common/api/auth.ts). `present`: the one that counts now. Times
+ * are in the format that `Date` prints, so they can be compared as texts. If a
+ * user has another password than there, the former ones stay good for a day. So applications that have read
+ * the old Secret go on until they are started again.
+ */
+export function accessRules(
+  { spec }: DynamoCluster,
+  users: readonly RuledUser[],
+  {
+    present,
+    now,
+    tomorrow,
+  }: { readonly present: AccessRules; readonly now: string; readonly tomorrow: string },
+): AccessRules {
+  const formerOf = (before: AccessUser["passwords"], sha256: string): AccessUser["passwords"] =>
+    before
+      .filter((password) => password.sha256 !== sha256)
+      .map((password) => ({ sha256: password.sha256, until: password.until ?? tomorrow }))
+      .filter(({ until }) => until > now);
+  const sorted = users.toSorted((a, b) => (a.name < b.name ? -1 : 1));
+  const rulesWith = (passwordsMax: number): AccessRules => ({
+    anonymous: spec.access.anonymous,
+    users: Object.fromEntries(
+      sorted.flatMap(({ name, buckets, sha256 }) => {
+        const before = present.users[name]?.passwords ?? [];
+        const passwords = sha256 === undefined ? before : [{ sha256 }, ...formerOf(before, sha256)];
+        const rights = buckets.map((bucket) => ({ ...bucket }));
+        return passwords.length === 0
+          ? []
+          : [[name, { passwords: passwords.slice(0, passwordsMax), buckets: rights }] as const];
+      }),
+    ),
+  });
+  const rules = rulesWith(PASSWORDS_MAX);
+  const fits = new TextEncoder().encode(JSON.stringify(rules)).length <= RULES_BYTES_MAX;
+  return fits ? rules : rulesWith(PASSWORDS_OF_FULL_MAX);
+}
+
+/** Nodes take 1 MiB. The rest is for users with more than two passwords (users.ts). */
+const USERS_BYTES_MAX = 960 * 1024;
+/** A password, and the one before it. */
+const PASSWORDS_BYTES = 210;
+
+/**
+ * The users for which nodes would refuse the whole access document, each with the reason. They are left out.
+ * Otherwise one DynamoUser could keep every other from being added or removed. Users that are in the document
+ * keep their place, unless they grow beyond the room that is left.
+ */
+export function unfitUsers(users: readonly ClusterUser[]): ReadonlyMap<ClusterUser, string> {
+  const unfit = new Map<ClusterUser, string>();
+  let bytes = 0;
+  for (const user of users.toSorted((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1))) {
+    // The API server counts characters, and nodes count bytes.
+    const long = user.buckets.findIndex(({ name }) => bytesOf(name.replace(/\*$/, "")) > BUCKET_BYTES_MAX);
+    const own = bytesOf(JSON.stringify({ [user.name]: { buckets: user.buckets } })) + PASSWORDS_BYTES;
+    if (long >= 0)
+      unfit.set(user, `spec.buckets[${long}].name has more than ${BUCKET_BYTES_MAX} bytes. Shorten it`);
+    else if (bytes + own > USERS_BYTES_MAX) unfit.set(user, NO_ROOM);
+    else bytes += own;
+  }
+  return unfit;
+}
+
+const NO_ROOM =
+  "the cluster has no room for more users and rights. Delete some, or name many buckets with one `*`";
+
+/** First come those with a Secret and the same rights, then those with other rights, then the rest. */
+function rankOf({ asked, name }: ClusterUser): string {
+  if (asked === undefined) return "";
+  const { metadata, status } = asked;
+  const group = status?.binding === undefined ? 2 : status.observedGeneration === metadata.generation ? 0 : 1;
+  return `${group} ${metadata.creationTimestamp} ${name}`;
+}
+
+function bytesOf(text: string): number {
+  return new TextEncoder().encode(text).length;
+}

@@ -1,0 +1,113 @@
+import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import os from "node:os";
+import path from "node:path";
+import { expect } from "chai";
+import { adminToken } from "../../../../common/api/credentials.ts";
+import { ScriptedServer } from "../../client/scripted-server.ts";
+import { FakeClock } from "../../fake-clock.ts";
+import { until } from "../../until.ts";
+import { cli, type CliRun } from "../run-cli.ts";
+
+const KEY = Buffer.alloc(32, 7);
+const IDS = [1, 2, 3].map((n) => `00000000-0000-4000-8000-00000000000${n}`);
+
+describe("forming a ring", () => {
+  const clock = new FakeClock();
+  const servers: ScriptedServer[] = [];
+  let scratch = "";
+  let args: string[];
+
+  beforeEach(() => {
+    scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-cli-"));
+    const secret = path.join(scratch, "secret");
+    writeFileSync(secret, `${KEY.toString("base64")}\n`);
+    args = ["ring", "form", "--cluster-id", "shop", "--secret-file", secret];
+  });
+
+  afterEach(async () => {
+    rmSync(scratch, { recursive: true });
+    await Promise.all(servers.splice(0).map((server) => server.stop()));
+  });
+
+  /** The first node, without a ring. It has met `count` nodes, itself included. */
+  async function nodeThatMet(count: number): Promise<ScriptedServer> {
+    const members = IDS.slice(0, count).map((id, i) => ({
+      id,
+      name: `node-${i + 1}`,
+      address: "",
+      clientAddress: `10.0.0.${i + 1}:8080`,
+      reachable: true,
+    }));
+    const server = await ScriptedServer.start(({ target, method }) => {
+      const answer = (body: unknown, code = 200) => ({ status: code, body: JSON.stringify(body) });
+      if (method === "POST") return answer({ clusterId: "shop", epoch: 1, hash: "abcdef0123" });
+      if (target.endsWith("/ring")) return answer({ error: { code: "no_ring", message: "none" } }, 404);
+      return answer(target.endsWith("/members") ? { members } : { node: members[0] });
+    });
+    servers.push(server);
+    return server;
+  }
+
+  /** Lets the command poll the members three times, then makes its deadline pass. */
+  async function runOutOfTime(server: ScriptedServer, command: readonly string[]): Promise<CliRun> {
+    server.seen.length = 0;
+    const run = cli([...command, "--timeout-ms", "600000"]);
+    await until(() => server.seen.filter(({ target }) => target.endsWith("/members")).length > 2);
+    clock.skip(600_000);
+    return run;
+  }
+
+  it("takes all nodes that the asked one has met, and says how many copies there are", async () => {
+    const server = await nodeThatMet(3);
+    const run = await cli([...args, "--admin", server.endpoint]);
+    expect(run).to.deep.equal({ code: 0, out: "formed ring shop: 3 nodes, 3 copies of each key\n", err: "" });
+    const form = server.seen.at(-1)!;
+    expect(form.target).to.equal("/admin/v1/ring/form");
+    expect(form.headers.authorization).to.equal(`Bearer ${adminToken(KEY)}`);
+    const asked = { clusterId: "shop", members: IDS, partitions: 256, replicas: 3 };
+    expect(JSON.parse(form.body.toString())).to.deep.equal(asked);
+  });
+
+  it("draws a new name for a cluster that gets none", async () => {
+    const server = await nodeThatMet(3);
+    const nameless = args.filter((arg) => arg !== "--cluster-id" && arg !== "shop");
+    const drawn = new Set<string>();
+    for (let i = 0; i < 2; i++) {
+      expect(await cli([...nameless, "--admin", server.endpoint])).to.include({ code: 0 });
+      const { clusterId } = JSON.parse(server.seen.at(-1)!.body.toString()) as { clusterId: string };
+      drawn.add(clusterId);
+    }
+    expect([...drawn].join(" ")).to.match(/^dynamokv-[0-9a-f]{8} dynamokv-[0-9a-f]{8}$/);
+  });
+
+  it("takes nodes by name too, and waits for one that nobody has met yet", async () => {
+    const server = await nodeThatMet(3);
+    const form = [...args, "--admin", server.endpoint, "--replicas", "2", "--members"];
+    expect((await cli([...form, "node-1,node-3"])).code).to.equal(0);
+    expect(JSON.parse(server.seen.at(-1)!.body.toString())).to.deep.include({ members: [IDS[0], IDS[2]] });
+    const missing = await runOutOfTime(server, [...form, "node-1,node-4"]);
+    expect(missing.err).to.include("no node is called node-4");
+  });
+
+  it("refuses fewer nodes than copies, and says what to do", async () => {
+    const server = await nodeThatMet(1);
+    const run = await runOutOfTime(server, [...args, "--admin", server.endpoint]);
+    expect(run.code).to.equal(2);
+    expect(run.err).to.include(
+      "only node-1 is here, and 3 copies need 3 nodes. Start the others, or say --replicas 1.",
+    );
+    expect(server.seen.some(({ method }) => method === "POST")).to.equal(false);
+    const alone = await cli([...args, "--admin", server.endpoint, "--replicas", "1"]);
+    expect(alone.out).to.equal("formed ring shop: 1 node, 1 copy of each key\n");
+  });
+
+  it("has a secret made for its owner only, and replaces none", async () => {
+    const file = path.join(scratch, "new-secret");
+    expect((await cli(["secret", "new", file])).code).to.equal(0);
+    const text = readFileSync(file, "utf8");
+    expect(text).to.match(/^1 [A-Za-z0-9+/]{43}=\n$/);
+    expect(statSync(file).mode & 0o777).to.equal(0o600);
+    expect((await cli(["secret", "new", file])).code).to.equal(2);
+    expect(readFileSync(file, "utf8")).to.equal(text);
+  });
+});

@@ -1,0 +1,157 @@
+import { type ChildProcess, spawn, spawnSync } from "node:child_process";
+import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import net from "node:net";
+import type { AddressInfo } from "node:net";
+import os from "node:os";
+import path from "node:path";
+import { expect } from "chai";
+import { localNode, type LocalNode } from "../../../../cli/local/layout.ts";
+import {
+  commandLine,
+  dropLockOfNamesake,
+  isPortFree,
+  portHolder,
+  runningPid,
+  stopNode,
+  withDirectoryLock,
+} from "../../../../cli/local/process.ts";
+
+describe("local node process", () => {
+  let scratch = "";
+  let node: LocalNode;
+  const children: ChildProcess[] = [];
+
+  beforeEach(() => {
+    scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-local-"));
+    node = localNode(scratch, 1, 0);
+    mkdirSync(node.directory);
+  });
+
+  afterEach(() => {
+    for (const child of children.splice(0)) child.kill("SIGKILL");
+    rmSync(scratch, { recursive: true });
+  });
+
+  /** A process that waits, with these arguments in its command line. */
+  async function waiting(...args: string[]): Promise<ChildProcess> {
+    const script = `console.log("up"); setInterval(() => {}, 1000)`;
+    const child = spawn(process.execPath, ["-e", script, "--", ...args], {
+      stdio: ["ignore", "pipe", "ignore"],
+    });
+    children.push(child);
+    await new Promise((resolve) => child.stdout.once("data", resolve));
+    return child;
+  }
+
+  it("a pid file of a process that no longer exists is stale, and is removed", async () => {
+    const child = await waiting(node.dataDir);
+    const ended = new Promise((resolve) => child.once("exit", resolve));
+    child.kill("SIGKILL");
+    await ended;
+    writeFileSync(node.pidFile, `${child.pid}\n`);
+    expect(await runningPid(node)).to.equal(undefined);
+    expect(await stopNode(node)).to.equal("not_running");
+    expect(existsSync(node.pidFile)).to.equal(false);
+  });
+
+  it("a process of somebody else is never stopped, though the pid file names it", async () => {
+    const stranger = await waiting("something else");
+    writeFileSync(node.pidFile, `${stranger.pid}\n`);
+    expect(await stopNode(node)).to.equal("not_running");
+    expect([stranger.exitCode, stranger.signalCode]).to.deep.equal([null, null]);
+  });
+
+  it("a pid file with anything but a process number is stale", async () => {
+    for (const text of ["", "0", "1", "-1", "x", "99999999999999"]) {
+      writeFileSync(node.pidFile, text);
+      expect(await runningPid(node), text).to.equal(undefined);
+    }
+  });
+
+  it("our process is found by its data directory and stopped with SIGTERM", async () => {
+    const child = await waiting(node.dataDir);
+    writeFileSync(node.pidFile, `${child.pid}\n`);
+    expect(await runningPid(node)).to.equal(child.pid);
+    expect(await stopNode(node)).to.equal("stopped");
+    expect(await runningPid(node)).to.equal(undefined);
+    expect(existsSync(node.pidFile)).to.equal(false);
+  });
+
+  it("our process is found also where its pid file is gone, and nobody else's", async () => {
+    await waiting(node.dataDir);
+    expect(await runningPid(node)).to.equal(undefined);
+    const child = await waiting("--data-dir", node.dataDir);
+    expect(await runningPid(node)).to.equal(child.pid);
+    expect(await stopNode(node)).to.equal("stopped");
+  });
+
+  it("a port in use is reported with the process that has it", async () => {
+    const server = net.createServer();
+    await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+    const address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
+    expect(await isPortFree(address)).to.equal(false);
+    if (process.platform === "linux")
+      expect(portHolder(address)).to.match(new RegExp(`^process ${process.pid} `));
+    await new Promise((resolve) => server.close(resolve));
+    expect(await isPortFree(address)).to.equal(true);
+    expect(portHolder(address)).to.equal("another process");
+  });
+});
+
+describe("withDirectoryLock", () => {
+  let scratch = "";
+  beforeEach(() => (scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-lock-"))));
+  afterEach(() => rmSync(scratch, { recursive: true }));
+
+  it("lets one action in at a time, and frees the lock also when one fails", async () => {
+    let inside = 0;
+    const waits: string[] = [];
+    const action = async (): Promise<void> => {
+      expect(++inside).to.equal(1);
+      await new Promise((resolve) => setTimeout(resolve, 20));
+      inside--;
+      throw new Error("failed");
+    };
+    const runs = [1, 2, 3].map(() => withDirectoryLock(scratch, (line) => waits.push(line), action));
+    const outcomes = await Promise.allSettled(runs);
+    expect(outcomes.map((outcome) => outcome.status)).to.deep.equal(["rejected", "rejected", "rejected"]);
+    expect(outcomes.map((outcome) => String((outcome as PromiseRejectedResult).reason))).to.deep.equal(
+      Array(3).fill("Error: failed"),
+    );
+    expect(waits[0]).to.include(`process ${process.pid}`);
+    expect(existsSync(path.join(scratch, "lock"))).to.equal(false);
+  });
+
+  it("drops a lock of an earlier process with the same number and command line", async () => {
+    const file = path.join(scratch, "lock");
+    writeFileSync(file, `${process.pid}\n${await commandLine(process.pid)}`);
+    dropLockOfNamesake(scratch);
+    expect(existsSync(file)).to.equal(false);
+    writeFileSync(file, `${process.pid + 1}\nnode`);
+    dropLockOfNamesake(scratch);
+    expect(existsSync(file)).to.equal(true);
+  });
+
+  const abandoned: readonly { fact: string; text: () => string }[] = [
+    {
+      fact: "of a process that has ended",
+      text: () => `${spawnSync(process.execPath, ["-e", ""]).pid}\nnode`,
+    },
+    {
+      fact: "of a process whose number is somebody else's since a reboot",
+      text: () => `${process.pid}\nnode`,
+    },
+    { fact: "that a power loss left empty", text: () => "" },
+  ];
+  for (const { fact, text } of abandoned) {
+    it(`takes over a lock ${fact}`, async () => {
+      writeFileSync(path.join(scratch, "lock"), text());
+      const inside = withDirectoryLock(
+        scratch,
+        (line) => expect.fail(line),
+        () => Promise.resolve("in"),
+      );
+      expect(await inside).to.equal("in");
+    });
+  }
+});

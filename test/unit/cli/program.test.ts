@@ -1,0 +1,318 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import os from "node:os";
+import path from "node:path";
+import { expect } from "chai";
+import type { AdminMember } from "../../../common/api/admin.ts";
+import {
+  errorAnswer,
+  noValue,
+  oneValue,
+  type Script,
+  ScriptedServer,
+  severalValues,
+  written,
+} from "../client/scripted-server.ts";
+import { cli } from "./run-cli.ts";
+
+describe("dynamokv", () => {
+  const servers: ScriptedServer[] = [];
+  let scratch = "";
+
+  beforeEach(() => (scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-cli-"))));
+  afterEach(async () => {
+    rmSync(scratch, { recursive: true });
+    await Promise.all(servers.splice(0).map((server) => server.stop()));
+  });
+
+  async function serve(script: Script): Promise<ScriptedServer> {
+    const server = await ScriptedServer.start(script);
+    servers.push(server);
+    return server;
+  }
+
+  describe("usage", () => {
+    it("the help names every command, the exit codes and examples", async () => {
+      const { code, out } = await cli(["--help"]);
+      expect(code).to.equal(0);
+      const commands = [
+        "put",
+        "get",
+        "delete",
+        "renew",
+        "list",
+        "count",
+        "buckets",
+        "export",
+        "import",
+        "bench",
+        "locate",
+        "status",
+        "doctor",
+        "members",
+        "ring",
+        "repair",
+        "keep-copies",
+        "node",
+        "operator",
+        "local",
+      ];
+      for (const command of commands) expect(out).to.match(new RegExp(`^  ${command} `, "m"));
+      expect(out, "each command is in a group").not.to.match(/^Commands:/m);
+      expect(out).to.include("Exit codes:").and.include("Examples:").and.include("DYNAMOKV_ENDPOINTS");
+    });
+
+    it("every command has help of its own, with the options that all share", async () => {
+      const { out: all } = await cli(["--help"]);
+      const listed = all.slice(all.indexOf("One key:"), all.indexOf("  help [command]"));
+      const commands = [...listed.matchAll(/^ {2}([a-z-]+) /gm)].map(([, name]) => name!);
+      expect(commands).to.have.length.greaterThan(20);
+      for (const command of commands) {
+        // The first loads that command alone, the second loads all.
+        const help = await cli([command, "--help"]);
+        expect(help, command).to.deep.equal(await cli(["help", command]));
+        expect([help.code, help.out.includes("--endpoint <url,...>")], command).to.deep.equal([0, true]);
+      }
+    });
+
+    it("--version is that of the checkout or image", async () => {
+      const { version } = JSON.parse(readFileSync("package.json", "utf8")) as { version: string };
+      expect(await cli(["--version"])).to.deep.equal({ code: 0, out: `${version}\n`, err: "" });
+    });
+
+    it("wrong usage is code 2, on stderr, and sends nothing", async () => {
+      const server = await serve(() => written);
+      const to = ["--endpoint", server.endpoint];
+      for (const args of [
+        ["bogus"],
+        ["get", "only-bucket"],
+        ["get", "b", "k", "--r", "9"],
+        ["get", "b", "k", "--output", "xml"],
+        ["put", "b", "k"],
+        ["put", "b", "k", "v", "--file", "f"],
+        ["put", "b", "k", "v", "--context", "c", "--resolve"],
+        ["put", "b", "", "v"],
+        ["put", "b", "k", "v", "--ttl", "30"],
+        ["renew", "b", "k"],
+        ["list", ""],
+        ["count", "--bucket", ""],
+        ["export", path.join(scratch, "e"), "--bucket", ""],
+        ["bench", "--reads", "2"],
+        ["get", "b", "k", "--timeout-ms", "0"],
+        ["get", "b", "k", "--endpoint", "http://"],
+      ]) {
+        const { code, out, err } = await cli([...args, ...to]);
+        expect([code, out], args.join(" ")).to.deep.equal([2, ""]);
+        expect(err, args.join(" ")).to.match(/\S/);
+      }
+      expect(server.seen).to.have.length(0);
+    });
+  });
+
+  describe("get", () => {
+    it("writes the value and nothing else", async () => {
+      const server = await serve(() => oneValue('{"a":1}'));
+      const run = await cli(["get", "b", "k", "--endpoint", server.endpoint]);
+      expect(run).to.deep.equal({ code: 0, out: '{"a":1}', err: "" });
+    });
+
+    it("a missing key is code 3; as JSON it still has its context", async () => {
+      const server = await serve(() => noValue("of-tombstone"));
+      const text = await cli(["get", "b", "k", "--endpoint", server.endpoint]);
+      expect([text.code, text.out]).to.deep.equal([3, ""]);
+      expect(text.err).to.match(/no such key \(it was deleted\)/);
+      const json = await cli(["get", "b", "k", "--endpoint", server.endpoint, "--output", "json"]);
+      expect(json.code).to.equal(3);
+      expect(JSON.parse(json.out)).to.deep.equal({
+        siblings: [],
+        context: "of-tombstone",
+        owners: { answered: 3, total: 3 },
+      });
+    });
+
+    it("says of a missing key how many owners answered, if others may have it", async () => {
+      for (const [owners, said] of [
+        ["2/3", "dynamokv: no such key\n"],
+        ["1/3", "dynamokv: no such key; only 1 of 3 owners answered\n"],
+      ] as const) {
+        const answer = noValue();
+        const server = await serve(() => ({
+          ...answer,
+          headers: { ...answer.headers, "X-Dynamo-Owners": owners },
+        }));
+        expect((await cli(["get", "b", "k", "--endpoint", server.endpoint])).err).to.equal(said);
+      }
+    });
+
+    it("several values are code 4 and never stdout; the message says how to settle them", async () => {
+      const server = await serve(() => severalValues('["a"]', '["b"]'));
+      const run = await cli(["get", "b", "it's", "--endpoint", server.endpoint]);
+      expect([run.code, run.out]).to.deep.equal([4, ""]);
+      expect(run.err)
+        .to.include("[2]")
+        .and.include(String.raw`put b 'it'\''s' MERGED-VALUE --resolve`);
+      const one = await cli(["get", "b", "k", "--sibling", "2", "--endpoint", server.endpoint]);
+      expect(one).to.deep.equal({ code: 0, out: '["b"]', err: "" });
+      expect((await cli(["get", "b", "k", "--sibling", "3", "--endpoint", server.endpoint])).code).to.equal(
+        2,
+      );
+    });
+
+    it("as JSON gives all siblings and the context, code 0", async () => {
+      const server = await serve(() => severalValues('["a"]', '["b"]'));
+      const run = await cli(["get", "b", "k", "-o", "json", "--endpoint", server.endpoint]);
+      expect(run.code).to.equal(0);
+      const body = JSON.parse(run.out) as { siblings: { value: string; json: unknown }[]; context: string };
+      expect(body.context).to.equal("of-all");
+      expect(body.siblings.map((sibling) => sibling.json)).to.deep.equal([["a"], ["b"]]);
+      expect(Buffer.from(body.siblings[0]!.value, "base64").toString()).to.equal('["a"]');
+    });
+  });
+
+  describe("put and delete", () => {
+    it("takes the value from the argument, a file or stdin", async () => {
+      const server = await serve(() => written);
+      const file = path.join(scratch, "value");
+      writeFileSync(file, "from file");
+      const to = ["--endpoint", server.endpoint];
+      expect((await cli(["put", "b", "k", "from argument", ...to])).out).to.equal(
+        "stored\ncontext: after-write\n",
+      );
+      await cli(["put", "b", "k", "--file", file, "--content-type", "text/css", ...to]);
+      await cli(["put", "b", "k", ...to], { stdin: "from stdin" });
+      expect(server.seen.map((request) => request.body.toString())).to.deep.equal([
+        "from argument",
+        "from file",
+        "from stdin",
+      ]);
+      expect(server.seen.map((request) => request.headers["content-type"])).to.deep.equal([
+        "text/plain; charset=utf-8",
+        "text/css",
+        "application/octet-stream",
+      ]);
+    });
+
+    it("--context sends it, --resolve reads one first", async () => {
+      const server = await serve((request) =>
+        request.method === "GET" ? severalValues('["a"]', '["b"]') : written,
+      );
+      const to = ["--endpoint", server.endpoint, "--output", "json"];
+      const run = await cli(["put", "b", "k", "v", "--context", "mine", ...to]);
+      expect(JSON.parse(run.out)).to.deep.equal({ context: "after-write" });
+      await cli(["put", "b", "k", "v", "--resolve", ...to]);
+      await cli(["delete", "b", "k", "--context", "mine", ...to]);
+      const contexts = server.seen.map((request) => [request.method, request.headers["x-dynamo-context"]]);
+      expect(contexts).to.deep.equal([
+        ["PUT", "mine"],
+        ["GET", undefined],
+        ["PUT", "of-all"],
+        ["DELETE", "mine"],
+      ]);
+    });
+
+    it("a write that may have been applied is code 5; one that was refused is code 1", async () => {
+      const maybe = await serve(() => errorAnswer(503, { code: "quorum_unreachable", maybeApplied: true }));
+      const to = (server: ScriptedServer): string[] => [
+        "--endpoint",
+        server.endpoint,
+        "--timeout-ms",
+        "50000",
+      ];
+      const run = await cli(["put", "b", "k", "v", "-o", "json", ...to(maybe)]);
+      expect(run.code).to.equal(5);
+      const { error } = JSON.parse(run.err) as { error: Record<string, unknown> };
+      expect(error).to.include({ code: "quorum_unreachable", maybeApplied: true, status: 503 });
+      const refused = await serve(() => errorAnswer(400, { code: "invalid_context" }));
+      const text = await cli(["put", "b", "k", "v", ...to(refused)]);
+      expect(text.code).to.equal(1);
+      expect(text.err).to.match(/said invalid_context[^]*code invalid_context, request r-1/);
+    });
+  });
+
+  describe("admin", () => {
+    const id = "00000000-0000-4000-8000-000000000001";
+    const other = "00000000-0000-4000-8000-000000000002";
+    const member = (memberId: string, change: Partial<AdminMember>): AdminMember => ({
+      id: memberId,
+      name: `node-${memberId.at(-1)}`,
+      address: `127.0.0.1:708${memberId.at(-1)}`,
+      clientAddress: `127.0.0.1:808${memberId.at(-1)}`,
+      zone: "a",
+      version: "0.1.0",
+      state: "active",
+      reachable: true,
+      self: false,
+      believed: "up",
+      reason: "heard",
+      downSince: null,
+      incarnation: 1,
+      condition: "serving",
+      suspectedBy: [],
+      ...change,
+    });
+    const json = (body: unknown): { status: number; body: string } => ({
+      status: 200,
+      body: JSON.stringify(body),
+    });
+
+    it("members says what one node believes, why, since when, and who else suspects whom", async () => {
+      const downSince = new Date(Date.now() - 90_000).toISOString();
+      const down = member(other, { believed: "down", reason: "silent", downSince, suspectedBy: [id] });
+      const server = await serve(() => json({ members: [member(id, { self: true }), down] }));
+      const run = await cli(["members", "--admin", server.endpoint]);
+      expect(run.code).to.equal(0);
+      expect(run.out).to.match(/node-1 .* self +serving +- /);
+      expect(run.out).to.match(/node-2 .* DOWN \(silent\) 2 min +- +node-1 /);
+    });
+
+    it("members --all shows who believes whom down, and which node did not answer", async () => {
+      const first = await serve(() =>
+        json({ members: [member(id, { self: true }), member(other, { believed: "down" })] }),
+      );
+      const second = await serve(() => json({ members: [member(id, {}), member(other, { self: true })] }));
+      const gone = await ScriptedServer.start(() => written);
+      await gone.stop();
+      const admins = [first, second, gone].map(({ endpoint }) => endpoint).join(",");
+      const run = await cli(["members", "--all", "--admin", admins]);
+      expect(run.code).to.equal(1);
+      expect(run.out).to.match(/NODE +node-1 +node-2 +ABOUT ITSELF\nnode-1 +self +DOWN +serving\n/);
+      expect(run.out).to.match(/node-2 +up +self +serving\n/);
+      expect(run.out).to.match(/\? +\? +.*cannot connect/);
+      const asJson = await cli(["members", "--all", "--admin", first.endpoint, "-o", "json"]);
+      const { nodes } = JSON.parse(asJson.out) as { nodes: { endpoint: string; members: unknown[] }[] };
+      expect([asJson.code, nodes[0]!.endpoint, nodes[0]!.members.length]).to.deep.equal([
+        0,
+        first.endpoint,
+        2,
+      ]);
+    });
+
+    it("locate shows owners before stand-ins, from the first admin port that answers", async () => {
+      const node = (port: number): object => ({
+        id: `id-${port}`,
+        name: `node-${port}`,
+        address: `127.0.0.1:${port}`,
+        zone: "",
+      });
+      const list = { position: "00ff", partition: 7, owners: [node(1), node(2)], fallbacks: [node(3)] };
+      const server = await serve(() => json(list));
+      const gone = await ScriptedServer.start(() => written);
+      await gone.stop();
+      const run = await cli(["locate", "a/b", "k", "--admin", `${gone.endpoint},${server.endpoint}`]);
+      expect(run.code).to.equal(0);
+      expect(run.out).to.match(/partition 7\n[^]*node-1 +owner 1[^]*node-2 +owner 2[^]*node-3 +stand-in 1/);
+      expect(server.seen[0]?.target).to.equal("/admin/v1/preference-list/a%2Fb/k");
+    });
+
+    it("a secret that is missing or malformed is named, before anything is sent", async () => {
+      const server = await serve(() => json({}));
+      const form = ["ring", "form", "--cluster-id", "shop", "--admin", server.endpoint, "--secret-file"];
+      const missing = await cli([...form, path.join(scratch, "none")]);
+      expect([missing.code, missing.err.includes("--secret-file")]).to.deep.equal([2, true]);
+      const bad = path.join(scratch, "bad");
+      writeFileSync(bad, "hunter2\n");
+      const malformed = await cli([...form, bad]);
+      expect(malformed.err).to.include(bad).and.not.include("hunter2");
+      expect(server.seen).to.have.length(0);
+    });
+  });
+});

@@ -1,0 +1,34 @@
+import type { ClusterNode } from "../../../../common/api/cluster.ts";
+
+/** A node with which nothing is wrong. Tests change what they are about. */
+export const SERVING_NODE = {
+  name: "node-1",
+  id: "11111111-1111-4111-8111-111111111111",
+  zone: "",
+  clientAddress: "127.0.0.1:8081",
+  version: "1.0.0",
+  member: "active",
+  answered: true,
+  state: "serving",
+  stateReason: "",
+  believed: "up",
+  reason: "heard",
+  downSince: null,
+  suspectedBy: [],
+  writesWaiting: 0,
+  report: {
+    ringHash: "ab",
+    ringGeneration: 0,
+    ringEpoch: 1,
+    keys: 208,
+    tombstones: 0,
+    bytes: 1,
+    freeBytes: 44_023_414_784,
+    keptFor: {},
+    partitionsLeft: 0,
+    unequal: [],
+    peersAhead: [],
+    accessProblem: "",
+    uptimeSeconds: 1_260,
+  },
+} as const satisfies ClusterNode;

@@ -1,0 +1,59 @@
+import { Writable } from "node:stream";
+import { expect } from "chai";
+import { createLog } from "../../../common/log.ts";
+
+describe("log", () => {
+  let text: string;
+  let stream: Writable;
+
+  beforeEach(() => {
+    text = "";
+    stream = new Writable({
+      write(chunk: Buffer, _encoding, done) {
+        text += chunk.toString();
+        done();
+      },
+    });
+  });
+
+  function lines(): Record<string, unknown>[] {
+    return text
+      .trimEnd()
+      .split("\n")
+      .map((line) => JSON.parse(line) as Record<string, unknown>);
+  }
+
+  it("is one JSON object a line: time, level, event, message, then the fields", () => {
+    const log = createLog({ level: "info", base: { nodeId: "n" }, stream });
+    const started = { level: "info", event: "node_started", message: "node n has started" } as const;
+    log({ ...started, port: 1, durationMs: 12.345678, error: new Error("why") });
+    log({ level: "debug", event: "detail_seen", message: "not at this level" });
+    log({ level: "error", event: "two_lines", message: "two\nlines" });
+    const [first, second, ...rest] = lines();
+    expect(rest).to.deep.equal([]);
+    expect(Object.keys(first!).slice(0, 5)).to.deep.equal(["time", "level", "event", "message", "nodeId"]);
+    expect(first).to.include({ level: "info", event: "node_started", message: "node n has started" });
+    expect(first).to.include({ nodeId: "n", port: 1, durationMs: 12.346 });
+    expect(first!["error"]).to.include({ message: "why" });
+    expect(new Date(String(first!["time"])).getTime()).to.be.closeTo(Date.now(), 60_000);
+    expect(second).to.include({ level: "error", message: "two\nlines" });
+  });
+
+  it("holds nothing that a terminal obeys, and reads as it was said", () => {
+    const reason = "\u001B[2J\u009B2J\u202E";
+    const log = createLog({ level: "info", base: {}, stream });
+    log({ level: "info", event: "peer_refused", message: "refused", reason });
+    expect(text).not.to.match(/(?!\n)[\p{Control}\p{Bidi_Control}]/u);
+    expect(JSON.parse(text)).to.include({ reason });
+  });
+
+  it("says the same about the same peer only once in 30 s", () => {
+    const log = createLog({ level: "info", base: {}, stream });
+    const sayDown = (peer: string): void =>
+      log({ level: "warn", event: "peer_down", message: `${peer} is down`, throttleBy: peer });
+    for (let i = 0; i < 100; i++) sayDown("p");
+    sayDown("q");
+    expect(lines().map(({ message }) => message)).to.deep.equal(["p is down", "q is down"]);
+    expect(lines()[0]).not.to.have.property("throttleBy");
+  });
+});

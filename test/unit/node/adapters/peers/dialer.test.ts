@@ -1,0 +1,179 @@
+import { expect } from "chai";
+import { defaultPeerLimits, type PeerLimits } from "../../../../../node/adapters/peers/connection.ts";
+import {
+  type DialOutcome,
+  formatPeerAddress,
+  isWildcard,
+  parsePeerAddress,
+  type PeerAddress,
+  PeerDialer,
+} from "../../../../../node/adapters/peers/dialer.ts";
+import type { NodeId } from "../../../../../node/core/node-id.ts";
+import { FakeClock } from "../../../fake-clock.ts";
+import { until } from "../../../until.ts";
+import { newNodeId } from "./peer-fixture.ts";
+
+const ONE: PeerAddress = { host: "127.0.0.1", port: 1 };
+const TWO: PeerAddress = { host: "127.0.0.1", port: 2 };
+
+describe("peer dialer", () => {
+  const clock = new FakeClock();
+  let dialer: PeerDialer;
+  let dials: { address: string; atMs: number; done: (outcome: DialOutcome) => void }[];
+  let connected: Set<NodeId>;
+  let members: Set<NodeId>;
+  let events: string[];
+
+  function start(seeds: PeerAddress[], limits: Partial<PeerLimits> = {}): void {
+    clock.freeze();
+    dials = [];
+    events = [];
+    connected = new Set();
+    members = new Set();
+    dialer = new PeerDialer(
+      {
+        limits: { ...defaultPeerLimits, backoffMsMin: 10, backoffMsMax: 80, ...limits },
+        log: ({ event }) => events.push(event),
+        dial: ({ address }, done) =>
+          dials.push({ address: formatPeerAddress(address), atMs: performance.now(), done }),
+        isConnected: (peer) => connected.has(peer),
+        isMember: (peer) => members.has(peer),
+      },
+      seeds,
+    );
+  }
+
+  async function advanceToDial(count: number): Promise<void> {
+    for (let i = 0; i < 1_000 && dials.length < count; i++) await clock.advance(1);
+    expect(dials.length).to.be.at.least(count);
+  }
+
+  /** Makes the first `count` dials fail, each as soon as it comes. */
+  async function failUntil(count: number): Promise<void> {
+    for (let i = 0; i < count; i++) {
+      await advanceToDial(i + 1);
+      dials[i]!.done({ kind: "failed" });
+    }
+  }
+
+  async function quiet(durationMs = 200): Promise<void> {
+    const before = dials.length;
+    await clock.advance(durationMs);
+    expect(dials.length).to.equal(before);
+  }
+
+  afterEach(() => dialer.close());
+
+  it("makes one attempt at a time, with pauses that grow up to a bound", async () => {
+    start([ONE]);
+    await advanceToDial(1);
+    await quiet();
+    await failUntil(9);
+    await advanceToDial(10);
+    const pauses = dials.slice(1).map((dial, i) => dial.atMs - dials[i]!.atMs);
+    for (const pause of pauses.slice(3)) expect(pause).to.be.within(40, 81);
+  });
+
+  it("rests while the peer is connected, and tries all its addresses at once when it is lost", async () => {
+    start([ONE]);
+    const peer = newNodeId();
+    await advanceToDial(1);
+    connected.add(peer);
+    dialer.learn(peer, TWO);
+    dials[0]!.done({ kind: "connected", peer });
+    await quiet();
+    connected.delete(peer);
+    dialer.wake(peer);
+    await advanceToDial(3);
+    expect(new Set(dials.slice(1).map((dial) => dial.address))).to.deep.equal(
+      new Set(["127.0.0.1:1", "127.0.0.1:2"]),
+    );
+  });
+
+  it("forgets a learnt address that leads back here or is out of date, but no seed", async () => {
+    start([ONE], { backoffMsMax: 20 });
+    const peer = newNodeId();
+    dialer.learn(peer, TWO);
+    await advanceToDial(2);
+    dials.find((dial) => dial.address === "127.0.0.1:2")!.done({ kind: "self" });
+    await quiet(100);
+    const [seedDial] = dials.filter((dial) => dial.address === "127.0.0.1:1");
+    dialer.learn(peer, ONE);
+    dialer.forget(peer, ONE);
+    seedDial!.done({ kind: "failed" });
+    await advanceToDial(3);
+    expect(dials[2]!.address).to.equal("127.0.0.1:1");
+  });
+
+  it("comes back only after the longest pause to a peer that refused it", async () => {
+    start([ONE], { backoffMsMax: 300 });
+    await advanceToDial(1);
+    dials[0]!.done({ kind: "refused" });
+    await quiet(150);
+    await advanceToDial(2);
+  });
+
+  it("bounds the addresses that it remembers, and says so", async () => {
+    start([], { addressesMax: 3 });
+    for (let port = 1; port <= 5; port++) dialer.learn(newNodeId(), { host: "127.0.0.1", port });
+    await advanceToDial(3);
+    await quiet(50);
+    expect(dials).to.have.length(3);
+    expect(events).to.deep.equal(["peer_address_ignored", "peer_address_ignored"]);
+  });
+
+  it("says once that a name leads nowhere", async () => {
+    start([{ host: "no..host", port: 1 }], { resolveIntervalMs: 20 });
+    await until("the warning", () => events.length > 0);
+    expect(events).to.deep.equal(["peer_seed_not_resolved"]);
+    expect(dials).to.deep.equal([]);
+  });
+
+  it("gives a learnt address up where nobody was for long, unless a member or a seed is there", async () => {
+    const THREE = { host: "127.0.0.1", port: 3 };
+    start([TWO], { forgetAfterMs: 100 });
+    const member = newNodeId();
+    members.add(member);
+    dialer.learn(newNodeId(), ONE);
+    dialer.learn(member, THREE);
+    const overMs = performance.now() + 100;
+    const failedLate: string[] = [];
+    const times = (port: number): number => failedLate.filter((each) => each.endsWith(`:${port}`)).length;
+    for (let i = 0; times(2) < 6 || times(3) < 6; i++) {
+      await advanceToDial(i + 1);
+      if (performance.now() > overMs) failedLate.push(dials[i]!.address);
+      dials[i]!.done({ kind: "failed" });
+    }
+    expect(times(1), "the first failure after its time is the last").to.be.at.most(1);
+  });
+});
+
+describe("peer address", () => {
+  it("is host:port, an IPv6 host in brackets, and written as it was read", () => {
+    for (const text of ["10.0.0.1:7081", "node-0.nodes.default.svc:1", "[fd00::2]:65535"]) {
+      expect(formatPeerAddress(parsePeerAddress(text)!)).to.equal(text);
+    }
+    expect(parsePeerAddress("[::1]:7")).to.deep.equal({ host: "::1", port: 7 });
+  });
+
+  it("is nothing else", () => {
+    for (const text of [
+      "",
+      "host",
+      ":1",
+      "host:",
+      "host:0",
+      "host:65536",
+      "::1:7",
+      "[host]:1",
+      "a b:1",
+      "http://a:1",
+    ]) {
+      expect(parsePeerAddress(text), text).to.equal(undefined);
+    }
+  });
+
+  it("cannot be dialled where it means every interface", () => {
+    expect(["0.0.0.0", "::", "127.0.0.1"].map(isWildcard)).to.deep.equal([true, true, false]);
+  });
+});

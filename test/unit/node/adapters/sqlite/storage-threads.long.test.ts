@@ -1,0 +1,208 @@
+import { cpSync, mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import Sqlite from "better-sqlite3";
+import { expect } from "chai";
+import { DatabaseFailure } from "../../../../../node/core/ports/database.ts";
+import { until } from "../../../until.ts";
+import { keyNamed, OWNER_A, OWNER_B, seenDots, writeOf } from "../../core/storage/sample-writes.ts";
+import { MEBIBYTE, put, threadedStorage, valuesOf } from "./threaded-storage.ts";
+
+describe("startStorage, under load and across restarts", () => {
+  const { start, stop, dataDir, events } = threadedStorage();
+
+  function bytesIn(directory: string): number {
+    return readdirSync(directory).reduce((sum, name) => sum + statSync(join(directory, name)).size, 0);
+  }
+
+  it("commits concurrent writes in groups, loses none, and counts them", async () => {
+    const storage = await start({ readers: 2 });
+    const names = Array.from({ length: 2_000 }, (_, i) => `key-${i}`);
+    await Promise.all(names.map((name) => put(storage, name, name)));
+    const batches = events().filter(({ kind }) => kind === "batch_committed");
+    expect(batches.length).to.be.lessThan(200);
+    const values = await Promise.all(names.map((name) => valuesOf(storage, name)));
+    expect(values).to.deep.equal(names.map((name) => [name]));
+    expect(storage.stats().dataRows).to.equal(2_000);
+  });
+
+  it("counts the tombstones of its own data, also after a restart and after its identity row was corrupted", async () => {
+    const storage = await start();
+    const { dot } = await put(storage, "a", "value");
+    await put(storage, "a", "", { tombstone: true, seen: seenDots(dot) });
+    await put(storage, "b", "", { tombstone: true });
+    await put(storage, "c", "value");
+    await put(storage, "d", "", { tombstone: true, keptFor: [OWNER_A] });
+    const counted = { count: 2, inDoubt: false };
+    expect(storage.stats().tombstones).to.deep.equal(counted);
+    await stop(storage);
+    const file = new Sqlite(join(dataDir(), "data.db"));
+    const again = await start();
+    expect(again.stats().tombstones).to.deep.equal(counted);
+    await stop(again);
+    file.prepare("UPDATE merkle_changes SET changes = ? WHERE seq = 9007199254740991").run(Buffer.from("{"));
+    file.close();
+    const third = await start();
+    expect(third.stats().tombstones).to.deep.equal({ count: 0, inDoubt: true });
+    expect((await third.store.countTombstones()).ok).to.equal(true);
+    expect(third.stats().tombstones).to.deep.equal(counted);
+  });
+
+  it("lists what it keeps for an owner, forgets it when told, and counts both, also after a restart", async () => {
+    const storage = await start();
+    for (const name of ["x", "y", "z"]) await put(storage, name, "a", { keptFor: [OWNER_A] });
+    await put(storage, "y", "b", { keptFor: [OWNER_B] });
+    await stop(storage);
+    const again = await start();
+    const counts = (): unknown => [again.stats().hintRows, Object.fromEntries(again.stats().hintsByOwner)];
+    expect(counts()).to.deep.equal([3, { [OWNER_A]: 3, [OWNER_B]: 1 }]);
+    const limits = { rows: 2, bytes: 1_000_000 };
+    let after: Uint8Array | undefined;
+    do {
+      const batch = await again.store.hintsFor({ owner: OWNER_A, after, limits });
+      if (batch.status === "failed") throw new Error(batch.message);
+      for (const { position, digest } of batch.hints) {
+        expect(await again.store.forgetHint({ position, digest, owner: OWNER_A })).to.include({
+          ok: true,
+        });
+      }
+      after = batch.next;
+    } while (after !== undefined);
+    expect(counts()).to.deep.equal([1, { [OWNER_B]: 1 }]);
+    expect(await valuesOf(again, "x")).to.equal("not_found");
+    expect(await valuesOf(again, "y")).to.have.members(["a", "b"]);
+    await stop(again);
+    const third = await start();
+    expect(Object.fromEntries(third.stats().hintsByOwner)).to.deep.equal({ [OWNER_B]: 1 });
+  });
+
+  it("never repeats a dot when an old copy of the database is put back", async () => {
+    const storage = await start();
+    const kept = await put(storage, "cart", "a");
+    await stop(storage);
+    const copy = mkdtempSync(join(tmpdir(), "dynamokv-copy-"));
+    cpSync(dataDir(), copy, { recursive: true });
+    const second = await start();
+    const lost = await put(second, "cart", "b");
+    await stop(second);
+    rmSync(dataDir(), { recursive: true });
+    cpSync(copy, dataDir(), { recursive: true });
+    rmSync(copy, { recursive: true });
+    const third = await start();
+    const after = await put(third, "cart", "c");
+    expect(await valuesOf(third, "cart")).to.have.members(["a", "c"]);
+    expect(new Set([kept, lost, after].map(({ dot }) => `${dot.actor}:${dot.n}`)).size).to.equal(3);
+  });
+
+  it("keeps the logs bounded under a steady load of writes and reads", async function () {
+    const pagesMin = 500;
+    const storage = await start({ checkpointPagesMin: pagesMin });
+    const value = new Uint8Array(2_000).fill(7);
+    let largest = 0;
+    const worker = async (first: number): Promise<void> => {
+      for (let i = 0; i < 250; i++) {
+        await put(storage, `key-${first}-${i}`, "", { value });
+        await storage.store.read({ ...keyNamed(`key-${first}-${i >> 1}`), want: "record" });
+      }
+    };
+    const watch = setInterval(() => (largest = Math.max(largest, storage.stats().dataLogBytes)), 50);
+    await Promise.all(Array.from({ length: 32 }, (_, first) => worker(first * 1_000)));
+    await new Promise((resolve) => setTimeout(resolve, 1_100));
+    clearInterval(watch);
+    await until("most of it was checkpointed", () => storage.stats().dataBytes > 16 * MEBIBYTE);
+    const { dataLogBytes } = storage.stats();
+    expect(Math.max(largest, dataLogBytes)).to.be.lessThan(30 * MEBIBYTE);
+  });
+
+  it("takes writes again once the hints that filled the disk are delivered", async () => {
+    const volumeBytes = 24 * MEBIBYTE;
+    const measureFreeBytes = async (): Promise<number> => volumeBytes - bytesIn(dataDir());
+    const room = { freeBytesMin: 8 * MEBIBYTE, checkpointPagesMin: 256, measureFreeBytes };
+    const storage = await start(room);
+    await put(storage, "own", "a");
+    const value = new Uint8Array(64 * 1024);
+    for (let i = 0; storage.mode() === "read_write"; i++) {
+      await storage.store.coordinate(writeOf(`hint-${i}`, "", { value, keptFor: [OWNER_A] })).durable;
+      await new Promise((resolve) => setTimeout(resolve, 5));
+    }
+    expect(storage.stats().hintRows).to.be.greaterThan(50);
+    expect(await storage.store.coordinate(writeOf("own", "b")).durable).to.include({ code: "read_only" });
+    let after: Uint8Array | undefined;
+    do {
+      const batch = await storage.store.hintsFor({
+        owner: OWNER_A,
+        after,
+        limits: { rows: 64, bytes: MEBIBYTE },
+      });
+      if (batch.status === "failed") throw new Error(batch.message);
+      for (const { position, digest } of batch.hints) {
+        expect(await storage.store.forgetHint({ position, digest, owner: OWNER_A })).to.include({ ok: true });
+      }
+      after = batch.next;
+    } while (after !== undefined);
+    expect(storage.stats().hintRows).to.equal(0);
+    await until("it accepts writes again", () => storage.mode() === "read_write");
+    await put(storage, "own", "c");
+  });
+
+  it("takes writes again once the sessions that filled the disk have expired", async () => {
+    let freeBytes = 10 * MEBIBYTE;
+    const storage = await start({
+      freeBytesMin: MEBIBYTE,
+      ballastBytes: 0,
+      measureFreeBytes: async () => freeBytes,
+    });
+    const value = new Uint8Array(2 * MEBIBYTE);
+    const expiry = { expiresAtMs: 60_000, renewableUntilMs: 60_000 };
+    await storage.store.coordinate(writeOf("session", "", { value, expiry })).durable;
+    const turned = async (mode: string): Promise<void> => {
+      while (storage.mode() !== mode) await new Promise((resolve) => setTimeout(resolve, 20));
+    };
+    freeBytes = MEBIBYTE - 1;
+    await turned("read_only");
+    expect(await storage.store.sweep({ overMs: 60_000, rowsMax: 1 })).to.include({ status: "swept" });
+    await turned("read_write");
+  });
+
+  it("answers what anti-entropy asks from what is committed, and rebuilds leaves when told", async () => {
+    let storage = await start();
+    for (let i = 0; i < 40; i++) await put(storage, `key-${i}`, "value");
+    await stop(storage);
+    const raw = new Sqlite(join(dataDir(), "data.db"));
+    raw.exec("DELETE FROM record WHERE id <= 3");
+    raw.close();
+    storage = await start();
+    const { store } = storage;
+    const pass = async () => {
+      const read = await store.verifyRows({ after: undefined, rowsMax: 1_000 });
+      if (read.status === "failed") throw new Error(read.message);
+      return read;
+    };
+    const found = await pass();
+    expect([found.rowsChecked, found.leavesWrong.length]).to.deep.equal([37, 3]);
+    expect(await store.rebuildLeaves(found.leavesWrong)).to.have.property("ok", true);
+    expect((await pass()).leavesWrong).to.deep.equal([]);
+    const roots = await store.partitionRoots(256);
+    if (roots.status === "failed") throw new Error(roots.message);
+    expect(roots.partitions.reduce((sum, { keys }) => sum + keys, 0)).to.equal(37);
+    const [leaf] = found.leavesWrong;
+    const hashes = await store.leafHashes({ first: leaf!, count: 1 });
+    expect(hashes).to.deep.equal({ status: "read", leaves: [], rootsWrong: [] });
+  });
+
+  it("refuses a database of a newer schema and lets go of the directory", async () => {
+    await stop(await start());
+    const raw = new Sqlite(join(dataDir(), "hints.db"));
+    raw.pragma("user_version = 7");
+    raw.close();
+    const refused = await start().then(
+      () => undefined,
+      (error: unknown) => error,
+    );
+    expect(refused).to.be.instanceOf(DatabaseFailure).with.property("code", "schema_newer");
+    const repaired = new Sqlite(join(dataDir(), "hints.db"));
+    repaired.pragma("user_version = 1");
+    repaired.close();
+    await put(await start(), "cart", "a");
+  });
+});

@@ -1,0 +1,299 @@
+import { closeSync, mkdtempSync, openSync, rmSync, writeSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import Sqlite from "better-sqlite3";
+import { expect } from "chai";
+import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
+import { DatabaseFailure } from "../../../../../node/core/ports/database.ts";
+import { LEAF_COUNT } from "../../../../../node/core/ports/replica-store.ts";
+import { leafOf } from "../../../../../node/core/storage/merkle/leaves.ts";
+import { treeAsStored, treeOfRows } from "../../core/storage/merkle/tree-model.ts";
+import { keyNamed, writeOf } from "../../core/storage/sample-writes.ts";
+import { StoreRig } from "../../core/storage/store-rig.ts";
+
+const at = (first: number): Uint8Array => new Uint8Array(16).fill(first);
+const entry = (minute: number, first: number) => ({ minute, position: at(first) });
+
+describe("SqliteDatabase with a list of due rows", () => {
+  let directory: string;
+  let database: SqliteDatabase;
+
+  beforeEach(() => {
+    directory = mkdtempSync(join(tmpdir(), "dynamokv-due-"));
+    database = new SqliteDatabase({ path: join(directory, "data.db"), role: "write", cacheBytes: 1 << 20 });
+    database.begin();
+  });
+
+  afterEach(() => {
+    database.close();
+    rmSync(directory, { recursive: true, force: true });
+  });
+
+  it("gives the earliest first, once each, and keeps the list of seal rounds apart", () => {
+    for (const each of [entry(7, 1), entry(5, 2), entry(5, 1), entry(5, 2), entry(0, 3), entry(0, 4)])
+      database.due.add(each);
+    expect(database.due.through(4, 9)).to.deep.equal([]);
+    expect(database.due.through(6, 9)).to.deep.equal([entry(5, 1), entry(5, 2)]);
+    expect(database.due.through(9, 2)).to.deep.equal([entry(5, 1), entry(5, 2)]);
+    expect(database.due.forSeals(at(0), at(9), 9)).to.deep.equal([at(3), at(4)]);
+    expect(database.due.forSeals(at(3), at(9), 9)).to.deep.equal([at(4)]);
+    expect(database.due.forSeals(at(0), at(9), 1)).to.deep.equal([at(3)]);
+  });
+
+  it("removes what it is told, and comes back with the transaction of the rows", () => {
+    database.due.add(entry(5, 1));
+    database.commit();
+    database.begin();
+    database.due.remove(entry(5, 1));
+    database.due.remove(entry(5, 2));
+    expect(database.due.has(entry(5, 1))).to.equal(false);
+    database.rollback();
+    expect(database.due.has(entry(5, 1))).to.equal(true);
+    database.begin();
+  });
+});
+
+describe("SqliteDatabase whose list of due rows is damaged", () => {
+  let directory: string;
+  let path: string;
+
+  beforeEach(() => {
+    directory = mkdtempSync(join(tmpdir(), "dynamokv-due-"));
+    path = join(directory, "data.db");
+  });
+
+  afterEach(() => rmSync(directory, { recursive: true, force: true }));
+
+  const open = (role: "write" | "read" = "write") => new SqliteDatabase({ path, role, cacheBytes: 1 << 20 });
+
+  /** Closes the file, changes it, and opens it again. */
+  function reopened(database: SqliteDatabase, change: (raw: Sqlite.Database) => void): SqliteDatabase {
+    database.close();
+    const raw = new Sqlite(path);
+    change(raw);
+    raw.close();
+    return open();
+  }
+
+  function rotPage(page: number): void {
+    const file = openSync(path, "r+");
+    writeSync(file, new Uint8Array(4_096).fill(0xa5), 0, 4_096, (page - 1) * 4_096);
+    closeSync(file);
+  }
+
+  const session = (name: string) =>
+    writeOf(name, "value", { expiry: { expiresAtMs: 60_000, renewableUntilMs: 60_000 } });
+
+  /** Each page holds about 150 entries. */
+  for (const [entries, what] of [
+    [1, "its only page"],
+    [2_000, "its first page, which leads to the others"],
+  ] as const)
+    it(`takes writes, and lists its rows again with the next scrub: ${what}`, async () => {
+      let database = open();
+      let rig = new StoreRig({ data: database });
+      expect((await rig.until(rig.store.coordinate(session("old")).durable)).ok).to.equal(true);
+      database.begin();
+      for (let i = 1; i < entries; i++)
+        database.due.add({ minute: 9, position: new Uint8Array(16).fill(i % 251).fill(i >> 8, 0, 1) });
+      database.commit();
+      let page = 0;
+      database = reopened(database, (raw) => {
+        page = Number(raw.prepare("SELECT rootpage FROM sqlite_schema WHERE name = 'due'").pluck().get());
+      });
+      database.close();
+      rotPage(page);
+      database = open();
+      const reader = open("read");
+      rig = new StoreRig({ data: database, readerData: reader });
+      expect((await rig.until(rig.store.coordinate(session("new")).durable)).ok).to.equal(true);
+      const swept = async () => rig.until(rig.store.sweep({ overMs: 60_000, rowsMax: 256 }));
+      expect(await swept()).to.deep.include({ removed: [keyNamed("new").position] });
+      const verified = await rig.until(rig.store.verifyRows({ after: undefined, rowsMax: 256 }));
+      if (verified.status === "failed") throw new Error(verified.message);
+      expect(verified.mislisted).to.deep.equal([keyNamed("old").position]);
+      expect((await rig.until(rig.store.relistRows(verified.mislisted))).ok).to.equal(true);
+      expect(await swept()).to.deep.include({ removed: [keyNamed("old").position] });
+      reader.close();
+      database.close();
+    });
+
+  it("opens without the list, and begins a new one", () => {
+    const database = reopened(open(), (raw) => raw.exec("DROP TABLE due"));
+    database.begin();
+    database.due.add(entry(5, 1));
+    database.commit();
+    database.close();
+  });
+});
+
+describe("SqliteDatabase with a Merkle tree", () => {
+  let dir: string;
+  let path: string;
+  let open: SqliteDatabase[];
+
+  beforeEach(() => {
+    dir = mkdtempSync(join(tmpdir(), "dynamokv-tree-"));
+    path = join(dir, "data.db");
+    open = [];
+  });
+
+  afterEach(() => {
+    closeAll();
+    rmSync(dir, { recursive: true });
+  });
+
+  function openDatabase(role: "write" | "read" = "write", fileBytesMax?: number): SqliteDatabase {
+    const database = new SqliteDatabase({ path, role, cacheBytes: 1 << 20, fileBytesMax });
+    open.push(database);
+    return database;
+  }
+
+  function closeAll(): void {
+    // The writer closes last, so that it leaves no log behind.
+    for (const database of open.splice(0).toReversed()) database.close();
+  }
+
+  /** The writer and the reader each have their own connection, as in a node. */
+  function startRig(changesPerFold?: number): {
+    rig: StoreRig;
+    data: SqliteDatabase;
+    reader: SqliteDatabase;
+  } {
+    const data = openDatabase();
+    const reader = openDatabase("read");
+    const more = changesPerFold === undefined ? {} : { changesPerFold };
+    return { rig: new StoreRig({ data, readerData: reader, ...more }), data, reader };
+  }
+
+  async function putMany(rig: StoreRig, count: number, text: string, batch = 50): Promise<void> {
+    for (let i = 0; i < count; i++) {
+      rig.store.coordinate(writeOf(`key-${i}`, `${text}-${i}`));
+      if (i % batch === batch - 1) await rig.run();
+    }
+    await rig.run();
+  }
+
+  function expectSound(database: SqliteDatabase, partitions = 256): void {
+    expect(treeAsStored(database, partitions)).to.deep.equal(treeOfRows(database, partitions));
+  }
+
+  it("keeps leaves and roots right over many folds, restarts and overwritten rows, for readers too", async () => {
+    for (const text of ["first", "second"]) {
+      const { rig, data, reader } = startRig(2);
+      await putMany(rig, 420, text, 7);
+      expectSound(data);
+      expectSound(reader, 16);
+      expect(data.tree.changes(0).length).to.be.within(1, 257);
+      const read = await rig.until(rig.store.partitionRoots(64));
+      if (read.status === "failed") throw new Error(read.message);
+      const roots = read.partitions.map(({ root, keys }) => ({
+        root: Buffer.from(root).toString("hex"),
+        keys,
+      }));
+      expect(roots).to.deep.equal(treeOfRows(data, 64).roots);
+      closeAll();
+    }
+  });
+
+  it("gives two databases with the same records the same roots, however these came", async () => {
+    const { rig, data } = startRig();
+    await putMany(rig, 120, "value");
+    path = join(dir, "other.db");
+    const other = startRig(5);
+    for (const { position, record } of data.scan(undefined, 1_000).toReversed()) {
+      void other.rig.store.store({
+        position: new Uint8Array(position),
+        record: new Uint8Array(record),
+        keptFor: [],
+      });
+      if (position[15]! % 8 === 0) await other.rig.run();
+    }
+    await other.rig.run();
+    expect(treeAsStored(other.data, 256)).to.deep.equal(treeAsStored(data, 256));
+    other.rig.store.coordinate(writeOf("key-7", "another value"));
+    await other.rig.run();
+    const [ours, theirs] = [treeAsStored(data, 256), treeAsStored(other.data, 256)];
+    const differing = [...theirs.leaves].filter(([leaf, hash]) => ours.leaves.get(leaf) !== hash);
+    expect(differing.map(([leaf]) => leaf)).to.deep.equal([leafOf(keyNamed("key-7").position)]);
+  });
+
+  it("takes the tree back with the rows where a transaction fails, and goes on from there", async () => {
+    const data = openDatabase("write", 400 * 1024);
+    const rig = new StoreRig({ data, changesPerFold: 2 });
+    const outcomes = new Set<boolean>();
+    for (let i = 0; i < 60; i++) {
+      const value = new Uint8Array(i % 10 === 9 ? 90_000 : 500);
+      const { durable } = rig.store.coordinate(writeOf(`key-${i}`, "", { value }));
+      await rig.run();
+      outcomes.add((await durable).ok);
+      expectSound(data);
+    }
+    expect([...outcomes], "some were kept, some found the disk full").to.have.members([true, false]);
+  });
+
+  it("shows a reader the tree of the rows that it sees", () => {
+    const data = openDatabase();
+    const reader = openDatabase("read");
+    data.begin();
+    data.tree.writeChanges({ seq: 1, changes: new Uint8Array(0) });
+    data.commit();
+    data.begin();
+    data.tree.writeChanges({ seq: 2, changes: new Uint8Array(24).fill(1) });
+    expect(reader.tree.changes(0)).to.have.length(1);
+    data.commit();
+    expect(reader.tree.changes(1).map(({ seq }) => seq)).to.deep.equal([2]);
+    data.begin();
+    data.tree.dropChanges(1);
+    data.commit();
+    expect(reader.tree.changes(0).map(({ seq }) => seq)).to.deep.equal([2]);
+    expect(() => reader.tree.dropChanges(5)).to.throw(DatabaseFailure);
+  });
+
+  it("finds ranges of positions by bounds of any length", () => {
+    const data = openDatabase();
+    const firsts = [
+      [0, 0, 0],
+      [0, 0, 0x3f],
+      [0, 0, 0x40],
+      [0xff, 0xff, 0xff],
+    ];
+    data.begin();
+    for (const first of firsts) {
+      const position = new Uint8Array(16);
+      position.set(first);
+      data.write({ position, record: position, digest: position, mine: new Uint8Array(0), keptFor: [] });
+    }
+    data.commit();
+    const found = (after: number[], before: number[], limit = 9) => {
+      const range = [Uint8Array.from(after), Uint8Array.from(before), limit] as const;
+      const positions = data.digests(...range).map(({ position }) => position);
+      expect(data.positions(...range)).to.deep.equal(positions);
+      return positions.map((position) => position[2]);
+    };
+    expect(found([0, 0, 0], [0, 0, 0x40])).to.deep.equal([0, 0x3f]);
+    expect(found([0, 0, 0x40], Array<number>(17).fill(0xff))).to.deep.equal([0x40, 0xff]);
+    expect(found([], [0xff], 1)).to.deep.equal([0]);
+    expect(found([0, 0, 0, ...Array<number>(13).fill(0)], [1])).to.deep.equal([0x3f, 0x40]);
+  });
+
+  it("notices a block whose root rotted in the file", async () => {
+    const { rig, data } = startRig(1);
+    await putMany(rig, 300, "value", 10);
+    const [head] = data.tree.heads();
+    const raw = new Sqlite(path);
+    raw.prepare("UPDATE merkle_block SET root = zeroblob(16) WHERE block = ?").run(head!.block);
+    raw.close();
+    const verify = async () => {
+      const read = await rig.until(rig.store.verifyRows({ after: undefined, rowsMax: 10_000 }));
+      if (read.status === "failed") throw new Error(read.message);
+      return read;
+    };
+    const found = await verify();
+    expect(found).to.deep.include({ rowsChecked: 300, corrupt: [], next: undefined });
+    expect(found.leavesWrong).to.deep.equal([(head!.block + 1) * (LEAF_COUNT / 256) - 1]);
+    await rig.until(rig.store.rebuildLeaves(found.leavesWrong));
+    expect((await verify()).leavesWrong).to.deep.equal([]);
+    expectSound(data);
+  });
+});

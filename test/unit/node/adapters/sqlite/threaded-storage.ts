@@ -1,0 +1,73 @@
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { nodeTimers, wallClock } from "../../../../../node/adapters/runtime.ts";
+import {
+  startStorage,
+  type Storage,
+  type StorageOptions,
+} from "../../../../../node/adapters/sqlite/threads.ts";
+import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
+import { decodeRecord } from "../../../../../node/core/version/codec.ts";
+import { keyNamed, writeOf } from "../../core/storage/sample-writes.ts";
+
+export const MEBIBYTE = 1024 * 1024;
+
+/** Gives each test of the suite a new directory, and closes each storage that the test has started. */
+export function threadedStorage() {
+  let dataDir: string;
+  let events: CoreEvent[];
+  let open: Storage[];
+
+  beforeEach(() => {
+    dataDir = mkdtempSync(join(tmpdir(), "dynamokv-storage-"));
+    events = [];
+    open = [];
+  });
+
+  afterEach(async () => {
+    for (const storage of open) await storage.close();
+    rmSync(dataDir, { recursive: true });
+  });
+
+  async function start(more: Partial<StorageOptions> = {}): Promise<Storage> {
+    const storage = await startStorage({
+      dataDir,
+      // Each thread takes a tenth of a second of processor time to start.
+      readers: 1,
+      limits: { siblingsMax: 100, recordBytesMax: 16 * MEBIBYTE, hintBytesMax: 64 * MEBIBYTE },
+      clock: wallClock,
+      timers: nodeTimers,
+      observer: { event: (event) => void events.push(event) },
+      onFatal: (error) => {
+        throw error;
+      },
+      ballastBytes: MEBIBYTE,
+      freeBytesMin: 0,
+      ...more,
+    });
+    open.push(storage);
+    return storage;
+  }
+
+  async function stop(storage: Storage): Promise<void> {
+    open.splice(open.indexOf(storage), 1);
+    await storage.close();
+  }
+
+  return { start, stop, dataDir: () => dataDir, events: () => events };
+}
+
+export async function put(storage: Storage, name: string, text: string, more = {}) {
+  const { merged, durable } = storage.store.coordinate(writeOf(name, text, more));
+  const [record, stored] = [await merged, await durable];
+  if (!record.ok) throw new Error(record.message);
+  if (!stored.ok) throw new Error(stored.message);
+  return record;
+}
+
+export async function valuesOf(storage: Storage, name: string): Promise<string[] | string> {
+  const read = await storage.store.read({ ...keyNamed(name), want: "record" });
+  if (read.status !== "found") return read.status;
+  return decodeRecord(read.record!).siblings.map(({ value }) => new TextDecoder().decode(value));
+}

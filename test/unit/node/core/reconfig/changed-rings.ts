@@ -1,0 +1,34 @@
+import type { ChangeRequest } from "../../../../../node/core/reconfig/plan.ts";
+import { type Step, takeStep } from "../../../../../node/core/reconfig/transitions.ts";
+import type { Ring } from "../../../../../node/core/ring/ring.ts";
+import { planned } from "./change-scenes.ts";
+import { storeOf } from "./made-ring.ts";
+
+/** A step that must be possible. */
+export function stepped(ring: Ring, step: Step): Ring {
+  const outcome = takeStep(ring, step);
+  if (outcome.kind === "refused") throw new Error(outcome.message);
+  return outcome.ring;
+}
+
+export function beginningOf(ring: Ring, request: ChangeRequest, changeId = "change-1"): Step {
+  const joining = request.joining.map(({ id, zone }) => ({ id, zone, ringStore: storeOf(id) }));
+  const { nextOwners } = planned(ring, request);
+  return { kind: "begin", changeId, type: request.type, joining, leaving: request.leaving, nextOwners };
+}
+
+/** The rings of a whole change: one for each phase that is entered. */
+export function changed(
+  ring: Ring,
+  request: ChangeRequest,
+): Record<"transfer" | "flipped" | "ended" | "cancelled", Ring> {
+  const changeId = "change-1";
+  const transfer = stepped(ring, beginningOf(ring, request, changeId));
+  const flipped = stepped(transfer, { kind: "flip", changeId });
+  return {
+    transfer,
+    flipped,
+    ended: stepped(flipped, { kind: "end", changeId }),
+    cancelled: stepped(transfer, { kind: "cancel", changeId }),
+  };
+}

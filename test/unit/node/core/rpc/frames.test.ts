@@ -1,0 +1,294 @@
+import { expect } from "chai";
+import fc from "fast-check";
+import { MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
+import { InvariantBroken } from "../../../../../node/core/errors.ts";
+import type { Lane } from "../../../../../node/core/ports/transport.ts";
+import {
+  FRAME,
+  FrameQueue,
+  type FrameQueueLimits,
+  FrameReader,
+  linkFrame,
+} from "../../../../../node/core/rpc/frames.ts";
+import { scaled } from "../../../../property-defaults.ts";
+import { goldenFiles } from "./golden-files.ts";
+import { RecordingSink } from "./recording-sink.ts";
+
+const LIMITS: FrameQueueLimits = {
+  windowBytes: 1024 * 1024,
+  controlWindowBytes: 1024 * 1024,
+  messageBytesMax: 64 * 1024 * 1024,
+};
+
+describe("frame queue", () => {
+  it("adds four bytes to a small message", () => {
+    const queue = newQueue();
+    queue.offer(new Uint8Array(10), "foreground");
+    expect(Buffer.concat(queue.take())).to.have.length(14);
+  });
+
+  it("lays the small messages of a round side by side in one buffer", () => {
+    const queue = newQueue();
+    for (let i = 0; i < 32; i++) queue.offer(new Uint8Array(1_024), "foreground");
+    expect(queue.take()).to.have.length(1);
+    expect(queue.take()).to.deep.equal([]);
+  });
+
+  it("does not copy large parts", () => {
+    const queue = newQueue();
+    const large = new Uint8Array(20_000);
+    queue.offer(large, "foreground");
+    expect(queue.take()).to.include(large);
+  });
+
+  it("takes the link's own frames first, then control, then foreground", () => {
+    const queue = newQueue();
+    queue.offer(Uint8Array.of(1), "foreground");
+    queue.offer(Uint8Array.of(2), "control");
+    queue.offerLinkFrame(linkFrame(FRAME.ping, Uint8Array.of(3)));
+    expect(saidBy(queue)).to.deep.equal(["ping hex:03", "control hex:02", "foreground hex:01"]);
+  });
+
+  it("lets a small message wait behind at most one fragment of a long one", () => {
+    const queue = newQueue();
+    queue.offer(new Uint8Array(20_000_000), "foreground");
+    expect(bytesOf(queue.take())).to.be.lessThan(66_000);
+    queue.offer(Uint8Array.of(1), "foreground");
+    const sink = new RecordingSink();
+    const round = Buffer.concat(queue.take());
+    new FrameReader(sink, LIMITS.messageBytesMax).push(round.subarray(0, 5));
+    expect(sink.said()).to.deep.equal(["foreground hex:01"]);
+  });
+
+  it("keeps a long message moving however many small ones come", () => {
+    const queue = newQueue();
+    queue.offer(new Uint8Array(1_000_000), "foreground");
+    const sink = new RecordingSink();
+    const reader = new FrameReader(sink, LIMITS.messageBytesMax);
+    let rounds = 0;
+    while (!sink.messages.some((each) => each.bytes.length === 1_000_000)) {
+      expect(++rounds).to.be.lessThan(20);
+      for (let i = 0; i < 200; i++) queue.offer(new Uint8Array(1_000), "foreground");
+      for (const piece of queue.take()) reader.push(piece);
+    }
+  });
+
+  it("gives long messages turns, so that a lesser one is not held up by a greater", () => {
+    const queue = newQueue({ windowBytes: 64 * 1024 * 1024 });
+    queue.offer(new Uint8Array(20_000_000), "foreground");
+    queue.offer(new Uint8Array(200_000), "foreground");
+    queue.offer(new Uint8Array(300_000), "control");
+    const sink = new RecordingSink();
+    drainInto(queue, sink);
+    expect(sink.messages.map((each) => each.bytes.length)).to.deep.equal([300_000, 200_000, 20_000_000]);
+  });
+
+  it("never has more long messages under way than the receiver allows", () => {
+    const queue = newQueue({
+      windowBytes: 64 * 1024 * 1024,
+      controlWindowBytes: 64 * 1024 * 1024,
+      messageBytesMax: 4_000_000,
+    });
+    for (let i = 0; i < 40; i++)
+      expect(queue.offer(new Uint8Array(700_000), i % 2 === 0 ? "bulk" : "control")).to.equal(true);
+    const sink = new RecordingSink();
+    drainInto(queue, sink, 4_000_000);
+    expect(sink.messages).to.have.length(40);
+    expect(queue.queuedBytes).to.equal(0);
+  });
+
+  it("refuses a message when the window of its class is full, whatever the other classes hold", () => {
+    const queue = newQueue({ windowBytes: 100_000, controlWindowBytes: 1_000 });
+    expect(queue.offer(new Uint8Array(60_000), "foreground")).to.equal(true);
+    expect(queue.offer(new Uint8Array(60_000), "foreground")).to.equal(false);
+    expect(queue.offer(new Uint8Array(90_000), "foreground")).to.equal(true);
+    expect(queue.offer(new Uint8Array(70_000), "foreground")).to.equal(false);
+    expect(queue.offer(new Uint8Array(900), "control")).to.equal(true);
+    expect(queue.offer(new Uint8Array(900), "control")).to.equal(false);
+    drainInto(queue, new RecordingSink());
+    expect(queue.queuedBytes).to.equal(0);
+    expect(queue.offer(new Uint8Array(60_000), "foreground")).to.equal(true);
+  });
+
+  it("takes one message larger than its window where nothing else waits, none beyond the peer's limit", () => {
+    const queue = newQueue({ windowBytes: 1_000, messageBytesMax: 200_000 });
+    expect(queue.offer(new Uint8Array(150_000), "bulk")).to.equal(true);
+    expect(queue.offer(new Uint8Array(150_000), "bulk")).to.equal(false);
+    expect(queue.offer(new Uint8Array(200_001), "control")).to.equal(false);
+  });
+
+  it("counts tiny messages by more than their bytes", () => {
+    const queue = newQueue({ windowBytes: 65_000 });
+    let taken = 0;
+    while (queue.offer(Uint8Array.of(1), "foreground")) taken++;
+    expect(taken).to.equal(1_000);
+  });
+
+  it("does not take an empty message", () => {
+    expect(() => newQueue().offer(new Uint8Array(0), "foreground")).to.throw(InvariantBroken);
+  });
+
+  for (const { name, bytes, meaning } of goldenFiles<{ about: string; offered: [string, string][] }>(
+    "frames",
+  )) {
+    if (meaning.offered === undefined) continue;
+    it(`writes ${name}: ${meaning.about}`, () => {
+      const queue = newQueue();
+      for (const [lane, hex] of meaning.offered) {
+        queue.offer(Uint8Array.from(Buffer.from(hex, "hex")), lane as "control" | "foreground" | "bulk");
+      }
+      expect(Buffer.concat(queue.take()).toString("hex")).to.equal(Buffer.from(bytes).toString("hex"));
+    });
+  }
+});
+
+function newQueue(limits: Partial<FrameQueueLimits> = {}): FrameQueue {
+  return new FrameQueue({ ...LIMITS, ...limits }, (length) => new Uint8Array(length));
+}
+
+function bytesOf(pieces: readonly Uint8Array[]): number {
+  return pieces.reduce((sum, piece) => sum + piece.length, 0);
+}
+
+function drainInto(queue: FrameQueue, sink: RecordingSink, messageBytesMax = LIMITS.messageBytesMax): void {
+  const reader = new FrameReader(sink, messageBytesMax);
+  for (let round = queue.take(); round.length > 0; round = queue.take()) {
+    for (const piece of round) reader.push(piece);
+  }
+}
+
+function saidBy(queue: FrameQueue): string[] {
+  const sink = new RecordingSink();
+  drainInto(queue, sink);
+  return sink.said();
+}
+
+const LIMIT = 1_000_000;
+
+describe("frame reader", () => {
+  it("finds the same messages however the stream is cut into chunks", () => {
+    const lane = fc.constantFrom<Lane>("control", "foreground", "bulk");
+    const size = fc.oneof(
+      fc.integer({ min: 1, max: 40 }),
+      fc.integer({ min: 65_530, max: 65_545 }),
+      fc.constant(200_000),
+    );
+    fc.assert(
+      fc.property(
+        fc.array(fc.tuple(lane, size), { maxLength: 8 }),
+        fc.array(fc.integer({ min: 1, max: 70_000 }), { minLength: 1, maxLength: 20 }),
+        (messages, cuts) => {
+          const stream = streamOf(
+            messages.map(([each, length], i) => [each, new Uint8Array(length).fill(i + 1)]),
+          );
+          const whole = new RecordingSink();
+          new FrameReader(whole, LIMIT).push(stream);
+          expect(whole.messages).to.have.length(messages.length);
+          const cut = new RecordingSink();
+          const reader = new FrameReader(cut, LIMIT);
+          for (let at = 0, i = 0; at < stream.length; i++) {
+            const length = cuts[i % cuts.length]!;
+            reader.push(stream.slice(at, at + length));
+            at += length;
+          }
+          expect(cut.said()).to.deep.equal(whole.said());
+        },
+      ),
+      { numRuns: scaled(20) },
+    );
+  });
+
+  it("finds the same in a stream that arrives byte by byte", () => {
+    const stream = Buffer.concat([
+      linkFrame(FRAME.ping, Uint8Array.of(1)),
+      streamOf([["foreground", Uint8Array.of(1, 2, 3)]]),
+      linkFrame(FRAME.closing, Uint8Array.of(0x62, 0x79, 0x65)),
+    ]);
+    const sink = new RecordingSink();
+    const reader = new FrameReader(sink, LIMIT);
+    for (const byte of stream) reader.push(Uint8Array.of(byte));
+    expect(sink.said()).to.deep.equal(["ping hex:01", "foreground hex:010203", "closing bye"]);
+  });
+
+  it("hands on a small message as a view of the chunk, without a copy", () => {
+    const sink = new RecordingSink();
+    const chunk = streamOf([["foreground", Uint8Array.of(1, 2, 3)]]);
+    new FrameReader(sink, LIMIT).push(chunk);
+    expect(sink.messages[0]?.bytes.buffer).to.equal(chunk.buffer);
+  });
+
+  it("refuses what breaks the format or a bound", () => {
+    for (const [hex, complaint] of [
+      ["02000000", "empty frame"],
+      ["02010001", "frame of 65537 bytes"],
+      ["04000001ff", "unknown frame type 0x4"],
+      ["00000001ff", "unknown frame type 0x0"],
+      ["31000001ff", "unknown frame type 0x31"],
+      ["120000080000000100000009", "first fragment without bytes"],
+      ["1200000900000001000f4241ff", "message of 1000001 bytes exceeds the limit of 1000000"],
+      ["120000090000000100000000ff", "message 1 exceeds its announced length"],
+      ["120000090000000100000009ff120000090000000100000009ff", "message 1 begins twice"],
+      ["120000090000000100000002ff2200000600000001ffff", "message 1 exceeds its announced length"],
+      ["2200000400000001", "fragment without bytes"],
+      ["2200000500000001ff", "fragment of unknown message 1"],
+      ["4100004100".repeat(65), "ping of 65 bytes"],
+      ["43000001ff", "text is not UTF-8"],
+    ] as const) {
+      const reader = new FrameReader(new RecordingSink(), LIMIT);
+      expect(() => reader.push(Buffer.from(hex, "hex")), hex).to.throw(MalformedBytes, complaint);
+    }
+  });
+
+  it("bounds unfinished messages in number and in bytes together", () => {
+    const first = (number: number, total: number): Uint8Array => {
+      const payload = Buffer.alloc(9);
+      payload.writeUInt32BE(number, 0);
+      payload.writeUInt32BE(total, 4);
+      return linkFrame(FRAME.first | 2, payload);
+    };
+    const many = new FrameReader(new RecordingSink(), LIMIT);
+    for (let i = 0; i < 16; i++) many.push(first(i, 1_000));
+    expect(() => many.push(first(16, 1_000))).to.throw(MalformedBytes, "too many unfinished messages");
+    const large = new FrameReader(new RecordingSink(), LIMIT);
+    large.push(first(1, 600_000));
+    expect(() => large.push(first(2, 600_000))).to.throw(MalformedBytes, "exceeds the limit");
+  });
+
+  it("skips frame types from 0x80 on, which a later release may send", () => {
+    const sink = new RecordingSink();
+    new FrameReader(sink, LIMIT).push(Buffer.from("80000002ffff0200000107", "hex"));
+    expect(sink.said()).to.deep.equal(["foreground hex:07"]);
+  });
+
+  it("delivers nothing after it was stopped, not even the rest of the chunk", () => {
+    const sink = new RecordingSink();
+    const reader: FrameReader = new FrameReader(sink, LIMIT);
+    sink.onMessage = () => reader.stop();
+    reader.push(
+      streamOf([
+        ["foreground", Uint8Array.of(1)],
+        ["foreground", Uint8Array.of(2)],
+      ]),
+    );
+    reader.push(streamOf([["foreground", Uint8Array.of(3)]]));
+    expect(sink.said()).to.deep.equal(["foreground hex:01"]);
+  });
+
+  for (const { name, bytes, meaning } of goldenFiles<{ about: string; says: string[] }>("frames")) {
+    it(`reads ${name}: ${meaning.about}`, () => {
+      const sink = new RecordingSink();
+      new FrameReader(sink, LIMIT).push(bytes);
+      expect(sink.said()).to.deep.equal(meaning.says);
+    });
+  }
+});
+
+/** The stream that a frame queue makes of these messages. All are offered before the first is taken. */
+function streamOf(messages: readonly (readonly [Lane, Uint8Array])[]): Uint8Array {
+  const limits = { windowBytes: 1e9, controlWindowBytes: 1e9, messageBytesMax: LIMIT };
+  const queue = new FrameQueue(limits, (length) => new Uint8Array(length));
+  for (const [lane, bytes] of messages) queue.offer(bytes, lane);
+  const pieces: Uint8Array[] = [];
+  for (let round = queue.take(); round.length > 0; round = queue.take()) pieces.push(...round);
+  return new Uint8Array(Buffer.concat(pieces));
+}

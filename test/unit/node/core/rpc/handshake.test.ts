@@ -1,0 +1,228 @@
+import { createHmac } from "node:crypto";
+import { expect } from "chai";
+import fc from "fast-check";
+import { MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
+import { parseNodeId } from "../../../../../node/core/node-id.ts";
+import { decodeHello, encodeHello, type Hello } from "../../../../../node/core/rpc/handshake.ts";
+import * as exchange from "../../../../../node/core/rpc/handshake.ts";
+import { bytesOf, goldenFiles } from "./golden-files.ts";
+
+type HelloMeaning = Omit<Hello, "nonce"> & { about: string; nonce: string; exact: boolean };
+
+const HELLO: Hello = {
+  protocolMin: 1,
+  protocolMax: 3,
+  features: 0x80000001,
+  clusterId: "cluster-one",
+  nodeId: parseNodeId("00000000-0000-4000-8000-000000000001"),
+  name: "node-1",
+  incarnation: "0123456789abcdef",
+  zone: "zone-ä",
+  address: "10.0.0.1:7081",
+  clientAddress: "10.0.0.1:8081",
+  version: "0.1.0",
+  authMethod: "hmac-sha256",
+  nonce: new Uint8Array(32).fill(5),
+  lane: "bulk",
+  messageBytesMax: 0xffffffff,
+};
+
+describe("hello", () => {
+  it("comes back as it was sent", () => {
+    expect(decodeHello(encodeHello(HELLO))).to.deep.equal(HELLO);
+  });
+
+  it("is refused when it is cut anywhere, for then a field is missing or short", () => {
+    const bytes = encodeHello(HELLO);
+    for (let end = 0; end < bytes.length; end++) {
+      expect(() => decodeHello(bytes.subarray(0, end)), String(end)).to.throw(MalformedBytes);
+    }
+  });
+
+  it("never makes the reader fail in another way than MalformedBytes, whatever a stranger sends", () => {
+    const sound = encodeHello(HELLO);
+    fc.assert(
+      fc.property(fc.array(fc.tuple(fc.nat(sound.length - 1), fc.nat(255)), { maxLength: 6 }), (changes) => {
+        const bytes = sound.slice();
+        for (const [at, byte] of changes) bytes[at] = byte;
+        try {
+          decodeHello(bytes);
+        } catch (error) {
+          expect(error).to.be.instanceOf(MalformedBytes);
+        }
+      }),
+    );
+  });
+
+  it("skips fields that it does not know", () => {
+    const bytes = Buffer.concat([Buffer.from("c80003aabbcc", "hex"), encodeHello(HELLO)]);
+    expect(decodeHello(bytes)).to.deep.equal(HELLO);
+  });
+
+  it("is refused with a field twice, too long a text, too short a nonce, or a malformed id or name", () => {
+    const bytes = encodeHello(HELLO);
+    expect(() => decodeHello(Buffer.concat([bytes, bytes]))).to.throw("hello field 1 twice");
+    expect(() => decodeHello(Buffer.alloc(4_097))).to.throw("hello of 4097 bytes");
+    expect(() => decodeHello(encodeHello({ ...HELLO, nonce: new Uint8Array(15) }))).to.throw(
+      "nonce of 15 bytes",
+    );
+    expect(() => decodeHello(encodeHello({ ...HELLO, nodeId: "x" as Hello["nodeId"] }))).to.throw(
+      "not a UUID",
+    );
+    for (const name of ["", "two words", "\u001b[2J", "n".repeat(65)])
+      expect(() => decodeHello(encodeHello({ ...HELLO, name })), name).to.throw("node name is malformed");
+    expect(() => decodeHello(encodeHello({ ...HELLO, protocolMin: 4 }))).to.throw("upside down");
+    const rest = encodeHello({ ...HELLO, zone: "" });
+    const at = Buffer.from(rest).indexOf(Buffer.from("060000", "hex"));
+    const long = [
+      rest.subarray(0, at),
+      Buffer.from("060201", "hex"),
+      Buffer.alloc(513),
+      rest.subarray(at + 3),
+    ];
+    expect(() => decodeHello(Buffer.concat(long))).to.throw("hello field 6 of 513 bytes");
+  });
+
+  it("does not encode a configuration that no peer would accept", () => {
+    expect(() => encodeHello({ ...HELLO, zone: "z".repeat(513) })).to.throw(RangeError);
+  });
+
+  for (const { name, bytes, meaning } of goldenFiles<HelloMeaning>("hello")) {
+    const { about, exact, ...fields } = meaning;
+    it(`reads ${name}: ${about}`, () => {
+      const hello: Hello = { ...fields, nonce: bytesOf(meaning.nonce) };
+      expect(decodeHello(bytes)).to.deep.equal(hello);
+      if (exact)
+        expect(Buffer.from(encodeHello(hello)).toString("hex")).to.equal(Buffer.from(bytes).toString("hex"));
+    });
+  }
+});
+
+interface HandshakeMeaning {
+  readonly about: string;
+  readonly key: string;
+  readonly keyId: number;
+  readonly dialerHello: string;
+  readonly listenerHello: string;
+}
+
+const ONE: Hello = {
+  protocolMin: 1,
+  protocolMax: 1,
+  features: 0,
+  clusterId: "",
+  nodeId: parseNodeId("00000000-0000-4000-8000-000000000001"),
+  name: "node-1",
+  incarnation: "one",
+  zone: "",
+  address: "",
+  clientAddress: "",
+  version: "",
+  authMethod: "hmac-sha256",
+  nonce: new Uint8Array(16),
+  lane: "foreground",
+  messageBytesMax: 1_000,
+};
+const TWO: Hello = {
+  ...ONE,
+  nodeId: parseNodeId("00000000-0000-4000-8000-000000000002"),
+  incarnation: "two",
+};
+
+describe("hello exchange", () => {
+  it("reads messages cut anywhere and leaves what follows", () => {
+    const stream = Buffer.concat([
+      exchange.helloMessage(encodeHello(ONE)),
+      exchange.proofMessage(7, new Uint8Array(32).fill(9)),
+      exchange.refusalMessage({ code: "busy", reason: "später" }),
+      exchange.acceptMessage(),
+      Buffer.from("frames"),
+    ]);
+    for (const step of [1, 7, 100, stream.length]) {
+      const reader = new exchange.HandshakeReader();
+      const messages: exchange.HandshakeMessage[] = [];
+      let at = 0;
+      while (messages.length < 4) {
+        reader.push(stream.subarray(at, at + step));
+        at += step;
+        while (messages.length < 4) {
+          const message = reader.next();
+          if (message === undefined) break;
+          messages.push(message);
+        }
+      }
+      expect(messages.map((message) => message.kind)).to.deep.equal(["hello", "proof", "refusal", "accept"]);
+      expect(messages[0]).to.deep.include({ hello: ONE });
+      expect(messages[2]).to.deep.equal({ kind: "refusal", refusal: { code: "busy", reason: "später" } });
+      reader.push(stream.subarray(Math.min(at, stream.length)));
+      expect(Buffer.from(reader.rest).toString()).to.equal("frames");
+    }
+  });
+
+  it("knows at the first byte that somebody speaks something else", () => {
+    for (const [hex, complaint] of [
+      ["47", "not a DynamoKV handshake"],
+      ["db4b56581111", "handshake message of 4369 bytes"],
+      ["db4b56580000", "unknown handshake message 0x58"],
+      ["db4b56500001ff", "proof of 1 bytes"],
+    ] as const) {
+      const reader = new exchange.HandshakeReader();
+      reader.push(Buffer.from(hex, "hex"));
+      expect(() => reader.next(), hex).to.throw(complaint);
+    }
+  });
+
+  it("takes a refusal for a reason that it does not know yet", () => {
+    const reader = new exchange.HandshakeReader();
+    reader.push(exchange.refusalMessage({ code: "weather" as exchange.RefusalCode, reason: "rain" }));
+    expect(reader.next()).to.deep.equal({ kind: "refusal", refusal: { code: "other", reason: "rain" } });
+  });
+
+  it("lets two nodes talk unless they must not", () => {
+    const code = (mine: Partial<Hello>, theirs: Partial<Hello>): string | undefined =>
+      exchange.mismatch({ ...ONE, ...mine }, { ...TWO, ...theirs })?.code;
+    expect(code({}, {})).to.equal(undefined);
+    expect(code({ protocolMax: 4 }, { protocolMin: 4, protocolMax: 9 })).to.equal(undefined);
+    expect(code({ protocolMax: 3 }, { protocolMin: 4, protocolMax: 9 })).to.equal("protocol");
+    expect(code({ protocolMin: 4, protocolMax: 9 }, { protocolMax: 3 })).to.equal("protocol");
+    expect(code({ clusterId: "a" }, { clusterId: "a" })).to.equal(undefined);
+    expect(code({ clusterId: "a" }, { clusterId: "" })).to.equal(undefined);
+    expect(code({ clusterId: "a" }, { clusterId: "b" })).to.equal("cluster");
+    expect(code({}, { authMethod: "tls" })).to.equal("auth_method");
+    expect(code({}, { nodeId: ONE.nodeId, incarnation: "one" })).to.equal("self");
+    expect(code({}, { nodeId: ONE.nodeId })).to.equal("duplicate_identity");
+    expect(code({}, { zone: "z", version: "9", features: 5 })).to.equal(undefined);
+  });
+
+  it("proves something else in each direction and for each pair of hellos", () => {
+    const a = Uint8Array.of(1);
+    const b = Uint8Array.of(2);
+    const inputs = [
+      exchange.proofInput("dialer", a, b),
+      exchange.proofInput("listener", a, b),
+      exchange.proofInput("dialer", b, a),
+      exchange.proofInput("dialer", Uint8Array.of(1, 1, 2), new Uint8Array(0)),
+    ];
+    expect(new Set(inputs.map((input) => Buffer.from(input).toString("hex"))).size).to.equal(4);
+  });
+
+  for (const { name, bytes, meaning } of goldenFiles<HandshakeMeaning>("handshake")) {
+    it(`speaks ${name}: ${meaning.about}`, () => {
+      const [dialer, listener] = [bytesOf(meaning.dialerHello), bytesOf(meaning.listenerHello)];
+      const proof = (prover: exchange.HandshakeRole): Uint8Array => {
+        const mac = createHmac("sha256", bytesOf(meaning.key)).update(
+          exchange.proofInput(prover, dialer, listener),
+        );
+        return exchange.proofMessage(meaning.keyId, mac.digest());
+      };
+      const spoken = Buffer.concat([
+        exchange.helloMessage(dialer),
+        exchange.helloMessage(listener),
+        proof("listener"),
+        proof("dialer"),
+        exchange.acceptMessage(),
+      ]);
+      expect(spoken.toString("hex")).to.equal(Buffer.from(bytes).toString("hex"));
+    });
+  }
+});

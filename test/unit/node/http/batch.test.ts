@@ -1,0 +1,180 @@
+import { expect } from "chai";
+import { HttpRig } from "./http-rig.ts";
+import { failed } from "./memory-key-value-service.ts";
+import { errorCode, exchange, type RawAnswer, request } from "./raw-http.ts";
+
+interface Result {
+  readonly status: number;
+  readonly context?: string;
+  readonly siblings?: readonly { readonly value: string; readonly text?: string }[];
+  readonly error?: { readonly code: string; readonly maybeApplied?: boolean };
+}
+
+describe("a batch", () => {
+  let rig: HttpRig;
+  beforeEach(async () => {
+    rig = new HttpRig({ valueBytesMax: 6 * 1024 * 1024 });
+    await rig.start();
+  });
+  afterEach(() => rig.stop());
+
+  const post = (operations: unknown, headers: string[] = [], target = "/v1/batch"): Promise<RawAnswer> =>
+    exchange(rig, request("POST", target, headers, JSON.stringify({ operations })));
+
+  async function resultsOf(operations: readonly unknown[], headers?: string[]): Promise<readonly Result[]> {
+    const answer = await post(operations, headers);
+    expect(answer.status, answer.body.toString()).to.equal(200);
+    return (JSON.parse(answer.body.toString()) as { results: readonly Result[] }).results;
+  }
+
+  const base64 = (text: string): string => Buffer.from(text).toString("base64");
+  const at = (key: string) => ({ bucket: "b", key });
+
+  it("is refused unread if it has far more parts than its operations can have", async () => {
+    const fields = Object.fromEntries(Array.from({ length: 5_000 }, (_, i) => [i, 0]));
+    const nested: unknown = JSON.parse("[".repeat(3_300) + "]".repeat(3_300));
+    for (const more of [fields, nested, Array.from({ length: 5_000 }, () => ({}))])
+      expect(errorCode(await post([{ op: "get", ...at('"\\'), more }]))).to.equal("invalid_batch");
+    const inText = { op: "put", value: "", contentType: '"[{,'.repeat(60), ttlSeconds: 9, maxAgeSeconds: 9 };
+    const full = await resultsOf(Array.from({ length: 100 }, (_, i) => ({ ...inText, ...at(`k${i}`) })));
+    expect(new Set(full.map(({ status }) => status))).to.deep.equal(new Set([204]));
+  });
+
+  it("answers each operation as a request of its own, in their order", async () => {
+    const [milk, bread] = await resultsOf([
+      { op: "put", ...at("milk"), value: base64("1"), contentType: "text/plain" },
+      { op: "put", ...at("br%65ad%2F"), value: base64("2"), ttlSeconds: 60 },
+    ]);
+    expect([milk!.status, bread!.status]).to.deep.equal([204, 204]);
+    expect(rig.service.puts.map(({ timeToLive }) => timeToLive?.ttlMs)).to.deep.equal([undefined, 60_000]);
+    const results = await resultsOf(
+      [
+        { op: "get", ...at("none") },
+        { op: "get", ...at("bread%2F") },
+        { op: "put", ...at("milk"), value: base64("3"), context: milk!.context },
+        { op: "delete", ...at("gone") },
+        { op: "renew", ...at("never"), ttlSeconds: 60 },
+      ],
+      ["Accept: application/vnd.dynamokv.siblings+json"],
+    );
+    expect(results.map(({ status }) => status)).to.deep.equal([200, 200, 204, 204, 404]);
+    expect(results[0]).to.deep.include({ siblings: [], context: "none" });
+    expect(results[1]!.siblings).to.have.length(1);
+    expect(results[1]!.siblings![0]).to.include({ value: base64("2"), text: "2" });
+    expect(results[4]!.error!.code).to.equal("key_not_found");
+    const [read] = await resultsOf([{ op: "get", ...at("milk") }]);
+    expect(read!.siblings!.map(({ value }) => value)).to.deep.equal([base64("3")]);
+  });
+
+  it("is refused if a browser would send it for any web page", async () => {
+    const put = [{ op: "put", ...at("k"), value: "" }];
+    const origin = "Origin: https://evil.example";
+    for (const type of [[], ["Content-Type: text/plain"], ["Content-Type: text/plain; application/json"]])
+      expect(errorCode(await post(put, [origin, ...type]))).to.equal("forbidden");
+    expect(rig.service.puts).to.have.length(0);
+    await resultsOf(put, [origin, "Content-Type: application/json; charset=utf-8"]);
+  });
+
+  it("is refused as a whole if it is not UTF-8", async () => {
+    // The rig sends one byte for each character.
+    const answer = await post([{ op: "get", ...at("ä") }]);
+    expect(errorCode(answer)).to.equal("invalid_batch");
+    expect(answer.body.toString()).to.include("UTF-8");
+  });
+
+  it("tells an operation's mistake to that operation alone", async () => {
+    const put = { op: "put", ...at("k"), value: "" };
+    const results = await resultsOf([
+      { op: "get", ...at("good") },
+      "get",
+      { op: "list", ...at("a") },
+      { ...put, key: "" },
+      { ...put, key: "a/b" },
+      { ...put, value: "a" },
+      { ...put, value: "a*b=" },
+      { ...put, value: base64(`{"dynamokv":"siblings"}`) },
+      { ...put, context: "?" },
+      { ...put, ttlSecond: 1 },
+      { ...put, ttlSeconds: 0.5 },
+      { ...put, contentType: "text/\n" },
+      { op: "renew", ...at("k") },
+    ]);
+    expect(results.map(({ status, error }) => error?.code ?? status)).to.deep.equal([
+      200,
+      "invalid_operation",
+      "invalid_operation",
+      "invalid_key",
+      "invalid_operation",
+      "invalid_operation",
+      "invalid_operation",
+      "wrapper_as_value",
+      "invalid_context",
+      "invalid_operation",
+      "invalid_ttl",
+      "invalid_content_type",
+      "invalid_ttl",
+    ]);
+    expect(rig.service.puts).to.have.length(0);
+  });
+
+  it("begins nothing if two operations have one key, or there are too many", async () => {
+    const put = { op: "put", ...at("a"), value: "" };
+    expect(errorCode(await post([put, { op: "get", ...at("%61") }]))).to.equal("duplicate_key");
+    const many = Array.from({ length: 101 }, (_, i) => ({ ...put, key: String(i) }));
+    for (const operations of [many, [], "x"])
+      expect(errorCode(await post(operations))).to.equal("invalid_batch");
+    expect(errorCode(await post([put], [], "/v1/batch?ttl_s=5"))).to.equal("invalid_ttl");
+    expect(errorCode(await post([put], [`X-Dynamo-Request-Id: ${"i".repeat(62)}`]))).to.equal(
+      "invalid_request_id",
+    );
+    expect((await exchange(rig, request("GET", "/v1/batch"))).headers.get("allow")).to.equal("POST");
+    const length = 8 * 1024 * 1024 + 1;
+    const long = `POST /v1/batch HTTP/1.1\r\nHost: localhost\r\nContent-Length: ${length}\r\n\r\n`;
+    expect(errorCode(await exchange(rig, long))).to.equal("batch_too_large");
+    expect(rig.service.puts).to.have.length(0);
+  });
+
+  it("gives each write a request id that stays the same if the batch is sent again", async () => {
+    const puts = ["x", "y"].map((key) => ({ op: "put", ...at(key), value: "" }));
+    await resultsOf(puts, ["X-Dynamo-Request-Id: once"]);
+    await resultsOf(puts, ["X-Dynamo-Request-Id: once", "X-Dynamo-Attempt: 2"]);
+    expect(rig.service.puts.map(({ requestId, attempt }) => [requestId, attempt])).to.deep.equal([
+      ["once.0", 1],
+      ["once.1", 1],
+      ["once.0", 2],
+      ["once.1", 2],
+    ]);
+  });
+
+  it("works on 16 operations at once, and lets each fail alone", async () => {
+    let open!: () => void;
+    rig.service.gate = new Promise((resolve) => (open = resolve));
+    const answered = resultsOf(Array.from({ length: 20 }, (_, i) => ({ op: "get", ...at(String(i)) })));
+    while (rig.service.gets.length < 16) await new Promise(setImmediate);
+    await new Promise((resolve) => setTimeout(resolve, 20));
+    expect(rig.service.gets).to.have.length(16);
+    expect(rig.server.load().requests).to.equal(16);
+    rig.service.failure = failed("quorum_unreachable", "1 of 2");
+    open();
+    const results = await answered;
+    expect(results.map(({ error }) => error)).to.deep.equal(
+      results.map(() => ({ code: "quorum_unreachable", message: "1 of 2", maybeApplied: false })),
+    );
+    expect([rig.server.load().requests, rig.server.load().heldBytes]).to.deep.equal([0, 0]);
+  });
+
+  it("leaves out values beyond 8 MiB, which a further batch gets", async () => {
+    const value = base64("v".repeat(5 * 1024 * 1024));
+    for (const key of ["one", "two"]) await resultsOf([{ op: "put", ...at(key), value }]);
+    // Such an answer comes in chunks.
+    const get = async (...keys: string[]): Promise<readonly Result[]> => {
+      const body = JSON.stringify({ operations: keys.map((key) => ({ op: "get", ...at(key) })) });
+      const answer = await fetch(`http://${rig.host}:${rig.port}/v1/batch`, { method: "POST", body });
+      return ((await answer.json()) as { results: readonly Result[] }).results;
+    };
+    const [first, second] = await get("one", "two");
+    expect([first!.status, first!.siblings![0]!.value === value]).to.deep.equal([200, true]);
+    expect(second!.error!.code).to.equal("answer_too_large");
+    expect((await get("two"))[0]!.siblings![0]!.value === value).to.equal(true);
+  });
+});

@@ -1,0 +1,659 @@
+import http from "node:http";
+import { createServer, type IncomingMessage } from "node:http";
+import { type AddressInfo, connect, Socket } from "node:net";
+import { setImmediate as turn, setTimeout as pause } from "node:timers/promises";
+import { expect } from "chai";
+import fc from "fast-check";
+import { SIBLINGS_TYPE } from "../../../../common/api/http.ts";
+import { plainRequest } from "../../../../node/http/fast-path.ts";
+import { scaled } from "../../../property-defaults.ts";
+import { until } from "../../until.ts";
+import { HttpRig } from "./http-rig.ts";
+import { errorCode, exchange, RawConnection, request } from "./raw-http.ts";
+
+const socket = new Socket();
+const parse = (text: string) => plainRequest(Buffer.from(text, "latin1"), socket);
+const GET = "GET /v1/kv/b/k?r=1 HTTP/1.1\r\nHost: node\r\n";
+const PUT = "PUT /v1/kv/b/k HTTP/1.1\r\nHost: node\r\n";
+
+describe("plain request", () => {
+  it("is a whole GET without a body or a whole PUT with one", () => {
+    expect(parse(`${GET}X-Dynamo-Request-Id: \t r 1 \r\nAccept:\r\n\r\n`)).to.deep.include({
+      method: "GET",
+      url: "/v1/kv/b/k?r=1",
+      headers: { host: "node", "x-dynamo-request-id": "r 1", accept: "" },
+    });
+    const put = parse(`${PUT}content-length: 3\r\n\r\nabc`);
+    expect([put?.method, Buffer.from(put?.body ?? []).toString()]).to.deep.equal(["PUT", "abc"]);
+    expect(parse(`${PUT}Content-Length:0\r\n\r\n`)?.body).to.have.length(0);
+    expect(parse(`${GET}Connection: Keep-Alive\r\n\r\n`)?.method).to.equal("GET");
+  });
+
+  it("is nothing that is cut, too long, or unusual in any way", () => {
+    const unusual = [
+      "",
+      "\r\n\r\n",
+      GET,
+      `${GET}\r\nG`,
+      `${PUT}Content-Length: 3\r\n\r\nab`,
+      `${PUT}Content-Length: 3\r\n\r\nabcd`,
+      `${PUT}\r\n`,
+      `${GET}Content-Length: 0\r\n\r\n`,
+      `${PUT}Content-Length: 3\r\nContent-Length: 3\r\n\r\nabc`,
+      `${PUT}Content-Length: +3\r\n\r\nabc`,
+      `${PUT}Content-Length: 3, 3\r\n\r\nabc`,
+      `${PUT}Content-Length : 3\r\n\r\nabc`,
+      `${PUT}Transfer-Encoding: chunked\r\nContent-Length: 3\r\n\r\nabc`,
+      `${PUT}Content-Length: 3\r\nExpect: 100-continue\r\n\r\nabc`,
+      `${GET}Connection: close\r\n\r\n`,
+      `${GET}Connection: keep-alive, close\r\n\r\n`,
+      `${GET}Proxy-Connection: close\r\n\r\n`,
+      `${GET}Upgrade: h2c\r\n\r\n`,
+      `${GET}X-A: b\r\n folded\r\n\r\n`,
+      `${GET}X-A: b\nX-B: c\r\n\r\n`,
+      `${GET}X-A: \0\r\n\r\n`,
+      `${GET}X-A: \xe4\r\n\r\n`,
+      `${GET}X-Dynamo-Request-Id: a\r\nx-dynamo-request-id: b\r\n\r\n`,
+      `${GET}Constructor: a\r\n\r\n`,
+      "GET /v1/kv/b/k HTTP/1.1\r\nX-Host: node\r\n\r\n",
+      "GET /v1/kv/b/k HTTP/1.0\r\nHost: node\r\n\r\n",
+      "GET /v1/ring HTTP/1.1\r\nHost: node\r\n\r\n",
+      "GET http://node/v1/kv/b/k HTTP/1.1\r\nHost: node\r\n\r\n",
+      "DELETE /v1/kv/b/k HTTP/1.1\r\nHost: node\r\n\r\n",
+      `${GET}${Array.from({ length: 256 }, (_, i) => `X-${i}: a\r\n`).join("")}\r\n`,
+      `${PUT}Content-Length: 70000\r\n\r\n${"x".repeat(70_000)}`,
+    ];
+    for (const text of unusual) expect(parse(text), JSON.stringify(text.slice(0, 120))).to.equal(undefined);
+  });
+
+  it("is read in a time that grows with its length only", function () {
+    this.timeout(60_000);
+    const spaces = `${GET}X-A: ${" ".repeat(3_900)}\xe4\r\n\r\n`;
+    // A pattern that backtracks over the spaces needs minutes for this, and runs into the test's timeout.
+    for (let i = 0; i < 10_000; i++) expect(parse(spaces)).to.equal(undefined);
+  });
+
+  it("is never anything but what Node's parser finds, whole and alone", async function () {
+    const found: IncomingMessage[] = [];
+    const server = http.createServer((request, response) => {
+      found.push(request);
+      request.resume();
+      request.on("end", () => response.end());
+    });
+    await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+    const { port } = server.address() as AddressInfo;
+    const piece = fc.constantFrom(
+      "GET ",
+      "PUT ",
+      "/v1/kv/b/k",
+      " HTTP/1.1\r\n",
+      "Host: n\r\n",
+      "Content-Length: ",
+      "0\r\n",
+      "3\r\n",
+      "\r\n",
+      "abc",
+      "x-a:\r\n",
+      "\n",
+      ": ",
+      "\t",
+    );
+    const head = fc.constantFrom(GET, PUT, `${PUT}Content-Length: 3\r\n`, "");
+    const tail = fc.constantFrom("", "\r\n", "\r\nabc");
+    const text = fc
+      .tuple(head, fc.array(piece, { maxLength: 3 }), tail)
+      .map(([start, rest, end]) => start + rest.join("") + end);
+    let plain = 0;
+    try {
+      await fc.assert(
+        fc.asyncProperty(text, async (sent) => {
+          const request = parse(sent);
+          if (request === undefined) return;
+          plain += 1;
+          found.length = 0;
+          const connection = new RawConnection({ host: "127.0.0.1", port });
+          connection.write(sent);
+          expect((await connection.answer()).status).to.equal(200);
+          connection.destroy();
+          expect(found.length).to.equal(1);
+          const { method, url, complete, headers, rawHeaders } = found[0]!;
+          expect([method, url, complete]).to.deep.equal([request.method, request.url, true]);
+          expect(headers).to.deep.equal(request.headers);
+          expect(rawHeaders.length).to.equal(2 * Object.keys(request.headers).length);
+        }),
+        { numRuns: scaled(5_000), examples: [[`${GET}\r\n`]] },
+      );
+    } finally {
+      server.closeAllConnections();
+      server.close();
+    }
+    expect(plain).to.be.above(50);
+  });
+});
+
+const put = request("PUT", "/v1/kv/b/k", [], "value");
+const get = request("GET", "/v1/kv/b/k");
+/** Its body is missing. */
+const openPut = request("PUT", "/v1/kv/b/k", [`Content-Length: ${get.length}`]);
+
+describe("plain connection", () => {
+  let rig: HttpRig;
+  let connection: RawConnection;
+  /** Requests that Node's parser has found. */
+  let parsed: number;
+  /** The server's end of the last connection. */
+  let served: Socket;
+
+  async function start(limits: ConstructorParameters<typeof HttpRig>[0] = {}): Promise<void> {
+    rig = new HttpRig(limits);
+    await rig.start();
+    parsed = 0;
+    rig.server.listener.server.on("connection", (socket) => (served = socket));
+    rig.server.listener.server.on("request", ({ url }) => (parsed += Number(url?.startsWith("/v1/kv/"))));
+    connection = new RawConnection(rig);
+  }
+
+  afterEach(async () => {
+    connection.destroy();
+    await rig.stop();
+  });
+
+  /** Sends a request and returns its status, and who has read it. */
+  async function send(text: string): Promise<[status: number, reader: "parser" | "plain"]> {
+    const before = parsed;
+    connection.write(text);
+    const { status } = await connection.answer();
+    return [status, parsed === before ? "plain" : "parser"];
+  }
+
+  /** Resolves when the server has read the text. So what is written next is another piece. */
+  async function sendPiece(text: string): Promise<void> {
+    const bytes = served.bytesRead + text.length;
+    connection.write(text);
+    await until("the piece is read", () => served.bytesRead >= bytes);
+  }
+
+  function holdStore(): () => void {
+    let open = (): void => {};
+    rig.service.gate = new Promise((resolve) => (open = resolve));
+    return open;
+  }
+
+  it("serves plain requests itself, from the first one of a connection on", async () => {
+    await start();
+    expect(await send(put)).to.deep.equal([204, "plain"]);
+    expect(await send(get)).to.deep.equal([200, "plain"]);
+    expect(await send(request("DELETE", "/v1/kv/b/k"))).to.deep.equal([204, "parser"]);
+    expect(await send(get), "the parser may be in the middle of something").to.deep.equal([404, "parser"]);
+    expect(await send(get)).to.deep.equal([404, "plain"]);
+    expect(rig.observed).to.deep.equal(["PUT 204", "GET 200", "DELETE 204", "GET 404", "GET 404"]);
+    expect(rig.server.load()).to.include({ requests: 0, heldBytes: 0 });
+  });
+
+  it("refuses what the parser's path refuses", async () => {
+    await start({ valueBytesMax: 10 });
+    expect(await send(request("PUT", "/v1/kv/b/k", [], "v".repeat(11)))).to.deep.equal([413, "plain"]);
+    expect(await send(request("GET", "/v1/kv/b/k?r=x"))).to.deep.equal([400, "plain"]);
+    expect(await send(request("GET", "/v1/kv/b/k", ["If-Match: *"]))).to.deep.equal([400, "plain"]);
+    expect(await send(get.replace("localhost", "evil.example"))).to.deep.equal([421, "plain"]);
+    expect(await send(get)).to.deep.equal([404, "plain"]);
+  });
+
+  it("sheds requests while as many as the limit are under way", async () => {
+    await start({ requestsMax: 1 });
+    const open = holdStore();
+    const other = new RawConnection(rig);
+    other.write(get);
+    await until(() => rig.server.load().requests >= 1);
+    connection.write(get);
+    const shed = await connection.answer();
+    expect([shed.status, errorCode(shed), parsed]).to.deep.equal([503, "overloaded", 0]);
+    expect(Number(shed.headers.get("retry-after"))).to.be.within(1, 3);
+    open();
+    expect((await other.answer()).status).to.equal(404);
+    expect(await send(get)).to.deep.equal([404, "plain"]);
+    other.destroy();
+  });
+
+  it("takes no body for a request, whatever it spells", async () => {
+    await start();
+    await send(put);
+    await sendPiece(openPut);
+    connection.write(get);
+    expect((await connection.answer()).status).to.equal(204);
+    expect(Buffer.from(rig.service.puts.at(-1)!.value).toString()).to.equal(get);
+  });
+
+  it("takes no header's value for a request, wherever the network cuts the bytes", async () => {
+    await start();
+    await send(put);
+    await sendPiece("GET /v1/kv/b/k HTTP/1.1\r\nX-Dynamo-Request-Id: first\r\nX-A: ");
+    connection.write("GET /v1/kv/b/other HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    expect((await connection.answer()).headers.get("x-dynamo-request-id")).to.equal("first");
+    expect(await send(get)).to.deep.equal([200, "parser"]);
+  });
+
+  it("takes no header's value for a request after a body that spells one", async () => {
+    await start();
+    await send(put);
+    const inner = request("PUT", "/v1/kv/b/k", [], "");
+    const next = "GET /v1/kv/b/k HTTP/1.1\r\nX-Dynamo-Request-Id: next\r\nX-A: ";
+    // Alone, this piece is one whole plain request. But its head is the last part of the body before it.
+    const piece = request("PUT", "/v1/kv/b/k", [], inner + next);
+    await sendPiece(request("PUT", "/v1/kv/b/k", [`Content-Length: ${piece.indexOf(inner)}`]));
+    connection.write(piece);
+    expect([(await connection.answer()).status, (await connection.answer()).status]).to.deep.equal([
+      204, 204,
+    ]);
+    connection.write(get);
+    expect((await connection.answer()).headers.get("x-dynamo-request-id")).to.equal("next");
+  });
+
+  it("holds what comes before the answer, and keeps the order", async () => {
+    await start();
+    await send(put);
+    const open = holdStore();
+    const ids = ["1", "2", "3", "4"];
+    for (const id of ids) await sendPiece(request("GET", "/v1/kv/b/k", [`X-Dynamo-Request-Id: ${id}`]));
+    expect(rig.service.gets.length).to.equal(1);
+    open();
+    const seen: (string | undefined)[] = [];
+    for (const _ of ids) seen.push((await connection.answer()).headers.get("x-dynamo-request-id"));
+    expect(seen).to.deep.equal(ids);
+  });
+
+  it("counts what comes too early for the request that was not waited for", async () => {
+    await start();
+    await send(put);
+    const open = holdStore();
+    connection.write(get);
+    await until(() => rig.service.gets.length > 0);
+    expect(rig.server.load().heldBytes).to.equal(0);
+    connection.write("x".repeat(1_000_000));
+    await until(() => rig.server.load().heldBytes >= 64 * 1024);
+    await pause(20);
+    expect(served.readableLength).to.be.at.most(rig.server.load().heldBytes);
+    open();
+    expect((await connection.answer()).status).to.equal(200);
+    await until(() => rig.server.load().heldBytes === 0);
+  });
+
+  it("answers a client that has ended its side, and closes then", async () => {
+    await start();
+    await send(put);
+    const open = holdStore();
+    connection.socket.end(get);
+    await until(() => rig.service.gets.length > 0);
+    await pause(20);
+    open();
+    expect((await connection.answer()).body.toString()).to.equal("value");
+    await connection.closed();
+  });
+
+  it("closes a connection that sends nothing", async () => {
+    await start({ headersTimeoutMs: 100 });
+    await connection.closed();
+    expect(connection.unread).to.equal("");
+  });
+
+  it("closes a connection that is idle after its response", async () => {
+    await start({ keepAliveTimeoutMs: 100 });
+    expect(await send(get)).to.deep.equal([404, "plain"]);
+    await connection.closed();
+    expect(connection.unread).to.equal("");
+  });
+
+  it("cuts a client that does not take its answer, whoever has read the request", async () => {
+    const valueBytes = 8 * 1024 * 1024;
+    await start({ valueBytesMax: valueBytes, answerTimeoutMs: 200 });
+    await send(request("PUT", "/v1/kv/b/k", [], "v".repeat(valueBytes)));
+    for (const text of [get, get + get, get + request("CONNECT", "elsewhere:443")]) {
+      rig.observed.length = 0;
+      const deaf = new RawConnection(rig);
+      deaf.write(request("GET", "/v1/kv/b/none"));
+      expect((await deaf.answer()).status).to.equal(404);
+      deaf.socket.pause();
+      deaf.write(text);
+      await until(() => rig.observed.includes("refused answer_unread"));
+      await until(() => rig.server.load().heldBytes === 0);
+      deaf.destroy();
+    }
+  });
+
+  it("closes idle connections at once when the node stops", async () => {
+    await start();
+    await send(put);
+    const open = holdStore();
+    const busy = new RawConnection(rig);
+    busy.write(get);
+    await until(() => rig.service.gets.length > 0);
+    const stopped = rig.server.stop(600_000);
+    await connection.closed();
+    open();
+    expect((await busy.answer()).status).to.equal(200);
+    await stopped;
+  });
+
+  it("cuts the other connections after the grace time", async () => {
+    await start();
+    const open = holdStore();
+    connection.write(get);
+    await until(() => rig.service.gets.length > 0);
+    await rig.server.stop(100);
+    await connection.closed();
+    expect([connection.unread, parsed]).to.deep.equal(["", 0]);
+    open();
+  });
+
+  it("outlives a client that resets its connection before it has sent a request", async () => {
+    await start();
+    await send(get);
+    connection.socket.resetAndDestroy();
+    await until(() => served.destroyed);
+    expect(rig.observed).to.deep.equal(["GET 404", "refused ECONNRESET"]);
+  });
+
+  it("outlives a client that leaves before its answer", async () => {
+    await start();
+    await send(put);
+    const open = holdStore();
+    connection.write(get);
+    await until(() => rig.service.gets.length > 0);
+    connection.destroy();
+    await pause(20);
+    open();
+    await until(() => rig.server.load().requests === 0 && rig.server.load().heldBytes === 0);
+    connection = new RawConnection(rig);
+    expect((await send(get))[0]).to.equal(200);
+  });
+
+  it("ends the connection with the answer while the node drains, and cuts no answer off", async () => {
+    await start();
+    await send(put);
+    const open = holdStore();
+    connection.write(get);
+    await until(() => rig.service.gets.length > 0);
+    const stopped = rig.server.stop(600_000);
+    await pause(50);
+    open();
+    const answer = await connection.answer();
+    expect([answer.status, answer.headers.get("connection")]).to.deep.equal([200, "close"]);
+    await connection.closed();
+    await stopped;
+  });
+
+  it("leaves no parser that a later connection gets to bytes after a CONNECT", async () => {
+    await start();
+    connection.socket.allowHalfOpen = true;
+    await send(put);
+    connection.write(request("CONNECT", "elsewhere:443"));
+    expect((await connection.answer()).status).to.equal(405);
+    const later = new RawConnection(rig);
+    later.write(get);
+    expect((await later.answer()).status).to.equal(200);
+    connection.write(get);
+    await pause(50);
+    expect(later.unread).to.equal("");
+    connection.socket.end();
+    await pause(20);
+    later.write(get);
+    expect((await later.answer()).status).to.equal(200);
+    later.destroy();
+  });
+
+  it("survives a client that resets its connection before a CONNECT has its answer", async () => {
+    await start();
+    const open = holdStore();
+    connection.write(get + request("CONNECT", "elsewhere:443"));
+    await until(() => rig.observed.includes("refused CONNECT"));
+    connection.socket.resetAndDestroy();
+    await until(() => served.destroyed);
+    open();
+    connection = new RawConnection(rig);
+    expect(await send(get)).to.deep.equal([404, "plain"]);
+  });
+
+  it("gives every answer that Node's parser alone gives, wherever the network cuts the bytes", async function () {
+    await start();
+    const reference = new HttpRig();
+    await reference.start();
+    // With Node's own listener for connections instead of ours, the parser gets everything.
+    const { server } = reference.server.listener;
+    server.removeListener("connection", server.listeners("connection")[0] as () => void);
+    server.prependListener("connection", createServer().listeners("connection")[0] as () => void);
+    const message = fc.constantFrom(
+      ...Array.from({ length: 4 }, () => [get, put]).flat(),
+      request("PUT", "/v1/kv/b/k", ["Connection: keep-alive"], get),
+      request("PUT", "/v1/kv/b/k", ["Transfer-Encoding: chunked"]) +
+        `${get.length.toString(16)}\r\n${get}\r\n0\r\n\r\n`,
+      request("GET", "/v1/kv/b/k", ["Content-Length: 0"]),
+      request("GET", "/v1/kv/b/k", [`Content-Length: ${get.length}`]) + get,
+      request("GET", "/v1/kv/b/k", ["X-A: 1", "X-A: 2"]),
+      request("GET", "/v1/kv/b/none"),
+      request("GET", "/v1/kv/b/k", [`Accept: ${SIBLINGS_TYPE}`]),
+      request("GET", "/v1/kv/b/none", ['If-None-Match: W/"none"']),
+      request("GET", "/v1/kv/b/k?r=9"),
+      request("HEAD", "/v1/kv/b/none"),
+      request("DELETE", "/v1/kv/b/k"),
+      request("GET", "/v1/ring"),
+      "\r\n",
+      // What follows belongs to these, even if it is one whole plain request.
+      openPut,
+      "GET /v1/kv/b/k HTTP/1.1\r\nHost: localhost\r\nX-A: ",
+    );
+    const last = fc.constantFrom(
+      "",
+      get,
+      "GET /v1/kv/b/k HTTP/1.1\r\n",
+      "G",
+      "\0",
+      request("GET", "/", ["Connection: close"]),
+    );
+    // Mostly beyond the end: then nothing is cut.
+    const cut = fc.nat(1_000);
+    /** Whether the next message begins in the same piece. */
+    const joins = fc.constantFrom(true, false, false, false);
+    try {
+      await fc.assert(
+        fc.asyncProperty(
+          fc.array(fc.tuple(message, cut, joins), { maxLength: 8 }),
+          last,
+          async (messages, end) => {
+            const pieces = [""];
+            for (const [text, at, isJoined] of messages) {
+              pieces.push(pieces.pop()! + text.slice(0, at));
+              if (at < text.length) pieces.push(text.slice(at));
+              if (!isJoined) pieces.push("");
+            }
+            // Ends a body that is still awaited. Otherwise the server would wait for it.
+            if (messages.some(([text]) => text === openPut)) pieces.push("x".repeat(get.length));
+            const [expected, given] = [
+              await answersOf(reference, [...pieces, end]),
+              await answersOf(rig, [...pieces, end]),
+            ];
+            expect(given).to.equal(expected);
+          },
+        ),
+        { numRuns: scaled(100), examples: [[[[get, get.length, false]], ""]] },
+      );
+    } finally {
+      await reference.stop();
+    }
+    const answered = rig.observed.filter((each) => /^[A-Z]+ \d/.test(each)).length;
+    expect(answered - parsed, "plain requests").to.be.above(30);
+  });
+});
+
+/** All bytes that come back until the server closes, without what differs from time to time. */
+async function answersOf({ host, port }: HttpRig, pieces: readonly string[]): Promise<string> {
+  const socket = connect({ host, port, allowHalfOpen: true, noDelay: true });
+  let received = "";
+  const closed = new Promise<void>((resolve) => {
+    socket.on("data", (chunk: Buffer) => (received += chunk.toString("latin1")));
+    socket.on("error", () => resolve());
+    socket.on("end", () => resolve());
+  });
+  for (const piece of pieces) {
+    if (piece === "") continue;
+    socket.write(piece, "latin1");
+    // Long enough for an answer, as a rule. Both sides run in this process.
+    for (let i = 0; i < 8; i++) await turn();
+  }
+  socket.end();
+  await closed;
+  socket.destroy();
+  return received.replaceAll(VARYING, "");
+}
+
+const VARYING =
+  /^(?:Date|Retry-After|X-Dynamo-Modified|X-Dynamo-Request-Id): .*\r\n|"(?:modified|requestId)":"[^"]*"/gim;
+
+/** Far more than the kernel buffers for a client. That is about 4 MiB, and differs from run to run. */
+const VALUE_BYTES = 12 * 1024 * 1024;
+
+describe("plain answer", () => {
+  let rig: HttpRig;
+  let connection: RawConnection;
+  /** The server's end of it. */
+  let serverSide: Socket;
+
+  /** The first request of a connection is the parser's, so this sends one. */
+  async function start(limits: ConstructorParameters<typeof HttpRig>[0] = {}): Promise<void> {
+    rig = new HttpRig({ valueBytesMax: VALUE_BYTES, ...limits });
+    await rig.start();
+    rig.server.listener.server.once("connection", (socket) => (serverSide = socket));
+    connection = new RawConnection(rig);
+    connection.write(request("GET", "/v1/kv/b/none"));
+    await connection.answer();
+  }
+
+  afterEach(async () => {
+    connection.destroy();
+    await rig.stop();
+  });
+
+  async function storeLongValues(number = 1): Promise<void> {
+    const put = request("PUT", "/v1/kv/b/k", [], "v".repeat(VALUE_BYTES));
+    for (let i = 0; i < number; i++) expect((await exchange(rig, put)).status).to.equal(204);
+  }
+
+  function holdStore(): () => void {
+    let open = (): void => {};
+    rig.service.gate = new Promise((resolve) => (open = resolve));
+    return open;
+  }
+
+  it("arrives whole, however long, when the client has ended its side", async () => {
+    await start();
+    await storeLongValues();
+    const open = holdStore();
+    connection.socket.end(get);
+    await until(() => rig.service.gets.length === 2);
+    await pause(20);
+    open();
+    expect((await connection.answer()).body.length).to.equal(VALUE_BYTES);
+    await connection.closed();
+  });
+
+  it("arrives whole, however long, when the node drains", async () => {
+    await start();
+    await storeLongValues();
+    const open = holdStore();
+    connection.write(get);
+    await until(() => rig.service.gets.length === 2);
+    const stopped = rig.server.stop(600_000);
+    open();
+    const answer = await connection.answer();
+    expect([answer.headers.get("connection"), answer.body.length]).to.deep.equal(["close", VALUE_BYTES]);
+    await connection.closed();
+    await stopped;
+  });
+
+  it("is the last one once it says so: what comes after it is dropped", async () => {
+    await start();
+    await storeLongValues();
+    const open = holdStore();
+    connection.write(get);
+    await until(() => rig.service.gets.length === 2);
+    connection.write(request("PUT", "/v1/kv/b/early", [], "v"));
+    await pause(20);
+    connection.socket.pause();
+    const stopped = rig.server.stop(600_000);
+    open();
+    await pause(50);
+    connection.write(request("PUT", "/v1/kv/b/late", [], "v"));
+    await pause(50);
+    connection.socket.resume();
+    expect((await connection.answer()).body.length).to.equal(VALUE_BYTES);
+    await connection.closed();
+    await stopped;
+    expect(rig.service.puts.length).to.equal(1);
+  });
+
+  it("counts until it has left, also when it is written piece by piece", async () => {
+    await start();
+    await storeLongValues(3);
+    connection.socket.pause();
+    connection.write(get);
+    await until(() => rig.service.gets.length === 2);
+    await until(() => rig.server.load().requests === 0);
+    expect(rig.server.load().heldBytes).to.equal(3 * VALUE_BYTES);
+    // Takes the first sibling and some of the second.
+    let taken = 0;
+    connection.socket.on("data", (chunk: Buffer) => {
+      taken += chunk.length;
+      if (taken > 1.5 * VALUE_BYTES) connection.socket.pause();
+    });
+    connection.socket.resume();
+    await until(() => connection.socket.isPaused());
+    await pause(50);
+    expect(rig.server.load().heldBytes).to.equal(3 * VALUE_BYTES);
+    connection.destroy();
+    await until(() => rig.server.load().heldBytes === 0);
+  });
+
+  it("ends its connection if the client takes nothing of it for too long", async () => {
+    await start({ answerTimeoutMs: 300 });
+    await storeLongValues();
+    connection.socket.pause();
+    connection.write(get);
+    await until(() => rig.observed.includes("refused answer_unread"));
+  });
+
+  it("touches no parser that a later connection has got since", async () => {
+    await start();
+    const open = holdStore();
+    connection.socket.end(get);
+    await until(() => rig.service.gets.length === 2);
+    await pause(20);
+    serverSide.destroy();
+    await connection.closed();
+    let accepted: Socket | undefined;
+    rig.server.listener.server.once("connection", (socket) => (accepted = socket));
+    const later = new RawConnection(rig);
+    later.write("GET /v1/kv/b/none HTTP/1.1\r\nHost: lo");
+    await until(() => Number(accepted?.bytesRead) > 0);
+    open();
+    await pause(20);
+    later.write("calhost\r\n\r\n");
+    expect((await later.answer()).status).to.equal(404);
+    expect(rig.observed.filter((each) => each.startsWith("refused"))).to.deep.equal([]);
+    later.destroy();
+  });
+
+  it("ends its connection if the client takes no errors either", async () => {
+    await start({ answerTimeoutMs: 200 });
+    // As if the kernel had no room left for this client.
+    serverSide.cork();
+    connection.write(request("GET", "/v1/kv/b/k?r=x"));
+    await until(() => rig.observed.includes("refused answer_unread"));
+  });
+
+  it("makes room for a new client if nobody takes it", async () => {
+    await start({ connectionsMax: 1 });
+    serverSide.cork();
+    connection.write(request("GET", "/v1/kv/b/k?r=x"));
+    await until(() => rig.observed.includes("GET 400"));
+    expect((await exchange(rig, get)).status).to.equal(404);
+  });
+});

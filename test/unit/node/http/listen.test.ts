@@ -1,0 +1,105 @@
+import { once } from "node:events";
+import { createServer } from "node:http";
+import http from "node:http";
+import { connect } from "node:net";
+import { networkInterfaces } from "node:os";
+import { expect } from "chai";
+import { Connections } from "../../../../node/http/connections.ts";
+import { defaultHttpLimits } from "../../../../node/http/limits.ts";
+import { closeGracefully, listen, shutDownGracefully } from "../../../../node/http/listen.ts";
+import { Listener } from "../../../../node/server/listener.ts";
+import { FakeClock } from "../../fake-clock.ts";
+import { startNode, stopAll } from "../adapters/peers/peer-fixture.ts";
+import { HttpRig } from "./http-rig.ts";
+import { exchange, RawConnection, request } from "./raw-http.ts";
+
+/** Addresses of IPv4 and IPv6, if the machine has both. */
+const LOOPBACKS = (networkInterfaces()["lo"] ?? []).map(({ address }) => address);
+
+async function expectAllTaken(port: number): Promise<void> {
+  expect(LOOPBACKS).to.include("127.0.0.1");
+  for (const host of LOOPBACKS) {
+    const socket = connect({ host, port });
+    await once(socket, "connect");
+    socket.destroy();
+  }
+}
+
+describe("listening on [::]", () => {
+  afterEach(stopAll);
+
+  it("takes clients of every family that there is", async () => {
+    const server = createServer();
+    const { port } = await listen(server, { host: "::", port: 0 });
+    await expectAllTaken(port).finally(() => server.close());
+  });
+
+  it("takes peers of every family that there is", async () => {
+    const { transport } = await startNode({ listen: { host: "::", port: 0 }, advertise: "localhost:7080" });
+    await expectAllTaken(transport.listening.port);
+  });
+});
+
+describe("graceful shutdown", () => {
+  const clock = new FakeClock();
+  it("turns unready, serves on for a while, stops accepting, and only then closes the rest", async () => {
+    const rig = new HttpRig();
+    await rig.start();
+    const steps: string[] = [];
+    clock.freeze();
+    const done = shutDownGracefully({
+      becomeUnready: () => steps.push("unready"),
+      serveMs: 200,
+      stopClients: async () => {
+        steps.push("stopping");
+        await rig.server.stop(600_000);
+        steps.push("stopped");
+      },
+      closeRest: () => Promise.resolve(void steps.push("rest")),
+    });
+    await clock.advance(199);
+    expect((await exchange(rig, request("PUT", "/v1/kv/b/k", [], "still served"))).status).to.equal(204);
+    expect(steps).to.deep.equal(["unready"]);
+    while (!steps.includes("rest")) await clock.advance(1);
+    await done;
+    expect(steps).to.deep.equal(["unready", "stopping", "stopped", "rest"]);
+    const late = new RawConnection(rig);
+    late.write(request("GET", "/v1/kv/b/k"));
+    await late.closed();
+    expect(late.unread).to.equal("");
+  });
+
+  it("tells the client of a request under way that its connection ends with the answer", async () => {
+    const rig = new HttpRig();
+    await rig.start();
+    let open = (): void => {};
+    rig.service.gate = new Promise((resolve) => (open = resolve));
+    const connection = new RawConnection(rig);
+    connection.write(request("PUT", "/v1/kv/b/k", [], "under way"));
+    while (rig.service.puts.length === 0) await new Promise((resolve) => setImmediate(resolve));
+    const stopped = rig.server.stop(600_000);
+    open();
+    const answer = await connection.answer();
+    expect([answer.status, answer.headers.get("connection")]).to.deep.equal([204, "close"]);
+    await stopped;
+  });
+
+  it("sends an answer whole to a reader that takes it slowly", async () => {
+    const bytes = 32 * 1024 * 1024;
+    const server = http.createServer((_request, response) => response.end(Buffer.alloc(bytes)));
+    const connections = new Connections(server, defaultHttpLimits, { connectionRefused: () => undefined });
+    const at = await listen(server, { host: "127.0.0.1", port: 0 });
+    const reader = connect(at.port, at.host);
+    reader.pause();
+    reader.write(request("GET", "/"));
+    await once(server, "request");
+    const closed = closeGracefully(new Listener(server, { allowHalfOpen: true }), connections, 600_000);
+    let received = 0;
+    reader.on("data", (chunk) => (received += chunk.length));
+    // In this time the server looks for idle connections several times.
+    setTimeout(() => reader.resume(), 100);
+    await once(reader, "close");
+    await closed;
+    expect(received).to.be.at.least(bytes);
+  });
+});

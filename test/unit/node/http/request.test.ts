@@ -1,0 +1,148 @@
+import { setTimeout as pause } from "node:timers/promises";
+import { expect } from "chai";
+import { Pipeline, type Place, ServedHosts } from "../../../../node/http/request.ts";
+import { HttpRig } from "./http-rig.ts";
+import { errorCode, RawConnection, request } from "./raw-http.ts";
+
+describe("a connection's pipeline", () => {
+  let pipeline: Pipeline;
+  let places: Place[];
+  let begun: number[];
+
+  /** `r` reads, `w` writes, in the order in which they come. */
+  function enter(kinds: string): void {
+    for (const kind of kinds) {
+      const place = pipeline.enter(kind === "r");
+      const number = places.push(place) - 1;
+      if (place.isFirst) begun.push(number);
+      else place.begin = () => begun.push(number);
+    }
+  }
+
+  beforeEach(() => {
+    pipeline = new Pipeline();
+    places = [];
+    begun = [];
+  });
+
+  it("lets reads run side by side and a write alone, in their order", () => {
+    enter("rrwwrrw");
+    expect(begun).to.deep.equal([0, 1]);
+    for (const [left, running] of [
+      [1, [0, 1]],
+      [0, [0, 1, 2]],
+      [2, [0, 1, 2, 3]],
+      [3, [0, 1, 2, 3, 4, 5]],
+      [4, [0, 1, 2, 3, 4, 5]],
+      [5, [0, 1, 2, 3, 4, 5, 6]],
+    ] as const) {
+      pipeline.leave(places[left]!);
+      expect(begun, `after ${left}`).to.deep.equal(running);
+    }
+    pipeline.leave(places[6]!);
+    expect(pipeline.length).to.equal(0);
+  });
+
+  it("forgets those that were refused before it was their turn", () => {
+    enter("wwr");
+    pipeline.leave(places[1]!);
+    expect([begun, pipeline.length]).to.deep.equal([[0], 2]);
+    pipeline.leave(places[0]!);
+    expect(begun).to.deep.equal([0, 2]);
+  });
+});
+
+describe("pipelined requests that wait", () => {
+  const rig = new HttpRig();
+  before(() => rig.start());
+  after(() => rig.stop());
+
+  it("end when their own time is over, and are not applied", async () => {
+    let open = (): void => undefined;
+    rig.service.gate = new Promise((resolve) => (open = resolve));
+    const connection = new RawConnection(rig);
+    const put = (query: string): string => request("PUT", `/v1/kv/b/k${query}`, [], "v");
+    connection.write(put("") + put("?timeout_ms=20") + put("?timeout_ms=60000").repeat(2));
+    while (rig.service.puts.length === 0) await pause(5);
+    await pause(100);
+    open();
+    const statuses: number[] = [];
+    for (let i = 0; i < 4; i++) {
+      const answer = await connection.answer();
+      statuses.push(answer.status);
+      if (answer.status !== 503) continue;
+      expect(errorCode(answer)).to.equal("overloaded");
+      expect(answer.body.toString()).to.include('"maybeApplied":false');
+    }
+    expect(statuses).to.deep.equal([204, 503, 204, 204]);
+    expect(rig.service.puts[1]!.options.timeoutMs, "what is left of it").to.be.within(1, 59_950);
+    expect(rig.service.puts.length).to.equal(3);
+    connection.destroy();
+  });
+
+  it("are answered to a client that has closed its sending half", async () => {
+    rig.service.gate = new Promise((resolve) => setTimeout(resolve, 100));
+    const connection = new RawConnection(rig);
+    connection.write(request("PUT", "/v1/kv/b/half", [], "v") + request("GET", "/v1/kv/b/half"));
+    connection.socket.end();
+    expect((await connection.answer()).status).to.equal(204);
+    expect((await connection.answer()).body.toString()).to.equal("v");
+    await connection.closed();
+  });
+
+  it("hold nothing once the body of the last one was cut", async () => {
+    rig.service.gate = undefined;
+    const connection = new RawConnection(rig);
+    const whole = request("PUT", "/v1/kv/b/whole", [], "v");
+    connection.write(`${whole}${request("PUT", "/v1/kv/b/cut", ["Content-Length: 9"])}only`);
+    expect((await connection.answer()).status).to.equal(204);
+    connection.socket.end();
+    expect((await connection.answer()).status).to.equal(400);
+    expect(rig.server.load().requests).to.equal(0);
+    while (rig.server.load().heldBytes > 0) await new Promise((resolve) => setTimeout(resolve, 1));
+  });
+
+  it("hold nothing once their client has gone", async () => {
+    let open = (): void => {};
+    rig.service.gate = new Promise((resolve) => (open = resolve));
+    const connection = new RawConnection(rig);
+    for (let i = 0; i < 5; i++) connection.write(request("PUT", `/v1/kv/b/gone-${i}`, [], "v"));
+    while (rig.server.load().requests < 5) await new Promise((resolve) => setTimeout(resolve, 1));
+    connection.socket.resetAndDestroy();
+    open();
+    while (rig.server.load().requests > 0) await new Promise((resolve) => setTimeout(resolve, 1));
+    while (rig.server.load().heldBytes > 0) await new Promise((resolve) => setTimeout(resolve, 1));
+  });
+});
+
+/** http-standard.ts tests, over real sockets, what a loopback listener serves by default. */
+describe("served hosts", () => {
+  const status = (listen: string, host: string, names: string[] = []): number | undefined =>
+    new ServedHosts(listen, names).refusal(host)?.status;
+
+  it("are few on every address of the loopback, and all elsewhere", () => {
+    for (const listen of ["127.0.0.1", "127.9.9.9", "::1", "localhost"])
+      expect(status(listen, "shop.example"), listen).to.equal(421);
+    for (const listen of ["0.0.0.0", "::", "10.0.0.1", "node-1.example", "127.rack.example"])
+      expect(status(listen, "shop.example"), listen).to.equal(undefined);
+  });
+
+  it("are also those that the node was told", () => {
+    const names = ["host.docker.internal", "Shop.Example"];
+    expect(status("127.0.0.1", "host.docker.internal:8081", names)).to.equal(undefined);
+    expect(status("127.0.0.1", "shop.EXAMPLE", names)).to.equal(undefined);
+    expect(status("127.0.0.1", "other.example", names)).to.equal(421);
+    expect(status("127.0.0.1", "sub.shop.example", names)).to.equal(421);
+  });
+
+  it("are only those that a node in a container was told", () => {
+    expect(status("0.0.0.0", "shop.example", ["localhost"])).to.equal(421);
+    for (const host of ["localhost:8081", "127.0.0.1:8081", "172.17.0.2:8081"])
+      expect(status("0.0.0.0", host, ["localhost"]), host).to.equal(undefined);
+  });
+
+  it("are one and well-formed, on any address", () => {
+    for (const host of ["a, b", "a b", "a/b", "a@b", "a:b", "[::1"])
+      expect(status("0.0.0.0", host), host).to.equal(400);
+  });
+});

@@ -1,0 +1,57 @@
+import { hash } from "node:crypto";
+import { expect } from "chai";
+import fc from "fast-check";
+import { withRoundEnd } from "../../../../node/server/scan-cursor.ts";
+import type { PageOutcome } from "../../../../node/core/coordinator/types.ts";
+import { until } from "../../until.ts";
+import { RedisRig } from "../redis/redis-rig.ts";
+
+const bucket = Buffer.from("own");
+const positionOf = (name: string, key: string): Buffer =>
+  hash("md5", Buffer.concat([Buffer.of(name.length), Buffer.from(name + key)]), "buffer");
+
+function pageOf(keys: readonly string[], next: Uint8Array): PageOutcome {
+  const records = keys.map((key) => ({ bucket, key: Buffer.from(key), siblings: [], context: Buffer.of() }));
+  return { kind: "page", records, next };
+}
+
+function endOf(outcome: PageOutcome): Buffer {
+  return Buffer.from((outcome as Extract<PageOutcome, { kind: "page" }>).next!);
+}
+
+describe("the end of a page of one bucket", () => {
+  it("is behind its beginning and its last record, and never behind what was read", () => {
+    fc.assert(
+      fc.property(fc.uniqueArray(fc.string(), { minLength: 3, maxLength: 3 }), fc.nat(15), (keys, alike) => {
+        const sorted = keys.toSorted((a, b) => positionOf("own", a).compare(positionOf("own", b)));
+        const [after, shown, read] = sorted.map((key) => positionOf("own", key)) as [Buffer, Buffer, Buffer];
+        const end = endOf(withRoundEnd(pageOf([sorted[1]!], read), { bucket, after }));
+        expect([end.compare(shown) >= 0, end.compare(read) <= 0]).to.deep.equal([true, true]);
+        // A page that has come only a little way.
+        const near = Buffer.concat([read.subarray(0, alike), Buffer.alloc(16 - alike)]);
+        if (near.equals(read)) return;
+        expect(endOf(withRoundEnd(pageOf([], read), { bucket, after: near })).compare(near)).to.equal(1);
+      }),
+    );
+  });
+
+  it("tells no client the position of a key of another bucket", async () => {
+    const foreign = positionOf("other", "ada@example.com");
+    const rig = new RedisRig();
+    rig.http.service.page = ({ after }) =>
+      Promise.resolve(pageOf([], after === undefined ? foreign : Buffer.alloc(16, 0xff)));
+    await rig.start();
+    try {
+      for (const path of ["/v1/kv/own", "/v1/scan?bucket=own"]) {
+        const answer = await fetch(`http://${rig.http.host}:${rig.http.port}${path}`);
+        expect(await answer.text(), path).to.match(/"next":"[0-9a-f]{4}0{28}"/);
+      }
+      const client = await rig.connect();
+      client.send(["SCAN", "0"]);
+      await until("the answer", () => client.text.endsWith("*0\r\n"));
+      expect(BigInt(client.text.split("\r\n")[2]!) % 2n ** 37n).to.equal(0n);
+    } finally {
+      await rig.stop();
+    }
+  });
+});

@@ -1,0 +1,49 @@
+import type { V1NetworkPolicyPeer } from "@kubernetes/client-node";
+import { expect } from "chai";
+import { networkPolicy } from "../../../../operator/resources/network.ts";
+import { clusterOf } from "../observed-cluster.ts";
+
+interface Rule {
+  readonly ports: readonly { readonly port: number }[];
+  readonly from?: readonly V1NetworkPolicyPeer[];
+}
+
+describe("operator: the NetworkPolicy", () => {
+  /** By port: the pods that may connect, in words. Undefined for anybody. */
+  function admitted(network: Partial<ReturnType<typeof clusterOf>["spec"]["network"]> = {}) {
+    const policy = networkPolicy(clusterOf({ network: { policy: true, ...network } }), "operators");
+    // As JSON, the field has the name that the API server knows.
+    const { spec } = JSON.parse(JSON.stringify(policy)) as { spec: { ingress: Rule[] } };
+    const rules = spec.ingress.flatMap(({ ports, from }) =>
+      ports.map(({ port }) => [
+        port,
+        from?.map(({ podSelector, namespaceSelector }) =>
+          Object.values({ ...namespaceSelector?.matchLabels, ...podSelector?.matchLabels }).join(" "),
+        ),
+      ]),
+    );
+    return Object.fromEntries(rules) as Record<string, string[] | undefined>;
+  }
+
+  it("lets nodes and Jobs of the cluster in, the operator to the admin port, and clients from anywhere", () => {
+    expect(admitted()).to.deep.equal({
+      7080: ["dynamokv demo"],
+      9443: ["dynamokv demo", "operators dynamokv operator"],
+      8443: undefined,
+      8080: undefined,
+      6379: undefined,
+      9080: undefined,
+    });
+  });
+
+  it("narrows the ports that the spec names, and never locks out the cluster's own pods", () => {
+    const clients = [{ podSelector: { matchLabels: { app: "checkout" } } }];
+    expect(admitted({ clients })[8443]).to.deep.equal(["checkout", "dynamokv demo"]);
+    expect(admitted({ clients: [] })[8443]).to.deep.equal(["dynamokv demo"]);
+    expect(admitted({ metrics: [] })).to.not.have.property("9080");
+  });
+
+  it("is left out where the spec wants none", () => {
+    expect(networkPolicy(clusterOf({ network: { policy: false } }), "operators")).to.equal(undefined);
+  });
+});
