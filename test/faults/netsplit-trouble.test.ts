@@ -4,9 +4,8 @@ import { DynamoClient } from "../../client/client.ts";
 import type { ClusterVerdict, Finding } from "../../common/api/cluster.ts";
 import { dynamokv } from "../integration/local-cluster-rig.ts";
 import { FaultCluster } from "./rig/fault-cluster.ts";
-import { assertFiring } from "./rig/firing-alerts.ts";
+import { assertAdvised, assertFiring } from "./rig/firing-alerts.ts";
 import { between } from "./rig/packet-filter.ts";
-import { assertAdvised } from "./rig/runbook.ts";
 
 /** What people hear of a netsplit, on both sides. The troubles of nodes and disks are in troubles.test.ts. */
 const WAIT_MS_MAX = 60_000;

@@ -8,10 +8,9 @@ import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterVerdict, Finding, FindingCode } from "../../common/api/cluster.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
 import { dynamokv, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { assertFiring } from "./rig/firing-alerts.ts";
+import { assertAdvised, assertFiring } from "./rig/firing-alerts.ts";
 import { makeDiskSmall, removeSmallDisk } from "./rig/node-disks.ts";
 import { endAtOnce, signalAtOnce } from "./rig/node-signals.ts";
-import { assertAdvised } from "./rig/runbook.ts";
 
 /** Like troubles.test.ts, for troubles that take their time. */
 const ENV = {

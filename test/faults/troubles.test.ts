@@ -6,10 +6,9 @@ import { ensureClusterSecret } from "../../cli/secrets.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { ClusterVerdict, Finding, FindingCode } from "../../common/api/cluster.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { assertFiring } from "./rig/firing-alerts.ts";
+import { assertAdvised, assertFiring } from "./rig/firing-alerts.ts";
 import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "./rig/node-disks.ts";
 import { endAtOnce } from "./rig/node-signals.ts";
-import { assertAdvised } from "./rig/runbook.ts";
 
 /**
  * Each trouble is made on real nodes. `dynamokv doctor` names it, the metric of the alert names it too, and

@@ -1,3 +1,4 @@
+import { decodeForwarded } from "../../node/core/coordinator/forward.ts";
 import type { NodeId } from "../../node/core/node-id.ts";
 import type { CoreEvent } from "../../node/core/ports/events.ts";
 import type { PartitionRoutes } from "../../node/core/ring/preference-list.ts";
@@ -9,17 +10,15 @@ import {
   type PreferenceList,
   type RingNumber,
 } from "../../node/core/ring/ring.ts";
-import { KIND } from "../../node/core/rpc/messages.ts";
+import { decodeMessage, KIND } from "../../node/core/rpc/messages.ts";
 import { defaultSettings } from "../../node/core/settings.ts";
-import { ChangeParts } from "./change-parts.ts";
+import { type Coverage, join } from "../../node/core/version/vector-clock.ts";
 import { ComparisonLedger } from "./checkers/comparisons.ts";
 import { ConvictionChecker } from "./checkers/convictions.ts";
 import { DropLedger } from "./checkers/dropped-rows.ts";
 import { placeOfKey } from "./checkers/durable-copies.ts";
 import { EndLedger } from "./checkers/ended-records.ts";
 import { ClaimChecker } from "./checkers/false-claims.ts";
-import { checkForwarded } from "./checkers/forwards.ts";
-import { lossFound } from "./checkers/found-losses.ts";
 import { GossipLedger } from "./checkers/gossip.ts";
 import { HintLedger } from "./checkers/hints.ts";
 import { PileLedger } from "./checkers/latest.ts";
@@ -29,9 +28,7 @@ import { RingLedger } from "./checkers/rings.ts";
 import { SealLedger } from "./checkers/seals.ts";
 import { soundRecord } from "./checkers/sound-record.ts";
 import type { CoverageMarks } from "./coverage-marks.ts";
-import { markEvent } from "./event-marks.ts";
-import { LateOrders } from "./late-orders.ts";
-import { markMarkers } from "./marker-marks.ts";
+import { ChangeParts, markEvent, markMarkers } from "./event-marks.ts";
 import { RingWatch } from "./ring-watch.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Violation } from "./violation.ts";
@@ -124,7 +121,7 @@ export class Cluster {
   readonly violations: Violation[] = [];
   readonly #parts = new ChangeParts();
   readonly #lateOrders = new LateOrders(this);
-  readonly #ringWatch = new RingWatch(this);
+  readonly #ringWatch: RingWatch = new RingWatch(this);
   readonly #ids: readonly NodeId[];
   readonly #disturbedMs = new Map<NodeId, number>();
   readonly #destroyedMs = new Map<NodeId, number>();
@@ -302,6 +299,16 @@ export class Cluster {
     return this.servedRings().map((host) => this.routesAt(host, key).writeOwners);
   }
 
+  /** What no node needs to know of a key by now, and the writes that were there until then. */
+  forgotten(key: string): { coverage: Coverage; writes: Set<string> } {
+    const { seals, ends } = this;
+    const place = placeOfKey(key);
+    return {
+      coverage: join(seals.coverageAt(place), ends.coverageAt(place)),
+      writes: new Set([...seals.writesAt(place), ...ends.writesAt(place)]),
+    };
+  }
+
   #ownersOfPlace(place: string): (readonly NodeId[])[] {
     const key = this.keys.find((each) => placeOfKey(each) === place);
     return key === undefined ? [] : this.ownerSets(key);
@@ -414,4 +421,54 @@ export class Cluster {
 
 function ringOf({ node }: SimulatedHost): RingNumber {
   return node?.ring.current() ?? FORMED;
+}
+
+type Found = Extract<CoreEvent, { kind: "recovery_started" | "copies_obsolete" }>;
+
+/**
+ * I13, first half: only a node that lost copies may find a loss. Otherwise every restart would cost votes. A
+ * node with obsolete copies starts again without them. If data.db is one of them, the node also starts
+ * without its ring store.
+ */
+function lossFound(cluster: Cluster, id: NodeId, event: Found): void {
+  if (event.kind === "copies_obsolete") {
+    // checkers/false-claims.ts decides whether the node may do this.
+    cluster.destroyed(cluster.host(id));
+    if (event.databases.includes("data")) cluster.rings.lost(id);
+  } else if (cluster.destroyedMs(id) !== undefined) cluster.marks.hit("loss found");
+  else if (cluster.rings.everLost(id)) cluster.marks.hit("ring found lost");
+  else if (!cluster.claims.excusesRecovery(cluster.host(id), event.reason))
+    cluster.violated("loss_made_up", `${id.slice(-2)} lost nothing and is recovering: ${event.reason}`);
+}
+
+/**
+ * Delays links that carry orders to forget deleted keys. So new writes may come before such an order arrives.
+ */
+class LateOrders {
+  readonly #cluster: Cluster;
+  #orders = 0;
+
+  constructor(cluster: Cluster) {
+    this.#cluster = cluster;
+  }
+
+  /** Call this before the order is sent. */
+  given(from: NodeId, to: NodeId): void {
+    const { scenario, network, random, loop } = this.#cluster;
+    const { lateSealsMsMax = 0 } = scenario;
+    if (lateSealsMsMax === 0 || !network.isStormy) return;
+    const heldMs = random.fork("order", ++this.#orders).between(0, lateSealsMsMax);
+    network.clog(from, to, loop.nowMs + heldMs);
+  }
+}
+
+/** Only a node that a client asked may hand a write on. The node that gets it must keep it. */
+function checkForwarded(cluster: Cluster, from: NodeId, message: Uint8Array): void {
+  const decoded = decodeMessage(message);
+  if (decoded.kind !== "request" || decoded.request.kind !== "forward") return;
+  const { operation, request } = decodeForwarded(decoded.request.body);
+  const write = cluster.history.write(request.requestId);
+  if (operation === "get" || write === undefined || write.asked.has(from)) return;
+  const detail = `${write.id} was handed on by ${from.slice(-2)}, which no client had asked`;
+  cluster.violated("forwarded_twice", detail);
 }

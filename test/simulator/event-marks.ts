@@ -1,6 +1,11 @@
+import type { NodeId } from "../../node/core/node-id.ts";
 import type { CoreEvent } from "../../node/core/ports/events.ts";
+import { decodeMessage, KIND } from "../../node/core/rpc/messages.ts";
+import { isMarker } from "../../node/core/storage/rows.ts";
 import type { CoverageMarks, Mark } from "./coverage-marks.ts";
 import type { Scenario } from "./scenario.ts";
+import type { Changes } from "./world/simulated-disk.ts";
+import type { SimulatedHost } from "./world/simulated-host.ts";
 
 /** Marks the situations that a node's own events report. */
 export function markEvent(event: CoreEvent, marks: CoverageMarks, scenario: Scenario): void {
@@ -85,3 +90,59 @@ const SITUATIONS: Situations = {
   misplaced_handed_over: ({ rowsDropped }) => rowsDropped > 0 && "misplaced copies handed over and removed",
   peer_call_timed_out: () => "peer call timed out",
 };
+
+/** Marks what a commit of hints.db does to markers. Call this before the file has the rows. */
+export function markMarkers({ disk }: SimulatedHost, changes: Changes, marks: CoverageMarks): void {
+  for (const [place, row] of changes) {
+    const before = disk.hints.rows.get(place);
+    if (row !== undefined && isMarker(row)) marks.hit("marker stored");
+    if (row === undefined && before !== undefined && isMarker(before)) marks.hit("marker removed");
+  }
+}
+
+/**
+ * Finds a node's part in a ring change. So the marks show whether kills have hit every part in every phase.
+ */
+export class ChangeParts {
+  /** When each proposer last asked for votes. */
+  readonly #proposedMs = new Map<NodeId, number>();
+
+  sent({ id }: SimulatedHost, message: Uint8Array, nowMs: number): void {
+    if (message[0] !== KIND.control) return;
+    const decoded = decodeMessage(message);
+    if (decoded.kind !== "request" || decoded.request.kind !== "control") return;
+    const { type } = JSON.parse(utf8.decode(decoded.request.body)) as { type: string };
+    if (type === "ring.prepare" || type === "ring.accept") this.#proposedMs.set(id, nowMs);
+  }
+
+  /** The parts of a running node. */
+  of({ id, node }: SimulatedHost, nowMs: number): readonly Mark[] {
+    const ring = node?.ring.current();
+    if (ring === undefined) return [];
+    const phase = ring.change?.phase ?? "settled";
+    const state = ring.members.find((member) => member.id === id)?.state;
+    const marks: Mark[] = [];
+    if (nowMs - (this.#proposedMs.get(id) ?? -Infinity) < BALLOT_MS) marks.push(PROPOSER_KILLED[phase]);
+    if (phase === "settled" || state === undefined) return marks;
+    return [...marks, (state === "joining" ? JOINING_KILLED : SOURCE_KILLED)[phase]];
+  }
+}
+
+const utf8 = new TextDecoder();
+
+/** The time from a ballot's question to its decision. */
+const BALLOT_MS = 200;
+
+const PROPOSER_KILLED = {
+  settled: "proposer of a begin killed",
+  transfer: "proposer of a flip or cancel killed",
+  flipped: "proposer of an end killed",
+} as const;
+const JOINING_KILLED = {
+  transfer: "joining node killed in transfer",
+  flipped: "joining node killed after the flip",
+} as const;
+const SOURCE_KILLED = {
+  transfer: "source killed in transfer",
+  flipped: "source killed after the flip",
+} as const;

@@ -1,12 +1,26 @@
 import type { NodeId } from "../../node/core/node-id.ts";
 import type { PartitionRoutes } from "../../node/core/ring/preference-list.ts";
 import { partitionOf } from "../../node/core/ring/ring.ts";
-import type { Cluster } from "./cluster.ts";
+import type { MoveLedger } from "./checkers/moved-copies.ts";
+import type { RingLedger } from "./checkers/rings.ts";
+import type { CoverageMarks } from "./coverage-marks.ts";
+import type { Scenario } from "./scenario.ts";
+import type { EventLoop } from "./world/event-loop.ts";
 import type { SimulatedHost } from "./world/simulated-host.ts";
+
+interface WatchedCluster {
+  readonly scenario: Scenario;
+  readonly loop: EventLoop;
+  readonly marks: CoverageMarks;
+  readonly moves: MoveLedger;
+  readonly rings: RingLedger;
+  routesAt(host: SimulatedHost, key: string): PartitionRoutes;
+  violated(kind: "settings_differ", detail: string): void;
+}
 
 /** Watches rings as nodes begin to serve them, and remembers what checkers need. */
 export class RingWatch {
-  readonly #cluster: Cluster;
+  readonly #cluster: WatchedCluster;
   /** By node: the owners that took part in writes, for each ring that the node has served. */
   readonly #setsServed = new Map<NodeId, SetsServed[]>();
   /** The phase of the ring at each epoch of each generation. */
@@ -16,7 +30,7 @@ export class RingWatch {
   /** Nodes that serve a ring that does not list them. */
   readonly #left = new Set<NodeId>();
 
-  constructor(cluster: Cluster) {
+  constructor(cluster: WatchedCluster) {
     this.#cluster = cluster;
   }
 

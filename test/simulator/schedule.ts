@@ -1,6 +1,7 @@
 import type { NodeId } from "../../node/core/node-id.ts";
 import type { CommitCrash, FaultAction } from "./faults/fault-action.ts";
 import type { FaultKind, Scenario } from "./scenario.ts";
+import type { ScheduledOperation } from "./workload/history.ts";
 
 /**
  * A whole run as data: the cluster, what its clients did and when, and its faults. Everything else, such as
@@ -16,15 +17,6 @@ export interface Schedule {
 export interface ScheduledFaults {
   readonly timed: readonly { readonly atMs: number; readonly fault: FaultAction }[];
   readonly commits: readonly CommitCrash[];
-}
-
-/** The n-th operation of a client. It begins at `atMs`, or later if the one before it has not ended yet. */
-export interface ScheduledOperation {
-  readonly client: number;
-  readonly n: number;
-  readonly atMs: number;
-  readonly kind: "get" | "put" | "delete" | "renew" | "scan";
-  readonly key: string;
 }
 
 /** JSON has no sets, so they become lists. */

@@ -1,5 +1,6 @@
-import { type Schedule, type ScheduledFaults, type ScheduledOperation } from "./schedule.ts";
+import type { Schedule, ScheduledFaults } from "./schedule.ts";
 import { simulate } from "./simulation.ts";
+import type { ScheduledOperation } from "./workload/history.ts";
 import type { NetworkWeather } from "./world/simulated-network.ts";
 import type { ViolationKind } from "./violation.ts";
 

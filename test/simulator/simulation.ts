@@ -11,9 +11,10 @@ import { checkLwwKeys, longOutage } from "./phases/long-outage.ts";
 import { checkServes } from "./phases/serve.ts";
 import { settle } from "./phases/settle.ts";
 import { type Scenario, scenarioOf } from "./scenario.ts";
-import type { Schedule, ScheduledOperation } from "./schedule.ts";
+import type { Schedule } from "./schedule.ts";
 import type { Violation } from "./violation.ts";
 import { Client } from "./workload/client.ts";
+import type { ScheduledOperation } from "./workload/history.ts";
 import { LwwClients } from "./workload/lww-clients.ts";
 import { Trace } from "./world/trace.ts";
 

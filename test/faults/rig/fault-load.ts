@@ -1,9 +1,9 @@
+import { setTimeout as pause } from "node:timers/promises";
 import { DynamoClient } from "../../../client/client.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import type { Violation } from "./checker.ts";
 import { ClientSession, type Shown, shownBy } from "./client-session.ts";
 import type { FaultNode } from "./fault-node.ts";
-import { pause } from "./fault.ts";
 import { OperationLog } from "./operation-log.ts";
 import { CounterWorkload } from "./workloads/counter.ts";
 import { DeletesWorkload } from "./workloads/deletes.ts";

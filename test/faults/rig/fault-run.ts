@@ -1,10 +1,10 @@
 import { writeFileSync } from "node:fs";
 import path from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
 import { cellName, type Cell } from "./catalogue/all-faults.ts";
 import { comparedCopies, convergedAfter } from "./convergence.ts";
 import type { FaultCluster } from "./fault-cluster.ts";
 import { FaultLoad } from "./fault-load.ts";
-import { pause } from "./fault.ts";
 import type { Violation } from "./checker.ts";
 import { RingChangeLoad } from "./ring-change-load.ts";
 import type { RunResult, WorkloadResult } from "./run-result.ts";

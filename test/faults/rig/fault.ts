@@ -30,7 +30,3 @@ export interface Scene {
   /** How long the fault must last. A fault with several steps spreads them over this time. */
   readonly durationMs: number;
 }
-
-export function pause(durationMs: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, durationMs));
-}

@@ -3,7 +3,9 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
+import { expect } from "chai";
 import { dump, load } from "js-yaml";
+import type { Finding } from "../../../common/api/cluster.ts";
 
 /**
  * Asks Prometheus itself which alerts fire if the nodes go on as they are now. The rules are those of the
@@ -69,4 +71,16 @@ async function seriesOf(
     const all = [`instance="${admin}"`, ...(labels === undefined ? [] : [labels])];
     return [{ series: `${name}{${all.join(",")}}`, values: `${value}x${minutes}` }];
   });
+}
+
+const RUNBOOK = new URL("../../../docs/how-to/troubles.md", import.meta.url);
+
+/** The finding and the runbook both advise this remedy. The runbook also has each command of the finding. */
+export function assertAdvised({ code, next }: Finding, remedy: RegExp): void {
+  const [, steps = ""] =
+    new RegExp(`### ${code}\\n[^]*?\\*\\*Do\\*\\*([^]*?)(?:\\n#|$)`).exec(readFileSync(RUNBOOK, "utf8")) ??
+    [];
+  expect(next).to.match(remedy);
+  expect(steps, code).to.match(remedy);
+  for (const command of next.match(/`[^`]+`/g) ?? []) expect(steps, code).to.include(command);
 }

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import type { AdminRing } from "../../../common/api/admin.ts";
-import { drawChange, MEMBERS_MIN } from "./ring-change-draw.ts";
+import { drawChange, MEMBERS_MIN } from "./ring-change-load.ts";
 import { SeededDraw } from "./seeded-draw.ts";
 import { SeenChanges } from "./seen-changes.ts";
 

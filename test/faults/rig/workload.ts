@@ -1,9 +1,10 @@
 import { randomInt } from "node:crypto";
+import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { DynamoClient, type Target } from "../../../client/client.ts";
 import type { Entry } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
+import { REQUEST_ID_HEADER } from "../../../common/api/http.ts";
 import { decodeValue, encodeValue } from "../../simulator/workload/written-value.ts";
-import { countAttempts } from "./attempt-count.ts";
 import { acknowledged, checkShown, type Shown, type Violation } from "./checker.ts";
 import { History, type Write } from "./history.ts";
 
@@ -219,4 +220,26 @@ export function shownBy(key: string, entry: Entry): Shown {
   // A value that was written under another key counts as a value that no client wrote here.
   const ids = whole.map((value) => (value.key === key ? value.id : `${value.id} of ${value.key}`));
   return { key, ids, corrupt: values.length - whole.length };
+}
+
+/**
+ * Counts the HTTP requests that this process sends, by request id. The client library does not report how
+ * often it retried. A test of "retries hide the fault" must know that there were retries.
+ */
+const CHANNEL = "undici:request:create";
+
+/** What undici tells there. Names and values of the headers take turns. */
+interface Created {
+  readonly request: { readonly headers: readonly string[] };
+}
+
+/** Returns a function that ends the counting. */
+export function countAttempts(onAttempt: (requestId: string) => void): () => void {
+  const listener = (message: unknown): void => {
+    const { headers } = (message as Created).request;
+    const id = headers[headers.indexOf(REQUEST_ID_HEADER) + 1];
+    if (headers.includes(REQUEST_ID_HEADER) && id !== undefined) onAttempt(id);
+  };
+  subscribe(CHANNEL, listener);
+  return () => void unsubscribe(CHANNEL, listener);
 }

@@ -1,7 +1,6 @@
 import { positionOf } from "../../../node/core/ring/ring.ts";
 import { emptyRecord, type KeyRecord, merge } from "../../../node/core/version/record.ts";
-import { type Coverage, join } from "../../../node/core/version/vector-clock.ts";
-import type { Cluster } from "../cluster.ts";
+import { join } from "../../../node/core/version/vector-clock.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { type DatabaseFile, placeOf } from "../world/simulated-disk.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
@@ -40,18 +39,6 @@ export function unionOfCopies(hosts: readonly SimulatedHost[], key: string): Key
     }
   }
   return union;
-}
-
-/** What no node needs to know of a key by now, and the writes that were there until then. */
-export function forgottenOf(
-  { seals, ends }: Cluster,
-  key: string,
-): { coverage: Coverage; writes: Set<string> } {
-  const place = placeOfKey(key);
-  return {
-    coverage: join(seals.coverageAt(place), ends.coverageAt(place)),
-    writes: new Set([...seals.writesAt(place), ...ends.writesAt(place)]),
-  };
 }
 
 export function placeOfKey(key: string): string {

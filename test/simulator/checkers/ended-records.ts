@@ -9,8 +9,8 @@ import {
 } from "../../../node/core/version/vector-clock.ts";
 import { nameOf } from "../workload/dot-registry.ts";
 import type { WriteOperation } from "../workload/history.ts";
-import { medianTimeMs } from "../world/median-time.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
+import { WALL_ORIGIN_MS } from "../world/skewed-clock.ts";
 import { soundRecord } from "./sound-record.ts";
 
 export interface EndFacts {
@@ -159,4 +159,10 @@ export const TIME_ERROR_MS_MAX = 10_000;
 export function forgetEverywhere(hosts: readonly SimulatedHost[], place: string, coverage: Coverage): void {
   for (const { forgotten } of hosts)
     forgotten.set(place, join(forgotten.get(place) ?? emptyCoverage, coverage));
+}
+
+/** The time on which the nodes should agree: the lower median of all wall clocks. */
+function medianTimeMs(hosts: readonly SimulatedHost[], nowMs: number): number {
+  const offsets = hosts.map(({ quartz }) => quartz.wallOffsetMs).sort((a, b) => a - b);
+  return WALL_ORIGIN_MS + nowMs + offsets[(offsets.length - 1) >> 1]!;
 }

@@ -4,7 +4,7 @@ import type { Cluster } from "../cluster.ts";
 import type { History, WriteOperation } from "../workload/history.ts";
 import { type DotRegistry, nameOf } from "../workload/dot-registry.ts";
 import type { Violation } from "../violation.ts";
-import { forgottenOf, unionOfCopies } from "./durable-copies.ts";
+import { unionOfCopies } from "./durable-copies.ts";
 
 /**
  * Compares what is left at the end with what clients were told. What is left of a key is the merge of all its
@@ -28,7 +28,7 @@ type Found = Omit<Violation, "atMs">;
 export function checkFinalStates(cluster: Cluster): void {
   const { history, registry, ends } = cluster;
   for (const key of history.keys()) {
-    const { writes: sealed } = forgottenOf(cluster, key);
+    const { writes: sealed } = cluster.forgotten(key);
     for (const { id } of history.writesOf(key)) if (ends.mayHaveEnded(id)) sealed.add(id);
     const record = unionOfCopies(cluster.hosts, key);
     const state = { key, record, history, registry, sealed, nowMs: ends.timeMs };

@@ -6,7 +6,7 @@ import type { KnownDot } from "../workload/dot-registry.ts";
 import type { GivenContext } from "../workload/history.ts";
 import { decodeValue } from "../workload/written-value.ts";
 import { checkShownContext, coverageOf, isSealedFor } from "./contexts.ts";
-import { durableCopies, forgottenOf, placeOfKey } from "./durable-copies.ts";
+import { durableCopies, placeOfKey } from "./durable-copies.ts";
 import { TIME_ERROR_MS_MAX } from "./ended-records.ts";
 
 type Read = Extract<ReadOutcome, { kind: "read" }>;
@@ -127,7 +127,7 @@ function checkPromise(
   }
   if (ownerLostCopies(cluster, key, promised) || hasNewRing(cluster, promised)) return;
   cluster.marks.hit("read checked against durable copies");
-  const coverage = join(coverageOf(outcome.context), forgottenOf(cluster, key).coverage);
+  const coverage = join(coverageOf(outcome.context), cluster.forgotten(key).coverage);
   const how = `${key}: r=${r}, ${outcome.ownersAnswered} owners answered`;
   const names = namesMissed(promised.dots, coverage);
   if (names !== "") return cluster.violated("read_missed_durable_write", `${how}: no ${names}`);
@@ -146,7 +146,7 @@ export function checkNothingToDelete(
 ): void {
   if (ownerLostCopies(cluster, key, promised) || hasNewRing(cluster, promised)) return;
   if (promised.dots.length > 0) cluster.marks.hit("delete that wrote nothing checked");
-  const known = join(answered, forgottenOf(cluster, key).coverage);
+  const known = join(answered, cluster.forgotten(key).coverage);
   const names = namesMissed(promised.dots, known);
   if (names === "") return;
   cluster.violated("delete_missed_durable_write", `${id} of ${key} wrote nothing and did not see ${names}`);

@@ -1,11 +1,12 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
+import type { RingState } from "../../../node/core/ring/preference-list.ts";
 import { type RingMember, votersOf } from "../../../node/core/ring/ring.ts";
-import { checkRestarted } from "../checkers/found-losses.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Mark } from "../coverage-marks.ts";
 import { SeededRandom } from "../world/seeded-random.ts";
 import { emptyFile } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
+import { treeOnDisk } from "../world/simulated-tree.ts";
 import { corruptMetadata } from "./corrupt-metadata.ts";
 import type { CommitCrash, FaultAction, OldCopy } from "./fault-action.ts";
 import { RingChanger } from "./ring-changer.ts";
@@ -344,3 +345,21 @@ const MARKS: Partial<Record<FaultAction["kind"], Mark>> = {
   lost_ring: "ring lost",
   wall_jump: "wall clock jumped",
 };
+
+/**
+ * I13: if data.db says that the node is recovering, a restart must not end that. A node that owns no
+ * partition together with others has nobody to wait for.
+ */
+function checkRestarted(cluster: Cluster, { id, disk, node }: SimulatedHost): void {
+  if (node === undefined || treeOnDisk(disk.data).identity()?.recovering !== true) return;
+  cluster.marks.hit("recovering node restarted");
+  if (!node.recovery.isRecovering && hasCoOwners(id, node.ring))
+    cluster.violated("whole_too_early", `${id.slice(-2)} was recovering and is whole after a restart`);
+}
+
+function hasCoOwners(id: NodeId, ring: RingState): boolean {
+  const partitions = ring.current()?.parameters.partitions ?? 0;
+  return Array.from({ length: partitions }, (_, i) => ring.preferenceList(i).owners).some(
+    (owners) => owners.length > 1 && owners.includes(id),
+  );
+}

@@ -2,12 +2,17 @@ import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { decodeRecord } from "../../../node/core/version/codec.ts";
 import { compareBytes, endsAt } from "../../../node/core/version/record.ts";
 import { compareDots, includes } from "../../../node/core/version/vector-clock.ts";
-import { differenceOfOwners, divergence, wrongLeaf } from "../checkers/convergence.ts";
+import {
+  differenceOfOwners,
+  divergence,
+  tombstoneCountOf,
+  tombstonesMiscounted,
+  wrongLeaf,
+} from "../checkers/convergence.ts";
 import { notHeardOf } from "../checkers/gossip.ts";
 import { hintsLeft } from "../checkers/hints.ts";
 import { tombstonesLeft } from "../checkers/seals.ts";
 import { soundRecord } from "../checkers/sound-record.ts";
-import { tombstoneCountOf, tombstonesMiscounted } from "../checkers/tombstones.ts";
 import type { Cluster } from "../cluster.ts";
 import { HARMLESS_FAULTS, type Scenario } from "../scenario.ts";
 import { expire, unlistedRow } from "./expire.ts";

@@ -13,11 +13,10 @@ import { ScanCheck } from "../checkers/pages.ts";
 import { checkRead, promisedDots } from "../checkers/reads.ts";
 import type { Cluster } from "../cluster.ts";
 import type { ExpiryScenario } from "../scenario.ts";
-import type { ScheduledOperation } from "../schedule.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { BUCKET } from "./bucket.ts";
 import { type Answer, callNode } from "./client-link.ts";
-import type { GivenContext, WriteOperation } from "./history.ts";
+import type { GivenContext, WriteOperation, ScheduledOperation } from "./history.ts";
 import { encodeValue } from "./written-value.ts";
 
 type Attempt = Pick<PutRequest, "attempt" | "failedContext">;

@@ -1,5 +1,4 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
-import type { ScheduledOperation } from "../schedule.ts";
 import type { Coverage } from "../../../node/core/version/vector-clock.ts";
 
 /** What the clients did, and what they were told. Checkers judge the cluster by this alone. */
@@ -88,4 +87,13 @@ export class History {
   contextsOf(key: string): readonly GivenContext[] {
     return this.#contexts.filter((context) => context.key === key);
   }
+}
+
+/** The n-th operation of a client. It begins at `atMs`, or later if the one before it has not ended yet. */
+export interface ScheduledOperation {
+  readonly client: number;
+  readonly n: number;
+  readonly atMs: number;
+  readonly kind: "get" | "put" | "delete" | "renew" | "scan";
+  readonly key: string;
 }

@@ -13,14 +13,16 @@ import type { EventLoop } from "./event-loop.ts";
 import { Incarnation } from "./incarnation.ts";
 import { countKeptIn } from "./kept-counts.ts";
 import type { SeededRandom } from "./seeded-random.ts";
-import { SimulatedAccessStore } from "./simulated-access-store.ts";
-import { SimulatedAcknowledgementStore } from "./simulated-acknowledgement-store.ts";
 import { type DatabaseHooks, SimulatedDatabase, SimulatedReaderDatabase } from "./simulated-database.ts";
 import { emptyFile, SimulatedDisk } from "./simulated-disk.ts";
 import { simulatedHash } from "./simulated-hash.ts";
 import type { SimulatedNetwork } from "./simulated-network.ts";
 import { simulatedPipe } from "./simulated-pipe.ts";
-import { SimulatedRingStore } from "./simulated-ring-store.ts";
+import {
+  SimulatedAccessStore,
+  SimulatedAcknowledgementStore,
+  SimulatedRingStore,
+} from "./simulated-stores.ts";
 import { type Quartz, SkewedClock, SkewedTimers } from "./skewed-clock.ts";
 import { VirtualThread } from "./virtual-thread.ts";
 

@@ -1,8 +1,9 @@
+import { setTimeout as pause } from "node:timers/promises";
 import { logTail } from "../../../../cli/local/process.ts";
 import type { FaultCluster } from "../fault-cluster.ts";
 import type { Side } from "../fault-load.ts";
 import type { FaultNode } from "../fault-node.ts";
-import { type Fault, pause } from "../fault.ts";
+import type { Fault } from "../fault.ts";
 import {
   deleteDatabases,
   deleteRing,

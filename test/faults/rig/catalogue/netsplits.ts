@@ -1,7 +1,8 @@
+import { setTimeout as pause } from "node:timers/promises";
 import type { FaultCluster } from "../fault-cluster.ts";
 import type { Side } from "../fault-load.ts";
 import type { FaultNode } from "../fault-node.ts";
-import { type Fault, type Mend, pause, type Scene } from "../fault.ts";
+import type { Fault, Mend, Scene } from "../fault.ts";
 import { between, type Cut, type Manner } from "../packet-filter.ts";
 
 /** Network faults among five nodes, or seven if the ring changes. Clients reach every node on their side. */

@@ -1,7 +1,8 @@
+import { setTimeout as pause } from "node:timers/promises";
 import type { FaultCluster } from "../fault-cluster.ts";
 import type { Side } from "../fault-load.ts";
 import type { FaultNode } from "../fault-node.ts";
-import { type Fault, pause } from "../fault.ts";
+import type { Fault } from "../fault.ts";
 
 /** Processes that die, stop or freeze. Clients use the nodes that still run. */
 const ALL_W = [1, 2, 3] as const;

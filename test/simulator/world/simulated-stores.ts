@@ -1,0 +1,104 @@
+import {
+  type AccessStore,
+  type AcknowledgementStore,
+  drawId,
+  type RingStore,
+} from "../../../node/core/ports/runtime.ts";
+import { newRingStore } from "../../../node/core/reconfig/ring-store.ts";
+import type { EventLoop } from "./event-loop.ts";
+import type { Incarnation } from "./incarnation.ts";
+import type { SeededRandom } from "./seeded-random.ts";
+import type { SimulatedDisk } from "./simulated-disk.ts";
+
+/** The file of the ring document. A new one is written beside the old one, synced and renamed. */
+export class SimulatedRingStore implements RingStore {
+  readonly #disk: SimulatedDisk;
+  readonly #loop: EventLoop;
+  readonly #owner: Incarnation;
+  readonly #random: SeededRandom;
+
+  constructor(disk: SimulatedDisk, loop: EventLoop, owner: Incarnation, random: SeededRandom) {
+    this.#disk = disk;
+    this.#loop = loop;
+    this.#owner = owner;
+    this.#random = random;
+    disk.ring ??= newRingStore(drawId(random));
+  }
+
+  load(): Uint8Array {
+    return this.#disk.ring!.slice();
+  }
+
+  save(bytes: Uint8Array): Promise<void> {
+    const copy = bytes.slice();
+    this.#disk.ringSaving = copy;
+    return new Promise((resolve) => {
+      const saved = (): void => {
+        this.#disk.ring = copy;
+        if (this.#disk.ringSaving === copy) this.#disk.ringSaving = undefined;
+        resolve();
+      };
+      this.#loop.after(this.#random.skewed(0.2, 20), saved, this.#owner);
+    });
+  }
+}
+
+const SAVE_MS = 5;
+
+/** The file of the access document. A crash before the end of a save leaves the old one. */
+export class SimulatedAccessStore implements AccessStore {
+  readonly #disk: SimulatedDisk;
+  readonly #loop: EventLoop;
+  readonly #owner: Incarnation;
+
+  constructor(disk: SimulatedDisk, loop: EventLoop, owner: Incarnation) {
+    this.#disk = disk;
+    this.#loop = loop;
+    this.#owner = owner;
+  }
+
+  load(): Uint8Array | undefined {
+    return this.#disk.access?.slice();
+  }
+
+  save(bytes: Uint8Array): Promise<void> {
+    const copy = bytes.slice();
+    return new Promise((resolve) => {
+      const saved = (): void => {
+        this.#disk.access = copy;
+        resolve();
+      };
+      this.#loop.after(SAVE_MS, saved, this.#owner);
+    });
+  }
+}
+
+/** The file of what peers acknowledged. It is written beside the old one and renamed, after a delay. */
+export class SimulatedAcknowledgementStore implements AcknowledgementStore {
+  readonly #disk: SimulatedDisk;
+  readonly #loop: EventLoop;
+  readonly #owner: Incarnation;
+  readonly #random: SeededRandom;
+
+  constructor(disk: SimulatedDisk, loop: EventLoop, owner: Incarnation, random: SeededRandom) {
+    this.#disk = disk;
+    this.#loop = loop;
+    this.#owner = owner;
+    this.#random = random;
+  }
+
+  load(): Uint8Array | undefined {
+    return this.#disk.acknowledgements?.slice();
+  }
+
+  save(bytes: Uint8Array): Promise<void> {
+    const copy = bytes.slice();
+    return new Promise((resolve) => {
+      const saved = (): void => {
+        this.#disk.acknowledgements = copy;
+        resolve();
+      };
+      this.#loop.after(this.#random.skewed(0.2, 20), saved, this.#owner);
+    });
+  }
+}
