@@ -1,4 +1,18 @@
 /**
+ * The core returns expected errors as values. `code` is for programs; `message` tells a person what is wrong
+ * and what to do about it.
+ */
+export interface CoreError<Code extends string = string> {
+  readonly kind: "failed";
+  readonly code: Code;
+  readonly message: string;
+}
+
+export function isError(value: unknown): value is CoreError {
+  return typeof value === "object" && value !== null && "kind" in value && value.kind === "failed";
+}
+
+/**
  * One way to say no: a code for programs, and a message for people that says what is wrong and what to do.
  */
 export interface Refusal<Code extends string> {

@@ -227,7 +227,7 @@ export class DynamoNode {
     this.#ports.transport.onPeer((event) => {
       if (event.kind === "disconnected") {
         this.#health.detector.disconnected(event.peer);
-        this.#coordinator.disconnected(event.peer);
+        this.#coordinator.forwarder.disconnected(event.peer);
         this.transfers.disconnected(event.peer);
         return this.#calls.disconnected(event.peer);
       }
@@ -352,9 +352,9 @@ export class DynamoNode {
       case "read":
         return this.#replica.read(from, request.body, request.planned, footprint);
       case "forward":
-        return this.#coordinator.acceptForwarded(from, request.body, request.planned, footprint);
+        return this.#coordinator.forwarder.accept(from, request.body, request.planned, footprint);
       case "change":
-        return this.#coordinator.acceptChange(from, request.body, request.planned);
+        return this.#coordinator.conditionalWrites.accept(from, request.body, request.planned);
       case "page":
         return this.#replica.list(from, decode(pageQueryShape, request.body), request.planned, footprint);
       case "control":
@@ -370,7 +370,7 @@ export class DynamoNode {
     const sent = sentAtOf(message);
     if (sent !== undefined) {
       // A node that was stopped gets old messages first. Their clocks have gone on since.
-      const ageMs = this.#coordinator.heard(from, sent.sentAtMs);
+      const ageMs = this.#coordinator.forwarder.heard(from, sent.sentAtMs);
       this.clusterClock.heard(from, sent.wallMs + ageMs);
     }
     if (message.type.startsWith("recovery.")) return this.recovery.handleControl(from, message);

@@ -1,5 +1,19 @@
-import { bool, byteString, literal, oneOf, optional, struct, text, varint } from "../codec/codec.ts";
+import {
+  bool,
+  byteString,
+  decode,
+  encode,
+  literal,
+  oneOf,
+  optional,
+  struct,
+  text,
+  varint,
+} from "../codec/codec.ts";
+import { isError } from "../errors.ts";
+import type { NodeId } from "../node-id.ts";
 import type { World } from "../ports/runtime.ts";
+import type { RingNumber } from "../ring/ring.ts";
 import { pause } from "../scheduling.ts";
 import { nothingSeen, type Shown, shownBy } from "../version/context.ts";
 import {
@@ -11,11 +25,9 @@ import {
 } from "../version/record.ts";
 import { emptyCoverage, withDot } from "../version/vector-clock.ts";
 import { readMerged } from "./get.ts";
-import { failure, planRequest, type RequestPlan } from "./plan.ts";
-import { coordinatePut, type Write } from "./put.ts";
+import { catchUpWithSender, failure, planRequest, type RequestPlan } from "./plan.ts";
+import { coordinatePut, type Write, type WriteParts } from "./put.ts";
 import { majorityQuorum } from "./quorum.ts";
-import type { ReadRepair } from "./read-repair.ts";
-import type { ReplicationParts } from "./replication.ts";
 import type {
   AskedTimeToLive,
   Failure,
@@ -25,9 +37,7 @@ import type {
   WriteOutcome,
 } from "./types.ts";
 
-export interface ConditionalParts extends ReplicationParts, Pick<World, "random"> {
-  readonly readRepair: ReadRepair;
-}
+type ConditionalParts = WriteParts & Pick<World, "random">;
 
 /** While two clients ask for one key at two nodes, both withdraw and wait up to this long. */
 const AGAIN_MS_MAX = 40;
@@ -52,8 +62,37 @@ export class ConditionalWrites {
     this.#parts = parts;
   }
 
-  /** This node is the owner that decides. */
-  async run(request: ChangeRequest): Promise<ChangeOutcome> {
+  /** The plan with the node's default quorum. */
+  plan({ bucket, key }: KeyOfBucket, timeoutMs: number): RequestPlan | Failure {
+    const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs };
+    return planRequest({ bucket, key, options }, this.#parts);
+  }
+
+  /**
+   * Runs the write on the first healthy owner. If that node does not respond, no other one is tried, because it
+   * may have applied the write.
+   */
+  async submit(request: ChangeRequest, { routes, ring }: RequestPlan): Promise<ChangeOutcome> {
+    const first = routes.read.owners.find(this.#parts.isHealthy);
+    if (first === undefined) return noOwner;
+    if (first === this.#parts.self) return this.#run(request);
+    const message = { kind: "change", body: encode(changeRequestShape, request), planned: ring } as const;
+    const terms = { timeoutMs: request.timeoutMs, lane: "foreground" } as const;
+    const response = await this.#parts.calls.call(first, message, terms);
+    if (response.status === "answered") return decode(changeOutcomeShape, response.body);
+    return response.status === "lost" ? changeInDoubt : noOwner;
+  }
+
+  /** Runs a write that another node submitted. `planned` is that node's ring. */
+  async accept(from: NodeId, body: Uint8Array, planned: RingNumber): Promise<Uint8Array> {
+    const request = decode(changeRequestShape, body);
+    const waitedMs = await catchUpWithSender(from, planned, this.#parts);
+    const timeoutMs = Math.max(0, request.timeoutMs - Math.ceil(waitedMs));
+    return encode(changeOutcomeShape, await this.#run({ ...request, timeoutMs }));
+  }
+
+  /** Runs the writes to one key one at a time. */
+  async #run(request: ChangeRequest): Promise<ChangeOutcome> {
     const name = `${request.bucket.join()} ${request.key.join()}`;
     const untilMs = this.#parts.clock.monotonicMs() + request.timeoutMs;
     const before = this.#last.get(name);
@@ -70,11 +109,11 @@ export class ConditionalWrites {
   async #change(request: ChangeRequest, untilMs: number): Promise<ChangeOutcome> {
     const { change } = request;
     for (let attempt = 1; ; attempt++) {
-      const planned = this.#plan(request, untilMs);
-      if ("kind" in planned) return planned;
+      const plan = this.#planMajority(request, untilMs);
+      if (isError(plan)) return plan;
       const beganMs = this.#parts.clusterTimeMs();
-      const found = await this.#read(request, planned);
-      if ("kind" in found) return found;
+      const found = await this.#read(request, plan);
+      if (isError(found)) return found;
       const { shown, seen } = found;
       const next = valueAfter(change, shown, beganMs);
       if (next === undefined)
@@ -87,26 +126,23 @@ export class ConditionalWrites {
         : following(seen, next, beganMs);
       // A change that requires an existing value loses against a concurrent delete of that value.
       const originMs = shown === undefined || change.kind === "replace" ? undefined : seen.originMs;
-      const outcome = await this.#write({ ...request, requestId }, { ...stamped, originMs, seen }, planned);
+      const outcome = await this.#write({ ...request, requestId }, { ...stamped, originMs, seen }, plan);
       if (outcome.kind === "failed") return outcome;
       const own = { value: next.value, requestId, contentType: CONTENT_TYPE, tombstone: false };
       const kept = change.kind === "create" ? await this.#keep(request, own, untilMs) : true;
-      if (typeof kept === "object") return { ...kept, maybeApplied: true };
+      if (isError(kept)) return { ...kept, maybeApplied: true };
       if (kept) return { kind: "changed", isWritten: true, before: shown?.value, after: afterOf(next) };
       await pause(1 + this.#parts.random.below(AGAIN_MS_MAX), this.#parts.timers);
     }
   }
 
   /** Each read and each write reaches a majority of the owners, whatever R and W are. */
-  #plan({ bucket, key }: ChangeRequest, untilMs: number): RequestPlan | Failure {
+  #planMajority({ bucket, key }: ChangeRequest, untilMs: number): RequestPlan | Failure {
     const timeoutMs = Math.floor(untilMs - this.#parts.clock.monotonicMs());
     if (timeoutMs <= 0) return tooLate;
-    const usual = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs };
-    const planned = planRequest({ bucket, key, options: usual }, this.#parts);
-    if (!planned.ok) return planned.failure;
-    const options = { timeoutMs, ...majorityQuorum(planned.plan.routes) };
-    const again = planRequest({ bucket, key, options }, this.#parts);
-    return again.ok ? again.plan : again.failure;
+    const plan = this.plan({ bucket, key }, timeoutMs);
+    if (isError(plan)) return plan;
+    return planRequest({ bucket, key, options: { ...majorityQuorum(plan.routes), timeoutMs } }, this.#parts);
   }
 
   async #read(
@@ -156,10 +192,10 @@ export class ConditionalWrites {
    * that has ended long ago replaces it. A tombstone would hide the other value too.
    */
   async #keep(request: ChangeRequest, own: NamedValue, untilMs: number): Promise<boolean | Failure> {
-    const plan = this.#plan(request, untilMs);
-    if ("kind" in plan) return plan;
+    const plan = this.#planMajority(request, untilMs);
+    if (isError(plan)) return plan;
     const found = await this.#read(request, plan);
-    if ("kind" in found) return found;
+    if (isError(found)) return found;
     const nowMs = this.#parts.clusterTimeMs();
     const mine = found.record && siblingOfWrite(found.record, own);
     const others = found.record?.siblings.filter(
@@ -208,9 +244,9 @@ export function valueAfter(
     case "expire":
       return shown && { value: shown.value, timeToLive: change.timeToLive };
     case "add": {
-      const text = shown === undefined ? "0" : utf8.decode(shown.value);
-      if (!/^(?:0|-?[1-9]\d{0,18})$/.test(text)) return undefined;
-      const sum = BigInt(text) + BigInt(change.amount);
+      const digits = shown === undefined ? "0" : utf8.decode(shown.value);
+      if (!/^(?:0|-?[1-9]\d{0,18})$/.test(digits)) return undefined;
+      const sum = BigInt(digits) + BigInt(change.amount);
       if (sum < LEAST || sum > GREATEST) return undefined;
       return { value: encoder.encode(String(sum)), timeToLive: lifeLeft(shown, nowMs) };
     }
@@ -246,6 +282,19 @@ const utf8 = new TextDecoder();
 const encoder = new TextEncoder();
 
 const tooLate = failure("overloaded", "the time of the request is over, and nothing was written: retry");
+
+const noOwner = failure(
+  "quorum_unreachable",
+  "no owner of this key can be asked: nothing was written, retry",
+);
+
+const changeInDoubt: Failure = {
+  ...failure(
+    "coordinator_lost",
+    "the node that decides about this key has not answered: it may have written",
+  ),
+  maybeApplied: true,
+};
 
 function nothing(): void {}
 
@@ -289,8 +338,8 @@ export type ChangeOutcome =
     }
   | Failure;
 
-const value = byteString(BYTES_MAX);
-const timeToLive = optional(struct({ ttlMs: varint, maxAgeMs: varint }));
+const valueShape = byteString(BYTES_MAX);
+const timeToLiveShape = optional(struct({ ttlMs: varint, maxAgeMs: varint }));
 
 export const changeRequestShape = struct({
   bucket: byteString(NAME_BYTES_MAX),
@@ -299,12 +348,12 @@ export const changeRequestShape = struct({
   timeoutMs: varint,
   change: oneOf(
     {
-      create: struct({ kind: literal("create"), value, timeToLive }),
-      replace: struct({ kind: literal("replace"), value, timeToLive }),
+      create: struct({ kind: literal("create"), value: valueShape, timeToLive: timeToLiveShape }),
+      replace: struct({ kind: literal("replace"), value: valueShape, timeToLive: timeToLiveShape }),
       take: struct({ kind: literal("take") }),
       add: struct({ kind: literal("add"), amount: text(20) }),
-      update: struct({ kind: literal("update"), value, timeToLive }),
-      expire: struct({ kind: literal("expire"), timeToLive }),
+      update: struct({ kind: literal("update"), value: valueShape, timeToLive: timeToLiveShape }),
+      expire: struct({ kind: literal("expire"), timeToLive: timeToLiveShape }),
     },
     ({ kind }) => kind,
   ),
@@ -315,15 +364,15 @@ export const changeOutcomeShape = oneOf(
     changed: struct({
       kind: literal("changed"),
       isWritten: bool,
-      before: optional(value),
-      after: optional(value),
+      before: optional(valueShape),
+      after: optional(valueShape),
     }),
     failed: struct({
       kind: literal("failed"),
       code: text<FailureCode>(NAME_BYTES_MAX),
       message: text(NAME_BYTES_MAX),
       maybeApplied: bool,
-      context: value,
+      context: valueShape,
     }),
   },
   ({ kind }) => kind,

@@ -1,17 +1,22 @@
 import { ByteReader, ByteWriter, MalformedBytes } from "../codec/bytes.ts";
 import { optional, struct, varint } from "../codec/codec.ts";
+import { isError } from "../errors.ts";
+import type { Footprint } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
 import type { CancelTimer } from "../ports/runtime.ts";
+import type { RingNumber } from "../ring/ring.ts";
 import { readCoverage, readDot, writeCoverage, writeDot } from "../version/codec.ts";
 import { sealContext } from "../version/context.ts";
 import { timeShape } from "../version/record.ts";
 import { withDot } from "../version/vector-clock.ts";
 import {
   bestFirst,
+  catchUpWithSender,
   type CoordinatorParts,
   failure,
   handOnDelayMs,
   noRoom,
+  planRequest,
   remainingMs,
   type RequestPlan,
 } from "./plan.ts";
@@ -29,6 +34,104 @@ import type {
 } from "./types.ts";
 
 export type Outcome = WriteOutcome | ReadOutcome | RenewOutcome;
+
+/** Executes a request on this node. */
+type Coordinate = (request: ForwardedRequest, plan: RequestPlan) => Promise<Outcome>;
+
+/** Sends client requests to another coordinator, and receives those that other nodes send. */
+export class Forwarder {
+  readonly #parts: CoordinatorParts;
+  readonly #coordinate: Coordinate;
+  readonly #ages = new MessageAges();
+
+  constructor(parts: CoordinatorParts, coordinate: Coordinate) {
+    this.#parts = parts;
+    this.#coordinate = coordinate;
+  }
+
+  /** `localError`: why this node could not coordinate the request; undefined if it has not tried. */
+  forward(request: ForwardedRequest, plan: RequestPlan, localError: Failure | undefined): Promise<Outcome> {
+    const own = {
+      coordinate: (ownPlan: RequestPlan) => this.#coordinate(request, ownPlan),
+      failed: localError,
+    };
+    return new RequestRoute(request, plan, this.#parts, own).run();
+  }
+
+  /**
+   * Coordinates a forwarded request, whether or not this node owns the key, and never forwards it again.
+   * `planned` is the sender's ring. `footprint` counts what is read, until the response has been sent.
+   */
+  async accept(
+    from: NodeId,
+    body: Uint8Array,
+    planned: RingNumber,
+    footprint?: Footprint,
+  ): Promise<Uint8Array> {
+    const { timing, ...forwarded } = decodeForwarded(body);
+    const nowMs = this.#parts.clock.monotonicMs();
+    const ageMs = this.#ages.observe(from, timing.sentAtMs, nowMs);
+    // The sender may have failed over to another node by now. If the write began even later, it could follow a
+    // delete that never saw it.
+    if (forwarded.operation === "write" && ageMs > timing.beginWithinMs + AGE_ERROR_MS)
+      return encodeOutcome(writeTooLate(ageMs));
+    const waitedMs = await catchUpWithSender(from, planned, this.#parts);
+    const plan = planRequest({ ...forwarded.request, footprint }, this.#parts);
+    if (isError(plan)) return encodeOutcome(plan);
+    const deadlineMs = plan.deadlineMs - waitedMs;
+    if (forwarded.operation === "write") {
+      const mintBeforeMs = Math.floor(nowMs - ageMs + MINT_WITHIN_MS);
+      return encodeOutcome(await this.#coordinate(forwarded, { ...plan, deadlineMs, mintBeforeMs }));
+    }
+    // Gets and renewals may run twice, so they are rejected only if their client has stopped waiting.
+    if (deadlineMs - ageMs <= nowMs + waitedMs) return encodeOutcome(requestTooLate(ageMs + waitedMs));
+    return encodeOutcome(await this.#coordinate(forwarded, { ...plan, deadlineMs: deadlineMs - ageMs }));
+  }
+
+  /**
+   * Records a message that carries its send time, as a baseline for forwarded requests from that peer. Returns
+   * how long the message was in transit, in milliseconds.
+   */
+  heard(from: NodeId, sentAtMs: number): number {
+    return this.#ages.observe(from, sentAtMs, this.#parts.clock.monotonicMs());
+  }
+
+  /** If the peer reconnects, it may be a new process with a new clock. */
+  disconnected(peer: NodeId): void {
+    this.#ages.forget(peer);
+  }
+}
+
+/**
+ * True if the error is local to the coordinating node and left no trace, so that another node may succeed. A
+ * record that exceeds the memory budget would also exceed it when another node returned it.
+ */
+export function canFailOver(result: Outcome): result is Failure {
+  if (result.kind !== "failed" || result.maybeApplied || result === noRoom) return false;
+  return OWN_TROUBLE.includes(result.code);
+}
+
+/** Allowance for the drift of two nodes' clocks since the last measurement. */
+const AGE_ERROR_MS = 10;
+
+function writeTooLate(ageMs: number): Failure {
+  const message = `the write arrived ${Math.round(ageMs)} ms late and was not begun, because another node may have it: retry`;
+  return failure("overloaded", message);
+}
+
+function requestTooLate(ageMs: number): Failure {
+  return failure("overloaded", `the request arrived ${Math.round(ageMs)} ms after its timeout: retry`);
+}
+
+/** What this node can do itself. */
+interface OwnAttempt {
+  readonly coordinate: (plan: RequestPlan) => Promise<Outcome>;
+  /** Why this node could not coordinate; undefined if it has not tried. */
+  readonly failed: Failure | undefined;
+}
+
+/** "not_taken": the node has certainly not begun, or beginning twice does no harm, unlike for a write. */
+type Attempted = Outcome | "not_taken" | "lost";
 
 /**
  * Finds a coordinator for a request that this node does not own, or cannot coordinate (Dynamo §5). It asks
@@ -49,25 +152,6 @@ export type Outcome = WriteOutcome | ReadOutcome | RenewOutcome;
  * That is below 500 ms with disks that sync in 20 ms. Usual: 100 ms. If an owner was found silent here,
  * replication.ts asks a stand-in as well, without a delay.
  */
-export function routeRequest(
-  asked: ForwardedRequest,
-  plan: RequestPlan,
-  parts: CoordinatorParts,
-  own: OwnAttempt,
-): Promise<Outcome> {
-  return new RequestRoute(asked, plan, parts, own).run();
-}
-
-/** What this node can do itself. */
-export interface OwnAttempt {
-  readonly coordinate: (plan: RequestPlan) => Promise<Outcome>;
-  /** Why this node could not coordinate; undefined if it has not tried. */
-  readonly failed: Failure | undefined;
-}
-
-/** "not_taken": the node has certainly not begun, or beginning twice does no harm, unlike for a write. */
-type Attempted = Outcome | "not_taken" | "lost";
-
 class RequestRoute {
   readonly #asked: ForwardedRequest;
   readonly #plan: RequestPlan;
@@ -265,12 +349,6 @@ function candidates(plan: RequestPlan, parts: CoordinatorParts, own: OwnAttempt)
   if (own.failed === undefined) others.push(parts.self);
   const standIn = fallbacks.find((node) => node !== parts.self && parts.isHealthy(node));
   return standIn === undefined ? others : [...others, standIn];
-}
-
-/** True if the coordinating node itself is the cause, and left no trace. Another node may succeed. */
-export function isOwnTrouble(outcome: Outcome): outcome is Failure {
-  if (outcome.kind !== "failed" || outcome.maybeApplied) return false;
-  return OWN_TROUBLE.includes(outcome.code);
 }
 
 const OWN_TROUBLE: readonly FailureCode[] = ["read_only", "storage_failed", "overloaded", "no_ring"];

@@ -7,6 +7,8 @@ import { WriteTally } from "./quorum.ts";
 import type { ReadRepair } from "./read-repair.ts";
 import type { Failure, GetRequest, KeyOfBucket, ReadOutcome } from "./types.ts";
 
+export type ReadParts = CoordinatorParts & { readonly readRepair: ReadRepair };
+
 /**
  * Coordinates a get on this node (Dynamo §4.5). It asks R of the first N healthy nodes: one for the record,
  * the others for a digest. It merges what differs, and shows every sibling that survives, with one context.
@@ -16,7 +18,7 @@ import type { Failure, GetRequest, KeyOfBucket, ReadOutcome } from "./types.ts";
 export async function coordinateGet(
   request: GetRequest,
   plan: RequestPlan,
-  parts: CoordinatorParts & { readRepair: ReadRepair },
+  parts: ReadParts,
 ): Promise<ReadOutcome> {
   const read = await readMerged(request, plan, parts);
   if (read.kind === "failed") return read;
@@ -58,7 +60,7 @@ export type MergedRead =
 export async function readMerged(
   request: KeyOfBucket,
   first: RequestPlan,
-  parts: CoordinatorParts & { readRepair: ReadRepair },
+  parts: ReadParts,
 ): Promise<MergedRead> {
   let plan = first;
   let round = await readReplicas(request, plan, parts);

@@ -6,6 +6,7 @@ import type { World } from "../ports/runtime.ts";
 import type { PartitionRoutes, PlanningRing } from "../ring/preference-list.ts";
 import {
   type BucketSettings,
+  compareRings,
   fence,
   isGivenUp,
   partitionOf,
@@ -75,49 +76,43 @@ interface RingPart {
 
 const nobody: ReadonlySet<NodeId> = new Set();
 
-export type Planned =
-  { readonly ok: true; readonly plan: RequestPlan } | { readonly ok: false; readonly failure: Failure };
-
 export function planRequest(
   request: KeyOfBucket & { options: RequestOptions; footprint?: Footprint | undefined },
   parts: CoordinatorParts,
-): Planned {
+): RequestPlan | Failure {
   const ring = parts.ring.current();
   if (ring === undefined) {
     const message =
       "this node is not in a ring yet: form one with `dynamokv ring form`, or wait for the operator";
-    return { ok: false, failure: failure("no_ring", message) };
+    return failure("no_ring", message);
   }
   if (!parts.ring.isMember()) {
     const message =
       `this node is not a member of the ring, as of its epoch ${ring.epoch}: send requests to a member ` +
       "(`dynamokv members` names them)";
-    return { ok: false, failure: failure("no_ring", message) };
+    return failure("no_ring", message);
   }
   const { options, footprint } = request;
   const position = positionOf(request, parts.hash);
   const routes = parts.ring.routes(partitionOf(position, ring.parameters.partitions));
   const resolved = resolveQuorumFor(routes, options, parts.settings);
-  if (!resolved.ok) return { ok: false, failure: failure("invalid_quorum", resolved.message) };
+  if (!resolved.ok) return failure("invalid_quorum", resolved.message);
   const timeoutMs = Math.min(
     options.timeoutMs ?? parts.settings.requestTimeoutMs,
     parts.settings.requestTimeoutMsMax,
   );
   return {
-    ok: true,
-    plan: {
-      clusterId: ring.clusterId,
-      position,
-      options,
-      footprint,
-      ring,
-      routes,
-      zoneOf: zonesOf(ring),
-      quorum: resolved.quorum,
-      deadlineMs: parts.clock.monotonicMs() + timeoutMs,
-      silent: nobody,
-      replans: 0,
-    },
+    clusterId: ring.clusterId,
+    position,
+    options,
+    footprint,
+    ring,
+    routes,
+    zoneOf: zonesOf(ring),
+    quorum: resolved.quorum,
+    deadlineMs: parts.clock.monotonicMs() + timeoutMs,
+    silent: nobody,
+    replans: 0,
   };
 }
 
@@ -163,6 +158,22 @@ export function isFencedHere({ ring }: Pick<RequestPlan, "ring">, parts: Coordin
   const current = parts.ring.current();
   if (current === undefined) return false;
   return !parts.ring.isMember() || (current !== ring && fence(current, ring) === "stale");
+}
+
+/**
+ * If the sender of a request planned it with a later ring, tries to fetch that ring. Returns the time that this
+ * took, in milliseconds.
+ */
+export async function catchUpWithSender(
+  sender: NodeId,
+  planned: RingNumber,
+  { ring, clock }: CoordinatorParts,
+): Promise<number> {
+  const current = ring.current();
+  if (current !== undefined && compareRings(planned, current) <= 0) return 0;
+  const startedMs = clock.monotonicMs();
+  await ring.catchUp(sender, planned);
+  return clock.monotonicMs() - startedMs;
 }
 
 /** Builds its map at the first call. If all owners are healthy, there is no call. */

@@ -1,7 +1,16 @@
+import { isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
 import type { Merged, Stored } from "../ports/replica-store.ts";
+import { type BucketSettings, isRedisBucket } from "../ring/ring.ts";
 import { decodeRecord, encodeCoverage } from "../version/codec.ts";
-import { nothingSeen, type OpenedContext, sealContext, type Shown, shownBy } from "../version/context.ts";
+import {
+  nothingSeen,
+  openContext,
+  type OpenedContext,
+  sealContext,
+  type Shown,
+  shownBy,
+} from "../version/context.ts";
 import { boundOf, boundOfSibling, dotOfRetry, type NamedValue, siblingOfWrite } from "../version/record.ts";
 import {
   type Coverage,
@@ -12,7 +21,7 @@ import {
   sameDot,
   withDot,
 } from "../version/vector-clock.ts";
-import { isKept, type MergedRead, readMerged } from "./get.ts";
+import { isKept, type MergedRead, readMerged, type ReadParts } from "./get.ts";
 import {
   beforeDeadline,
   type CoordinatorParts,
@@ -21,12 +30,26 @@ import {
   ownersOf,
   remainingMs,
   type RequestPlan,
+  timeToLiveOf,
 } from "./plan.ts";
 import { type Quorum, WriteTally } from "./quorum.ts";
-import type { ReadRepair } from "./read-repair.ts";
 import { replicate, type ReplicationParts } from "./replication.ts";
 import { type QuorumMember, writeTargets } from "./sloppy-quorum.ts";
-import type { Failure, KeyOfBucket, PutRequest, RequestOptions, TimeToLive, WriteOutcome } from "./types.ts";
+import type {
+  DeleteRequest,
+  Failure,
+  KeyOfBucket,
+  PutRequest,
+  RequestOptions,
+  TimeToLive,
+  WriteOutcome,
+} from "./types.ts";
+
+export type WriteParts = ReadParts & ReplicationParts;
+
+/** A put or a delete as its client sent it. */
+export type WriteRequest = Omit<PutRequest, "context"> &
+  Pick<DeleteRequest, "context"> & { readonly tombstone: boolean };
 
 /** A put or a delete whose context is opened. */
 export interface Write extends KeyOfBucket {
@@ -57,6 +80,88 @@ export interface HandedName {
 }
 
 export type HandedWrite = Write & { readonly handed: HandedName };
+
+/** A write, and what `deduplicateRetry` needs to know about its earlier attempts. */
+export interface PreparedWrite {
+  readonly kind: "ready";
+  readonly write: Write;
+  /** 1 for the first attempt. */
+  readonly attempt: number;
+  /** The context that a failed attempt returned: what it had seen, and its dot. Empty if there is none. */
+  readonly failedContext: VerifiedContext;
+  /** Where `write.seen` comes from: the client's context, `failedContext`, or a read for this attempt. */
+  readonly seenFrom: "client" | "failed_attempt" | "read";
+}
+
+type VerifiedContext = Extract<OpenedContext, { ok: true }>;
+
+/**
+ * Applies the bucket's TTL and conflict policy, and determines which versions the write supersedes. That takes
+ * a quorum read for a delete without a context, and for a blind put in a last-write-wins bucket. Returns the
+ * final result instead if the request is invalid, the read fails, or nothing is left to write.
+ */
+export async function prepareWrite(
+  request: WriteRequest,
+  settings: BucketSettings | undefined,
+  plan: RequestPlan,
+  parts: WriteParts,
+): Promise<PreparedWrite | WriteOutcome> {
+  const { bucket, key, requestId, options, tombstone, value, contentType, attempt } = request;
+  const isLatest = settings?.conflicts === "latest";
+  const timeToLive = tombstone ? undefined : timeToLiveOf(request.timeToLive, settings, parts.ttlMarginMs());
+  if (isError(timeToLive)) return timeToLive;
+  const failedContext = verifyContext(request.failedContext ?? new Uint8Array(0), plan, parts);
+  if (isError(failedContext)) return failedContext;
+
+  // The retry of a delete without a context deletes what its first attempt read. In a last-write-wins bucket
+  // that would also hide later puts, so there it reads again to find out whether it has been superseded.
+  const context = request.context ?? (isLatest ? undefined : request.failedContext);
+  const isBlind = context === undefined || (isLatest && !tombstone && context.length === 0);
+  const superseded = isBlind
+    ? await readSuperseded(request, { isLatest, failedContext }, plan, parts)
+    : verifyContext(context, plan, parts);
+  if ("kind" in superseded) return superseded;
+
+  const write: Write = {
+    bucket,
+    key,
+    requestId,
+    options,
+    tombstone,
+    value,
+    contentType,
+    timeToLive,
+    seen: superseded.coverage,
+    // A last-write-wins delete may defeat a write that its read could not see, such as a hint behind a network
+    // partition. Then no expiry time is safe for the tombstone, and it is left to tombstone GC.
+    seenUntilMs:
+      isLatest && tombstone && !quorumsOverlap(plan, settings.name) ? Infinity : superseded.untilMs,
+    // The timestamp is chosen once, however many nodes execute the write.
+    stampMs: isLatest
+      ? (request.stampMs ?? Math.max(parts.clusterTimeMs(), superseded.newestMs + 1))
+      : undefined,
+    originMs: isLatest && !isBlind && !tombstone ? superseded.originMs : undefined,
+  };
+  const seenFrom = isBlind ? "read" : request.context === undefined ? "failed_attempt" : "client";
+  return { kind: "ready", write, attempt, failedContext, seenFrom };
+}
+
+function verifyContext(
+  context: Uint8Array,
+  plan: RequestPlan,
+  { hash }: CoordinatorParts,
+): VerifiedContext | Failure {
+  const opened = openContext(context, plan, hash);
+  return opened.ok ? opened : failure(opened.code, opened.message);
+}
+
+/**
+ * Whether a read with this plan sees every acknowledged write. With fallback nodes that depends on the PW of
+ * earlier writers, which is known only for Redis databases: their listener sets it on every request.
+ */
+function quorumsOverlap({ quorum: { n, r, w, pr, pw }, ring }: RequestPlan, bucket: string): boolean {
+  return ring.members.length > n ? isRedisBucket(bucket) && pr + pw > n : r + w > n;
+}
 
 /**
  * Coordinates a write on this node (Dynamo §4.5). It merges the write into the local copy under a new dot. It
@@ -128,11 +233,7 @@ export function timestampsOf({
   return { newestMs: Math.max(stampMs, originMs), originMs };
 }
 
-export function unreached(
-  tally: WriteTally,
-  { quorum: { w, pw } }: RequestPlan,
-  context: Uint8Array,
-): Failure {
+function unreached(tally: WriteTally, { quorum: { w, pw } }: RequestPlan, context: Uint8Array): Failure {
   return {
     kind: "failed",
     code: "quorum_unreachable",
@@ -238,6 +339,23 @@ function refused(merged: Extract<Merged, { ok: false }>): Failure {
 }
 
 /**
+ * Determines what a write without a context supersedes. The node that received the request does this once,
+ * before it forwards the write. If two nodes then execute it, both supersede the same versions, and neither
+ * supersedes what was written in between.
+ */
+async function readSuperseded(
+  request: WriteRequest,
+  { isLatest, failedContext }: { readonly isLatest: boolean; readonly failedContext: VerifiedContext },
+  plan: RequestPlan,
+  parts: WriteParts,
+): Promise<Shown | WriteOutcome> {
+  if (!request.tombstone || (isLatest && failedContext.failed !== undefined))
+    return readBeforeWrite(request, failedContext, plan, parts);
+  const read = await readBeforeDelete({ ...request, isLatest }, plan, parts);
+  return read.kind === "seen" ? verifyContext(read.context, plan, parts) : read;
+}
+
+/**
  * Determines what a put without a context replaces in a last-write-wins bucket: everything that a read with R
  * returns. The read makes the order of consecutive writes independent of clocks. If R nodes do not respond
  * within a quarter of the timeout, the put uses the copy of one node, or none, and is ordered by its timestamp
@@ -245,18 +363,18 @@ function refused(merged: Extract<Merged, { ok: false }>): Failure {
  * whose read exceeds the memory budget.
  *
  * A delete comes here only if it is sent again with the context of a failed attempt. Before its first
- * attempt, delete.ts reads.
+ * attempt, `readBeforeDelete` reads.
  *
  * "written": an earlier attempt was stored, and somebody who saw it has replaced it. So the write must not
  * come back. Under its old dot it would even end what has replaced it. Its copy would cover that, the other
  * copies cover the old dot, and their merge has neither. The answer is that of the earlier attempt: its
  * client has not seen what came afterwards.
  */
-export async function readBeforeWrite(
+async function readBeforeWrite(
   write: KeyOfBucket & NamedValue & Pick<PutRequest, "attempt">,
-  told: OpenedContext & { ok: true },
+  failedContext: VerifiedContext,
   plan: RequestPlan,
-  parts: ReplicationParts & { readRepair: ReadRepair },
+  parts: WriteParts,
 ): Promise<Shown | WriteOutcome> {
   const readFrom = (quorum: Quorum): Promise<MergedRead> => {
     const deadlineMs = parts.clock.monotonicMs() + remainingMs(plan, parts) * READ_SHARE;
@@ -267,15 +385,19 @@ export async function readBeforeWrite(
   if (read.kind === "failed" && (isQuorumRequired || read === noRoom)) return read;
   if (read.kind === "failed") read = await readFrom({ ...plan.quorum, r: 1 });
   const retry = write.attempt > 1 ? dotOfRetry(write) : undefined;
-  const isToldOf = retry !== undefined && told.failed !== undefined && sameDot(told.failed, retry);
-  if (read.kind === "failed" || read.found === undefined) return isToldOf ? told : nothingSeen;
+  const isFailedAttempt =
+    retry !== undefined && failedContext.failed !== undefined && sameDot(failedContext.failed, retry);
+  if (read.kind === "failed" || read.found === undefined)
+    return isFailedAttempt ? failedContext : nothingSeen;
   const record = read.found.decode();
   const shown = shownBy(record, true);
   const isOfRetry = retry !== undefined && covers(record.coverage, retry);
-  const wasStored = isOfRetry || (isToldOf && includes(record.coverage, told.coverage));
+  const wasStored = isOfRetry || (isFailedAttempt && includes(record.coverage, failedContext.coverage));
   if (!wasStored || siblingOfWrite(record, write) !== undefined) return shown;
   const tally = await storeAndReplicate(read.found.bytes, plan, parts);
-  const earlier = isToldOf ? told : { ...shown, coverage: withDot(emptyCoverage, retry), originMs: 0 };
+  const earlier = isFailedAttempt
+    ? failedContext
+    : { ...shown, coverage: withDot(emptyCoverage, retry), originMs: 0 };
   if (tally.reached) return { kind: "written", context: sealContext(earlier, plan, parts.hash) };
   return unreached(tally, plan, sealContext(earlier, plan, parts.hash, write));
 }
@@ -284,10 +406,7 @@ export async function readBeforeWrite(
 const READ_SHARE = 0.25;
 
 /**
- * A delete is a put of a tombstone. Without a tombstone, a replica that missed the delete would bring the
- * value back.
- *
- * If the client sent no context, a node first reads with R, and the delete removes exactly what it read. Any
+ * If a delete has no context, a node first reads with R, and the delete removes exactly what it read. Any
  * node can read. It passes the context of that read to the node that writes the tombstone. So a second
  * coordinator does not read again, and does not delete what was written in between.
  *
@@ -303,10 +422,10 @@ const READ_SHARE = 0.25;
  * it, or it found nothing without R owners. The last does not apply to last-write-wins buckets, where the
  * tombstone also defeats values that it has not seen.
  */
-export async function readBeforeDelete(
+async function readBeforeDelete(
   request: KeyOfBucket & { readonly isLatest: boolean; readonly attempt: number },
   first: RequestPlan,
-  parts: CoordinatorParts & { readRepair: ReadRepair },
+  parts: ReadParts,
 ): Promise<{ readonly kind: "seen"; readonly context: Uint8Array } | WriteOutcome> {
   const read = await readMerged(request, first, parts);
   if (read.kind === "failed") return read;

@@ -2,9 +2,7 @@ import { encodeRecord } from "../version/codec.ts";
 import { latestValue, renewed, visibleSiblings } from "../version/record.ts";
 import { isKept, readMerged } from "./get.ts";
 import { failure, ownersOf, type RequestPlan } from "./plan.ts";
-import { storeAndReplicate } from "./put.ts";
-import type { ReadRepair } from "./read-repair.ts";
-import type { ReplicationParts } from "./replication.ts";
+import { storeAndReplicate, type WriteParts } from "./put.ts";
 import type { RenewOutcome, RenewRequest, ShownSibling } from "./types.ts";
 
 /** A renewal whose time to live is decided. */
@@ -23,7 +21,7 @@ export type Renewal = RenewRequest & { readonly ttlMs: number };
 export async function coordinateRenewal(
   request: Renewal,
   first: RequestPlan,
-  parts: ReplicationParts & { readRepair: ReadRepair },
+  parts: WriteParts,
 ): Promise<RenewOutcome> {
   const read = await readMerged(request, first, parts);
   if (read.kind === "failed") return read;

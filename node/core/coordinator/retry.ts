@@ -1,6 +1,5 @@
 import { drawId, type Random } from "../ports/runtime.ts";
-import type { OpenedContext } from "../version/context.ts";
-import { dotOfRetry, type KeyRecord, namedAfterRetry, siblingOfWrite } from "../version/record.ts";
+import { dotOfRetry, type KeyRecord, namedAfterRetry, namedAnew, siblingOfWrite } from "../version/record.ts";
 import {
   type ActorId,
   type Coverage,
@@ -12,22 +11,33 @@ import {
   sameDot,
   withoutActor,
 } from "../version/vector-clock.ts";
-import { readMerged } from "./get.ts";
-import { type CoordinatorParts, remainingMs, type RequestPlan } from "./plan.ts";
-import type { HandedWrite, Write } from "./put.ts";
-import type { ReadRepair } from "./read-repair.ts";
+import { readMerged, type ReadParts } from "./get.ts";
+import { failure, remainingMs, type RequestPlan } from "./plan.ts";
+import type { HandedWrite, PreparedWrite, Write } from "./put.ts";
+import type { Failure } from "./types.ts";
 
-type Parts = CoordinatorParts & { readonly readRepair: ReadRepair };
-
-/** What a client knows of a write that it sends again. */
-export interface Retry {
-  /** At least 2. */
-  readonly attempt: number;
-  /** The context in the answer to a failed attempt: what the write had seen, and its dot. Or empty. */
-  readonly told: OpenedContext & { ok: true };
-  /** Whether `seen` is what the client was shown. Otherwise a node has just read it for this attempt. */
-  readonly isShown: boolean;
+/**
+ * Makes all attempts of a client's write resolve to one write. A retry comes back with its dot. A first attempt
+ * gets its dot later, from the node that coordinates or forwards it.
+ */
+export async function deduplicateRetry(
+  prepared: PreparedWrite,
+  plan: RequestPlan,
+  parts: ReadParts,
+): Promise<Write | Failure> {
+  const { attempt, seenFrom } = prepared;
+  // A write that reads first finds its own earlier attempts. Unlike a client that has seen them, it is still
+  // the same write, so it keeps its name.
+  const write = attempt > 1 && seenFrom !== "client" ? prepared.write : namedAnew(prepared.write);
+  // A first attempt that was delayed until after its retry has read, and would replace, later writes.
+  if (seenFrom === "read" && write !== prepared.write) return alreadyRetried;
+  return attempt === 1 ? write : namedRetry(write, prepared, plan, parts);
 }
+
+const alreadyRetried = failure(
+  "duplicate_request",
+  "write not applied: a retry with the same request ID has already been applied. Use a new request ID for a new write.",
+);
 
 /**
  * Gives a dot to a write that its client has sent before (docs/explanation/decisions/0002):
@@ -43,17 +53,17 @@ export interface Retry {
  * A context that names another write, or no write, is ignored. Otherwise two values could have one dot, and
  * they would be taken for the same value.
  */
-export async function namedRetry(
+async function namedRetry(
   write: Write,
-  { attempt, told, isShown }: Retry,
+  { attempt, failedContext, seenFrom }: PreparedWrite,
   plan: RequestPlan,
-  parts: Parts,
+  parts: ReadParts,
 ): Promise<HandedWrite> {
   const dotOfAll = dotOfRetry(write);
-  const isOfWrite = told.failed !== undefined && sameDot(told.failed, dotOfAll);
-  const known = isOfWrite ? dotBeyond(write.seen, told.coverage) : undefined;
+  const isOfWrite = failedContext.failed !== undefined && sameDot(failedContext.failed, dotOfAll);
+  const known = isOfWrite ? dotBeyond(write.seen, failedContext.coverage) : undefined;
   if (known !== undefined) return { ...write, handed: { dot: known, modifiedMs: parts.clusterTimeMs() } };
-  const mayGoOn = isShown && !isEmptyCoverage(write.seen);
+  const mayGoOn = seenFrom === "client" && !isEmptyCoverage(write.seen);
   const found = attempt === 2 || mayGoOn ? await look(write, plan, parts) : undefined;
   const first = found && siblingOfWrite(found, write);
   const isUnseen = first !== undefined && !covers(write.seen, first.dot);
@@ -71,7 +81,7 @@ export async function namedRetry(
 }
 
 /** What R nodes have under the key. Undefined if they have nothing, or do not answer in time. */
-async function look(write: Write, plan: RequestPlan, parts: Parts): Promise<KeyRecord | undefined> {
+async function look(write: Write, plan: RequestPlan, parts: ReadParts): Promise<KeyRecord | undefined> {
   const lookMs = remainingMs(plan, parts) * LOOK_SHARE;
   const inTime = { ...plan, deadlineMs: parts.clock.monotonicMs() + lookMs };
   const read = await readMerged(write, inTime, parts);

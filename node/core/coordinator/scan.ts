@@ -1,3 +1,4 @@
+import { isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
 import type { PageStore } from "../ports/node-store.ts";
 import type { PageContent, PageQuery, PageRange, PageRead, PageRow } from "../ports/scan.ts";
@@ -5,7 +6,7 @@ import { BucketTable, endOfShare, partitionOf } from "../ring/ring.ts";
 import { askForPage } from "../rpc/replica-client.ts";
 import { KnownRecord } from "../version/context.ts";
 import { compareBytes, latestValue, visibleSiblings } from "../version/record.ts";
-import { readMerged } from "./get.ts";
+import { readMerged, type ReadParts } from "./get.ts";
 import {
   beforeDeadline,
   bestFirst,
@@ -17,7 +18,6 @@ import {
   remainingMs,
   type RequestPlan,
 } from "./plan.ts";
-import type { ReadRepair } from "./read-repair.ts";
 import type { Failure, KeyOfBucket, ListedRecord, PageOutcome, PageRequest } from "./types.ts";
 
 /**
@@ -28,10 +28,7 @@ import type { Failure, KeyOfBucket, ListedRecord, PageOutcome, PageRequest } fro
  * Positions never change. So a scan that goes on behind the last position misses no key, whatever happens to
  * the ring meanwhile.
  */
-export function readPage(
-  request: PageRequest,
-  parts: PageParts & { readRepair: ReadRepair },
-): Promise<PageOutcome> {
+export function readPage(request: PageRequest, parts: PageParts & ReadParts): Promise<PageOutcome> {
   return new PageReading(request, parts).run();
 }
 
@@ -45,7 +42,7 @@ const REST_MS = 3 * TURN_MS_MAX;
 
 class PageReading {
   readonly #request: PageRequest;
-  readonly #parts: PageParts & { readRepair: ReadRepair };
+  readonly #parts: PageParts & ReadParts;
   readonly #first: Uint8Array;
   readonly #through: Uint8Array;
   readonly #buckets = new BucketTable();
@@ -55,7 +52,7 @@ class PageReading {
   #bytes = 0;
   #turnSinceMs = 0;
 
-  constructor(request: PageRequest, parts: PageParts & { readRepair: ReadRepair }) {
+  constructor(request: PageRequest, parts: PageParts & ReadParts) {
     const { after, segment = { index: 0, of: 1 } } = request;
     this.#request = request;
     this.#parts = parts;
@@ -96,9 +93,8 @@ class PageReading {
 
   /** Goes on from `#after`. Returns why it could not go as far as it should. */
   async #round(timeoutMs: number): Promise<Failure | undefined> {
-    const planned = this.#plan(anyKey, timeoutMs);
-    if (!planned.ok) return planned.failure;
-    const { plan } = planned;
+    const plan = this.#plan(anyKey, timeoutMs);
+    if (isError(plan)) return plan;
     const { bucket, prefix, limit, shows, footprint } = this.#request;
     const span = {
       after: this.#after,
@@ -125,7 +121,7 @@ class PageReading {
       const found = await Promise.all(some.map((row) => this.#recordOf(row, plan)));
       for (const [j, row] of some.entries()) {
         const record = found[j];
-        if (record !== undefined && "kind" in record) return record;
+        if (isError(record)) return record;
         if (record !== undefined) this.#show(row, record, plan);
         this.#after = row.position;
         if (this.#isFull) return undefined;
@@ -141,9 +137,9 @@ class PageReading {
     this.#parts.observer.event({ kind: "listed_record_read" });
     const leftMs = plan.deadlineMs - this.#parts.clock.monotonicMs();
     // Stand-ins do not count here either.
-    const planned = this.#plan({ bucket, key }, leftMs, plan.quorum.r);
-    if (!planned.ok) return planned.failure;
-    const read = await readMerged({ bucket, key }, planned.plan, this.#parts);
+    const keyPlan = this.#plan({ bucket, key }, leftMs, plan.quorum.r);
+    if (isError(keyPlan)) return keyPlan;
+    const read = await readMerged({ bucket, key }, keyPlan, this.#parts);
     return read.kind === "failed" ? read : read.found;
   }
 

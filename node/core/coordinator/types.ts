@@ -1,3 +1,4 @@
+import type { CoreError } from "../errors.ts";
 import type { Footprint } from "../memory-budget.ts";
 import type { Lifetime } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
@@ -171,10 +172,7 @@ export type FailureCode =
   | "coordinator_lost"
   | "storage_failed";
 
-export interface Failure {
-  readonly kind: "failed";
-  readonly code: FailureCode;
-  readonly message: string;
+export interface Failure extends CoreError<FailureCode> {
   /** False only if the write has certainly left no trace on any node. */
   readonly maybeApplied: boolean;
   /** If the write got a dot, a context with it: the client can overwrite what may have been applied. */

@@ -7,7 +7,7 @@ export const CONDITIONAL_BUGS: readonly PlantedBug[] = [
     breaks: "each node that a client asks adds by itself, and not the first owner for all",
     edits: [
       {
-        file: "node/core/coordinator/coordinator.ts",
+        file: "node/core/coordinator/conditional-write.ts",
         search: "const first = routes.read.owners.find(this.#parts.isHealthy);",
         replace: "const first = routes.read.owners.length > 0 ? this.#parts.self : undefined;",
       },

@@ -42,9 +42,9 @@ export const EXPIRY_BUGS: readonly PlantedBug[] = [
     breaks: "contexts do not say until when other copies may show what the client has seen",
     edits: [
       {
-        file: "node/core/coordinator/coordinator.ts",
-        search: "const { coverage: seen, untilMs } = opened;",
-        replace: "const { coverage: seen } = opened;\n    const untilMs = 0;",
+        file: "node/core/coordinator/put.ts",
+        search: "Infinity : superseded.untilMs",
+        replace: "Infinity : 0",
       },
     ],
   },

@@ -65,8 +65,8 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     breaks: "a put with a context from before a delete competes with it by timestamp",
     edits: [
       {
-        file: "node/core/coordinator/coordinator.ts",
-        search: "isLatest && !isBlind && !tombstone ? opened.originMs : undefined",
+        file: "node/core/coordinator/put.ts",
+        search: "isLatest && !isBlind && !tombstone ? superseded.originMs : undefined",
         replace: "undefined",
       },
     ],
@@ -87,9 +87,9 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     breaks: "a last-write-wins tombstone expires although its delete may have missed an earlier put",
     edits: [
       {
-        file: "node/core/coordinator/coordinator.ts",
-        search: "!quorumsOverlap(plan, settings.name) ? Infinity : untilMs",
-        replace: "false ? Infinity : untilMs",
+        file: "node/core/coordinator/put.ts",
+        search: "!quorumsOverlap(plan, settings.name) ? Infinity",
+        replace: "false ? Infinity",
       },
     ],
   },
@@ -98,8 +98,8 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     breaks: "a first attempt that arrives after its retry replaces what was written since",
     edits: [
       {
-        file: "node/core/coordinator/coordinator.ts",
-        search: "if (isBlind && write !== sent) return alreadyRetried;",
+        file: "node/core/coordinator/retry.ts",
+        search: 'if (seenFrom === "read" && write !== prepared.write) return alreadyRetried;',
         replace: "",
       },
     ],

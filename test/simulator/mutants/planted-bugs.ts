@@ -163,9 +163,9 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     breaks: "a node hands on a request that was handed to it",
     edits: [
       {
-        file: "node/core/coordinator/coordinator.ts",
-        search: "return encodeOutcome(await coordinatePut(forwarded.request, plan, this.#parts));",
-        replace: "return encodeOutcome(await this.#route(forwarded, plan, undefined));",
+        file: "node/core/coordinator/forward.ts",
+        search: "await this.#coordinate(forwarded, { ...plan, deadlineMs, mintBeforeMs })",
+        replace: "await this.forward(forwarded, { ...plan, deadlineMs, mintBeforeMs }, undefined)",
       },
     ],
   },

@@ -164,7 +164,7 @@ export class CoordinatorRig implements ReplicaStore, PageStore {
 
   /** Accepts a request that another node hands on. */
   accept(from: NodeId, body: Uint8Array, planned: RingNumber = FORMED): Promise<Uint8Array> {
-    return this.coordinator.acceptForwarded(from, body, planned);
+    return this.coordinator.forwarder.accept(from, body, planned);
   }
 
   /** The i-th node of the preference list: owners, then fallbacks. */

@@ -85,9 +85,9 @@ describe("coordinator", () => {
     const [sent] = await asked.sent();
     const owner = new CoordinatorRig({ at: 0, members: membersOf(5) });
     const from = asked.self;
-    expect(owner.coordinator.heard(from, asked.nowMs)).to.equal(0);
+    expect(owner.coordinator.forwarder.heard(from, asked.nowMs)).to.equal(0);
     await owner.advance(10_000);
-    expect(owner.coordinator.heard(from, asked.nowMs), "how old the message is").to.equal(10_000);
+    expect(owner.coordinator.forwarder.heard(from, asked.nowMs), "how old the message is").to.equal(10_000);
     const late = decodeOutcome(await owner.accept(from, forwardBody(sent!)));
     expect(late).to.include({ code: "overloaded", maybeApplied: false });
     expect(await owner.sent(), "nothing was written").to.deep.equal([]);
@@ -107,7 +107,7 @@ describe("coordinator", () => {
     ]) {
       const owner = new CoordinatorRig({ at: 0, members: membersOf(5) });
       const from = owner.node(4);
-      owner.coordinator.heard(from, 0);
+      owner.coordinator.forwarder.heard(from, 0);
       await owner.advance(lateMs);
       const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: 950 };
       const get = { operation: "get", request: { ...CART, requestId: "get", options } } as const;
@@ -131,7 +131,7 @@ describe("coordinator", () => {
       limits.push(write.mintBeforeMs);
       return ownWrite(write);
     };
-    owner.coordinator.heard(asked.self, asked.nowMs);
+    owner.coordinator.forwarder.heard(asked.self, asked.nowMs);
     await owner.advance(30);
     void owner.accept(asked.self, forwardBody(sent!));
     void owner.put("w");
@@ -158,8 +158,8 @@ describe("coordinator", () => {
   it("does not call a peer late whose clock began anew", async () => {
     const owner = new CoordinatorRig({ at: 0, members: membersOf(5) });
     const from = owner.node(4);
-    owner.coordinator.heard(from, 1_000_000);
-    owner.coordinator.disconnected(from);
+    owner.coordinator.forwarder.heard(from, 1_000_000);
+    owner.coordinator.forwarder.disconnected(from);
     const asked = new CoordinatorRig({ at: 4, members: membersOf(5) });
     void asked.put("v");
     const [sent] = await asked.sent();
