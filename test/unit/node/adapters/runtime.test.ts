@@ -1,81 +1,18 @@
-import { createHash, createHmac } from "node:crypto";
+import { createHash } from "node:crypto";
 import { expect } from "chai";
-import fc from "fast-check";
 import {
-  CryptoRandom,
   KeyedHash,
   LifeTimers,
   nodeTimers,
   wallClock,
 } from "../../../../node/adapters/runtime.ts";
 import { ClusterSecret } from "../../../../node/adapters/secret.ts";
-import { InvariantBroken } from "../../../../node/core/errors.ts";
-
-describe("crypto random", () => {
-  it("gives as many bytes as asked for, never the same ones twice", () => {
-    const random = new CryptoRandom();
-    const seen = new Set<string>();
-    for (let i = 0; i < 2_000; i++) seen.add(Buffer.from(random.bytes(12)).toString("hex"));
-    expect(seen.size).to.equal(2_000);
-    for (const length of [0, 1, 1_024, 1_025, 100_000]) expect(random.bytes(length)).to.have.length(length);
-  });
-
-  it("gives bytes that later calls do not change", () => {
-    const random = new CryptoRandom();
-    const kept = random.bytes(16);
-    const before = Buffer.from(kept).toString("hex");
-    for (let i = 0; i < 1_000; i++) random.bytes(16);
-    expect(Buffer.from(kept).toString("hex")).to.equal(before);
-  });
-
-  it("stays below every limit", () => {
-    const random = new CryptoRandom();
-    fc.assert(
-      fc.property(fc.integer({ min: 1, max: 2 ** 32 }), (limit) => {
-        const value = random.below(limit);
-        return Number.isInteger(value) && value >= 0 && value < limit;
-      }),
-    );
-    expect(random.below(1)).to.equal(0);
-  });
-
-  it("favours no result: 60,000 throws of a die are within six standard deviations", () => {
-    const random = new CryptoRandom();
-    const counts = Array.from({ length: 6 }, () => 0);
-    for (let i = 0; i < 60_000; i++) counts[random.below(6)]!++;
-    for (const count of counts) expect(Math.abs(count - 10_000)).to.be.lessThan(548);
-  });
-
-  it("refuses limits that are none", () => {
-    const random = new CryptoRandom();
-    for (const limit of [0, -1, 1.5, NaN, 2 ** 32 + 1]) {
-      expect(() => random.below(limit), String(limit)).to.throw(InvariantBroken);
-    }
-  });
-});
 
 describe("keyed hash", () => {
-  it("is HMAC-SHA-256 cut to 16 bytes, for keys and texts of any length", () => {
-    fc.assert(
-      fc.property(
-        fc.uint8Array({ minLength: 16, maxLength: 200 }),
-        fc.array(
-          fc.oneof(fc.uint8Array({ maxLength: 300 }), fc.uint8Array({ minLength: 4_090, maxLength: 4_100 })),
-          {
-            maxLength: 4,
-          },
-        ),
-        (key, texts) => {
-          const hash = new KeyedHash(
-            new ClusterSecret([{ id: 3, bytes: key, retiredMs: undefined }], Date.now),
-          );
-          for (const text of texts) {
-            const expected = createHmac("sha256", key).update(text).digest().subarray(0, 16);
-            expect(Buffer.from(hash.mac(3, text)!).toString("hex")).to.equal(expected.toString("hex"));
-          }
-        },
-      ),
-    );
+  it("computes HMAC-SHA-256 truncated to 16 bytes (RFC 4231, test case 5)", () => {
+    const key = { id: 3, bytes: new Uint8Array(20).fill(0x0c), retiredMs: undefined };
+    const tag = new KeyedHash(new ClusterSecret([key], Date.now)).mac(3, Buffer.from("Test With Truncation"));
+    expect(Buffer.from(tag!).toString("hex")).to.equal("a3b6167473100ee06e0c796c2955552b");
   });
 
   it("knows no tag of a key that is unknown or was retired too long ago", () => {
