@@ -1,5 +1,5 @@
 import type { Registry } from "prom-client";
-import { talliesIn } from "../../common/metrics.ts";
+import { countersIn } from "../../common/metrics.ts";
 import { nodeName } from "../core/node-id.ts";
 import type { MembershipEvent, RingEvent } from "../core/ports/events.ts";
 import type { EventTable } from "./event-table.ts";
@@ -7,7 +7,7 @@ import type { EventTable } from "./event-table.ts";
 /** What happens between nodes: lost calls, refused messages, gossip and changes of belief. */
 export const membershipEvents: EventTable<MembershipEvent, ReturnType<typeof membershipMetrics>> = {
   peer_up: {
-    count: ({ beliefs }, { peerId, reason }) => beliefs.add(peerId, reason),
+    count: ({ beliefs }, { peerId, reason }) => beliefs.inc({ peer: peerId, reason }),
     log: ({ peerId, reason, before, lastedMs }) => ({
       level: "info",
       message:
@@ -18,7 +18,7 @@ export const membershipEvents: EventTable<MembershipEvent, ReturnType<typeof mem
     }),
   },
   peer_slow: {
-    count: ({ beliefs }, { peerId, reason }) => beliefs.add(peerId, reason),
+    count: ({ beliefs }, { peerId, reason }) => beliefs.inc({ peer: peerId, reason }),
     log: ({ peerId, reason }) => ({
       level: "warn",
       message: `${nodeName(peerId)} answers late and is asked last`,
@@ -26,7 +26,7 @@ export const membershipEvents: EventTable<MembershipEvent, ReturnType<typeof mem
     }),
   },
   peer_down: {
-    count: ({ beliefs }, { peerId, reason }) => beliefs.add(peerId, reason),
+    count: ({ beliefs }, { peerId, reason }) => beliefs.inc({ peer: peerId, reason }),
     log: ({ peerId, reason }) => ({
       level: "warn",
       message: `${nodeName(peerId)} is down: ${WHY_DOWN[reason] ?? reason}`,
@@ -34,7 +34,7 @@ export const membershipEvents: EventTable<MembershipEvent, ReturnType<typeof mem
     }),
   },
   node_stalled: {
-    count: ({ stalls }) => stalls.add(),
+    count: ({ stalls }) => stalls.inc(),
     log: ({ durationMs }) => ({
       level: "warn",
       message: `this process was blocked for ${Math.round(durationMs)} ms`,
@@ -53,7 +53,7 @@ export const membershipEvents: EventTable<MembershipEvent, ReturnType<typeof mem
     }),
   },
   peer_call_timed_out: {
-    count: ({ timeouts }, { peerId }) => timeouts.add(peerId),
+    count: ({ timeouts }, { peerId }) => timeouts.inc({ peer: peerId }),
     log: ({ peerId }) => ({
       level: "warn",
       message: `${nodeName(peerId)} did not answer a call in time`,
@@ -61,36 +61,36 @@ export const membershipEvents: EventTable<MembershipEvent, ReturnType<typeof mem
     }),
   },
   peer_message_refused: {
-    count: ({ refused }, { peerId }) => refused.add(peerId),
+    count: ({ refused }, { peerId }) => refused.inc({ peer: peerId }),
     log: ({ peerId, reason }) => ({
       level: "warn",
       message: `this node refused a message of ${nodeName(peerId)}: ${reason}`,
       throttleBy: `${peerId} ${reason}`,
     }),
   },
-  gossip_finished: { count: ({ gossip }, { outcome }) => gossip.add(outcome) },
+  gossip_finished: { count: ({ gossip }, { outcome }) => gossip.inc({ outcome }) },
 };
 
 export function membershipMetrics(registry: Registry) {
-  const tally = talliesIn(registry);
+  const counter = countersIn(registry);
   return {
-    beliefs: tally(
+    beliefs: counter(
       "dynamokv_peer_beliefs_total",
       "changes of what this node believes of a member",
       "peer",
       "reason",
     ),
-    stalls: tally(
+    stalls: counter(
       "dynamokv_node_stalls_total",
       "times that this node's event loop was blocked for 500 ms or more",
     ),
-    timeouts: tally("dynamokv_peer_call_timeouts_total", "calls that were not answered in time", "peer"),
-    refused: tally(
+    timeouts: counter("dynamokv_peer_call_timeouts_total", "calls that were not answered in time", "peer"),
+    refused: counter(
       "dynamokv_peer_messages_refused_total",
       "messages that could not be read or were not allowed",
       "peer",
     ),
-    gossip: tally(
+    gossip: counter(
       "dynamokv_gossip_rounds_total",
       "gossip rounds that this node began, one each second",
       "outcome",
@@ -113,7 +113,7 @@ export const ringEvents: EventTable<RingEvent, ReturnType<typeof ringMetrics>> =
     }),
   },
   ring_conflict: {
-    count: ({ conflicts }) => conflicts.add(),
+    count: ({ conflicts }) => conflicts.inc(),
     log: ({ epoch, peerId }) => ({
       level: "error",
       message: `${nodeName(peerId)} has another ring with the same epoch ${epoch}`,
@@ -129,8 +129,8 @@ export const ringEvents: EventTable<RingEvent, ReturnType<typeof ringMetrics>> =
   },
   epoch_proposal_ended: {
     count: ({ proposals, ballots }, { step, outcome, ballots: begun }) => {
-      proposals.add(step, outcome);
-      ballots.increase(begun);
+      proposals.inc({ step, outcome });
+      ballots.inc(begun);
     },
     log: ({ step, changeId, epoch, outcome, message }) => {
       const what = changeName(step, changeId);
@@ -161,19 +161,19 @@ export const ringEvents: EventTable<RingEvent, ReturnType<typeof ringMetrics>> =
 };
 
 export function ringMetrics(registry: Registry) {
-  const tally = talliesIn(registry);
+  const counter = countersIn(registry);
   return {
-    proposals: tally(
+    proposals: counter(
       "dynamokv_ring_proposals_total",
       "next epochs that this node proposed",
       "step",
       "outcome",
     ),
-    ballots: tally(
+    ballots: counter(
       "dynamokv_ring_ballots_total",
       "ballots that this node began for its proposals of an epoch",
     ),
-    conflicts: tally("dynamokv_ring_conflicts_total", "peers that have another ring with the same epoch"),
+    conflicts: counter("dynamokv_ring_conflicts_total", "peers that have another ring with the same epoch"),
   };
 }
 

@@ -24,7 +24,7 @@ type Report = (event: CoreEvent) => EventLine | undefined;
 
 /**
  * Counts the core's events, and logs those that a person on call wants to read. What happens in every request
- * is only counted, with typed arrays and maps.
+ * is only counted.
  */
 export class TelemetryObserver implements Observer {
   readonly #reports: ReadonlyMap<string, Report>;

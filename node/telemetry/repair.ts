@@ -1,6 +1,6 @@
 import type { Registry } from "prom-client";
 import { counted } from "../../common/log.ts";
-import { HotHistogram, talliesIn } from "../../common/metrics.ts";
+import { countersIn, histogram } from "../../common/metrics.ts";
 import { nodeName } from "../core/node-id.ts";
 import type {
   AntiEntropyEvent,
@@ -15,12 +15,12 @@ import type { EventTable } from "./event-table.ts";
 export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof antiEntropyMetrics>> = {
   antientropy_exchanged: {
     count: ({ exchanges, durations, records, bytes }, event) => {
-      exchanges.add(event.outcome);
+      exchanges.inc({ outcome: event.outcome });
       durations.observe(event.durationMs / 1_000);
-      records.increase(event.recordsPulled, "pulled");
-      records.increase(event.recordsPushed, "pushed");
-      bytes.increase(event.bytesSent, "sent");
-      bytes.increase(event.bytesReceived, "received");
+      records.inc({ direction: "pulled" }, event.recordsPulled);
+      records.inc({ direction: "pushed" }, event.recordsPushed);
+      bytes.inc({ direction: "sent" }, event.bytesSent);
+      bytes.inc({ direction: "received" }, event.bytesReceived);
     },
     log: ({ outcome, peerId, reason, recordsPulled, recordsPushed }) => {
       if (outcome === "repaired")
@@ -41,15 +41,15 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
   },
   antientropy_served: {
     count: ({ questions, served }, { question, answer, bytes: length }) => {
-      questions.add(question, answer);
-      served.increase(length);
+      questions.inc({ question, answer });
+      served.inc(length);
     },
   },
   scrub_stepped: {
     count: ({ rows, corruptRows, leaves }, { rows: read, corrupt, leavesRebuilt }) => {
-      rows.increase(read);
-      corruptRows.increase(corrupt, "found");
-      leaves.increase(leavesRebuilt);
+      rows.inc(read);
+      corruptRows.inc({ result: "found" }, corrupt);
+      leaves.inc(leavesRebuilt);
     },
     log: ({ corrupt, leavesRebuilt }) =>
       corrupt + leavesRebuilt === 0
@@ -63,7 +63,7 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
           },
   },
   tree_roots_rebuilt: {
-    count: ({ leaves }, { blocks }) => leaves.increase(blocks),
+    count: ({ leaves }, { blocks }) => leaves.inc(blocks),
     log: ({ blocks }) => ({
       level: "error",
       message: `the disk changed ${counted(blocks, "root")} of the Merkle tree; they were computed again`,
@@ -72,7 +72,7 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
     }),
   },
   scrub_failed: {
-    count: ({ failures }) => failures.add(),
+    count: ({ failures }) => failures.inc(),
     log: ({ message }) => ({
       level: "error",
       message: `the scrub could not read rows: ${message}; will retry`,
@@ -81,7 +81,7 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
     }),
   },
   corrupt_rows_repaired: {
-    count: ({ corruptRows }, { rows: repaired }) => corruptRows.increase(repaired, "repaired"),
+    count: ({ corruptRows }, { rows: repaired }) => corruptRows.inc({ result: "repaired" }, repaired),
     log: ({ peerId, rows }) => ({
       level: "warn",
       message: `replaced ${counted(rows, "corrupt row")} by the copies of ${nodeName(peerId)}`,
@@ -89,7 +89,7 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
     }),
   },
   corrupt_rows_not_repaired: {
-    count: ({ corruptRows }) => corruptRows.add("not_answered"),
+    count: ({ corruptRows }) => corruptRows.inc({ result: "not_answered" }),
     log: ({ peerId, reason }) => ({
       level: "warn",
       message: `could not get good copies of corrupt rows from ${nodeName(peerId)}: ${reason}; will retry`,
@@ -97,7 +97,7 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
     }),
   },
   corrupt_row_lost: {
-    count: ({ corruptRows }) => corruptRows.add("lost"),
+    count: ({ corruptRows }) => corruptRows.inc({ result: "lost" }),
     log: ({ partition, isOwner }) =>
       isOwner
         ? {
@@ -115,44 +115,44 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
 };
 
 export function antiEntropyMetrics(registry: Registry) {
-  const tally = talliesIn(registry);
+  const counter = countersIn(registry);
   return {
-    exchanges: tally("dynamokv_antientropy_exchanges_total", "exchanges that this node began", "outcome"),
-    durations: new HotHistogram(registry, {
+    exchanges: counter("dynamokv_antientropy_exchanges_total", "exchanges that this node began", "outcome"),
+    durations: histogram(registry, {
       name: "dynamokv_antientropy_exchange_duration_seconds",
       help: "from the first question of an exchange to its end, with a pause of one second",
     }),
-    records: tally(
+    records: counter(
       "dynamokv_antientropy_records_total",
       "records pulled and pushed by exchanges that this node began",
       "direction",
     ),
-    bytes: tally(
+    bytes: counter(
       "dynamokv_antientropy_bytes_total",
       "bytes sent and received by exchanges that this node began",
       "direction",
     ),
-    questions: tally(
+    questions: counter(
       "dynamokv_antientropy_served_total",
       "questions in exchanges that peers began",
       "question",
       "answer",
     ),
-    served: tally("dynamokv_antientropy_served_bytes_total", "bytes of the answers to questions of peers"),
-    rows: tally(
+    served: counter("dynamokv_antientropy_served_bytes_total", "bytes of the answers to questions of peers"),
+    rows: counter(
       "dynamokv_antientropy_scrub_rows_total",
       "rows that the scrub has read; it reads all in DYNAMOKV_SCRUB_INTERVAL_MS",
     ),
-    failures: tally(
+    failures: counter(
       "dynamokv_antientropy_scrub_failures_total",
       "steps of the scrub that failed because of the disk",
     ),
-    corruptRows: tally(
+    corruptRows: counter(
       "dynamokv_antientropy_corrupt_rows_total",
       "corrupt rows; above 0, suspect the disk",
       "result",
     ),
-    leaves: tally(
+    leaves: counter(
       "dynamokv_antientropy_leaves_rebuilt_total",
       "wrong hashes in the tree that were computed again; above 0, suspect the disk",
     ),
@@ -169,18 +169,18 @@ const WHY_LOST = {
 export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMetrics>> = {
   hints_sent: {
     count: ({ hints, batches }, { fates, durationMs }) => {
-      for (const fate of fates) hints.add(fate);
+      for (const fate of fates) hints.inc({ outcome: fate });
       batches.observe(durationMs / 1_000);
     },
   },
   orphans_sent: {
     count: ({ orphans, batches }, { fates, durationMs }) => {
-      for (const fate of fates) orphans.add(fate);
+      for (const fate of fates) orphans.inc({ outcome: fate });
       batches.observe(durationMs / 1_000);
     },
   },
   orphans_handed_over: {
-    count: ({ rounds }) => rounds.add("completed"),
+    count: ({ rounds }) => rounds.inc({ outcome: "completed" }),
     log: ({ peerId, delivered }) => ({
       level: "info",
       message: `${nodeName(peerId)} is not in the ring; the current owners now have its ${counted(delivered, "hint")}`,
@@ -188,7 +188,7 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
     }),
   },
   orphans_waiting: {
-    count: ({ rounds }) => rounds.add("interrupted"),
+    count: ({ rounds }) => rounds.inc({ outcome: "interrupted" }),
     log: ({ peerId, waitsFor }) => ({
       level: "warn",
       message: `hints for ${nodeName(peerId)} wait for ${waitsFor.map(nodeName).join(", ")}`,
@@ -198,7 +198,7 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
     }),
   },
   handoff_completed: {
-    count: ({ rounds }) => rounds.add("completed"),
+    count: ({ rounds }) => rounds.inc({ outcome: "completed" }),
     log: ({ peerId, delivered }) => ({
       level: "info",
       message: `delivered ${counted(delivered, "missed write")} to ${nodeName(peerId)}`,
@@ -206,7 +206,7 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
     }),
   },
   handoff_interrupted: {
-    count: ({ rounds }) => rounds.add("interrupted"),
+    count: ({ rounds }) => rounds.inc({ outcome: "interrupted" }),
     log: ({ peerId, delivered }) => ({
       level: "warn",
       message: `delivered ${counted(delivered, "missed write")} to ${nodeName(peerId)}, then it or a disk failed; will retry`,
@@ -214,7 +214,7 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
     }),
   },
   hints_refused: {
-    count: ({ refused }, { count }) => refused.increase(count),
+    count: ({ refused }, { count }) => refused.inc(count),
     log: ({ count, hintBytes }) => ({
       level: "error",
       message: `refused ${counted(count, "hint")}: hints.db has reached its limit with ${hintBytes} bytes`,
@@ -223,7 +223,7 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
       throttleBy: "",
     }),
   },
-  hint_received: { count: ({ received }, { peerId }) => received.add(peerId) },
+  hint_received: { count: ({ received }, { peerId }) => received.inc({ peer: peerId }) },
   // Metrics have it as a hint whose outcome is "record_lost".
   marker_dropped: {
     log: ({ peerId }) => ({
@@ -234,7 +234,7 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
     }),
   },
   hint_lost: {
-    count: ({ lost }) => lost.add(),
+    count: ({ lost }) => lost.inc(),
     log: ({ peerId, partition }) => ({
       level: "error",
       message: `removed a corrupt hint for ${peerId === "unknown" ? "an unknown node" : nodeName(peerId)}; the owners of partition ${partition} compare their copies now`,
@@ -243,7 +243,7 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
     }),
   },
   hints_database_lost: {
-    count: ({ databasesLost }, { reason }) => databasesLost.add(reason),
+    count: ({ databasesLost }, { reason }) => databasesLost.inc({ reason }),
     log: ({ reason }) => ({
       level: "error",
       message: `lost all hints for other nodes: ${WHY_LOST[reason]}; all members compare their copies now`,
@@ -253,30 +253,30 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
 };
 
 export function handoffMetrics(registry: Registry) {
-  const tally = talliesIn(registry);
+  const counter = countersIn(registry);
   return {
-    hints: tally("dynamokv_handoff_hints_total", "hints sent to their owner", "outcome"),
-    orphans: tally(
+    hints: counter("dynamokv_handoff_hints_total", "hints sent to their owner", "outcome"),
+    orphans: counter(
       "dynamokv_handoff_orphans_total",
       "hints for former members, sent to the current owners",
       "outcome",
     ),
-    batches: new HotHistogram(registry, {
+    batches: histogram(registry, {
       name: "dynamokv_handoff_batch_duration_seconds",
       help: "time to read, send and remove a batch of at most 128 hints",
     }),
-    rounds: tally(
+    rounds: counter(
       "dynamokv_handoff_rounds_total",
       "deliveries to one owner: completed, or interrupted by the owner's silence or a disk",
       "outcome",
     ),
-    refused: tally("dynamokv_handoff_hints_refused_total", "hints refused because hints.db was full"),
-    received: tally("dynamokv_handoff_received_total", "hints that this node received and stored", "peer"),
-    lost: tally(
+    refused: counter("dynamokv_handoff_hints_refused_total", "hints refused because hints.db was full"),
+    received: counter("dynamokv_handoff_received_total", "hints that this node received and stored", "peer"),
+    lost: counter(
       "dynamokv_handoff_hints_lost_total",
       "corrupt hints that were removed, counted once for each owner",
     ),
-    databasesLost: tally(
+    databasesLost: counter(
       "dynamokv_handoff_databases_lost_total",
       "starts that found hints.db lost",
       "reason",
@@ -287,7 +287,7 @@ export function handoffMetrics(registry: Registry) {
 /** The seal rounds that began here, and the rows that seal rounds removed or shortened here. */
 export const sealEvents: EventTable<SealEvent, ReturnType<typeof sealMetrics>> = {
   seal_round_ended: {
-    count: ({ rounds }, { outcome }) => rounds.add(outcome),
+    count: ({ rounds }, { outcome }) => rounds.inc({ outcome }),
     log: ({ outcome, peerId, sealed }) => {
       if (outcome !== "sealed")
         return {
@@ -306,17 +306,17 @@ export const sealEvents: EventTable<SealEvent, ReturnType<typeof sealMetrics>> =
   },
   rows_sealed: {
     count: ({ rows }, { dropped, pruned }) => {
-      rows.increase(dropped, "dropped");
-      rows.increase(pruned, "pruned");
+      rows.inc({ result: "dropped" }, dropped);
+      rows.inc({ result: "pruned" }, pruned);
     },
   },
 };
 
 export function sealMetrics(registry: Registry) {
-  const tally = talliesIn(registry);
+  const counter = countersIn(registry);
   return {
-    rounds: tally("dynamokv_seal_rounds_total", "seal rounds that this node began", "outcome"),
-    rows: tally("dynamokv_seal_rows_total", "rows of this node that seal rounds changed", "result"),
+    rounds: counter("dynamokv_seal_rounds_total", "seal rounds that this node began", "outcome"),
+    rows: counter("dynamokv_seal_rows_total", "rows of this node that seal rounds changed", "result"),
   };
 }
 
@@ -334,12 +334,12 @@ const WHY_NOT: Readonly<Record<Exclude<SealOutcome, "sealed">, (node: string) =>
 export const transferEvents: EventTable<TransferEvent, ReturnType<typeof transferMetrics>> = {
   partitions_transferred: {
     count: ({ exchanges, partitions, records, bytes }, event) => {
-      exchanges.add(event.outcome);
-      partitions.increase(event.equal);
-      records.increase(event.recordsPulled, "pulled");
-      records.increase(event.recordsPushed, "pushed");
-      bytes.increase(event.bytesSent, "sent");
-      bytes.increase(event.bytesReceived, "received");
+      exchanges.inc({ outcome: event.outcome });
+      partitions.inc(event.equal);
+      records.inc({ direction: "pulled" }, event.recordsPulled);
+      records.inc({ direction: "pushed" }, event.recordsPushed);
+      bytes.inc({ direction: "sent" }, event.bytesSent);
+      bytes.inc({ direction: "received" }, event.bytesReceived);
     },
     log: ({ peerId, outcome, reason, partitions, equal, recordsPulled }) =>
       outcome === "failed" || outcome === "postponed"
@@ -356,7 +356,7 @@ export const transferEvents: EventTable<TransferEvent, ReturnType<typeof transfe
           },
   },
   misplaced_handed_over: {
-    count: ({ dropped }, { rowsDropped }) => dropped.increase(rowsDropped),
+    count: ({ dropped }, { rowsDropped }) => dropped.inc(rowsDropped),
     log: ({ partitions, rowsDropped, waitsFor }) => {
       if (waitsFor.length > 0)
         return {
@@ -375,7 +375,7 @@ export const transferEvents: EventTable<TransferEvent, ReturnType<typeof transfe
     },
   },
   misplaced_not_taken: {
-    count: ({ notTaken }) => notTaken.add(),
+    count: ({ notTaken }) => notTaken.inc(),
     log: ({ peerId, reason }) => ({
       level: "warn",
       message: `${nodeName(peerId)} did not take misplaced rows: ${reason}; will retry`,
@@ -393,32 +393,32 @@ export const transferEvents: EventTable<TransferEvent, ReturnType<typeof transfe
 };
 
 export function transferMetrics(registry: Registry) {
-  const tally = talliesIn(registry);
+  const counter = countersIn(registry);
   return {
-    exchanges: tally(
+    exchanges: counter(
       "dynamokv_transfer_exchanges_total",
       "exchanges that this node began to get its copies in a ring change",
       "outcome",
     ),
-    partitions: tally(
+    partitions: counter(
       "dynamokv_transfer_partitions_total",
       "partitions found equal with a previous owner in a ring change; each owner counts",
     ),
-    records: tally(
+    records: counter(
       "dynamokv_transfer_records_total",
       "records pulled and pushed to move copies in a ring change",
       "direction",
     ),
-    bytes: tally(
+    bytes: counter(
       "dynamokv_transfer_bytes_total",
       "bytes sent and received to move copies in a ring change",
       "direction",
     ),
-    dropped: tally(
+    dropped: counter(
       "dynamokv_misplaced_rows_dropped_total",
       "misplaced rows that were removed, because all owners have them",
     ),
-    notTaken: tally(
+    notTaken: counter(
       "dynamokv_misplaced_not_taken_total",
       "times that an owner did not take misplaced rows; the log says why",
     ),

@@ -1,6 +1,6 @@
 import type { Registry } from "prom-client";
 import { counted, type Log, type LogLevel } from "../../common/log.ts";
-import { HotHistogram, talliesIn } from "../../common/metrics.ts";
+import { countersIn, histogram } from "../../common/metrics.ts";
 import { nodeName } from "../core/node-id.ts";
 import type { AccessEvent, RequestEvent } from "../core/ports/events.ts";
 import type { HttpObserver } from "../http/limits.ts";
@@ -8,46 +8,41 @@ import type { CommandGroup } from "../redis/commands/table.ts";
 import type { RedisObserver } from "../redis/connection.ts";
 import type { EventTable } from "./event-table.ts";
 
-/** Indexes of the label `operation`. */
-const PUT = 0;
-const GET = 1;
-const SCAN = 2;
-
 export const requestEvents: EventTable<RequestEvent, ReturnType<typeof requestMetrics>> = {
   put_finished: {
     count: ({ requests, durations }, { outcome, durationMs }) => {
-      requests.add("put", outcome);
-      durations.observe(durationMs / 1_000, PUT);
+      requests.inc({ operation: "put", outcome });
+      durations.observe({ operation: "put" }, durationMs / 1_000);
     },
   },
   get_finished: {
     count: ({ requests, durations, siblings }, { outcome, durationMs, siblings: found }) => {
-      requests.add("get", outcome);
-      durations.observe(durationMs / 1_000, GET);
+      requests.inc({ operation: "get", outcome });
+      durations.observe({ operation: "get" }, durationMs / 1_000);
       if (outcome === "ok") siblings.observe(found);
     },
   },
   page_finished: {
     count: ({ requests, durations, listed }, { outcome, durationMs, records }) => {
-      requests.add("scan", outcome);
-      durations.observe(durationMs / 1_000, SCAN);
-      listed.increase(records, "shown");
+      requests.inc({ operation: "scan", outcome });
+      durations.observe({ operation: "scan" }, durationMs / 1_000);
+      listed.inc({ result: "shown" }, records);
     },
   },
-  listed_record_read: { count: ({ listed }) => listed.add("read_again") },
-  request_forwarded: { count: ({ forwards }, { peerId }) => forwards.add(peerId) },
+  listed_record_read: { count: ({ listed }) => listed.inc({ result: "read_again" }) },
+  request_forwarded: { count: ({ forwards }, { peerId }) => forwards.inc({ peer: peerId }) },
   request_handed_on: {
-    count: ({ handOns }, { peerId }) => handOns.add(peerId),
+    count: ({ handOns }, { peerId }) => handOns.inc({ peer: peerId }),
     log: ({ peerId }) => ({
       level: "warn",
       message: `${nodeName(peerId)} did not answer a request in time; the next node was asked too`,
       throttleBy: peerId,
     }),
   },
-  stale_plan_refused: { count: ({ stalePlans }, { peerId }) => stalePlans.add(peerId) },
-  request_replanned: { count: ({ replans }) => replans.add() },
+  stale_plan_refused: { count: ({ stalePlans }, { peerId }) => stalePlans.inc({ peer: peerId }) },
+  request_replanned: { count: ({ replans }) => replans.inc() },
   owner_missed: {
-    count: ({ missed }, { peerId, outcome }) => missed.add(peerId, outcome),
+    count: ({ missed }, { peerId, outcome }) => missed.inc({ owner: peerId, outcome }),
     log: ({ peerId, outcome }) =>
       outcome === "marked"
         ? undefined
@@ -58,17 +53,17 @@ export const requestEvents: EventTable<RequestEvent, ReturnType<typeof requestMe
           },
   },
   stand_in_used: {
-    count: ({ standIns }, { peerId }) => standIns.add(peerId),
+    count: ({ standIns }, { peerId }) => standIns.inc({ owner: peerId }),
     log: ({ peerId, standInId }) => ({
       level: "warn",
       message: `${nodeName(peerId)} did not take a write in time; ${nodeName(standInId)} keeps it`,
       throttleBy: peerId,
     }),
   },
-  hedge_sent: { count: ({ hedges }, { operation }) => hedges.add(operation) },
-  read_repaired: { count: ({ repairs }, { ok }) => repairs.add(ok ? "repaired" : "failed") },
+  hedge_sent: { count: ({ hedges }, { operation }) => hedges.inc({ operation }) },
+  read_repaired: { count: ({ repairs }, { ok }) => repairs.inc({ result: ok ? "repaired" : "failed" }) },
   read_repair_dropped: {
-    count: ({ repairs }) => repairs.add("dropped"),
+    count: ({ repairs }) => repairs.inc({ result: "dropped" }),
     log: () => ({
       level: "warn",
       message: "a read repair was dropped, because too many were under way",
@@ -80,109 +75,111 @@ export const requestEvents: EventTable<RequestEvent, ReturnType<typeof requestMe
 const LISTED = "records in pages of scans; read_again: the owners listed different ones";
 
 export function requestMetrics(registry: Registry) {
-  const tally = talliesIn(registry);
+  const counter = countersIn(registry);
   return {
-    requests: tally(
+    requests: counter(
       "dynamokv_coordinator_requests_total",
       "requests by outcome: ok or the error code; a delete or renewal counts as put, a page as scan",
       "operation",
       "outcome",
     ),
-    durations: new HotHistogram(registry, {
+    durations: histogram(registry, {
       name: "dynamokv_coordinator_request_duration_seconds",
       help: "from the request to its outcome, without HTTP",
       label: { name: "operation", values: ["put", "get", "scan"] },
     }),
-    siblings: new HotHistogram(registry, {
+    siblings: histogram(registry, {
       name: "dynamokv_coordinator_get_siblings",
       help: "siblings in the answer to a get",
-      bounds: [0, 1, 2, 5, 10, 50],
+      buckets: [0, 1, 2, 5, 10, 50],
     }),
-    listed: tally("dynamokv_coordinator_scanned_records_total", LISTED, "result"),
-    forwards: tally(
+    listed: counter("dynamokv_coordinator_scanned_records_total", LISTED, "result"),
+    forwards: counter(
       "dynamokv_coordinator_forwards_total",
       "requests passed to an owner, because this node does not own the key",
       "peer",
     ),
-    handOns: tally(
+    handOns: counter(
       "dynamokv_coordinator_hand_ons_total",
       "requests also passed to the next node, because this peer did not answer",
       "peer",
     ),
-    stalePlans: tally(
+    stalePlans: counter(
       "dynamokv_ring_stale_plans_total",
       "requests of this peer that were refused, because its ring was too old",
       "peer",
     ),
-    replans: tally(
+    replans: counter(
       "dynamokv_coordinator_replans_total",
       "requests that began again, because a replica had a later ring",
     ),
-    missed: tally(
+    missed: counter(
       "dynamokv_coordinator_missed_owners_total",
       "writes that this owner missed and no stand-in took",
       "owner",
       "outcome",
     ),
-    standIns: tally(
+    standIns: counter(
       "dynamokv_coordinator_stand_ins_total",
       "copies that a stand-in stored for this owner; the stand-in may be this node",
       "owner",
     ),
-    hedges: tally(
+    hedges: counter(
       "dynamokv_coordinator_hedges_total",
       "requests also sent to one more replica, because one was silent",
       "operation",
     ),
-    repairs: tally("dynamokv_coordinator_read_repairs_total", "stale replicas that gets found", "result"),
+    repairs: counter("dynamokv_coordinator_read_repairs_total", "stale replicas that gets found", "result"),
   };
 }
 
 /** Counts what the HTTP servers report, and logs what needs attention. */
 export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info"): HttpObserver {
-  const tally = talliesIn(registry);
-  const answers = tally("dynamokv_http_requests_total", "key-value requests answered", "method", "status");
-  const durations = new HotHistogram(registry, {
+  const counter = countersIn(registry);
+  const answers = counter("dynamokv_http_requests_total", "key-value requests answered", "method", "status");
+  const durations = histogram(registry, {
     name: "dynamokv_http_request_duration_seconds",
     help: "from the end of the request's head to the answer, reading the body included",
     label: { name: "method", values: METHODS },
   });
-  const shed = tally("dynamokv_http_requests_shed_total", "requests refused because of load", "reason");
-  const anonymous = tally(
+  const shed = counter("dynamokv_http_requests_shed_total", "requests refused because of load", "reason");
+  const anonymous = counter(
     "dynamokv_http_anonymous_requests_total",
     "requests of clients without credentials that were let in, those of Redis clients too",
   );
-  const denied = tally(
+  const denied = counter(
     "dynamokv_http_requests_denied_total",
     "requests refused because of who sent them",
     "code",
   );
-  const connections = tally(
+  const connections = counter(
     "dynamokv_http_connections_refused_total",
     "connections that the node closed, on both ports",
     "code",
   );
-  const opened = tally("dynamokv_http_connections_total", "new connections to the client port");
-  const failures = tally("dynamokv_http_handler_failures_total", "requests answered with 500: each is a bug");
+  const opened = counter("dynamokv_http_connections_total", "new connections to the client port");
+  const failures = counter(
+    "dynamokv_http_handler_failures_total",
+    "requests answered with 500: each is a bug",
+  );
   return {
     answered: (method, status, durationMs, requestId) => {
-      const index = METHODS.indexOf(method);
-      const series = index === -1 ? OTHER : index;
-      answers.add(METHODS[series], String(status));
-      durations.observe(durationMs / 1_000, series);
+      const label = METHODS.includes(method) ? method : "other";
+      answers.inc({ method: label, status });
+      durations.observe({ method: label }, durationMs / 1_000);
       // On other levels, no request pays for a line that is dropped.
       if (level !== "debug" || !requestId) return;
       const end = status === 0 ? "was given up" : `got ${status}`;
       const message = `${method} ${requestId} ${end} after ${Math.round(durationMs)} ms`;
       log({ level, event: "request_ended", message, requestId, method, status, durationMs });
     },
-    shed: (reason) => shed.add(reason),
-    letInAnonymously: () => anonymous.add(),
-    denied: (code) => denied.add(code),
-    connected: () => opened.add(),
-    connectionRefused: (code) => connections.add(code),
+    shed: (reason) => shed.inc({ reason }),
+    letInAnonymously: () => anonymous.inc(),
+    denied: (code) => denied.inc({ code }),
+    connected: () => opened.inc(),
+    connectionRefused: (code) => connections.inc({ code }),
     handlerFailed: (error, requestId) => {
-      failures.add();
+      failures.inc();
       log({
         level: "error",
         event: "handler_failed",
@@ -196,7 +193,6 @@ export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info
 }
 
 const METHODS: readonly string[] = ["GET", "PUT", "DELETE", "HEAD", "other"];
-const OTHER = METHODS.length - 1;
 
 const GROUPS: readonly CommandGroup[] = [
   "read",
@@ -210,41 +206,41 @@ const GROUPS: readonly CommandGroup[] = [
 
 /** Counts what Redis clients ask for, and logs what needs attention. */
 export function redisEvents(registry: Registry, log: Log, asks: UnservedAsks): RedisObserver {
-  const tally = talliesIn(registry);
-  const commands = tally(
+  const counter = countersIn(registry);
+  const commands = counter(
     "dynamokv_redis_commands_total",
     "commands of Redis clients; the outcome is ok, or the code of the error",
     "command",
     "outcome",
   );
-  const durations = new HotHistogram(registry, {
+  const durations = histogram(registry, {
     name: "dynamokv_redis_command_duration_seconds",
     help: "from the whole command to its answer",
     label: { name: "group", values: GROUPS },
   });
-  const unsupported = tally(
+  const unsupported = counter(
     "dynamokv_redis_unsupported_total",
     "what applications ask for in vain",
     "command",
   );
-  const refused = tally(
+  const refused = counter(
     "dynamokv_redis_connections_refused_total",
     "connections of Redis clients that the node closed",
     "code",
   );
   return {
     answered: (command, outcome, durationMs, group) => {
-      commands.add(command, outcome);
-      durations.observe(durationMs / 1_000, GROUPS.indexOf(group));
+      commands.inc({ command, outcome });
+      durations.observe({ group }, durationMs / 1_000);
     },
     askedInVain: (command, client) => {
-      unsupported.add(command.toLowerCase());
+      unsupported.inc({ command: command.toLowerCase() });
       const message = `${client} asks for ${command}, which is not served`;
       const advice = "keep a Redis for this part of the application";
       if (asks.note(message, performance.now()))
         log({ level: "warn", event: "redis_unsupported", message, advice });
     },
-    connectionRefused: (code) => refused.add(code),
+    connectionRefused: (code) => refused.inc({ code }),
     commandFailed: (error, command) =>
       log({
         level: "error",

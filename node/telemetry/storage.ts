@@ -1,6 +1,6 @@
 import type { Registry } from "prom-client";
 import { counted } from "../../common/log.ts";
-import { HotHistogram, talliesIn } from "../../common/metrics.ts";
+import { countersIn, histogram } from "../../common/metrics.ts";
 import { nodeName } from "../core/node-id.ts";
 import type { LossReason, StorageEvent } from "../core/ports/events.ts";
 import type { EventTable } from "./event-table.ts";
@@ -22,7 +22,7 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
     },
   },
   commit_failed: {
-    count: ({ failedCommits }, { code }) => failedCommits.add(code),
+    count: ({ failedCommits }, { code }) => failedCommits.inc({ code }),
     log: ({ code, message }) => ({
       level: "error",
       message: `a transaction failed, and its writes were not acknowledged: ${message}`,
@@ -30,7 +30,7 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
     }),
   },
   row_corrupt: {
-    count: ({ corruptRows }, { database }) => corruptRows.add(database),
+    count: ({ corruptRows }, { database }) => corruptRows.inc({ database }),
     log: ({ database }) => ({
       level: "error",
       message:
@@ -41,10 +41,10 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
       throttleBy: database,
     }),
   },
-  retries_dropped: { count: ({ droppedRetries }, { count }) => droppedRetries.increase(count) },
-  rows_expired: { count: ({ expiredRows }, { rows }) => expiredRows.increase(rows) },
+  retries_dropped: { count: ({ droppedRetries }, { count }) => droppedRetries.inc(count) },
+  rows_expired: { count: ({ expiredRows }, { rows }) => expiredRows.inc(rows) },
   indexes_rebuilt: {
-    count: ({ indexRebuilds }, { database }) => indexRebuilds.add(database),
+    count: ({ indexRebuilds }, { database }) => indexRebuilds.inc({ database }),
     log: ({ database, rowsDisplaced }) => ({
       level: "error",
       message: `rebuilt a corrupt index of ${database}.db from its rows, and found ${counted(rowsDisplaced, "hidden row")} again`,
@@ -52,7 +52,7 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
     }),
   },
   recovery_started: {
-    count: ({ recoveries }, { reason }) => recoveries.add(reason),
+    count: ({ recoveries }, { reason }) => recoveries.inc({ reason }),
     log: ({ reason }) => ({
       level: "error",
       message: `${LOSSES[reason]}; copying everything from the other owners`,
@@ -64,7 +64,7 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
     log: () => ({ level: "info", message: "this node has all its data again" }),
   },
   copies_obsolete: {
-    count: ({ recoveries }) => recoveries.add("obsolete"),
+    count: ({ recoveries }) => recoveries.inc({ reason: "obsolete" }),
     log: ({ databases, reached, passed }) => ({
       level: "error",
       message: `${filesOf(databases)} reached seal round ${timeOf(reached)} and missed ${timeOf(passed)}; this node stops serving`,
@@ -82,7 +82,7 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
     }),
   },
   identity_corrupt: {
-    count: ({ corruptRows }) => corruptRows.add("data"),
+    count: ({ corruptRows }) => corruptRows.inc({ database: "data" }),
     log: () => ({
       level: "error",
       message: "the identity row of data.db is corrupt, so the age of its data is unknown",
@@ -104,7 +104,7 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
     }),
   },
   acknowledgements_not_saved: {
-    count: ({ notSaved }) => notSaved.add(),
+    count: ({ notSaved }) => notSaved.inc(),
     log: ({ message }) => ({
       level: "warn",
       message: `could not write acknowledgements.json: ${message}; will retry every second`,
@@ -114,39 +114,39 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
 };
 
 export function storageMetrics(registry: Registry) {
-  const tally = talliesIn(registry);
+  const counter = countersIn(registry);
   return {
-    commits: new HotHistogram(registry, {
+    commits: histogram(registry, {
       name: "dynamokv_storage_commit_duration_seconds",
       help: "one transaction with its fsync; no put is faster",
     }),
-    batchWrites: new HotHistogram(registry, {
+    batchWrites: histogram(registry, {
       name: "dynamokv_storage_batch_writes",
       help: "writes in one transaction",
-      bounds: [1, 2, 4, 8, 16, 32, 64, 128, 256],
+      buckets: [1, 2, 4, 8, 16, 32, 64, 128, 256],
     }),
-    failedCommits: tally(
+    failedCommits: counter(
       "dynamokv_storage_commit_failures_total",
       "transactions that failed; their writes were not acknowledged",
       "code",
     ),
-    droppedRetries: tally(
+    droppedRetries: counter(
       "dynamokv_storage_dropped_retries_total",
       "retries that came after their first attempt was replaced",
     ),
-    expiredRows: tally("dynamokv_storage_expired_rows_total", "rows of data.db that the clock has removed"),
-    corruptRows: tally(
+    expiredRows: counter("dynamokv_storage_expired_rows_total", "rows of data.db that the clock has removed"),
+    corruptRows: counter(
       "dynamokv_storage_corrupt_rows_total",
       "rows with a wrong checksum; above 0, suspect the disk",
       "database",
     ),
-    indexRebuilds: tally(
+    indexRebuilds: counter(
       "dynamokv_storage_index_rebuilds_total",
       "times that a corrupt index was rebuilt; above 0, suspect the disk",
       "database",
     ),
-    recoveries: tally("dynamokv_recoveries_total", "losses of data that were found", "reason"),
-    notSaved: tally(
+    recoveries: counter("dynamokv_recoveries_total", "losses of data that were found", "reason"),
+    notSaved: counter(
       "dynamokv_recovery_save_failures_total",
       "failed writes of acknowledgements.json; see the log",
     ),

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { Gauge, Registry } from "prom-client";
-import { HotHistogram, MetricReadings, sharedMetrics, Tally } from "../../../common/metrics.ts";
+import { MetricReadings, sharedMetrics } from "../../../common/metrics.ts";
 import { FakeClock } from "../fake-clock.ts";
 
 describe("metrics that are looked up", () => {
@@ -49,46 +49,5 @@ describe("metrics that are looked up", () => {
     await clock.advance(1_000);
     await read();
     expect(renderings).to.equal(2);
-  });
-});
-
-describe("tally", () => {
-  it("counts each set of labels, stays right over several scrapes, and bounds the sets", async () => {
-    const registry = new Registry();
-    const tally = new Tally(registry, "y_total", "y", "a", "b");
-    tally.increase(2, "1", "2");
-    tally.add("1", "3");
-    const lines = async (): Promise<string[]> =>
-      (await registry.metrics()).split("\n").filter((line) => line.startsWith("y_total"));
-    const expected = ['y_total{a="1",b="2"} 2', 'y_total{a="1",b="3"} 1'];
-    expect(await lines()).to.deep.equal(expected);
-    expect(await lines()).to.deep.equal(expected);
-    for (let i = 0; i < 2_000; i++) tally.add(String(i), "x");
-    const bounded = await lines();
-    expect(bounded.length).to.equal(501);
-    expect(bounded.at(-1)).to.match(/a="other".* 1502$/);
-  });
-});
-
-describe("hot histogram", () => {
-  it("has cumulative buckets, a sum and a count for each value of its label", async () => {
-    const registry = new Registry();
-    const label = { name: "op", values: ["a", "b"] };
-    const histogram = new HotHistogram(registry, { name: "x_seconds", help: "x", bounds: [1, 2], label });
-    for (const value of [0.5, 1, 1.5, 9]) histogram.observe(value);
-    const text = await registry.metrics();
-    expect(text).to.include("# TYPE x_seconds histogram");
-    expect(text.split("\n").filter((line) => line.startsWith("x_seconds"))).to.deep.equal([
-      'x_seconds_bucket{op="a",le="1"} 2',
-      'x_seconds_bucket{op="a",le="2"} 3',
-      'x_seconds_bucket{op="a",le="+Inf"} 4',
-      'x_seconds_sum{op="a"} 12',
-      'x_seconds_count{op="a"} 4',
-      'x_seconds_bucket{op="b",le="1"} 0',
-      'x_seconds_bucket{op="b",le="2"} 0',
-      'x_seconds_bucket{op="b",le="+Inf"} 0',
-      'x_seconds_sum{op="b"} 0',
-      'x_seconds_count{op="b"} 0',
-    ]);
   });
 });

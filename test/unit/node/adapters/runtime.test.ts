@@ -1,11 +1,6 @@
 import { createHash } from "node:crypto";
 import { expect } from "chai";
-import {
-  KeyedHash,
-  LifeTimers,
-  nodeTimers,
-  wallClock,
-} from "../../../../node/adapters/runtime.ts";
+import { KeyedHash, LifeTimers, nodeTimers, wallClock } from "../../../../node/adapters/runtime.ts";
 import { ClusterSecret } from "../../../../node/adapters/secret.ts";
 
 describe("keyed hash", () => {
