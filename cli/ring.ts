@@ -3,7 +3,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { type AdminClient, askProposer, mostUsefulError } from "../client/admin.ts";
 import type { DynamoClient } from "../client/client.ts";
 import { DynamoError } from "../client/errors.ts";
-import { type AdminMember, type AdminRing, type BucketSettings, compareRings } from "../common/api/admin.ts";
+import type { AdminMember, AdminRing, BucketSettings } from "../common/api/admin.ts";
 import type {
   RingChangeProgress,
   RingChangeRequest,
@@ -300,4 +300,12 @@ export async function ringOfOneCluster(
   if (clusterId === ring.clusterId) return ring;
   const message = `--endpoint leads to the cluster ${clusterId}, and --admin to ${ring.clusterId}: name both of one cluster`;
   throw new DynamoError(message, { code: "invalid_argument" });
+}
+
+/** What orders the rings of one cluster: first the generation, then the epoch. */
+type RingOrder = Pick<AdminRing, "generation" | "epoch">;
+
+/** Negative if `a` is older than `b`. */
+function compareRings(a: RingOrder, b: RingOrder): number {
+  return a.generation - b.generation || a.epoch - b.epoch;
 }

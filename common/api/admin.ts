@@ -5,8 +5,9 @@
  *
  * A `name` is what its node calls itself. Two nodes can have one name (common/format.ts), so requests take ids.
  */
+import { Type } from "typebox";
 import { AccessStamp } from "./auth.ts";
-import { closed, nodeId, nodeIds, type Shape, Type } from "./schema.ts";
+import { closed, described, dictionary, nodeId, nodeIds, type Shape } from "./schema.ts";
 
 /** JSON of bucket settings on the admin port. It belongs to the contract in admin.ts. */
 
@@ -161,7 +162,7 @@ export const ErrorBody = Type.Object(
       ),
     }),
     ring: Type.Optional(
-      Type.With(AdminRing, {
+      described(AdminRing, {
         description: "On a 409 of a ring change: the ring as it is now. The caller can decide again with it.",
       }),
     ),
@@ -254,7 +255,7 @@ export const AdminStatus = Type.Object(
       { description: "Without a ring, the numbers are 0 and the hash is empty." },
     ),
     hints: Type.Object({
-      pending: Type.Map(Type.Integer(), {
+      pending: dictionary(Type.Integer(), {
         description: "Hints that this node keeps, by the owner that they wait for.",
       }),
       count: Type.Integer({ description: "The sum of `pending`." }),
@@ -305,7 +306,7 @@ export const AdminStatus = Type.Object(
       },
     ),
     antiEntropy: Type.Object({
-      lastExchange: Type.Map(AdminLastExchange, {
+      lastExchange: dictionary(AdminLastExchange, {
         description:
           "How the last exchange with each co-owner ended, by its id. Missing if there was no exchange.",
       }),
@@ -376,7 +377,7 @@ export const AdminMember = Type.Object(
     }),
     reachable: Type.Boolean({ description: "Whether this node can reach it now. True for itself." }),
     self: Type.Boolean(),
-    believed: Type.With(PeerBelief, {
+    believed: described(PeerBelief, {
       description: 'What this node believes of it. "up" for itself. Other nodes may believe something else.',
     }),
     reason: Type.String({
@@ -472,11 +473,3 @@ export const AdoptedIdentity = Type.Object(
   { title: "AdoptedIdentity", ...closed },
 );
 export type AdoptedIdentity = Shape<typeof AdoptedIdentity>;
-
-/** What orders the rings of one cluster: first the generation, then the epoch. */
-export type RingOrder = Pick<AdminRing, "generation" | "epoch">;
-
-/** Negative if `a` is older than `b`. */
-export function compareRings(a: RingOrder, b: RingOrder): number {
-  return a.generation - b.generation || a.epoch - b.epoch;
-}

@@ -1,5 +1,6 @@
 /** JSON of users and their rights on the admin port. It belongs to the contract in admin.ts. */
-import { closed, type Shape, Type } from "./schema.ts";
+import { Type } from "typebox";
+import { closed, dictionary, type Shape } from "./schema.ts";
 
 const AccessPassword = Type.Object(
   {
@@ -51,7 +52,7 @@ export const AccessRules = Type.Object(
     anonymous: Type.Enum(["none", "read", "write"], {
       description: "What requests without credentials may do in every bucket. `write`: read and write.",
     }),
-    users: Type.Map(AccessUser, {
+    users: dictionary(AccessUser, {
       description: "By name. The user `cluster` always exists, and is not here.",
     }),
   },

@@ -1,38 +1,8 @@
+import { Type } from "typebox";
 import { NodeState, PeerBelief } from "./admin.ts";
+import { FINDING_LEVELS } from "./findings.ts";
 import { RingChangeProgress } from "./ring.ts";
-import { type Shape, Type } from "./schema.ts";
-
-/**
- * Everything that can be found wrong with a cluster. A code is the name of its trouble everywhere: in the
- * verdict, in `dynamokv doctor`, in the metric `dynamokv_finding`, as an alert, and in the runbook
- * (docs/how-to/troubles.md).
- */
-export const FINDING_LEVELS = {
-  no_ring: "down",
-  two_rings: "down",
-  gc_clock_conflict: "down",
-  quorum_lost: "down",
-  writes_refused: "down",
-  node_away: "degraded",
-  disk_full: "degraded",
-  data_recovering: "degraded",
-  old_copies: "degraded",
-  clients_refused: "degraded",
-  few_copies: "degraded",
-  copies_differ: "degraded",
-  overloaded: "degraded",
-  disk_fills: "degraded",
-  writes_wait: "ok",
-  node_starting: "ok",
-  ring_changes: "ok",
-  versions_differ: "ok",
-  reads_miss_writes: "ok",
-  links_broken: "ok",
-  settings_differ: "ok",
-  clock_wrong: "ok",
-  certificate_ends: "ok",
-  siblings_pile_up: "ok",
-} as const satisfies Readonly<Record<string, VerdictLevel>>;
+import { described, dictionary, type Shape } from "./schema.ts";
 
 export const ClusterRing = Type.Object(
   {
@@ -86,7 +56,7 @@ export const NodeReport = Type.Object(
     tombstones: Type.Integer(),
     bytes: Type.Number(),
     freeBytes: Type.Number(),
-    keptFor: Type.Map(Type.Integer(), {
+    keptFor: dictionary(Type.Integer(), {
       description: "Writes that it keeps for others, by id of the owner. The 32 owners with most writes.",
     }),
     partitionsLeft: Type.Integer({
@@ -123,7 +93,7 @@ export const ClusterNode = Type.Object(
       description: "What it says of itself. If it did not answer: what it said last, empty if unknown.",
     }),
     stateReason: Type.String({ description: "Why it is not simply serving, for people." }),
-    believed: Type.With(PeerBelief, {
+    believed: described(PeerBelief, {
       description: "What the asked node believes of it, and why: see AdminMember.",
     }),
     reason: Type.String(),
@@ -161,7 +131,7 @@ export type Finding = Shape<typeof Finding>;
 
 export const ClusterVerdict = Type.Object(
   {
-    level: Type.With(VerdictLevel, {
+    level: described(VerdictLevel, {
       description:
         "`down`: some keys cannot be read or written. `degraded`: all can, but something " +
         "wants a person.",

@@ -1,12 +1,6 @@
 import { shownDuration } from "../format.ts";
-import {
-  type ClusterNode,
-  type ClusterRing,
-  type ClusterVerdict,
-  type Finding,
-  FINDING_LEVELS,
-  type VerdictLevel,
-} from "./cluster.ts";
+import type { ClusterNode, ClusterRing, ClusterVerdict, Finding, VerdictLevel } from "./cluster.ts";
+import { FINDING_LEVELS } from "./findings.ts";
 import type { RingChangeProgress } from "./ring.ts";
 
 /**

@@ -1,4 +1,5 @@
-import { type Shape, Type } from "./schema.ts";
+import { Type } from "typebox";
+import { dictionary, type Shape } from "./schema.ts";
 
 const measured = Type.Union([Type.Number(), Type.Null()]);
 const series = (description: string) => Type.Array(measured, { description });
@@ -51,8 +52,10 @@ export const AdminReplica = Type.Object(
   {
     position: Type.String(),
     partition: Type.Integer(),
-    versionVector: Type.Map(Type.Integer(), { description: "The highest contiguous counter of each actor." }),
-    looseDots: Type.Map(Type.Array(Type.Integer()), {
+    versionVector: dictionary(Type.Integer(), {
+      description: "The highest contiguous counter of each actor.",
+    }),
+    looseDots: dictionary(Type.Array(Type.Integer()), {
       description: "The counters of each actor that are not contiguous yet.",
     }),
     dots: Type.Array(AdminDot, { description: "The siblings, ascending by dot." }),

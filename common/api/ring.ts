@@ -1,6 +1,7 @@
 /** JSON of the admin API about ring changes. It belongs to the contract in admin.ts. */
+import { Type } from "typebox";
 import { NodeAddress } from "./admin.ts";
-import { closed, nodeIds, type Shape, Type } from "./schema.ts";
+import { closed, nodeIds, type Shape } from "./schema.ts";
 
 export const RingChangeType = Type.Enum(["join", "leave", "replace"], { title: "RingChangeType" });
 export type RingChangeType = Shape<typeof RingChangeType>;

@@ -1,4 +1,5 @@
-import { type AdminRing, compareRings } from "../../common/api/admin.ts";
+import type { AdminRing } from "../../common/api/admin.ts";
+import { compareRings } from "../../node/core/ring/ring.ts";
 import { type AnsweredReport, isUnbound, type NodeView, type ObservedState } from "./state.ts";
 
 /**

@@ -5,7 +5,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "chai";
-import { FINDING_LEVELS } from "../../common/api/cluster.ts";
+import { FINDING_LEVELS } from "../../common/api/findings.ts";
 import { ALERT_CASES } from "./alert-cases.ts";
 import { allMetrics } from "./all-metrics.ts";
 import { ALERTS, dashboardQueries } from "./chart-queries.ts";

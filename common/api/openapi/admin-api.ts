@@ -1,4 +1,4 @@
-import type { TSchema } from "typebox";
+import { type TSchema, Type } from "typebox";
 import {
   AdminMembers,
   AdminPreferenceList,
@@ -26,7 +26,7 @@ import {
   RingChangeResult,
   RingPlan,
 } from "../ring.ts";
-import { closed, Type } from "../schema.ts";
+import { closed } from "../schema.ts";
 import { BUCKET, CONTEXT, KEY, LIST_KEYS, SCAN, VALUE } from "./client-api.ts";
 import { Siblings } from "./client-schemas.ts";
 import { type Api, json, openApiDocument, type Operation, type Parameter } from "./document.ts";

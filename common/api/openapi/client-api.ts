@@ -1,3 +1,4 @@
+import { Type } from "typebox";
 import {
   ATTEMPT_HEADER,
   CONTEXT_HEADER,
@@ -10,7 +11,6 @@ import {
   SIBLINGS_TYPE,
   TTL_SECONDS_MAX,
 } from "../http.ts";
-import { Type } from "../schema.ts";
 import {
   BatchAnswer,
   BatchRequest,

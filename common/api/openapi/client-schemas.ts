@@ -1,6 +1,7 @@
+import { Type } from "typebox";
 import { ErrorBody } from "../admin.ts";
 import type { RoutingTable } from "../http.ts";
-import { closed, type Shape, Type } from "../schema.ts";
+import { closed, type Shape } from "../schema.ts";
 
 /**
  * The JSON of the client port. It is described here, and not checked when a node runs: the path of keys and

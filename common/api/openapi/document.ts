@@ -1,5 +1,4 @@
 import type { TSchema } from "typebox";
-import { originalOf } from "../schema.ts";
 
 /** An OpenAPI document, made from the operations of a port and the schemas of this folder. */
 export interface Api {
@@ -89,14 +88,8 @@ function withReferences(value: unknown, schemas: Record<string, unknown>): unkno
   const fields = Object.fromEntries(
     Object.entries(value).map(([name, field]) => [name, withReferences(field, schemas)]),
   );
-  const { title, description } = fields;
+  const { title } = fields;
   if (typeof title !== "string") return fields;
-  const reference = { $ref: `#/components/schemas/${title}` };
-  const original = originalOf(value);
-  if (original === undefined) {
-    schemas[title] ??= fields;
-    return reference;
-  }
-  withReferences(original, schemas);
-  return { ...reference, description };
+  schemas[title] ??= fields;
+  return { $ref: `#/components/schemas/${title}` };
 }
