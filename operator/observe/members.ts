@@ -1,5 +1,6 @@
 import type { AdminRing } from "../../common/api/admin.ts";
-import { compareRings } from "../../node/core/ring/ring.ts";
+import { routesOf } from "../../node/core/ring/preference-list.ts";
+import { compareRings, type Ring } from "../../node/core/ring/ring.ts";
 import { type AnsweredReport, isUnbound, type NodeView, type ObservedState } from "./state.ts";
 
 /**
@@ -125,4 +126,13 @@ export function wasFormed(observed: ObservedState): boolean {
 export function formedSince({ cluster }: ObservedState): string | undefined {
   return cluster.status?.conditions?.find(({ type, status }) => type === "RingFormed" && status === "True")
     ?.lastTransitionTime;
+}
+
+/**
+ * For each partition, the ids of the owners that serve its reads. During a ring change these are the old
+ * owners until the cutover, and the new ones after it.
+ */
+export function readOwners(ring: AdminRing): (readonly string[])[] {
+  // The admin API returns the ring document itself, only with looser types.
+  return routesOf(ring as unknown as Ring).map(({ read }) => read.owners);
 }

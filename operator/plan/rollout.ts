@@ -1,6 +1,5 @@
 import type { AdminRing, NodeState } from "../../common/api/admin.ts";
-import { latestRing, standings } from "../observe/members.ts";
-import { coOwnersIn } from "../observe/preference-lists.ts";
+import { latestRing, readOwners, standings } from "../observe/members.ts";
 import {
   isRunning,
   type NodeView,
@@ -123,11 +122,13 @@ const SETTLED_SECONDS = 300;
 function unequalTo(leaving: NodeView, nodes: readonly NodeView[]): string | undefined {
   const ring = latestRing(nodes);
   if (ring === undefined) return undefined;
-  const coOwners = coOwnersIn(ring);
+  const replicaSets = readOwners(ring);
   for (const node of nodes.filter((each) => each !== leaving)) {
     const seconds = uptimeOf(node);
+    // Nodes compare their keys only with the nodes that they share a partition with.
+    const peers = new Set(replicaSets.filter((owners) => owners.includes(idOf(node))).flat());
     const older = nodes.filter(
-      (other) => coOwners.get(idOf(node))?.has(idOf(other)) === true && uptimeOf(other) >= seconds,
+      (other) => other !== node && peers.has(idOf(other)) && uptimeOf(other) >= seconds,
     );
     for (const other of older) {
       const isTold =

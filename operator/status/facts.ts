@@ -1,7 +1,6 @@
 import type { AdminRing } from "../../common/api/admin.ts";
 import { unservedPartitions, writersNeeded } from "../../common/api/health.ts";
-import { formedSince, latestRing, type StandingNode, standings } from "../observe/members.ts";
-import { preferenceLists } from "../observe/preference-lists.ts";
+import { formedSince, latestRing, readOwners, type StandingNode, standings } from "../observe/members.ts";
 import {
   type NodeView,
   nodeViews,
@@ -123,7 +122,8 @@ export function quorumState({ ring, nodes, observed }: Facts): QuorumState {
   const ids = new Set(readable.map(({ report }) => report!.status.node.id));
   const { replicas } = ring.parameters;
   const { members } = ring;
-  const owners = preferenceLists(ring);
+  const indexes = new Map(members.map(({ id }, index) => [id, index]));
+  const owners = readOwners(ring).map((list) => list.map((id) => indexes.get(id)!));
   const quorums = { ...observed.cluster.spec.replication, replicas, members: members.length, owners };
   const partitionsWithout = unservedPartitions(quorums, (index) => ids.has(members[index]!.id));
   const recovering = nodes.filter(({ report }) => report?.status.state === "recovering").length;

@@ -122,6 +122,11 @@ function ringOf(given: Resizing, zones: readonly string[]): AdminRing {
   } = given;
   const isChanging = joining.length + leaving.length > 0;
   const type = joining.length > 0 ? "join" : "leave";
+  const ownersWithout = (absent: readonly number[]): number[] => {
+    const present = members.flatMap((node, index) => (absent.includes(node) ? [] : [index]));
+    return Array.from({ length: 8 }, (_, partition) => present[partition % present.length]!);
+  };
+  const change = { changeId: changeId ?? `operator-${type}-0.${epoch - 1}`, type, phase };
   return {
     format: 1,
     clusterId: "demo-11111111",
@@ -136,11 +141,11 @@ function ringOf(given: Resizing, zones: readonly string[]): AdminRing {
       zone: zones[index] ?? "",
       state: joining.includes(index) ? "joining" : leaving.includes(index) ? "leaving" : "active",
     })),
-    owners: Array.from({ length: 8 }, (_, partition) => partition % members.length),
+    owners: ownersWithout(joining),
     acceptsFrom: epoch,
     departed: departed.map(nodeIdOf),
     buckets: [],
-    change: isChanging ? { changeId: changeId ?? `operator-${type}-0.${epoch - 1}`, type, phase } : null,
+    change: isChanging ? { ...change, nextOwners: ownersWithout(leaving) } : null,
   };
 }
 

@@ -19,6 +19,8 @@ export function ringOf(ring: RingDouble): AdminRing {
   const states = new Map<string, string>(members.map((id) => [id, "active"]));
   for (const id of change?.joining ?? []) states.set(id, "joining");
   for (const id of change?.leaving ?? []) states.set(id, "leaving");
+  const staying = [...states.values()].flatMap((state, index) => (state === "leaving" ? [] : [index]));
+  const nextOwners = Array.from({ length: 8 }, (_, partition) => staying[partition % staying.length]!);
   return {
     format: 1,
     clusterId,
@@ -29,7 +31,10 @@ export function ringOf(ring: RingDouble): AdminRing {
     featureLevel: 1,
     members: [...states].map(([id, state]) => ({ id, name: "", zone: "", state })),
     owners: Array.from({ length: 8 }, (_, partition) => partition % members.length),
-    change: change === undefined ? null : { changeId: change.changeId, type: change.type, phase: "transfer" },
+    change:
+      change === undefined
+        ? null
+        : { changeId: change.changeId, type: change.type, phase: "transfer", nextOwners },
     acceptsFrom: epoch,
     departed: [],
     buckets,

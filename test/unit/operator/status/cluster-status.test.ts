@@ -35,6 +35,17 @@ describe("operator: status", () => {
     expect(statusOf(two).phase).to.equal("Unavailable");
   });
 
+  it("judges Available by the old owners before the cutover of a ring change, and by the new ones after it", () => {
+    // Node 3 replaces node 2. Node 1 is down throughout, so the third owner decides the read quorum.
+    const available = (phase: "transfer" | "flipped", alsoDown: number) => {
+      const change = { members: [0, 1, 2, 3], joining: [3], leaving: [2], phase };
+      const observed = resizing({ size: 4, pods: 4, ...change, sketches: { 1: SILENT, [alsoDown]: SILENT } });
+      return condition(observed, "Available").status;
+    };
+    expect([available("transfer", 2), available("transfer", 3)]).to.deep.equal(["False", "True"]);
+    expect([available("flipped", 2), available("flipped", 3)]).to.deep.equal(["True", "False"]);
+  });
+
   it("says that writes fail where disks are full, and not that reads do", () => {
     const full = { state: "read_only" } as const;
     const { status, message } = condition(observedOf(clusterOf(), [full, full]), "Available");
