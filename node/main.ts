@@ -4,7 +4,7 @@ import { openProcessLog } from "../common/log.ts";
 import { ignoreSignals } from "../common/signals.ts";
 import { tuneHeap } from "./adapters/heap-settings.ts";
 import { memoryLimitBytes } from "./adapters/runtime.ts";
-import { UnusableFile } from "./adapters/secret.ts";
+import { UnusableFile } from "./adapters/watched-file.ts";
 import { parseNodeConfig } from "./config/config.ts";
 import { nodeHelp, readFlags } from "./config/node-flags.ts";
 import { startNode } from "./start.ts";

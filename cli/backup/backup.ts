@@ -248,10 +248,10 @@ export async function awaitHints(
   { waitMsMax = WAIT_MS_MAX, pauseMs = PAUSE_MS } = {},
 ): Promise<string[]> {
   const endMs = performance.now() + waitMsMax;
-  let open = undelivered(await look());
+  let open = undeliveredHints(await look());
   while (open.length > 0 && performance.now() < endMs) {
     await pause(pauseMs);
-    const now = new Set(undelivered(await look()));
+    const now = new Set(undeliveredHints(await look()));
     // Once there was none, all that is kept now was written after this call began.
     open = open.filter((each) => now.has(each));
   }
@@ -259,7 +259,7 @@ export async function awaitHints(
 }
 
 /** What a member keeps for one that is away is no matter: the other owners have it too. */
-export function undelivered({ nodes }: AdminCluster): string[] {
+export function undeliveredHints({ nodes }: AdminCluster): string[] {
   const up = new Map(nodes.filter(({ answered }) => answered).map(({ id, name }) => [id, name]));
   return nodes.flatMap(({ name, report }) =>
     Object.entries(report?.keptFor ?? {})

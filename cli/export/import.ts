@@ -218,7 +218,7 @@ async function outcomeOf(
     replace,
     isDry,
     answers,
-    hasWriteOf: (target, names) => hasWriteOf(admins, target, names),
+    hasWriteOf: (target, names) => replicasHaveWrite(admins, target, names),
   };
   try {
     return await importEntry(client, entry, about);
@@ -333,7 +333,7 @@ const BUCKETS_MAX = 10_000;
  *
  * @param admins if there is none, nobody can tell, and the answer is false
  */
-export async function hasWriteOf(
+export async function replicasHaveWrite(
   admins: readonly AdminClient[],
   { bucket, key }: Pick<Entry, "bucket" | "key">,
   names: ReadonlySet<string>,

@@ -382,14 +382,14 @@ export interface Quorums {
 /** For each partition, whether its reads fail or may be out of date. */
 export function arePartitionsUnserved(
   { owners, readQuorum }: Quorums,
-  canRead: (index: number) => boolean,
+  isReadable: (index: number) => boolean,
 ): boolean[] {
-  return owners.map((indexes) => indexes.filter(canRead).length < Math.min(readQuorum, indexes.length));
+  return owners.map((indexes) => indexes.filter(isReadable).length < Math.min(readQuorum, indexes.length));
 }
 
 /** How many these are. */
-export function unservedPartitions(quorums: Quorums, canRead: (index: number) => boolean): number {
-  return arePartitionsUnserved(quorums, canRead).filter(Boolean).length;
+export function unservedPartitions(quorums: Quorums, isReadable: (index: number) => boolean): number {
+  return arePartitionsUnserved(quorums, isReadable).filter(Boolean).length;
 }
 
 /** Nodes of the ring that must take writes. */

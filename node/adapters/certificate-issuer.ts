@@ -1,3 +1,4 @@
+// @peculiar/x509 needs this polyfill to be loaded first.
 import "reflect-metadata";
 import { createPrivateKey, type KeyObject, webcrypto, X509Certificate } from "node:crypto";
 import { isIP } from "node:net";
@@ -5,10 +6,8 @@ import type { SecureContext } from "node:tls";
 import * as x509 from "@peculiar/x509";
 import type { Log } from "../../common/log.ts";
 import type { Timers } from "../core/ports/runtime.ts";
-import { secureContextOf } from "./certificates.ts";
-import { readSmallFile, UnusableFile, watchFile } from "./secret.ts";
-
-// The next import needs it.
+import { PEM_POLL_MS, readPemFile, secureContextOf } from "./pem.ts";
+import { UnusableFile, watchFile } from "./watched-file.ts";
 
 /**
  * A certificate that this node makes for itself, with the key of an authority. It is only in memory. At half
@@ -25,8 +24,6 @@ const DAY_MS = 24 * 60 * 60 * 1_000;
 const LIFE_MS = 30 * DAY_MS;
 /** Clients whose clocks are behind must accept it too. */
 const EARLIER_MS = DAY_MS;
-const FILE_BYTES_MAX = 256 * 1024;
-const EVERY_MS = 30_000;
 
 interface Content {
   readonly context: SecureContext;
@@ -46,7 +43,7 @@ export class IssuedCertificate {
 
   /** Rejects with UnusableFile. */
   static async open(options: AuthorityOptions): Promise<IssuedCertificate> {
-    const authority = await readAuthority(options.authorityFile);
+    const authority = await readPemFile(options.authorityFile);
     return new IssuedCertificate(options, await issue(options, authority, Date.now()));
   }
 
@@ -68,7 +65,7 @@ export class IssuedCertificate {
    * and has then changed nothing.
    */
   async renew(nowMs: number): Promise<boolean> {
-    const authority = await readAuthority(this.#options.authorityFile);
+    const authority = await readPemFile(this.#options.authorityFile);
     const isYoung = Math.abs(nowMs - this.#content.madeMs) < LIFE_MS / 2;
     if (isYoung && authority.equals(this.#content.authority)) return false;
     this.#content = await issue(this.#options, authority, nowMs);
@@ -83,7 +80,7 @@ export interface IssuedWatchOptions {
   readonly everyMs?: number;
 }
 
-export function watchIssued({ certificate, timers, log, everyMs = EVERY_MS }: IssuedWatchOptions): void {
+export function watchIssued({ certificate, timers, log, everyMs = PEM_POLL_MS }: IssuedWatchOptions): void {
   watchFile({
     everyMs,
     timers,
@@ -99,14 +96,6 @@ export function watchIssued({ certificate, timers, log, everyMs = EVERY_MS }: Is
       log({ level: "error", event: "certificate_refused", message });
     },
   });
-}
-
-async function readAuthority(path: string): Promise<Buffer> {
-  try {
-    return (await readSmallFile(path, FILE_BYTES_MAX)).bytes;
-  } catch (error) {
-    throw new UnusableFile(`${path} cannot be read: ${(error as Error).message}`);
-  }
 }
 
 async function issue(

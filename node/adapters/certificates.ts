@@ -1,12 +1,64 @@
-import { constants, X509Certificate } from "node:crypto";
-import { createSecureContext, type SecureContext } from "node:tls";
+import { X509Certificate } from "node:crypto";
+import type { SecureContext } from "node:tls";
 import type { Log } from "../../common/log.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Timers } from "../core/ports/runtime.ts";
 import type { Certificate } from "../server/listener.ts";
 import type { IssuedCertificate } from "./certificate-issuer.ts";
+import { PEM_POLL_MS, readPemFile, secureContextOf } from "./pem.ts";
 import type { LifeTimers } from "./runtime.ts";
-import { readSmallFile, UnusableFile, watchFile } from "./secret.ts";
+import { UnusableFile, watchFile } from "./watched-file.ts";
+
+interface Around {
+  readonly timers: LifeTimers;
+  readonly log: Log;
+}
+
+/** Undefined: the port speaks plain HTTP. */
+export interface NodeCertificates {
+  readonly clients: (Certificate & { readonly endsMs: number }) | undefined;
+  readonly administration: Certificate | undefined;
+}
+
+/**
+ * A node can have a certificate from files, and one that it makes with the key of an authority. If it has
+ * both, the names of the second one get that. So programs inside the cluster always see the same authority.
+ * The first one is for names that only the outside knows.
+ *
+ * Rejects with UnusableFile.
+ */
+export async function openCertificates(
+  { certificate: files, authority }: Pick<NodeConfig, "certificate" | "authority">,
+  around: Around,
+): Promise<NodeCertificates> {
+  const served = files && (await ServedCertificate.open(files));
+  if (served !== undefined) watchCertificate({ files: files!, certificate: served, ...around });
+  const issued = authority && (await openIssued(authority, around));
+  if (served === undefined || issued === undefined)
+    return { clients: served ?? issued, administration: served ?? issued };
+  const clients = {
+    get context() {
+      return issued.context;
+    },
+    // The one that a person must renew.
+    get endsMs() {
+      return served.endsMs;
+    },
+    contextFor: (name: string) => (issued.hasName(name) ? issued : served).context,
+  };
+  return { clients, administration: issued };
+}
+
+/** The library that signs takes memory and time to load, so a node without an authority does without it. */
+async function openIssued(
+  authority: NonNullable<NodeConfig["authority"]>,
+  around: Around,
+): Promise<IssuedCertificate> {
+  const issuing = await import("./certificate-issuer.ts");
+  const certificate = await issuing.IssuedCertificate.open(authority);
+  issuing.watchIssued({ certificate, ...around });
+  return certificate;
+}
 
 /** The certificate that this node shows to clients, and its key. Both are PEM files. */
 export interface CertificateFiles {
@@ -14,8 +66,6 @@ export interface CertificateFiles {
   readonly keyFile: string;
 }
 
-const FILE_BYTES_MAX = 256 * 1024;
-const EVERY_MS = 30_000;
 const DAY_MS = 24 * 60 * 60 * 1_000;
 const WARNS_BEFORE_DAYS = 14;
 
@@ -69,7 +119,7 @@ export interface CertificateWatchOptions {
 }
 
 export function watchCertificate(options: CertificateWatchOptions): void {
-  const { files, certificate, timers, log, everyMs = EVERY_MS } = options;
+  const { files, certificate, timers, log, everyMs = PEM_POLL_MS } = options;
   let daysLeftSaid = WARNS_BEFORE_DAYS;
   const warnOnceADay = (): void => {
     const daysLeft = Math.floor((certificate.endsMs - Date.now()) / DAY_MS);
@@ -99,16 +149,9 @@ export function watchCertificate(options: CertificateWatchOptions): void {
   });
 }
 
-/** Both are PEM. Throws if they do not belong together. */
-export function secureContextOf(pair: { readonly cert: Buffer; readonly key: Buffer }): SecureContext {
-  // A client could make the node compute for it again and again.
-  const secureOptions = constants.SSL_OP_NO_RENEGOTIATION;
-  return createSecureContext({ ...pair, minVersion: "TLSv1.2", secureOptions });
-}
-
 async function read({ certificateFile, keyFile }: CertificateFiles): Promise<Content> {
-  const cert = await readPart(certificateFile);
-  const key = await readPart(keyFile);
+  const cert = await readPemFile(certificateFile);
+  const key = await readPemFile(keyFile);
   try {
     const endsMs = Date.parse(new X509Certificate(cert).validTo);
     return { context: secureContextOf({ cert, key }), endsMs, bytes: Buffer.concat([cert, key]) };
@@ -118,63 +161,4 @@ async function read({ certificateFile, keyFile }: CertificateFiles): Promise<Con
       `${certificateFile} and ${keyFile} are no certificate and its key, both as PEM without a password: ${why}`,
     );
   }
-}
-
-async function readPart(path: string): Promise<Buffer> {
-  try {
-    return (await readSmallFile(path, FILE_BYTES_MAX)).bytes;
-  } catch (error) {
-    throw new UnusableFile(`${path} cannot be read: ${(error as Error).message}`);
-  }
-}
-
-interface Around {
-  readonly timers: LifeTimers;
-  readonly log: Log;
-}
-
-/** Undefined: the port speaks plain HTTP. */
-export interface NodeCertificates {
-  readonly clients: (Certificate & { readonly endsMs: number }) | undefined;
-  readonly administration: Certificate | undefined;
-}
-
-/**
- * A node can have a certificate from files, and one that it makes with the key of an authority. If it has
- * both, the names of the second one get that. So programs inside the cluster always see the same authority.
- * The first one is for names that only the outside knows.
- *
- * Rejects with UnusableFile.
- */
-export async function openCertificates(
-  { certificate: files, authority }: Pick<NodeConfig, "certificate" | "authority">,
-  around: Around,
-): Promise<NodeCertificates> {
-  const served = files && (await ServedCertificate.open(files));
-  if (served !== undefined) watchCertificate({ files: files!, certificate: served, ...around });
-  const issued = authority && (await openIssued(authority, around));
-  if (served === undefined || issued === undefined)
-    return { clients: served ?? issued, administration: served ?? issued };
-  const clients = {
-    get context() {
-      return issued.context;
-    },
-    // The one that a person must renew.
-    get endsMs() {
-      return served.endsMs;
-    },
-    contextFor: (name: string) => (issued.hasName(name) ? issued : served).context,
-  };
-  return { clients, administration: issued };
-}
-
-/** The library that signs takes memory and time to load, so a node without an authority does without it. */
-async function openIssued(
-  authority: NonNullable<NodeConfig["authority"]>,
-  around: Around,
-): Promise<IssuedCertificate> {
-  const issuing = await import("./certificate-issuer.ts");
-  const certificate = await issuing.IssuedCertificate.open(authority);
-  issuing.watchIssued({ certificate, ...around });
-  return certificate;
 }

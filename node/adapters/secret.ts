@@ -1,64 +1,15 @@
-import { readFile, stat } from "node:fs/promises";
 import { isDeepStrictEqual } from "node:util";
 import { parseSecretKeys, type SecretKey } from "../../common/api/credentials.ts";
 import type { Log } from "../../common/log.ts";
 import type { Timers } from "../core/ports/runtime.ts";
-
-/**
- * Files that a person gives to a node, and changes while it runs.
- */
-export class UnusableFile extends Error {
-  /** `message` names the file, and says what is wrong and what to do. */
-  constructor(message: string) {
-    super(message);
-    this.name = "UnusableFile";
-  }
-}
-
-/** Rejects with an error for people if the file is missing or has more than `bytesMax`. */
-export async function readSmallFile(
-  path: string,
-  bytesMax: number,
-): Promise<{ readonly bytes: Buffer; readonly mode: number }> {
-  const { size, mode } = await stat(path);
-  if (size > bytesMax) throw new Error(`${size} bytes, more than ${bytesMax}`);
-  return { bytes: await readFile(path), mode };
-}
-
-export interface FileWatch {
-  readonly everyMs: number;
-  /** The watch ends with them. */
-  readonly timers: Pick<Timers, "after">;
-  /** Uses what is new in the file. Rejects with UnusableFile, and has then changed nothing. */
-  readonly look: () => Promise<void>;
-  /** Called once for each problem. */
-  readonly refused: (problem: string) => void;
-}
-
-/** Calls `look` again and again, never two at a time. */
-export function watchFile({ everyMs, timers, look, refused }: FileWatch): void {
-  let problem = "";
-  const again = (): void => void timers.after(everyMs, () => void next());
-  const next = async (): Promise<void> => {
-    try {
-      await look();
-      problem = "";
-    } catch (error) {
-      if (!(error instanceof UnusableFile)) throw error;
-      if (error.message !== problem) refused(error.message);
-      problem = error.message;
-    }
-    again();
-  };
-  again();
-}
+import { readSmallFile, UnusableFile, watchFile } from "./watched-file.ts";
 
 const FILE_BYTES_MAX = 64 * 1024;
 const RETIRED_VERIFIES_MS = 30 * 24 * 60 * 60 * 1000;
 
 /**
  * The secret that the members of a cluster share. common/api/credentials.ts describes its file. The keys can
- * change at any time (secret.ts), so nobody keeps one.
+ * change at any time (`watchSecretFile`), so nobody keeps one.
  */
 export class ClusterSecret {
   #keys!: readonly SecretKey[];

@@ -33,8 +33,8 @@ export function nextStep(observed: ObservedState): Step {
     const message = `StatefulSet ${missing.join(", ")} is being made. Pods that it had before stay. If this lasts, see the condition Reconciled`;
     return { kind: "wait", reason: "WaitingForPods", message, afterMs: 1_000 };
   }
-  const remedy = brokenPodStep(observed, nodes) ?? volumeStep(observed);
-  if (remedy !== undefined) return remedy;
+  const repair = brokenPodStep(observed, nodes) ?? volumeStep(observed);
+  if (repair !== undefined) return repair;
   const conflict = ringConflict(nodes);
   if (conflict !== undefined)
     return { kind: "wait", reason: "RingConflict", message: conflict, afterMs: 10_000 };

@@ -234,7 +234,7 @@ function redisDoor(cluster: DynamoCluster): V1EnvVar[] {
  */
 function certificates(cluster: DynamoCluster): V1EnvVar[] {
   const { namespace } = cluster.metadata;
-  const { secretName, names = [] } = cluster.spec.tls;
+  const { secretName: tlsSecret, names = [] } = cluster.spec.tls;
   const services = [clientServiceName(cluster), `*.${nodesServiceName(cluster)}`];
   const domains = ["", `.${namespace}`, `.${namespace}.svc`, `.${namespace}.svc.cluster.local`];
   const own = services.flatMap((service) => domains.map((domain) => service + domain));
@@ -242,7 +242,7 @@ function certificates(cluster: DynamoCluster): V1EnvVar[] {
   return [
     { name: ENV.tlsAuthorityFile, value: file(AUTHORITY_FIELD) },
     { name: ENV.tlsNames, value: [...own, ...names].join(",") },
-    ...(secretName === undefined
+    ...(tlsSecret === undefined
       ? []
       : [
           { name: ENV.tlsCertificateFile, value: file("tls.crt") },

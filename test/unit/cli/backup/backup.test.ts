@@ -68,7 +68,7 @@ function clusterOf(kept: Readonly<Record<string, Readonly<Record<string, number>
 describe("writes that wait for their owners", () => {
   it("matter only if the owner is up", () => {
     const cluster = clusterOf({ a: { "id-b": 2, "id-c": 5 }, b: { "id-a": 0 }, c: null });
-    expect(undelivered(cluster)).to.deep.equal(["a keeps writes for b"]);
+    expect(undeliveredHints(cluster)).to.deep.equal(["a keeps writes for b"]);
   });
 
   it("may be with members that say nothing, if these are W", () => {

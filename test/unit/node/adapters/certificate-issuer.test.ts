@@ -8,7 +8,7 @@ import { expect } from "chai";
 import type { LogLine } from "../../../../common/log.ts";
 import { IssuedCertificate, watchIssued } from "../../../../node/adapters/certificate-issuer.ts";
 import { LifeTimers } from "../../../../node/adapters/runtime.ts";
-import { UnusableFile } from "../../../../node/adapters/secret.ts";
+import { UnusableFile } from "../../../../node/adapters/watched-file.ts";
 import { type Authority, newAuthority } from "../../../../operator/controller/secrets.ts";
 import { certificate } from "../../../certificates.ts";
 import { until } from "../../until.ts";

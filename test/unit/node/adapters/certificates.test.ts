@@ -5,7 +5,7 @@ import { expect } from "chai";
 import type { LogLine } from "../../../../common/log.ts";
 import { ServedCertificate, watchCertificate } from "../../../../node/adapters/certificates.ts";
 import { LifeTimers } from "../../../../node/adapters/runtime.ts";
-import { UnusableFile } from "../../../../node/adapters/secret.ts";
+import { UnusableFile } from "../../../../node/adapters/watched-file.ts";
 import { certificate } from "../../../certificates.ts";
 import { until } from "../../until.ts";
 
