@@ -18,8 +18,6 @@ RUN npm run --silent compile && npm prune --omit=dev --ignore-scripts --no-audit
 
 FROM ${NODE_IMAGE}
 ENV NODE_ENV=production PATH=/app/bin:$PATH
-# See LEAN_ENVIRONMENT in common/api/deployment.ts.
-ENV NODE_OPTIONS="--max-semi-space-size=4 --v8-pool-size=1" MALLOC_ARENA_MAX="2"
 WORKDIR /app
 COPY --from=build /app/package.json ./
 COPY --from=build /app/node_modules node_modules

@@ -1,16 +1,8 @@
-import { setFlagsFromString } from "node:v8";
 import { EXIT, type ExitCode } from "./io.ts";
 import { runCli } from "./program.ts";
 
-/**
- * undici parses HTTP in WebAssembly. V8 would optimise the parser after the first answer, and the process
- * would wait for that at its end. With this budget, V8 does so only for a command that reads much.
- */
-const OPTIMISE_LATER = "--wasm-tiering-budget=1000000000";
-
 /** Runs the command line on the standard streams of this process. */
 export function runAtTerminal(args: readonly string[]): Promise<ExitCode> {
-  setFlagsFromString(OPTIMISE_LATER);
   // A reader may close the pipe when it has seen enough (`dynamokv get … | head -c 10`). That is no error.
   process.stdout.on("error", (error: NodeJS.ErrnoException) => {
     if (error.code === "EPIPE") process.exit(EXIT.ok);

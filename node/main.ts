@@ -1,12 +1,12 @@
 import { readFileSync } from "node:fs";
 import { hostname } from "node:os";
+import { Command, Option } from "commander";
 import { openProcessLog } from "../common/log.ts";
 import { ignoreSignals } from "../common/signals.ts";
-import { tuneHeap } from "./adapters/heap-settings.ts";
 import { memoryLimitBytes } from "./adapters/runtime.ts";
 import { UnusableFile } from "./adapters/watched-file.ts";
 import { parseNodeConfig } from "./config/config.ts";
-import { nodeHelp, readFlags } from "./config/node-flags.ts";
+import { settingsTable } from "./config/settings.ts";
 import { startNode } from "./start.ts";
 
 /** The node process. Reads flags and environment variables, and runs one member until SIGTERM or SIGINT. */
@@ -17,19 +17,14 @@ async function main(args: readonly string[]): Promise<void> {
   // Other users of this machine must not read the node's files. The mask counts for all threads.
   process.umask(0o077);
   const version = packageVersion();
-  const flags = readFlags(args);
-  if (flags.kind === "help") return void process.stdout.write(nodeHelp());
-  if (flags.kind === "version") return void process.stdout.write(`${version}\n`);
   const parsed = parseNodeConfig({
     env: process.env,
-    flags: flags.values,
+    flags: parseFlags(args, version),
     hostName: hostname(),
     memoryBytes: memoryLimitBytes(),
   });
-  const problems = [...flags.problems, ...(parsed.ok ? [] : parsed.problems)];
-  if (!parsed.ok || problems.length > 0) return refuse([...problems, "see dynamokv node --help"]);
+  if (!parsed.ok) return refuse([...parsed.problems, "see dynamokv node --help"]);
   const { config, warnings } = parsed;
-  tuneHeap();
   const { log, linesDropped, die } = openProcessLog({
     program: "dynamokv node",
     level: config.logLevel,
@@ -64,6 +59,27 @@ async function main(args: readonly string[]): Promise<void> {
     if (error instanceof UnusableFile) return refuse([error.message]);
     die("node_failed", "the node failed to start or to stop")(error);
   }
+}
+
+/** Returns the given flags by name, such as `--data-dir`. Exits after --help, --version or a usage error. */
+function parseFlags(args: readonly string[], version: string): Record<string, string | undefined> {
+  const command = new Command("dynamokv node")
+    .usage("--data-dir PATH --cluster-secret-file PATH [flags]")
+    .description(
+      "Runs one storage node until SIGTERM, logging JSON lines to standard output. " +
+        "Each flag overrides the environment variable that is named with it.",
+    )
+    .version(version, "--version")
+    .showHelpAfterError("(see dynamokv node --help)")
+    .exitOverride(({ exitCode }) => process.exit(exitCode === 0 ? 0 : EXIT_USAGE));
+  // parseNodeConfig applies variables and defaults itself, so that its errors can name the source of a value.
+  const options = settingsTable.map(({ flag, env, placeholder, defaultText, description }) => {
+    const details = defaultText ? `${env}, default ${defaultText}` : env;
+    return new Option(`${flag} <${placeholder}>`, `${description} (${details})`);
+  });
+  for (const option of options) command.addOption(option);
+  const values = command.parse(args, { from: "user" }).opts<Record<string, string | undefined>>();
+  return Object.fromEntries(options.map((option) => [option.long, values[option.attributeName()]]));
 }
 
 /** For mistakes of the person who starts the node: no stack, which would hide what to do. */

@@ -5,7 +5,6 @@ import type { Log } from "../common/log.ts";
 import { createRegistry, sharedMetrics } from "../common/metrics.ts";
 import { type NodeCertificates, openCertificates } from "./adapters/certificates.ts";
 import { FileAccessStore, FileAcknowledgementStore, FileRingStore } from "./adapters/files.ts";
-import { tuneHeapFor } from "./adapters/heap-settings.ts";
 import { type NodeIdentity, openNodeIdentity } from "./adapters/node-identity.ts";
 import { startPeerTransport } from "./adapters/peers/transport.ts";
 import { CryptoRandom, KeyedHash, LifeTimers, wallClock } from "./adapters/runtime.ts";
@@ -351,7 +350,6 @@ function serversOf(
     requestTimeoutMs,
     requestTimeoutMsMax,
     observer,
-    onLine: tuneHeapFor,
   });
   return {
     cluster,

@@ -16,7 +16,7 @@ import net from "node:net";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { ENV, LEAN_ENVIRONMENT } from "../../common/api/deployment.ts";
+import { ENV } from "../../common/api/deployment.ts";
 import { createWhole } from "../secrets.ts";
 import type { LocalNode } from "./layout.ts";
 
@@ -105,9 +105,7 @@ function nodeEnvironment(): NodeJS.ProcessEnv {
   const { advertiseAddress, advertiseClientAddress, tlsCertificateFile, tlsKeyFile } = ENV;
   for (const name of [advertiseAddress, advertiseClientAddress, tlsCertificateFile, tlsKeyFile])
     delete own[name];
-  // Of two equal options, the later one counts.
-  const NODE_OPTIONS = `${LEAN_ENVIRONMENT.NODE_OPTIONS} ${own["NODE_OPTIONS"] ?? ""}`;
-  return { ...LEAN_ENVIRONMENT, ...own, NODE_OPTIONS };
+  return own;
 }
 
 async function gone(node: LocalNode, pid: number, boundMs: number): Promise<boolean> {

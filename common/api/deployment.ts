@@ -26,16 +26,6 @@ export const AUTHORITY_FIELD = "authority.pem";
 export const CONTAINER_SECRET_FILE = `${CONTAINER_SECRET_DIRECTORY}/${SECRET_FIELD}`;
 export const CONTAINER_TEMPORARY_DIRECTORY = "/tmp";
 
-/**
- * What a node cannot set by itself, because Node.js and the C library read it at the start. It bounds the
- * garbage that a busy node keeps, and the threads that V8 takes for itself. The image and
- * `dynamokv local up` set it.
- */
-export const LEAN_ENVIRONMENT = {
-  NODE_OPTIONS: "--max-semi-space-size=4 --v8-pool-size=1",
-  MALLOC_ARENA_MAX: "2",
-} as const;
-
 /** What makes a container of the image a node. Its entry point is the dynamokv command. */
 export const NODE_COMMAND = "node";
 

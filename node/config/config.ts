@@ -162,10 +162,6 @@ class SettingReader {
 
   constructor(source: ConfigSource) {
     this.#source = source;
-    const known = new Set(settingsTable.map((row) => row.flag));
-    for (const flag of Object.keys(source.flags)) {
-      if (!known.has(flag)) this.problems.push(`${flag} is not a setting`);
-    }
   }
 
   required(name: SettingName): string {

@@ -44,7 +44,7 @@ describe("cluster: the web console with planted bugs, strangers and a dead node"
   });
 
   it("a merge without its context is caught", async () => {
-    const page = await open(["key-editor", "(path, context,", `(path, "${NOTHING_SEEN}",`]);
+    const page = await open(["key-view", "(path, context,", `(path, "${NOTHING_SEEN}",`]);
     await seeConflict(page, client, "blind");
     expect(await mergeConflict(page, client, "blind").catch(String)).to.include("values after the merge");
   });

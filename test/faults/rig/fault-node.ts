@@ -5,7 +5,7 @@ import { fileURLToPath } from "node:url";
 import type { LocalNode } from "../../../cli/local/layout.ts";
 import { logTail } from "../../../cli/local/process.ts";
 import type { AdminStatus, Readiness } from "../../../common/api/admin.ts";
-import { ENV, LEAN_ENVIRONMENT } from "../../../common/api/deployment.ts";
+import { ENV } from "../../../common/api/deployment.ts";
 
 /**
  * One real node process on its own address, so that a packet filter can tell nodes apart. It is a child of
@@ -85,7 +85,7 @@ export class FaultNode implements LocalNode {
     const log = openSync(this.logFile, "a");
     try {
       this.#child = spawn(process.execPath, [NODE_MAIN, ...this.#flags], {
-        env: { ...process.env, ...LEAN_ENVIRONMENT, [ENV.shutdownServeMs]: "0", ...this.env },
+        env: { ...process.env, [ENV.shutdownServeMs]: "0", ...this.env },
         stdio: ["ignore", log, log],
       });
     } finally {

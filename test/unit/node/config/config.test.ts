@@ -40,10 +40,9 @@ describe("node config", () => {
         DYNAMOKV_ZONE: "a/b",
         DYNAMOKV_PEER_LISTEN: "7080",
       },
-      { "--write-quorum": "0", "--colour": "red" },
+      { "--write-quorum": "0" },
     );
     expect(found).to.deep.equal([
-      "--colour is not a setting",
       "DYNAMOKV_PEER_LISTEN=7080 is not host:port (an IPv6 host in brackets)",
       `DYNAMOKV_DATA_DIR (or --data-dir) is missing: ${descriptionOf("dataDir")}`,
       `DYNAMOKV_CLUSTER_SECRET_FILE (or --cluster-secret-file) is missing: ${descriptionOf("clusterSecretFile")}`,
