@@ -48,56 +48,12 @@ import {
 } from "./retry.ts";
 import { EndpointPool, RoutingTableCache } from "./routing.ts";
 
-/**
- * One bucket of a client, with options that each call has by default. The calls do what those of DynamoClient
- * with the same names do.
- */
-export class Bucket {
-  readonly name: Name;
-  readonly #client: DynamoClient;
-  readonly #options: UpdateOptions;
-
-  constructor(client: DynamoClient, name: Name, options: UpdateOptions) {
-    this.#client = client;
-    this.name = name;
-    this.#options = options;
-  }
-
-  get(key: Name, options?: ReadOptions): Promise<Entry> {
-    return this.#client.get(this.name, key, { ...this.#options, ...options });
-  }
-
-  put(target: Target, value: Value, options?: PutOptions): Promise<Entry> {
-    return this.#client.put(target, value, { ...this.#options, ...options });
-  }
-
-  putBlind(key: Name, value: Value, options?: PutOptions): Promise<Entry> {
-    return this.#client.putBlind(this.name, key, value, { ...this.#options, ...options });
-  }
-
-  renew(key: Name, options?: RenewOptions): Promise<Date | undefined> {
-    return this.#client.renew(this.name, key, { ...this.#options, ...options });
-  }
-
-  delete(key: Name, options?: WriteOptions): Promise<Entry> {
-    return this.#client.delete(this.name, key, { ...this.#options, ...options });
-  }
-
-  keys(options?: KeysOptions): AsyncGenerator<Name, void, undefined> {
-    return this.#client.keys(this.name, { ...this.#options, ...options });
-  }
-
-  update(key: Name, merge: Merge, options?: UpdateOptions): Promise<Entry> {
-    return this.#client.update(this.name, key, merge, { ...this.#options, ...options });
-  }
-}
-
-// What the package `dynamokv` offers besides: an application imports this file alone.
 export { DynamoError, Entry };
 export type {
   BatchOperation,
   BatchOptions,
   BatchResult,
+  Bucket,
   KeysOptions,
   Named,
   Page,
@@ -420,6 +376,52 @@ export class DynamoClient {
     return options.timeoutMs ?? this.#options.timeoutMs ?? TIMEOUT_MS_DEFAULT;
   }
 }
+
+/**
+ * One bucket of a client, with options that each call has by default. The calls do what those of DynamoClient
+ * with the same names do.
+ */
+class Bucket {
+  readonly name: Name;
+  readonly #client: DynamoClient;
+  readonly #options: UpdateOptions;
+
+  constructor(client: DynamoClient, name: Name, options: UpdateOptions) {
+    this.#client = client;
+    this.name = name;
+    this.#options = options;
+  }
+
+  get(key: Name, options?: ReadOptions): Promise<Entry> {
+    return this.#client.get(this.name, key, { ...this.#options, ...options });
+  }
+
+  put(target: Target, value: Value, options?: PutOptions): Promise<Entry> {
+    return this.#client.put(target, value, { ...this.#options, ...options });
+  }
+
+  putBlind(key: Name, value: Value, options?: PutOptions): Promise<Entry> {
+    return this.#client.putBlind(this.name, key, value, { ...this.#options, ...options });
+  }
+
+  renew(key: Name, options?: RenewOptions): Promise<Date | undefined> {
+    return this.#client.renew(this.name, key, { ...this.#options, ...options });
+  }
+
+  delete(key: Name, options?: WriteOptions): Promise<Entry> {
+    return this.#client.delete(this.name, key, { ...this.#options, ...options });
+  }
+
+  keys(options?: KeysOptions): AsyncGenerator<Name, void, undefined> {
+    return this.#client.keys(this.name, { ...this.#options, ...options });
+  }
+
+  update(key: Name, merge: Merge, options?: UpdateOptions): Promise<Entry> {
+    return this.#client.update(this.name, key, merge, { ...this.#options, ...options });
+  }
+}
+
+// What the package `dynamokv` offers besides: an application imports this file alone.
 
 function ownHeaders({ user, password = "", headers = {} }: DynamoClientOptions): RequestHeaders {
   const own = typeof headers === "function" ? headers() : headers;
