@@ -1,7 +1,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ask, isSignedIn } from "./ask.tsx";
 import { KeyView } from "./key-view.tsx";
-import { type KeyPage, nameShown } from "./stored-key.ts";
+import { type KeyPage, nameShown } from "./values.ts";
 
 /** What the page keeps of a list. The rest of a large bucket is for `dynamokv list`. */
 const KEYS_MAX = 10_000;

@@ -2,8 +2,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { AdminPreferenceList } from "../../common/api/admin.ts";
 import type { AdminReplica } from "../../common/api/replicas.ts";
 import { ask, replaceKey } from "./ask.tsx";
-import { differences, proposedValue, shownValue } from "./shown-value.ts";
-import { nameShown, type StoredKey } from "./stored-key.ts";
+import { differences, nameShown, proposedValue, shownValue, type StoredKey } from "./values.ts";
 
 interface KeyViewProps {
   /** Both as they are written in a path. */

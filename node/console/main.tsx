@@ -4,8 +4,8 @@ import type { AdminCluster, ClusterVerdict } from "../../common/api/cluster.ts";
 import { ask, keepSignIn } from "./ask.tsx";
 import { DataPage } from "./data-page.tsx";
 import { MetricsPage } from "./metrics-page.tsx";
-import { nodeColours } from "./node-colours.ts";
 import { NodesPage } from "./nodes-page.tsx";
+import { nodeColours } from "./nodes.ts";
 import { RepairPage } from "./repair-page.tsx";
 import { RingPage } from "./ring-page.tsx";
 

@@ -14,8 +14,7 @@ import {
   valueAt,
 } from "./chart-geometry.ts";
 import { NodeChip } from "./node-chip.tsx";
-import { nodeColours, NODES_APART_MAX } from "./node-colours.ts";
-import { troubledFirst } from "./node-state.ts";
+import { nodeColours, NODES_APART_MAX, troubledFirst } from "./nodes.ts";
 
 type Series = Exclude<keyof AdminHistory, "atMs">;
 

@@ -2,9 +2,15 @@ import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
 import { isAway } from "../../common/api/health.ts";
 import { shownBytes, shownDuration } from "../../common/format.ts";
 import { NodeChip } from "./node-chip.tsx";
-import { nodeColours, NODES_APART_MAX } from "./node-colours.ts";
-import { isWell, stateShown, troubledFirst } from "./node-state.ts";
-import { beliefOf, unreachedGroups } from "./reach.ts";
+import {
+  beliefOf,
+  isWell,
+  nodeColours,
+  NODES_APART_MAX,
+  stateShown,
+  troubledFirst,
+  unreachedGroups,
+} from "./nodes.ts";
 
 interface Fact {
   readonly title: string;

@@ -5,7 +5,7 @@ import { isAway } from "../../common/api/health.ts";
 import { shownDuration } from "../../common/format.ts";
 import { act, ask, isSignedIn } from "./ask.tsx";
 import { NodeChip } from "./node-chip.tsx";
-import { nodeColours, NODES_APART_MAX } from "./node-colours.ts";
+import { nodeColours, NODES_APART_MAX } from "./nodes.ts";
 import { type PairComparison, pairComparisons } from "./pair-comparisons.ts";
 
 const POLL_MS = 5_000;

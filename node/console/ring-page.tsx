@@ -3,8 +3,7 @@ import type { AdminPreferenceList } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
 import { ask } from "./ask.tsx";
 import { NodeChip } from "./node-chip.tsx";
-import { nodeColours, NODES_APART_MAX } from "./node-colours.ts";
-import { isWell, stateShown, troubledFirst } from "./node-state.ts";
+import { isWell, nodeColours, NODES_APART_MAX, stateShown, troubledFirst } from "./nodes.ts";
 import { RingChanges } from "./ring-changes.tsx";
 import { type Place, RingPicture } from "./ring-picture.tsx";
 

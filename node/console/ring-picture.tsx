@@ -1,9 +1,8 @@
 import { useMemo } from "preact/hooks";
 import type { ClusterNode, ClusterRing } from "../../common/api/cluster.ts";
 import { arePartitionsUnserved, canRead, isAway } from "../../common/api/health.ts";
-import { nodeColours } from "./node-colours.ts";
-import { bandPaths, chord, partitionOutline, pointAt, seats, SIZE, text } from "./ring-geometry.ts";
-import { seatsIn } from "./ring-seats.ts";
+import { nodeColours } from "./nodes.ts";
+import { bandPaths, chord, partitionOutline, pointAt, seats, seatsIn, SIZE, text } from "./ring-geometry.ts";
 
 /** A key that was looked up. */
 export interface Place {

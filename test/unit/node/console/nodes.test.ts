@@ -1,8 +1,13 @@
 import { expect } from "chai";
 import type { ClusterNode } from "../../../../common/api/cluster.ts";
-import { stateShown, troubledFirst } from "../../../../node/console/node-state.ts";
-import { unreachedGroups } from "../../../../node/console/reach.ts";
-import { seatsIn } from "../../../../node/console/ring-seats.ts";
+import {
+  nodeColours,
+  NODES_APART_MAX,
+  stateShown,
+  troubledFirst,
+  unreachedGroups,
+} from "../../../../node/console/nodes.ts";
+import { seatsIn } from "../../../../node/console/ring-geometry.ts";
 import { SERVING_NODE } from "../../common/api/serving-node.ts";
 
 /** Nodes 1, 2 … in three zones. Those that are away are believed down by all others. */
@@ -49,5 +54,17 @@ describe("the console with many nodes", () => {
     expect(groups).to.have.length(1);
     expect(groups[0]!.nodes).to.deep.equal(["node-3", "node-4", "node-9"]);
     expect(groups[0]!.by).to.have.length(10);
+  });
+});
+
+describe("colours of nodes", () => {
+  const nodesIn = (count: number): { zone: string }[] =>
+    Array.from({ length: count }, (_, i) => ({ zone: `zone-${i % 3}` }));
+
+  it("are all different as long as there are enough, and those of the zones above", () => {
+    expect(new Set(nodeColours(nodesIn(NODES_APART_MAX))).size).to.equal(NODES_APART_MAX);
+    const many = nodeColours(nodesIn(40));
+    expect(new Set(many).size).to.equal(3);
+    expect(many[0]).to.equal(many[3]);
   });
 });

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { differences, proposedValue, shownValue } from "../../../../node/console/shown-value.ts";
+import { differences, proposedValue, shownValue } from "../../../../node/console/values.ts";
 
 describe("a value on the page", () => {
   const shown = (text: string | undefined, contentType = ""): ReturnType<typeof shownValue> => {
