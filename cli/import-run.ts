@@ -4,7 +4,7 @@ import { shownBytes } from "../common/format.ts";
 import { type Counts, importLines, type LineImport } from "./export/import.ts";
 import type { GlobalOptions } from "./global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "./io.ts";
-import { WalkProgress } from "./output.ts";
+import { WalkProgress } from "./progress.ts";
 
 type Import = Pick<LineImport, "lines" | "from" | "progress" | "admins" | "isDry"> & {
   readonly client: DynamoClient;

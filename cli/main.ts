@@ -7,19 +7,6 @@ const SERVERS = {
   operator: new URL("../operator/main.js", import.meta.url),
 } as const;
 
-export type ServerName = keyof typeof SERVERS;
-
-export function isServer(text: string): text is ServerName {
-  return Object.hasOwn(SERVERS, text);
-}
-
-/** The server reads its own flags and variables, handles signals, and sets the exit code. */
-export async function becomeServer(name: ServerName, flags: readonly string[]): Promise<void> {
-  const entry = SERVERS[name];
-  process.argv = [process.execPath, fileURLToPath(entry), ...flags];
-  await import(entry.href);
-}
-
 /** `dynamokv`, the process. A server loads nothing of the command line, because that would cost memory. */
 const [first = "", ...rest] = process.argv.slice(2);
 
@@ -27,4 +14,17 @@ if (isServer(first)) await becomeServer(first, rest);
 else {
   const { runAtTerminal } = await import("./terminal.ts");
   process.exitCode = await runAtTerminal(process.argv.slice(2));
+}
+
+type ServerName = keyof typeof SERVERS;
+
+function isServer(text: string): text is ServerName {
+  return Object.hasOwn(SERVERS, text);
+}
+
+/** The server reads its own flags and variables, handles signals, and sets the exit code. */
+async function becomeServer(name: ServerName, flags: readonly string[]): Promise<void> {
+  const entry = SERVERS[name];
+  process.argv = [process.execPath, fileURLToPath(entry), ...flags];
+  await import(entry.href);
 }

@@ -87,20 +87,20 @@ interface KeyPage extends Page<string | Uint8Array> {
   readonly scanned: number;
 }
 
-export function readKeyPage(answer: Answer, asked: Asked): KeyPage {
+function readKeyPage(answer: Answer, asked: Asked): KeyPage {
   const { page, ...read } = readPage(answer, asked, { list: "keys", itemOf: nameOf });
   const { scanned } = page;
   if (typeof scanned !== "number" || !(scanned >= 0 && scanned <= 1)) throw badPage(asked);
   return { ...read, scanned };
 }
 
-export function readRecordPage(answer: Answer, asked: Asked): Page<Entry> {
+function readRecordPage(answer: Answer, asked: Asked): Page<Entry> {
   const { items, next } = readPage(answer, asked, { list: "records", itemOf: entryOf });
   return { items, next };
 }
 
 /** A page without values. */
-export function readNamePage(answer: Answer, asked: Asked): Page<Named> {
+function readNamePage(answer: Answer, asked: Asked): Page<Named> {
   const { items, next } = readPage(answer, asked, { list: "records", itemOf: namesOf });
   return { items, next };
 }

@@ -288,7 +288,7 @@ export function pause(durationMs: number, signal: AbortSignal | undefined): Prom
  * How long one attempt may take. While retries are left, it is half of the remaining time, so that a silent
  * node leaves time for another one. The last attempt gets all of it.
  */
-export function attemptTimeoutMs({
+function attemptTimeoutMs({
   remainingMs,
   retriesLeft,
 }: {

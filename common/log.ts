@@ -51,7 +51,7 @@ export function createLog({ level, base, stream }: LogOptions): Log {
 }
 
 /** Without the end of the line. */
-export function lineText({ level, event, message, ...fields }: LogLine, base = {}): string {
+function lineText({ level, event, message, ...fields }: LogLine, base = {}): string {
   const time = new Date().toISOString();
   const line = { time, level, event, message, ...base, ...fields, throttleBy: undefined };
   // Some fields come from peers and clients, and people read logs at terminals.
@@ -96,7 +96,7 @@ export function counted(count: number, one: string, more = `${one}s`): string {
  * Invariant: none of that ends the process, blocks it or fills its memory. Lines that the stream does not
  * take are dropped and counted. The first line that it takes again says how many.
  */
-export class LogOutput extends Writable {
+class LogOutput extends Writable {
   readonly #target: NodeJS.WriteStream;
   #dropped = 0;
   /** Dropped lines that no log line has reported yet. */

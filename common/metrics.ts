@@ -87,7 +87,7 @@ export interface MetricsPage {
 }
 
 /** What GET /metrics sends. */
-export async function exposeMetrics(registry: Registry): Promise<MetricsPage> {
+async function exposeMetrics(registry: Registry): Promise<MetricsPage> {
   return { contentType: registry.contentType, text: await registry.metrics() };
 }
 

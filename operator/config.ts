@@ -33,7 +33,7 @@ export const OPERATOR_ENV = {
   logLevel: "DYNAMOKV_LOG_LEVEL",
 } as const;
 
-export const HEALTH_PORT = 8081;
+const HEALTH_PORT = 8081;
 
 export type ParsedOperatorConfig =
   | { readonly ok: true; readonly config: OperatorConfig }

@@ -272,7 +272,7 @@ export function undeliveredHints({ nodes }: AdminCluster): string[] {
 const FILE_BYTES = 4 * 1024 * 1024;
 
 /** Writes the entries of a backup into files. Each segment of the store fills a file of its own. */
-export class FileWriter {
+class FileWriter {
   readonly #place: BackupPlace;
   readonly #folder: string;
   readonly #cipher: BackupCipher | undefined;
@@ -332,7 +332,7 @@ export class FileWriter {
 const packed = promisify(gzip);
 
 /** The entries of a file that is being made. It holds them packed, in memory. */
-export class PackedEntries {
+class PackedEntries {
   readonly #pieces: Uint8Array[] = [];
   #keys = 0;
   #bytes = 0;

@@ -148,7 +148,7 @@ export function readPrivateKey(path: string): KeyObject {
 }
 
 /** Throws DynamoError invalid_argument for anything else than the word of a public key. */
-export function parsePublicKey(written: string): KeyObject {
+function parsePublicKey(written: string): KeyObject {
   try {
     const key = createPublicKey({ key: Buffer.from(written, "base64"), type: "spki", format: "der" });
     if (key.asymmetricKeyType === "x25519" && shownPublicKey(key) === written) return key;

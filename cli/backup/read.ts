@@ -72,7 +72,7 @@ function isOfGzip(error: unknown): boolean {
 }
 
 /** Rejects as `linesOfFile`. */
-export async function storedBytes(place: BackupPlace, { name, sha256 }: BackupFile): Promise<Uint8Array> {
+async function storedBytes(place: BackupPlace, { name, sha256 }: BackupFile): Promise<Uint8Array> {
   const bytes = await place.read(name);
   if (bytes === undefined) throw new DamagedFile(`${name} is missing`);
   if (createHash("sha256").update(bytes).digest("hex") === sha256) return bytes;

@@ -2,12 +2,12 @@ import type { Command } from "commander";
 import { shownBytes } from "../../common/format.ts";
 import type { BackupCipher } from "../backup/crypto.ts";
 import { chooseBackup, type Manifest, timeOf } from "../backup/manifest.ts";
-import { verifyBackup } from "../backup/read.ts";
 import { openPlace } from "../backup/open.ts";
+import { verifyBackup } from "../backup/read.ts";
 import type { BackupPlace } from "../backup/storage.ts";
 import { globalOptions } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { WalkProgress } from "../output.ts";
+import { WalkProgress } from "../progress.ts";
 import { readBackups, tellIncomplete } from "../read-backups.ts";
 import { cipherFor } from "./backup-key.ts";
 

@@ -1,8 +1,9 @@
 import { type Command, Option } from "commander";
 import type { BucketSettings } from "../../common/api/admin.ts";
+import { exactDuration, parseLife, parseSeconds } from "../duration.ts";
 import { globalOptions, type GlobalOptions, openAdmins, readAdminToken } from "../global-options.ts";
 import { type CliIo, closing, EXIT, type ExitCode, UsageError } from "../io.ts";
-import { exactDuration, formatTable, parseLife, parseSeconds } from "../output.ts";
+import { formatTable } from "../output.ts";
 import { changeBuckets, latestRing } from "../ring.ts";
 
 /** `dynamokv bucket`: what writes to a bucket get where they say nothing themselves. */

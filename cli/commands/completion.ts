@@ -46,7 +46,7 @@ export interface CompletedCommand {
  * A script for each shell. All do the same: from the words so far they find the command, and offer what may
  * follow it. A word that is no command there, such as a bucket's name, changes nothing.
  */
-export const completionScripts: Readonly<
+const completionScripts: Readonly<
   Record<"bash" | "zsh" | "fish", (commands: readonly CompletedCommand[]) => string>
 > = {
   bash: (commands) => `_dynamokv() {

@@ -5,7 +5,8 @@ import type { Named } from "../../client/options.ts";
 import { partPassed, placesAtStart, walkSegments } from "../export/export.ts";
 import { globalOptions, type GlobalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { formatTable, WalkProgress } from "../output.ts";
+import { formatTable } from "../output.ts";
+import { WalkProgress } from "../progress.ts";
 import { WALK_COST } from "./list.ts";
 
 /** `dynamokv count` and `dynamokv buckets`: how many keys there are. Both walk through the names. */

@@ -2,7 +2,7 @@ import { once } from "node:events";
 import type { Command } from "commander";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { localDown, localUp } from "../local/cluster.ts";
-import { dropLockOfNamesake } from "../local/process.ts";
+import { dropLockOfNamesake } from "../local/lock.ts";
 import { type LocalOptions, OWN_COMMAND, welcome, withPorts } from "./local.ts";
 
 /**

@@ -4,7 +4,7 @@ import { shownBytes } from "../../common/format.ts";
 import { ExportFile, walkSegments } from "../export/export.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { WalkProgress } from "../output.ts";
+import { WalkProgress } from "../progress.ts";
 import { WALK_COST } from "./list.ts";
 
 /** `dynamokv export`: all keys with their values, as a file that `dynamokv import` takes. */

@@ -3,7 +3,7 @@ import { nameBytes, pathSegment } from "../../client/http.ts";
 import type { Name } from "../../client/options.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { WalkProgress } from "../output.ts";
+import { WalkProgress } from "../progress.ts";
 import { quorum } from "./get.ts";
 
 /** `dynamokv list`: the names of a bucket's keys. */

@@ -1,9 +1,9 @@
 import { readFile } from "node:fs/promises";
 import { type Command, Option } from "commander";
 import type { DynamoClient, Target } from "../../client/client.ts";
+import { parseLife, parseSeconds } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
-import { parseLife, parseSeconds } from "../output.ts";
 import { quorum } from "./get.ts";
 
 /**

@@ -1,7 +1,7 @@
 import { type Command, Option } from "commander";
+import { parseSeconds } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { parseSeconds } from "../output.ts";
 
 /** `dynamokv renew`: gives a value that expires a longer life. */
 export function addRenewCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {

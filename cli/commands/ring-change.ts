@@ -4,7 +4,8 @@ import type { PlanRingChangeRequest, RingChangeType, RingPlan } from "../../comm
 import { NodeNames } from "../../common/format.ts";
 import { globalOptions, type GlobalOptions, openAdmins, readAdminToken } from "../global-options.ts";
 import { type CliIo, confirm, EXIT, type ExitCode, UsageError } from "../io.ts";
-import { ProgressBar, ringPlanText } from "../output.ts";
+import { ringPlanText } from "../output.ts";
+import { ProgressBar } from "../progress.ts";
 import { beginPlanned, cancelChange, drawChangeId, latestRing, nodeByName, watchChange } from "../ring.ts";
 
 /**

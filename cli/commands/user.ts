@@ -3,9 +3,10 @@ import { type Command, Option } from "commander";
 import { askAny } from "../../client/admin.ts";
 import type { AccessRules, AccessUser, BucketRights } from "../../common/api/auth.ts";
 import { changeAccess, type ChangedAccess } from "../acl.ts";
+import { parseSeconds } from "../duration.ts";
 import { globalOptions, type GlobalOptions, openAdmins, readAdminToken } from "../global-options.ts";
 import { type CliIo, closing, EXIT, type ExitCode, UsageError } from "../io.ts";
-import { formatTable, parseSeconds } from "../output.ts";
+import { formatTable } from "../output.ts";
 
 /** `dynamokv user`: who may read and write which buckets. */
 export function addUserCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {

@@ -16,7 +16,7 @@ import { DynamoError } from "../../client/errors.ts";
 import { isObject, parseJson } from "../../client/http.ts";
 import type { Page, ScanOptions } from "../../client/options.ts";
 import { backoffMs, defaultRetryLimits, pause } from "../../client/retry.ts";
-import { writeWhole } from "../secrets.ts";
+import { writeWhole } from "../atomic-file.ts";
 
 /** What an export reads. An export goes on only with the same. */
 export interface ExportSource {
@@ -128,7 +128,7 @@ function refusal(message: string): DynamoError {
  * What `writeWhole` kept of an export that was ended. Undefined if there is no such file. A power
  * failure can leave an empty one: then it counts as missing, too.
  */
-export function readState<T>(path: string): T | undefined {
+function readState<T>(path: string): T | undefined {
   let bytes: Uint8Array;
   try {
     bytes = readFileSync(path);

@@ -21,7 +21,7 @@ export type Fate = "stored" | "same" | "changed" | "deleted" | "expired";
  * Decides by what the store shows now. By default an import writes only keys that the store does not know.
  * So no value comes back that was replaced or deleted since the export.
  */
-export function fateOf(
+function fateOf(
   exported: readonly Sibling[],
   found: Pick<Entry, "exists" | "siblings">,
   { replace, isDeleted }: { replace: boolean; isDeleted: boolean },
@@ -62,7 +62,7 @@ export interface EntryImport {
  * Looks at the key, and writes its values if that is due. Each becomes a sibling of the others. A bucket that
  * shows the latest value gets only that one.
  */
-export async function importEntry(
+async function importEntry(
   client: DynamoClient,
   entry: Entry,
   { replace, isDry, answers, hasWriteOf }: EntryImport,
@@ -291,7 +291,7 @@ export class ImportProgress {
  * for a key that nobody has ever written. Only buckets that show the latest value give such a key a context.
  * That context covers nothing, so each one that covers something is longer.
  */
-export class BucketAnswers {
+class BucketAnswers {
   readonly #client: DynamoClient;
   /** By bucket: the length of that context. */
   readonly #ofNothing = new Map<string, Promise<number>>();
@@ -333,7 +333,7 @@ const BUCKETS_MAX = 10_000;
  *
  * @param admins if there is none, nobody can tell, and the answer is false
  */
-export async function replicasHaveWrite(
+async function replicasHaveWrite(
   admins: readonly AdminClient[],
   { bucket, key }: Pick<Entry, "bucket" | "key">,
   names: ReadonlySet<string>,

@@ -17,15 +17,9 @@ import {
   type StoredCluster,
   writeStoredCluster,
 } from "./layout.ts";
-import {
-  clearStale,
-  isPortFree,
-  portHolder,
-  runningPid,
-  startNode,
-  stopNode,
-  withDirectoryLock,
-} from "./process.ts";
+import { withDirectoryLock } from "./lock.ts";
+import { isPortFree, portHolder } from "./ports.ts";
+import { clearStale, runningPid, startNode, stopNode } from "./process.ts";
 import { awaitServing, BoundedWait, NotYet, quorumOf } from "./ring.ts";
 
 /**
@@ -46,7 +40,7 @@ export interface LocalClusterOptions {
   readonly progress: (line: string) => void;
 }
 
-export const LOCAL_NODES_DEFAULT = 3;
+const LOCAL_NODES_DEFAULT = 3;
 
 /** Resolves when every node serves the ring. Rejects with an Error that says what to do. */
 export function localUp(options: LocalClusterOptions): Promise<readonly LocalNode[]> {
@@ -271,7 +265,7 @@ function names(nodes: readonly LocalNode[]): string {
 }
 
 /** Starts a process that is this node of the cluster, also if its files are gone. */
-export function startMember(directory: string, node: LocalNode, cluster: StoredCluster): void {
+function startMember(directory: string, node: LocalNode, cluster: StoredCluster): void {
   keepIdentity(node, cluster.ids[node.index - 1]!);
   startNode(node, nodeFlags(directory, node, cluster));
 }

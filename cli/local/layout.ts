@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { isObject, parseJson } from "../../client/http.ts";
 import { CLI_ENV, NODE_IDENTITY_FILE, nodeIdentityText } from "../../common/api/deployment.ts";
-import { writeWhole } from "../secrets.ts";
+import { writeWhole } from "../atomic-file.ts";
 
 /**
  * Where everything of a local cluster is. Node i (from 1) listens for clients at 808i, for admin requests at

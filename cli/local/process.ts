@@ -6,18 +6,14 @@ import {
   openSync,
   readdirSync,
   readFileSync,
-  readlinkSync,
   renameSync,
   rmSync,
   statSync,
   writeFileSync,
 } from "node:fs";
-import net from "node:net";
-import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { ENV } from "../../common/api/deployment.ts";
-import { createWhole } from "../secrets.ts";
 import type { LocalNode } from "./layout.ts";
 
 /**
@@ -142,7 +138,7 @@ export async function commandLine(pid: number): Promise<string> {
 }
 
 /** A process whose arguments contain these, one after the other. */
-export async function pidByCommand(args: readonly string[]): Promise<number | undefined> {
+async function pidByCommand(args: readonly string[]): Promise<number | undefined> {
   if (hasProc()) {
     const part = `\0${args.join("\0")}\0`;
     return readdirSync("/proc")
@@ -171,123 +167,3 @@ function ofProc(pid: number): string {
 async function ps(columns: string, ...which: string[]): Promise<string> {
   return (await promisify(execFile)("ps", ["-ww", "-o", columns, ...which])).stdout;
 }
-
-/** Whether a port is free, and if not, which process has it. That saves a person the search. */
-export async function isPortFree(address: string): Promise<boolean> {
-  const { host, port } = hostAndPort(address);
-  const server = net.createServer();
-  return new Promise((resolve) => {
-    server.once("error", () => resolve(false));
-    server.listen({ host, port, exclusive: true }, () => server.close(() => resolve(true)));
-  });
-}
-
-/**
- * `process 123 (nginx)`. It is "another process" if the system does not tell: not on Linux, or another
- * user's.
- */
-export function portHolder(address: string): string {
-  const unknown = "another process";
-  try {
-    const inode = listenerInode(hostAndPort(address).port);
-    const pid = inode === undefined ? undefined : processWithSocket(inode);
-    if (pid === undefined) return unknown;
-    return `process ${pid} (${readFileSync(`/proc/${pid}/comm`, "utf8").trim()})`;
-  } catch {
-    return unknown;
-  }
-}
-
-function hostAndPort(address: string): { host: string; port: number } {
-  const colon = address.lastIndexOf(":");
-  return { host: address.slice(0, colon), port: Number(address.slice(colon + 1)) };
-}
-
-/** Columns of /proc/net/tcp: sl, local address, remote address, state (0A: listening), …, inode (tenth). */
-function listenerInode(port: number): string | undefined {
-  const hexPort = port.toString(16).toUpperCase().padStart(4, "0");
-  for (const file of ["/proc/net/tcp", "/proc/net/tcp6"]) {
-    for (const line of readFileSync(file, "utf8").split("\n").slice(1)) {
-      const columns = line.trim().split(/\s+/);
-      if (columns[1]?.endsWith(`:${hexPort}`) === true && columns[3] === "0A") return columns[9];
-    }
-  }
-  return undefined;
-}
-
-function processWithSocket(inode: string): string | undefined {
-  return readdirSync("/proc")
-    .filter((name) => /^\d+$/.test(name))
-    .find((pid) => {
-      try {
-        const descriptors = readdirSync(`/proc/${pid}/fd`);
-        return descriptors.some((fd) => readlinkSync(`/proc/${pid}/fd/${fd}`) === `socket:[${inode}]`);
-      } catch {
-        return false; // The process ended, or is another user's.
-      }
-    });
-}
-
-/**
- * Allows one `up`, `down` or `wipe` at a time in a directory. Two at once would take each other's probes for
- * foreign listeners, and would overwrite each other's pid files.
- *
- * The lock is a file with the holder's process number and command line. After a reboot, the number alone may
- * belong to another process. If the holder has ended, the lock is taken over. The wait is bounded.
- */
-export async function withDirectoryLock<T>(
-  directory: string,
-  progress: (line: string) => void,
-  action: () => Promise<T>,
-): Promise<T> {
-  mkdirSync(directory, { recursive: true });
-  const file = path.resolve(directory, "lock");
-  await acquire(file, progress);
-  try {
-    return await action();
-  } finally {
-    rmSync(file, { force: true });
-  }
-}
-
-/**
- * Call this before this process takes its first lock. In a container that was killed and is started again,
- * the holder may have had the number and the command line of this very process.
- */
-export function dropLockOfNamesake(directory: string): void {
-  const file = path.resolve(directory, "lock");
-  if (existsSync(file) && keptIn(file)?.startsWith(`${process.pid}\n`) === true)
-    rmSync(file, { force: true });
-}
-
-async function acquire(file: string, progress: (line: string) => void): Promise<void> {
-  const deadlineMs = performance.now() + WAIT_MS_MAX;
-  const own = `${process.pid}\n${await commandLine(process.pid)}`;
-  for (let attempt = 0; ; attempt++) {
-    if (await createWhole(file, own)) return;
-    const kept = keptIn(file);
-    if (kept === undefined) continue;
-    const [, pid = "", command] = /^(\d{1,10})\n([^]*)$/.exec(kept) ?? [];
-    if (pid === "" || command === "" || (await commandLine(Number(pid))) !== command) {
-      rmSync(file, { force: true });
-      continue;
-    }
-    if (attempt === 0) progress(`process ${pid} is starting or stopping nodes here: waiting for it`);
-    if (performance.now() >= deadlineMs)
-      throw new Error(`process ${pid} still starts or stops nodes here: wait for it, or end it`);
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-  }
-}
-
-/** Undefined if the holder has just removed it. */
-function keptIn(file: string): string | undefined {
-  try {
-    return readFileSync(file, "utf8");
-  } catch (error) {
-    if (error instanceof Error && "code" in error && error.code === "ENOENT") return undefined;
-    throw error;
-  }
-}
-
-const WAIT_MS_MAX = 90_000;
-const POLL_MS = 100;

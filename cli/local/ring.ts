@@ -113,7 +113,7 @@ export interface RingResize {
  * A member that is not one of the nodes leaves too. Its files were lost, together with what the cluster had
  * stored about it.
  */
-export async function joinMissing(resize: RingResize): Promise<void> {
+async function joinMissing(resize: RingResize): Promise<void> {
   const { ids, size, wait } = resize;
   const told = new ToldProgress(resize);
   await wait.until("for the new nodes to join", async () => {
@@ -135,7 +135,7 @@ export async function joinMissing(resize: RingResize): Promise<void> {
 }
 
 /** Resolves when the surplus nodes are no members and keep nothing that others lack. */
-export async function leaveSurplus(resize: RingResize): Promise<void> {
+async function leaveSurplus(resize: RingResize): Promise<void> {
   const { admins, nodes, ids, size, wait } = resize;
   if (ids.length <= size) return;
   const told = new ToldProgress(resize);

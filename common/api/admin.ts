@@ -7,12 +7,10 @@
  */
 import { Type } from "typebox";
 import { AccessStamp } from "./auth.ts";
+import { TTL_SECONDS_MAX } from "./http.ts";
 import { closed, described, dictionary, nodeId, nodeIds, type Shape } from "./schema.ts";
 
 /** JSON of bucket settings on the admin port. It belongs to the contract in admin.ts. */
-
-/** Ten years. */
-const TTL_SECONDS_MAX = 315_360_000;
 
 /** What later writes to the bucket get where they say nothing themselves. */
 export const BucketSettings = Type.Object(

@@ -1,3 +1,4 @@
+/** JSON about the copies and the history of one node. It belongs to the contract in admin.ts. */
 import { Type } from "typebox";
 import { dictionary, type Shape } from "./schema.ts";
 
@@ -30,8 +31,6 @@ export const AdminHistory = Type.Object(
 );
 export type AdminHistory = Shape<typeof AdminHistory>;
 export type Measured = Shape<typeof measured>;
-
-/** JSON about copies on one node. It belongs to the contract in admin.ts. */
 
 export const AdminDot = Type.Object(
   {

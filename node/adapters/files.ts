@@ -9,7 +9,7 @@ import type { AccessStore, AcknowledgementStore, RingStore } from "../core/ports
  * A save writes a temporary file, fsyncs it and renames it over the old one. Then it fsyncs the folder,
  * because a power loss could undo the rename. So a reader finds the old bytes or the new ones, never both.
  */
-export class CheckedFile {
+class CheckedFile {
   readonly #path: string;
   readonly #kind: string;
   #lastSave: Promise<unknown> = Promise.resolve();
@@ -59,7 +59,7 @@ export class CheckedFile {
 }
 
 /** The message says what is wrong, and names no file. */
-export class FileDamaged extends Error {
+class FileDamaged extends Error {
   constructor(problem: string) {
     super(problem);
     this.name = "FileDamaged";

@@ -3,6 +3,7 @@ import { CLI_ENV, isLoopback, type SettingName } from "../../common/api/deployme
 import { invariant } from "../core/errors.ts";
 import { isNodeName } from "../core/node-id.ts";
 import { defaultSettings, type NodeSettings, SAFE_SEAL_PAUSE_MS } from "../core/settings.ts";
+import { MEMORY_BYTES_MIN, type MemoryShares, memoryShares } from "./memory.ts";
 import { type SettingDescription, settingsTable } from "./settings.ts";
 
 /**
@@ -346,7 +347,7 @@ export interface HostAndPort {
 
 const HOST = /^(?:[A-Za-z0-9](?:[A-Za-z0-9._-]{0,251}[A-Za-z0-9.])?|\[[0-9A-Fa-f:.]{2,45}\])$/;
 
-export function parseHostAndPort(text: string): Parsed<HostAndPort> {
+function parseHostAndPort(text: string): Parsed<HostAndPort> {
   const colon = text.lastIndexOf(":");
   const host = text.slice(0, Math.max(colon, 0));
   const port = parseCount(text.slice(colon + 1), { min: 0, max: 65_535 });
@@ -360,7 +361,7 @@ export function formatHostAndPort({ host, port }: HostAndPort): string {
 }
 
 /** A comma-separated list. Empty text is an empty list. */
-export function parseAddresses(text: string): Parsed<readonly string[]> {
+function parseAddresses(text: string): Parsed<readonly string[]> {
   const addresses: string[] = [];
   for (const part of text.split(",").map((piece) => piece.trim())) {
     if (part === "") continue;
@@ -374,7 +375,7 @@ export function parseAddresses(text: string): Parsed<readonly string[]> {
 }
 
 /** A comma-separated list of names without ports. Empty text is an empty list. */
-export function parseHostNames(text: string): Parsed<readonly string[]> {
+function parseHostNames(text: string): Parsed<readonly string[]> {
   const names = text.split(",").map((piece) => piece.trim());
   const bad = names.find((name) => name !== "" && (!HOST.test(name) || name.startsWith("[")));
   if (bad !== undefined) return { ok: false, problem: `has ${JSON.stringify(bad)}, which is no host name` };
@@ -382,7 +383,7 @@ export function parseHostNames(text: string): Parsed<readonly string[]> {
 }
 
 /** The same for names in a certificate. They may also be IP addresses, or begin with `*.` */
-export function parseTlsNames(text: string): Parsed<readonly string[]> {
+function parseTlsNames(text: string): Parsed<readonly string[]> {
   const names = text.split(",").flatMap((piece) => piece.trim() || []);
   const bad = names.find((name) => isIP(name) === 0 && !TLS_NAME.test(name));
   if (bad === undefined) return { ok: true, value: names };
@@ -392,7 +393,7 @@ export function parseTlsNames(text: string): Parsed<readonly string[]> {
 const TLS_NAME = /^(?:\*\.)?[A-Za-z0-9](?:[A-Za-z0-9.-]{0,250}[A-Za-z0-9])?$/;
 
 /** A plain decimal integer from `min` to `max`, both included. */
-export function parseCount(text: string, { min, max }: { min: number; max: number }): Parsed<number> {
+function parseCount(text: string, { min, max }: { min: number; max: number }): Parsed<number> {
   const value = /^[0-9]{1,15}$/.test(text) ? Number(text) : NaN;
   if (value >= min && value <= max) return { ok: true, value };
   return { ok: false, problem: `is not an integer from ${min} to ${max}` };
@@ -401,58 +402,4 @@ export function parseCount(text: string, { min, max }: { min: number; max: numbe
 /** True if the address means "every interface". A node can listen on it, but others cannot connect to it. */
 export function isWildcard(host: string): boolean {
   return host === "0.0.0.0" || /^[0:]+$/.test(host);
-}
-
-/**
- * What a node may keep in memory, depending on how much memory it has. Code, stacks, the heap and messages of
- * peers always need about the same. The rest is shared out. Above `MEMORY_BYTES_FULL`, more memory would not
- * make the node faster (docs/explanation/decisions/0016, 0018).
- */
-export interface MemoryShares {
-  readonly heldBytesMax: number;
-  readonly readCacheBytesMax: number;
-  /** Writes that wait for the disk. Peers send whole records, however little memory is here. */
-  readonly writeQueueBytesMax: number;
-  /** Page cache for each database file: the writer's, and each reader's. */
-  readonly writerCacheBytes: number;
-  readonly readerCacheBytes: number;
-  /** Each connection may bring an unfinished head of 24 KiB. */
-  readonly connectionsMax: number;
-  /** The same with TLS. An unfinished handshake may hold 240 KiB. */
-  readonly tlsConnectionsMax: number;
-}
-
-const MEBIBYTE = 1024 * 1024;
-
-/** With less memory a node does not start: values of 1 MB would make the kernel kill it. */
-export const MEMORY_BYTES_MIN = 256 * MEBIBYTE;
-/** Code, heaps, and what the threads' collectors have not freed yet. */
-const FIXED_BYTES = 192 * MEBIBYTE;
-const MEMORY_BYTES_FULL = 1024 * MEBIBYTE;
-
-const FULL: MemoryShares = {
-  heldBytesMax: defaultSettings.heldBytesMax,
-  readCacheBytesMax: defaultSettings.readCacheBytesMax,
-  writeQueueBytesMax: 64 * MEBIBYTE,
-  writerCacheBytes: 4 * MEBIBYTE,
-  // SQLite empties it after each commit of the writer. The kernel keeps the pages anyway.
-  readerCacheBytes: MEBIBYTE,
-  connectionsMax: 8_192,
-  tlsConnectionsMax: 2_048,
-};
-
-/** `memoryBytes` is undefined if nothing limits it. */
-export function memoryShares(memoryBytes = MEMORY_BYTES_FULL): MemoryShares {
-  const sharedBytes = Math.max(memoryBytes, MEMORY_BYTES_MIN) - FIXED_BYTES;
-  const share = Math.min(1, sharedBytes / (MEMORY_BYTES_FULL - FIXED_BYTES));
-  const of = (most: number): number => Math.floor(most * share);
-  return {
-    heldBytesMax: of(FULL.heldBytesMax),
-    readCacheBytesMax: of(FULL.readCacheBytesMax),
-    writeQueueBytesMax: of(FULL.writeQueueBytesMax),
-    writerCacheBytes: of(FULL.writerCacheBytes),
-    readerCacheBytes: of(FULL.readerCacheBytes),
-    connectionsMax: of(FULL.connectionsMax),
-    tlsConnectionsMax: of(FULL.tlsConnectionsMax),
-  };
 }

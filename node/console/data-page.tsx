@@ -164,7 +164,7 @@ interface Scanned {
 }
 
 /** The buckets in the first page of a scan. Its keys are a fair sample, because their order is a hash. */
-export function BucketChoice({ choose }: { readonly choose: (bucket: string) => void }) {
+function BucketChoice({ choose }: { readonly choose: (bucket: string) => void }) {
   const [scanned, setScanned] = useState<Scanned>();
   useEffect(() => {
     void ask<Scanned>("/v1/scan?values=false").then((page) => setScanned("error" in page ? undefined : page));

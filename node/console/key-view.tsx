@@ -135,7 +135,7 @@ interface KeyEditorProps {
  * Writes one value in the place of those that the page shows, or deletes them. What somebody else has written
  * meanwhile stays beside it.
  */
-export function KeyEditor({ path, stored: { siblings, context }, changed }: KeyEditorProps) {
+function KeyEditor({ path, stored: { siblings, context }, changed }: KeyEditorProps) {
   const newest = siblings.toSorted((a, b) => b.modified.localeCompare(a.modified))[0];
   const [text, setText] = useState(() => proposedValue(siblings));
   const [isDeleting, setIsDeleting] = useState(false);

@@ -138,7 +138,7 @@ render(<Console />, document.getElementById("console")!);
 const FINDINGS_SHOWN_MAX = 12;
 
 /** The first line of each page, and what to do next. A screen reader says it when it changes. */
-export function VerdictBanner({ verdict }: { readonly verdict: ClusterVerdict }) {
+function VerdictBanner({ verdict }: { readonly verdict: ClusterVerdict }) {
   const { level, headline, findings } = verdict;
   const [worst] = findings;
   const more = findings.length - FINDINGS_SHOWN_MAX;

@@ -136,7 +136,7 @@ function NodeTable({
 const NAMED_MAX = 12;
 
 /** Which node believes which one up. It explains a netsplit at one look. */
-export function ReachTable({
+function ReachTable({
   cluster: { askedNode, nodes },
   colours,
 }: {
@@ -184,7 +184,7 @@ export function ReachTable({
 }
 
 /** The same for many nodes: only the nodes that others do not reach. */
-export function UnreachedList({ cluster }: { readonly cluster: AdminCluster }) {
+function UnreachedList({ cluster }: { readonly cluster: AdminCluster }) {
   const groups = unreachedGroups(cluster);
   const present = cluster.nodes.filter((node) => !isAway(node)).map(({ name }) => name);
   return (

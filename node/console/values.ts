@@ -88,7 +88,7 @@ const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\[\s*\]|\{\s*\}|[[\]{},:]|[^\s[\]{},:"]+
 const INDENTS_MAX = 16;
 
 /** Any other text stays as it is. */
-export function indented(text: string): string {
+function indented(text: string): string {
   let depth = 0;
   const line = (): string => `\n${"  ".repeat(Math.min(depth, INDENTS_MAX))}`;
   const pieces = tokensOf(text)?.map((token) => {
@@ -102,7 +102,7 @@ export function indented(text: string): string {
 }
 
 /** The text of each item. Undefined if this is no list. */
-export function itemsOf(text: string): string[] | undefined {
+function itemsOf(text: string): string[] | undefined {
   const tokens = tokensOf(text);
   if (tokens?.[0]?.startsWith("[") !== true) return undefined;
   const items = [""];

@@ -176,7 +176,7 @@ function short(value: number | undefined): Measured {
 export type Buckets = ReadonlyMap<number, number>;
 
 /** What was counted between two looks. */
-export function risen(from: Buckets, to: Buckets): Buckets {
+function risen(from: Buckets, to: Buckets): Buckets {
   return new Map([...to].map(([bound, count]) => [bound, count - (from.get(bound) ?? 0)]));
 }
 
@@ -185,7 +185,7 @@ export function risen(from: Buckets, to: Buckets): Buckets {
  * spread, as in Prometheus. Above the last bound nothing is known, so the answer is that bound. Undefined
  * without a sample.
  */
-export function quantile(q: number, buckets: Buckets): number | undefined {
+function quantile(q: number, buckets: Buckets): number | undefined {
   const count = buckets.get(Infinity) ?? 0;
   if (count === 0) return undefined;
   const rank = q * count;

@@ -23,7 +23,7 @@ export interface DefinedKind {
   readonly rules?: readonly object[];
 }
 
-export const column = (name: string, type: string, jsonPath: string, description: string) => ({
+const column = (name: string, type: string, jsonPath: string, description: string) => ({
   name,
   type,
   jsonPath,
@@ -40,7 +40,7 @@ const KEPT = {
   "kustomize.toolkit.fluxcd.io/prune": "disabled",
 };
 
-export function definitionOf({ kind, plural, shortNames, scale, columns, rules, ...defined }: DefinedKind) {
+function definitionOf({ kind, plural, shortNames, scale, columns, rules, ...defined }: DefinedKind) {
   return {
     apiVersion: "apiextensions.k8s.io/v1",
     kind: "CustomResourceDefinition",
@@ -97,7 +97,7 @@ const wideColumn = (...[name, type, jsonPath, description]: Parameters<typeof co
  * The CRD of DynamoCluster. It is made of the schemas that the TypeScript types come from. `crds/` holds its
  * text, and a test compares the two.
  */
-export const customResourceDefinition = definitionOf({
+const customResourceDefinition = definitionOf({
   kind: KIND,
   plural: PLURAL,
   shortNames: ["dyn"],
@@ -127,7 +127,7 @@ export const customResourceDefinition = definitionOf({
 const READY = ".status.conditions[?(@.type=='Ready')]";
 
 /** The CRD of DynamoUser. Teams may make users in their own namespaces, and change no cluster. */
-export const userDefinition = definitionOf({
+const userDefinition = definitionOf({
   kind: USER_KIND,
   plural: USER_PLURAL,
   columns: [
@@ -145,7 +145,7 @@ export const userDefinition = definitionOf({
 });
 
 /** The CRD of DynamoRestore. Who may restore can be ruled apart from who may change clusters. */
-export const restoreDefinition = definitionOf({
+const restoreDefinition = definitionOf({
   kind: RESTORE_KIND,
   plural: RESTORE_PLURAL,
   columns: [

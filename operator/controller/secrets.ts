@@ -133,7 +133,7 @@ export interface KeptSecretOptions {
 /** The operator may not list Secrets, so it cannot watch them. It notices a deleted one after this time. */
 const READ_AGAIN_MS = 300_000;
 
-export class KeptSecret<Value> {
+class KeptSecret<Value> {
   readonly #client: KubeClient;
   readonly #kind: SecretKind<Value>;
   readonly #options: KeptSecretOptions;

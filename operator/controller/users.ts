@@ -188,7 +188,7 @@ const DAY_MS = 24 * 60 * 60 * 1_000;
  * Keeps the access document of each cluster. The operator composes the whole document, and changes back what
  * a person changed by hand. Any one node takes it, and tells the others.
  */
-export class AccessDocuments {
+class AccessDocuments {
   readonly #nodes: NodeInquiry;
   /** By cluster: what was wanted when the document was last looked at, and what the nodes call it. */
   readonly #kept = new Map<string, { readonly wanted: string; readonly stamp: AccessStamp }>();
@@ -278,7 +278,7 @@ const READ_AGAIN_MS = 3_600_000;
  * The passwords of users, from their Secrets. The operator keeps the hashes alone, except while it makes a
  * Secret. If it ends meanwhile, the next one draws another password.
  */
-export class UserPasswords {
+class UserPasswords {
   readonly #client: KubeClient;
   readonly #nowMs: () => number;
   /** By Secret. */

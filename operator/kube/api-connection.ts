@@ -19,7 +19,7 @@ export interface ApiRequest {
   readonly timeoutMs?: number;
 }
 
-export const REQUEST_TIMEOUT_MS = 15_000;
+const REQUEST_TIMEOUT_MS = 15_000;
 const ANSWER_BYTES_MAX = 64 * 1024 * 1024;
 
 /** The API server refused a request, or could not be reached (status 0). */

@@ -6,7 +6,7 @@ import { type ApiConnection, ApiError } from "./api-connection.ts";
  * fields of users and other controllers stay theirs. A request that destroys something names the exact object
  * that was observed.
  */
-export const FIELD_MANAGER = "dynamokv-operator";
+const FIELD_MANAGER = "dynamokv-operator";
 /**
  * The status has its own field manager. So applying the object never takes fields from the status, nor the
  * reverse.
@@ -171,7 +171,7 @@ export function collectionPath({ apiVersion, plural }: ResourceKind, namespace: 
   return namespace === "" ? `${root}/${plural}` : `${root}/namespaces/${namespace}/${plural}`;
 }
 
-export function objectPath(resource: ResourceKind, { namespace, name }: ObjectName): string {
+function objectPath(resource: ResourceKind, { namespace, name }: ObjectName): string {
   return `${collectionPath(resource, namespace)}/${name}`;
 }
 

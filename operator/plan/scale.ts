@@ -80,7 +80,7 @@ export function sizeObstacle(observed: ObservedState, nodes: readonly NodeView[]
 }
 
 /** The join or leave that the size asks for, if the nodes' health allows it to begin. */
-export function dueChange(observed: ObservedState, nodes: readonly NodeView[]): SizeChange | undefined {
+function dueChange(observed: ObservedState, nodes: readonly NodeView[]): SizeChange | undefined {
   const ring = latestRing(nodes);
   if (ring === undefined || ring.change !== null) return undefined;
   const placed = placedNodes(observed, nodes, ring);
@@ -378,7 +378,7 @@ function isAskedFor(pod: string, statefulSets: readonly V1StatefulSet[]): boolea
 /** The ring change that the size asks for, and whether it may begin. */
 
 /** The operator's own changes begin with this. It waits for all other changes and never cancels them. */
-export const OPERATOR_CHANGE = "operator-";
+const OPERATOR_CHANGE = "operator-";
 
 export interface Placed extends StandingNode {
   /** Whether the size asks for a pod of this ordinal. */
@@ -389,7 +389,7 @@ export interface Placed extends StandingNode {
  * First all wanted spares join, in one change. Then all unwanted members leave, in another. Undefined if the
  * ring has the size that is asked for, or no member can be asked.
  */
-export function sizeChange(placed: readonly Placed[], ring: AdminRing): SizeChange | undefined {
+function sizeChange(placed: readonly Placed[], ring: AdminRing): SizeChange | undefined {
   const joining = placed.filter(({ standing, isWanted }) => standing === "spare" && isWanted);
   const leaving = placed.filter(({ standing, isWanted }) => standing === "member" && !isWanted);
   const type = joining.length > 0 ? "join" : "leave";
@@ -415,7 +415,7 @@ export function sizeChange(placed: readonly Placed[], ring: AdminRing): SizeChan
  * If the operator sends it again for the same ring, it is the same change. That holds for another operator
  * too.
  */
-export function changeIdOf({ type, generation, epoch }: SizeChange): string {
+function changeIdOf({ type, generation, epoch }: SizeChange): string {
   return `${OPERATOR_CHANGE}${type}-${generation}.${epoch}`;
 }
 
@@ -423,7 +423,7 @@ export function changeIdOf({ type, generation, epoch }: SizeChange): string {
  * Whether a change may begin now. All new nodes must answer, because they join together. Every member must
  * have a pod, serve and have this ring.
  */
-export function mayBegin(
+function mayBegin(
   placed: readonly Placed[],
   ring: AdminRing,
   replication: DynamoClusterSpec["replication"],
@@ -456,7 +456,7 @@ function silentLeaver(
 }
 
 /** Why the remaining nodes have no room for the copies of the leaving ones. Undefined if they have room. */
-export function roomObstacle(placed: readonly Placed[], preview: LeavePreview): string | undefined {
+function roomObstacle(placed: readonly Placed[], preview: LeavePreview): string | undefined {
   if (preview.kind === "refused") return preview.message;
   const free = placed.flatMap(({ node, id }) => {
     const bytes = node.report?.status.storage.volumeFreeBytes;

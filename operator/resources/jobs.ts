@@ -61,7 +61,7 @@ const KEY_PATH = "/private-key";
 /** In that Secret. */
 const KEY_FILE = "backup.key";
 /** A Job that takes longer is ended. `dynamokv backup` counts on it (cli/backup/manifest.ts). */
-export const SECONDS_MAX = 3 * 24 * 3_600;
+const SECONDS_MAX = 3 * 24 * 3_600;
 /** If no Job could start for so long, this backup is left out. */
 const LATE_SECONDS_MAX = 3_600;
 /**
@@ -112,7 +112,7 @@ export function backupJob(
 }
 
 /** The pod of a Job that copies keys between a cluster and its backups. */
-export function jobPod(cluster: DynamoCluster, order: JobOrder): V1PodTemplateSpec {
+function jobPod(cluster: DynamoCluster, order: JobOrder): V1PodTemplateSpec {
   const { imagePullSecrets = [], pod } = cluster.spec;
   return {
     metadata: {
@@ -179,7 +179,7 @@ function keyVolumeOf({ privateKeySecretName }: JobOrder): V1Volume[] {
 }
 
 /** As `dynamokv backup --to` takes it. */
-export function placeOf({ to: { s3 } }: Pick<Backup, "to">): string {
+function placeOf({ to: { s3 } }: Pick<Backup, "to">): string {
   return s3 === undefined ? VOLUME_PATH : `s3://${s3.bucket}/${s3.prefix ?? ""}`;
 }
 

@@ -75,7 +75,7 @@ export function disruptionBudgetName(cluster: DynamoCluster): string {
 }
 
 /** `zone` is empty if the cluster has no zones. */
-export function statefulSetName(cluster: DynamoCluster, zone: string): string {
+function statefulSetName(cluster: DynamoCluster, zone: string): string {
   return zone === "" ? cluster.metadata.name : `${cluster.metadata.name}-${zone}`;
 }
 

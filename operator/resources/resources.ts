@@ -69,7 +69,7 @@ export function desiredObjects(
 }
 
 /** An identity without any rights: nodes never talk to the API server. */
-export function serviceAccount(cluster: DynamoCluster): V1ServiceAccount {
+function serviceAccount(cluster: DynamoCluster): V1ServiceAccount {
   return {
     apiVersion: "v1",
     kind: "ServiceAccount",

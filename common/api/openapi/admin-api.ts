@@ -88,7 +88,7 @@ const metrics = {
   },
 };
 
-export const adminApi: Api = {
+const adminApi: Api = {
   title: "DynamoKV, admin port",
   description: "Health, metrics and administration. Keep clients away from this port.",
   paths: {

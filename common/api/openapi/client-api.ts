@@ -254,7 +254,7 @@ const ring: Operation = {
   responses: { 200: { description: "The table.", content: json(RoutingTableSchema) } },
 };
 
-export const clientApi: Api = {
+const clientApi: Api = {
   title: "DynamoKV, client port",
   hasUsers: true,
   description: "Keys and values. Every node answers every request.",

@@ -1,6 +1,7 @@
 import { lookup } from "node:dns/promises";
 import { isIP } from "node:net";
 import type { Log } from "../../../common/log.ts";
+import { formatHostAndPort } from "../../config/config.ts";
 import type { NodeId } from "../../core/node-id.ts";
 import type { PeerLimits } from "./connection.ts";
 
@@ -80,7 +81,7 @@ export class PeerDialer {
 
   /** The peer gave a newer address. The old one is removed if it is not a seed. */
   forget(peer: NodeId, address: PeerAddress): void {
-    const key = formatPeerAddress(address);
+    const key = formatHostAndPort(address);
     const target = this.#targets.get(key);
     if (target === undefined || target.peer !== peer) return;
     target.learnt = false;
@@ -106,7 +107,7 @@ export class PeerDialer {
 
   #add(address: PeerAddress, about: { seed: boolean; peer: NodeId | undefined }): void {
     if (this.#closed) return;
-    const key = formatPeerAddress(address);
+    const key = formatHostAndPort(address);
     const known = this.#targets.get(key);
     if (known !== undefined) {
       known.seed ||= about.seed;
@@ -150,7 +151,7 @@ export class PeerDialer {
 
   #attempt(target: Target): void {
     target.timer = undefined;
-    const key = formatPeerAddress(target.address);
+    const key = formatHostAndPort(target.address);
     if (this.#closed || target.dialling || this.#targets.get(key) !== target) return;
     // When the connection to that peer is lost, wake() schedules the next attempt.
     if (target.peer !== undefined && this.#options.isConnected(target.peer)) return;
@@ -207,7 +208,7 @@ export class PeerDialer {
     try {
       hosts = (await lookup(name.host, { all: true })).map((each) => each.address);
     } catch (error) {
-      const seed = formatPeerAddress(name);
+      const seed = formatHostAndPort(name);
       this.#options.log({
         level: "warn",
         event: "peer_seed_not_resolved",
@@ -217,9 +218,9 @@ export class PeerDialer {
       });
       return;
     }
-    const text = formatPeerAddress(name);
+    const text = formatHostAndPort(name);
     const before = this.#resolved.get(text) ?? new Set();
-    const now = new Set(hosts.map((host) => formatPeerAddress({ host, port: name.port })));
+    const now = new Set(hosts.map((host) => formatHostAndPort({ host, port: name.port })));
     this.#resolved.set(text, now);
     for (const host of hosts) this.#add({ host, port: name.port }, { seed: true, peer: undefined });
     for (const gone of before) {
@@ -246,13 +247,4 @@ export function parsePeerAddress(text: string): PeerAddress | undefined {
   if (port < 1 || port > 65_535) return undefined;
   if (match[1] !== undefined && isIP(match[1]) !== 6) return undefined;
   return { host: match[1] ?? match[2]!, port };
-}
-
-export function formatPeerAddress(address: PeerAddress): string {
-  return address.host.includes(":") ? `[${address.host}]:${address.port}` : `${address.host}:${address.port}`;
-}
-
-/** An address that means "every interface": good to listen on, useless to dial. */
-export function isWildcard(host: string): boolean {
-  return host === "0.0.0.0" || host === "::" || host === "";
 }

@@ -302,7 +302,7 @@ const SECRET_DIFFERS = [
 type SocketError = Error & { readonly code?: string };
 
 /** Why a connection failed before it was secure. */
-export function tlsFailure(error: SocketError): TlsFailure {
+function tlsFailure(error: SocketError): TlsFailure {
   const { code = "" } = error;
   // The operating system's errors have one word, such as ECONNRESET.
   if (/^E[A-Z]+$/.test(code)) return { code: "closed", reason: error.message, by: "them" };

@@ -1,17 +1,12 @@
 import { isIP, type Server, type Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
 import type { Log } from "../../../common/log.ts";
+import { formatHostAndPort, isWildcard } from "../../config/config.ts";
 import type { NodeId } from "../../core/node-id.ts";
 import type { HandshakeRefusal, Hello, LinkLane } from "../../core/rpc/handshake.ts";
 import type { ClusterSecret } from "../secret.ts";
 import type { PeerLimits } from "./connection.ts";
-import {
-  type DialOutcome,
-  type DialTarget,
-  formatPeerAddress,
-  isWildcard,
-  type PeerAddress,
-} from "./dialer.ts";
+import type { DialOutcome, DialTarget, PeerAddress } from "./dialer.ts";
 import {
   answerTls,
   dialTls,
@@ -88,7 +83,7 @@ export class PeerDoor {
     };
     const socket = dialTls(target, this.#options.secret);
     this.#shake(socket, lane, (result) => {
-      if (!result.ok) this.#noteFailure(result, formatPeerAddress(address), peer);
+      if (!result.ok) this.#noteFailure(result, formatHostAndPort(address), peer);
       done(outcomeOf(result));
     });
   }
@@ -245,7 +240,7 @@ function outcomeOf(result: HandshakeResult): DialOutcome {
  */
 export type FirstBytesResult = { readonly ok: true; readonly bytes: Uint8Array } | HandshakeFailure;
 
-export class FirstBytes {
+class FirstBytes {
   readonly #socket: Socket;
   readonly #timer: NodeJS.Timeout;
   readonly #done: (result: FirstBytesResult) => void;

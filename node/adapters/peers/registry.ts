@@ -1,10 +1,11 @@
 import type { Socket } from "node:net";
 import type { Log } from "../../../common/log.ts";
+import { formatHostAndPort, isWildcard } from "../../config/config.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
 import type { PeerDescription } from "../../core/ports/transport.ts";
 import type { HandshakeRefusal, Hello } from "../../core/rpc/handshake.ts";
 import { newPeerCounters, type PeerCounters, type PeerLink } from "./connection.ts";
-import { formatPeerAddress, isWildcard, parsePeerAddress, type PeerAddress } from "./dialer.ts";
+import { parsePeerAddress, type PeerAddress } from "./dialer.ts";
 
 /**
  * Which peers are connected, and which may connect.
@@ -159,5 +160,5 @@ function reachableAddress(advertised: string, socket: Socket): string {
   const address = parsePeerAddress(advertised);
   if (address === undefined || !isWildcard(address.host) || socket.remoteAddress === undefined)
     return advertised;
-  return formatPeerAddress({ host: socket.remoteAddress, port: address.port });
+  return formatHostAndPort({ host: socket.remoteAddress, port: address.port });
 }

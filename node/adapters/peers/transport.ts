@@ -2,6 +2,7 @@ import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { createServer, type Server, type Socket } from "node:net";
 import type { Log } from "../../../common/log.ts";
+import { formatHostAndPort, isWildcard } from "../../config/config.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
 import type {
   Lane,
@@ -29,8 +30,6 @@ import {
 import {
   type DialOutcome,
   type DialTarget,
-  formatPeerAddress,
-  isWildcard,
   parsePeerAddress,
   type PeerAddress,
   PeerDialer,
@@ -129,7 +128,7 @@ export class PeerTransport implements Transport, PeerDirectory {
       release: (theirs, socket) => this.#registry.release(theirs.nodeId, socket),
       takeIn: (socket, theirs, dialled, rest) => this.#takeIn(socket, theirs, dialled, rest),
     });
-    this.#advertised = options.advertise ?? formatPeerAddress(this.#door.listening);
+    this.#advertised = options.advertise ?? formatHostAndPort(this.#door.listening);
     this.#dialer = new PeerDialer(
       {
         limits: this.#limits,
@@ -198,7 +197,7 @@ export class PeerTransport implements Transport, PeerDirectory {
     const parsed = parsePeerAddress(address);
     if (parsed === undefined || !this.learnAddress(peer, address)) return;
     const before = this.#hearsay.get(peer);
-    if (before !== undefined && formatPeerAddress(before) !== formatPeerAddress(parsed))
+    if (before !== undefined && formatHostAndPort(before) !== formatHostAndPort(parsed))
       this.#dialer.forget(peer, before);
     this.#hearsay.set(peer, parsed);
   }

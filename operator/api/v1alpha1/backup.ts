@@ -1,5 +1,5 @@
 import type { Schema } from "./schema-type.ts";
-import { condition, unattended } from "./status-schema.ts";
+import { condition, count, unattended } from "./status-schema.ts";
 
 export const name = (description: string) =>
   ({ type: "string", description, minLength: 1, maxLength: 253 }) as const satisfies Schema;
@@ -9,7 +9,7 @@ export const text = (description: string, pattern: string) =>
   ({ type: "string", description, minLength: 1, maxLength: 512, pattern }) as const satisfies Schema;
 
 /** Where backups are. One of the two must be there. */
-export const placeProperties = {
+const placeProperties = {
   s3: {
     type: "object",
     description: "A bucket of S3, or of a server that speaks the same.",
@@ -30,7 +30,7 @@ export const placeProperties = {
   volumeClaim: name("A PersistentVolumeClaim. It must exist, and the Job must be able to mount it."),
 } as const satisfies Readonly<Record<string, Schema>>;
 
-export const serviceAccountSchema = name(
+const serviceAccountSchema = name(
   "ServiceAccount of the Job, for clouds that give pods rights by it. By default that of the nodes, which has none.",
 );
 
@@ -136,9 +136,6 @@ export const restoreSpecSchema = {
     { rule: "self == oldSelf", message: "a restore cannot be changed. Make another DynamoRestore" },
   ],
 } as const satisfies Schema;
-
-const count = (description: string) =>
-  ({ type: "integer", description, minimum: 0 }) as const satisfies Schema;
 
 export const restoreStatusSchema = {
   type: "object",

@@ -35,7 +35,7 @@ export interface DynamoCluster {
 }
 
 /** The settings of buckets, with the fields and bounds of the admin API (common/api/admin.ts). */
-export const bucketsSchema = {
+const bucketsSchema = {
   type: "array",
   description:
     "Settings of buckets, for writes that say nothing themselves. A bucket needs none. The operator removes settings that are not in this list.",

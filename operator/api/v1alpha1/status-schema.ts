@@ -3,7 +3,7 @@ import type { Schema } from "./schema-type.ts";
 /** What the operator reports. Every pass rebuilds it from the nodes and the ring. */
 
 const text = (description: string) => ({ type: "string", description }) as const satisfies Schema;
-const count = (description: string) =>
+export const count = (description: string) =>
   ({ type: "integer", description, minimum: 0 }) as const satisfies Schema;
 
 export const condition = {

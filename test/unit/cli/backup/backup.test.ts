@@ -4,7 +4,7 @@ import {
   doubtsAbout,
   OwnerPages,
   SilentMembers,
-  undelivered,
+  undeliveredHints,
 } from "../../../../cli/backup/backup.ts";
 import { DynamoError } from "../../../../client/errors.ts";
 import type { ScanOptions } from "../../../../client/options.ts";

@@ -6,15 +6,9 @@ import os from "node:os";
 import path from "node:path";
 import { expect } from "chai";
 import { localNode, type LocalNode } from "../../../../cli/local/layout.ts";
-import {
-  commandLine,
-  dropLockOfNamesake,
-  isPortFree,
-  portHolder,
-  runningPid,
-  stopNode,
-  withDirectoryLock,
-} from "../../../../cli/local/process.ts";
+import { dropLockOfNamesake, withDirectoryLock } from "../../../../cli/local/lock.ts";
+import { isPortFree, portHolder } from "../../../../cli/local/ports.ts";
+import { commandLine, runningPid, stopNode } from "../../../../cli/local/process.ts";
 
 describe("local node process", () => {
   let scratch = "";

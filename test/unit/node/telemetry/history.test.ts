@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { Gauge, Registry } from "prom-client";
-import { HotHistogram, Tally } from "../../../../common/metrics.ts";
+import { countersIn, histogram } from "../../../../common/metrics.ts";
 import { History } from "../../../../node/telemetry/history.ts";
 
 const TIMERS = { after: () => () => undefined, soon: () => undefined };
@@ -11,21 +11,21 @@ describe("the last hour of a node", () => {
 
   it("has for each step what was counted in it, and the delays as Prometheus computes them", async () => {
     const registry = new Registry();
-    const answers = new Tally(registry, "dynamokv_http_requests_total", "h", "method", "status");
-    const durations = new HotHistogram(registry, {
+    const answers = countersIn(registry)("dynamokv_http_requests_total", "h", "method", "status");
+    const durations = histogram(registry, {
       name: "dynamokv_http_request_duration_seconds",
       help: "h",
-      bounds: [0.01, 0.02],
+      buckets: [0.01, 0.02],
       label: { name: "method", values: ["GET", "PUT"] },
     });
     new Gauge({ name: "dynamokv_storage_free_bytes", help: "h", registers: [registry] }).set(7);
     const history = new History({ registry, timers: TIMERS, clock });
-    answers.add("GET", "200");
+    answers.inc({ method: "GET", status: 200 });
     await history.step();
     expect(history.read().atMs).to.deep.equal([]);
     for (let i = 0; i < 100; i++) {
-      answers.add("GET", i === 0 ? "503" : "200");
-      durations.observe(i < 50 ? 0.005 : 0.015, i % 2);
+      answers.inc({ method: "GET", status: i === 0 ? 503 : 200 });
+      durations.observe({ method: i % 2 === 0 ? "GET" : "PUT" }, i < 50 ? 0.005 : 0.015);
     }
     nowMs += 10_000;
     await history.step();

@@ -2,12 +2,11 @@ import { expect } from "chai";
 import { defaultPeerLimits, type PeerLimits } from "../../../../../node/adapters/peers/connection.ts";
 import {
   type DialOutcome,
-  formatPeerAddress,
-  isWildcard,
   parsePeerAddress,
   type PeerAddress,
   PeerDialer,
 } from "../../../../../node/adapters/peers/dialer.ts";
+import { formatHostAndPort, isWildcard } from "../../../../../node/config/config.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { FakeClock } from "../../../fake-clock.ts";
 import { until } from "../../../until.ts";
@@ -35,7 +34,7 @@ describe("peer dialer", () => {
         limits: { ...defaultPeerLimits, backoffMsMin: 10, backoffMsMax: 80, ...limits },
         log: ({ event }) => events.push(event),
         dial: ({ address }, done) =>
-          dials.push({ address: formatPeerAddress(address), atMs: performance.now(), done }),
+          dials.push({ address: formatHostAndPort(address), atMs: performance.now(), done }),
         isConnected: (peer) => connected.has(peer),
         isMember: (peer) => members.has(peer),
       },
@@ -151,7 +150,7 @@ describe("peer dialer", () => {
 describe("peer address", () => {
   it("is host:port, an IPv6 host in brackets, and written as it was read", () => {
     for (const text of ["10.0.0.1:7081", "node-0.nodes.default.svc:1", "[fd00::2]:65535"]) {
-      expect(formatPeerAddress(parsePeerAddress(text)!)).to.equal(text);
+      expect(formatHostAndPort(parsePeerAddress(text)!)).to.equal(text);
     }
     expect(parsePeerAddress("[::1]:7")).to.deep.equal({ host: "::1", port: 7 });
   });

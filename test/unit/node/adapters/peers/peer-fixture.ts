@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
 import type { LogLine } from "../../../../../common/log.ts";
-import { formatPeerAddress, type PeerAddress } from "../../../../../node/adapters/peers/dialer.ts";
+import type { PeerAddress } from "../../../../../node/adapters/peers/dialer.ts";
 import { dialTls } from "../../../../../node/adapters/peers/handshake.ts";
 import {
   type PeerTransport,
@@ -11,6 +11,7 @@ import {
   startPeerTransport,
 } from "../../../../../node/adapters/peers/transport.ts";
 import { ClusterSecret } from "../../../../../node/adapters/secret.ts";
+import { formatHostAndPort } from "../../../../../node/config/config.ts";
 import { type NodeId, parseNodeId } from "../../../../../node/core/node-id.ts";
 import type { Lane, PeerEvent } from "../../../../../node/core/ports/transport.ts";
 import { until } from "../../../until.ts";
@@ -68,7 +69,7 @@ export async function startNode(options: Partial<PeerTransportOptions> = {}): Pr
   const messages: TestNode["messages"] = [];
   transport.onPeer((event) => events.push(event));
   transport.onMessage((from, bytes, lane) => messages.push({ from, bytes, lane }));
-  return { id, transport, address: formatPeerAddress(transport.listening), events, messages, lines };
+  return { id, transport, address: formatHostAndPort(transport.listening), events, messages, lines };
 }
 
 export function newNodeId(): NodeId {

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { ProgressBar } from "../../../cli/output.ts";
+import { ProgressBar } from "../../../cli/progress.ts";
 
 describe("the progress bar", () => {
   const barOf = (stderrIsTerminal: boolean): { said: string[]; bar: ProgressBar } => {

@@ -1,0 +1,55 @@
+import { defaultSettings } from "../core/settings.ts";
+
+/**
+ * What a node may keep in memory, depending on how much memory it has. Code, stacks, the heap and messages of
+ * peers always need about the same. The rest is shared out. Above `MEMORY_BYTES_FULL`, more memory would not
+ * make the node faster.
+ */
+export interface MemoryShares {
+  readonly heldBytesMax: number;
+  readonly readCacheBytesMax: number;
+  /** Writes that wait for the disk. Peers send whole records, however little memory is here. */
+  readonly writeQueueBytesMax: number;
+  /** Page cache for each database file: the writer's, and each reader's. */
+  readonly writerCacheBytes: number;
+  readonly readerCacheBytes: number;
+  /** Each connection may bring an unfinished head of 24 KiB. */
+  readonly connectionsMax: number;
+  /** The same with TLS. An unfinished handshake may hold 240 KiB. */
+  readonly tlsConnectionsMax: number;
+}
+
+const MEBIBYTE = 1024 * 1024;
+
+/** With less memory a node does not start: values of 1 MB would make the kernel kill it. */
+export const MEMORY_BYTES_MIN = 256 * MEBIBYTE;
+/** Code, heaps, and what the threads' collectors have not freed yet. */
+const FIXED_BYTES = 192 * MEBIBYTE;
+const MEMORY_BYTES_FULL = 1024 * MEBIBYTE;
+
+const FULL: MemoryShares = {
+  heldBytesMax: defaultSettings.heldBytesMax,
+  readCacheBytesMax: defaultSettings.readCacheBytesMax,
+  writeQueueBytesMax: 64 * MEBIBYTE,
+  writerCacheBytes: 4 * MEBIBYTE,
+  // SQLite empties it after each commit of the writer. The kernel keeps the pages anyway.
+  readerCacheBytes: MEBIBYTE,
+  connectionsMax: 8_192,
+  tlsConnectionsMax: 2_048,
+};
+
+/** `memoryBytes` is undefined if nothing limits it. */
+export function memoryShares(memoryBytes = MEMORY_BYTES_FULL): MemoryShares {
+  const sharedBytes = Math.max(memoryBytes, MEMORY_BYTES_MIN) - FIXED_BYTES;
+  const share = Math.min(1, sharedBytes / (MEMORY_BYTES_FULL - FIXED_BYTES));
+  const of = (most: number): number => Math.floor(most * share);
+  return {
+    heldBytesMax: of(FULL.heldBytesMax),
+    readCacheBytesMax: of(FULL.readCacheBytesMax),
+    writeQueueBytesMax: of(FULL.writeQueueBytesMax),
+    writerCacheBytes: of(FULL.writerCacheBytes),
+    readerCacheBytes: of(FULL.readerCacheBytes),
+    connectionsMax: of(FULL.connectionsMax),
+    tlsConnectionsMax: of(FULL.tlsConnectionsMax),
+  };
+}
