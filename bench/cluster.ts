@@ -4,6 +4,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { type Contender, usageOf } from "./contender.ts";
 import { runLoad, wrk } from "./load.ts";
+import { startServers, untilAnswered } from "./servers.ts";
 
 /** Away from the ports of `make up`, so that a cluster that runs there is not disturbed. */
 export const BENCH_PORT_OFFSET = 650;
@@ -20,8 +21,6 @@ export interface Build {
 export interface Cluster extends Contender {
   readonly baseUrls: readonly string[];
   readonly adminUrls: readonly string[];
-  /** Resolves when the node serves again. `usageOf` does not follow it to its new process. */
-  restart(node: string): Promise<void>;
 }
 
 /**
@@ -50,15 +49,10 @@ export async function startCluster(
         syncsFirst: true,
       },
       warmups: 1,
-      // Older builds have another name for the data directory in their status.
       ...usageOf(nodes.map(({ pid }, i) => ({ pid, dataDir: join(directory, `node-${i + 1}`, "data") }))),
       baseUrls,
       adminUrls: nodes.map(({ admin }) => admin),
       load: (phase, interrupted) => runLoad(wrk, baseUrls, phase, interrupted),
-      restart: async (node) => {
-        await local("stop", node);
-        await local("start", node);
-      },
       stop,
     };
   } catch (error) {
@@ -68,7 +62,7 @@ export async function startCluster(
 }
 
 /** The commit of the checkout that the build is in. Published figures name it. */
-export async function commitOf(dist: string): Promise<string> {
+async function commitOf(dist: string): Promise<string> {
   const args = ["-C", dist, "describe", "--always", "--dirty"];
   const { stdout } = await promisify(execFile)("git", args);
   return stdout.trim();
@@ -84,4 +78,32 @@ async function dynamokv(dist: string, args: readonly string[]): Promise<string> 
   const command = join(dist, "cli/main.js");
   const { stdout } = await promisify(execFile)(process.execPath, [command, "--output", "json", ...args]);
   return stdout;
+}
+
+const PROTOTYPE = fileURLToPath(new URL("ceiling/prototype.cjs", import.meta.url));
+
+export const CEILING_URLS = [9000, 9001, 9002].map((port) => `http://127.0.0.1:${port}`);
+
+/** The bare prototype: quorum and fsync, and nothing else that a store needs. Its ports are fixed. */
+export async function startCeiling(directory: string): Promise<Contender> {
+  const version = await commitOf(OWN_DIST);
+  const commands = [0, 1, 2].map((index) => ({
+    dataDir: join(directory, `ceiling-${index}`),
+    command: [process.execPath, PROTOTYPE, String(index)] as const,
+  }));
+  const servers = await startServers(commands, async () => {
+    for (const url of CEILING_URLS) await untilAnswered(() => fetch(url));
+  });
+  return {
+    name: "ceiling",
+    conditions: {
+      version,
+      settings: "3 processes, N=3, W=2, R=2",
+      syncsFirst: true,
+    },
+    warmups: 1,
+    ...usageOf(servers.processes),
+    load: (phase, interrupted) => runLoad(wrk, CEILING_URLS, phase, interrupted),
+    stop: servers.stop,
+  };
 }

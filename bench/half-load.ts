@@ -1,19 +1,21 @@
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { CEILING_URLS, startCeiling } from "./ceiling.ts";
-import { type Cluster, OWN_DIST, startCluster } from "./cluster.ts";
-import { comparisonOptions, machineText, parseOutput, printResult } from "./comparison.ts";
-import type { Contender } from "./contender.ts";
+import { CEILING_URLS, type Cluster, OWN_DIST, startCeiling, startCluster } from "./cluster.ts";
+import { comparisonOptions, machineText, measureInTurns, parseOutput, printResult } from "./comparison.ts";
+import { type Contender, type Start, whileRunning } from "./contender.ts";
+import { CONNECTIONS } from "./load.ts";
 import { median, rangeText } from "./median.ts";
-import { seededRandom } from "./overload/arrivals.ts";
-import { type LoadTarget, runClosedLoop, runOpenLoop } from "./overload/generator.ts";
+import {
+  type LoadTarget,
+  type Quantiles,
+  runClosedLoop,
+  runOpenLoop,
+  seededRandom,
+  type StepResult,
+} from "./overload/generator.ts";
+import { RequestText } from "./overload/load-sender.ts";
 import { KEYS, preload } from "./overload/measure.ts";
-import { RequestText } from "./overload/request-text.ts";
-import type { Quantiles, StepResult } from "./overload/step-counts.ts";
-import { CONNECTIONS } from "./phases.ts";
 import { isRound, line, whole } from "./report.ts";
-import { type Start, whileRunning } from "./run.ts";
-import { measureInTurns } from "./turns.ts";
 
 const LENGTHS = { rounds: "7", seconds: "5", warmup: "20" };
 

@@ -1,11 +1,10 @@
 import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
-import { startCeiling } from "./ceiling.ts";
-import { BENCH_PORT_OFFSET, OWN_DIST, startCluster } from "./cluster.ts";
+import { BENCH_PORT_OFFSET, OWN_DIST, startCeiling, startCluster } from "./cluster.ts";
 import { compare, comparisonHelp, comparisonOptions, parseOutput, printResult } from "./comparison.ts";
-import { parsePhases, PHASES } from "./phases.ts";
+import type { Start } from "./contender.ts";
+import { parsePhases, PHASES } from "./load.ts";
 import { markdownReport } from "./report.ts";
-import type { Start } from "./run.ts";
 
 const LENGTHS = { rounds: "5", seconds: "5", warmup: "20" };
 

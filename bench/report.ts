@@ -1,16 +1,5 @@
-import type { Contender } from "./contender.ts";
+import type { Measurement, Report } from "./comparison.ts";
 import { median } from "./median.ts";
-import type { Measurement } from "./turns.ts";
-
-/** All that one run measured. `--output json` prints it as it is. */
-export interface Report {
-  readonly date: string;
-  readonly machine: string;
-  /** Repeats the measurement. */
-  readonly command: string;
-  readonly contenders: readonly Pick<Contender, "name" | "conditions">[];
-  readonly measurements: readonly Measurement[];
-}
 
 /** Takes the rounds of one contender in one phase. The first contender is the reference of all ratios. */
 interface Row {
@@ -110,4 +99,16 @@ function diskBytesPerCopy(puts: readonly Measurement[]): number {
   const rows = puts.reduce((sum, { good }) => sum + good, 0);
   const last = puts.at(-1)!;
   return last.diskBytes / (rows * last.memory.length);
+}
+
+/**
+ * Replaces one part of a page that people write otherwise: the text between `<!-- generated: NAME -->` and
+ * the next `<!-- end -->`. Throws if the page has no such part.
+ */
+export function withPart(page: string, name: string, content: string): string {
+  const [start, end] = [`<!-- generated: ${name} -->`, "<!-- end -->"];
+  const from = page.indexOf(start);
+  const to = page.indexOf(end, from);
+  if (from < 0 || to < 0) throw new Error(`the page has no part "${start} … ${end}"`);
+  return `${page.slice(0, from + start.length)}\n\n${content}\n\n${page.slice(to)}`;
 }

@@ -1,7 +1,5 @@
-import { type ArrivalProcess, Arrivals, type Step } from "./arrivals.ts";
+import { createHistogram, type RecordableHistogram } from "node:perf_hooks";
 import { LoadSender, type SendOutcome } from "./load-sender.ts";
-import { GoodSlices } from "./recovery.ts";
-import { isGood, StepCounts, type StepResult } from "./step-counts.ts";
 
 /**
  * The two ways to load a cluster. The nodes take turns.
@@ -147,4 +145,238 @@ export async function runClosedLoop(
   const durationMs = performance.now() - startMs;
   sender.close();
   return (good / durationMs) * 1_000;
+}
+
+/**
+ * When requests are due, whatever happens to earlier ones. That makes the load open. Poisson arrivals are
+ * like many independent users. Uniform arrivals show a single burst better. The same seed gives the same
+ * arrivals.
+ */
+export type ArrivalProcess = "poisson" | "uniform";
+
+export const ARRIVAL_PROCESSES: readonly ArrivalProcess[] = ["poisson", "uniform"];
+
+/** A period with a constant mean rate. */
+export interface Step {
+  readonly ratePerSecond: number;
+  readonly seconds: number;
+}
+
+export class Arrivals {
+  readonly #steps: readonly Step[];
+  readonly #process: ArrivalProcess;
+  readonly #random: () => number;
+  #step = 0;
+  #stepStartMs = 0;
+  #nextMs = 0;
+
+  /** `random`: uniform in [0, 1). Every rate is above 0. */
+  constructor(steps: readonly Step[], process: ArrivalProcess, random: () => number) {
+    this.#steps = steps;
+    this.#process = process;
+    this.#random = random;
+    this.#nextMs = this.#gapMs();
+    this.#enterStep();
+  }
+
+  /** When the next request is due, in milliseconds from the start; undefined after the last. */
+  get nextMs(): number | undefined {
+    return this.#step < this.#steps.length ? this.#nextMs : undefined;
+  }
+
+  /** The step that the next request belongs to. */
+  get step(): number {
+    return this.#step;
+  }
+
+  advance(): void {
+    this.#nextMs += this.#gapMs();
+    this.#enterStep();
+  }
+
+  #gapMs(): number {
+    const step = this.#steps[this.#step];
+    if (step === undefined) return 0;
+    const meanMs = 1_000 / step.ratePerSecond;
+    return this.#process === "uniform" ? meanMs : -Math.log(1 - this.#random()) * meanMs;
+  }
+
+  /**
+   * If a gap reaches past the end of a step, it is drawn again there. That is correct, because exponential
+   * gaps have no memory.
+   */
+  #enterStep(): void {
+    for (let step = this.#steps[this.#step]; step !== undefined; step = this.#steps[this.#step]) {
+      const endMs = this.#stepStartMs + step.seconds * 1_000;
+      if (this.#nextMs < endMs) return;
+      this.#stepStartMs = endMs;
+      this.#step += 1;
+      this.#nextMs = endMs + this.#gapMs();
+    }
+  }
+}
+
+/** Marsaglia's xorshift32. Its numbers are good enough: runs must be repeatable, not secret. */
+export function seededRandom(seed: number): () => number {
+  let state = seed | 0 || 1;
+  return () => {
+    state ^= state << 13;
+    state ^= state >>> 17;
+    state ^= state << 5;
+    return (state >>> 0) / 2 ** 32;
+  };
+}
+
+/**
+ * How long an overload outlives its cause. Requests are sorted into slices by the time when they were due.
+ * After the load has fallen below the capacity, the cluster has recovered at the end of the last bad slice.
+ */
+/**
+ * One second. In shorter slices, a hiccup of a quarter of a second would count as an overload that lasted
+ * until then.
+ */
+export const SLICE_MS = 1_000;
+
+/** A slice is bad if a smaller share of its requests is good. */
+const GOOD_SHARE_MIN = 0.99;
+
+interface Slice {
+  due: number;
+  good: number;
+}
+
+export class GoodSlices {
+  readonly #slices: Slice[] = [];
+
+  /** `dueMs` counts from the start of the run. */
+  count(dueMs: number, good: boolean): void {
+    const index = Math.floor(dueMs / SLICE_MS);
+    while (this.#slices.length <= index) this.#slices.push({ due: 0, good: 0 });
+    const slice = this.#slices[index]!;
+    slice.due += 1;
+    if (good) slice.good += 1;
+  }
+
+  /** Milliseconds after `fromMs`. Undefined if the last slices before `untilMs` are still bad. */
+  recoveryMs(fromMs: number, untilMs: number): number | undefined {
+    const first = Math.floor(fromMs / SLICE_MS);
+    const end = Math.min(this.#slices.length, Math.floor(untilMs / SLICE_MS));
+    let bad = end - 1;
+    while (bad >= first && isWell(this.#slices[bad]!)) bad -= 1;
+    if (bad === end - 1) return undefined;
+    return Math.max(0, (bad + 1) * SLICE_MS - fromMs);
+  }
+}
+
+/** In a slice of few requests, a single one that is not good is no sign of overload. */
+function isWell({ due, good }: Slice): boolean {
+  return due - good <= Math.max(1, due * (1 - GOOD_SHARE_MIN));
+}
+
+/**
+ * The results of the requests of one step. Each request counts in the step in which it was due.
+ *
+ * Latency runs from the time when a request was due, not from when it was sent. So a generator or a server
+ * that falls behind cannot hide it ("coordinated omission"). Histograms are the HdrHistogram of Node.js, with
+ * three digits.
+ */
+export interface StepResult {
+  readonly offeredPerSecond: number;
+  readonly seconds: number;
+  readonly due: number;
+  /** Answered 2xx within the deadline. */
+  readonly good: number;
+  readonly goodPerSecond: number;
+  /** 503 with Retry-After. */
+  readonly refused: number;
+  /** Any other answer, also a 503 without Retry-After. */
+  readonly otherAnswers: Readonly<Record<string, number>>;
+  readonly timedOut: number;
+  readonly connectionFailed: number;
+  /** In milliseconds. Null if there was no such answer. */
+  readonly goodMs: Quantiles | null;
+  readonly refusedMs: Quantiles | null;
+  /** How late the generator itself sent. Every figure above contains this delay. */
+  readonly sendLagMs: Quantiles | null;
+  readonly sentLate: number;
+}
+
+export interface Quantiles {
+  readonly p50: number;
+  readonly p99: number;
+  readonly p999: number;
+  readonly max: number;
+}
+
+/** A request counts as late if it is sent later than this after it was due. */
+const SENT_LATE_MS = 10;
+
+class StepCounts {
+  #due = 0;
+  #good = 0;
+  #refused = 0;
+  #timedOut = 0;
+  #connectionFailed = 0;
+  #sentLate = 0;
+  readonly #otherAnswers: Record<string, number> = {};
+  readonly #goodUs = histogram();
+  readonly #refusedUs = histogram();
+  readonly #lagUs = histogram();
+
+  sent(lagMs: number): void {
+    this.#due += 1;
+    if (lagMs > SENT_LATE_MS) this.#sentLate += 1;
+    record(this.#lagUs, lagMs);
+  }
+
+  done(outcome: SendOutcome, latencyMs: number): void {
+    if (outcome.kind === "timed_out") this.#timedOut += 1;
+    else if (outcome.kind === "connection_failed") this.#connectionFailed += 1;
+    else if (isGood(outcome)) {
+      this.#good += 1;
+      record(this.#goodUs, latencyMs);
+    } else if (outcome.answer.status === 503 && outcome.answer.retryAfter) {
+      this.#refused += 1;
+      record(this.#refusedUs, latencyMs);
+    } else {
+      const status = String(outcome.answer.status);
+      this.#otherAnswers[status] = (this.#otherAnswers[status] ?? 0) + 1;
+    }
+  }
+
+  result({ ratePerSecond, seconds }: { ratePerSecond: number; seconds: number }): StepResult {
+    return {
+      offeredPerSecond: ratePerSecond,
+      seconds,
+      due: this.#due,
+      good: this.#good,
+      goodPerSecond: this.#good / seconds,
+      refused: this.#refused,
+      otherAnswers: this.#otherAnswers,
+      timedOut: this.#timedOut,
+      connectionFailed: this.#connectionFailed,
+      goodMs: quantiles(this.#goodUs),
+      refusedMs: quantiles(this.#refusedUs),
+      sendLagMs: quantiles(this.#lagUs),
+      sentLate: this.#sentLate,
+    };
+  }
+}
+
+function isGood(outcome: SendOutcome): boolean {
+  return outcome.kind === "answered" && outcome.answer.status >= 200 && outcome.answer.status < 300;
+}
+
+function histogram(): RecordableHistogram {
+  return createHistogram({ lowest: 1, highest: 600_000_000, figures: 3 });
+}
+
+function record(histogramUs: RecordableHistogram, ms: number): void {
+  histogramUs.record(Math.max(1, Math.round(ms * 1_000)));
+}
+
+function quantiles(histogramUs: RecordableHistogram): Quantiles | null {
+  if (histogramUs.count === 0) return null;
+  const ms = (percentile: number): number => histogramUs.percentile(percentile) / 1_000;
+  return { p50: ms(50), p99: ms(99), p999: ms(99.9), max: histogramUs.max / 1_000 };
 }

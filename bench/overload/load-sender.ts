@@ -1,5 +1,4 @@
 import { connect, type Socket } from "node:net";
-import { AnswerParser, type SeenAnswer } from "./answer-parser.ts";
 
 /**
  * Sends requests over keep-alive connections, with one unanswered request per connection. At its deadline, a
@@ -187,3 +186,113 @@ class Connection {
 }
 
 const READ_BYTES = 4_096;
+
+/**
+ * Reads HTTP/1.1 answers from a byte stream, and keeps of each only what a load test counts. The client of
+ * Node.js would cost three times as much per request, and the generator shares the machine with the nodes.
+ *
+ * It knows only what a node's key-value port sends: a Content-Length or none, never chunks. Anything else
+ * throws.
+ */
+export interface SeenAnswer {
+  readonly status: number;
+  readonly retryAfter: boolean;
+  /** The server ends the connection after this answer. */
+  readonly closes: boolean;
+}
+
+export class AnswerParser {
+  readonly #onAnswer: (answer: SeenAnswer) => void;
+  #rest: Buffer | undefined;
+  #bodyLeft = 0;
+  #answer: SeenAnswer | undefined;
+
+  constructor(onAnswer: (answer: SeenAnswer) => void) {
+    this.#onAnswer = onAnswer;
+  }
+
+  /** The caller may overwrite the bytes afterwards. */
+  push(received: Buffer): void {
+    const chunk = this.#rest === undefined ? received : Buffer.concat([this.#rest, received]);
+    this.#rest = undefined;
+    let at = 0;
+    while (at < chunk.length || this.#answer !== undefined) {
+      if (this.#answer === undefined) {
+        const end = chunk.indexOf("\r\n\r\n", at, "latin1");
+        if (end === -1) {
+          this.#rest = Buffer.from(chunk.subarray(at));
+          return;
+        }
+        this.#readHead(chunk.toString("latin1", at, end));
+        at = end + 4;
+      }
+      const skipped = Math.min(this.#bodyLeft, chunk.length - at);
+      at += skipped;
+      this.#bodyLeft -= skipped;
+      if (this.#bodyLeft > 0) return;
+      const answer = this.#answer!;
+      this.#answer = undefined;
+      this.#onAnswer(answer);
+    }
+  }
+
+  #readHead(head: string): void {
+    if (!head.startsWith("HTTP/1.1 ")) throw new Error(`not an HTTP/1.1 answer: ${head.slice(0, 80)}`);
+    if (/\r\ntransfer-encoding:/i.test(head)) throw new Error("an answer in chunks, which no node sends");
+    const status = Number(head.slice(9, 12));
+    const length = /\r\ncontent-length: *(\d+)/i.exec(head)?.[1];
+    this.#bodyLeft = status === 204 ? 0 : Number(length ?? 0);
+    this.#answer = {
+      status,
+      retryAfter: /\r\nretry-after:/i.test(head),
+      closes: /\r\nconnection: *close/i.test(head),
+    };
+  }
+}
+
+/**
+ * The requests of the load. Puts always write new keys, so that no run makes siblings. Gets read keys that
+ * were put before the measurement. Every request tells the node its deadline.
+ */
+export type Workload = "put" | "get" | "mixed";
+
+export const WORKLOADS: readonly Workload[] = ["put", "get", "mixed"];
+
+export interface RequestTextOptions {
+  readonly workload: Workload;
+  readonly valueBytes: number;
+  readonly deadlineMs: number;
+  /** Number of keys that `preload` makes for gets. */
+  readonly keys: number;
+  /** Uniform in [0, 1). */
+  readonly random: () => number;
+}
+
+/** By all loads of this process, because one round after another uses the same cluster. */
+let keysWritten = 0;
+
+export class RequestText {
+  readonly #options: RequestTextOptions;
+  readonly #putTail: string;
+  readonly #getTail: string;
+
+  constructor(options: RequestTextOptions) {
+    this.#options = options;
+    const { deadlineMs, valueBytes } = options;
+    this.#getTail = `?timeout_ms=${deadlineMs} HTTP/1.1\r\nHost: localhost\r\n`;
+    this.#putTail = `${this.#getTail}Content-Length: ${valueBytes}\r\n\r\n${"x".repeat(valueBytes)}`;
+    this.#getTail += "\r\n";
+  }
+
+  /** The put of key number `index`, for later gets. */
+  preload(index: number): string {
+    return `PUT /v1/kv/overload/read-${index}${this.#putTail}`;
+  }
+
+  next(): string {
+    const { workload, random, keys } = this.#options;
+    const puts = workload === "put" || (workload === "mixed" && random() < 0.5);
+    if (puts) return `PUT /v1/kv/overload/put-${keysWritten++}${this.#putTail}`;
+    return `GET /v1/kv/overload/read-${Math.floor(random() * keys)}${this.#getTail}`;
+  }
+}

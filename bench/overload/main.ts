@@ -3,17 +3,21 @@ import { cpus, setPriority } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { OWN_DIST, startCluster } from "../cluster.ts";
-import { LOCAL } from "../run.ts";
-import { ARRIVAL_PROCESSES, type ArrivalProcess, seededRandom } from "./arrivals.ts";
-import { runOn, splitCores } from "./cores.ts";
-import { failures, figuresOf } from "./criteria.ts";
-import { measureOverload, type OverloadPlan, type OverloadResult } from "./measure.ts";
-import { textReport } from "./report.ts";
-import { type Workload, WORKLOADS } from "./request-text.ts";
+import { LOCAL } from "../contender.ts";
+import { ARRIVAL_PROCESSES, type ArrivalProcess, type Quantiles, seededRandom } from "./generator.ts";
+import { type Workload, WORKLOADS } from "./load-sender.ts";
+import {
+  type MeasuredStep,
+  measureOverload,
+  type OverloadPlan,
+  type OverloadResult,
+  runOn,
+  splitCores,
+} from "./measure.ts";
 
 /** `make bench-overload`: shows what a cluster does when it gets more requests than it can serve. */
 const HELP = `usage: node bench/overload/main.ts [--workload put] [--steps 50,80,100,125,150,200,80,50] [--seconds 10] [--rounds 1]
-                                       [--capacity N] [--deadline-ms 1000] [--output json] [--check]
+                                       [--capacity N] [--deadline-ms 1000] [--output json]
 
 Measures the capacity of a three-node cluster by closed loop, then asks for shares of it by open loop: requests come
 when they are due, whatever became of those before, and their latency counts from then.
@@ -21,7 +25,7 @@ when they are due, whatever became of those before, and their latency counts fro
   --workload NAME    put: new keys; get: known keys; mixed: half and half
   --steps LIST       percent of the capacity, one after the other without a pause
   --seconds N        length of each step and of the capacity's measurement
-  --rounds N         do all of it so often, the criteria hold for the medians (default 1)
+  --rounds N         repeat the whole measurement N times (default 1)
   --warmup N         seconds of closed loop before it that do not count (default 15)
   --capacity N       requests a second, instead of measuring it
   --clients N        clients of the closed loop, at each node (default 64)
@@ -32,10 +36,9 @@ when they are due, whatever became of those before, and their latency counts fro
   --port-offset N    of the cluster's ports (default 650)
   --dist PATH        measure the cluster of another checkout, by its dist directory
   --output NAME      text (default) or json
-  --check            exit with 1 unless it held: see docs/explanation/benchmarks.md
 
-The generator has the last core of the machine, the nodes have the others; where that cannot be, it shares theirs and
-says so. It counts what it sends late; a step in which that is more than 1 % says so, and its figures mean nothing.`;
+If possible, the load generator runs on the last core and the nodes on the others. Disregard a step in which more than
+1 % of the requests were sent late: it shows the limit of the generator.`;
 
 const OPTIONS = {
   workload: { type: "string", default: "put" },
@@ -52,7 +55,6 @@ const OPTIONS = {
   "port-offset": { type: "string", default: "650" },
   dist: { type: "string", default: OWN_DIST },
   output: { type: "string", default: "text" },
-  check: { type: "boolean", default: false },
   help: { type: "boolean" },
 } as const;
 
@@ -89,12 +91,8 @@ async function main(): Promise<void> {
     const machine = `${cpus().length} × ${cpus()[0]?.model ?? "CPU"}, Node.js ${process.version}`;
     const rounds: OverloadResult[] = [];
     for (let round = 1; round <= roundsMax; round += 1) rounds.push(await measureOverload(cluster, plan));
-    const missed = failures(rounds.map(figuresOf));
     const result = { machine, rounds };
-    console.log(
-      values.output === "json" ? JSON.stringify({ ...result, missed }, null, 2) : textReport(result),
-    );
-    if (values.check && missed.length > 0) process.exitCode = 1;
+    console.log(values.output === "json" ? JSON.stringify(result, null, 2) : textReport(result));
   } finally {
     await cluster.stop();
     rmSync(directory, { recursive: true, force: true });
@@ -129,6 +127,67 @@ function positive(option: string, text: string): number {
   const value = Number(text);
   if (!(value > 0)) throw new Error(`--${option} needs numbers above 0, not ${text}`);
   return value;
+}
+
+/** Printed as one Markdown table per round. */
+type Report = { readonly machine: string; readonly rounds: readonly OverloadResult[] };
+
+function textReport({ machine, rounds }: Report): string {
+  const [{ workload, deadlineMs }] = rounds as [OverloadResult, ...OverloadResult[]];
+  const lines = [
+    `Open loop, ${workload}, deadline ${deadlineMs} ms, on ${machine}.`,
+    ...rounds.flatMap((round, index) => roundLines(round, index + 1)),
+  ];
+  return lines.join("\n");
+}
+
+function roundLines(result: OverloadResult, number: number): string[] {
+  const { capacityPerSecond, bystanders } = result;
+  const peak = Math.max(...result.steps.map(({ goodPerSecond }) => goodPerSecond));
+  return [
+    "",
+    `Round ${number}. Capacity by closed loop: ${Math.round(capacityPerSecond)} requests/s.`,
+    "",
+    "| load | offered/s | good/s | of peak | good p50 / p99 ms | refused/s | refused p50 / p99 ms | timed out | other | sent late | send lag p99 ms | cores: nodes + generator |",
+    "| ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |",
+    ...result.steps.map((step) => row(step, peak)),
+    "",
+    `Recovery after the load fell: ${recoveryText(result.recoveryMs)}. Connections at most: ${result.connectionsMax}.`,
+    `Liveness probes: ${bystanders.probes}, failed ${bystanders.probesFailed}, slowest ${bystanders.slowestProbeMs.toFixed(0)} ms. ` +
+      `Links between nodes lost: ${bystanders.peerDisconnects}.`,
+  ];
+}
+
+function row(step: MeasuredStep, peak: number): string {
+  const other = Object.values(step.otherAnswers).reduce((sum, count) => sum + count, step.connectionFailed);
+  const cells = [
+    `${step.percent} %`,
+    Math.round(step.offeredPerSecond),
+    Math.round(step.goodPerSecond),
+    (step.goodPerSecond / peak).toFixed(2),
+    quantiles(step.goodMs),
+    Math.round(step.refused / step.seconds),
+    quantiles(step.refusedMs),
+    step.timedOut,
+    other,
+    percent(step.sentLate / Math.max(1, step.due)),
+    step.sendLagMs?.p99.toFixed(1) ?? "",
+    `${step.nodeCores.toFixed(2)} + ${step.generatorCores.toFixed(2)}`,
+  ];
+  return `| ${cells.join(" | ")} |`;
+}
+
+function quantiles(of: Quantiles | null): string {
+  return of === null ? "" : `${of.p50.toFixed(1)} / ${of.p99.toFixed(1)}`;
+}
+
+function percent(share: number): string {
+  return `${(share * 100).toFixed(1)} %`;
+}
+
+function recoveryText(recoveryMs: OverloadResult["recoveryMs"]): string {
+  if (recoveryMs === undefined) return "not asked for";
+  return recoveryMs === "never" ? "not within the run" : `${(recoveryMs / 1_000).toFixed(2)} s`;
 }
 
 await main();

@@ -3,9 +3,8 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { OWN_DIST, startCluster } from "../cluster.ts";
-import { type Contender, usageOf } from "../contender.ts";
+import { type Contender, LOCAL, usageOf } from "../contender.ts";
 import { type Generator, runLoad } from "../load.ts";
-import { LOCAL } from "../run.ts";
 import { type ServerCommand, startServers } from "../servers.ts";
 
 /** A system that DynamoKV is compared with, in one setting. */

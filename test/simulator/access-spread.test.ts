@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import type { AccessRules } from "../../node/core/auth/acl.ts";
-import { ScaleWorld } from "./scale/scale-world.ts";
+import { ScaleWorld } from "./scale-world.ts";
 
 const NODES = 30;
 const SPREADS_MS = 5_000;

@@ -1,4 +1,4 @@
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { type Mark, RARE_MARKS, REQUIRED_MARKS } from "./coverage-marks.ts";
 import { type Exploration, missingMarks } from "./exploration.ts";
 
@@ -83,9 +83,8 @@ export function summaryLine(summary: ExplorationSummary): string {
   );
 }
 
-/** Undefined if no summary was stored. */
-export function readSummary(file: string): ExplorationSummary | undefined {
-  return existsSync(file) ? (JSON.parse(readFileSync(file, "utf8")) as ExplorationSummary) : undefined;
+export function readSummary(file: string): ExplorationSummary {
+  return JSON.parse(readFileSync(file, "utf8")) as ExplorationSummary;
 }
 
 export function writeSummary(file: string, summary: ExplorationSummary): void {

@@ -72,7 +72,7 @@ export const HARMLESS_FAULTS: ReadonlySet<FaultKind> = new Set([
 ]);
 
 /** Kinds that make a replica forget, or cut it off from the nodes that could tell it or return its data. */
-export const FORGETFUL_FAULTS: ReadonlySet<FaultKind> = new Set([
+const FORGETFUL_FAULTS: ReadonlySet<FaultKind> = new Set([
   "lost_database",
   "old_snapshot",
   "isolation",

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { arePartitionsUnserved } from "../../common/api/health.ts";
 import { partitionOf, positionOf } from "../../node/core/ring/ring.ts";
-import { ScaleWorld } from "./scale/scale-world.ts";
+import { ScaleWorld } from "./scale-world.ts";
 import { BUCKET } from "./workload/bucket.ts";
 import { simulatedHash } from "./world/simulated-hash.ts";
 

@@ -1,13 +1,13 @@
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import { cellName, type Cell } from "./catalogue/all-faults.ts";
+import { type Cell, cellName } from "./catalogue/all-faults.ts";
+import type { Violation } from "./checker.ts";
 import { comparedCopies, convergedAfter } from "./convergence.ts";
 import type { FaultCluster } from "./fault-cluster.ts";
 import { FaultLoad } from "./fault-load.ts";
-import type { Violation } from "./checker.ts";
-import { RingChangeLoad } from "./ring-change-load.ts";
-import type { RunResult, WorkloadResult } from "./run-result.ts";
+import type { SideSummary } from "./operation-log.ts";
+import { RingChangeLoad, type RingChangeResult } from "./ring-change-load.ts";
 import type { Workload } from "./workloads/workload.ts";
 
 /**
@@ -200,4 +200,47 @@ function keepHistory(
   }));
   const text = JSON.stringify({ cell: name, failures, histories }, null, 1);
   writeFileSync(path.join(cluster.directory, `failed-run-${runs}.json`), text);
+}
+
+/** What one run of one cell showed. */
+export interface RunResult {
+  /** The end of the run, in ISO 8601. */
+  readonly at: string;
+  readonly nodeVersion: string;
+  readonly fault: string;
+  readonly w: number;
+  /** How long the fault lasted. */
+  readonly faultMs: number;
+  /** The duration of the whole run, from the first load to the last read. */
+  readonly wallMs: number;
+  readonly workloads: Readonly<Record<string, WorkloadResult>>;
+  /** Calls that began during the fault, by side. */
+  readonly sides: Readonly<Record<string, SideSummary>>;
+  /**
+   * The time from the last write until all roots are equal and no hint is left. Null if the bound is reached.
+   */
+  readonly convergeMs: number | null;
+  /** Only in cells with ring changes. */
+  readonly changes?: RingChangeResult;
+  /** What must not be. Empty if the run passed. */
+  readonly failures: readonly string[];
+}
+
+export interface WorkloadResult {
+  readonly operations: number;
+  readonly ok: number;
+  /** Calls that certainly had no effect. */
+  readonly failed: number;
+  /** Calls rejected by nodes that are not members. No other count includes them. */
+  readonly outside: number;
+  /** Calls that may have been applied. */
+  readonly unknown: number;
+  readonly reads: number;
+  readonly staleReads: number;
+  readonly siblingsMax: number;
+  readonly lost: number;
+  readonly resurrected: number;
+  readonly corrupt: number;
+  /** All other violations: the kinds unknown, refused, duplicate and stale of checker.ts. */
+  readonly wrong: number;
 }

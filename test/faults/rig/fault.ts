@@ -6,9 +6,9 @@ import type { FaultLoad, Side } from "./fault-load.ts";
  * functions. The load, the checks and the wait for convergence are the same for all faults (fault-run.ts).
  */
 export interface Fault {
-  /** A short name for the results and the page, for example "netsplit 2|3, drop". */
+  /** A short name for the results, for example "netsplit 2|3, drop". */
   readonly name: string;
-  /** One sentence for the page. */
+  /** One sentence for `--help`. */
   readonly about: string;
   /** The disks that the nodes need from their first start on. */
   readonly disks: Disks;

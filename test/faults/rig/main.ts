@@ -4,31 +4,32 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { enterPrivateNetwork } from "../../private-network.ts";
-import { treeCommit } from "../../tree-commit.ts";
 import { readSummary } from "../../simulator/exploration-summary.ts";
 import { readDetections } from "../../simulator/mutants/detection.ts";
-import { allCells, cellName, type Cell } from "./catalogue/all-faults.ts";
+import { treeCommit } from "../../tree-commit.ts";
+import { allCells, allFaults, type Cell, cellName } from "./catalogue/all-faults.ts";
 import { ClusterPool } from "./cluster-pool.ts";
 import { runCell } from "./fault-run.ts";
-import { updatedPage } from "./reliability-page.ts";
-import { ResultsFile } from "./results-file.ts";
-import type { RunResult } from "./run-result.ts";
-import { summarize } from "./run-summary.ts";
+import { quantileMs } from "./operation-log.ts";
+import { ResultsFile, type StoredResult, totals, updateResultsTable } from "./results.ts";
 import { SeededDraw } from "./seeded-draw.ts";
 
 const HELP = `usage: node test/faults/rig/main.ts [--hours 1] [--cells REGEXP] [--seed N] [--fresh] [--page-only] [--output json]
 
-Runs the cells of the fault tests at length, and writes docs/explanation/reliability.md from all results so far. Linux, root or user
-namespaces, nft and cc are needed; everything happens in a network of its own.
+Runs the fault tests repeatedly in a private network namespace, then updates the table in docs/explanation/reliability.md
+from all stored results. Requires Linux, nft, cc, and either root or user namespaces.
 
-  --hours N       how long; the run under way is finished (default 1)
-  --cells REGEXP  only cells whose names match, such as 'netsplit.*W=2' or 'ring changes'
-  --seed N        the order of the cells and the length of the faults (default: another one each time)
-  --fresh         put earlier results aside first
-  --page-only     run nothing and write the page; without any result the fault tests' parts of it stay as they are
-  --output NAME   text (default) or json: a line for each run
+  --hours N       how long to run; the last run is completed (default 1)
+  --cells REGEXP  run only the matching combinations, such as 'kill.*W=2' or 'ring changes'
+  --seed N        determines the order of the runs and the fault durations (default: from the clock)
+  --fresh         archive the stored results first
+  --page-only     only update the table
+  --output NAME   text (default) or json: one line per run
 
-Ends with 1 where a run failed, with 2 where it could not start.`;
+Exits with 1 if a run failed, and with 2 if it could not start.
+
+Faults:
+${allFaults.map(({ name, about }) => `  ${name}: ${about}`).join("\n")}`;
 
 const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
 const PAGE = path.join(ROOT, "docs/explanation/reliability.md");
@@ -94,15 +95,12 @@ async function main(args: readonly string[]): Promise<void> {
   const results = file.read();
   writePage(results);
   if (results.length === 0) {
-    say(
-      options,
-      `no result in ${file.path}: what docs/explanation/reliability.md shows of the fault tests stays; the rest is written`,
-    );
+    say(options, `no results in ${file.path}: the fault test row of the table is unchanged`);
     return;
   }
-  const { runs, failedRuns, counts } = summarize(results);
-  if (options.json) process.stdout.write(`${JSON.stringify({ runs, failedRuns, ...counts })}\n`);
-  const { operations, lost, resurrected, corrupt } = counts;
+  const counts = totals(results);
+  if (options.json) process.stdout.write(`${JSON.stringify(counts)}\n`);
+  const { runs, failedRuns, operations, lost, resurrected, corrupt } = counts;
   say(
     options,
     `all in all: ${runs} runs, ${failedRuns} failed, ${operations} operations, ` +
@@ -166,7 +164,7 @@ function inOrder(cells: readonly Cell[], draw: SeededDraw): Cell[] {
 async function runOne(
   pool: ClusterPool,
   { cell, draw, commit }: { cell: Cell; draw: SeededDraw; commit: string },
-): Promise<RunResult> {
+): Promise<StoredResult> {
   const usualMs = cell.changes ? CHANGES_DURATION_MS : DURATION_MS;
   const faultMs = Math.round(draw.between(...(cell.fault.durationMs ?? usualMs)));
   const cluster = await pool.take(cell);
@@ -174,15 +172,17 @@ async function runOne(
   return { ...(await runCell(cluster, cell, { faultMs, convergeMsMax })), commit };
 }
 
-function tell(options: Options, number: string, result: RunResult): void {
+function tell(options: Options, number: string, result: StoredResult): void {
   if (options.json) {
     process.stdout.write(`${JSON.stringify(result)}\n`);
     return;
   }
-  const { counts, sides } = summarize([result]);
-  const { operations, lost, resurrected, corrupt, staleReads } = counts;
-  const available = sides
-    .map(({ side, available: share }) => `${side} ${(100 * share).toFixed(1)} %`)
+  const { operations, lost, resurrected, corrupt, staleReads } = totals([result]);
+  const available = Object.entries(result.sides)
+    .map(
+      ([name, side]) =>
+        `${name} ${((100 * side.ok) / side.operations).toFixed(1)} % (p99 ${quantileMs(side.durations, 0.99)} ms)`,
+    )
     .join(", ");
   const converged = result.convergeMs === null ? "did not converge" : `converged in ${result.convergeMs} ms`;
   const changed = result.changes;
@@ -203,9 +203,9 @@ function say(options: Options, line: string): void {
   (options.json ? process.stderr : process.stdout).write(`${line}\n`);
 }
 
-function writePage(results: readonly RunResult[]): void {
-  const data = { results, plantedBugs: readDetections(), exploration: readSummary(EXPLORATION) };
-  writeFileSync(PAGE, updatedPage(readFileSync(PAGE, "utf8"), data));
+function writePage(results: readonly StoredResult[]): void {
+  const page = readFileSync(PAGE, "utf8");
+  writeFileSync(PAGE, updateResultsTable(page, results, readSummary(EXPLORATION), readDetections()));
   spawnSync(path.join(ROOT, "node_modules/.bin/prettier"), ["--write", "--log-level", "warn", PAGE], {
     stdio: "inherit",
   });

@@ -234,7 +234,7 @@ interface Created {
 }
 
 /** Returns a function that ends the counting. */
-export function countAttempts(onAttempt: (requestId: string) => void): () => void {
+function countAttempts(onAttempt: (requestId: string) => void): () => void {
   const listener = (message: unknown): void => {
     const { headers } = (message as Created).request;
     const id = headers[headers.indexOf(REQUEST_ID_HEADER) + 1];

@@ -242,7 +242,7 @@ export interface Outage {
 }
 
 /** A network partition into up to three sides, dead nodes, full disks, broken links, or a mixture. */
-export function drawOutage(cluster: Cluster, random: SeededRandom): Outage {
+function drawOutage(cluster: Cluster, random: SeededRandom): Outage {
   const { hosts, network, scenario } = cluster;
   const ids = hosts.map(({ id }) => id);
   const sideCount = random.pick([1, 2, 2, 3]);

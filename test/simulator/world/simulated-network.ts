@@ -456,14 +456,14 @@ function newSide(incarnation: Incarnation): Side {
   return { incarnation, open: false, closing: false };
 }
 
-export function pairName(left: NodeId, right: NodeId): string {
+function pairName(left: NodeId, right: NodeId): string {
   return left < right ? linkName(left, right) : linkName(right, left);
 }
 
 const linkNames = new Map<NodeId, Map<NodeId, string>>();
 
 /** Names are stored, because an existing string is found by its identity, and a new one must be hashed. */
-export function linkName(from: NodeId, to: NodeId): string {
+function linkName(from: NodeId, to: NodeId): string {
   let names = linkNames.get(from);
   if (names === undefined) linkNames.set(from, (names = new Map()));
   let name = names.get(to);

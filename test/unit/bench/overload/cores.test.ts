@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { coresAllowed, coresOf, runOn, splitOf } from "../../../../bench/overload/cores.ts";
+import { coresAllowed, coresOf, runOn, splitOf } from "../../../../bench/overload/measure.ts";
 
 describe("cores of an overload", () => {
   it("are read from the kernel's list of ranges", () => {

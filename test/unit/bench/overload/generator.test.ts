@@ -1,7 +1,17 @@
-import { expect } from "chai";
-import http, { type RequestListener, type Server, type ServerResponse } from "node:http";
+import http from "node:http";
+import type { RequestListener, Server, ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
-import { type LoadTarget, runClosedLoop, runOpenLoop } from "../../../../bench/overload/generator.ts";
+import { expect } from "chai";
+import {
+  type ArrivalProcess,
+  Arrivals,
+  GoodSlices,
+  type LoadTarget,
+  runClosedLoop,
+  runOpenLoop,
+  seededRandom,
+  SLICE_MS,
+} from "../../../../bench/overload/generator.ts";
 
 describe("load generator", () => {
   let server: Server | undefined;
@@ -91,5 +101,83 @@ describe("load generator", () => {
     const target = await serve((request) => request.socket.destroy());
     const { steps } = await runOpenLoop(target, open(100, 0.2));
     expect(steps[0]).to.include({ due: 19, connectionFailed: 19 });
+  });
+});
+
+const STEPS = [
+  { ratePerSecond: 1_000, seconds: 2 },
+  { ratePerSecond: 4_000, seconds: 1 },
+];
+
+function all(process: ArrivalProcess, seed = 1): { dueMs: number; step: number }[] {
+  const arrivals = new Arrivals(STEPS, process, seededRandom(seed));
+  const seen: { dueMs: number; step: number }[] = [];
+  for (let dueMs = arrivals.nextMs; dueMs !== undefined; dueMs = arrivals.nextMs) {
+    seen.push({ dueMs, step: arrivals.step });
+    arrivals.advance();
+  }
+  return seen;
+}
+
+describe("arrivals", () => {
+  it("come at the rate of their step and in order, uniform or not", () => {
+    for (const process of ["uniform", "poisson"] as const) {
+      const seen = all(process);
+      const counts = [0, 1].map((step) => seen.filter((arrival) => arrival.step === step).length);
+      // Four standard deviations of a Poisson count are 180 and 253.
+      expect(counts[0], process).to.be.within(1_820, 2_180);
+      expect(counts[1], process).to.be.within(3_747, 4_253);
+      for (const { dueMs, step } of seen)
+        expect(dueMs).to.be.within(step === 0 ? 0 : 2_000, step === 0 ? 2_000 : 3_000);
+      for (let i = 1; i < seen.length; i++) expect(seen[i]!.dueMs).to.be.at.least(seen[i - 1]!.dueMs);
+    }
+  });
+
+  it("have equal gaps where uniform, and gaps as scattered as they are long where Poisson", () => {
+    const spread = (process: ArrivalProcess): number => {
+      const dues = all(process).flatMap(({ dueMs, step }) => (step === 0 ? [dueMs] : []));
+      const gaps = dues.slice(1).map((dueMs, i) => dueMs - dues[i]!);
+      const mean = gaps.reduce((sum, gap) => sum + gap, 0) / gaps.length;
+      return Math.sqrt(gaps.reduce((sum, gap) => sum + (gap - mean) ** 2, 0) / gaps.length) / mean;
+    };
+    expect(spread("uniform")).to.be.below(0.001);
+    expect(spread("poisson")).to.be.within(0.85, 1.15);
+  });
+
+  it("are the same for the same seed", () => {
+    expect(all("poisson", 7)).to.deep.equal(all("poisson", 7));
+    expect(all("poisson", 7)).not.to.deep.equal(all("poisson", 8));
+  });
+});
+
+/** `shares`: the percentage of good requests in each slice. A slice has 200 requests. */
+function slices(shares: readonly number[]): GoodSlices {
+  const counted = new GoodSlices();
+  shares.forEach((share, slice) => {
+    for (let i = 0; i < 200; i++) counted.count(slice * SLICE_MS + i, i < share * 2);
+  });
+  return counted;
+}
+
+describe("recovery", () => {
+  const fromMs = 2 * SLICE_MS;
+  const untilMs = 6 * SLICE_MS;
+
+  it("ends with the last slice in which too many were not good", () => {
+    expect(slices([100, 50, 50, 100, 98, 100]).recoveryMs(fromMs, untilMs)).to.equal(3 * SLICE_MS);
+  });
+
+  it("takes no time where all was good at once, whatever was before", () => {
+    expect(slices([0, 0, 99, 100, 100, 100]).recoveryMs(fromMs, untilMs)).to.equal(0);
+  });
+
+  it("is unknown where the run ends in trouble", () => {
+    expect(slices([100, 50, 100, 100, 100, 90]).recoveryMs(fromMs, untilMs)).to.equal(undefined);
+  });
+
+  it("takes one failure among few for no trouble", () => {
+    const few = new GoodSlices();
+    for (let slice = 0; slice < 4; slice++) few.count(slice * SLICE_MS, slice !== 3);
+    expect(few.recoveryMs(0, 4 * SLICE_MS)).to.equal(0);
   });
 });

@@ -1,10 +1,75 @@
-import { planChange } from "../../../node/core/reconfig/plan.ts";
-import { type Step, takeStep } from "../../../node/core/reconfig/transitions.ts";
-import { ringDigest } from "../../../node/core/ring/document.ts";
-import type { NumberedRing, Ring } from "../../../node/core/ring/ring.ts";
-import { simulatedHash } from "../world/simulated-hash.ts";
-import type { Sent } from "./message-ledger.ts";
-import { nodeIdOf, type ScaleWorld, zoneOf } from "./scale-world.ts";
+import { planChange } from "../../node/core/reconfig/plan.ts";
+import { type Step, takeStep } from "../../node/core/reconfig/transitions.ts";
+import { ringDigest } from "../../node/core/ring/document.ts";
+import type { NumberedRing, Ring } from "../../node/core/ring/ring.ts";
+import { nodeIdOf, type ScaleOptions, ScaleWorld, type Sent, zoneOf } from "./scale-world.ts";
+import { simulatedHash } from "./world/simulated-hash.ts";
+
+/** Messages and bytes that one node sent, on average. */
+export type SentByNode = Readonly<Record<"messages" | "bytes", number>>;
+
+/** What one cluster of the simulator showed. */
+export interface ClusterFigures {
+  readonly nodes: number;
+  /** From the start of the first process until all nodes are connected and know each other. */
+  readonly boot: SentByNode;
+  /** From the request for a ring until all nodes serve it. */
+  readonly form: SentByNode & { readonly formedMs: number };
+  readonly decided: readonly DecidedSpread[];
+  readonly gossiped: readonly GossipSpread[];
+  /** What was sent per second, for each kind of message. */
+  readonly rest: ReadonlyMap<string, SentByNode>;
+  /** The longest message of each kind, in bytes. */
+  readonly longest: ReadonlyMap<string, number>;
+}
+
+export interface ClusterPlan extends ScaleOptions {
+  /** The number of epochs for each of the two ways to spread them. */
+  readonly epochs: number;
+  readonly restMs: number;
+}
+
+/** After this time, nodes have no more news of each other to pass on. */
+const SETTLE_MS = 5_000;
+const KNOWN_MS_MAX = 120_000;
+
+export async function figuresOf(plan: ClusterPlan): Promise<ClusterFigures> {
+  const { nodes, epochs, restMs } = plan;
+  const world = new ScaleWorld(plan);
+  const taken = (): SentByNode => byNode(sum(world.messages.take().byName, ""), nodes);
+  await world.boot();
+  const boot = taken();
+  const formedMs = await world.form();
+  const form = { ...taken(), formedMs };
+  await world.until("a ring known of everywhere", KNOWN_MS_MAX, () =>
+    world.isKnownEverywhere(world.ringOf(0)),
+  );
+  const decided: DecidedSpread[] = [];
+  const gossiped: GossipSpread[] = [];
+  for (let epoch = 0; epoch < epochs; epoch++) {
+    await world.rest(SETTLE_MS);
+    decided.push(await spreadByProposer(world, (7 * epoch + 1) % nodes));
+    await world.rest(SETTLE_MS);
+    gossiped.push(await spreadByGossip(world, (5 * epoch + 3) % nodes));
+  }
+  await world.rest(SETTLE_MS);
+  world.messages.take();
+  await world.rest(restMs);
+  const rest = perSecond(world.messages.take().byName, nodes, restMs / 1_000);
+  return { nodes, boot, form, decided, gossiped, rest, longest: world.messages.longest };
+}
+
+function byNode({ messages, bytes }: SentByNode, nodes: number): SentByNode {
+  return { messages: messages / nodes, bytes: bytes / nodes };
+}
+
+function perSecond(
+  byName: ReadonlyMap<string, Sent>,
+  nodes: number,
+  seconds: number,
+): ReadonlyMap<string, SentByNode> {
+  return new Map([...byName].map(([name, sent]) => [name, byNode(sent, nodes * seconds)]));
+}
 
 /** Times are virtual milliseconds. */
 export interface DecidedSpread {
@@ -36,7 +101,7 @@ const SPREAD_MS_MAX = 120_000;
  * nodes. The epochs are a join of a node that does not exist, and its cancellation. They move nothing, and
  * cause no further epochs.
  */
-export async function spreadByProposer(world: ScaleWorld, proposer: number): Promise<DecidedSpread> {
+async function spreadByProposer(world: ScaleWorld, proposer: number): Promise<DecidedSpread> {
   const before = world.ringOf(proposer);
   const epoch = before.epoch + 1;
   world.messages.take();
@@ -51,7 +116,7 @@ export async function spreadByProposer(world: ScaleWorld, proposer: number): Pro
 }
 
 /** Spreads a decided epoch that its proposer did not announce. At first, only one node serves it. */
-export async function spreadByGossip(world: ScaleWorld, first: number): Promise<GossipSpread> {
+async function spreadByGossip(world: ScaleWorld, first: number): Promise<GossipSpread> {
   const next = nextOf(world.ringOf(first));
   world.messages.take();
   const startedMs = world.loop.nowMs;

@@ -1,7 +1,7 @@
 import { expect } from "chai";
+import { measureInTurns } from "../../../bench/comparison.ts";
 import type { Contender } from "../../../bench/contender.ts";
 import type { LoadPhase } from "../../../bench/load.ts";
-import { measureInTurns } from "../../../bench/turns.ts";
 
 describe("turns of a benchmark", () => {
   const loads: string[] = [];

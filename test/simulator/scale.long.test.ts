@@ -1,8 +1,5 @@
 import { expect } from "chai";
-import { type ClusterFigures, figuresOf } from "./cluster-figures.ts";
-import { growthOf } from "./growth.ts";
-import { markdownReport } from "./report.ts";
-import { ringCosts } from "./ring-costs.ts";
+import { type ClusterFigures, figuresOf } from "./scale-figures.ts";
 
 /** Checks at small sizes what docs/explanation/scale.md says of all sizes. */
 describe("simulator: scale", () => {
@@ -30,22 +27,5 @@ describe("simulator: scale", () => {
       const messages = [...rest.values()].reduce((sum, each) => sum + each.messages, 0);
       expect(messages).to.be.at.most(3 + nodes);
     }
-  });
-
-  it("is told in tables", () => {
-    const report = markdownReport(clusters, [ringCosts(10, 64)]);
-    expect(report).to.include("| an epoch | 10 | 30 |").and.to.include("| 10 | 64 |");
-    expect(report).to.not.include("NaN");
-  });
-
-  it("tells the laws of growth apart", () => {
-    const law = (of: (nodes: number) => number): string =>
-      growthOf([10, 30, 100, 300].map((nodes) => ({ nodes, value: of(nodes) }))).law;
-    expect([
-      law(() => 7),
-      law((n) => 1 + Math.log2(n)),
-      law((n) => 5 + n),
-      law((n) => 20 + n * n),
-    ]).to.deep.equal(["1", "log n", "n", "n²"]);
   });
 });

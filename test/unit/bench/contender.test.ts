@@ -4,7 +4,7 @@ import { expect } from "chai";
 
 /** Starts one contender, and then works until it is interrupted. */
 const BENCHMARK = `
-  import { whileRunning } from ${JSON.stringify(new URL("../../../bench/run.ts", import.meta.url).href)};
+  import { whileRunning } from ${JSON.stringify(new URL("../../../bench/contender.ts", import.meta.url).href)};
   const contender = { stop: async () => console.log("stopped") };
   await whileRunning([async () => contender], (_, interrupted) => {
     console.log("running");

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { AnswerParser, type SeenAnswer } from "../../../../bench/overload/answer-parser.ts";
+import { AnswerParser, RequestText, type SeenAnswer } from "../../../../bench/overload/load-sender.ts";
 
 const STREAM =
   "HTTP/1.1 204 No Content\r\nX-Dynamo-Context: abc\r\n\r\n" +
@@ -41,5 +41,13 @@ describe("answer parser", () => {
       /chunks/,
     );
     expect(() => parse([Buffer.from("SMTP ready\r\n\r\n")])).to.throw(/not an HTTP/);
+  });
+});
+
+describe("the requests of the overload benchmark", () => {
+  it("put no key of an earlier round again, which would give it a sibling", () => {
+    const options = { workload: "put", valueBytes: 1, deadlineMs: 1_000, keys: 1, random: () => 0 } as const;
+    const rounds = [new RequestText(options), new RequestText(options)];
+    expect(new Set(rounds.flatMap((round) => [round.next(), round.next()])).size).to.equal(4);
   });
 });

@@ -1,13 +1,14 @@
-import { md5Digester } from "../../../node/adapters/runtime.ts";
-import { digestMessage } from "../../../node/core/membership/gossip.ts";
-import { type ChangeRequest, planChange, previewChange } from "../../../node/core/reconfig/plan.ts";
-import { takeStep } from "../../../node/core/reconfig/transitions.ts";
-import { formedRing, parseRing, ringBytes, ringDigest } from "../../../node/core/ring/document.ts";
-import { routesOf } from "../../../node/core/ring/preference-list.ts";
-import type { Ring } from "../../../node/core/ring/ring.ts";
-import { encodeControl } from "../../../node/core/rpc/rpc.ts";
-import { heapBytesOf } from "./heap.ts";
-import { nodeIdOf, zoneOf } from "./scale-world.ts";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
+import { md5Digester } from "../../node/adapters/runtime.ts";
+import { digestMessage } from "../../node/core/membership/gossip.ts";
+import { type ChangeRequest, planChange, previewChange } from "../../node/core/reconfig/plan.ts";
+import { takeStep } from "../../node/core/reconfig/transitions.ts";
+import { formedRing, parseRing, ringBytes, ringDigest } from "../../node/core/ring/document.ts";
+import { routesOf } from "../../node/core/ring/preference-list.ts";
+import type { Ring } from "../../node/core/ring/ring.ts";
+import { encodeControl } from "../../node/core/rpc/rpc.ts";
+import { nodeIdOf, zoneOf } from "../../test/simulator/scale-world.ts";
 
 /**
  * What a ring of this size costs one thread of a node. Times are medians in milliseconds, on this machine.
@@ -114,4 +115,19 @@ function medianMs(run: () => unknown): number {
     sumMs += tookMs;
   }
   return times.sort((a, b) => a - b)[times.length >>> 1]!;
+}
+
+setFlagsFromString("--expose-gc");
+const collectGarbage = runInNewContext("gc") as () => void;
+
+const COPIES = 4;
+
+/** The heap bytes that one result of `make` needs, as the mean of a few. */
+function heapBytesOf(make: () => unknown): number {
+  const kept: unknown[] = [make()];
+  collectGarbage();
+  const before = process.memoryUsage().heapUsed;
+  for (let copy = 0; copy < COPIES; copy++) kept.push(make());
+  collectGarbage();
+  return Math.max(0, process.memoryUsage().heapUsed - before) / (kept.length - 1);
 }

@@ -1,5 +1,5 @@
 import { parseArgs } from "node:util";
-import { type ClusterFigures, figuresOf } from "./cluster-figures.ts";
+import { type ClusterFigures, figuresOf } from "../../test/simulator/scale-figures.ts";
 import { markdownReport } from "./report.ts";
 import { ringCosts } from "./ring-costs.ts";
 

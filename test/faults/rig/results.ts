@@ -1,0 +1,120 @@
+/** Stores the results of `make faults`, and generates the table in docs/explanation/reliability.md. */
+import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync } from "node:fs";
+import path from "node:path";
+import { line, withPart } from "../../../bench/report.ts";
+import { type ExplorationSummary, shortcomings } from "../../simulator/exploration-summary.ts";
+import type { Detection } from "../../simulator/mutants/detection.ts";
+import type { RunResult, WorkloadResult } from "./fault-run.ts";
+
+export interface StoredResult extends RunResult {
+  /** The commit that was tested, from test/tree-commit.ts. */
+  readonly commit: string;
+}
+
+/**
+ * Appends one line of JSON after each run. So the results of several invocations add up, and an interrupted
+ * one loses nothing. The file is below `.local/`, because figures of one machine do not belong to the
+ * sources.
+ */
+export class ResultsFile {
+  readonly path: string;
+
+  constructor(file: string) {
+    this.path = path.resolve(file);
+  }
+
+  append(result: StoredResult): void {
+    mkdirSync(path.dirname(this.path), { recursive: true });
+    appendFileSync(this.path, `${JSON.stringify(result)}\n`);
+  }
+
+  /** In the order in which the results were made. */
+  read(): StoredResult[] {
+    if (!existsSync(this.path)) return [];
+    const lines = readFileSync(this.path, "utf8").split("\n");
+    return lines.filter((json) => json !== "").map((json) => JSON.parse(json) as StoredResult);
+  }
+
+  /**
+   * Renames the file, because runs of an older program prove nothing about this one. Returns its new path.
+   */
+  setAside(): string | undefined {
+    if (!existsSync(this.path)) return undefined;
+    const aside = `${this.path}.until-${new Date().toISOString().replaceAll(":", "")}`;
+    renameSync(this.path, aside);
+    return aside;
+  }
+}
+
+/** Sums over all workloads of all the runs. */
+export function totals(results: readonly RunResult[]) {
+  const workloads = results.flatMap((result) => Object.values(result.workloads));
+  const sum = (name: keyof WorkloadResult): number =>
+    workloads.reduce((total, counts) => total + counts[name], 0);
+  return {
+    runs: results.length,
+    failedRuns: results.filter(({ failures }) => failures.length > 0).length,
+    operations: sum("operations"),
+    lost: sum("lost"),
+    resurrected: sum("resurrected"),
+    corrupt: sum("corrupt"),
+    wrong: sum("wrong"),
+    staleReads: sum("staleReads"),
+  };
+}
+
+/**
+ * Returns the page with a new results table. Fault results exist only on the machine that produced them, so
+ * the page keeps its fault test row if `results` is empty. Throws if the page has no place for the table.
+ */
+export function updateResultsTable(
+  page: string,
+  results: readonly StoredResult[],
+  exploration: ExplorationSummary,
+  detections: readonly Detection[],
+): string {
+  const rows = [
+    "| Test | Measured on | Size | Result |",
+    "| --- | --- | --- | --- |",
+    ...(results.length > 0 ? [faultsRow(results)] : (page.match(/^\| Fault tests .*/m) ?? [])),
+    simulatorRow(exploration),
+    mutantsRow(detections),
+  ];
+  return withPart(page, "results", rows.join("\n"));
+}
+
+function faultsRow(results: readonly StoredResult[]): string {
+  const { runs, failedRuns, operations, lost, resurrected, corrupt, wrong } = totals(results);
+  const versions = distinct(results.map(({ nodeVersion }) => nodeVersion));
+  const minutes = Math.round(results.reduce((sum, { wallMs }) => sum + wallMs, 0) / 60_000);
+  return line([
+    "Fault tests",
+    `${commits(results)}, ${results.at(-1)!.at.slice(0, 10)}, Node.js ${versions}`,
+    `${runs} runs, ${minutes} minutes, ${operations} operations`,
+    `${failedRuns} runs failed; ${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt, ${wrong} wrong`,
+  ]);
+}
+
+function simulatorRow(exploration: ExplorationSummary): string {
+  const { at, seeds, operations } = exploration;
+  return line([
+    "Simulator",
+    `${commits([exploration])}, ${at.slice(0, 10)}`,
+    `${seeds} seeds, ${operations} operations`,
+    shortcomings(exploration).join("; ") || "no violations",
+  ]);
+}
+
+function mutantsRow(detections: readonly Detection[]): string {
+  const missed = detections.filter(({ seed }) => seed === null).map(({ name }) => `\`${name}\``);
+  const result = missed.length === 0 ? "all caught" : `not caught: ${missed.join(", ")}`;
+  return line(["Mutants", commits(detections), `${detections.length} mutants`, result]);
+}
+
+function commits(results: readonly { readonly commit: string }[]): string {
+  return distinct(results.map(({ commit }) => `\`${commit}\``));
+}
+
+function distinct(values: readonly string[]): string {
+  return [...new Set(values)].join(", ");
+}
