@@ -21,7 +21,7 @@ JOBS ?= $(shell node -p 'os.availableParallelism()')
 DYNAMOKV := ./dynamokv
 PACKAGES := node_modules/.package-lock.json
 MOCHA := node_modules/.bin/mocha
-UNIT := test/unit test/paper test/tidy test/simulator
+UNIT := test/unit test/paper test/architecture test/simulator
 # The test files of a directory, unless FILE names others.
 files = $(or $(FILE),$(shell find test/$(1) -name '*.test.ts' | sort))
 IN_NAMESPACES = test/in-lanes.sh $(JOBS) 'node test/private-network.ts'
@@ -134,7 +134,7 @@ demo-down: ## Stop and remove what `make demo` started
 sim: $(PACKAGES) ## Run the simulator, e.g. make sim ARGS="--seed 7"
 	@npm run sim -- $(ARGS)
 
-faults: $(PACKAGES) ## Do real faults to real clusters for HOURS=1 and write docs/explanation/reliability.md
+faults: $(PACKAGES) ## Inject faults into real clusters for HOURS=1 and update the table in docs/explanation/reliability.md
 	@npm run --silent faults -- --hours $(HOURS) $(ARGS)
 
 bench: $(PACKAGES) ## Run the benchmarks

@@ -4,8 +4,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect } from "chai";
 import { dump } from "js-yaml";
-import { ALERT_CASES, type Series } from "../tidy/alert-cases.ts";
-import { type Alert, ALERTS, dashboardQueries } from "../tidy/chart-queries.ts";
+import { ALERT_CASES, type Series } from "../architecture/alert-cases.ts";
+import { type Alert, ALERTS, dashboardQueries } from "../architecture/chart-queries.ts";
 
 describe("the chart's alerts and dashboard in promtool", () => {
   it("Prometheus understands the dashboard, and its verdict is that of most nodes", () => {

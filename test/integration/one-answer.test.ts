@@ -4,8 +4,8 @@ import { expect } from "chai";
 import { partitionOf, positionOf } from "../../client/routing.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import { arePartitionsUnserved, canRead } from "../../common/api/health.ts";
+import { projectRoot } from "../architecture/source-tree.ts";
 import { endAtOnce, signalAtOnce } from "../faults/rig/node-signals.ts";
-import { projectRoot } from "../tidy/source-tree.ts";
 import { adminAnswer } from "./admin-answer.ts";
 import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
 

@@ -132,7 +132,7 @@ function run(model: Model, { seconds }: { seconds: number }): { seen: Seen[]; li
   return { seen, line };
 }
 
-/** Marsaglia's xorshift32, as in bench/overload/arrivals.ts. */
+/** Marsaglia's xorshift32, as in bench/overload/generator.ts. */
 function seeded(seed: number): () => number {
   let state = seed;
   return () => {

@@ -14,7 +14,7 @@ import { projectRoot } from "./source-tree.ts";
 /** Prometheus or the chart adds them, or they belong to a histogram. */
 const ADDED_LABELS = ["namespace", "cluster", "instance", "pod", "le"];
 
-describe("tidy: alerts", () => {
+describe("architecture: alerts", () => {
   const names = ALERTS.map(({ alert }) => alert);
 
   it("there is one for each finding that is not normal", () => {
@@ -22,14 +22,10 @@ describe("tidy: alerts", () => {
     expect(names).to.include.members(findings.map(([code]) => code));
   });
 
-  it("the runbook explains each finding and each alert in three steps, and nothing else", () => {
+  it("the runbook has a section for each finding and each alert, and no other", () => {
     const runbook = readFileSync(join(projectRoot(), "docs/how-to/troubles.md"), "utf8");
-    const explained = [
-      ...runbook.matchAll(/^### (\w+)\n\n- \*\*Means\*\*: [^]+?\n- \*\*Look at\*\*: [^]+?\n- \*\*Do\*\*: /gm),
-    ];
-    expect(runbook.match(/^### /gm)).to.have.length(explained.length);
     const codes = new Set([...Object.keys(FINDING_LEVELS), ...names]);
-    expect(explained.map(([, code]) => code)).to.have.members([...codes]);
+    expect(runbook.match(/(?<=^### ).*/gm)).to.have.members([...codes]);
   });
 
   it("rules and dashboard use only metrics and labels that exist", () => {

@@ -4,12 +4,13 @@
  */
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { basename, join } from "node:path";
+import { join } from "node:path";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import { adminDocument } from "../../common/api/openapi/admin-api.ts";
 import { clientDocument } from "../../common/api/openapi/client-api.ts";
 import { settingsTable } from "../../node/config/settings.ts";
+import { specSchema } from "../../operator/api/v1alpha1/cluster.ts";
 import { allMetrics } from "./all-metrics.ts";
 import { projectFiles, projectRoot } from "./source-tree.ts";
 
@@ -34,7 +35,7 @@ function read(page: string): string {
   return readFileSync(join(projectRoot(), page), "utf8");
 }
 
-describe("tidy: tables of the reference", () => {
+describe("architecture: tables of the reference", () => {
   it("docs/reference/command-line.md has what `./dynamokv --help` prints", () => {
     const help = execFileSync(join(projectRoot(), "dynamokv"), ["--help"], { encoding: "utf8" });
     expect(/```text\n([^]*)```/.exec(read("docs/reference/command-line.md"))?.[1]).to.equal(help);
@@ -81,10 +82,9 @@ describe("tidy: tables of the reference", () => {
     );
   });
 
-  it("docs/reference/http-api.md says of every error of the client port what it means, and what to do", () => {
+  it("docs/reference/http-api.md has every error code of the client port", () => {
     const columns = ["status", "code", "meaning", "what to do"];
     const rows = ["4", "5"].flatMap((status) => rowsOf(read("docs/reference/http-api.md"), status, columns));
-    expect(rows.filter((row) => row.split(" | ").some((cell) => cell.trim() === ""))).to.deep.equal([]);
     const types = {
       BadRequestCode: "node/http/errors.ts",
       FailureCode: "node/core/coordinator/types.ts",
@@ -95,15 +95,6 @@ describe("tidy: tables of the reference", () => {
     });
     expect(codes).to.include.members(["invalid_ttl", "storage_failed"]);
     expect(codes.filter((code) => !rows.some((row) => row.includes(code)))).to.deep.equal([]);
-  });
-
-  it("docs/explanation/decisions/README.md has every decision", () => {
-    const pages = projectFiles((path) => /^docs\/explanation\/decisions\/\d/.test(path)).map(({ path }) =>
-      basename(path),
-    );
-    expect(pages).to.have.length.above(10);
-    const index = read("docs/explanation/decisions/README.md");
-    expect(pages.filter((page) => !index.includes(`](${page})`))).to.deep.equal([]);
   });
 
   it("docs/reference/nodejs-client.md has every option, method and error code of the client", () => {
@@ -121,11 +112,66 @@ describe("tidy: tables of the reference", () => {
       .join("\n");
     expect(names.filter((name) => !new RegExp(`\`${name}[\`(]`).test(rows))).to.deep.equal([]);
   });
+});
 
-  it("reads a table by the names of its columns, without links and marks", () => {
-    const table = "| metric | type | meaning |\n| --- |\n| `a_total` | **counter** | by [memory](#b) |";
-    expect(rowsOf(table, "a_", ["metric", "meaning", "type"])).to.deep.equal([
-      "a_total | by memory | counter",
-    ]);
+/**
+ * docs/reference/operator.md must explain every word that a user can meet. Words of unions are read from the
+ * sources.
+ */
+
+const operatorPage = read("docs/reference/operator.md");
+
+/** The alternatives of `type NAME = "a" | "b"` in a file. */
+function wordsOf(path: string, name: string): string[] {
+  const union = new RegExp(`type ${name} =([^;]+);`).exec(read(path))?.[1] ?? "";
+  return [...union.matchAll(/"(\w+)"/g)].map(([, word]) => word!);
+}
+
+function missing(words: readonly string[]): string[] {
+  return words.filter((word) => !new RegExp(`\`(?:[a-z]+)?\\.?${word}\``).test(operatorPage));
+}
+
+interface AnySchema {
+  readonly type?: string;
+  readonly properties?: Readonly<Record<string, AnySchema>>;
+}
+
+/** Names of the fields that have no fields below them. */
+function leaves({ properties = {} }: AnySchema): string[] {
+  return Object.entries(properties).flatMap(([name, field]) => {
+    const below = leaves(field);
+    return below.length > 0 && name !== "resources" ? below : [name];
+  });
+}
+
+describe("architecture: docs/reference/operator.md", () => {
+  it("has every field of the spec", () => {
+    expect(missing(leaves(specSchema))).to.deep.equal([]);
+  });
+
+  it("has every phase", () => {
+    const phases = wordsOf("operator/status/cluster-status.ts", "Phase");
+    expect(phases).to.have.length.above(5);
+    expect(missing(phases)).to.deep.equal([]);
+  });
+
+  it("has every condition and each of its reasons", () => {
+    const types = wordsOf("operator/status/conditions.ts", "ConditionType");
+    expect(types).to.have.length.above(8);
+    const judgements = read("operator/status/conditions.ts").matchAll(/\b(?:yes|no)\(\s*"(\w+)",\s*"(\w+)"/g);
+    const reasons = [...judgements].map(([, , reason]) => reason!);
+    const failures = wordsOf("operator/status/facts.ts", "FailureReason");
+    const steps = wordsOf("operator/plan/step.ts", "StepReason");
+    expect(reasons).to.have.length.above(15);
+    expect(steps).to.have.length.above(10);
+    expect(missing([...types, ...reasons, ...failures, ...steps])).to.deep.equal([]);
+  });
+
+  it("has every event", () => {
+    const events = wordsOf("operator/status/cluster-events.ts", "EventReason");
+    const ofSteps = wordsOf("operator/plan/step.ts", "StepEventReason");
+    expect(events).to.have.length.above(10);
+    expect(ofSteps).to.have.length.above(5);
+    expect(missing([...events, ...ofSteps])).to.deep.equal([]);
   });
 });

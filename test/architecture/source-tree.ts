@@ -1,5 +1,5 @@
 /**
- * The files that the tidy tests check: all files of the project on disk, without those that `.gitignore`
+ * The files that the architecture tests check: all files of the project on disk, without those that `.gitignore`
  * leaves out. They are read from disk and not from git, so a tree without a `.git` directory is checked in
  * the same way. Every rule is a function of `SourceFile[]`, so a test can pass made-up files instead of the
  * real ones.

@@ -6,11 +6,9 @@
  *
  * To repair the lockfile, remove the package's entry and run `npm install --package-lock-only`.
  */
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-
 import { expect } from "chai";
-
 import { projectRoot } from "./source-tree.ts";
 
 interface LockedPackage {
@@ -26,7 +24,7 @@ function readJson(name: string): unknown {
   return JSON.parse(readFileSync(join(projectRoot(), name), "utf8"));
 }
 
-describe("tidy: lockfile", () => {
+describe("architecture: packages", () => {
   const { packages } = readJson("package-lock.json") as { packages: Record<string, LockedPackage> };
 
   it("has an entry for every package that another names, optional ones of other platforms included", () => {
@@ -67,5 +65,12 @@ describe("tidy: lockfile", () => {
     ];
     expect(versions).to.deep.equal(Array(4).fill(version));
     expect(client.dependencies).to.deep.equal({ undici: dependencies!["undici"] });
+  });
+
+  it("the Python package has the same version, no dependencies, and a py.typed marker", () => {
+    const { version } = readJson("package.json") as LockedPackage;
+    const manifest = readFileSync(join(projectRoot(), "client/python/pyproject.toml"), "utf8");
+    expect(manifest).to.include(`\nversion = "${version}"\n`).and.to.include("\ndependencies = []\n");
+    expect(existsSync(join(projectRoot(), "client/python/dynamokv/py.typed"))).to.equal(true);
   });
 });

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { expect } from "chai";
 import { treeCommit } from "../tree-commit.ts";
 
-describe("tidy: the commit that figures are published of", () => {
+describe("the commit that figures are published of", () => {
   let folder = "";
   const git = (...args: string[]): void => {
     const identity = ["-c", "user.name=test", "-c", "user.email=test@localhost"];

@@ -1,14 +1,78 @@
 /** Checks that the documentation refers to files, headings and environment variables that exist. */
 import { posix } from "node:path";
+import { expect } from "chai";
+import { ENV } from "../../common/api/deployment.ts";
+import { projectFiles, type SourceFile } from "./source-tree.ts";
 
-import type { SourceFile } from "./source-tree.ts";
+describe("architecture: documentation", () => {
+  const files = projectFiles();
+  const paths = files.map(({ path }) => path);
+
+  it("the project's documents, settings and lockfile are seen", () => {
+    const known = ["README.md", "package.json", "package-lock.json", "Makefile", ".ci/run"];
+    expect(known.filter((path) => !paths.includes(path))).to.deep.equal([]);
+    expect(paths.filter((path) => path.startsWith("docs/")).length).to.be.greaterThan(3);
+  });
+
+  it("every environment variable is documented, and every documented one is read", () => {
+    expect(undocumentedVariables(files, Object.values(ENV))).to.deep.equal([]);
+  });
+
+  it("links of documents lead to files and headings that exist", () => {
+    expect(danglingLinks(files)).to.deep.equal([]);
+  });
+
+  it("source files that documents name exist", () => {
+    expect(missingSources(files)).to.deep.equal([]);
+  });
+
+  it("refuses a variable that only the code or only the document knows", () => {
+    const code = sourceFile("node/config/env.ts", `read("DYNAMOKV_A"); read("DYNAMOKV_B");`);
+    expect(
+      undocumentedVariables(
+        [code, sourceFile("docs/OPERATIONS.md", "DYNAMOKV_B, DYNAMOKV_OLD")],
+        ["DYNAMOKV_SET"],
+      ),
+    ).to.deep.equal([
+      "DYNAMOKV_A is explained neither in README.md nor in docs/",
+      "DYNAMOKV_SET is explained neither in README.md nor in docs/",
+      "DYNAMOKV_OLD is in the documents, but nothing reads it",
+    ]);
+    expect(undocumentedVariables([], [])).to.have.lengthOf(1);
+  });
+
+  it("refuses a link to a missing file or heading, and no other", () => {
+    const other = sourceFile("docs/API.md", "# Put, and get\n## `GET /v1/ring`\n## Twice\n## Twice\n");
+    const good =
+      "[a](docs/API.md) [b](docs/API.md#put-and-get) [c](docs/API.md#get-v1ring) [d](docs/) [e](#top)";
+    const more =
+      "[f](docs/API.md#twice-1) [g](https://example.org/none) `[h](none.md)`\n```\n[i](none.md)\n```\n";
+    expect(danglingLinks([sourceFile("README.md", `# Top\n${good}\n${more}`), other])).to.deep.equal([]);
+    const bad = sourceFile("docs/a.md", "[a](none.md)\n\n[b](API.md#none) ![c](d.png) [e](../)");
+    expect(danglingLinks([bad, other])).to.deep.equal([
+      "docs/a.md:1: none.md: there is no docs/none.md",
+      "docs/a.md:3: API.md#none: docs/API.md has no such heading",
+      "docs/a.md:3: d.png: there is no docs/d.png",
+    ]);
+  });
+
+  it("refuses the name of a source file that is gone, and no other", () => {
+    const code = sourceFile("node/a/put.ts", "");
+    const document = sourceFile("docs/a.md", "`node/a/put.ts`\n[put](../node/a/put.ts) `put.test.ts`");
+    expect(missingSources([code, document])).to.deep.equal(["docs/a.md:2: there is no put.test.ts"]);
+  });
+});
+
+function sourceFile(path: string, text: string): SourceFile {
+  return { path, text };
+}
 
 /**
  * A document explains every variable that a node reads, and every variable in a document exists.
  *
  * @param ofSettings variables whose names follow from settings, so that the code does not spell them
  */
-export function undocumentedVariables(files: readonly SourceFile[], ofSettings: readonly string[]): string[] {
+function undocumentedVariables(files: readonly SourceFile[], ofSettings: readonly string[]): string[] {
   const variable = /\bDYNAMOKV_[A-Z0-9_]*[A-Z0-9]\b/g;
   const spelt = (wanted: (path: string) => boolean): Set<string> => {
     const names = namesIn(
@@ -33,7 +97,7 @@ export function undocumentedVariables(files: readonly SourceFile[], ofSettings: 
 }
 
 /** Links of Markdown files must lead to existing files and headings. Links to the web are not checked. */
-export function danglingLinks(files: readonly SourceFile[]): string[] {
+function danglingLinks(files: readonly SourceFile[]): string[] {
   const byPath = new Map(files.map((file) => [file.path, file]));
   const folders = new Set(files.flatMap(({ path }) => ancestors(path)));
   const links = /(?<!!)\[[^\]\n]*\]\(<?([^)\s>]+)>?(?:\s+"[^"]*")?\)|!\[[^\]\n]*\]\(([^)\s]+)\)/g;
@@ -56,7 +120,7 @@ export function danglingLinks(files: readonly SourceFile[]): string[] {
 }
 
 /** Finds source files that a Markdown file names but that do not exist. A name may omit leading folders. */
-export function missingSources(files: readonly SourceFile[]): string[] {
+function missingSources(files: readonly SourceFile[]): string[] {
   const endings = new Set(files.flatMap(({ path }) => endingsOf(path)));
   const named = /(?<![\w.*/@-])(?:\.{1,2}\/)*((?:[\w.-]+\/)*[\w-][\w.-]*\.(?:ts|c|cjs|lua|sh))(?![\w*-])/g;
   return files
@@ -66,17 +130,6 @@ export function missingSources(files: readonly SourceFile[]): string[] {
         .filter(([, name = ""]) => !endings.has(name))
         .map((match) => `${path}:${lineAt(text, match.index)}: there is no ${match[1]}`),
     );
-}
-
-/** Finds directories of a person or a build machine, and package registries. The tree must build anywhere. */
-export function machineTraces(files: readonly SourceFile[]): string[] {
-  const traces =
-    /(?<![\w.~-])\/(?:work|home|Users|root|mnt)\/[\w.-]+|[A-Z]:\\Users\\|https?:\/\/(?:registry|npm|artifactory|nexus|goproxy|proxy)\b[\w.:-]*|"resolved"\s*:/g;
-  return files.flatMap((file) =>
-    [...file.text.matchAll(traces)].map(
-      (match) => `${file.path}:${lineAt(file.text, match.index)}: ${match[0]} ties the tree to a machine`,
-    ),
-  );
 }
 
 function lineAt(text: string, index: number): number {
