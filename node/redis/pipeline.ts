@@ -1,7 +1,7 @@
+import pLimit from "p-limit";
 import type { Command } from "./commands/command.ts";
 import { addAll, setMany, type Sums } from "./commands/strings.ts";
 import { busy, type Keys, type LongAnswer, valueBytesOf } from "./keyspace.ts";
-import { Places } from "./places.ts";
 import { BUFFER_BYTES, CLIENT_LIMITS, RedisError, type Reply } from "./resp.ts";
 
 /** An EXEC can bring thousands of commands. Each has its whole time from the moment when it begins. */
@@ -13,7 +13,7 @@ const AFTER_CLOSE_MS = 1_000;
 export class KeyCommands {
   readonly #order = new KeyOrder();
   readonly #joined = new JoinedWrites();
-  readonly #ofTransactions = new Places(OF_TRANSACTIONS_AT_ONCE);
+  readonly #ofTransactions = pLimit(OF_TRANSACTIONS_AT_ONCE);
   #beginBeforeMs = Infinity;
 
   /** Whether the last command was a write that an EXPIRE can join. */
@@ -45,7 +45,7 @@ export class KeyCommands {
         if (!isInAnswer) asked.keys.release();
       }
     };
-    return this.#order.run(asked.places, whole === undefined ? run : () => this.#ofTransactions.run(run));
+    return this.#order.run(asked.places, whole === undefined ? run : () => this.#ofTransactions(run));
   }
 }
 
@@ -94,7 +94,7 @@ interface OpenWrite {
   gaveLife: boolean;
 }
 
-export interface KeyCommand {
+interface KeyCommand {
   readonly command: Command;
   readonly args: readonly Buffer[];
   readonly keys: Keys;
@@ -113,7 +113,7 @@ type Work = () => Promise<Reply>;
  *
  * Each command keeps its place in the KeyOrder. The first one does the work, and the others find it done.
  */
-export class JoinedWrites {
+class JoinedWrites {
   readonly #open = new Map<string, OpenWrite>();
   /** Whether the last command was a write that an EXPIRE can join. */
   endsWithWrite = false;
