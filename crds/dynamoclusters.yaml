@@ -328,7 +328,7 @@ spec:
                       maximum: 68719476736
                     requestsMax:
                       type: integer
-                      description: Client requests at the same time. More get status 503.
+                      description: Concurrency limit for client reads, and for writes.
                       minimum: 1
                       maximum: 100000
                 buckets:

@@ -26,11 +26,10 @@ export interface AdministeredNode {
   readonly node: DynamoNode;
 }
 
-export interface AdminSurroundings {
+interface AdminSurroundings {
   readonly log: Log;
   /** The node must stop in good order, and start again. */
   readonly onRestartDue: () => void;
-  readonly isDraining: () => boolean;
 }
 
 export function ringAdmin({ self, node, transport, storage, timers }: AdministeredNode): RingAdmin {
@@ -113,7 +112,7 @@ export function clusterView(
 export function nodeAdmin(
   { self, node, transport, storage }: AdministeredNode,
   { dataDir }: Pick<NodeConfig, "dataDir">,
-  { log, onRestartDue }: Pick<AdminSurroundings, "log" | "onRestartDue">,
+  { log, onRestartDue }: AdminSurroundings,
 ): NodeAdmin {
   return new NodeAdmin({
     self,

@@ -32,11 +32,12 @@ import { answersOf, type ClusterView } from "./http/admin/cluster.ts";
 import type { NodeAdmin } from "./http/admin/routes.ts";
 import { AdminServer } from "./http/admin/server.ts";
 import { knownNames, type NodeStatus, RoutingTableText } from "./http/admin/status.ts";
-import { adminHttpLimits, defaultHttpLimits, type HttpLimits } from "./http/limits.ts";
+import { adminHttpLimits, defaultHttpLimits } from "./http/limits.ts";
 import { type HostPort, shutDownGracefully, type SideDoor } from "./http/listen.ts";
 import { ClientServer } from "./http/server.ts";
 import type { RedisObserver } from "./redis/connection.ts";
 import { RedisServer } from "./redis/server.ts";
+import { Admission } from "./server/admission.ts";
 import { SignIns } from "./server/authenticator.ts";
 import { copyListeners } from "./server/listener.ts";
 import { registerGauges } from "./telemetry/gauges.ts";
@@ -51,7 +52,7 @@ export interface RunningNode {
   shutDown(): Promise<void>;
 }
 
-export interface NodeSurroundings {
+interface NodeSurroundings {
   readonly version: string;
   readonly log: Log;
   /** Counted since the process began. */
@@ -89,9 +90,13 @@ export async function startNode(config: NodeConfig, around: NodeSurroundings): P
   const { registry, transport, storage, node, certificates } = member;
   names = () => knownNames({ self, directory: transport, membership: node.membership });
   const admin = nodeAdmin(member, config, surroundings);
-  const { clients, redis, administration, cluster } = serversOf(member, config, { names, admin, log });
+  const { clients, redis, administration, cluster, admission } = serversOf(member, config, {
+    names,
+    admin,
+    log,
+  });
   const certificate = certificates.clients;
-  registerGauges(registry, { ...member, certificate, version, clients, redis, cluster });
+  registerGauges(registry, { ...member, certificate, version, admission, redis, cluster });
   await node.clusterClock.settled(member.timers);
   await openPorts(config, { clients, redis, administration, certificates });
   // Until then, each port accepts one connection a turn.
@@ -317,16 +322,18 @@ interface Faces {
   readonly log: Log;
 }
 
-function clientLimitsOf({ valueBytesMax, requestsMax, connectionsMax }: NodeConfig): HttpLimits {
-  return { ...defaultHttpLimits, valueBytesMax, requestsMax, connectionsMax };
-}
-
 function serversOf(
   member: Member,
   config: NodeConfig,
   { names, admin, log }: Faces,
-): { clients: ClientServer; redis: RedisServer; administration: AdminServer; cluster: ClusterView } {
-  const limits = clientLimitsOf(config);
+): {
+  clients: ClientServer;
+  redis: RedisServer;
+  administration: AdminServer;
+  cluster: ClusterView;
+  admission: Admission;
+} {
+  const { valueBytesMax, connectionsMax } = config;
   const { self, node, status, secret, registry, transport } = member;
   const { membership, ring, budget } = node;
   const observer = httpEvents(registry, log, config.logLevel);
@@ -339,22 +346,20 @@ function serversOf(
   const cluster = clusterView(member, { status, answer: member.answerQuestion, ringChanges });
   const nowMs = (): number => node.clusterClock.nowMs();
   const signIns = new SignIns({ access: () => node.access.current, clusterKeys, nowMs, observer });
-  const clients = new ClientServer({
-    service: node,
-    nowMs,
-    signIns,
-    routingTable: () => routingTable.read(),
-    hasLeft: () => ring.standing() === "left",
-    limits,
-    budget,
-    requestTimeoutMs,
-    requestTimeoutMsMax,
-    observer,
-  });
+  const admission = new Admission(config.requestsMax, budget);
+  const kv = { service: node, admission, valueBytesMax, requestTimeoutMs, requestTimeoutMsMax, nowMs };
   return {
     cluster,
-    clients,
-    redis: redisServer({ node, clients, signIns, limits, config, observer: redisObserver }),
+    admission,
+    clients: new ClientServer({
+      kv,
+      signIns,
+      routingTable: () => routingTable.read(),
+      hasLeft: () => ring.standing() === "left",
+      limits: { ...defaultHttpLimits, connectionsMax },
+      observer,
+    }),
+    redis: redisServer({ node, admission, signIns, config, observer: redisObserver }),
     administration: new AdminServer({
       status,
       admin,
@@ -362,14 +367,7 @@ function serversOf(
       cluster,
       keys: clusterKeys,
       access: node.access,
-      data: {
-        page: (request) => node.page(request),
-        get: (request) => node.get(request),
-        put: (request) => node.put(request),
-        delete: (request) => node.delete(request),
-        budget,
-        requestTimeoutMsMax,
-      },
+      kv,
       metrics: withPeerNames(sharedMetrics(registry), names),
       limits: adminHttpLimits,
       observer,
@@ -385,7 +383,7 @@ interface Ports {
 }
 
 /** Opens the ports for clients and administrators, at all their addresses. */
-export async function openPorts(
+async function openPorts(
   config: NodeConfig,
   { clients, redis, administration, certificates }: Ports,
 ): Promise<void> {
@@ -412,19 +410,17 @@ function sideDoor(address: HostPort | undefined, serves: SideDoor["serves"]): re
 }
 
 /** The port for Redis clients, put together from the parts of a running node. */
-export function redisServer({
+function redisServer({
   node,
-  clients,
+  admission,
   signIns,
-  limits,
-  config: { settings, redisAddress: address },
+  config: { settings, redisAddress: address, valueBytesMax, connectionsMax },
   observer,
 }: {
   readonly node: DynamoNode;
-  readonly clients: ClientServer;
+  readonly admission: Admission;
   readonly signIns: SignIns;
-  readonly limits: Pick<HttpLimits, "valueBytesMax" | "connectionsMax">;
-  readonly config: Pick<NodeConfig, "settings" | "redisAddress">;
+  readonly config: NodeConfig;
   readonly observer: RedisObserver;
 }): RedisServer {
   const nowMs = (): number => node.clusterClock.nowMs();
@@ -432,13 +428,13 @@ export function redisServer({
     node: {
       service: node,
       change: (request) => node.change(request),
-      admission: clients.admission,
+      admission,
       ownersNeeded: () => {
         // All partitions have the same number of owners. A small ring has fewer than N.
         const owners = node.ring.current() === undefined ? 0 : node.ring.routes(0).read.owners.length;
         return { pr: Math.min(settings.readQuorum, owners), pw: Math.min(settings.writeQuorum, owners) };
       },
-      valueBytesMax: limits.valueBytesMax,
+      valueBytesMax,
       walkMsMax: settings.requestTimeoutMsMax,
       nowMs,
     },
@@ -452,6 +448,6 @@ export function redisServer({
       return 2 * members.filter(({ id }) => node.membership.isHealthy(id)).length <= members.length;
     },
     observer,
-    connectionsMax: limits.connectionsMax,
+    connectionsMax,
   });
 }

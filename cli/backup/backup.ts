@@ -31,7 +31,6 @@ export interface BackupProgress {
   readonly keys: number;
 }
 
-/** Nodes shorten the pages and rest while they have other clients (node/http/scan-pace.ts). */
 const PAGE_KEYS = 200;
 const PAGES_AT_ONCE = 1;
 /** In a large cluster there can be thousands. These few lead to the reason. */

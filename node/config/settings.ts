@@ -133,8 +133,8 @@ const ROWS: Readonly<Record<SettingName, Row>> = {
   ],
   requestsMax: [
     "count",
-    "1024",
-    "most reads of a user at once, and most writes; more get 503",
+    "256",
+    "concurrency limit for reads, and for writes; four times as many may queue",
     [1, 1_000_000],
   ],
   heldBytesMax: [

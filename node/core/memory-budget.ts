@@ -54,7 +54,6 @@ export class Footprint {
   #bytes = 0;
   #isOver = false;
   #isReleased = false;
-  #awaitsPeers = false;
 
   constructor(add: (bytes: number, own: number) => boolean) {
     this.#add = add;
@@ -63,15 +62,6 @@ export class Footprint {
   /** True if the request exceeds the budget. Then drop what was read, and refuse the request. */
   get isOver(): boolean {
     return this.#isOver;
-  }
-
-  /** True if this node has nothing to do for the request until a peer answers. */
-  get awaitsPeers(): boolean {
-    return this.#awaitsPeers;
-  }
-
-  awaitPeers(only: boolean): void {
-    this.#awaitsPeers = only;
   }
 
   grow(bytes: number): void {

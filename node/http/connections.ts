@@ -4,7 +4,7 @@ import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
 import { type ErrorAnswer, errorHeaders, errorText } from "./errors.ts";
 import type { HttpLimits, HttpObserver } from "./limits.ts";
-import { type ConnectionState, connectionState, endAndLinger, LINGER_MS, requestIdOf } from "./request.ts";
+import { type ConnectionState, connectionState, endAndLinger, LINGER_MS, requestIdFor } from "./request.ts";
 
 /**
  * The open connections of one port, never more than `max`.
@@ -164,7 +164,13 @@ export function answerConnectionErrors(server: Server, observer: HttpObserver): 
   });
   server.on("connect", (_request, socket) => {
     observer.connectionRefused("CONNECT");
-    const answer = { status: 405, code: "method_not_allowed", message: "this is not a proxy" };
+    // No method is allowed for a target that names another server.
+    const answer = {
+      status: 405,
+      code: "method_not_allowed",
+      message: "this is not a proxy",
+      headers: ["Allow", ""],
+    };
     // Node's parser has left the socket, and another connection may have it by now. So no more bytes may
     // reach it, neither of this piece nor of the next one. Without a reader, the end of the socket would go
     // unnoticed.
@@ -175,8 +181,7 @@ export function answerConnectionErrors(server: Server, observer: HttpObserver): 
     // An earlier answer may still be leaving, and the client must take it in time (connections.ts).
     socket.on("timeout", () => server.emit("timeout", socket));
     socket.resume();
-    // No method is allowed for a target that names another server.
-    afterwards(connectionState(socket).last?.response, () => refuse(socket, answer, ["Allow", ""]));
+    afterwards(connectionState(socket).last?.response, () => refuse(socket, answer));
   });
 }
 
@@ -230,11 +235,11 @@ function afterwards(last: ServerResponse | undefined, act: () => void): void {
   else last.once("finish", act);
 }
 
-function refuse(socket: Duplex, answer: ErrorAnswer, extraHeaders: readonly string[] = []): void {
+function refuse(socket: Duplex, answer: ErrorAnswer): void {
   if (!socket.writable) return;
   const requestId = randomUUID();
   const text = errorText(answer, requestId);
-  const headers = [...errorHeaders(answer, requestId, text), ...extraHeaders, "Connection", "close"];
+  const headers = [...errorHeaders(answer, requestId, text), "Connection", "close"];
   let head = `HTTP/1.1 ${answer.status} ${STATUS_CODES[answer.status]!}\r\nDate: ${new Date().toUTCString()}\r\n`;
   for (let i = 0; i < headers.length; i += 2) head += `${headers[i]}: ${headers[i + 1]}\r\n`;
   socket.write(`${head}\r\n${text}`);
@@ -249,8 +254,7 @@ function hangUp(socket: Duplex): void {
 
 /** Refuses a request as a whole, whatever would have served it, and ends its connection. */
 export function refuseRequest(request: IncomingMessage, response: ServerResponse, answer: ErrorAnswer): void {
-  const given = requestIdOf(request.headers);
-  const requestId = typeof given === "string" ? given : randomUUID();
+  const requestId = requestIdFor(request.headers);
   const text = errorText(answer, requestId);
   response.writeHead(answer.status, [...errorHeaders(answer, requestId, text), "Connection", "close"]);
   if (request.complete) response.end(text);
@@ -264,7 +268,7 @@ const PIECE_BYTES_MAX = 2 * 1024;
 const BODY_PIECE_BYTES_MAX = 16 * 1024;
 
 /** Who gets the bytes of a connection, and its end. */
-export interface SocketReader {
+interface SocketReader {
   readonly data: (chunk: Buffer) => void;
   readonly end: () => void;
 }

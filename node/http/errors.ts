@@ -1,7 +1,7 @@
 import type { AdminRing, ErrorBody } from "../../common/api/admin.ts";
 import { REQUEST_ID_HEADER } from "../../common/api/http.ts";
-import type { FailureCode } from "../core/coordinator/types.ts";
-import type { ShedReason } from "./limits.ts";
+import type { Failure, FailureCode } from "../core/coordinator/types.ts";
+import type { OverloadedError } from "../server/admission.ts";
 
 /**
  * The one place where failures become HTTP. Every error of both ports is JSON of the same shape, never HTML
@@ -16,9 +16,73 @@ export interface ErrorAnswer {
   readonly maybeApplied?: boolean;
   /** On a 409 of a ring change. */
   readonly ring?: AdminRing | undefined;
+  /** Additional response headers, as flat name-value pairs. */
+  readonly headers?: readonly string[];
 }
 
-export function statusOf(code: FailureCode): number {
+/** A client error (4xx) found before the coordinator is called. Parsers throw it, and handlers catch it. */
+export class HttpError extends Error implements ErrorAnswer {
+  readonly status: number;
+  readonly code: BadRequestCode | AdminRequestCode;
+  readonly headers: readonly string[];
+
+  constructor(status: number, code: HttpError["code"], message: string, headers: readonly string[] = []) {
+    super(message);
+    this.status = status;
+    this.code = code;
+    this.headers = headers;
+  }
+}
+
+export type BadRequestCode =
+  | "not_found"
+  | "unauthenticated"
+  | "forbidden"
+  | "method_not_allowed"
+  | "invalid_target"
+  | "misdirected_request"
+  | "invalid_bucket"
+  | "invalid_key"
+  | "invalid_query"
+  | "invalid_quorum"
+  | "invalid_timeout"
+  | "invalid_ttl"
+  | "invalid_context"
+  | "invalid_request_id"
+  | "invalid_attempt"
+  | "invalid_content_type"
+  | "invalid_request"
+  | "precondition_unsupported"
+  | "encoding_unsupported"
+  | "expectation_failed"
+  | "head_too_large"
+  | "length_required"
+  | "value_too_large"
+  | "batch_too_large"
+  | "invalid_batch"
+  | "invalid_operation"
+  | "duplicate_key"
+  | "wrapper_as_value";
+
+type AdminRequestCode = "unauthorized" | "tls_required" | "body_too_large";
+
+export function overloadedAnswer({ message }: OverloadedError): ErrorAnswer {
+  return { status: 503, code: "overloaded", message, maybeApplied: false };
+}
+
+export const INTERNAL_ERROR: ErrorAnswer = {
+  status: 500,
+  code: "internal_error",
+  message: "this request failed because of a bug in the node: its log has the reason under this request id",
+};
+
+/** A read never applies anything, whatever the coordinator's failure says. */
+export function failureAnswer({ code, message, maybeApplied }: Failure, isWrite: boolean): ErrorAnswer {
+  const status = statusOf(code);
+  return { status, code, message, ...(status === 503 && { maybeApplied: isWrite && maybeApplied }) };
+}
+
+function statusOf(code: FailureCode): number {
   switch (code) {
     case "invalid_context":
     case "context_mismatch":
@@ -55,7 +119,7 @@ export function errorText(answer: ErrorAnswer, requestId: string): string {
 
 /** Flat name-value pairs, for writeHead and for answers written by hand. */
 export function errorHeaders(
-  { status }: Pick<ErrorAnswer, "status">,
+  { status, headers: extra = [] }: ErrorAnswer,
   requestId: string,
   text: string,
 ): string[] {
@@ -70,64 +134,13 @@ export function errorHeaders(
     "nosniff",
     REQUEST_ID_HEADER,
     requestId,
+    ...extra,
   ];
   if (status === 503) headers.push("Retry-After", retryAfterSeconds());
   return headers;
 }
 
 /** Whole seconds with jitter, so that clients that were refused together do not come back together. */
-export function retryAfterSeconds(): string {
+function retryAfterSeconds(): string {
   return String(1 + Math.floor(Math.random() * 3));
 }
-
-/** For requests that were turned away before any work on them. */
-export const SHED_MESSAGES: Readonly<Record<ShedReason, string>> = {
-  requests: "this node has too many requests under way: retry, or ask another node",
-  delay: "requests take too long on this node, because there are too many: retry, or ask another node",
-  held_bytes: "this node holds as many bytes for clients as it may: retry, or ask another node",
-  event_loop: "this node is too busy: retry, or ask another node",
-  pipeline: "this connection has too many unanswered requests: wait for answers, or open another connection",
-};
-
-/** Why a request is refused before the coordinator gets it. Not an exception: bad input is expected. */
-export class BadRequest {
-  readonly status: number;
-  readonly code: BadRequestCode;
-  readonly message: string;
-
-  constructor(status: number, code: BadRequestCode, message: string) {
-    this.status = status;
-    this.code = code;
-    this.message = message;
-  }
-}
-
-export type BadRequestCode =
-  | "not_found"
-  | "unauthenticated"
-  | "forbidden"
-  | "method_not_allowed"
-  | "invalid_target"
-  | "misdirected_request"
-  | "invalid_bucket"
-  | "invalid_key"
-  | "invalid_query"
-  | "invalid_quorum"
-  | "invalid_timeout"
-  | "invalid_ttl"
-  | "invalid_context"
-  | "invalid_request_id"
-  | "invalid_attempt"
-  | "invalid_content_type"
-  | "invalid_request"
-  | "precondition_unsupported"
-  | "encoding_unsupported"
-  | "expectation_failed"
-  | "head_too_large"
-  | "length_required"
-  | "value_too_large"
-  | "batch_too_large"
-  | "invalid_batch"
-  | "invalid_operation"
-  | "duplicate_key"
-  | "wrapper_as_value";

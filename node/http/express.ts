@@ -1,11 +1,26 @@
-import { randomUUID } from "node:crypto";
 import type { ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import express from "express";
 import type { Express, NextFunction, Request, Response } from "express";
 import { REQUEST_ID_HEADER } from "../../common/api/http.ts";
-import { BadRequest, type ErrorAnswer, errorHeaders, errorText } from "./errors.ts";
-import { bodyRefusal, endAndLinger, hasBody, isSafeMethod, requestIdOf, unsupportedIn } from "./request.ts";
+import { OverloadedError } from "../server/admission.ts";
+import {
+  type ErrorAnswer,
+  errorHeaders,
+  errorText,
+  HttpError,
+  INTERNAL_ERROR,
+  overloadedAnswer,
+} from "./errors.ts";
+import {
+  checkNoBody,
+  checkSupported,
+  endAndLinger,
+  hasBody,
+  isSafeMethod,
+  RequestAborted,
+  requestIdFor,
+} from "./request.ts";
 
 /**
  * Express as this project wants it, on both ports. Routes match exactly (case, trailing slash). Every answer
@@ -20,22 +35,18 @@ export function createApp({ versioned = [] }: { readonly versioned?: readonly st
   app.enable("case sensitive routing");
   app.enable("strict routing");
   app.use((request, response, next) => {
-    const given = requestIdOf(request.headers);
-    response.locals["requestId"] = typeof given === "string" ? given : randomUUID();
+    response.locals["requestId"] = requestIdFor(request.headers);
     response.set(REQUEST_ID_HEADER, requestIdIn(response));
     response.set("Cache-Control", "no-store");
-    const isVersioned = versioned.includes(request.url);
-    const refusal = given instanceof BadRequest ? given : unsupportedIn(request, { isVersioned });
-    if (refusal !== undefined) sendError(response, refusal);
-    else if (request.url.includes("#")) sendError(response, FRAGMENT);
-    else if (isSafeMethod(request.method)) refuseBody(request, response, next);
-    else next();
+    checkSupported(request, { isVersioned: versioned.includes(request.url) });
+    // Express would read such a target by other rules than the checks and handlers do.
+    if (request.url.includes("#"))
+      throw new HttpError(400, "invalid_target", "a request target has no #: write it as %23");
+    if (isSafeMethod(request.method)) checkNoBody(request);
+    next();
   });
   return app;
 }
-
-/** Express would read such a target by other rules than the checks and handlers do. */
-const FRAGMENT = new BadRequest(400, "invalid_target", "a request target has no #: write it as %23");
 
 /** Says in OpenAPI what the port serves. The text is made once, when somebody asks for it. */
 export function addOpenApi(app: Express, document: () => object): void {
@@ -48,9 +59,9 @@ export function addOpenApi(app: Express, document: () => object): void {
 }
 
 /** For requests that need no body. Nobody would read it, and the connection could not go on. */
-export function refuseBody(request: Request, response: Response, next: NextFunction): void {
-  if (hasBody(request)) sendError(response, bodyRefusal(request.method));
-  else next();
+export function refuseBody(request: Request, _response: Response, next: NextFunction): void {
+  checkNoBody(request);
+  next();
 }
 
 /** Comes after the last route. It answers what no route took, and what a route threw. */
@@ -60,18 +71,19 @@ export function addFallbacks(app: Express, onFailure: (error: unknown, requestId
     sendError(response, { status: 404, code: "not_found", message });
   });
   app.use((error: unknown, _request: Request, response: Response, _next: NextFunction) => {
+    if (error instanceof RequestAborted) return;
     const status = statusIn(error);
     if (response.headersSent) {
       response.destroy();
-    } else if (status === 413) {
-      sendError(response, { status, code: "body_too_large", message: "the body is too long" });
+    } else if (error instanceof HttpError) {
+      sendError(response, error);
+    } else if (error instanceof OverloadedError) {
+      sendError(response, overloadedAnswer(error));
     } else if (status !== undefined && status >= 400 && status < 500) {
       sendError(response, { status: 400, code: "invalid_request", message: "the request could not be read" });
     } else {
       onFailure(error, requestIdIn(response));
-      const message =
-        "this request failed because of a bug in the node: its log has the reason under this request id";
-      sendError(response, { status: 500, code: "internal_error", message });
+      sendError(response, INTERNAL_ERROR);
     }
   });
 }
@@ -104,7 +116,7 @@ function requestIdIn(response: Response): string {
   return String(response.locals["requestId"]);
 }
 
-/** Body parsers and Express itself throw errors that have a status. */
+/** Express itself throws errors that have a status. */
 function statusIn(error: unknown): number | undefined {
   if (typeof error !== "object" || error === null || !("status" in error)) return undefined;
   return typeof error.status === "number" ? error.status : undefined;
@@ -143,7 +155,7 @@ const waiting = new WeakMap<Socket, Set<() => void>>();
  * Calls `over` once, when the answer has left or never will. Its own `close` is not enough. If it waits
  * behind another answer, Node does not tell it that the connection has closed.
  */
-export function whenOver(response: ServerResponse, over: () => void): void {
+function whenOver(response: ServerResponse, over: () => void): void {
   const { socket } = response.req;
   if (socket.destroyed) return over();
   const ends = waiting.get(socket) ?? watch(socket);

@@ -1,3 +1,10 @@
+/**
+ * A fast path that serves simple GETs and PUTs straight from the socket, without the request and response
+ * objects of node:http. It calls the same handler (kv.ts) and leaves everything unusual to node:http.
+ *
+ * Without it, a three-node cluster on Node.js 24 needs 20 % more CPU per cached get and 11 % more per put
+ * (1 KiB values). A second parser risks request smuggling, so fast-path.test.ts fuzzes it against node:http.
+ */
 import { type IncomingHttpHeaders, type IncomingMessage, type Server, STATUS_CODES } from "node:http";
 import type { Socket } from "node:net";
 import { ParserFeed, type ParserSource, takeParsers } from "./connections.ts";
@@ -85,9 +92,7 @@ function headersOf(head: string, from: number): IncomingHttpHeaders | undefined 
 }
 
 /**
- * Serves plain requests without Node's parser. Its request and answer objects are a quarter of what a get
- * costs, and two thirds of what a refusal costs (docs/explanation/decisions/0021-plain-requests.md).
- * Intuition: each piece that arrives is looked at here first. If it is one whole plain request, it is served
+ * Each piece that arrives is looked at here first. If it is one whole plain request, it is served
  * from here, and the parser never sees it. The parser gets everything else unchanged. It gets a connection
  * only with the first such piece, because a parser costs as much as a request.
  *
@@ -100,7 +105,7 @@ function headersOf(head: string, from: number): IncomingHttpHeaders | undefined 
  * - No answer overtakes another. All answers of the parser have left before, and the next piece waits until
  *   this answer has left.
  */
-export interface PlainService {
+interface PlainService {
   readonly limits: Pick<HttpLimits, "answerTimeoutMs" | "headersTimeoutMs" | "keepAliveTimeoutMs">;
   /** False while answers must end their connections. Then the parser gets everything. */
   readonly isOpen: () => boolean;

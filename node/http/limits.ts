@@ -1,28 +1,14 @@
+import type { ShedReason } from "../server/admission.ts";
+
 /**
  * Bounds of the HTTP servers, as docs/reference/http-api.md names them. The defaults suit one core and 1 KiB
  * values.
  */
 export interface HttpLimits {
-  /** Longest value. */
-  readonly valueBytesMax: number;
-  /** Reads of one user in progress at once, and as many writes. All users have twice as many. */
-  readonly requestsMax: number;
-  /** Pages of scans in progress, most of them in line. */
-  readonly scansMax: number;
-  /** Reads that only wait for peers, on top of `requestsMax`. The same holds for writes. */
-  readonly asideMax: number;
   /** When there are more, the connection that has been idle longest is closed. */
   readonly connectionsMax: number;
   /** Unanswered requests of one connection. If more are pipelined, they are turned away. */
   readonly pipelinedRequestsMax: number;
-  /** If requests take longer than this, the node works on fewer at once. */
-  readonly delayMsTarget: number;
-  /**
-   * Requests are turned away while every turn of the event loop is later than this. It is well below the
-   * default timeout. It is well above the delay that a busy neighbour on the same cores causes in a healthy
-   * node.
-   */
-  readonly eventLoopDelayMsMax: number;
   readonly headersTimeoutMs: number;
   /** From a request's first byte to its last. */
   readonly requestTimeoutMs: number;
@@ -45,14 +31,8 @@ export const DRAINED_BYTES_MAX = 64 * 1024;
 export const HEADERS_MAX = 256;
 
 export const defaultHttpLimits: HttpLimits = {
-  valueBytesMax: 1024 * 1024,
-  requestsMax: 1_024,
-  scansMax: 32,
-  asideMax: 512,
   connectionsMax: 8_192,
   pipelinedRequestsMax: 64,
-  delayMsTarget: 120,
-  eventLoopDelayMsMax: 250,
   headersTimeoutMs: 10_000,
   requestTimeoutMs: 30_000,
   answerTimeoutMs: 30_000,
@@ -75,10 +55,10 @@ export const adminHttpLimits: HttpLimits = {
 export interface HttpObserver {
   /**
    * A key-value request was answered. `durationMs` is the time from its complete head until the last byte of
-   * the answer was handed over. A request that was shed on its socket comes without its id.
+   * the answer was handed over.
    */
   answered(method: string, status: number, durationMs: number, requestId?: string): void;
-  /** A request was turned away before its body was read. */
+  /** Admission control rejected a request. */
   shed(reason: ShedReason): void;
   /** A client without credentials was let in. */
   letInAnonymously(): void;
@@ -91,5 +71,3 @@ export interface HttpObserver {
   /** A handler threw an error. This is a bug, and is answered with 500. */
   handlerFailed(error: unknown, requestId: string): void;
 }
-
-export type ShedReason = "requests" | "delay" | "held_bytes" | "event_loop" | "pipeline";

@@ -1,11 +1,9 @@
 import { once } from "node:events";
-import http from "node:http";
-import type { Server } from "node:http";
-import type { AddressInfo, Socket } from "node:net";
-import net from "node:net";
+import http, { type Server } from "node:http";
+import net, { type AddressInfo, type Socket } from "node:net";
 import { acceptTls, BACKLOG, type Certificate, Listener, showing } from "../server/listener.ts";
-import { Connections } from "./connections.ts";
-import { HEADERS_MAX, type HttpLimits, type HttpObserver } from "./limits.ts";
+import type { Connections } from "./connections.ts";
+import { HEADERS_MAX, type HttpLimits } from "./limits.ts";
 import { connectionState, type ConnectionState, ServedHosts } from "./request.ts";
 
 export interface HostPort {
@@ -44,14 +42,6 @@ export function createServer(limits: HttpLimits): Server {
   // At this timeout, Connections decides: it knows whether the node or the client is waited for.
   server.timeout = limits.answerTimeoutMs;
   return server;
-}
-
-/** The server's open connections, bounded in number. */
-export function connectionsOf(
-  server: Server,
-  { limits, observer }: { readonly limits: HttpLimits; readonly observer: HttpObserver },
-): Connections {
-  return new Connections(server, limits, observer);
 }
 
 /**
@@ -158,7 +148,7 @@ async function openSideDoor(
  * connections are there. They get the secure socket at once, before its handshake. So the bounds for silent
  * and slow clients count for handshakes too.
  */
-export function speakTls(server: Server, certificate: Certificate): void {
+function speakTls(server: Server, certificate: Certificate): void {
   const listeners = server.listeners("connection") as ((socket: Socket) => void)[];
   server.removeAllListeners("connection");
   server.on("connection", (socket) => {
@@ -173,7 +163,7 @@ export function speakTls(server: Server, certificate: Certificate): void {
  * the requests need. The order matters: a node that closes its port first drops the requests that are on
  * their way to it.
  */
-export interface ShutdownSteps {
+interface ShutdownSteps {
   /** From now on readiness says "draining". */
   readonly becomeUnready: () => void;
   /** How long to go on serving. */

@@ -1,3 +1,4 @@
+/** Parsers for the target, query and headers of key-value requests. They throw HttpError. */
 import type { IncomingHttpHeaders, IncomingMessage } from "node:http";
 import {
   ATTEMPT_HEADER,
@@ -20,7 +21,7 @@ import type {
   RequestOptions,
 } from "../core/coordinator/types.ts";
 import { endOfShare } from "../core/ring/ring.ts";
-import { BadRequest, type BadRequestCode } from "./errors.ts";
+import { HttpError, type BadRequestCode } from "./errors.ts";
 
 /**
  * Reads a request target `/v1/kv/{bucket}/{key}?query` by hand. Buckets and keys are opaque bytes, so nothing
@@ -30,7 +31,7 @@ import { BadRequest, type BadRequestCode } from "./errors.ts";
  */
 const PREFIX = "/v1/kv/";
 
-export interface KvTarget extends KeyOfBucket {
+interface KvTarget extends KeyOfBucket {
   /** What follows the question mark. Empty without one. */
   readonly query: string;
 }
@@ -40,35 +41,30 @@ export function isKvTarget(target: string): boolean {
 }
 
 /** `target` must start with `/v1/kv/`. */
-export function parseKvTarget(target: string): KvTarget | BadRequest {
+export function parseKvTarget(target: string): KvTarget {
   const mark = target.indexOf("?", PREFIX.length);
   const path = mark === -1 ? target : target.slice(0, mark);
   const slash = path.indexOf("/", PREFIX.length);
   if (slash === -1 || path.indexOf("/", slash + 1) !== -1) {
-    return new BadRequest(
+    throw new HttpError(
       404,
       "not_found",
       "expected /v1/kv/{bucket}/{key}; write a slash inside a key as %2F",
     );
   }
   const bucket = decodeSegment(path.slice(PREFIX.length, slash), bucketRules);
-  if (bucket instanceof BadRequest) return bucket;
   const key = decodeSegment(path.slice(slash + 1), keyRules);
-  if (key instanceof BadRequest) return key;
   return { bucket, key, query: mark === -1 ? "" : target.slice(mark + 1) };
 }
 
 /** Decodes `{bucket}/{key}`, for the admin routes that have one. */
-export function parseBucketAndKey(path: string): KeyOfBucket | BadRequest {
-  return parseKvTarget(PREFIX + path);
-}
-
-export function decodeBucket(text: string): Uint8Array | BadRequest {
-  return decodeSegment(text, bucketRules);
+export function parseBucketAndKey(path: string): KeyOfBucket {
+  const { bucket, key } = parseKvTarget(PREFIX + path);
+  return { bucket, key };
 }
 
 /** The beginning of a key. It may be empty. */
-export function decodePrefix(text: string): Uint8Array | BadRequest {
+function decodePrefix(text: string): Uint8Array {
   return text === "" ? new Uint8Array(0) : decodeSegment(text, prefixRules);
 }
 
@@ -86,19 +82,19 @@ const prefixRules: SegmentRules = { code: "invalid_query", name: "prefix", bytes
 /** Printable ASCII without `#`, which would start a fragment. No client may send a fragment. */
 const PLAIN = /^[\x21\x22\x24-\x7e]*$/;
 
-function decodeSegment(text: string, rules: SegmentRules): Uint8Array | BadRequest {
-  if (text.length === 0) return new BadRequest(400, rules.code, `the ${rules.name} is empty`);
-  if (text.length > 3 * rules.bytesMax) return tooLong(rules);
+function decodeSegment(text: string, rules: SegmentRules): Uint8Array {
+  if (text.length === 0) throw new HttpError(400, rules.code, `the ${rules.name} is empty`);
+  if (text.length > 3 * rules.bytesMax) throw tooLong(rules);
   if (!PLAIN.test(text)) {
     const message = `the ${rules.name} has a byte that must be percent-encoded (not printable ASCII, or #)`;
-    return new BadRequest(400, rules.code, message);
+    throw new HttpError(400, rules.code, message);
   }
   const bytes = Buffer.allocUnsafe(text.length);
   const length = text.includes("%") ? percentDecode(text, bytes) : bytes.write(text, "latin1");
   if (length === -1) {
-    return new BadRequest(400, rules.code, `the ${rules.name} has a % that two hex digits do not follow`);
+    throw new HttpError(400, rules.code, `the ${rules.name} has a % that two hex digits do not follow`);
   }
-  if (length > rules.bytesMax) return tooLong(rules);
+  if (length > rules.bytesMax) throw tooLong(rules);
   return length === bytes.length ? bytes : bytes.subarray(0, length);
 }
 
@@ -127,8 +123,8 @@ function hexDigit(unit: number): number {
   return lower >= 0x61 && lower <= 0x66 ? lower - 0x57 : -1;
 }
 
-function tooLong({ code, name, bytesMax }: SegmentRules): BadRequest {
-  return new BadRequest(400, code, `the ${name} is longer than ${bytesMax} bytes`);
+function tooLong({ code, name, bytesMax }: SegmentRules): HttpError {
+  return new HttpError(400, code, `the ${name} is longer than ${bytesMax} bytes`);
 }
 
 /**
@@ -137,7 +133,7 @@ function tooLong({ code, name, bytesMax }: SegmentRules): BadRequest {
  * is ignored is a durability bug. The coordinator checks whether a quorum fits N, and whether the value can
  * live as long as asked: N and the settings of the bucket are in the ring.
  */
-export interface KvQuery {
+interface KvQuery {
   readonly options: RequestOptions;
   readonly timeToLive: AskedTimeToLive;
   /** When the value of a put was first written. */
@@ -155,7 +151,7 @@ const QUORUM_MAX = 7;
 type Writable<T> = { -readonly [K in keyof T]: T[K] };
 
 /** A timeout beyond `timeoutMsMax` is cut to it. */
-export function parseKvQuery(query: string, timeoutMsMax: number): KvQuery | BadRequest {
+export function parseKvQuery(query: string, timeoutMsMax: number): KvQuery {
   if (query === "") return noQuery;
   const options: Writable<RequestOptions> = { ...noQuery.options };
   const timeToLive: Writable<AskedTimeToLive> = {};
@@ -166,56 +162,42 @@ export function parseKvQuery(query: string, timeoutMsMax: number): KvQuery | Bad
     const text = equals === -1 ? "" : part.slice(equals + 1);
     if (name === "ttl_s" || name === "max_age_s") {
       const field = name === "ttl_s" ? "ttlMs" : "maxAgeMs";
-      if (timeToLive[field] !== undefined)
-        return new BadRequest(400, "invalid_ttl", `${name} is given twice`);
+      if (timeToLive[field] !== undefined) throw new HttpError(400, "invalid_ttl", `${name} is given twice`);
       const seconds = parseInteger(text);
       if (seconds === undefined || seconds > TTL_SECONDS_MAX)
-        return new BadRequest(400, "invalid_ttl", `${name} is not an integer from 0 to ${TTL_SECONDS_MAX}`);
+        throw new HttpError(400, "invalid_ttl", `${name} is not an integer from 0 to ${TTL_SECONDS_MAX}`);
       timeToLive[field] = 1_000 * seconds;
       continue;
     }
     if (name === "modified_ms") {
-      if (modifiedMs !== undefined || !parseInteger(text)) return BAD_MODIFIED;
+      if (modifiedMs !== undefined || !parseInteger(text))
+        throw invalid("modified_ms is not one time, in milliseconds since 1970");
       modifiedMs = Number(text);
       continue;
     }
     const field = fieldOf(name);
     if (field === undefined) {
       const known = "r, w, pr, pw, timeout_ms, ttl_s, max_age_s, modified_ms";
-      return new BadRequest(
+      throw new HttpError(
         400,
         "invalid_query",
         `unknown query parameter ${quoted(name)}; known are ${known}`,
       );
     }
     const code: BadRequestCode = field === "timeoutMs" ? "invalid_timeout" : "invalid_quorum";
-    if (options[field] !== undefined) return new BadRequest(400, code, `${name} is given twice`);
+    if (options[field] !== undefined) throw new HttpError(400, code, `${name} is given twice`);
     const value = parseInteger(text);
     if (value === undefined || value < 1 || (field !== "timeoutMs" && value > QUORUM_MAX)) {
       const range =
         field === "timeoutMs"
           ? "a whole number of milliseconds from 1"
           : `an integer from 1 to ${QUORUM_MAX}`;
-      return new BadRequest(400, code, `${name} is not ${range}`);
+      throw new HttpError(400, code, `${name} is not ${range}`);
     }
     options[field] = field === "timeoutMs" ? Math.min(value, timeoutMsMax) : value;
   }
   return { options, timeToLive, modifiedMs };
 }
-
-const BAD_MODIFIED = new BadRequest(
-  400,
-  "invalid_query",
-  "modified_ms is not one time, in milliseconds since 1970",
-);
-
-/** The timeout in a target that was not checked yet: enough to refuse it. Undefined if it gives none. */
-export function timeoutIn(target: string): number | undefined {
-  const found = TIMEOUT.exec(target);
-  return found === null ? undefined : Number(found[1]);
-}
-
-const TIMEOUT = /[?&]timeout_ms=(\d+)/;
 
 function fieldOf(name: string): keyof RequestOptions | undefined {
   switch (name) {
@@ -232,7 +214,7 @@ function fieldOf(name: string): keyof RequestOptions | undefined {
 }
 
 /** Only digits: no sign, space or exponent. At most 15 of them, so that the number is exact. */
-export function parseInteger(text: string): number | undefined {
+function parseInteger(text: string): number | undefined {
   return /^[0-9]{1,15}$/.test(text) ? Number(text) : undefined;
 }
 
@@ -251,22 +233,21 @@ const BASE64URL = /^[A-Za-z0-9_-]+$/;
 /** Which attempt of a write this is, and the context that a failed attempt was answered with. */
 export type Attempt = Pick<PutRequest, "attempt" | "failedContext">;
 
-export function attemptOf(headers: IncomingHttpHeaders): Attempt | BadRequest {
+export function attemptOf(headers: IncomingHttpHeaders): Attempt {
   const attempt = headers["x-dynamo-attempt"] as string | undefined;
   const failedContext = contextOf(headers, FAILED_CONTEXT_HEADER);
-  if (failedContext instanceof BadRequest) return failedContext;
   if (attempt === undefined || attempt === "1") {
     if (failedContext === undefined) return { attempt: 1 };
     const message = `${FAILED_CONTEXT_HEADER} needs ${ATTEMPT_HEADER}, from 2 on`;
-    return new BadRequest(400, "invalid_attempt", message);
+    throw new HttpError(400, "invalid_attempt", message);
   }
   if (!ATTEMPT.test(attempt)) {
     const message = `${ATTEMPT_HEADER} is not a number from 1 to 999: the first attempt of a write is 1`;
-    return new BadRequest(400, "invalid_attempt", message);
+    throw new HttpError(400, "invalid_attempt", message);
   }
   if (headers["x-dynamo-request-id"] !== undefined) return { attempt: Number(attempt), failedContext };
   const message = `${ATTEMPT_HEADER} needs ${REQUEST_ID_HEADER}: send the id of the first attempt again`;
-  return new BadRequest(400, "invalid_attempt", message);
+  throw new HttpError(400, "invalid_attempt", message);
 }
 
 /** What a write without a context has seen. */
@@ -276,15 +257,15 @@ export const NO_CONTEXT = new Uint8Array(0);
 export function contextOf(
   headers: IncomingHttpHeaders,
   name: typeof CONTEXT_HEADER | typeof FAILED_CONTEXT_HEADER = CONTEXT_HEADER,
-): Uint8Array | BadRequest | undefined {
+): Uint8Array | undefined {
   const text = headers[name.toLowerCase()] as string | undefined;
   if (text === undefined) return undefined;
   if (text === NOTHING_SEEN) return NO_CONTEXT;
   if (text.length > CONTEXT_HEADER_LENGTH_MAX) {
-    return invalidContext(name, `is longer than ${CONTEXT_HEADER_LENGTH_MAX} characters`);
+    throw invalidContext(name, `is longer than ${CONTEXT_HEADER_LENGTH_MAX} characters`);
   }
   if (!BASE64URL.test(text) || text.length % 4 === 1 || hasStrayBits(text)) {
-    return invalidContext(
+    throw invalidContext(
       name,
       "is not base64url without padding; send back exactly what a get answered, or leave it out",
     );
@@ -303,19 +284,19 @@ function hasStrayBits(text: string): boolean {
   return (last & (rest === 2 ? 0x0f : 0x03)) !== 0;
 }
 
-function invalidContext(name: string, reason: string): BadRequest {
-  return new BadRequest(400, "invalid_context", `${name} ${reason}`);
+function invalidContext(name: string, reason: string): HttpError {
+  return new HttpError(400, "invalid_context", `${name} ${reason}`);
 }
 
-export function contentTypeOf({ headers, rawHeaders }: HeadersAsSent): string | BadRequest {
+export function contentTypeOf({ headers, rawHeaders }: HeadersAsSent): string {
   const type = headers["content-type"];
   if (type === undefined || type === "") return CONTENT_TYPE_DEFAULT;
   // Two headers arrive as one with a comma. But a parameter of a single one may also have a comma.
   if (type.includes(",") && countOf("content-type", rawHeaders) > 1)
-    return new BadRequest(400, "invalid_content_type", "Content-Type is given twice");
+    throw new HttpError(400, "invalid_content_type", "Content-Type is given twice");
   if (CONTENT_TYPE.test(type)) return type;
   const rule = `at most ${CONTENT_TYPE_LENGTH_MAX} printable ASCII characters`;
-  return new BadRequest(400, "invalid_content_type", `Content-Type is not ${rule}`);
+  throw new HttpError(400, "invalid_content_type", `Content-Type is not ${rule}`);
 }
 
 interface HeadersAsSent extends Pick<IncomingMessage, "headers"> {
@@ -364,63 +345,52 @@ export function isPageRequest({
 }
 
 /** `target` must be that of a page request. A timeout beyond `timeoutMsMax` is cut to it. */
-export function parsePageTarget(target: string, timeoutMsMax: number): PageTarget | BadRequest {
+export function parsePageTarget(target: string, timeoutMsMax: number): PageTarget {
   const [, bucket, query = ""] = PAGE.exec(target)!;
   const given = parametersOf(query, bucket === undefined ? SCAN_PARAMETERS : LIST_PARAMETERS);
-  if (given instanceof BadRequest) return given;
   const text = (name: Parameter): string | undefined => given.get(name);
   const ofCore = (["r", "timeout_ms"] as const).filter((name) => given.has(name));
   const core = parseKvQuery(ofCore.map((name) => `${name}=${text(name)}`).join("&"), timeoutMsMax);
-  if (core instanceof BadRequest) return core;
-  const name = bucket ?? text("bucket");
-  const named = name === undefined ? undefined : decodeBucket(name);
-  if (named instanceof BadRequest) return named;
+  const bucketText = bucket ?? text("bucket");
+  const named = bucketText === undefined ? undefined : decodeSegment(bucketText, bucketRules);
   const prefix = decodePrefix(text("prefix") ?? "");
-  if (prefix instanceof BadRequest) return prefix;
   const values = text("values") ?? "true";
-  if (values !== "true" && values !== "false") return invalid("values is neither true nor false");
+  if (values !== "true" && values !== "false") throw invalid("values is neither true nor false");
   const shows = bucket !== undefined ? "keys" : values === "true" ? "records" : "outlines";
   const limit = numberIn(given, "limit", { most: shows === "records" ? LIMIT_WITH_VALUES_MAX : LIMIT_MAX });
-  if (limit instanceof BadRequest) return limit;
   const place = placeOf(given);
-  if (place instanceof BadRequest) return place;
   const { options } = core;
   return { bucket: named, prefix, ...place, limit: limit ?? LIMIT_DEFAULT, shows, options };
 }
 
 /** As sent, by name. A misspelt name is refused: it would change what is listed. */
-function parametersOf(query: string, known: readonly Parameter[]): Map<Parameter, string> | BadRequest {
+function parametersOf(query: string, known: readonly Parameter[]): Map<Parameter, string> {
   const given = new Map<Parameter, string>();
   for (const part of query === "" ? [] : query.split("&")) {
     const equals = part.indexOf("=");
     const text = equals === -1 ? part : part.slice(0, equals);
     const name = known.find((each) => each === text);
     if (name === undefined)
-      return invalid(
-        `unknown query parameter ${JSON.stringify(text.slice(0, 40))}; known are ${known.join(", ")}`,
-      );
-    if (given.has(name)) return invalid(`${name} is given twice`);
+      throw invalid(`unknown query parameter ${quoted(text)}; known are ${known.join(", ")}`);
+    if (given.has(name)) throw invalid(`${name} is given twice`);
     const value = equals === -1 ? "" : part.slice(equals + 1);
     // Forms write a space like this, paths a plus.
-    if (value.includes("+")) return invalid(`${name} has a +: write %20 for a space, or %2B for a plus`);
+    if (value.includes("+")) throw invalid(`${name} has a +: write %20 for a space, or %2B for a plus`);
     given.set(name, value);
   }
   return given;
 }
 
-function placeOf(given: ReadonlyMap<Parameter, string>): Pick<PageRequest, "after" | "segment"> | BadRequest {
+function placeOf(given: ReadonlyMap<Parameter, string>): Pick<PageRequest, "after" | "segment"> {
   const of = numberIn(given, "segments", { most: SEGMENTS_MAX });
-  if (of instanceof BadRequest) return of;
-  if ((of === undefined) !== !given.has("segment")) return invalid("segment and segments need each other");
+  if ((of === undefined) !== !given.has("segment")) throw invalid("segment and segments need each other");
   const index = numberIn(given, "segment", { least: 0, most: (of ?? 1) - 1 });
-  if (index instanceof BadRequest) return index;
   const segment = of === undefined || index === undefined ? undefined : { index, of };
   const token = given.get("after");
   if (token === undefined) return { after: undefined, segment };
-  if (!TOKEN.test(token)) return invalid("after is not the `next` of an earlier page");
+  if (!TOKEN.test(token)) throw invalid("after is not the `next` of an earlier page");
   const after = Buffer.from(token, "hex");
-  if (segment !== undefined && !isIn(segment, after))
-    return invalid("after is the `next` of another segment");
+  if (segment !== undefined && !isIn(segment, after)) throw invalid("after is the `next` of another segment");
   return { after, segment };
 }
 
@@ -434,14 +404,14 @@ function numberIn(
   given: ReadonlyMap<Parameter, string>,
   name: Parameter,
   { least = 1, most }: { least?: number; most: number },
-): number | BadRequest | undefined {
+): number | undefined {
   const text = given.get(name);
   if (text === undefined) return undefined;
   const value = parseInteger(text);
   if (value !== undefined && value >= least && value <= most) return value;
-  return invalid(`${name} is not an integer from ${least} to ${most}`);
+  throw invalid(`${name} is not an integer from ${least} to ${most}`);
 }
 
-function invalid(message: string): BadRequest {
-  return new BadRequest(400, "invalid_query", message);
+function invalid(message: string): HttpError {
+  return new HttpError(400, "invalid_query", message);
 }

@@ -1,14 +1,16 @@
+import { randomUUID } from "node:crypto";
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 import { isLoopback } from "../../common/api/deployment.ts";
 import { CONTEXT_HEADER, REQUEST_ID_HEADER, REQUEST_ID_LENGTH_MAX } from "../../common/api/http.ts";
 import type { Access, Caller } from "../core/auth/acl.ts";
 import type { Footprint } from "../core/memory-budget.ts";
-import { BadRequest } from "./errors.ts";
-import { DRAINED_BYTES_MAX, HEADERS_MAX, type HttpLimits } from "./limits.ts";
+import { OverloadedError } from "../server/admission.ts";
+import { HttpError } from "./errors.ts";
+import { DRAINED_BYTES_MAX, HEADERS_MAX } from "./limits.ts";
 
 /** Credentials that were good. */
-export interface RememberedSignIn {
+interface RememberedSignIn {
   /** The whole header. */
   readonly authorization: string;
   /** It changes with the access document. Then the credentials are checked again. */
@@ -23,7 +25,7 @@ export class ConnectionState {
   readonly pipeline = new Pipeline();
   /**
    * For each answer that has not left: what to do when it has, or never will, and since when it is leaving.
-   * See answer-departure.ts.
+   * See exchange.ts.
    */
   readonly leaving = new Map<() => void, number>();
 
@@ -44,7 +46,7 @@ export class ConnectionState {
   /** The last credentials that were good. */
   signIn: RememberedSignIn | undefined;
   /** Gives up the body that is being read. Node does not tell its reader if the request is answered early. */
-  cutBody: ((why: BodyFailure) => void) | undefined;
+  cutBody: ((why: "cut_short" | "no_room") => void) | undefined;
   /** The input is broken. The start of the next request is unknown, so the connection ends. */
   isBroken = false;
   /** Node's parser has not seen the last request, and its answer has not left (fast-path.ts). */
@@ -140,33 +142,166 @@ export function isSafeMethod(method: string): boolean {
   return method === "GET" || method === "HEAD";
 }
 
-/** The length that the head declares for a body. Undefined if it is chunked. */
-export type DeclaredLength = { readonly bytes: number | undefined };
+/**
+ * Which Host a request may name.
+ * Intuition: a page of evil.example can make its own name lead to 127.0.0.1 (DNS rebinding). The browser then
+ * takes a node on this machine for that page's server, and lets the page read and write. But the browser
+ * still sends `Host: evil.example`.
+ * Invariant: if a node listens only on the loopback, it serves no name that a stranger can own. The same
+ * holds for a node that was told its names: it may be in a container whose ports lead to a loopback.
+ */
+export class ServedHosts {
+  readonly #isOpen: boolean;
+  readonly #names: ReadonlySet<string>;
+
+  /** `listen`: the address listened on. `names`: names to serve, besides this machine's own. */
+  constructor(listen: string, names: readonly string[] = []) {
+    this.#isOpen = !isLoopback(listen) && names.length === 0;
+    this.#names = new Set(names.map((name) => name.toLowerCase()));
+  }
+
+  /** Throws HttpError unless `host` is served. Two Host headers arrive as one with a comma, which is invalid. */
+  check(host: string): void {
+    const name = HOST.exec(host)?.[1]?.toLowerCase();
+    if (name === undefined)
+      throw new HttpError(400, "invalid_request", "the Host header is not one host and port");
+    if (this.#isOpen || OWN_NAME.test(name) || this.#names.has(name)) return;
+    const message =
+      `this node serves only this machine, and refuses the host name ${JSON.stringify(name.slice(0, 100))}. ` +
+      "Use localhost or an IP address, or allow the name with DYNAMOKV_HOST_NAMES.";
+    throw new HttpError(421, "misdirected_request", message);
+  }
+}
+
+const HOST = /^(\[[0-9a-f:.]+\]|[a-z0-9._~!$&'()*+;=%-]*)(?::\d{0,5})?$/i;
+/** IP addresses, and names that lead to this machine by definition (RFC 6761). No domain ends in a number. */
+const OWN_NAME = /^(?:\[.*\]|[\d.]+|(?:.*\.)?localhost\.?)$/;
+
+/**
+ * What both ports check in every head, whatever the request wants. Throws HttpError.
+ * A target in absolute form becomes a path here, because every server must accept it (RFC 9112, section
+ * 3.2.2).
+ */
+export function checkHead(
+  request: Pick<IncomingMessage, "headers" | "httpVersionMinor" | "url"> & {
+    readonly rawHeaders: readonly string[];
+  },
+  connection: ConnectionState,
+  hosts: ServedHosts,
+): void {
+  if (request.rawHeaders.length > 2 * HEADERS_MAX) {
+    // Node silently drops the headers beyond its own bound. They could be a context, a condition or a token.
+    throw new HttpError(431, "head_too_large", `the request has more than ${HEADERS_MAX} headers`);
+  }
+  const { host } = request.headers;
+  if (request.httpVersionMinor === 0 && request.headers["transfer-encoding"] !== undefined) {
+    // An older proxy on the way may have taken the body for something else (RFC 9112, section 6.1).
+    throw new HttpError(400, "invalid_request", "HTTP/1.0 has no Transfer-Encoding");
+  }
+  const { url = "" } = request;
+  if (!url.startsWith("/")) request.url = pathOf(url, host);
+  if (host === undefined) {
+    if (request.httpVersionMinor === 0) return;
+    throw new HttpError(400, "invalid_request", "HTTP/1.1 needs a Host header");
+  }
+  if (host === connection.servedHost) return;
+  (connection.sideDoor?.hosts ?? hosts).check(host);
+  connection.servedHost = host;
+}
+
+const ABSOLUTE = /^https?:\/\/([^/?#]+)(\/.*)?$/i;
+
+/** A client must name the same server in both places. If it names two, it takes this node for a proxy. */
+function pathOf(url: string, host: string | undefined): string {
+  const [, authority, path = "/"] = ABSOLUTE.exec(url) ?? [];
+  if (authority !== undefined && authority.toLowerCase() === host?.toLowerCase()) return path;
+  const message =
+    "the request target must be a path, or a URL of the server that Host names; this is not a proxy";
+  throw new HttpError(400, "invalid_target", message);
+}
+
+/** A header that is sent twice arrives with ", " in it, and is therefore invalid. */
+const REQUEST_ID = new RegExp(`^[\\x21-\\x7e]{1,${REQUEST_ID_LENGTH_MAX}}$`);
+
+/** The client's request id, or a new one if it sent none or an invalid one (which `checkSupported` rejects). */
+export function requestIdFor(headers: IncomingHttpHeaders): string {
+  const id = headers["x-dynamo-request-id"] as string | undefined;
+  return id !== undefined && REQUEST_ID.test(id) ? id : randomUUID();
+}
+
+/**
+ * Throws HttpError for an invalid request id, and for HTTP features that would otherwise be ignored silently.
+ * `isVersioned`: what the request is about has versions, and a write may depend on one.
+ */
+export function checkSupported(
+  { method = "", headers }: Pick<IncomingMessage, "method" | "headers">,
+  { isVersioned = false } = {},
+): void {
+  const id = headers["x-dynamo-request-id"] as string | undefined;
+  if (id !== undefined && !REQUEST_ID.test(id)) {
+    const rule = `1 to ${REQUEST_ID_LENGTH_MAX} printable ASCII characters without spaces`;
+    throw new HttpError(400, "invalid_request_id", `${REQUEST_ID_HEADER} is not ${rule}`);
+  }
+  if (headers["if-match"] !== undefined && !isVersioned) throw unsupportedPrecondition("If-Match");
+  const known = headers["if-none-match"];
+  // A read may name the version that its client has. A write may depend on none.
+  if (known !== undefined && (known === "*" || !isSafeMethod(method)))
+    throw unsupportedPrecondition("If-None-Match");
+  if (headers["if-unmodified-since"] !== undefined) throw unsupportedPrecondition("If-Unmodified-Since");
+  if (headers["content-range"] !== undefined) {
+    throw new HttpError(400, "invalid_request", "Content-Range: a value is written whole");
+  }
+  if (headers.expect !== undefined && headers.expect.toLowerCase() !== "100-continue") {
+    throw new HttpError(417, "expectation_failed", "the only expectation met is 100-continue");
+  }
+  const coding = headers["transfer-encoding"];
+  if (coding !== undefined && coding.toLowerCase() !== "chunked") {
+    throw new HttpError(400, "encoding_unsupported", "the only Transfer-Encoding accepted is chunked");
+  }
+  const encoding = headers["content-encoding"];
+  if (encoding !== undefined && encoding.toLowerCase() !== "identity") {
+    const message =
+      "Content-Encoding is not supported: send the bytes without it, or name the encoding in Content-Type";
+    throw new HttpError(415, "encoding_unsupported", message);
+  }
+  // An offer of HTTP/2 (curl --http2, Java) may be ignored. Other protocols must be refused.
+  const upgrade = headers.upgrade;
+  if (upgrade !== undefined && upgrade.toLowerCase() !== "h2c") {
+    throw new HttpError(400, "invalid_request", "Upgrade is not supported: use HTTP/1.1");
+  }
+}
+
+function unsupportedPrecondition(name: string): HttpError {
+  const message = `${name} is not supported: send ${CONTEXT_HEADER} instead; concurrent writes become siblings`;
+  return new HttpError(400, "precondition_unsupported", message);
+}
 
 /**
  * Judges a body by its head alone. A body that is declared too long is refused at once. By default, servers
  * wait for it, and one client can hold memory and a slot for as long as it likes. Node has already refused
- * two lengths, a length beside chunks, signs and the like.
+ * two lengths, a length beside chunks, signs and the like. Returns `bytesMax` for a chunked body.
  */
 export function declaredLength(
   { headers }: Pick<IncomingMessage, "headers">,
-  { valueBytesMax }: Pick<HttpLimits, "valueBytesMax">,
-): DeclaredLength | BadRequest {
-  if (headers["transfer-encoding"] !== undefined) return { bytes: undefined };
+  bytesMax: number,
+  tooLarge: () => HttpError,
+): number {
+  if (headers["transfer-encoding"] !== undefined) return bytesMax;
   const text = headers["content-length"];
   if (text === undefined) {
-    return new BadRequest(
+    throw new HttpError(
       411,
       "length_required",
       "a PUT needs Content-Length (0 for an empty value) or chunks",
     );
   }
   const bytes = Number(text);
-  return bytes <= valueBytesMax ? { bytes } : valueTooLarge(valueBytesMax);
+  if (bytes > bytesMax) throw tooLarge();
+  return bytes;
 }
 
-export function valueTooLarge(valueBytesMax: number): BadRequest {
-  return new BadRequest(413, "value_too_large", `the value is longer than ${valueBytesMax} bytes`);
+export function valueTooLarge(valueBytesMax: number): HttpError {
+  return new HttpError(413, "value_too_large", `the value is longer than ${valueBytesMax} bytes`);
 }
 
 /** Whether the request has a body. It must be read before the next request on the connection. */
@@ -175,14 +310,18 @@ export function hasBody({ headers }: Pick<IncomingMessage, "headers">): boolean 
   return headers["transfer-encoding"] !== undefined || (length !== undefined && Number(length) > 0);
 }
 
-export type BodyEnd = Uint8Array | BodyFailure;
-/** "cut_short": the client left early, or sent something that is not a body. "no_room": see `footprint`. */
-export type BodyFailure = "too_large" | "cut_short" | "no_room";
+export function checkNoBody(request: Pick<IncomingMessage, "method" | "headers">): void {
+  if (hasBody(request)) throw new HttpError(400, "invalid_request", `${request.method} takes no body`);
+}
 
-export interface BodyLimits {
+/** The client disconnected or sent a malformed body. The handler must not respond. */
+export class RequestAborted extends Error {}
+
+interface BodyLimits {
   readonly bytesMax: number;
-  /** Counts each byte when it arrives. If the bytes do not fit, the body ends with "no_room". */
-  readonly footprint?: Pick<Footprint, "grow" | "isOver">;
+  readonly tooLarge: () => HttpError;
+  /** Counts each byte when it arrives. */
+  readonly footprint?: Footprint;
 }
 
 const EMPTY = new Uint8Array(0);
@@ -191,41 +330,44 @@ const EMPTY = new Uint8Array(0);
 const PIECES_MAX = 1_024;
 
 /**
- * Reads a body and calls `done` once. After a failure, nothing that came may be used. A body in one piece,
- * the usual case, is not copied.
+ * Reads a request body. A body that arrives in one chunk, the usual case, is not copied. Rejects with the
+ * error of `tooLarge`, with OverloadedError if the body exceeds the memory budget, or with RequestAborted.
  */
 export function readBody(
   request: IncomingMessage,
-  { bytesMax, footprint }: BodyLimits,
-  done: (body: BodyEnd) => void,
-): void {
-  const chunks: Buffer[] = [];
-  const connection = connectionState(request.socket);
-  let length = 0;
-  let settled = false;
-  const settle = (body: BodyEnd): void => {
-    if (settled) return;
-    settled = true;
-    if (typeof body === "string") chunks.length = 0;
-    // The next request may already be read. Then `cutBody` belongs to that one.
-    if (connection.cutBody === settle) connection.cutBody = undefined;
-    done(body);
-  };
-  connection.cutBody = settle;
-  request.on("data", (chunk: Buffer) => {
-    if (settled) return;
-    length += chunk.length;
-    chunks.push(chunk);
-    footprint?.grow(chunk.length);
-    if (chunks.length === PIECES_MAX) chunks.splice(0, PIECES_MAX, Buffer.concat(chunks));
-    if (length > bytesMax) settle("too_large");
-    else if (footprint?.isOver === true) settle("no_room");
+  { bytesMax, tooLarge, footprint }: BodyLimits,
+): Promise<Uint8Array> {
+  return new Promise((resolve, reject) => {
+    const connection = connectionState(request.socket);
+    const chunks: Buffer[] = [];
+    let length = 0;
+    let isSettled = false;
+    const settle = (result: Uint8Array | Error): void => {
+      isSettled = true;
+      chunks.length = 0;
+      // The next request may already be read. Then `cutBody` belongs to that one.
+      if (connection.cutBody === cut) connection.cutBody = undefined;
+      if (result instanceof Error) reject(result);
+      else resolve(result);
+    };
+    const cut: ConnectionState["cutBody"] = (why) => {
+      if (!isSettled) settle(why === "no_room" ? new OverloadedError("held_bytes") : new RequestAborted());
+    };
+    connection.cutBody = cut;
+    request.on("data", (chunk: Buffer) => {
+      if (isSettled) return;
+      length += chunk.length;
+      chunks.push(chunk);
+      footprint?.grow(chunk.length);
+      if (chunks.length === PIECES_MAX) chunks.splice(0, PIECES_MAX, Buffer.concat(chunks));
+      if (length > bytesMax) settle(tooLarge());
+      else if (footprint?.isOver === true) cut("no_room");
+    });
+    request.on("end", () => {
+      if (!isSettled) settle(chunks.length > 1 ? Buffer.concat(chunks, length) : (chunks[0] ?? EMPTY));
+    });
+    request.on("close", () => cut("cut_short"));
   });
-  request.on("end", () => {
-    if (settled) return;
-    settle(chunks.length === 0 ? EMPTY : chunks.length === 1 ? chunks[0]! : Buffer.concat(chunks, length));
-  });
-  request.on("close", () => settle("cut_short"));
 }
 
 /** The time that a client has to read the answer. A close with unread bytes would reset the connection. */
@@ -254,150 +396,4 @@ export function endAndLinger(
   });
   request.once("end", close);
   request.once("close", close);
-}
-
-/**
- * Which Host a request may name.
- * Intuition: a page of evil.example can make its own name lead to 127.0.0.1 (DNS rebinding). The browser then
- * takes a node on this machine for that page's server, and lets the page read and write. But the browser
- * still sends `Host: evil.example`.
- * Invariant: if a node listens only on the loopback, it serves no name that a stranger can own. The same
- * holds for a node that was told its names: it may be in a container whose ports lead to a loopback.
- */
-export class ServedHosts {
-  readonly #isOpen: boolean;
-  readonly #names: ReadonlySet<string>;
-
-  /** `listen`: the address listened on. `names`: names to serve, besides this machine's own. */
-  constructor(listen: string, names: readonly string[] = []) {
-    this.#isOpen = !isLoopback(listen) && names.length === 0;
-    this.#names = new Set(names.map((name) => name.toLowerCase()));
-  }
-
-  /** `host`: the header's value. Two Host headers arrive as one with a comma, which no host has. */
-  refusal(host: string): BadRequest | undefined {
-    const name = HOST.exec(host)?.[1]?.toLowerCase();
-    if (name === undefined)
-      return new BadRequest(400, "invalid_request", "the Host header is not one host and port");
-    if (this.#isOpen || OWN_NAME.test(name) || this.#names.has(name)) return undefined;
-    const message =
-      `this node serves only this machine, and refuses the host name ${JSON.stringify(name.slice(0, 100))}. ` +
-      "Use localhost or an IP address, or allow the name with DYNAMOKV_HOST_NAMES.";
-    return new BadRequest(421, "misdirected_request", message);
-  }
-}
-
-const HOST = /^(\[[0-9a-f:.]+\]|[a-z0-9._~!$&'()*+;=%-]*)(?::\d{0,5})?$/i;
-/** IP addresses, and names that lead to this machine by definition (RFC 6761). No domain ends in a number. */
-const OWN_NAME = /^(?:\[.*\]|[\d.]+|(?:.*\.)?localhost\.?)$/;
-
-/**
- * What both ports check in every head, whatever the request wants. Undefined: the head is fine.
- * A target in absolute form becomes a path here, because every server must accept it (RFC 9112, section
- * 3.2.2).
- */
-export function refusalOfHead(
-  request: Pick<IncomingMessage, "headers" | "httpVersionMinor" | "url"> & {
-    readonly rawHeaders: readonly string[];
-  },
-  connection: ConnectionState,
-  hosts: ServedHosts,
-): BadRequest | undefined {
-  if (request.rawHeaders.length > 2 * HEADERS_MAX) {
-    // Node silently drops the headers beyond its own bound. They could be a context, a condition or a token.
-    return new BadRequest(431, "head_too_large", `the request has more than ${HEADERS_MAX} headers`);
-  }
-  const { host } = request.headers;
-  if (request.httpVersionMinor === 0 && request.headers["transfer-encoding"] !== undefined) {
-    // An older proxy on the way may have taken the body for something else (RFC 9112, section 6.1).
-    return new BadRequest(400, "invalid_request", "HTTP/1.0 has no Transfer-Encoding");
-  }
-  const { url = "" } = request;
-  if (!url.startsWith("/")) {
-    const path = pathOf(url, host);
-    if (path instanceof BadRequest) return path;
-    request.url = path;
-  }
-  if (host === undefined) {
-    if (request.httpVersionMinor === 0) return undefined;
-    return new BadRequest(400, "invalid_request", "HTTP/1.1 needs a Host header");
-  }
-  if (host === connection.servedHost) return undefined;
-  const refusal = (connection.sideDoor?.hosts ?? hosts).refusal(host);
-  if (refusal === undefined) connection.servedHost = host;
-  return refusal;
-}
-
-const ABSOLUTE = /^https?:\/\/([^/?#]+)(\/.*)?$/i;
-
-/** A client must name the same server in both places. If it names two, it takes this node for a proxy. */
-function pathOf(url: string, host: string | undefined): string | BadRequest {
-  const [, authority, path = "/"] = ABSOLUTE.exec(url) ?? [];
-  if (authority !== undefined && authority.toLowerCase() === host?.toLowerCase()) return path;
-  const message =
-    "the request target must be a path, or a URL of the server that Host names; this is not a proxy";
-  return new BadRequest(400, "invalid_target", message);
-}
-
-/** Headers that both ports read or refuse, whatever the request is about. */
-const REQUEST_ID = new RegExp(`^[\\x21-\\x7e]{1,${REQUEST_ID_LENGTH_MAX}}$`);
-
-/** The client's request id. Undefined if it sent none. If sent twice, it has ", " in it and is refused. */
-export function requestIdOf(headers: IncomingHttpHeaders): string | BadRequest | undefined {
-  const id = headers["x-dynamo-request-id"] as string | undefined;
-  if (id === undefined || isRequestId(id)) return id;
-  const rule = `1 to ${REQUEST_ID_LENGTH_MAX} printable ASCII characters without spaces`;
-  return new BadRequest(400, "invalid_request_id", `${REQUEST_ID_HEADER} is not ${rule}`);
-}
-
-export function isRequestId(text: string): boolean {
-  return REQUEST_ID.test(text);
-}
-
-/**
- * What HTTP offers and this store does not. It is better to refuse it than to ignore it silently.
- * `isVersioned`: what the request is about has versions, and a write may depend on one.
- */
-export function unsupportedIn(
-  { method = "", headers }: Pick<IncomingMessage, "method" | "headers">,
-  { isVersioned = false } = {},
-): BadRequest | undefined {
-  if (headers["if-match"] !== undefined && !isVersioned) return unsupportedPrecondition("If-Match");
-  const known = headers["if-none-match"];
-  // A read may name the version that its client has. A write may depend on none.
-  if (known !== undefined && (known === "*" || !isSafeMethod(method)))
-    return unsupportedPrecondition("If-None-Match");
-  if (headers["if-unmodified-since"] !== undefined) return unsupportedPrecondition("If-Unmodified-Since");
-  if (headers["content-range"] !== undefined) {
-    return new BadRequest(400, "invalid_request", "Content-Range: a value is written whole");
-  }
-  if (headers.expect !== undefined && headers.expect.toLowerCase() !== "100-continue") {
-    return new BadRequest(417, "expectation_failed", "the only expectation met is 100-continue");
-  }
-  const coding = headers["transfer-encoding"];
-  if (coding !== undefined && coding.toLowerCase() !== "chunked") {
-    return new BadRequest(400, "encoding_unsupported", "the only Transfer-Encoding accepted is chunked");
-  }
-  const encoding = headers["content-encoding"];
-  if (encoding !== undefined && encoding.toLowerCase() !== "identity") {
-    const message =
-      "Content-Encoding is not supported: send the bytes without it, or name the encoding in Content-Type";
-    return new BadRequest(415, "encoding_unsupported", message);
-  }
-  // An offer of HTTP/2 (curl --http2, Java) may be ignored. Other protocols must be refused.
-  const upgrade = headers.upgrade;
-  if (upgrade !== undefined && upgrade.toLowerCase() !== "h2c") {
-    return new BadRequest(400, "invalid_request", "Upgrade is not supported: use HTTP/1.1");
-  }
-  return undefined;
-}
-
-/** For a request that has a body and must not have one. */
-export function bodyRefusal(method: string): BadRequest {
-  return new BadRequest(400, "invalid_request", `${method} takes no body`);
-}
-
-function unsupportedPrecondition(name: string): BadRequest {
-  const message = `${name} is not supported: send ${CONTEXT_HEADER} instead; concurrent writes become siblings`;
-  return new BadRequest(400, "precondition_unsupported", message);
 }

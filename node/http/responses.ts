@@ -1,6 +1,5 @@
 import { isUtf8 } from "node:buffer";
 import { hash } from "node:crypto";
-import type { IncomingMessage, ServerResponse } from "node:http";
 import { StringDecoder } from "node:string_decoder";
 import {
   CONTEXT_HEADER,
@@ -11,7 +10,6 @@ import {
   REQUEST_ID_HEADER,
   SIBLINGS_TYPE,
 } from "../../common/api/http.ts";
-import type { Caller } from "../core/auth/acl.ts";
 import type {
   Failure,
   ListedRecord,
@@ -22,144 +20,8 @@ import type {
   ShownSibling,
   WriteOutcome,
 } from "../core/coordinator/types.ts";
-import { BadRequest, type ErrorAnswer, errorHeaders, errorText, SHED_MESSAGES, statusOf } from "./errors.ts";
-import type { PlainAnswer, PlainRequest } from "./fast-path.ts";
-import { isoTime } from "./iso-time.ts";
-import { DRAINED_BYTES_MAX, type HttpObserver, type ShedReason } from "./limits.ts";
-import {
-  type ConnectionState,
-  connectionState,
-  endAndLinger,
-  hasBody,
-  isSafeMethod,
-  type Place,
-} from "./request.ts";
-
-/** Node's parser reads most requests. fast-path.ts reads the plain ones, and writes their answers. */
-export type KvRequest = IncomingMessage | PlainRequest;
-export type KvResponse = ServerResponse | PlainAnswer;
-
-/** How a request came. */
-export interface Arrival {
-  readonly caller: Caller;
-  /** Before it sends the body, the client waits for "100 Continue" or for another expectation. */
-  readonly expectsContinue: boolean;
-}
-
-const ONE_PIECE_BYTES_MAX = 16 * 1024;
-
-/**
- * One key-value request and its one answer. Node gets head and body in one go, and there is no framework in
- * between: this makes the hot path cheap. Invariant: exactly one of the `end…` methods or `abandon` is
- * called, once.
- */
-export class Exchange {
-  readonly request: KvRequest;
-  readonly response: KvResponse;
-  readonly connection: ConnectionState;
-  readonly method: string;
-  /** Every answer sends it back. It is set before anything can be answered. */
-  requestId = "";
-  /** Whose places it takes. It is set before the request is let in. */
-  user = "";
-  readonly expectsContinue: boolean;
-  readonly #observer: HttpObserver;
-  readonly #closesAfterwards: () => boolean;
-  readonly #startMs: number;
-  readonly #place: Place;
-
-  constructor(
-    request: KvRequest,
-    response: KvResponse,
-    options: { observer: HttpObserver; expectsContinue: boolean; closesAfterwards: () => boolean },
-  ) {
-    this.#startMs = performance.now();
-    this.request = request;
-    this.response = response;
-    this.connection = connectionState(request.socket);
-    this.method = request.method ?? "";
-    this.#place = this.connection.pipeline.enter(isSafeMethod(this.method));
-    this.expectsContinue = options.expectsContinue;
-    this.#observer = options.observer;
-    this.#closesAfterwards = options.closesAfterwards;
-  }
-
-  /** True when no earlier request on the connection blocks this one. */
-  get isFirst(): boolean {
-    return this.#place.isFirst;
-  }
-
-  /** Call this only while `isFirst` is false. */
-  whenFirst(begin: () => void): void {
-    this.#place.begin = begin;
-  }
-
-  /**
-   * `headers`: flat name-value pairs, which this may change. They include Content-Length, except for 204 and
-   * 304.
-   */
-  end(status: number, headers: string[], body?: Uint8Array | string): void {
-    // This is asked now, not when the request came. If the client were not told, its next request would meet
-    // a closed connection.
-    if (this.#closesAfterwards()) headers.push("Connection", "close");
-    this.#settle(status);
-    this.response.writeHead(status, headers);
-    // A small value leaves with the head in one piece, as text of bytes. A Buffer would be a second piece to
-    // write. The request would then cost a tenth to a third more (measured on node:http alone, 1 KiB).
-    if (body instanceof Uint8Array && body.length <= ONE_PIECE_BYTES_MAX) {
-      this.response.end(Buffer.from(body.buffer, body.byteOffset, body.length).toString("latin1"), "latin1");
-    } else {
-      this.response.end(body);
-    }
-  }
-
-  /** Sends a long text, made while the client reads it. Whole, it would be in memory several times. */
-  endInPieces(status: number, headers: string[], pieces: Iterator<string>): void {
-    if (this.#closesAfterwards()) headers.push("Connection", "close");
-    this.#settle(status);
-    const { response } = this;
-    response.writeHead(status, headers);
-    const write = (): void => {
-      for (let next = pieces.next(); next.done !== true; next = pieces.next()) {
-        if (response.write(next.value)) continue;
-        response.once("drain", write);
-        return;
-      }
-      response.end();
-    };
-    write();
-  }
-
-  endWithError(answer: ErrorAnswer, extraHeaders: readonly string[] = []): void {
-    const text = errorText(answer, this.requestId);
-    const headers = errorHeaders(answer, this.requestId, text);
-    for (const part of extraHeaders) headers.push(part);
-    if (this.request.complete || !hasBody(this.request) || this.#restIsSmall()) {
-      // Node reads and drops the rest. For both sides this is cheaper than a new connection.
-      this.end(answer.status, headers, text);
-    } else {
-      headers.push("Connection", "close");
-      this.#settle(answer.status);
-      this.response.writeHead(answer.status, headers);
-      endAndLinger(this.request, this.response, text);
-    }
-  }
-
-  #restIsSmall(): boolean {
-    if (this.expectsContinue) return false;
-    return Number(this.request.headers["content-length"] ?? Infinity) <= DRAINED_BYTES_MAX;
-  }
-
-  /** The client left before its request was complete, so there is no answer. */
-  abandon(): void {
-    this.#settle(0);
-  }
-
-  #settle(status: number): void {
-    this.connection.pipeline.leave(this.#place);
-    this.#observer.answered(this.method, status, performance.now() - this.#startMs, this.requestId);
-  }
-}
+import { failureAnswer, HttpError } from "./errors.ts";
+import type { Exchange } from "./exchange.ts";
 
 /**
  * Turns the coordinator's outcomes into HTTP: 200 for one value, 300 for several, 404 for none, 204 for a
@@ -172,7 +34,7 @@ export class Exchange {
  */
 export function answerRead(exchange: Exchange, outcome: ReadOutcome): void {
   if (outcome.kind === "failed") {
-    answerFailure(exchange, outcome, { write: false });
+    answerFailure(exchange, outcome, false);
     return;
   }
   const { siblings, ownersAnswered, ownersTotal } = outcome;
@@ -196,10 +58,12 @@ export function answerRead(exchange: Exchange, outcome: ReadOutcome): void {
     const body = { siblings, context, ownersAnswered, ownersTotal, withText };
     answerSiblings(exchange, withText ? 200 : 300, headers, body);
   } else if (first === undefined) {
-    exchange.endWithError(
-      { status: 404, code: "key_not_found", message: "no value is stored under this key" },
-      headers.slice(4),
-    );
+    exchange.endWithError({
+      status: 404,
+      code: "key_not_found",
+      message: "no value is stored under this key",
+      headers: headers.slice(4),
+    });
   } else {
     answerValue(exchange, headers, first);
   }
@@ -226,7 +90,8 @@ function answerValue(exchange: Exchange, headers: string[], sibling: ShownSiblin
   exchange.end(200, headers, sibling.value);
 }
 
-const ONE_TEXT_BYTES_MAX = 64 * 1024;
+/** With more value bytes, the body is produced while the client reads it. */
+export const ONE_TEXT_BYTES_MAX = 64 * 1024;
 
 function answerSiblings(exchange: Exchange, status: number, headers: string[], body: SiblingsBody): void {
   headers.push("Content-Type", SIBLINGS_TYPE, "X-Content-Type-Options", "nosniff");
@@ -250,7 +115,7 @@ export function answerPage(
   { shows }: Pick<PageRequest, "shows">,
 ): void {
   if (outcome.kind === "failed") {
-    answerFailure(exchange, outcome, { write: false });
+    answerFailure(exchange, outcome, false);
     return;
   }
   const headers = [REQUEST_ID_HEADER, exchange.requestId, "Cache-Control", "no-store"];
@@ -266,7 +131,7 @@ export function answerPage(
 
 export function answerWrite(exchange: Exchange, outcome: WriteOutcome | RenewOutcome): void {
   if (outcome.kind === "failed") {
-    answerFailure(exchange, outcome, { write: true });
+    answerFailure(exchange, outcome, true);
     return;
   }
   const headers = [REQUEST_ID_HEADER, exchange.requestId, "Cache-Control", "no-store"];
@@ -276,42 +141,9 @@ export function answerWrite(exchange: Exchange, outcome: WriteOutcome | RenewOut
   exchange.end(204, headers);
 }
 
-/** A read never applies anything, whatever its outcome says. */
-function answerFailure(exchange: Exchange, failure: Failure, { write }: { write: boolean }): void {
-  const { code, message } = failure;
-  const status = statusOf(code);
-  const extra = failure.context.length > 0 ? [CONTEXT_HEADER, base64url(failure.context)] : [];
-  if (status !== 503) exchange.endWithError({ status, code, message }, extra);
-  else exchange.endWithError({ status, code, message, maybeApplied: write && failure.maybeApplied }, extra);
-}
-
-export function answerBadRequest(exchange: Exchange, { status, code, message }: BadRequest): void {
-  exchange.endWithError({ status, code, message }, MORE_HEADERS.get(status));
-}
-
-const MORE_HEADERS: ReadonlyMap<number, readonly string[]> = new Map([
-  [401, ["WWW-Authenticate", 'Basic realm="dynamokv", charset="UTF-8"']],
-  [405, ["Allow", "GET, HEAD, PUT, PATCH, DELETE"]],
-]);
-
-export function answerShed(exchange: Exchange, reason: ShedReason): void {
-  exchange.endWithError({
-    status: 503,
-    code: "overloaded",
-    message: SHED_MESSAGES[reason],
-    maybeApplied: false,
-  });
-}
-
-/** A handler or the coordinator threw an error, against its contract. Nothing is known about the write. */
-export function answerBroken(exchange: Exchange, { write }: { write: boolean }): void {
-  const message =
-    "this request failed because of a bug in the node: its log has the reason under this request id";
-  exchange.endWithError({ status: 500, code: "internal_error", message, maybeApplied: write });
-}
-
-function base64url(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("base64url");
+function answerFailure(exchange: Exchange, failure: Failure, isWrite: boolean): void {
+  const headers = failure.context.length > 0 ? [CONTEXT_HEADER, base64url(failure.context)] : [];
+  exchange.endWithError({ ...failureAnswer(failure, isWrite), headers });
 }
 
 /**
@@ -359,7 +191,7 @@ export function* siblingsText(
 }
 
 /** In bytes, for a body without text. The values are not encoded for it. */
-export function siblingsLength(body: SiblingsBody): number {
+function siblingsLength(body: SiblingsBody): number {
   let bytes = 0;
   for (const piece of siblingsText(body, () => "")) bytes += piece.length;
   for (const { value } of body.siblings) bytes += 4 * Math.ceil(value.length / 3);
@@ -370,11 +202,11 @@ export function siblingsLength(body: SiblingsBody): number {
 const OPENING = /^\{\s*"dynamokv"\s*:\s*"siblings"/;
 const OPENING_BYTES_MAX = 32;
 
-/** Whether a value is such a body, which a client has changed and sent back. */
-export function isSiblingsBody(value: Uint8Array): boolean {
-  if (value[0] !== 0x7b) return false;
-  const length = Math.min(value.length, OPENING_BYTES_MAX);
-  return OPENING.test(Buffer.from(value.buffer, value.byteOffset, length).toString("latin1"));
+/** Throws HttpError if a client tries to store such a body as a value. */
+export function checkNotSiblingsBody(value: Uint8Array): void {
+  if (value[0] !== 0x7b || !OPENING.test(asBuffer(value).toString("latin1", 0, OPENING_BYTES_MAX))) return;
+  const message = "this is the answer of a GET, not a value: merge its siblings first, and put the result";
+  throw new HttpError(400, "wrapper_as_value", message);
 }
 
 function* utf8Pieces(value: Uint8Array): Generator<string, void, void> {
@@ -383,27 +215,13 @@ function* utf8Pieces(value: Uint8Array): Generator<string, void, void> {
     yield decoder.write(asBuffer(value.subarray(at, at + PIECE_BYTES)));
 }
 
-function base64(value: Uint8Array): string {
-  return asBuffer(value).toString("base64");
-}
-
-function asBuffer(bytes: Uint8Array): Buffer {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-}
-
-export const wrapperAsValue = new BadRequest(
-  400,
-  "wrapper_as_value",
-  "this is the answer of a GET, not a value: merge its siblings first, and put the result",
-);
-
 /**
  * The JSON of a page. Names are written as in a path. So they can be put into one as they are, and no byte is
  * lost.
  */
 type Page = Extract<PageOutcome, { kind: "page" }>;
 
-export function keysText({ records, next }: Page): string {
+function keysText({ records, next }: Page): string {
   const keys = records.map(({ key }) => nameText(key));
   // A position is as good as a random number. So its place says how much lies before it.
   const scanned = next === undefined ? 1 : asBuffer(next).readUInt32BE() / 2 ** 32;
@@ -411,7 +229,7 @@ export function keysText({ records, next }: Page): string {
 }
 
 /** Made while the client reads it, record by record. */
-export function* recordsText(
+function* recordsText(
   { records, next }: Page,
   { withValues }: { withValues: boolean },
 ): Generator<string, void, void> {
@@ -428,9 +246,9 @@ function shown({ bucket, key, context, siblings }: ListedRecord, withValues: boo
   return {
     bucket: nameText(bucket),
     key: nameText(key),
-    context: asBuffer(context).toString("base64url"),
+    context: base64url(context),
     siblings: siblings.map(({ value, contentType, modifiedMs, lifetime: { expiresAtMs } }) => ({
-      value: withValues ? asBuffer(value).toString("base64") : undefined,
+      value: withValues ? base64(value) : undefined,
       contentType,
       modified: isoTime(modifiedMs),
       expires: expiresAtMs < Infinity ? isoTime(expiresAtMs) : undefined,
@@ -449,4 +267,24 @@ function nameText(name: Uint8Array): string {
   const escape = (character: string): string =>
     `%${character.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
   return asBuffer(name).toString("latin1").replace(ESCAPED, escape);
+}
+
+/** The range of a Date, in milliseconds from 1970. */
+const MAX_DATE_MS = 8.64e15;
+
+/** Shows a time outside the range of a Date (a writer's broken clock) as 1970 instead of throwing. */
+export function isoTime(epochMs: number): string {
+  return new Date(Math.abs(epochMs) <= MAX_DATE_MS ? epochMs : 0).toISOString();
+}
+
+export function base64url(bytes: Uint8Array): string {
+  return asBuffer(bytes).toString("base64url");
+}
+
+function base64(bytes: Uint8Array): string {
+  return asBuffer(bytes).toString("base64");
+}
+
+function asBuffer(bytes: Uint8Array): Buffer {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

@@ -1,96 +1,78 @@
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Express } from "express";
 import { clientDocument } from "../../common/api/openapi/client-api.ts";
-import type { ByteBudget } from "../core/memory-budget.ts";
-import { Admission, EventLoopDelay } from "../server/admission.ts";
+import type { Caller } from "../core/auth/acl.ts";
 import type { SignIns } from "../server/authenticator.ts";
 import { Listener } from "../server/listener.ts";
-import type { KeyValueService } from "../server/service.ts";
-import { BatchHandler } from "./batch.ts";
-import { answerConnectionErrors, type Connections } from "./connections.ts";
-import { BadRequest } from "./errors.ts";
+import { authenticate } from "./auth.ts";
+import { handleBatch, isBatchRequest } from "./batch.ts";
+import { answerConnectionErrors, Connections } from "./connections.ts";
+import { Exchange, type ExchangeDeps, type KvRequest, type KvResponse } from "./exchange.ts";
 import { addFallbacks, addOpenApi, createApp, methodNotAllowed, readGate, sendError } from "./express.ts";
 import { servePlainRequests } from "./fast-path.ts";
-import { KvHandler } from "./kv.ts";
+import { handleKv, isKvRequest, type KvDeps } from "./kv.ts";
 import type { HttpLimits, HttpObserver } from "./limits.ts";
 import {
   closeGracefully,
-  connectionsOf,
   createServer,
   type HostPort,
   listen,
   openSideDoors,
   type PortOptions,
 } from "./listen.ts";
-import { isKvTarget, isPageRequest } from "./params.ts";
-import { connectionState, refusalOfHead, ServedHosts } from "./request.ts";
-import type { KvRequest, KvResponse } from "./responses.ts";
+import { checkHead, connectionState, ServedHosts } from "./request.ts";
 
-/**
- * The client port. `KvHandler` serves keys and values on node:http directly: through Express, an answer would
- * cost five times as much. Everything else on the port is Express, with the same errors and headers. The
- * admin API cannot be reached here.
- */
-export interface ClientServerOptions {
-  readonly service: KeyValueService;
+interface ClientServerOptions {
+  readonly kv: KvDeps;
   /** JSON. Undefined without a ring. */
   readonly routingTable: () => string | undefined;
-  readonly signIns: Pick<SignIns, "callerOf">;
+  readonly signIns: SignIns;
   readonly limits: HttpLimits;
-  /** For all bytes that clients make this node hold. */
-  readonly budget: ByteBudget;
-  /** For requests that name no timeout. */
-  readonly requestTimeoutMs: number;
-  readonly requestTimeoutMsMax: number;
-  /** Cluster time, in milliseconds since 1970. */
-  readonly nowMs: () => number;
   /** Whether the ring no longer lists this node. */
   readonly hasLeft: () => boolean;
   readonly observer: HttpObserver;
-  /** Called when requests begin to wait in line, and when that is over. */
-  readonly onLine?: (state: { readonly hasLine: boolean }) => void;
 }
 
-const ADJUST_EVERY_MS = 250;
-const MAKE_ROOM_EVERY_MS = 50;
+const SLOW_CLIENT_CHECK_MS = 50;
 
+/**
+ * The client port. Keys and batches are served on node:http directly: through Express, an answer would cost
+ * five times as much. Everything else on the port is Express, with the same errors and headers. The admin API
+ * cannot be reached here.
+ */
 export class ClientServer {
   readonly listener: Listener<Server>;
+  readonly #options: ClientServerOptions;
+  readonly #exchangeDeps: ExchangeDeps;
   readonly #connections: Connections;
-  readonly #handler: KvHandler;
-  readonly #batches: BatchHandler;
   readonly #app: Express;
-  readonly #signIns: ClientServerOptions["signIns"];
-  readonly #admission: Admission;
-  readonly #eventLoop: EventLoopDelay;
-  readonly #onLine: ClientServerOptions["onLine"];
-  #hasLine = false;
   #hosts = new ServedHosts("localhost");
-  #timers: readonly NodeJS.Timeout[] = [];
+  #isDraining = false;
+  #slowClientCheck: NodeJS.Timeout | undefined;
 
   constructor(options: ClientServerOptions) {
-    const { limits, observer } = options;
-    this.#eventLoop = new EventLoopDelay(limits.eventLoopDelayMsMax);
-    this.#admission = new Admission(limits, { eventLoop: this.#eventLoop, budget: options.budget });
-    const parts = { ...options, admission: this.#admission };
-    this.#handler = new KvHandler(parts);
-    this.#batches = new BatchHandler(parts, this.#handler.closesAfterwards);
+    const { kv, limits, observer, hasLeft } = options;
+    // A load balancer does not move open connections, so clients would keep using a node that has left.
+    const closesAfterwards = (): boolean => this.#isDraining || hasLeft();
+    this.#options = options;
+    this.#exchangeDeps = { admission: kv.admission, limits, observer, closesAfterwards };
     this.#app = clientApp(options);
-    this.#signIns = options.signIns;
-    this.#onLine = options.onLine;
     const server = createServer(limits);
     this.listener = new Listener(server, { allowHalfOpen: true });
     servePlainRequests(server, {
       limits,
       observer,
-      isOpen: () => !this.#handler.closesAfterwards(),
-      serve: (request, answer) => this.#handle(request, answer, false),
+      isOpen: () => !closesAfterwards(),
+      serve: (request, response) => this.#route(request, response),
     });
-    this.#connections = connectionsOf(server, options);
+    this.#connections = new Connections(server, limits, observer);
     server.on("connection", () => observer.connected());
-    server.on("request", (request, response) => this.#dispatch(request, response, false));
-    server.on("checkContinue", (request, response) => this.#dispatch(request, response, true));
-    server.on("checkExpectation", (request, response) => this.#dispatch(request, response, true));
+    // Listening for expectations stops Node.js from sending "100 Continue" before admission.
+    for (const event of ["request", "checkContinue", "checkExpectation"])
+      server.on(event, (request: IncomingMessage, response: ServerResponse) => {
+        connectionState(request.socket).found(request, response);
+        if (!this.#route(request, response)) this.#app(request, response);
+      });
     answerConnectionErrors(server, observer);
   }
 
@@ -98,87 +80,43 @@ export class ClientServer {
   async start(address: HostPort, options: PortOptions = {}): Promise<HostPort> {
     this.#hosts = new ServedHosts(address.host, options.hostNames);
     await openSideDoors(this.listener, options);
-    const taken = await listen(this.listener.server, address, options);
-    this.#eventLoop.start();
-    this.#timers = [
-      setInterval(() => this.#adjust(performance.now()), ADJUST_EVERY_MS).unref(),
-      setInterval(() => this.#makeRoom(performance.now()), MAKE_ROOM_EVERY_MS).unref(),
-    ];
-    return taken;
+    const bound = await listen(this.listener.server, address, options);
+    this.#slowClientCheck = setInterval(() => {
+      if (this.#options.kv.admission.isTight) this.#connections.hurry(performance.now());
+    }, SLOW_CLIENT_CHECK_MS).unref();
+    return bound;
   }
 
   /** From now on, each answer ends its connection. Clients move on while this node still serves. */
   drain(): void {
-    this.#handler.drain();
+    this.#isDraining = true;
   }
 
   /** Resolves when all connections are closed. Those still busy after `graceMs` are cut. */
   async stop(graceMs: number): Promise<void> {
     this.drain();
     await closeGracefully(this.listener, this.#connections, graceMs);
-    this.#eventLoop.stop();
-    for (const timer of this.#timers) clearInterval(timer);
-    this.#tellLine(false);
-  }
-
-  /** Other ports for clients share it. */
-  get admission(): Admission {
-    return this.#admission;
-  }
-
-  /** For metrics. */
-  load(): {
-    requests: number;
-    readsLimit: number;
-    writesLimit: number;
-    heldBytes: number;
-    eventLoopDelayMs: number;
-  } {
-    return {
-      requests: this.#admission.requests(),
-      readsLimit: this.#admission.limit("read"),
-      writesLimit: this.#admission.limit("write"),
-      heldBytes: this.#admission.heldBytes(),
-      eventLoopDelayMs: this.#eventLoop.delayMs(),
-    };
-  }
-
-  #adjust(nowMs: number): void {
-    this.#admission.adjust(nowMs);
-    this.#tellLine(this.#admission.hasLine);
-  }
-
-  #tellLine(hasLine: boolean): void {
-    if (hasLine !== this.#hasLine) this.#onLine?.({ hasLine });
-    this.#hasLine = hasLine;
-  }
-
-  /** So that a few slow clients or a silent node do not shut out the others. */
-  #makeRoom(nowMs: number): void {
-    this.#admission.makeRoom(nowMs);
-    if (this.#admission.isTight) this.#connections.hurry(nowMs);
-  }
-
-  #dispatch(request: IncomingMessage, response: ServerResponse, expectsContinue: boolean): void {
-    connectionState(request.socket).found(request, response);
-    if (!this.#handle(request, response, expectsContinue)) this.#app(request, response);
+    clearInterval(this.#slowClientCheck);
   }
 
   /**
-   * Every request of the port comes here first, in whatever way it was read. So nobody gets past the check of
-   * who it is. False if the request is not about keys.
+   * Authenticates every request on this port, whichever parser has read it, and starts its handler. Returns
+   * false for an authenticated request that is left to Express.
    */
-  #handle(request: KvRequest, response: KvResponse, expectsContinue: boolean): boolean {
+  #route(request: KvRequest, response: KvResponse): boolean {
+    const { kv, signIns } = this.#options;
     const connection = connectionState(request.socket);
-    const refusal = refusalOfHead(request, connection, this.#hosts);
-    const caller = refusal ?? this.#signIns.callerOf(request.headers, connection);
-    if (caller instanceof BadRequest)
-      this.#handler.refuse(request, response, { refusal: caller, expectsContinue });
-    else if (isKvTarget(request.url ?? "") || isPageRequest(request))
-      this.#handler.handle(request, response, { caller, expectsContinue });
-    else if (BatchHandler.takes(request))
-      this.#batches.handle(request, response, { caller, expectsContinue });
-    else return false;
+    let caller: Caller;
+    try {
+      checkHead(request, connection, this.#hosts);
+      caller = authenticate(request.headers, connection, signIns, kv.nowMs);
+    } catch (error) {
+      new Exchange(request, response, this.#exchangeDeps).fail(error);
+      return true;
+    }
+    const handle = isKvRequest(request) ? handleKv : isBatchRequest(request) ? handleBatch : undefined;
+    if (handle === undefined) return false;
+    void handle(new Exchange(request, response, this.#exchangeDeps), caller, kv);
     return true;
   }
 }

@@ -442,7 +442,7 @@ interface PaceParts {
 }
 
 /** Lets one connection wait for its turn, or for room in the node's memory. */
-export class ReadingPace {
+class ReadingPace {
   readonly #parts: PaceParts;
   readonly #goOn: () => void;
   #looksForRoom = false;
@@ -515,7 +515,7 @@ const MAX_UNAUTHENTICATED_COMMANDS = 32;
 const HELD_BYTES_MAX = 2 * STRANGER_LIMITS.bytesMax;
 
 /** How much one connection may send while it may do nothing. */
-export class StrangerBounds {
+class StrangerBounds {
   #commands = 0;
 
   /** `heldBytes`: of what is no whole command yet. Throws ProtocolError. */

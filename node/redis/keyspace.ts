@@ -1,7 +1,7 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
+import { CONTENT_TYPE_DEFAULT, KEY_BYTES_MAX } from "../../common/api/http.ts";
 import type { AskedChange, ChangeOutcome } from "../core/coordinator/conditional-write.ts";
-import { withRoundEnd } from "../server/scan-cursor.ts";
 import type {
   AskedTimeToLive,
   Failure,
@@ -12,7 +12,8 @@ import type {
 } from "../core/coordinator/types.ts";
 import type { Footprint } from "../core/memory-budget.ts";
 import { REDIS_DATABASES, redisBucket } from "../core/ring/ring.ts";
-import type { Admission, Operation } from "../server/admission.ts";
+import { type Admission, OverloadedError, type RequestClass, type Slot } from "../server/admission.ts";
+import { withRoundEnd } from "../server/scan-cursor.ts";
 import type { KeyValueService } from "../server/service.ts";
 import { type ErrorCode, RedisError, type Reply } from "./resp.ts";
 
@@ -22,7 +23,7 @@ export interface NodeBehind {
   /** For writes that depend on the value that is there. */
   readonly change: (request: AskedChange) => Promise<ChangeOutcome>;
   /** Requests of the door and those over HTTP share its places. */
-  readonly admission: Pick<Admission, "openFootprint" | "closedTo" | "enter" | "isTight">;
+  readonly admission: Admission;
   /** How many owners of a key must answer a read, and have a write. */
   readonly ownersNeeded: () => Pick<RequestOptions, "pr" | "pw">;
   readonly valueBytesMax: number;
@@ -38,7 +39,7 @@ export type Value = Pick<ShownSibling, "value" | "modifiedMs"> & {
 };
 
 /** See node/core/coordinator/conditional-write.ts. Without a `timeToLive`, the default of the database counts. */
-export type KeyChange =
+type KeyChange =
   | {
       readonly kind: "create" | "update" | "replace";
       readonly value: Uint8Array;
@@ -54,7 +55,7 @@ export interface Seen {
   readonly context: Uint8Array;
 }
 
-export interface HowToWrite {
+interface HowToWrite {
   /** Undefined: the default of the database. */
   readonly life?: AskedTimeToLive | undefined;
   /** What the value replaces; by default whatever is there. */
@@ -85,8 +86,6 @@ export const BUCKETS: readonly Buffer[] = Array.from({ length: REDIS_DATABASES }
 const KEY_MS = 800;
 const RETRY_MS = 20;
 const READ_AGAIN_MS = 100;
-const KEY_BYTES_MAX = 1_024;
-const CONTENT_TYPE = "application/octet-stream";
 /** Redis clients cannot send a context. Such a write replaces what it finds. */
 const BLIND = new Uint8Array(0);
 
@@ -159,7 +158,7 @@ export class Keys {
     await this.#ask("write", { key, untilMs }, (request) =>
       this.node.service.put({
         value,
-        contentType: CONTENT_TYPE,
+        contentType: CONTENT_TYPE_DEFAULT,
         timeToLive: life,
         stampMs,
         attempt: 1,
@@ -239,7 +238,7 @@ export class Keys {
 
   /** Waits for a place, and asks the coordinator. It refuses nothing before the time is up. */
   async #ask<O extends { readonly kind: string }>(
-    operation: Operation,
+    requestClass: RequestClass,
     asked: { readonly key: Uint8Array | undefined; readonly untilMs: number },
     ask: (request: {
       readonly bucket: Uint8Array;
@@ -253,19 +252,18 @@ export class Keys {
     if (asked.key !== undefined && (key.length === 0 || key.length > KEY_BYTES_MAX))
       throw new RedisError("TOOLARGE", `a key has 1 to ${KEY_BYTES_MAX} bytes`);
     const footprint = this.#open();
-    const stay = await this.#enter(operation, footprint, untilMs);
+    const slot = await this.#acquire(requestClass, untilMs);
     let failed = true;
     try {
-      const timeoutMs = Math.max(1, Math.round(untilMs - performance.now()));
       const { pr, pw } = this.node.ownersNeeded();
-      const options = { r: undefined, w: undefined, pr, pw, timeoutMs };
+      const options = { r: undefined, w: undefined, pr, pw, timeoutMs: slot.timeoutMs };
       const requestId = randomUUID();
       const outcome = await ask({ bucket: this.#bucket, key, requestId, options, footprint });
       if (isFailure(outcome)) throw asRedisError(outcome, footprint);
       failed = false;
       return outcome as Exclude<O, Failure>;
     } finally {
-      stay.leave({ failed });
+      slot.release();
       if (failed) footprint.release();
     }
   }
@@ -276,30 +274,17 @@ export class Keys {
     return footprint;
   }
 
-  async #enter(
-    operation: Operation,
-    footprint: Footprint,
-    untilMs: number,
-  ): Promise<Exclude<ReturnType<Admission["enter"]>, string>> {
+  /** Redis clients do not retry, so a rejected command is retried here until its deadline. */
+  async #acquire(requestClass: RequestClass, untilMs: number): Promise<Slot> {
     const { admission } = this.node;
     for (;;) {
       const timeoutMs = untilMs - performance.now();
       if (timeoutMs <= 0) throw busy("this node has too much to do");
-      if (admission.closedTo(operation, timeoutMs, this.#user) === undefined) {
-        const stay = admission.enter(operation, footprint, this.#user);
-        if (typeof stay !== "string") {
-          const begins = new Promise<boolean>((resolve) =>
-            stay.waitInLine({
-              timeoutMs,
-              socket: undefined,
-              begin: () => resolve(true),
-              refuse: () => resolve(false),
-            }),
-          );
-          if (await begins) return stay;
-          stay.leave({ failed: true });
-          continue;
-        }
+      try {
+        admission.check(requestClass, this.#user);
+        return await admission.acquire(requestClass, this.#user, timeoutMs);
+      } catch (error) {
+        if (!(error instanceof OverloadedError)) throw error;
       }
       await pause(RETRY_MS);
     }

@@ -2,7 +2,7 @@
  * Finds commands in what a Redis client sends. A command is an array of byte strings (RESP 2 and 3):
  * `*2\r\n$3\r\nGET\r\n$1\r\nk\r\n`. Every length is checked before its bytes are awaited.
  */
-export interface CommandLimits {
+interface CommandLimits {
   /** The name of the command counts. */
   readonly argumentsMin: number;
   readonly argumentsMax: number;

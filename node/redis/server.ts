@@ -1,17 +1,16 @@
 import { once } from "node:events";
-import net from "node:net";
-import type { AddressInfo, Server, Socket } from "node:net";
+import net, { type AddressInfo, type Server, type Socket } from "node:net";
 import { acceptTls, BACKLOG, type Certificate, Listener, showing } from "../server/listener.ts";
 import { CommandTurns, type ConnectionParts, RedisConnection } from "./connection.ts";
 import { encodePush, type Reply } from "./resp.ts";
 
-export interface RedisServerOptions extends Omit<ConnectionParts, "onLoading" | "turns"> {
+interface RedisServerOptions extends Omit<ConnectionParts, "onLoading" | "turns"> {
   /** Whether this node reaches no majority of the members, or has left the ring. */
   readonly isCutOff: () => boolean;
   readonly connectionsMax: number;
 }
 
-export interface RedisPort {
+interface RedisPort {
   readonly host: string;
   readonly port: number;
   /** Undefined: the port speaks no TLS. */
@@ -223,7 +222,7 @@ export class RedisServer {
  * Before a planned stop, a node sends its clients away by the message MOVING. A client then connects again,
  * and awaits its last answers on the old connection. So it loses no call.
  */
-export interface Leaving {
+interface Leaving {
   /** From when on clients are told. */
   readonly fromMs: number;
   /** Until when they should be gone. */
@@ -236,20 +235,20 @@ const NOTICE_SHARE = 2 / 5;
 const SETTLE_MS = 1_000;
 const SILENT_MS_MAX = 2_000;
 /** The time that a client is given to leave a node that does not stop. */
-export const LEAVE_MS = 5_000;
+const LEAVE_MS = 5_000;
 
 /** The node has just become unready, and stops in `serveMs`. */
-export function leavingBeforeStop(nowMs: number, serveMs: number): Leaving {
+function leavingBeforeStop(nowMs: number, serveMs: number): Leaving {
   return { fromMs: nowMs + serveMs * NOTICE_SHARE, untilMs: nowMs + serveMs };
 }
 
 /** `askedMs`: when the client asked for such messages. */
-export function isTimeToMove({ fromMs }: Leaving, askedMs: number, nowMs: number): boolean {
+function isTimeToMove({ fromMs }: Leaving, askedMs: number, nowMs: number): boolean {
   return nowMs >= Math.max(fromMs, askedMs + SETTLE_MS);
 }
 
 /** Clients ignore a `number` that they have just seen, also from another node. They keep the `address`. */
-export function movingMessage(number: number, leftMs: number, address: string): readonly Reply[] {
+function movingMessage(number: number, leftMs: number, address: string): readonly Reply[] {
   return [Buffer.from("MOVING"), number, Math.max(1, Math.round(leftMs / 1_000)), Buffer.from(address)];
 }
 
@@ -258,7 +257,7 @@ export function movingMessage(number: number, leftMs: number, address: string): 
  * first command, and its application hangs for ever. Only another move frees it. So a client that says
  * nothing gets MOVING, and its connection is closed: no other client can take the message for an answer.
  */
-export function sendAwayIfSilent(stream: Socket, message: () => readonly Reply[]): void {
+function sendAwayIfSilent(stream: Socket, message: () => readonly Reply[]): void {
   let isSilent = true;
   const sendAway = (): void => {
     if (!isSilent || !stream.writable) return;

@@ -1,8 +1,7 @@
-import { hash } from "node:crypto";
 import { PASSWORD_LENGTH_MIN } from "../../common/api/credentials.ts";
 import type { Access, Caller, SignedIn } from "../core/auth/acl.ts";
 import { REDIS_DATABASES } from "../core/ring/ring.ts";
-import type { SignIns } from "../server/authenticator.ts";
+import { hashPassword, type SignIns } from "../server/authenticator.ts";
 import { checkArity, integerOf, syntaxError, wordOf, wrongCount } from "./commands/command.ts";
 import { type ProtocolVersion, RedisError, type Reply } from "./resp.ts";
 
@@ -59,7 +58,7 @@ export class Session {
 
   signIn(name: string, password: string): void {
     if (password.length < PASSWORD_LENGTH_MIN) throw WRONG_PASSWORD;
-    this.#signIn(name, hash("sha256", password, "hex"));
+    this.#signIn(name, hashPassword(password));
   }
 
   #signIn(name: string, sha256: string): Caller {
@@ -227,7 +226,7 @@ function textOf(argument: Buffer | undefined): string {
 }
 
 const WRONG_PASSWORD = new RedisError("WRONGPASS", "invalid username-password pair or user is disabled.");
-export const NOT_SIGNED_IN = new RedisError("NOAUTH", "Authentication required: AUTH USER PASSWORD");
+const NOT_SIGNED_IN = new RedisError("NOAUTH", "Authentication required: AUTH USER PASSWORD");
 
 /** These need no user yet. */
 export const BEFORE_SIGN_IN: ReadonlySet<string> = new Set(["HELLO", "AUTH", "QUIT", "RESET"]);

@@ -1,67 +1,25 @@
 import { hash } from "node:crypto";
-import type { IncomingHttpHeaders } from "node:http";
-import { CLUSTER_USER, clusterPassword, PASSWORD_LENGTH_MIN } from "../../common/api/credentials.ts";
-import type { Access, Caller, SignedIn } from "../core/auth/acl.ts";
-import { BadRequest } from "../http/errors.ts";
-import type { HttpObserver } from "../http/limits.ts";
-import type { ConnectionState } from "../http/request.ts";
+import { CLUSTER_USER, clusterPassword } from "../../common/api/credentials.ts";
+import type { Access, SignedIn } from "../core/auth/acl.ts";
 
-export interface SignInParts {
+interface SignInParts {
   readonly access: () => Access;
   /** The keys of the cluster secret that are valid now. */
   readonly clusterKeys: () => readonly Uint8Array[];
   /** Cluster time, in milliseconds since 1970. */
   readonly nowMs: () => number;
-  readonly observer: Pick<HttpObserver, "letInAnonymously" | "denied">;
+  readonly observer: { letInAnonymously(): void };
 }
 
 /** The cluster secret may change without the access document. So nothing is remembered for longer. */
 const REMEMBERED_MS = 60_000;
-/** Any other scheme is meant for a proxy on the way. */
-const OWN_SCHEME = /^Basic(?: |$)/i;
-const BASIC = /^Basic +([A-Za-z0-9+/]{1,1000}={0,2})$/i;
 
-/**
- * Finds out who sends a request, by HTTP Basic (RFC 7617).
- * Intuition: a client sends the same header with every request. So each connection remembers the last one
- * that was good, and mostly two texts are compared. A hash is made only for the first request. Nothing is
- * shared between connections, so the time of an answer tells a stranger nothing about others.
- */
+/** Verifies the passwords of HTTP and Redis clients against the access document and the cluster secret. */
 export class SignIns {
   readonly #parts: SignInParts;
 
   constructor(parts: SignInParts) {
     this.#parts = parts;
-  }
-
-  /** A BadRequest if nobody is let in like this. Wrong credentials are not taken for none. */
-  callerOf({ authorization }: IncomingHttpHeaders, connection: ConnectionState): Caller | BadRequest {
-    const access = this.#parts.access();
-    if (authorization === undefined) return this.#anonymous(access);
-    const known = connection.signIn;
-    if (
-      known?.authorization === authorization &&
-      known.access === access &&
-      performance.now() < known.untilMs
-    )
-      return known.caller;
-    if (!OWN_SCHEME.test(authorization)) return this.#anonymous(access);
-    const found = this.#checkHeader(authorization);
-    if (found === undefined) return this.#deny(WRONG);
-    const untilMs = performance.now() + found.untilMs - this.#parts.nowMs();
-    connection.signIn = { authorization, access, caller: found.caller, untilMs };
-    return found.caller;
-  }
-
-  #anonymous({ anonymous }: Access): Caller | BadRequest {
-    if (anonymous === undefined) return this.#deny(MISSING);
-    this.letInAnonymously();
-    return anonymous;
-  }
-
-  #deny(refusal: BadRequest): BadRequest {
-    this.#parts.observer.denied("unauthenticated");
-    return refusal;
   }
 
   access(): Access {
@@ -86,38 +44,11 @@ export class SignIns {
   #find(name: string, sha256: string): SignedIn | undefined {
     const access = this.#parts.access();
     if (name !== CLUSTER_USER) return access.signIn(name, sha256, this.#parts.nowMs());
-    const isRight = this.#parts.clusterKeys().some((key) => hashOf(clusterPassword(key)) === sha256);
+    const isRight = this.#parts.clusterKeys().some((key) => hashPassword(clusterPassword(key)) === sha256);
     return isRight ? { caller: access.cluster, untilMs: Infinity } : undefined;
   }
-
-  #checkHeader(authorization: string): SignedIn | undefined {
-    const text = Buffer.from(BASIC.exec(authorization)?.[1] ?? "", "base64").toString("utf8");
-    const colon = text.indexOf(":");
-    const password = text.slice(colon + 1);
-    if (colon === -1 || password.length < PASSWORD_LENGTH_MIN) return undefined;
-    // The hash comes first, so that an unknown name takes as long as a known one.
-    const sha256 = hashOf(password);
-    return this.check(text.slice(0, colon), sha256);
-  }
 }
 
-function hashOf(password: string): string {
+export function hashPassword(password: string | Uint8Array): string {
   return hash("sha256", password, "hex");
 }
-
-const MISSING = new BadRequest(
-  401,
-  "unauthenticated",
-  "this cluster wants a user and a password: send Authorization: Basic, or set DYNAMOKV_USER and DYNAMOKV_PASSWORD",
-);
-const WRONG = new BadRequest(
-  401,
-  "unauthenticated",
-  `no such user and password. A password has at least ${PASSWORD_LENGTH_MIN} characters, and may have ended`,
-);
-
-/** The user is known, and may not do this. It says nothing about what is stored. */
-export const FORBIDDEN = {
-  read: new BadRequest(403, "forbidden", "this client may not read here: see `dynamokv user list`"),
-  write: new BadRequest(403, "forbidden", "this client may not write here: see `dynamokv user list`"),
-} as const;

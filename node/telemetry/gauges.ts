@@ -8,8 +8,8 @@ import type { DynamoNode } from "../core/node.ts";
 import { orphanedHints } from "../core/repair/hinted-handoff.ts";
 import type { ClusterView } from "../http/admin/cluster.ts";
 import type { NodeStatus } from "../http/admin/status.ts";
-import type { ClientServer } from "../http/server.ts";
 import type { RedisServer } from "../redis/server.ts";
+import type { Admission } from "../server/admission.ts";
 
 /** The parts of a node that know the values. They are asked only at a scrape, and nothing here waits. */
 export interface GaugeParts {
@@ -18,7 +18,7 @@ export interface GaugeParts {
   readonly storage: Storage;
   readonly transport: PeerTransport;
   readonly status: Pick<NodeStatus, "ready">;
-  readonly clients: ClientServer;
+  readonly admission: Admission;
   readonly redis: Pick<RedisServer, "connections">;
   /** Undefined if clients connect without TLS. */
   readonly certificate: { readonly endsMs: number } | undefined;
@@ -132,23 +132,18 @@ const OF_STORAGE: Readings<ReturnType<Storage["stats"]>> = {
   dynamokv_storage_free_bytes: ["free space of the volume", ({ freeBytes }) => freeBytes],
 };
 
-const OF_CLIENTS: Readings<ReturnType<ClientServer["load"]>> = {
+const OF_CLIENTS: Readings<ReturnType<Admission["load"]>> = {
   dynamokv_http_requests_active: [
-    "key-value requests under way or in line; DYNAMOKV_REQUESTS_MAX limits those of a user",
+    "running and queued requests of HTTP and Redis clients",
     ({ requests }) => requests,
   ],
-  dynamokv_http_reads_limit: ["how many reads the node works on at once", ({ readsLimit }) => readsLimit],
-  dynamokv_http_writes_limit: [
-    "how many puts and deletes the node works on at once",
-    ({ writesLimit }) => writesLimit,
+  dynamokv_http_requests_queued: [
+    "requests that wait because DYNAMOKV_REQUESTS_MAX are running",
+    ({ queued }) => queued,
   ],
   dynamokv_http_held_bytes: [
     "bytes held for clients; at DYNAMOKV_HELD_BYTES_MAX more requests are refused",
     ({ heldBytes }) => heldBytes,
-  ],
-  dynamokv_http_event_loop_delay_seconds: [
-    "how late the event loop was when last measured, at most 50 ms ago",
-    ({ eventLoopDelayMs }) => eventLoopDelayMs / 1_000,
   ],
 };
 
@@ -169,7 +164,7 @@ const OF_PEERS: Readings<TransportCounters["peers"][number]> = {
 };
 
 export function registerGauges(registry: Registry, parts: GaugeParts): void {
-  const { version, node, storage, transport, clients } = parts;
+  const { version, node, storage, transport, admission } = parts;
   const readings = new MetricReadings(registry);
   const gauges = <From>(table: Readings<From>, from: () => From): void => {
     for (const [name, [help, read]] of Object.entries(table)) readings.gauge(name, help, () => read(from()));
@@ -178,7 +173,7 @@ export function registerGauges(registry: Registry, parts: GaugeParts): void {
   new Gauge({ ...info, labelNames: ["version"], registers: [registry] }).set({ version }, 1);
   gauges(GAUGES, () => parts);
   gauges(OF_STORAGE, () => storage.stats());
-  gauges(OF_CLIENTS, () => clients.load());
+  gauges(OF_CLIENTS, () => admission.load());
   readings.total(
     "dynamokv_storage_read_cache_hits_total",
     "reads answered from memory, or by a read already under way",

@@ -142,13 +142,13 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
     fires: [
       {
         [REQUESTS]: "0+98x200",
-        'dynamokv_http_requests_shed_total{cluster="c",reason="delay"}': "0+2x200",
+        'dynamokv_http_requests_shed_total{cluster="c",reason="queue_timeout"}': "0+2x200",
       },
     ],
     quiet: [
       {
         [REQUESTS]: "0+998x200",
-        'dynamokv_http_requests_shed_total{cluster="c",reason="delay"}': "0+2x200",
+        'dynamokv_http_requests_shed_total{cluster="c",reason="queue_timeout"}': "0+2x200",
       },
     ],
   },

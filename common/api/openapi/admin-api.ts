@@ -15,6 +15,7 @@ import {
 } from "../admin.ts";
 import { AccessRules, AccessStamp } from "../auth.ts";
 import { AdminCluster } from "../cluster.ts";
+import { SIBLINGS_TYPE } from "../http.ts";
 import { AdminHistory, AdminPartitions, AdminRepair, AdminReplica } from "../replicas.ts";
 import {
   CancelRingChangeRequest,
@@ -230,7 +231,11 @@ const adminApi: Api = {
     "/v1/scan": { get: { ...SCAN, needsToken: true } },
     "/v1/kv/{bucket}": { get: { ...LIST_KEYS, needsToken: true } },
     "/v1/kv/{bucket}/{key}": {
-      get: { ...reads("showKey", "Show a key in one shape", Siblings, [BUCKET, KEY]), needsToken: true },
+      get: {
+        ...reads("showKey", "Show a key in one shape", Siblings, [BUCKET, KEY]),
+        responses: { 200: { description: "As asked.", content: { [SIBLINGS_TYPE]: { schema: Siblings } } } },
+        needsToken: true,
+      },
       put: {
         ...replaces("replaceKey", "Write a value in the place of those that were shown"),
         requestBody: { required: true, content: VALUE },

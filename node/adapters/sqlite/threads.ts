@@ -76,7 +76,7 @@ const DEFAULTS = {
   freeBytesMin: 64 * MEBIBYTE,
   ballastBytes: 16 * MEBIBYTE,
   // SQLite walks the whole cache at nearly every commit. So more is slower until a file has 1 GiB
-  // (docs/explanation/decisions/0016).
+  // (docs/explanation/decisions/0010).
   writerCacheBytes: 4 * MEBIBYTE,
   readerCacheBytes: MEBIBYTE,
   writeQueueBytesMax: defaultStoreClientLimits.writes.bytesMax,

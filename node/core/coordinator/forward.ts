@@ -263,7 +263,6 @@ class RequestRoute {
     const body = encodeForwarded(handed, timing);
     const request = { kind: "forward", body, planned: this.#plan.ring } as const;
     observer.event({ kind: "request_forwarded", peerId: node });
-    this.#plan.footprint?.awaitPeers(true);
     const answering = calls.call(node, request, { timeoutMs, lane: "foreground" });
     this.#handOnLater(node, attempt, { delayMs, sentAtMs });
     const answer = await answering;

@@ -105,7 +105,6 @@ class ReadRound {
 
   #askFirst(): void {
     this.#started = true;
-    this.#plan.footprint?.awaitPeers(true);
     const count = Math.max(this.#plan.quorum.r, this.#plan.quorum.pr);
     const first = this.#candidates.splice(0, count);
     first.forEach((node, index) => this.#ask(node, index === 0 ? "record" : "digest"));
@@ -125,7 +124,6 @@ class ReadRound {
     if (node === this.#parts.self && isFencedHere(this.#plan, this.#parts))
       return this.#refused(node, this.#plan.ring);
     const { footprint } = this.#plan;
-    if (node === this.#parts.self) footprint?.awaitPeers(true);
     if (read.status === "found" && read.record !== undefined) footprint?.grow(read.record.length);
     this.#count(node, read);
     return undefined;
@@ -160,7 +158,6 @@ class ReadRound {
     const { bucket, key } = this.#key;
     const query = { bucket, key, position: this.#plan.position, want };
     if (node === this.#parts.self) {
-      this.#plan.footprint?.awaitPeers(false);
       return this.#parts.store.read(query);
     }
     const terms = {

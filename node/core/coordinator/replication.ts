@@ -134,10 +134,7 @@ class Replication {
   }
 
   #awaitDisk(attempt: Attempt, durable: Promise<Stored>): void {
-    const { footprint } = this.#plan;
-    footprint?.awaitPeers(false);
     void durable.then((stored) => {
-      footprint?.awaitPeers(true);
       if (!stored.ok || !this.#parts.ring.mayAcknowledge()) this.#settle(attempt, "failed");
       else if (isFencedHere(this.#plan, this.#parts)) this.#refused(attempt, this.#plan.ring);
       else this.#settle(attempt, "stored");

@@ -40,7 +40,7 @@ interface ClientRequest extends KeyOfBucket {
   readonly options: RequestOptions;
   /** Set by the node that the client asked: the bucket shows the latest value (version/record.ts). */
   readonly isLatest?: boolean;
-  /** Counts what is read to answer the request, and notes when only peers are waited for. */
+  /** Counts what is read to answer the request. */
   readonly footprint?: Footprint | undefined;
 }
 

@@ -5,6 +5,7 @@ import type { AdminRing } from "../../../common/api/admin.ts";
 import type { Shape } from "../../../common/api/schema.ts";
 import type { Refusal } from "../../core/errors.ts";
 import type { RecoveryRefusalCode, SubmissionRefusalCode } from "../../core/reconfig/changes.ts";
+import { HttpError } from "../errors.ts";
 import { sendError } from "../express.ts";
 import { readBody } from "../request.ts";
 
@@ -63,14 +64,15 @@ function isRefusal(outcome: object | AdminRefusal): outcome is AdminRefusal {
   return "kind" in outcome && outcome.kind === "refused";
 }
 
-export type Parsed<T> =
-  { readonly ok: true; readonly value: T } | { readonly ok: false; readonly message: string };
-
-/** Checks a JSON body with the schema that also documents it. The message names the first wrong field. */
-export function checkBody<Schema extends TSchema>(schema: Schema, body: unknown): Parsed<Shape<Schema>> {
+/** Checks a JSON body with the schema that also documents it. Throws HttpError for the first wrong field. */
+export function checkBody<Schema extends TSchema>(schema: Schema, body: unknown): Shape<Schema> {
   const [isRight, errors] = Errors(schema, body);
-  if (isRight) return { ok: true, value: body as Shape<Schema> };
-  return { ok: false, message: problemOf(errors[0]!, schema) };
+  if (isRight) return body as Shape<Schema>;
+  throw invalidBody(problemOf(errors[0]!, schema));
+}
+
+export function invalidBody(message: string): HttpError {
+  return new HttpError(400, "invalid_request", message);
 }
 
 type SchemaError = ReturnType<typeof Errors>[1][number];
@@ -125,34 +127,22 @@ const at = (schema: unknown, pointer: string): unknown =>
  * only after its end. A client can declare terabytes.
  */
 export function jsonBody(bytesMax: number) {
-  return (request: Request, response: Response, next: NextFunction): void => {
+  const tooLarge = (): HttpError =>
+    new HttpError(413, "body_too_large", `the body is longer than ${bytesMax} bytes`);
+  return async (request: Request, response: Response, next: NextFunction): Promise<void> => {
     const { headers } = request;
-    const refuse = (status: number, code: string, message: string): void =>
-      sendError(response, { status, code, message });
-    const tooLarge = (): void => refuse(413, "body_too_large", `the body is longer than ${bytesMax} bytes`);
-    if (!JSON_TYPE.test(headers["content-type"] ?? "")) {
-      refuse(400, "invalid_request", "the body must be JSON, with Content-Type: application/json");
-      return;
-    }
-    if (Number(headers["content-length"] ?? 0) > bytesMax) {
-      tooLarge();
-      return;
-    }
+    if (!JSON_TYPE.test(headers["content-type"] ?? ""))
+      throw invalidBody("the body must be JSON, with Content-Type: application/json");
+    if (Number(headers["content-length"] ?? 0) > bytesMax) throw tooLarge();
     // Other expectations have already been refused.
     if (headers.expect !== undefined && request.httpVersionMinor === 1) response.writeContinue();
-    readBody(request, { bytesMax }, (body) => {
-      if (typeof body === "string") {
-        if (body === "too_large") tooLarge();
-        return;
-      }
-      try {
-        request.body = JSON.parse(Buffer.from(body).toString("utf8")) as unknown;
-      } catch {
-        refuse(400, "invalid_request", "the body is not JSON");
-        return;
-      }
-      next();
-    });
+    const body = await readBody(request, { bytesMax, tooLarge });
+    try {
+      request.body = JSON.parse(Buffer.from(body).toString("utf8")) as unknown;
+    } catch {
+      throw invalidBody("the body is not JSON");
+    }
+    next();
   };
 }
 

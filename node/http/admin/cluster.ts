@@ -18,12 +18,12 @@ import type { NodeId } from "../../core/node-id.ts";
 import type { AnswerQuestion, PassedQuestions } from "../../core/ports/transport.ts";
 import type { PartitionRoutes, PlanningRing } from "../../core/ring/preference-list.ts";
 import type { Ring } from "../../core/ring/ring.ts";
-import { BadRequest } from "../errors.ts";
+import { HttpError } from "../errors.ts";
 import { parseBucketAndKey } from "../params.ts";
 import type { AdminRefusal } from "./bodies.ts";
 import type { NodeStatus } from "./status.ts";
 
-export interface ClusterViewParts {
+interface ClusterViewParts {
   readonly status: Pick<NodeStatus, "members">;
   readonly ring: Pick<PlanningRing, "current" | "hash" | "routes">;
   readonly change: () => RingChangeProgress | undefined;
@@ -201,7 +201,7 @@ function describeNode(
   },
 ): ClusterNode {
   const { id, zone, clientAddress, version, state, believed, reason, downSince, suspectedBy } = member;
-  const writesWaiting = reports.reduce((sum, each) => sum + (each?.report.keptFor[id] ?? 0), 0);
+  const writesWaiting = sum(reports.map((each) => each?.report.keptFor[id] ?? 0));
   return {
     name: names.of(id),
     id,
@@ -222,7 +222,7 @@ function describeNode(
 }
 
 /** What one node says of itself to the node that was asked about the cluster. */
-export interface OwnReport {
+interface OwnReport {
   readonly state: NodeState;
   readonly stateReason: string;
   readonly report: NodeReport;
@@ -316,7 +316,7 @@ function sum(values: readonly number[]): number {
  * The questions of the admin API that travel from the asked node to another one. Each has a short answer. All
  * but `COMPARE` only read. Their names are the paths below `/admin/v1/`, except the first two.
  */
-export const REPORT_QUESTION = "report";
+const REPORT_QUESTION = "report";
 /** Begins to compare copies with all co-owners, and does not wait for the end. */
 export const COMPARE = "compare";
 const STATUS = "status";
@@ -344,7 +344,11 @@ export function answersOf(
     }
     if (question === HISTORY) return status.history();
     if (!question.startsWith(REPLICA)) return undefined;
-    const key = parseBucketAndKey(question.slice(REPLICA.length));
-    return key instanceof BadRequest ? undefined : status.replica(key);
+    try {
+      return await status.replica(parseBucketAndKey(question.slice(REPLICA.length)));
+    } catch (error) {
+      if (error instanceof HttpError) return undefined;
+      throw error;
+    }
   };
 }

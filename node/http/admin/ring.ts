@@ -39,7 +39,7 @@ import type { RingState } from "../../core/ring/preference-list.ts";
 import type { Ring } from "../../core/ring/ring.ts";
 import { readInTime } from "../../core/scheduling.ts";
 import { methodNotAllowed, sendError } from "../express.ts";
-import { type AdminRefusal, answer, checkBody, jsonBody, type Parsed } from "./bodies.ts";
+import { type AdminRefusal, answer, checkBody, invalidBody, jsonBody } from "./bodies.ts";
 import { knownNames, knownPeers, type PeerSources, withNames } from "./status.ts";
 
 /** What operators can do to an existing ring. ring.ts offers it over HTTP. */
@@ -196,37 +196,7 @@ export function partitionBytes(
   return summaries.map((summary) => Math.round((summary.keys || mean) * bytesPerKey));
 }
 
-/**
- * Reads the bodies of requests that change the ring, or plan a change. Whether the ring allows the change is
- * checked elsewhere.
- */
 export type PlannedChange = Pick<SubmittedChange, "type" | "joining" | "leaving">;
-
-export const parsePlannedChange = reader(PlanRingChangeRequest, plannedChangeOf);
-
-export const parseSubmittedChange = reader(RingChangeRequest, (body): SubmittedChange => ({
-  changeId: body.changeId,
-  epoch: body.epoch,
-  ...plannedChangeOf(body),
-}));
-
-export const parseCancellation = reader(CancelRingChangeRequest, ({ changeId }) => changeId);
-
-export const parseRecovery = reader(
-  RecoverRingRequest,
-  ({ survivors, generation, epoch }): SubmittedRecovery => ({
-    survivors: survivors.map(parseNodeId),
-    generation,
-    epoch,
-  }),
-);
-
-function reader<Schema extends TSchema, T>(schema: Schema, read: (body: Shape<Schema>) => T) {
-  return (body: unknown): Parsed<T> => {
-    const checked = checkBody(schema, body);
-    return checked.ok ? { ok: true, value: read(checked.value) } : checked;
-  };
-}
 
 function plannedChangeOf({ type, joining = [], leaving = [] }: PlanRingChangeRequest): PlannedChange {
   return { type, joining: joining.map(parseNodeId), leaving: leaving.map(parseNodeId) };
@@ -243,18 +213,21 @@ export interface RingFormation {
   readonly replicas: number;
 }
 
-export function parseRingFormation(body: unknown): Parsed<RingFormation> {
-  const checked = checkBody(FormRingRequest, body);
-  if (!checked.ok) return checked;
-  const { clusterId, members, partitions = PARTITIONS_DEFAULT, replicas = REPLICAS_DEFAULT } = checked.value;
+export function parseRingFormation(body: unknown): RingFormation {
+  const {
+    clusterId,
+    members,
+    partitions = PARTITIONS_DEFAULT,
+    replicas = REPLICAS_DEFAULT,
+  } = checkBody(FormRingRequest, body);
   if (members.length >= replicas)
-    return { ok: true, value: { clusterId, members: members.map(parseNodeId), partitions, replicas } };
+    return { clusterId, members: members.map(parseNodeId), partitions, replicas };
   const message = `${members.length} members cannot keep ${replicas} copies: name more members, or fewer replicas`;
-  return { ok: false, message };
+  throw invalidBody(message);
 }
 
 /** Plan, begin, cancel and progress of ring changes, and recovery. Answers: common/api/ring.ts. */
-export interface RingChangeRoutes {
+interface RingChangeRoutes {
   readonly changes: Pick<RingAdmin, keyof RingAdmin>;
   /** The ring that is served now. A 409 shows it. */
   readonly ring: () => AdminRing | undefined;
@@ -263,17 +236,30 @@ export interface RingChangeRoutes {
 const BODY_BYTES_MAX = 512 * 1024;
 
 export function addRingChangeRoutes(app: Express, { changes, ring }: RingChangeRoutes): void {
-  addPost(app, "/admin/v1/ring/plan", parsePlannedChange, async (change, response) =>
-    answer(response, await changes.plan(change), ring()),
+  addPost(app, "/admin/v1/ring/plan", PlanRingChangeRequest, async (body, response) =>
+    answer(response, await changes.plan(plannedChangeOf(body)), ring()),
   );
-  addPost(app, "/admin/v1/ring/changes", parseSubmittedChange, async (change, response) =>
-    sendChange(await changes.submit(change), { changeId: change.changeId, response, ring }),
-  );
-  addPost(app, "/admin/v1/ring/changes/cancel", parseCancellation, async (changeId, response) =>
+  addPost(app, "/admin/v1/ring/changes", RingChangeRequest, async (body, response) => {
+    const { changeId, epoch } = body;
+    sendChange(await changes.submit({ changeId, epoch, ...plannedChangeOf(body) }), {
+      changeId,
+      response,
+      ring,
+    });
+  });
+  addPost(app, "/admin/v1/ring/changes/cancel", CancelRingChangeRequest, async ({ changeId }, response) =>
     sendChange(await changes.cancel(changeId), { changeId, response, ring }),
   );
-  addPost(app, "/admin/v1/ring/recover", parseRecovery, async (recovery, response) =>
-    sendRecovery(await changes.recover(recovery), response, ring),
+  addPost(
+    app,
+    "/admin/v1/ring/recover",
+    RecoverRingRequest,
+    async ({ survivors, generation, epoch }, response) =>
+      sendRecovery(
+        await changes.recover({ survivors: survivors.map(parseNodeId), generation, epoch }),
+        response,
+        ring,
+      ),
   );
   app.get("/admin/v1/ring/changes/current", (_request, response) => {
     response.json(changes.progress() ?? {});
@@ -281,17 +267,15 @@ export function addRingChangeRoutes(app: Express, { changes, ring }: RingChangeR
   app.all("/admin/v1/ring/changes/current", methodNotAllowed("GET", "HEAD"));
 }
 
-function addPost<T>(
+function addPost<Schema extends TSchema>(
   app: Express,
   path: string,
-  parse: (body: unknown) => Parsed<T>,
-  act: (value: T, response: Response) => Promise<void>,
+  schema: Schema,
+  handle: (body: Shape<Schema>, response: Response) => Promise<void>,
 ): void {
-  app.post(path, jsonBody(BODY_BYTES_MAX), async (request: Request, response: Response) => {
-    const parsed = parse(request.body);
-    if (parsed.ok) await act(parsed.value, response);
-    else sendError(response, { status: 400, code: "invalid_request", message: parsed.message });
-  });
+  app.post(path, jsonBody(BODY_BYTES_MAX), (request: Request, response: Response) =>
+    handle(checkBody(schema, request.body), response),
+  );
   app.all(path, methodNotAllowed("POST"));
 }
 

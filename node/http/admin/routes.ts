@@ -19,117 +19,12 @@ import type { AntiEntropy } from "../../core/repair/anti-entropy/scheduler.ts";
 import type { Recovery } from "../../core/repair/recovery/recovery.ts";
 import { checkBuckets, RingInvalid } from "../../core/ring/document.ts";
 import { methodNotAllowed, sendError } from "../express.ts";
-import { type AdminRefusal, answer, checkBody, jsonBody, type Parsed } from "./bodies.ts";
+import { type AdminRefusal, answer, checkBody, invalidBody, jsonBody } from "./bodies.ts";
 import { type RingAdmin, type RingFormation, sendUndecided } from "./ring.ts";
 import { describeRepair, knownNames, knownPeers, noRingYet, type PeerSources, withNames } from "./status.ts";
 
-/** GET and PUT of users and their rights. Answers: common/api/auth.ts. */
-export interface AccessRoutes {
-  readonly access: Pick<AccessKeeper, "rules" | "stamp" | "replace">;
-  /** Lets only those pass who may see users' data. */
-  readonly signedIn: RequestHandler;
-}
-
-export const ACCESS_PATH = "/admin/v1/access";
-
-export function addAccessRoutes(app: Express, { access, signedIn }: AccessRoutes): void {
-  app.get(ACCESS_PATH, signedIn, (_request, response) => {
-    const rules: AccessRules = access.rules();
-    response.set("ETag", tagOf(access.stamp()?.version ?? 0));
-    response.json({ anonymous: rules.anonymous, users: rules.users });
-  });
-  app.put(ACCESS_PATH, jsonBody(ACCESS_BYTES_MAX), async (request: Request, response: Response) => {
-    const seen = versionIn(request.headers["if-match"]);
-    if (seen === undefined) {
-      const message =
-        'If-Match must have the version that you have read, such as "12"; "0" if there was none';
-      sendError(response, { status: 428, code: "precondition_required", message });
-      return;
-    }
-    const rules = parseRules(request.body);
-    if (!rules.ok) {
-      sendError(response, { status: 400, code: "invalid_request", message: rules.message });
-      return;
-    }
-    const outcome = await access.replace(rules.value, seen);
-    if (!("kind" in outcome)) response.set("ETag", tagOf(outcome.version));
-    answer(response, outcome satisfies AccessStamp | object);
-  });
-  app.all(ACCESS_PATH, methodNotAllowed("GET", "HEAD", "PUT"));
-}
-
-function tagOf(version: number): string {
-  return `"${version}"`;
-}
-
-/** People forget the quotes. */
-function versionIn(header: string | undefined): number | undefined {
-  const digits = /^"?(\d{1,16})"?$/.exec(header ?? "")?.[1];
-  return digits === undefined ? undefined : Number(digits);
-}
-
-function parseRules(body: unknown): Parsed<ReturnType<typeof checkAccessRules>> {
-  try {
-    return { ok: true, value: checkAccessRules(body) };
-  } catch (error) {
-    if (error instanceof AccessInvalid) return { ok: false, message: error.message };
-    throw error;
-  }
-}
-
-/** GET and PUT of the bucket settings. Answers: common/api/admin.ts. */
-export interface BucketRoutes {
-  readonly changes: Pick<RingAdmin, "configure">;
-  readonly ring: () => AdminRing | undefined;
-}
-
-/** 256 names of 255 bytes, each written as \u0000. */
-const BODY_BYTES_MAX = 512 * 1024;
-
-export function addBucketRoutes(app: Express, { changes, ring }: BucketRoutes): void {
-  app.get("/admin/v1/buckets", (_request, response) => {
-    const served = ring();
-    if (served === undefined) {
-      answer(response, noRingYet);
-      return;
-    }
-    const list: BucketList = { epoch: served.epoch, buckets: served.buckets };
-    response.json(list);
-  });
-  app.put("/admin/v1/buckets", jsonBody(BODY_BYTES_MAX), async (request: Request, response: Response) => {
-    const parsed = parseBucketList(request.body);
-    if (!parsed.ok) {
-      sendError(response, { status: 400, code: "invalid_request", message: parsed.message });
-      return;
-    }
-    const outcome = await changes.configure(parsed.value);
-    if (outcome.kind === "undecided") {
-      sendUndecided(outcome.message, response, outcome.mayFollow);
-    } else if (outcome.kind === "refused") {
-      answer(response, outcome, ring());
-    } else {
-      const result: BucketListResult = outcome.decided;
-      response.json(result);
-    }
-  });
-  app.all("/admin/v1/buckets", methodNotAllowed("GET", "HEAD", "PUT"));
-}
-
-/** The core knows what belongs together, such as `maxAgeSeconds` and `ttlSeconds`. */
-function parseBucketList(body: unknown): Parsed<SubmittedSettings> {
-  const checked = checkBody(BucketList, body);
-  if (!checked.ok || checked.value.buckets.length === 0) return checked;
-  const { epoch, buckets } = checked.value;
-  try {
-    return { ok: true, value: { epoch, buckets: checkBuckets(buckets) } };
-  } catch (error) {
-    if (error instanceof RingInvalid) return { ok: false, message: `${error.field}: ${error.problem}` };
-    throw error;
-  }
-}
-
 /** What operators can do to one node. ring.ts has what they can do to an existing ring. */
-export interface AdminParts extends PeerSources {
+interface AdminParts extends PeerSources {
   readonly ring: RingKeeper;
   readonly antiEntropy: Pick<AntiEntropy, "compareNow">;
   readonly copies: Pick<Recovery["copies"], "keep">;
@@ -252,3 +147,96 @@ export function objectionTo(id: NodeId, { self, ring, directory, rows }: Adoptio
 }
 
 const ONLY_EMPTY = "only an empty node may take over an id";
+
+/** GET and PUT of users and their rights. Answers: common/api/auth.ts. */
+export interface AccessRoutes {
+  readonly access: Pick<AccessKeeper, "rules" | "stamp" | "replace">;
+  /** Lets only those pass who may see users' data. */
+  readonly signedIn: RequestHandler;
+}
+
+export const ACCESS_PATH = "/admin/v1/access";
+
+export function addAccessRoutes(app: Express, { access, signedIn }: AccessRoutes): void {
+  app.get(ACCESS_PATH, signedIn, (_request, response) => {
+    const rules: AccessRules = access.rules();
+    response.set("ETag", tagOf(access.stamp()?.version ?? 0));
+    response.json({ anonymous: rules.anonymous, users: rules.users });
+  });
+  app.put(ACCESS_PATH, jsonBody(ACCESS_BYTES_MAX), async (request: Request, response: Response) => {
+    const seen = versionIn(request.headers["if-match"]);
+    if (seen === undefined) {
+      const message =
+        'If-Match must have the version that you have read, such as "12"; "0" if there was none';
+      sendError(response, { status: 428, code: "precondition_required", message });
+      return;
+    }
+    const outcome = await access.replace(parseRules(request.body), seen);
+    if (!("kind" in outcome)) response.set("ETag", tagOf(outcome.version));
+    answer(response, outcome satisfies AccessStamp | object);
+  });
+  app.all(ACCESS_PATH, methodNotAllowed("GET", "HEAD", "PUT"));
+}
+
+function tagOf(version: number): string {
+  return `"${version}"`;
+}
+
+/** People forget the quotes. */
+function versionIn(header: string | undefined): number | undefined {
+  const digits = /^"?(\d{1,16})"?$/.exec(header ?? "")?.[1];
+  return digits === undefined ? undefined : Number(digits);
+}
+
+function parseRules(body: unknown): ReturnType<typeof checkAccessRules> {
+  try {
+    return checkAccessRules(body);
+  } catch (error) {
+    if (error instanceof AccessInvalid) throw invalidBody(error.message);
+    throw error;
+  }
+}
+
+/** GET and PUT of the bucket settings. Answers: common/api/admin.ts. */
+interface BucketRoutes {
+  readonly changes: Pick<RingAdmin, "configure">;
+  readonly ring: () => AdminRing | undefined;
+}
+
+/** 256 names of 255 bytes, each written as \u0000. */
+const BODY_BYTES_MAX = 512 * 1024;
+
+export function addBucketRoutes(app: Express, { changes, ring }: BucketRoutes): void {
+  app.get("/admin/v1/buckets", (_request, response) => {
+    const served = ring();
+    if (served === undefined) {
+      answer(response, noRingYet);
+      return;
+    }
+    const list: BucketList = { epoch: served.epoch, buckets: served.buckets };
+    response.json(list);
+  });
+  app.put("/admin/v1/buckets", jsonBody(BODY_BYTES_MAX), async (request: Request, response: Response) => {
+    const outcome = await changes.configure(parseBucketList(request.body));
+    if (outcome.kind === "undecided") {
+      sendUndecided(outcome.message, response, outcome.mayFollow);
+    } else if (outcome.kind === "refused") {
+      answer(response, outcome, ring());
+    } else {
+      const result: BucketListResult = outcome.decided;
+      response.json(result);
+    }
+  });
+  app.all("/admin/v1/buckets", methodNotAllowed("GET", "HEAD", "PUT"));
+}
+
+/** The core knows what belongs together, such as `maxAgeSeconds` and `ttlSeconds`. */
+function parseBucketList(body: unknown): SubmittedSettings {
+  const { epoch, buckets } = checkBody(BucketList, body);
+  try {
+    return { epoch, buckets: buckets.length === 0 ? [] : checkBuckets(buckets) };
+  } catch (error) {
+    if (error instanceof RingInvalid) throw invalidBody(`${error.field}: ${error.problem}`);
+    throw error;
+  }
+}

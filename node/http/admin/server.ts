@@ -5,12 +5,16 @@ import type { Express, NextFunction, Request, Response } from "express";
 import { type AdminRing, AdoptedIdentity } from "../../../common/api/admin.ts";
 import { adminToken, type Role, signedInAs } from "../../../common/api/credentials.ts";
 import { LIVENESS_PATH, METRICS_PATH, READINESS_PATH } from "../../../common/api/deployment.ts";
+import { CONTEXT_HEADER, SIBLINGS_TYPE } from "../../../common/api/http.ts";
 import { adminDocument } from "../../../common/api/openapi/admin-api.ts";
+import { Caller } from "../../core/auth/acl.ts";
 import type { KeyOfBucket } from "../../core/coordinator/types.ts";
 import { parseNodeId } from "../../core/node-id.ts";
+import { OverloadedError } from "../../server/admission.ts";
 import { Listener } from "../../server/listener.ts";
-import { answerConnectionErrors, type Connections, parseInTurns, refuseRequest } from "../connections.ts";
-import { BadRequest, SHED_MESSAGES } from "../errors.ts";
+import { answerConnectionErrors, Connections, parseInTurns, refuseRequest } from "../connections.ts";
+import { HttpError, overloadedAnswer } from "../errors.ts";
+import { Exchange, type ExchangeDeps } from "../exchange.ts";
 import {
   addFallbacks,
   addOpenApi,
@@ -20,30 +24,21 @@ import {
   refuseBody,
   sendError,
 } from "../express.ts";
+import { handleKv, isKvRequest, type KvDeps } from "../kv.ts";
 import type { HttpLimits, HttpObserver } from "../limits.ts";
 import {
   closeGracefully,
-  connectionsOf,
   createServer,
   type HostPort,
   listen,
   openSideDoors,
   type PortOptions,
 } from "../listen.ts";
-import { parseBucketAndKey } from "../params.ts";
-import { connectionState, isSafeMethod, refusalOfHead, ServedHosts } from "../request.ts";
+import { isKvTarget, parseBucketAndKey } from "../params.ts";
+import { checkHead, connectionState, isSafeMethod, ServedHosts } from "../request.ts";
 import { answer, checkBody, jsonBody } from "./bodies.ts";
 import { canBePassed, type ClusterView } from "./cluster.ts";
-import {
-  addConsole,
-  KEY_LIST_PATH,
-  KEY_PATH,
-  listsKeys,
-  replacesKey,
-  showsKey,
-  type StoredData,
-  valueBody,
-} from "./console.ts";
+import { addConsole } from "./console.ts";
 import { addRingChangeRoutes, parseRingFormation, type RingAdmin } from "./ring.ts";
 import {
   ACCESS_PATH,
@@ -59,15 +54,16 @@ import { type NodeStatus, noRingYet } from "./status.ts";
  * from the cluster secret. Over TLS, reads need it too. Live means "the process answers". Ready means "send
  * it clients".
  */
-export interface AdminServerOptions {
+interface AdminServerOptions {
   readonly status: Pick<NodeStatus, keyof NodeStatus>;
   readonly admin: Pick<NodeAdmin, keyof NodeAdmin>;
   readonly ringChanges: Pick<RingAdmin, keyof RingAdmin>;
   readonly cluster: Pick<ClusterView, "read" | "ask" | "compareAll">;
-  /** The keys of the cluster secret that are valid now. See server.ts. */
+  /** The keys of the cluster secret that are valid now. */
   readonly keys: () => readonly Uint8Array[];
   readonly access: AccessRoutes["access"];
-  readonly data: StoredData;
+  /** For the web console, because a browser may call only the port that served its page. */
+  readonly kv: KvDeps;
   readonly metrics: () => Promise<{ contentType: string; text: string }>;
   readonly limits: HttpLimits;
   readonly observer: HttpObserver;
@@ -78,21 +74,24 @@ export class AdminServer {
   readonly #connections: Connections;
   readonly #app: Express;
   readonly #options: AdminServerOptions;
+  readonly #exchangeDeps: ExchangeDeps;
   #hosts = new ServedHosts("localhost");
 
   constructor(options: AdminServerOptions) {
     this.#options = options;
+    const { kv, limits, observer } = options;
+    this.#exchangeDeps = { admission: kv.admission, limits, observer, closesAfterwards: () => false };
     this.#app = adminApp(options);
-    const server = createServer(options.limits);
-    parseInTurns(server, options.observer);
+    const server = createServer(limits);
+    parseInTurns(server, observer);
     this.listener = new Listener(server, { allowHalfOpen: true });
-    this.#connections = connectionsOf(server, options);
+    this.#connections = new Connections(server, limits, observer);
     // "100 Continue" is sent only where a body is read (bodies.ts).
     for (const event of ["request", "checkContinue", "checkExpectation"])
       server.on(event, (request: IncomingMessage, response: ServerResponse) =>
         this.#dispatch(request, response),
       );
-    answerConnectionErrors(server, options.observer);
+    answerConnectionErrors(server, observer);
   }
 
   async start(address: HostPort, options: PortOptions = {}): Promise<HostPort> {
@@ -108,35 +107,64 @@ export class AdminServer {
   #dispatch(request: IncomingMessage, response: ServerResponse): void {
     const connection = connectionState(request.socket);
     connection.found(request, response);
-    const refusal = refusalOfHead(request, connection, this.#hosts);
-    const isClosed = connection.sideDoor?.serves === "probes" && !PROBED.has(request.url ?? "");
-    if (refusal !== undefined || isClosed) {
-      refuseRequest(request, response, refusal ?? TLS_REQUIRED);
+    try {
+      checkHead(request, connection, this.#hosts);
+      if (connection.sideDoor?.serves === "probes" && !PROBED.has(request.url ?? "")) throw TLS_REQUIRED;
+    } catch (error) {
+      if (!(error instanceof HttpError)) throw error;
+      refuseRequest(request, response, error);
+      return;
+    }
+    if (isKvRequest(request) && CONSOLE_METHODS.has(request.method ?? "")) {
+      this.#serveKeys(request, response);
       return;
     }
     const { pipeline } = connection;
     const place = pipeline.enter(isSafeMethod(request.method ?? ""));
     response.once("close", () => pipeline.leave(place));
     if (pipeline.length > this.#options.limits.pipelinedRequestsMax)
-      refuseRequest(request, response, CROWDED);
+      refuseRequest(request, response, overloadedAnswer(new OverloadedError("pipeline")));
     else if (place.isFirst) this.#app(request, response);
     else place.begin = () => this.#app(request, response);
   }
+
+  /** The key-value API of the client port, for a holder of the token or a console sign-in. */
+  #serveKeys(request: IncomingMessage, response: ServerResponse): void {
+    const exchange = new Exchange(request, response, this.#exchangeDeps);
+    try {
+      checkToken(request, this.#options.keys(), true);
+      // A person may replace only the values that the page has shown.
+      if (!isSafeMethod(exchange.method) && request.headers["x-dynamo-context"] === undefined)
+        throw new HttpError(
+          400,
+          "invalid_context",
+          `a write on this port needs the ${CONTEXT_HEADER} of a get`,
+        );
+    } catch (error) {
+      exchange.fail(error);
+      return;
+    }
+    // Always respond with JSON, so that no stored value is served as a page of the console's origin.
+    request.headers.accept = SIBLINGS_TYPE;
+    void handleKv(exchange, CONSOLE_USER, this.#options.kv);
+  }
 }
 
-const CROWDED = { status: 503, code: "overloaded", message: SHED_MESSAGES.pipeline, maybeApplied: false };
+const CONSOLE_METHODS: ReadonlySet<string> = new Set(["GET", "HEAD", "PUT", "DELETE"]);
+/** Not a valid user name, so admission control counts the console separately from every client. */
+const CONSOLE_USER = new Caller("(console)", [{ name: "*", can: ["read", "write"] }]);
 
 const PROBED: ReadonlySet<string> = new Set([LIVENESS_PATH, READINESS_PATH, METRICS_PATH]);
-const TLS_REQUIRED = {
-  status: 403,
-  code: "tls_required",
-  message: `without TLS this address serves only ${[...PROBED].join(", ")}: use the admin port that speaks TLS`,
-};
+const TLS_REQUIRED = new HttpError(
+  403,
+  "tls_required",
+  `without TLS this address serves only ${[...PROBED].join(", ")}: use the admin port that speaks TLS`,
+);
 
 const FORM_BODY_BYTES_MAX = 64 * 1024;
 
 function adminApp(options: AdminServerOptions): Express {
-  const { status, admin, ringChanges, keys, data, metrics, observer } = options;
+  const { status, admin, ringChanges, keys, metrics, observer } = options;
   const app = createApp({ versioned: [ACCESS_PATH] });
   addProbes(app, status);
   // What strangers may read has places of its own. So they cannot keep the operator out.
@@ -175,9 +203,7 @@ function adminApp(options: AdminServerOptions): Express {
     "/admin/v1/ring/form",
     jsonBody(FORM_BODY_BYTES_MAX),
     async (request: Request, response: Response) => {
-      const parsed = parseRingFormation(request.body);
-      if (parsed.ok) answer(response, await admin.formRing(parsed.value));
-      else sendError(response, { status: 400, code: "invalid_request", message: parsed.message });
+      answer(response, await admin.formRing(parseRingFormation(request.body)));
     },
   );
   app.all("/admin/v1/ring/form", methodNotAllowed("POST"));
@@ -187,10 +213,6 @@ function adminApp(options: AdminServerOptions): Express {
   app.all("/admin/v1/copies/keep", methodNotAllowed("POST"));
   addIdentity(app, admin);
   const signedIn = requireToken(keys, { ofReads: true });
-  app.get(KEY_LIST_PATH, signedIn, listsKeys(data));
-  app.get(KEY_PATH, signedIn, showsKey(data));
-  app.put(KEY_PATH, valueBody, replacesKey(data));
-  app.delete(KEY_PATH, refuseBody, replacesKey(data));
   const ring = (): AdminRing | undefined => status.ring();
   addRingChangeRoutes(app, { changes: ringChanges, ring });
   addAccessRoutes(app, { access: options.access, signedIn });
@@ -204,9 +226,7 @@ function addIdentity(app: Express, admin: AdminServerOptions["admin"]): void {
     "/admin/v1/identity",
     jsonBody(IDENTITY_BODY_BYTES_MAX),
     (request: Request, response: Response) => {
-      const body = checkBody(AdoptedIdentity, request.body);
-      if (body.ok) answer(response, admin.adoptIdentity(parseNodeId(body.value.id)));
-      else sendError(response, { status: 400, code: "invalid_request", message: body.message });
+      answer(response, admin.adoptIdentity(parseNodeId(checkBody(AdoptedIdentity, request.body).id)));
     },
   );
   app.all("/admin/v1/identity", methodNotAllowed("POST"));
@@ -282,9 +302,7 @@ function readsKey(handle: (key: KeyOfBucket, response: Response) => void | Promi
       methodNotAllowed("GET", "HEAD")(request, response);
       return;
     }
-    const key = parseBucketAndKey(request.url.slice(1));
-    if (key instanceof BadRequest) sendError(response, key);
-    else await handle(key, response);
+    await handle(parseBucketAndKey(request.url.slice(1)), response);
   };
 }
 
@@ -312,39 +330,28 @@ const LOOKS_AT_ONCE_MAX = 128;
  * `ofReads`: reads always need it, because they show users' data. For reads and for what the console offers,
  * a person's sign-in is enough (common/api/credentials.ts).
  */
+function checkToken(request: IncomingMessage, keys: readonly Uint8Array[], ofReads: boolean): void {
+  const isRead = isSafeMethod(request.method ?? "");
+  if (isRead && !ofReads && !(request.socket instanceof TLSSocket)) return;
+  const given = /^Bearer ([\x21-\x7e]{1,256})$/i.exec(request.headers.authorization ?? "")?.[1] ?? "";
+  const roles: readonly Role[] = isRead ? ["view", "act"] : isOffered(request) ? ["act"] : [];
+  const signedIn = keys.flatMap((key) => signedInAs(given, key, Date.now()) ?? []);
+  if (keys.some((key) => sameText(given, adminToken(key))) || signedIn.some((role) => roles.includes(role)))
+    return;
+  if (roles.length > 0 && signedIn.length > 0) throw new HttpError(403, "forbidden", ONLY_VIEWS);
+  const what = !isRead ? "admin writes" : ofReads ? "users' keys" : "admin reads over TLS";
+  const message = `${what} need Authorization: Bearer <token made from the cluster secret>`;
+  throw new HttpError(401, "unauthorized", message, ["WWW-Authenticate", 'Bearer realm="dynamokv admin"']);
+}
+
 export function requireToken(keys: () => readonly Uint8Array[], { ofReads = false } = {}) {
-  return (request: Request, response: Response, next: NextFunction): void => {
-    const isRead = isSafeMethod(request.method);
-    if (isRead && !ofReads && !isEncrypted(request)) {
-      next();
-      return;
-    }
-    const given = /^Bearer ([\x21-\x7e]{1,256})$/i.exec(request.headers.authorization ?? "")?.[1] ?? "";
-    const roles: readonly Role[] = isRead ? ["view", "act"] : isOffered(request) ? ["act"] : [];
-    const signedIn = keys().flatMap((key) => signedInAs(given, key, Date.now()) ?? []);
-    if (
-      keys().some((key) => sameText(given, adminToken(key))) ||
-      signedIn.some((role) => roles.includes(role))
-    ) {
-      next();
-      return;
-    }
-    if (roles.length > 0 && signedIn.length > 0) {
-      sendError(response, { status: 403, code: "forbidden", message: ONLY_VIEWS });
-      return;
-    }
-    response.set("WWW-Authenticate", 'Bearer realm="dynamokv admin"');
-    const what = ofReads ? "users' keys" : isRead ? "admin reads over TLS" : "admin writes";
-    const message = `${what} need Authorization: Bearer <token made from the cluster secret>`;
-    sendError(response, { status: 401, code: "unauthorized", message });
+  return (request: Request, _response: Response, next: NextFunction): void => {
+    checkToken(request, keys(), ofReads);
+    next();
   };
 }
 
-function isEncrypted({ socket }: Request): boolean {
-  return socket instanceof TLSSocket;
-}
-
-export const COMPARE_ALL = "/admin/v1/anti-entropy?all=true";
+const COMPARE_ALL = "/admin/v1/anti-entropy?all=true";
 const ACTIONS: readonly string[] = [
   COMPARE_ALL,
   "/admin/v1/ring/plan",
@@ -353,8 +360,8 @@ const ACTIONS: readonly string[] = [
 ];
 
 /** Whether the web console offers it to who has signed in to act. */
-function isOffered({ method, url }: Pick<Request, "method" | "url">): boolean {
-  return method === "POST" ? ACTIONS.includes(url) : KEY_PATH.test(url.split("?", 1)[0]!);
+function isOffered({ method, url = "" }: IncomingMessage): boolean {
+  return method === "POST" ? ACTIONS.includes(url) : isKvTarget(url);
 }
 
 const ONLY_VIEWS = "this sign-in only shows data: sign in with `dynamokv console`, without --view";

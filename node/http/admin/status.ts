@@ -360,7 +360,7 @@ function hex(bytes: Uint8Array): string {
 /** What anti-entropy knows, in the form of the admin API. */
 
 /** The partitions that the node owns, and those that it has rows of but does not own. */
-export function describePartitions(
+function describePartitions(
   summaries: readonly PartitionSummary[],
   self: NodeId,
   ring: RingState,
@@ -399,7 +399,7 @@ function describeExchange(
 }
 
 /** Each under the id of its peer. */
-export function describeLastExchanges(
+function describeLastExchanges(
   exchanges: readonly LastExchange[],
   names: NodeNames,
 ): Readonly<Record<string, AdminLastExchange>> {

@@ -12,7 +12,7 @@ export interface KeyPlaces {
 }
 
 /** What a command brings to a write that it shares with its neighbours (node/redis/pipeline.ts). */
-export type WritePart =
+type WritePart =
   | { readonly kind: "set" }
   | { readonly kind: "add"; readonly amount: bigint }
   /** `isForEternal`: only a value without an end gets this life. */

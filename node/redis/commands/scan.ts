@@ -17,11 +17,11 @@ const CURSORS = 2n ** 53n;
  * The cursor is the first 53 bits of a position, because some clients keep it as a floating-point number. The
  * next page begins behind all positions with these bits.
  */
-export function cursorOf(position: Uint8Array): bigint {
+function cursorOf(position: Uint8Array): bigint {
   return Buffer.from(position).readBigUInt64BE() >> 11n;
 }
 
-export function positionAfter(cursor: bigint): Uint8Array {
+function positionAfter(cursor: bigint): Uint8Array {
   const position = Buffer.alloc(POSITION_BYTES, 0xff);
   position.writeBigUInt64BE((cursor << 11n) | 0x7ffn);
   return position;

@@ -55,7 +55,7 @@ export const settingsSchema = {
     },
     requestsMax: {
       type: "integer",
-      description: "Client requests at the same time. More get status 503.",
+      description: "Concurrency limit for client reads, and for writes.",
       minimum: 1,
       maximum: 100_000,
     },

@@ -1,7 +1,6 @@
 import { expect } from "chai";
 import * as fc from "fast-check";
 import { keyPath } from "../../../client/http.ts";
-import { BadRequest } from "../../../node/http/errors.ts";
 import { parseKvTarget } from "../../../node/http/params.ts";
 
 describe("keyPath", () => {
@@ -10,7 +9,6 @@ describe("keyPath", () => {
     fc.assert(
       fc.property(name(255), name(1024), (bucket, key) => {
         const target = parseKvTarget(keyPath(bucket, key));
-        if (target instanceof BadRequest) throw new Error(target.message);
         expect(Buffer.compare(target.bucket, bucket)).to.equal(0);
         expect(Buffer.compare(target.key, key)).to.equal(0);
       }),

@@ -1,7 +1,5 @@
 import { expect } from "chai";
-import { describeBodies, describeFraming } from "./bad-input-bodies.ts";
-import { describeCodings, describeConnections, describeHeads } from "./http-standard.ts";
-import { exchange, type RawAnswer, type RawTarget, request } from "./raw-http.ts";
+import { errorCode, exchange, type RawAnswer, RawConnection, type RawTarget, request } from "./raw-http.ts";
 
 /**
  * Bad input, row by row, over raw sockets. Each test sends what a broken or hostile client might send, and
@@ -10,6 +8,7 @@ import { exchange, type RawAnswer, type RawTarget, request } from "./raw-http.ts
  * the callers, because they need other limits.
  */
 const NAME = "/v1/kv/bad-input/";
+const VALUE_BYTES_MAX = 1024 * 1024;
 
 export function describeBadInput(target: () => RawTarget): void {
   const send = (data: string | Uint8Array): Promise<RawAnswer> => exchange(target(), data);
@@ -40,8 +39,8 @@ export function describeBadInput(target: () => RawTarget): void {
   describeContexts(send, refuses);
 }
 
-export type Send = (data: string | Uint8Array) => Promise<RawAnswer>;
-export type Refuses = (data: string | Uint8Array, status: number, code?: string) => Promise<void>;
+type Send = (data: string | Uint8Array) => Promise<RawAnswer>;
+type Refuses = (data: string | Uint8Array, status: number, code?: string) => Promise<void>;
 
 function describeTargets(send: Send, refuses: Refuses): void {
   const roundTrips = async (key: string, value: string): Promise<void> => {
@@ -323,5 +322,340 @@ function describeContexts(send: Send, refuses: Refuses): void {
     const remove = request("DELETE", `${NAME}deleted`, [`X-Dynamo-Context: ${stale}`]);
     expect((await send(remove)).status).to.equal(204);
     expect((await send(request("GET", `${NAME}deleted?r=3`))).body.toString()).to.equal("newer");
+  });
+}
+
+function describeBodies(target: () => RawTarget, send: Send, refuses: Refuses): void {
+  it("row 8: a body declared too long is 413 at once, before it is sent, and the connection is closed", async () => {
+    const connection = new RawConnection(target());
+    connection.write(request("PUT", `${NAME}big`, [`Content-Length: ${VALUE_BYTES_MAX + 1}`]));
+    const answer = await connection.answer();
+    expect([answer.status, errorCode(answer)]).to.deep.equal([413, "value_too_large"]);
+    expect(answer.headers.get("connection")).to.equal("close");
+    await connection.closed();
+    await refuses(request("PUT", `${NAME}big`, ["Content-Length: 99999999999999999999"]), 400);
+    await refuses(request("PUT", `${NAME}big`, ["Content-Length: 9007199254740993"]), 413, "value_too_large");
+  });
+
+  it("row 8: a client that is still sending can read its 413", async () => {
+    const connection = new RawConnection(target());
+    connection.write(request("PUT", `${NAME}big`, [`Content-Length: ${VALUE_BYTES_MAX * 2}`]));
+    connection.write(Buffer.alloc(VALUE_BYTES_MAX / 2));
+    expect((await connection.answer()).status).to.equal(413);
+    connection.destroy();
+  });
+
+  it("row 10: chunks that add up to too much are 413, and nothing is written", async () => {
+    const chunk = `10000\r\n${"c".repeat(65_536)}\r\n`;
+    const head = request("PUT", `${NAME}chunked-big`, ["Transfer-Encoding: chunked"]);
+    await refuses(head + chunk.repeat(17), 413, "value_too_large");
+    expect((await send(request("GET", `${NAME}chunked-big`))).status).to.equal(404);
+  });
+
+  it("row 12: a PUT needs a length; a length of 0 is an empty value", async () => {
+    await refuses(request("PUT", `${NAME}no-length`), 411, "length_required");
+    expect((await send(request("GET", `${NAME}no-length`))).status).to.equal(404);
+    expect((await send(request("PUT", `${NAME}empty`, ["Content-Length: 0"]))).status).to.equal(204);
+    const answer = await send(request("GET", `${NAME}empty`));
+    expect(answer.status).to.be.oneOf([200, 300]);
+    if (answer.status === 200) expect(answer.headers.get("content-length")).to.equal("0");
+    expect(
+      (await send(request("PUT", `${NAME}chunked`, ["Transfer-Encoding: chunked"]) + "0\r\n\r\n")).status,
+    ).to.equal(204);
+  });
+
+  it("row 13: of a body that is cut short nothing is written", async () => {
+    for (const ending of ["end", "destroy"] as const) {
+      const connection = new RawConnection(target());
+      connection.write(request("PUT", `${NAME}cut-${ending}`, ["Content-Length: 100"]) + "only some of it");
+      await new Promise((resolve) => connection.socket.once("drain", resolve).once("connect", resolve));
+      connection.socket[ending]();
+      await connection.closed();
+      expect((await send(request("GET", `${NAME}cut-${ending}`))).status).to.equal(404);
+      connection.destroy();
+    }
+    const chunked = new RawConnection(target());
+    chunked.write(request("PUT", `${NAME}cut-chunked`, ["Transfer-Encoding: chunked"]) + "5\r\nhello\r\n");
+    chunked.socket.end();
+    await chunked.closed();
+    expect((await send(request("GET", `${NAME}cut-chunked`))).status).to.equal(404);
+  });
+
+  it("a body where none belongs is 400", async () => {
+    for (const method of ["GET", "HEAD", "DELETE"]) {
+      const answer = await send(request(method, `${NAME}k`, [], "body"));
+      expect(answer.status).to.equal(400);
+    }
+    expect((await send(request("DELETE", `${NAME}nothing-here`, ["Content-Length: 0"]))).status).to.equal(
+      204,
+    );
+  });
+
+  it("Expect: 100-continue is answered by 100 only where the body is wanted", async () => {
+    const wanted = new RawConnection(target());
+    wanted.write(request("PUT", `${NAME}continue`, ["Content-Length: 2", "Expect: 100-continue"]));
+    expect((await wanted.answer()).status).to.equal(100);
+    wanted.write("ok");
+    expect((await wanted.answer()).status).to.equal(204);
+    wanted.destroy();
+    const big = [`Content-Length: ${VALUE_BYTES_MAX + 1}`, "Expect: 100-continue"];
+    await refuses(request("PUT", `${NAME}continue`, big), 413, "value_too_large");
+    await refuses(
+      request("PUT", `${NAME}continue`, ["Content-Length: 1", "Expect: miracles"]),
+      417,
+      "expectation_failed",
+    );
+  });
+}
+
+function describeFraming(target: () => RawTarget, refuses: Refuses): void {
+  const closes = async (data: string, code = "invalid_request"): Promise<void> => {
+    const connection = new RawConnection(target());
+    connection.write(data);
+    const answer = await connection.answer();
+    expect(answer.status, JSON.stringify(data.slice(0, 200))).to.equal(400);
+    expect(errorCode(answer)).to.equal(code);
+    await connection.closed();
+    expect(connection.unread, "no second answer to bytes that nobody can frame").to.equal("");
+  };
+
+  it("row 14: ambiguous framing is 400 and the connection is closed", async () => {
+    const put = (...headers: string[]): string => `${request("PUT", `${NAME}smuggled`, headers)}hello`;
+    await closes(put("Content-Length: 5", "Transfer-Encoding: chunked"), "encoding_unsupported");
+    await closes(put("Content-Length: 5", "Content-Length: 6"));
+    await closes(put("Content-Length: 5", "Content-Length: 5"));
+    for (const length of ["-5", "+5", "5x", "0x5", "5 5", ""]) await closes(put(`Content-Length: ${length}`));
+    await closes(put("Transfer-Encoding : chunked"));
+    await closes(put("Content-Length: 5", "X-Folded: a\r\n b"));
+    await closes(put("Content-Length: 5", "X-Nul: a\0b"));
+    await closes("GET /v1/kv/b/k HTTP/1.1\nHost: localhost\n\n");
+    await closes("GET /v1/kv/b/k HTTP/1.1\r\nHost: localhost\r\nX: \x01\r\n\r\n");
+    await closes("\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03");
+    await closes("GET /v1/kv/b/k HTTP/3.7\r\nHost: localhost\r\n\r\n");
+    await closes(
+      `${request("PUT", `${NAME}smuggled`, ["Transfer-Encoding: chunked"])}zz\r\nhello\r\n0\r\n\r\n`,
+    );
+  });
+
+  it("row 14: HTTP/1.1 without a Host, and codings other than chunked, are 400", async () => {
+    await refuses(`GET ${NAME}k HTTP/1.1\r\n\r\n`, 400, "invalid_request");
+    const coded = request("PUT", `${NAME}coded`, ["Transfer-Encoding: gzip, chunked"]);
+    await refuses(`${coded}0\r\n\r\n`, 400, "encoding_unsupported");
+  });
+
+  it("row 14: nothing that was smuggled is there", async () => {
+    const answer = await exchange(target(), request("GET", `${NAME}smuggled`));
+    expect(answer.status).to.equal(404);
+  });
+
+  it("row 15: a flood of chunk extensions is 413", async () => {
+    const head = request("PUT", `${NAME}extensions`, ["Transfer-Encoding: chunked"]);
+    await refuses(`${head}1;${"x".repeat(20_000)}\r\na\r\n0\r\n\r\n`, 413);
+  });
+
+  it("row 21: pipelined requests are all answered, in their order, and more than a bound are shed", async () => {
+    const connection = new RawConnection(target());
+    const count = 2_000;
+    let data = "";
+    for (let i = 0; i < count; i++)
+      data += request("GET", `${NAME}pipelined-${i}`, [`X-Dynamo-Request-Id: n${i}`]);
+    connection.write(data);
+    const statuses = new Map<number, number>();
+    for (let i = 0; i < count; i++) {
+      const answer = await connection.answer();
+      expect(answer.headers.get("x-dynamo-request-id")).to.equal(`n${i}`);
+      statuses.set(answer.status, (statuses.get(answer.status) ?? 0) + 1);
+    }
+    expect([...statuses.keys()]).to.satisfy((found: number[]) => found.every((s) => s === 404 || s === 503));
+    expect(statuses.get(404)).to.be.at.least(1);
+    connection.destroy();
+  });
+
+  it("an error in a pipelined request never takes the place of an older answer", async () => {
+    const connection = new RawConnection(target());
+    connection.write(`${request("PUT", `${NAME}older`, [], "v")}NONSENSE\r\n\r\n`);
+    await connection.closed();
+    // The answer to the older request came, or none. A 400 in its place would say that the write was refused.
+    if (connection.unread !== "") expect((await connection.answer()).status).to.not.equal(400);
+    connection.destroy();
+  });
+}
+
+function describeConnections(target: () => RawTarget, send: Send): void {
+  const answers = async (data: string, count: number, { end = false } = {}): Promise<number[]> => {
+    const connection = new RawConnection(target());
+    connection.write(data);
+    if (end) connection.socket.end();
+    const statuses: number[] = [];
+    for (let i = 0; i < count; i++) statuses.push((await connection.answer()).status);
+    if (end) await connection.closed();
+    connection.destroy();
+    return statuses;
+  };
+
+  it("a request sees what the unsafe ones before it on its connection did", async () => {
+    for (let i = 0; i < 50; i++) {
+      const name = `${NAME}in-order-${i}`;
+      const connection = new RawConnection(target());
+      connection.write(
+        [
+          request("PUT", name, [], `v${i}`),
+          request("GET", name),
+          request("DELETE", name),
+          request("GET", name),
+        ].join(""),
+      );
+      expect((await connection.answer()).status).to.equal(204);
+      const read = await connection.answer();
+      expect([read.status, read.body.toString()]).to.deep.equal([200, `v${i}`]);
+      expect((await connection.answer()).status).to.equal(204);
+      expect((await connection.answer()).status, "after the delete").to.equal(404);
+      connection.destroy();
+    }
+  });
+
+  it("a client that closes its sending half gets all its answers, then the end", async () => {
+    const name = `${NAME}half-closed`;
+    expect(await answers(request("PUT", name, [], "v"), 1, { end: true })).to.deep.equal([204]);
+    const three = [request("GET", name), request("PUT", `${name}-2`, [], "v"), request("GET", `${name}-2`)];
+    expect(await answers(three.join(""), 3, { end: true })).to.deep.equal([200, 204, 200]);
+    expect(await answers(request("GET", "/v1/ring"), 1, { end: true })).to.have.length(1);
+  });
+
+  it("broken bytes take no answer away from the requests before them", async () => {
+    const put = request("PUT", `${NAME}before-nonsense`, [], "v");
+    expect(await answers(`${put}NONSENSE\r\n\r\n`, 2)).to.deep.equal([204, 400]);
+    expect(
+      await answers(`${put}CONNECT elsewhere:443 HTTP/1.1\r\nHost: elsewhere:443\r\n\r\n`, 2),
+    ).to.deep.equal([204, 405]);
+    const chunked = request("PUT", `${NAME}nonsense`, ["Transfer-Encoding: chunked"]);
+    expect(await answers(`${put}${chunked}zz\r\n`, 2)).to.deep.equal([204, 400]);
+    expect((await send(request("GET", `${NAME}nonsense`))).status).to.equal(404);
+  });
+
+  it("after Connection: close nothing more is served, and nothing is lost", async () => {
+    const name = `${NAME}closing`;
+    const connection = new RawConnection(target());
+    connection.write(request("PUT", name, ["Connection: close"], "v") + request("DELETE", name));
+    expect((await connection.answer()).status).to.equal(204);
+    await connection.closed();
+    expect(connection.unread).to.equal("");
+    expect((await send(request("GET", name))).status).to.be.oneOf([200, 300]);
+  });
+}
+
+function describeCodings(target: () => RawTarget, refuses: Refuses): void {
+  it("each Transfer-Encoding but chunked is 400 encoding_unsupported", async () => {
+    const codings = ["gzip", "identity", "foo", "gzip, chunked", "", "chunked, gzip", "chunked, chunked"];
+    for (const method of ["PUT", "GET", "DELETE"]) {
+      for (const coding of codings) {
+        await refuses(
+          request(method, `${NAME}coded`, [`Transfer-Encoding: ${coding}`]),
+          400,
+          "encoding_unsupported",
+        );
+      }
+    }
+  });
+
+  it("HTTP/1.0 has no chunks", async () => {
+    const put = request("PUT", `${NAME}coded`, ["Transfer-Encoding: chunked", "Connection: keep-alive"]);
+    await refuses(`${put.replace("HTTP/1.1", "HTTP/1.0")}0\r\n\r\n`, 400, "invalid_request");
+  });
+
+  it("a client that goes on sending can read why it was refused", async () => {
+    const connection = new RawConnection(target());
+    const head = request("PUT", `${NAME}coded`, ["Transfer-Encoding: gzip"]);
+    for (const data of [head, "x".repeat(100_000), "x".repeat(100_000)]) {
+      connection.write(data);
+      await new Promise((resolve) => setTimeout(resolve, 5));
+    }
+    const answer = await connection.answer();
+    expect([answer.status, errorCode(answer)]).to.deep.equal([400, "encoding_unsupported"]);
+    connection.destroy();
+  });
+}
+
+function describeHeads(send: Send, refuses: Refuses): void {
+  const many = (count: number): string[] => Array.from({ length: count }, (_, i) => `X-Other-${i}: ${i}`);
+  const contextAfter = (headers: readonly string[], context: string): string[] => [
+    ...headers,
+    `X-Dynamo-Context: ${context}`,
+  ];
+
+  it("a context after many other headers counts, or the request is refused", async () => {
+    const name = `${NAME}after-many`;
+    const stale = (await send(request("PUT", name, [], "seen"))).headers.get("x-dynamo-context")!;
+    const seen = [`X-Dynamo-Context: ${stale}`];
+    expect((await send(request("PUT", name, seen, "newer"))).status).to.equal(204);
+    for (const count of [255, 256, 1_000, 2_000, 5_000]) {
+      await refuses(request("DELETE", name, contextAfter(many(count), stale)), 431, "head_too_large");
+    }
+    expect((await send(request("GET", `${name}?r=3`))).body.toString()).to.equal("newer");
+    // With Host these are 256 headers, which is the maximum. The delete removes only what its sender saw.
+    const served = request("DELETE", name, contextAfter(many(254), stale));
+    expect((await send(served)).status).to.equal(204);
+    expect((await send(request("GET", `${name}?r=3`))).body.toString()).to.equal("newer");
+  });
+
+  it("what may be there once is refused where it is there twice", async () => {
+    const rows: readonly (readonly [header: string, code: string])[] = [
+      ["Host: localhost", "invalid_request"],
+      ["Content-Type: text/plain", "invalid_content_type"],
+      ["X-Dynamo-Context: AAAA", "invalid_context"],
+      ["X-Dynamo-Request-Id: a", "invalid_request_id"],
+      ["Content-Length: 1", "invalid_request"],
+      ["Transfer-Encoding: chunked", "encoding_unsupported"],
+    ];
+    for (const [header, code] of rows) {
+      await refuses(request("PUT", `${NAME}twice`, [header, header], "v"), 400, code);
+      await refuses(request("PUT", `${NAME}twice`, [header, ...many(100), header], "v"), 400, code);
+    }
+    const listed = ['Content-Type: multipart/mixed; boundary="a, b"'];
+    expect((await send(request("PUT", `${NAME}comma`, listed, "v"))).status).to.equal(204);
+  });
+
+  it("a web page cannot reach a node on the loopback by a name of its own", async () => {
+    const asked = (host: string, method = "GET", path = `${NAME}rebound`): string =>
+      request(method, path).replace("Host: localhost", `Host: ${host}`);
+    for (const host of [
+      "evil.example",
+      "evil.example:8081",
+      "localhost.evil.example",
+      "127.0.0.1.evil.example",
+      "",
+    ])
+      for (const path of [`${NAME}rebound`, "/v1/ring"])
+        await refuses(asked(host, "GET", path), 421, "misdirected_request");
+    for (const host of ["a b", "a/b", "a@b", "localhost, localhost", "localhost:x", "[::1"])
+      await refuses(asked(host), 400, "invalid_request");
+    for (const host of [
+      "localhost",
+      "LOCALHOST:8081",
+      "node.localhost:1",
+      "127.0.0.1:8081",
+      "10.1.2.3",
+      "[::1]:8081",
+    ])
+      expect((await send(asked(host))).status, host).to.equal(404);
+    expect((await send(`GET ${NAME}rebound HTTP/1.0\r\n\r\n`)).status, "no browser sends this").to.equal(404);
+  });
+
+  it("a target in absolute form is served where it names the server that Host names", async () => {
+    const name = `${NAME}absolute`;
+    expect((await send(request("PUT", `http://localhost${name}`, [], "v"))).status).to.equal(204);
+    expect((await send(request("GET", `HTTP://LOCALHOST${name}?r=1`))).status).to.be.oneOf([200, 300]);
+    expect((await send(request("GET", "http://localhost"))).status).to.equal(404);
+    for (const target of ["http://a@localhost/", "ftp://localhost/", "*", "http://localhost?a"])
+      await refuses(request("GET", target), 400, "invalid_target");
+  });
+
+  it("a body that the client holds back is never taken for the next request", async () => {
+    const held = ["Content-Length: 5", "Expect: miracles"];
+    await refuses(
+      request("PUT", `${NAME}held`, held) + request("GET", `${NAME}held`),
+      417,
+      "expectation_failed",
+    );
   });
 }

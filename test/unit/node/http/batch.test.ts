@@ -153,14 +153,14 @@ describe("a batch", () => {
     while (rig.service.gets.length < 16) await new Promise(setImmediate);
     await new Promise((resolve) => setTimeout(resolve, 20));
     expect(rig.service.gets).to.have.length(16);
-    expect(rig.server.load().requests).to.equal(16);
+    expect(rig.admission.load().requests).to.equal(16);
     rig.service.failure = failed("quorum_unreachable", "1 of 2");
     open();
     const results = await answered;
     expect(results.map(({ error }) => error)).to.deep.equal(
       results.map(() => ({ code: "quorum_unreachable", message: "1 of 2", maybeApplied: false })),
     );
-    expect([rig.server.load().requests, rig.server.load().heldBytes]).to.deep.equal([0, 0]);
+    expect([rig.admission.load().requests, rig.admission.load().heldBytes]).to.deep.equal([0, 0]);
   });
 
   it("leaves out values beyond 8 MiB, which a further batch gets", async () => {

@@ -85,7 +85,7 @@ describe("connections of a port", () => {
     const client = new RawConnection(served);
     client.write(request("PUT", "/v1/kv/b/k", [], "v"));
     client.write(`${request("PUT", "/v1/kv/b/k", ["Content-Length: 2"])}v`);
-    await until(() => served.service.puts.length === 1 && served.server.load().heldBytes === 2);
+    await until(() => served.service.puts.length === 1 && served.admission.load().heldBytes === 2);
     await new RawConnection(served).closed();
     open();
     expect((await client.answer()).status).to.equal(204);
@@ -100,7 +100,7 @@ describe("connections of a port", () => {
     Object.assign(served.server.listener.server, { requestTimeout: 300, headersTimeout: 300 });
     deaf.write(`${request("PUT", "/v1/kv/b/k", ["Content-Length: 2"])}v`);
     await until(() => served.observed.includes("refused answer_unread"));
-    await until(() => served.server.load().heldBytes === 0);
+    await until(() => served.admission.load().heldBytes === 0);
     deaf.destroy();
   });
 
@@ -116,7 +116,7 @@ describe("connections of a port", () => {
     const served = await start({ connectionsMax: 2 });
     const unfinished = [1, 2].map(() => new RawConnection(served));
     for (const client of unfinished) client.write(`${request("PUT", "/v1/kv/b/k", ["Content-Length: 2"])}v`);
-    await until(() => served.server.load().heldBytes === 2);
+    await until(() => served.admission.load().heldBytes === 2);
     expect((await exchange(served, GET)).status).to.equal(404);
     for (const client of unfinished) client.destroy();
   });

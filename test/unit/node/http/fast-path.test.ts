@@ -1,4 +1,3 @@
-import http from "node:http";
 import { createServer, type IncomingMessage } from "node:http";
 import { type AddressInfo, connect, Socket } from "node:net";
 import { setImmediate as turn, setTimeout as pause } from "node:timers/promises";
@@ -11,8 +10,8 @@ import { until } from "../../until.ts";
 import { HttpRig } from "./http-rig.ts";
 import { errorCode, exchange, RawConnection, request } from "./raw-http.ts";
 
-const socket = new Socket();
-const parse = (text: string) => plainRequest(Buffer.from(text, "latin1"), socket);
+const unusedSocket = new Socket();
+const parse = (text: string) => plainRequest(Buffer.from(text, "latin1"), unusedSocket);
 const GET = "GET /v1/kv/b/k?r=1 HTTP/1.1\r\nHost: node\r\n";
 const PUT = "PUT /v1/kv/b/k HTTP/1.1\r\nHost: node\r\n";
 
@@ -75,10 +74,10 @@ describe("plain request", () => {
 
   it("is never anything but what Node's parser finds, whole and alone", async function () {
     const found: IncomingMessage[] = [];
-    const server = http.createServer((request, response) => {
-      found.push(request);
-      request.resume();
-      request.on("end", () => response.end());
+    const server = createServer((incoming, response) => {
+      found.push(incoming);
+      incoming.resume();
+      incoming.on("end", () => response.end());
     });
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
     const { port } = server.address() as AddressInfo;
@@ -107,8 +106,8 @@ describe("plain request", () => {
     try {
       await fc.assert(
         fc.asyncProperty(text, async (sent) => {
-          const request = parse(sent);
-          if (request === undefined) return;
+          const parsed = parse(sent);
+          if (parsed === undefined) return;
           plain += 1;
           found.length = 0;
           const connection = new RawConnection({ host: "127.0.0.1", port });
@@ -117,9 +116,9 @@ describe("plain request", () => {
           connection.destroy();
           expect(found.length).to.equal(1);
           const { method, url, complete, headers, rawHeaders } = found[0]!;
-          expect([method, url, complete]).to.deep.equal([request.method, request.url, true]);
-          expect(headers).to.deep.equal(request.headers);
-          expect(rawHeaders.length).to.equal(2 * Object.keys(request.headers).length);
+          expect([method, url, complete]).to.deep.equal([parsed.method, parsed.url, true]);
+          expect(headers).to.deep.equal(parsed.headers);
+          expect(rawHeaders.length).to.equal(2 * Object.keys(parsed.headers).length);
         }),
         { numRuns: scaled(5_000), examples: [[`${GET}\r\n`]] },
       );
@@ -187,7 +186,7 @@ describe("plain connection", () => {
     expect(await send(get), "the parser may be in the middle of something").to.deep.equal([404, "parser"]);
     expect(await send(get)).to.deep.equal([404, "plain"]);
     expect(rig.observed).to.deep.equal(["PUT 204", "GET 200", "DELETE 204", "GET 404", "GET 404"]);
-    expect(rig.server.load()).to.include({ requests: 0, heldBytes: 0 });
+    expect(rig.admission.load()).to.include({ requests: 0, heldBytes: 0 });
   });
 
   it("refuses what the parser's path refuses", async () => {
@@ -204,8 +203,8 @@ describe("plain connection", () => {
     const open = holdStore();
     const other = new RawConnection(rig);
     other.write(get);
-    await until(() => rig.server.load().requests >= 1);
-    connection.write(get);
+    await until(() => rig.admission.load().requests >= 1);
+    connection.write(request("GET", "/v1/kv/b/k?timeout_ms=20"));
     const shed = await connection.answer();
     expect([shed.status, errorCode(shed), parsed]).to.deep.equal([503, "overloaded", 0]);
     expect(Number(shed.headers.get("retry-after"))).to.be.within(1, 3);
@@ -268,14 +267,14 @@ describe("plain connection", () => {
     const open = holdStore();
     connection.write(get);
     await until(() => rig.service.gets.length > 0);
-    expect(rig.server.load().heldBytes).to.equal(0);
+    expect(rig.admission.load().heldBytes).to.equal(0);
     connection.write("x".repeat(1_000_000));
-    await until(() => rig.server.load().heldBytes >= 64 * 1024);
+    await until(() => rig.admission.load().heldBytes >= 64 * 1024);
     await pause(20);
-    expect(served.readableLength).to.be.at.most(rig.server.load().heldBytes);
+    expect(served.readableLength).to.be.at.most(rig.admission.load().heldBytes);
     open();
     expect((await connection.answer()).status).to.equal(200);
-    await until(() => rig.server.load().heldBytes === 0);
+    await until(() => rig.admission.load().heldBytes === 0);
   });
 
   it("answers a client that has ended its side, and closes then", async () => {
@@ -315,7 +314,7 @@ describe("plain connection", () => {
       deaf.socket.pause();
       deaf.write(text);
       await until(() => rig.observed.includes("refused answer_unread"));
-      await until(() => rig.server.load().heldBytes === 0);
+      await until(() => rig.admission.load().heldBytes === 0);
       deaf.destroy();
     }
   });
@@ -362,7 +361,7 @@ describe("plain connection", () => {
     connection.destroy();
     await pause(20);
     open();
-    await until(() => rig.server.load().requests === 0 && rig.server.load().heldBytes === 0);
+    await until(() => rig.admission.load().requests === 0 && rig.admission.load().heldBytes === 0);
     connection = new RawConnection(rig);
     expect((await send(get))[0]).to.equal(200);
   });
@@ -533,8 +532,8 @@ describe("plain answer", () => {
   });
 
   async function storeLongValues(number = 1): Promise<void> {
-    const put = request("PUT", "/v1/kv/b/k", [], "v".repeat(VALUE_BYTES));
-    for (let i = 0; i < number; i++) expect((await exchange(rig, put)).status).to.equal(204);
+    const longPut = request("PUT", "/v1/kv/b/k", [], "v".repeat(VALUE_BYTES));
+    for (let i = 0; i < number; i++) expect((await exchange(rig, longPut)).status).to.equal(204);
   }
 
   function holdStore(): () => void {
@@ -596,8 +595,8 @@ describe("plain answer", () => {
     connection.socket.pause();
     connection.write(get);
     await until(() => rig.service.gets.length === 2);
-    await until(() => rig.server.load().requests === 0);
-    expect(rig.server.load().heldBytes).to.equal(3 * VALUE_BYTES);
+    await until(() => rig.admission.load().requests === 0);
+    expect(rig.admission.load().heldBytes).to.equal(3 * VALUE_BYTES);
     // Takes the first sibling and some of the second.
     let taken = 0;
     connection.socket.on("data", (chunk: Buffer) => {
@@ -607,9 +606,9 @@ describe("plain answer", () => {
     connection.socket.resume();
     await until(() => connection.socket.isPaused());
     await pause(50);
-    expect(rig.server.load().heldBytes).to.equal(3 * VALUE_BYTES);
+    expect(rig.admission.load().heldBytes).to.equal(3 * VALUE_BYTES);
     connection.destroy();
-    await until(() => rig.server.load().heldBytes === 0);
+    await until(() => rig.admission.load().heldBytes === 0);
   });
 
   it("ends its connection if the client takes nothing of it for too long", async () => {

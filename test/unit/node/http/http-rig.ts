@@ -4,16 +4,15 @@ import { Access } from "../../../../node/core/auth/acl.ts";
 import { ByteBudget } from "../../../../node/core/memory-budget.ts";
 import { defaultHttpLimits, type HttpLimits, type HttpObserver } from "../../../../node/http/limits.ts";
 import { ClientServer } from "../../../../node/http/server.ts";
+import { Admission } from "../../../../node/server/admission.ts";
 import { SignIns } from "../../../../node/server/authenticator.ts";
 import type { TestCertificate } from "../../../certificates.ts";
 import { MemoryKeyValueService } from "./memory-key-value-service.ts";
 
 export const CLUSTER_KEY = new Uint8Array(32).fill(9);
 
-/** No timeout fires and no load is shed because the test process was slow, unless a test asks for it. */
+/** No timeout fires because the test process was slow, unless a test asks for it. */
 export const PATIENT_LIMITS = {
-  delayMsTarget: 600_000,
-  eventLoopDelayMsMax: 600_000,
   headersTimeoutMs: 600_000,
   requestTimeoutMs: 600_000,
   // The server tells a socket's timeouts apart by their values.
@@ -23,12 +22,12 @@ export const PATIENT_LIMITS = {
   keepAliveTimeoutMs: 60_000,
 } as const;
 
+export type RigLimits = Partial<HttpLimits & { valueBytesMax: number; requestsMax: number }>;
+
 /** A client server on a free loopback port, with a store in memory. */
 export class HttpRig {
   readonly service = new MemoryKeyValueService();
   readonly observed: string[] = [];
-  /** What the server has told about its line, in order. */
-  readonly lines: boolean[] = [];
   anonymousRequests = 0;
   access = new Access({ anonymous: "write", users: {} });
   clusterKeys: readonly Uint8Array[] = [CLUSTER_KEY];
@@ -36,6 +35,7 @@ export class HttpRig {
   routingTable: RoutingTable | undefined;
   /** A test may tighten those that the server reads at each use, after its own requests are through. */
   readonly limits: { -readonly [Name in keyof HttpLimits]: HttpLimits[Name] };
+  readonly admission: Admission;
   readonly server: ClientServer;
   readonly signIns: SignIns;
   /** If it is set before the start, the port speaks TLS. */
@@ -45,7 +45,7 @@ export class HttpRig {
   port = 0;
 
   constructor(
-    limits: Partial<HttpLimits> = {},
+    { valueBytesMax = 1024 * 1024, requestsMax = 256, ...limits }: RigLimits = {},
     { heldBytesMax = 64 * 1024 * 1024 }: { heldBytesMax?: number | undefined } = {},
   ) {
     const observer: HttpObserver = {
@@ -64,18 +64,21 @@ export class HttpRig {
       observer,
     });
     this.limits = { ...defaultHttpLimits, ...PATIENT_LIMITS, ...limits };
+    this.admission = new Admission(requestsMax, new ByteBudget(heldBytesMax));
     this.server = new ClientServer({
-      service: this.service,
-      nowMs: () => this.nowMs,
+      kv: {
+        service: this.service,
+        admission: this.admission,
+        valueBytesMax,
+        requestTimeoutMs: 2_000,
+        requestTimeoutMsMax: 60_000,
+        nowMs: () => this.nowMs,
+      },
       signIns: this.signIns,
       routingTable: () => this.routingTable && JSON.stringify(this.routingTable),
       hasLeft: () => this.hasLeft,
       limits: this.limits,
-      budget: new ByteBudget(heldBytesMax),
-      requestTimeoutMs: 2_000,
-      requestTimeoutMsMax: 60_000,
       observer,
-      onLine: ({ hasLine }) => this.lines.push(hasLine),
     });
   }
 

@@ -48,8 +48,6 @@ export class MemoryKeyValueService implements KeyValueService {
   readonly deletes: DeleteRequest[] = [];
   /** If set, all writes and reads fail with it. */
   failure: Failure | undefined;
-  /** True: reads say that they wait only for peers. */
-  awaitsPeers = false;
   /** If set, requests wait for it. */
   gate: Promise<void> | undefined;
 
@@ -69,7 +67,6 @@ export class MemoryKeyValueService implements KeyValueService {
 
   async get(request: GetRequest): Promise<ReadOutcome> {
     this.gets.push(request);
-    request.footprint?.awaitPeers(this.awaitsPeers);
     await this.gate;
     if (this.failure !== undefined) return this.failure;
     if ((request.options.r ?? 0) > N) return failed("invalid_quorum", `more than N=${N}`);

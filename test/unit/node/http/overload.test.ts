@@ -1,18 +1,18 @@
 import { once } from "node:events";
 import type { Socket } from "node:net";
 import { expect } from "chai";
-import type { HttpLimits } from "../../../../node/http/limits.ts";
-import { EventLoopDelay, LIMIT_AT_REST } from "../../../../node/server/admission.ts";
+import { Access } from "../../../../node/core/auth/acl.ts";
 import { FakeClock } from "../../fake-clock.ts";
 import { until } from "../../until.ts";
-import { HttpRig, PATIENT_LIMITS } from "./http-rig.ts";
+import { PASSWORD, rulesFor } from "../core/auth/access-rig.ts";
+import { HttpRig, PATIENT_LIMITS, type RigLimits } from "./http-rig.ts";
 import { errorCode, exchange, RawConnection, request } from "./raw-http.ts";
 
 describe("client port: overload and slow clients", () => {
   const clock = new FakeClock();
   let rig: HttpRig | undefined;
 
-  async function start(limits: Partial<HttpLimits>, heldBytesMax?: number): Promise<HttpRig> {
+  async function start(limits: RigLimits, heldBytesMax?: number): Promise<HttpRig> {
     rig = new HttpRig(limits, { heldBytesMax });
     await rig.start();
     return rig;
@@ -29,52 +29,82 @@ describe("client port: overload and slow clients", () => {
     return open;
   }
 
-  it("turns requests away at once while as many as the limit are under way, then serves again", async () => {
-    const served = await start({ requestsMax: 2 });
+  /** Sends `count` requests at once, with a timeout that a slow test machine cannot reach. */
+  function burst(to: HttpRig, count: number, method: "GET" | "PUT", headers: string[] = []) {
+    const body = method === "PUT" ? "v" : undefined;
+    return Promise.all(
+      Array.from({ length: count }, async (_, i) => {
+        const response = await exchange(to, request(method, `/v1/kv/b/${i}?timeout_ms=60000`, headers, body));
+        return response.status;
+      }),
+    );
+  }
+
+  it("accepts a burst of 500 puts when idle", async () => {
+    const served = await start({});
+    clock.freeze();
     const open = hold(served);
-    const waiting = [1, 2].map((i) => exchange(served, request("PUT", `/v1/kv/b/${i}`, [], "v")));
-    await until(() => served.service.puts.length === 2);
-    const shed = await exchange(served, request("PUT", "/v1/kv/b/3", [], "v"));
-    expect([shed.status, errorCode(shed)]).to.deep.equal([503, "overloaded"]);
-    expect(shed.body.toString()).to.include('"maybeApplied":false');
-    expect(Number(shed.headers.get("retry-after"))).to.be.within(1, 3);
-    expect(served.service.puts.length).to.equal(2);
-    const read = exchange(served, request("GET", "/v1/kv/b/3"));
-    await until(() => served.service.gets.length === 1);
+    const statuses = burst(served, 500, "PUT");
+    await until(() => served.admission.load().requests === 500);
+    expect(served.service.puts.length).to.equal(256);
     open();
-    expect((await read).status, "writes take no place from reads").to.equal(404);
-    expect((await Promise.all(waiting)).map((answer) => answer.status)).to.deep.equal([204, 204]);
-    expect((await exchange(served, request("PUT", "/v1/kv/b/3", [], "v"))).status).to.equal(204);
-    expect(served.observed).to.include("shed requests");
-    expect(served.server.load()).to.include({ requests: 0, heldBytes: 0 });
+    expect(new Set(await statuses)).to.deep.equal(new Set([204]));
   });
 
-  it("tells when requests begin to wait in line, and that this is over: by itself, or at its stop", async () => {
-    const served = await start({});
-    const put = request("PUT", "/v1/kv/b/k?timeout_ms=20000", [], "v");
-    const crowd = () =>
-      Promise.allSettled(Array.from({ length: 2 * LIMIT_AT_REST }, () => exchange(served, put)));
+  it("serves reads while a slow disk holds every write slot, and recovers afterwards", async () => {
+    const served = await start({ requestsMax: 2 });
     const open = hold(served);
-    const first = crowd();
-    await until(() => served.lines.length === 1);
+    const statuses = burst(served, 6, "PUT");
+    await until(() => served.admission.load().requests === 6);
+    served.service.gate = undefined;
+
+    const rejected = await exchange(served, request("PUT", "/v1/kv/b/k", [], "v"));
+    expect([rejected.status, errorCode(rejected)]).to.deep.equal([503, "overloaded"]);
+    expect(rejected.body.toString()).to.include('"maybeApplied":false');
+    expect(Number(rejected.headers.get("retry-after"))).to.be.within(1, 3);
+    expect(served.observed).to.include("shed queue_full");
+    expect((await exchange(served, request("GET", "/v1/kv/b/k"))).status).to.equal(404);
+
     open();
-    await first;
-    await until(() => served.lines.length === 2);
-    const openAgain = hold(served);
-    const second = crowd();
-    await until(() => served.lines.length === 3);
-    await served.stop();
-    rig = undefined;
-    expect(served.lines).to.deep.equal([true, false, true, false]);
-    openAgain();
-    await second;
+    expect(new Set(await statuses)).to.deep.equal(new Set([204]));
+    expect((await exchange(served, request("PUT", "/v1/kv/b/k", [], "v"))).status).to.equal(204);
+    expect(served.admission.load()).to.include({ requests: 0, heldBytes: 0 });
+  });
+
+  it("serves other reads while 200 wait for an unresponsive peer", async () => {
+    const served = await start({});
+    const open = hold(served);
+    const stuck = burst(served, 200, "GET");
+    await until(() => served.service.gets.length === 200);
+    served.service.gate = undefined;
+    expect(new Set(await burst(served, 100, "GET"))).to.deep.equal(new Set([404]));
+    open();
+    await stuck;
+  });
+
+  it("serves other users while one holds every slot and its half of the queue", async () => {
+    const served = await start({ requestsMax: 16 });
+    served.access = new Access({ ...rulesFor([{ name: "b", can: ["read"] }]), anonymous: "read" });
+    const greedy = [`Authorization: Basic ${btoa(`shop:${PASSWORD}`)}`];
+    clock.freeze();
+    const open = hold(served);
+    const flood = burst(served, 16 + 32, "GET", greedy);
+    await until(() => served.admission.load().requests === 16 + 32);
+    served.service.gate = undefined;
+    expect(await burst(served, 1, "GET", greedy)).to.deep.equal([503]);
+    expect(await burst(served, 1, "GET")).to.deep.equal([404]);
+    const operations = [{ op: "get", bucket: "b", key: "k" }];
+    const batch = await exchange(served, request("POST", "/v1/batch", [], JSON.stringify({ operations })));
+    expect(batch.body.toString()).to.include('"status":200');
+    open();
+    await flood;
   });
 
   it("turns a body away before it is read while as many bytes as the limit are under way", async () => {
     const served = await start({ valueBytesMax: 100 }, 100);
     const slow = new RawConnection(served);
     slow.write(request("PUT", "/v1/kv/b/slow", ["Content-Length: 61"]) + "v".repeat(60));
-    await until(() => served.server.load().heldBytes === 60);
+    await until(() => served.admission.load().heldBytes === 60);
     const shed = await exchange(served, request("PUT", "/v1/kv/b/more", ["Content-Length: 41"]));
     expect(errorCode(shed)).to.equal("overloaded");
     const chunked = await exchange(served, request("PUT", "/v1/kv/b/more", ["Transfer-Encoding: chunked"]));
@@ -83,7 +113,7 @@ describe("client port: overload and slow clients", () => {
       204,
     );
     slow.destroy();
-    await until(() => served.server.load().heldBytes === 0);
+    await until(() => served.admission.load().heldBytes === 0);
     expect(served.observed).to.include("PUT 0");
   });
 
@@ -93,18 +123,18 @@ describe("client port: overload and slow clients", () => {
     const value = "v".repeat(valueBytes);
     for (let i = 0; i < 2; i++)
       expect((await exchange(served, request("PUT", "/v1/kv/b/long", [], value))).status).to.equal(204);
-    await until(() => served.server.load().heldBytes === 0);
+    await until(() => served.admission.load().heldBytes === 0);
     clock.freeze();
     served.limits.wholeAnswerTimeoutMs = 500;
     const idle = new RawConnection(served);
     idle.socket.pause();
     idle.write(request("GET", "/v1/kv/b/long"));
-    await until(() => served.server.load().heldBytes === 2 * valueBytes);
-    expect(served.server.load().requests).to.equal(0);
+    await until(() => served.admission.load().heldBytes === 2 * valueBytes);
+    expect(served.admission.load().requests).to.equal(0);
     expect(errorCode(await exchange(served, request("GET", "/v1/kv/b/none")))).to.equal("overloaded");
     expect(served.observed).to.include("shed held_bytes");
     await clock.advance(500);
-    await until(() => served.server.load().heldBytes === 0);
+    await until(() => served.admission.load().heldBytes === 0);
     idle.destroy();
   });
 
@@ -125,7 +155,7 @@ describe("client port: overload and slow clients", () => {
     const head = request("PUT", "/v1/kv/b/slow", [`Content-Length: ${valueBytes}`]);
     const slow = Array.from({ length: 7 }, () => new RawConnection(served));
     for (const client of slow) client.write(head + "v".repeat(valueBytes - 1));
-    await until(() => served.server.load().heldBytes === 7 * (valueBytes - 1));
+    await until(() => served.admission.load().heldBytes === 7 * (valueBytes - 1));
     expect(errorCode(await exchange(served, head)), "another large one").to.equal("overloaded");
     expect((await exchange(served, request("PUT", "/v1/kv/b/k", [], "v"))).status).to.equal(204);
     expect((await exchange(served, request("GET", "/v1/kv/b/k"))).status).to.equal(200);
@@ -147,8 +177,8 @@ describe("client port: overload and slow clients", () => {
     deaf.socket.pause();
     deaf.write(request("GET", "/v1/kv/b/long").repeat(20));
     await until(() => served.service.gets.length === 20);
-    await until(() => served.server.load().requests === 0);
-    expect(served.server.load().heldBytes).to.equal(2 * valueBytes);
+    await until(() => served.admission.load().requests === 0);
+    expect(served.admission.load().heldBytes).to.equal(2 * valueBytes);
     deaf.destroy();
   });
 
@@ -163,7 +193,7 @@ describe("client port: overload and slow clients", () => {
     deaf.socket.pause();
     deaf.write(request("GET", "/v1/kv/b/long"));
     await until(() => served.observed.includes("refused too_slow"));
-    await until(() => served.server.load().heldBytes === 0);
+    await until(() => served.admission.load().heldBytes === 0);
     served.limits.tightSilenceMs = PATIENT_LIMITS.tightSilenceMs;
     const accepted = once(served.server.listener.server, "connection") as Promise<[Socket]>;
     const slow = new RawConnection(served);
@@ -203,10 +233,10 @@ describe("client port: overload and slow clients", () => {
     const clients = [1, 2].map(() => new RawConnection(served));
     for (const client of clients) client.write(request("PUT", "/v1/kv/b/k", ["Content-Length: 100"]));
     clients[0]!.write("v".repeat(60));
-    await until(() => served.server.load().heldBytes === 60);
+    await until(() => served.admission.load().heldBytes === 60);
     clients[1]!.write("v".repeat(60));
     expect(errorCode(await clients[1]!.answer())).to.equal("overloaded");
-    await until(() => served.server.load().heldBytes === 60);
+    await until(() => served.admission.load().heldBytes === 60);
     clients[0]!.write("v".repeat(40));
     expect((await clients[0]!.answer()).status).to.equal(204);
     for (const client of clients) client.destroy();
@@ -223,67 +253,17 @@ describe("client port: overload and slow clients", () => {
     expect([head.status, Number(head.headers.get("content-length"))]).to.deep.equal([300, both.body.length]);
   });
 
-  it("lets writes wait in line, refuses who has waited too long, and goes on serving reads", async () => {
-    const served = await start({});
+  it("does not apply a write that has waited in the queue for too long", async () => {
+    const served = await start({ requestsMax: 1 });
     const open = hold(served);
-    const put = (i: number, timeoutMs = 500) =>
-      exchange(served, request("PUT", `/v1/kv/b/${i}?timeout_ms=${timeoutMs}`, [], "v"));
-    const begun = Array.from({ length: LIMIT_AT_REST }, (_, i) => put(i, 60_000));
-    await until(() => served.service.puts.length === LIMIT_AT_REST);
-    const waiting = [put(LIMIT_AT_REST), put(LIMIT_AT_REST + 1)];
-    const read = exchange(served, request("GET", "/v1/kv/b/none"));
-    await until(() => served.service.gets.length === 1);
-    for (const refused of await Promise.all(waiting)) {
-      expect([refused.status, errorCode(refused)]).to.deep.equal([503, "overloaded"]);
-      expect(Number(refused.headers.get("retry-after"))).to.be.within(1, 3);
-    }
-    expect(served.observed).to.include("shed delay");
-    const last = exchange(served, request("PUT", "/v1/kv/b/0?timeout_ms=60000", [], "v"));
-    await until(() => served.server.load().requests === LIMIT_AT_REST + 2);
+    const running = burst(served, 1, "PUT");
+    await until(() => served.service.puts.length === 1);
+    const late = await exchange(served, request("PUT", "/v1/kv/b/k?timeout_ms=20", [], "v"));
+    expect([late.status, errorCode(late)]).to.deep.equal([503, "overloaded"]);
+    expect(served.observed).to.include("shed queue_timeout");
     open();
-    expect((await read).status).to.equal(404);
-    expect((await Promise.all([...begun, last])).every(({ status }) => status === 204)).to.equal(true);
-    expect(served.service.puts.length).to.equal(LIMIT_AT_REST + 1);
-  });
-
-  it("lets other writes in while as many only wait for peers", async () => {
-    const served = await start({ requestsMax: 2, asideMax: 2 });
-    const open = hold(served);
-    const put = () => exchange(served, request("PUT", "/v1/kv/b/k", [], "v"));
-    const waiting = [put(), put()];
-    await until(() => served.server.load().requests === 2);
-    expect((await put()).status).to.equal(503);
-    for (const { footprint } of served.service.puts) footprint!.awaitPeers(true);
-    await until(() => served.server.load().requests === 0);
-    waiting.push(put());
-    await until(() => served.service.puts.length === 3);
-    open();
-    expect((await Promise.all(waiting)).map(({ status }) => status)).to.deep.equal([204, 204, 204]);
-    expect(served.server.load()).to.include({ requests: 0, heldBytes: 0 });
-  });
-
-  it("lets others in while as many reads only wait for peers, up to a bound", async () => {
-    const served = await start({ requestsMax: 2, asideMax: 3 });
-    const open = hold(served);
-    const get = () => exchange(served, request("GET", "/v1/kv/b/k"));
-    const waiting = [get(), get()];
-    await until(() => served.server.load().requests === 2);
-    // The first two requests have work to do on this node, so they keep their places.
-    expect((await get()).status).to.equal(503);
-    await new Promise((resolve) => setTimeout(resolve, 350));
-    expect(served.server.load().requests).to.equal(2);
-    for (const { footprint } of served.service.gets) footprint!.awaitPeers(true);
-    served.service.awaitsPeers = true;
-    await until(() => served.server.load().requests === 0);
-    waiting.push(get(), get());
-    await until(() => served.service.gets.length === 4 && served.server.load().requests === 1);
-    waiting.push(get());
-    await until(() => served.service.gets.length === 5);
-    await new Promise((resolve) => setTimeout(resolve, 350));
-    expect(served.server.load().requests, "three stand aside").to.equal(2);
-    open();
-    expect((await Promise.all(waiting)).map(({ status }) => status)).to.deep.equal([404, 404, 404, 404, 404]);
-    expect(served.server.load()).to.include({ requests: 0, heldBytes: 0 });
+    await running;
+    expect(served.service.puts.length).to.equal(1);
   });
 
   it("sends a refused request's own id back, and no other text of it", async () => {
@@ -326,7 +306,7 @@ describe("client port: overload and slow clients", () => {
       await connection.closed();
     }
     expect(served.service.puts).to.deep.equal([]);
-    await until(() => served.server.load().requests === 0);
+    await until(() => served.admission.load().requests === 0);
   });
 
   it("row 21: one connection cannot take more than its share of the requests under way", async () => {
@@ -368,19 +348,5 @@ describe("client port: overload and slow clients", () => {
     await until(() => served.service.gets.length === 1);
     await served.server.stop(100);
     await busy.closed();
-  });
-});
-
-describe("event loop delay", () => {
-  it("is overload only when several turns in a row were late", () => {
-    const delay = new EventLoopDelay(100);
-    delay.record(5_000);
-    expect([delay.overloaded(), delay.delayMs()]).to.deep.equal([false, 5_000]);
-    for (let i = 0; i < 3; i++) delay.record(101);
-    expect(delay.overloaded()).to.equal(false);
-    delay.record(101);
-    expect(delay.overloaded()).to.equal(true);
-    delay.record(100);
-    expect(delay.overloaded()).to.equal(false);
   });
 });

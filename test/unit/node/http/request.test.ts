@@ -1,5 +1,6 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
+import type { HttpError } from "../../../../node/http/errors.ts";
 import { Pipeline, type Place, ServedHosts } from "../../../../node/http/request.ts";
 import { HttpRig } from "./http-rig.ts";
 import { errorCode, RawConnection, request } from "./raw-http.ts";
@@ -98,8 +99,8 @@ describe("pipelined requests that wait", () => {
     expect((await connection.answer()).status).to.equal(204);
     connection.socket.end();
     expect((await connection.answer()).status).to.equal(400);
-    expect(rig.server.load().requests).to.equal(0);
-    while (rig.server.load().heldBytes > 0) await new Promise((resolve) => setTimeout(resolve, 1));
+    expect(rig.admission.load().requests).to.equal(0);
+    while (rig.admission.load().heldBytes > 0) await new Promise((resolve) => setTimeout(resolve, 1));
   });
 
   it("hold nothing once their client has gone", async () => {
@@ -107,18 +108,24 @@ describe("pipelined requests that wait", () => {
     rig.service.gate = new Promise((resolve) => (open = resolve));
     const connection = new RawConnection(rig);
     for (let i = 0; i < 5; i++) connection.write(request("PUT", `/v1/kv/b/gone-${i}`, [], "v"));
-    while (rig.server.load().requests < 5) await new Promise((resolve) => setTimeout(resolve, 1));
+    while (rig.admission.load().heldBytes < 4 * 4096) await new Promise((resolve) => setTimeout(resolve, 1));
     connection.socket.resetAndDestroy();
     open();
-    while (rig.server.load().requests > 0) await new Promise((resolve) => setTimeout(resolve, 1));
-    while (rig.server.load().heldBytes > 0) await new Promise((resolve) => setTimeout(resolve, 1));
+    while (rig.admission.load().requests > 0) await new Promise((resolve) => setTimeout(resolve, 1));
+    while (rig.admission.load().heldBytes > 0) await new Promise((resolve) => setTimeout(resolve, 1));
   });
 });
 
-/** http-standard.ts tests, over real sockets, what a loopback listener serves by default. */
+/** bad-input-catalogue.ts tests, over real sockets, what a loopback listener serves by default. */
 describe("served hosts", () => {
-  const status = (listen: string, host: string, names: string[] = []): number | undefined =>
-    new ServedHosts(listen, names).refusal(host)?.status;
+  const status = (listen: string, host: string, names: string[] = []): number | undefined => {
+    try {
+      new ServedHosts(listen, names).check(host);
+      return undefined;
+    } catch (error) {
+      return (error as HttpError).status;
+    }
+  };
 
   it("are few on every address of the loopback, and all elsewhere", () => {
     for (const listen of ["127.0.0.1", "127.9.9.9", "::1", "localhost"])

@@ -97,7 +97,7 @@ describe("answers to a read", () => {
       );
       expect([refused.status, errorCode(refused)]).to.deep.equal([400, "wrapper_as_value"]);
     }
-    expect(rig.server.load()).to.include({ requests: 0, heldBytes: 0 });
+    expect(rig.admission.load()).to.include({ requests: 0, heldBytes: 0 });
     for (const text of ["{", '{"dynamokv":"sibling"}', '{"dynamokv":1}', ' {"dynamokv":"siblings"}'])
       expect((await put("no-wrapper", text)).status, text).to.equal(204);
   });

@@ -89,15 +89,6 @@ describe("client port", () => {
     expect([await statusOf(0), await statusOf(1)]).to.deep.equal([400, 200]);
   });
 
-  it("shortens the pages of a scan once it has other clients, and a scan is none", async () => {
-    const own = new HttpRig();
-    await own.start();
-    for (const path of ["scan", "scan", "kv/carts/k", "scan"])
-      await (await fetch(`http://${own.host}:${own.port}/v1/${path}`)).text();
-    await own.stop();
-    expect(own.service.pages.map(({ limit }) => limit)).to.deep.equal([1_000, 1_000, 50]);
-  });
-
   it("refuses a page that nobody can have meant", async () => {
     const refused = async (path: string, method = "GET"): Promise<unknown> =>
       errorCode(await send(request(method, path)));
@@ -272,7 +263,7 @@ describe("client port", () => {
     expect(put.body.toString()).to.include('"maybeApplied":true').and.not.include("planted");
     expect(rig.observed).to.include("failed Error: planted");
     expect((await send(request("PUT", "/v1/kv/b/k", [], "v"))).status).to.equal(204);
-    expect(rig.server.load()).to.include({ requests: 0, heldBytes: 0 });
+    expect(rig.admission.load()).to.include({ requests: 0, heldBytes: 0 });
   });
 
   it("serves the routing table, 503 without a ring, 405 for other methods", async () => {
@@ -296,6 +287,30 @@ describe("client port", () => {
     expect([post.status, post.headers.get("allow")]).to.deep.equal([405, "GET, HEAD"]);
     expect((await send(request("GET", "/v1/ring/"))).status).to.equal(404);
   });
+
+  const requestsByKind = {
+    get: request("GET", "/v1/kv/b/k"),
+    put: request("PUT", "/v1/kv/b/left", [], "value"),
+    batch: request(
+      "POST",
+      "/v1/batch",
+      [],
+      JSON.stringify({ operations: [{ op: "get", bucket: "b", key: "k" }] }),
+    ),
+    scan: request("GET", "/v1/kv/b"),
+  };
+  for (const [kind, text] of Object.entries(requestsByKind))
+    it(`closes the connection after a ${kind} once the node has left the ring`, async () => {
+      const connection = new RawConnection(rig);
+      connection.write(text);
+      expect((await connection.answer()).headers.get("connection")).not.to.equal("close");
+      rig.hasLeft = true;
+      connection.write(text);
+      const response = await connection.answer();
+      rig.hasLeft = false;
+      expect(response.headers.get("connection")).to.equal("close");
+      await connection.closed();
+    });
 
   describe("bad input", () => describeBadInput(() => rig));
 });

@@ -29,7 +29,7 @@ export class RedisRig {
           this.changes.push(change.kind);
           return Promise.resolve(failed("coordinator_lost", "the store in memory decides nothing", true));
         },
-        admission: this.http.server.admission,
+        admission: this.http.admission,
         ownersNeeded: () => ({ pr: 2, pw: 2 }),
         valueBytesMax: 1024 * 1024,
         walkMsMax: 10_000,
@@ -58,7 +58,7 @@ export class RedisRig {
   }
 
   get heldBytes(): number {
-    return this.http.server.load().heldBytes;
+    return this.http.admission.load().heldBytes;
   }
 
   async start(certificate?: TestCertificate): Promise<void> {

@@ -70,7 +70,7 @@ describe("commands of Redis clients", () => {
     expect(reader.heldBytes).to.equal(0);
   });
 
-  for (const [what, text] of [
+  for (const [what, input] of [
     ["a request of a browser", "POST / HTTP/1.1\r\n"],
     ["a length that is no number", "*x\r\n"],
     ["a negative length", "*1\r\n$-1\r\n"],
@@ -80,7 +80,7 @@ describe("commands of Redis clients", () => {
     ["an argument that is longer than it says", "*1\r\n$1\r\nabc"],
   ])
     it(`are not ${what}`, () => {
-      expect(() => read(text!)).to.throw(ProtocolError);
+      expect(() => read(input!)).to.throw(ProtocolError);
     });
 
   it("are short until the client has said who it is", () => {

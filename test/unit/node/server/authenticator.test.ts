@@ -1,8 +1,6 @@
 import { expect } from "chai";
 import { clusterPassword } from "../../../../common/api/credentials.ts";
 import { Access } from "../../../../node/core/auth/acl.ts";
-import { LIMIT_AT_REST } from "../../../../node/server/admission.ts";
-import { until } from "../../until.ts";
 import { OTHER_PASSWORD, PASSWORD, rulesFor, sha256 } from "../core/auth/access-rig.ts";
 import { CLUSTER_KEY, HttpRig } from "../http/http-rig.ts";
 import { errorCode, exchange, type RawAnswer, RawConnection, request } from "../http/raw-http.ts";
@@ -164,28 +162,5 @@ describe("sign-ins", () => {
     expect(await get("elsewhere", basic("nobody", PASSWORD))).to.equal(401);
     // A user has the rights that are written down, and no others.
     expect(await get("elsewhere", SHOP)).to.equal(403);
-  });
-
-  it("leaves places to other users while one has more requests than the node works on", async () => {
-    rig.access = new Access({ ...rules, anonymous: "read" });
-    let open = (): void => undefined;
-    rig.service.gate = new Promise((resolve) => (open = resolve));
-    const before = rig.service.gets.length;
-    const crowd = Array.from({ length: 2 * LIMIT_AT_REST }, () =>
-      send(request("GET", "/v1/kv/prices/a?timeout_ms=60000", [SHOP])),
-    );
-    try {
-      await until("all have come", () => rig.server.load().requests === crowd.length);
-      rig.server.admission.makeRoom(performance.now());
-      rig.service.gate = Promise.resolve();
-      expect(await get("prices")).to.equal(404);
-      const operations = [{ op: "get", bucket: "prices", key: "a" }];
-      const { body } = await send(request("POST", "/v1/batch", [], JSON.stringify({ operations })));
-      expect(body.toString()).to.include('"status":200');
-      expect(rig.service.gets.length - before, "the crowd stays in line").to.equal(LIMIT_AT_REST + 2);
-    } finally {
-      open();
-      await Promise.all(crowd);
-    }
   });
 });

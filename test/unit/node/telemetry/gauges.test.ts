@@ -11,7 +11,7 @@ describe("gauges", () => {
     const hints = { hintRows: 0, hintMarkers: 1, hintBytesUsed: 4, hintsByOwner: new Map([[PEER, 2]]) };
     const stats = { dataRows: 1, tombstones, ...hints, ...bytes };
     const counters = { id: PEER, connected: true, queuedBytes: 8, messagesSent: 9 };
-    const load = { requests: 1, readsLimit: 4, writesLimit: 5, heldBytes: 2, eventLoopDelayMs: 3 };
+    const load = { requests: 1, queued: 4, heldBytes: 2 };
     const parts = {
       version: "1.2.3",
       node: {
@@ -33,7 +33,7 @@ describe("gauges", () => {
       },
       status: { ready: () => ({ ready: true }) },
       redis: { connections: 0 },
-      clients: { load: () => load },
+      admission: { load: () => load },
       setAside: { bytes: 0 },
       certificate: { endsMs: 7_000 },
       cluster: {
@@ -59,7 +59,7 @@ describe("gauges", () => {
       "dynamokv_storage_tombstones 4",
       "dynamokv_storage_tombstones_in_doubt 1",
       "dynamokv_storage_oldest_write_age_seconds 1.5",
-      "dynamokv_http_event_loop_delay_seconds 0.003",
+      "dynamokv_http_requests_queued 4",
       `dynamokv_peer_messages_sent_total{peer="${PEER}"} 9`,
       `dynamokv_antientropy_seconds_since_equal{peer="${PEER}"} 2.5`,
       'dynamokv_peer_handshakes_failed_total{code="garbage"} 17',

@@ -11,14 +11,14 @@ describe("events of the HTTP servers", () => {
     observer.answered("GET", 200, 4);
     observer.answered("PROPFIND", 405, 0.1);
     observer.answered("TRACE", 405, 0.1);
-    observer.shed("requests");
+    observer.shed("queue_full");
     expect(logged).to.deep.equal([]);
     observer.handlerFailed(new TypeError("no such field"), "r-1");
     expect(logged[0]?.message).to.equal("request r-1 failed because of a bug: TypeError: no such field");
     expect((await registry.metrics()).split("\n")).to.include.members([
       'dynamokv_http_requests_total{method="GET",status="200"} 1',
       'dynamokv_http_requests_total{method="other",status="405"} 2',
-      'dynamokv_http_requests_shed_total{reason="requests"} 1',
+      'dynamokv_http_requests_shed_total{reason="queue_full"} 1',
       "dynamokv_http_handler_failures_total 1",
     ]);
   });

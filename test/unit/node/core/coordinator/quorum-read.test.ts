@@ -101,22 +101,6 @@ describe("read round", () => {
     expect(budget.hasRoomFor(1)).to.equal(false);
   });
 
-  it("says when nothing but peers is waited for, and that is never while this node's own disk reads", async () => {
-    const rig = new CoordinatorRig({ at: 0, members: membersOf(5) });
-    let readOwn = (): void => {};
-    rig.ownRead = ({ want }) =>
-      new Promise((resolve) => (readOwn = () => resolve(shownCopy({ text: "v" }, want))));
-    const footprint = new ByteBudget(1_000).open();
-    const get = rig.get({ r: 3 }, footprint);
-    const asked = await rig.sent();
-    expect(footprint.awaitsPeers).to.equal(false);
-    readOwn();
-    await rig.sent();
-    expect(footprint.awaitsPeers).to.equal(true);
-    for (const each of asked) await rig.show(each, shownCopy({ text: "v" }, "digest"));
-    await get;
-  });
-
   it("looks at nobody but the owners of the key where they are there and answer", async () => {
     const rig = new CoordinatorRig({ at: 0, members: membersOf(50) });
     const lookedAt = new Set<string>();

@@ -61,13 +61,15 @@ export function describeBadAdminInput(target: () => RawTarget, token: () => stri
   });
 
   it("100 Continue comes only where the body is wanted", async () => {
-    // The value comes without a context, so it is not written.
+    // The context is forged, so the value is not written.
     for (const [method, path] of [
       ["POST", FORM],
       ["PUT", "/v1/kv/carts/a"],
     ] as const) {
       const connection = new RawConnection(target());
-      connection.write(request(method, path, headers("Content-Length: 2", "Expect: 100-continue")));
+      connection.write(
+        request(method, path, headers("Content-Length: 2", "Expect: 100-continue", "X-Dynamo-Context: AAAA")),
+      );
       expect((await connection.answer()).status, path).to.equal(100);
       connection.write("[]");
       expect((await connection.answer()).status, path).to.equal(400);
@@ -84,16 +86,6 @@ export function describeBadAdminInput(target: () => RawTarget, token: () => stri
   it("a target with a fragment is refused, because Express would take it for another path", async () => {
     for (const path of ["/v1/scan#x", "/v1/kv\\carts#", "/admin/v1/status#"])
       await refuses(request("GET", path, headers()), 400, "invalid_target");
-  });
-
-  it("modified_ms is refused, because only the client port heeds it", async () => {
-    const put = request(
-      "PUT",
-      "/v1/kv/carts/old?modified_ms=1700000000000",
-      headers("X-Dynamo-Context: none"),
-      "1",
-    );
-    await refuses(put, 400, "invalid_query");
   });
 
   it("heads are as strict as on the client port", async () => {

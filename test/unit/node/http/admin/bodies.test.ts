@@ -7,7 +7,7 @@ describe("a body that a schema checks", () => {
   const change = { changeId: "c", epoch: 4, type: "join", joining: [id] };
 
   it("comes out as it is", () => {
-    expect(checkBody(RingChangeRequest, change)).to.deep.equal({ ok: true, value: change });
+    expect(checkBody(RingChangeRequest, change)).to.deep.equal(change);
   });
 
   it("is refused with the field, what is wrong with it, and what it should be", () => {
@@ -24,9 +24,8 @@ describe("a body that a schema checks", () => {
       [{ ...change, "leaving/~": [] }, 'unknown field "leaving/~"'],
     ];
     for (const [body, message] of wrong)
-      expect(checkBody(RingChangeRequest, JSON.parse(JSON.stringify(body)))).to.deep.equal({
-        ok: false,
-        message,
-      });
+      expect(() => checkBody(RingChangeRequest, JSON.parse(JSON.stringify(body))))
+        .to.throw()
+        .with.property("message", message);
   });
 });

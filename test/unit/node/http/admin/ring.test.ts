@@ -14,6 +14,8 @@ import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import type { AdminRefusal } from "../../../../../node/http/admin/bodies.ts";
 import {
   addRingChangeRoutes,
+  parseRingFormation,
+  partitionBytes,
   type PlannedChange,
   RingAdmin,
   type RingAdminParts,
@@ -236,8 +238,8 @@ describe("ring changes on the admin port", () => {
       200,
       { changeId: "c-1", generation: 0, epoch: 5, hash: "ef" },
     ]);
-    const planned = await post("plan", { type: "replace", joining: [A], leaving: [B] });
-    expect([planned.status, json(planned)]).to.deep.equal([200, PLAN]);
+    const response = await post("plan", { type: "replace", joining: [A], leaving: [B] });
+    expect([response.status, json(response)]).to.deep.equal([200, PLAN]);
     expect((await post("changes/cancel", { changeId: "c-1" })).status).to.equal(200);
     const recovered = await post("recover", { survivors: [A], generation: 0, epoch: 4 });
     expect(json(recovered)).to.deep.equal({ generation: 1, epoch: 6, hash: "ff" });
@@ -395,3 +397,34 @@ describe("ring changes on the admin port", () => {
 function idOf(n: number): string {
   return `00000000-0000-4000-8000-${String(n).padStart(12, "0")}`;
 }
+
+describe("bytes of a partition", () => {
+  const summaries = (...keys: number[]): { root: Uint8Array; keys: number }[] =>
+    keys.map((count) => ({ root: new Uint8Array(16), keys: count }));
+
+  it("are its keys at their mean size; what is not kept here has as many as the mean", () => {
+    expect(partitionBytes(summaries(4, 0, 8, 0), { keys: 12, bytes: 1_200 })).to.deep.equal([
+      400, 600, 800, 600,
+    ]);
+  });
+
+  it("are none of an empty store", () => {
+    expect(partitionBytes(summaries(0, 0), { keys: 0, bytes: 40_960 })).to.deep.equal([0, 0]);
+  });
+});
+
+describe("the body that forms a ring", () => {
+  const ids = [1, 2, 3].map((n) => `00000000-0000-4000-8000-00000000000${n}`);
+
+  it("is refused where it names fewer members than copies, also than the default", () => {
+    expect(parseRingFormation({ clusterId: "c", members: ids })).to.include({ replicas: 3 });
+    const expected = "2 members cannot keep 3 copies: name more members, or fewer replicas";
+    for (const replicas of [{}, { replicas: 3 }])
+      expect(() => parseRingFormation({ clusterId: "c", members: ids.slice(0, 2), ...replicas })).to.throw(
+        expected,
+      );
+    expect(parseRingFormation({ clusterId: "c", members: ids.slice(0, 1), replicas: 1 })).to.include({
+      replicas: 1,
+    });
+  });
+});

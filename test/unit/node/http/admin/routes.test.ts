@@ -12,7 +12,7 @@ import {
   objectionTo,
 } from "../../../../../node/http/admin/routes.ts";
 import { requireToken } from "../../../../../node/http/admin/server.ts";
-import { createApp } from "../../../../../node/http/express.ts";
+import { addFallbacks, createApp } from "../../../../../node/http/express.ts";
 import { AccessRig, rulesFor } from "../../core/auth/access-rig.ts";
 import { errorCode, exchange, type RawAnswer, request } from "../raw-http.ts";
 
@@ -24,6 +24,7 @@ describe("users on the admin port", () => {
   const access = new AccessRig().add({ anonymous: "read" }).keeper;
   app.use(requireToken(() => [SECRET]));
   addAccessRoutes(app, { access, signedIn: requireToken(() => [SECRET], { ofReads: true }) });
+  addFallbacks(app, () => {});
   const server = createServer(app);
   before(async () => {
     await new Promise<void>((resolve) => server.listen(0, target.host, resolve));

@@ -8,6 +8,7 @@ import { ByteBudget } from "../../../../../node/core/memory-budget.ts";
 import type { RingAdmin } from "../../../../../node/http/admin/ring.ts";
 import { AdminServer } from "../../../../../node/http/admin/server.ts";
 import { adminHttpLimits } from "../../../../../node/http/limits.ts";
+import { Admission } from "../../../../../node/server/admission.ts";
 import { AccessRig } from "../../core/auth/access-rig.ts";
 import { PATIENT_LIMITS } from "../http-rig.ts";
 import { failed, MemoryKeyValueService } from "../memory-key-value-service.ts";
@@ -38,13 +39,13 @@ describe("admin port", () => {
     },
     keys: () => [SECRET, RETIRED],
     access: new AccessRig().add({ anonymous: "read" }).keeper,
-    data: {
-      page: (asked) => service.page(asked),
-      get: (asked) => service.get(asked),
-      put: (asked) => service.put(asked),
-      delete: (asked) => service.delete(asked),
-      budget: new ByteBudget(1_000_000),
+    kv: {
+      service,
+      admission: new Admission(256, new ByteBudget(1_000_000)),
+      valueBytesMax: 1024,
+      requestTimeoutMs: 2_000,
       requestTimeoutMsMax: 60_000,
+      nowMs: () => Date.now(),
     },
     metrics: () =>
       metrics.scrape().then(() => ({ contentType: "text/plain; version=0.0.4", text: "dynamokv_x 1\n" })),

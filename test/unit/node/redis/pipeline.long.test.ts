@@ -28,7 +28,7 @@ describe("commands that wait at the port for Redis clients", () => {
     Array.from({ length: count }, (_, i) => make(i));
   const sets = (count: number, value: string | Buffer = "v") =>
     times(count, (i) => ["SET", `k${i}`, value, "EX", "60"]);
-  const underWay = (): number => rig.http.server.admission.requests();
+  const underWay = (): number => rig.http.admission.load().requests;
 
   /** The node takes all commands of one piece before anything else happens. */
   async function expectUnderWay(count: number): Promise<void> {
@@ -76,7 +76,7 @@ describe("commands that wait at the port for Redis clients", () => {
 
   it("read again if there was no room for a value", async () => {
     await storeLongValue();
-    const others = rig.http.server.admission.openFootprint();
+    const others = rig.http.admission.openFootprint();
     others.grow(7.5 * MIB);
     client.send(["STRLEN", "long"]);
     await until("the first read", () => rig.http.service.gets.length > 0);

@@ -1,0 +1,246 @@
+import type { IncomingMessage, ServerResponse } from "node:http";
+import type { Footprint } from "../core/memory-budget.ts";
+import { type Admission, OverloadedError, type RequestClass } from "../server/admission.ts";
+import {
+  type ErrorAnswer,
+  errorHeaders,
+  errorText,
+  HttpError,
+  INTERNAL_ERROR,
+  overloadedAnswer,
+} from "./errors.ts";
+import type { PlainAnswer, PlainRequest } from "./fast-path.ts";
+import { DRAINED_BYTES_MAX, type HttpLimits, type HttpObserver } from "./limits.ts";
+import {
+  type ConnectionState,
+  connectionState,
+  endAndLinger,
+  hasBody,
+  isSafeMethod,
+  type Place,
+  readBody,
+  RequestAborted,
+  requestIdFor,
+} from "./request.ts";
+
+/** Node's parser reads most requests. fast-path.ts reads the plain ones, and writes their answers. */
+export type KvRequest = IncomingMessage | PlainRequest;
+export type KvResponse = ServerResponse | PlainAnswer;
+
+/** What all exchanges of one port share. */
+export interface ExchangeDeps {
+  readonly admission: Admission;
+  readonly limits: HttpLimits;
+  readonly observer: HttpObserver;
+  /** Whether responses must close their connection, so that clients move to another node. */
+  readonly closesAfterwards: () => boolean;
+}
+
+const ONE_PIECE_BYTES_MAX = 16 * 1024;
+/** An estimate of the objects behind one request. Charged while it waits for earlier pipelined requests. */
+const WAITING_REQUEST_BYTES = 4 * 1024;
+
+/**
+ * One key-value request and its response, with the resources that they hold: a position in the connection's
+ * pipeline and a part of the memory budget. A handler calls `fail` or one of the `end…` methods, and then
+ * `release`.
+ */
+export class Exchange {
+  readonly request: KvRequest;
+  readonly method: string;
+  readonly requestId: string;
+  readonly #response: KvResponse;
+  readonly #deps: ExchangeDeps;
+  readonly #connection: ConnectionState;
+  readonly #place: Place;
+  readonly #startMs = performance.now();
+  /** The first one counts the request body. A batch adds one for each operation. */
+  readonly #footprints: Footprint[] = [];
+  #isSettled = false;
+  #isError = false;
+
+  constructor(request: KvRequest, response: KvResponse, deps: ExchangeDeps) {
+    this.request = request;
+    this.method = request.method ?? "";
+    this.requestId = requestIdFor(request.headers);
+    this.#response = response;
+    this.#deps = deps;
+    this.#connection = connectionState(request.socket);
+    this.#place = this.#connection.pipeline.enter(isSafeMethod(this.method));
+  }
+
+  /**
+   * Applies admission control to the request head, and starts counting the request's bytes.
+   *
+   * @param bodyBytes The declared length of the body, or the maximum if it is chunked.
+   * @throws OverloadedError
+   */
+  admit(requestClass: RequestClass, user: string, bodyBytes: number): Footprint {
+    const { admission, limits } = this.#deps;
+    if (this.#connection.pipeline.length > limits.pipelinedRequestsMax) throw new OverloadedError("pipeline");
+    admission.check(requestClass, user, bodyBytes);
+    const footprint = this.openFootprint();
+    this.#connection.footprint = footprint;
+    return footprint;
+  }
+
+  /** Counts bytes against the memory budget until `release`. */
+  openFootprint(): Footprint {
+    const footprint = this.#deps.admission.openFootprint();
+    this.#footprints.push(footprint);
+    return footprint;
+  }
+
+  /** Call after `admit`. Sends "100 Continue" if the client waits for it. Fails like `readBody`. */
+  async readBody(bytesMax: number, tooLarge: () => HttpError): Promise<Uint8Array> {
+    const { request } = this;
+    const footprint = this.#footprints[0]!;
+    if (!("body" in request)) {
+      if (this.#expectsContinue && "writeContinue" in this.#response) this.#response.writeContinue();
+      return readBody(request, { bytesMax, tooLarge, footprint });
+    }
+    footprint.grow(request.body.length);
+    if (footprint.isOver) throw new OverloadedError("held_bytes");
+    return request.body;
+  }
+
+  /** Whether an earlier request on the connection must finish first. */
+  get isBlocked(): boolean {
+    return !this.#place.isFirst;
+  }
+
+  /** Call after `admit`, and only while `isBlocked`. Returns the wait in milliseconds. */
+  async waitForTurn(): Promise<number> {
+    const footprint = this.#footprints[0]!;
+    footprint.grow(WAITING_REQUEST_BYTES);
+    if (footprint.isOver) throw new OverloadedError("held_bytes");
+    const startMs = performance.now();
+    await new Promise<void>((resolve) => (this.#place.begin = resolve));
+    return performance.now() - startMs;
+  }
+
+  /**
+   * `headers`: flat name-value pairs, which this may change. They include Content-Length, except for 204 and
+   * 304.
+   */
+  end(status: number, headers: string[], body?: Uint8Array | string): void {
+    this.#writeHead(status, headers);
+    // A small value leaves with the head in one piece, as text of bytes. A Buffer would be a second piece to
+    // write. The request would then cost a tenth to a third more (measured on node:http alone, 1 KiB).
+    if (body instanceof Uint8Array && body.length <= ONE_PIECE_BYTES_MAX) {
+      this.#response.end(Buffer.from(body.buffer, body.byteOffset, body.length).toString("latin1"), "latin1");
+    } else {
+      this.#response.end(body);
+    }
+  }
+
+  /** Sends a long text, made while the client reads it. Whole, it would be in memory several times. */
+  endInPieces(status: number, headers: string[], pieces: Iterator<string>): void {
+    this.#writeHead(status, headers);
+    const response = this.#response;
+    const write = (): void => {
+      for (let next = pieces.next(); next.done !== true; next = pieces.next()) {
+        if (response.write(next.value)) continue;
+        response.once("drain", write);
+        return;
+      }
+      response.end();
+    };
+    write();
+  }
+
+  endWithError(answer: ErrorAnswer): void {
+    this.#isError = true;
+    const text = errorText(answer, this.requestId);
+    const headers = errorHeaders(answer, this.requestId, text);
+    if (this.request.complete || !hasBody(this.request) || this.#restIsSmall()) {
+      // Node reads and drops the rest. For both sides this is cheaper than a new connection.
+      this.end(answer.status, headers, text);
+    } else {
+      this.#writeHead(answer.status, headers, true);
+      endAndLinger(this.request, this.#response, text);
+    }
+  }
+
+  /** Responds to anything that a handler has thrown. */
+  fail(error: unknown): void {
+    this.#isError = true;
+    if (this.#isSettled) {
+      // Writing the response failed, for example because a stored header value is not valid in HTTP.
+      this.#deps.observer.handlerFailed(error, this.requestId);
+      this.#response.destroy();
+    } else if (error instanceof RequestAborted || this.#response.headersSent) {
+      // The client has disconnected, or connections.ts has already responded to its malformed input.
+      this.#settle(0);
+    } else {
+      this.endWithError(this.report(error, !isSafeMethod(this.method)));
+    }
+  }
+
+  /**
+   * Counts a thrown error and converts it into a response. An unexpected error is a bug, after which the
+   * result of a write is unknown.
+   */
+  report(error: unknown, isWrite: boolean): ErrorAnswer {
+    const { observer } = this.#deps;
+    if (error instanceof HttpError) {
+      if (error.code === "unauthenticated" || error.code === "forbidden") observer.denied(error.code);
+      return error;
+    }
+    if (error instanceof OverloadedError) {
+      observer.shed(error.reason);
+      return overloadedAnswer(error);
+    }
+    observer.handlerFailed(error, this.requestId);
+    return { ...INTERNAL_ERROR, maybeApplied: isWrite };
+  }
+
+  /**
+   * Returns the request's bytes to the memory budget once the kernel has the whole response. A client that
+   * does not read it in time is disconnected, because it could otherwise hold this memory indefinitely.
+   */
+  release(): void {
+    const { socket } = this.request;
+    const response = this.#response;
+    const free = (): void => {
+      for (const footprint of this.#footprints) footprint.release();
+    };
+    // An error response refers to none of the counted bytes.
+    if (this.#isError || socket.destroyed || (response.writableEnded && response.writableLength === 0)) {
+      free();
+      return;
+    }
+    const { leaving } = this.#connection;
+    const timer = setTimeout(() => socket.destroy(), this.#deps.limits.wholeAnswerTimeoutMs).unref();
+    const onFlushed = (): void => {
+      clearTimeout(timer);
+      leaving.delete(onFlushed);
+      free();
+    };
+    leaving.set(onFlushed, performance.now());
+    response.once("finish", onFlushed);
+  }
+
+  /** HTTP/1.0 has no interim responses. */
+  get #expectsContinue(): boolean {
+    return this.request.headers.expect !== undefined && this.request.httpVersionMinor === 1;
+  }
+
+  #restIsSmall(): boolean {
+    if (this.#expectsContinue) return false;
+    return Number(this.request.headers["content-length"] ?? Infinity) <= DRAINED_BYTES_MAX;
+  }
+
+  /** Draining can begin while a request runs, so `closesAfterwards` is evaluated only now. */
+  #writeHead(status: number, headers: string[], closes = this.#deps.closesAfterwards()): void {
+    if (closes) headers.push("Connection", "close");
+    this.#settle(status);
+    this.#response.writeHead(status, headers);
+  }
+
+  #settle(status: number): void {
+    this.#isSettled = true;
+    this.#connection.pipeline.leave(this.#place);
+    this.#deps.observer.answered(this.method, status, performance.now() - this.#startMs, this.requestId);
+  }
+}

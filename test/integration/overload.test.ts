@@ -1,0 +1,54 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect } from "chai";
+import type { AdminStatus } from "../../common/api/admin.ts";
+import { RawConnection, request } from "../unit/node/http/raw-http.ts";
+import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+
+/** More than the 256 running and 512 queued writes that one user may have by default. */
+const CLIENTS = 1_000;
+const PROBES = 10;
+
+/** test/unit/node/http/overload.test.ts covers the individual limits. */
+describe("cluster: a node with more clients than it admits", function () {
+  this.timeout(180_000);
+  const rig = new LocalClusterRig();
+  before(async () => expectCode(await rig.up(), 0));
+  after(() => rig.remove());
+
+  it("rejects the excess, stays live and connected to its peers, and recovers by itself", async () => {
+    const node = rig.nodes(3)[0]!;
+    const { hostname: host, port } = new URL(`http://${node.client}`);
+    const statuses = new Set<number>();
+    const flood = new AbortController();
+    let nextKey = 0;
+    const clients = Array.from({ length: CLIENTS }, async () => {
+      const connection = new RawConnection({ host, port: Number(port) });
+      while (!flood.signal.aborted) {
+        connection.write(request("PUT", `/v1/kv/flood/${nextKey++}`, [], "v"));
+        const { status } = await connection.answer();
+        statuses.add(status);
+        if (status === 503) await sleep(100);
+      }
+      connection.destroy();
+    });
+
+    try {
+      for (let i = 0; i < PROBES || !(statuses.has(204) && statuses.has(503)); i++) {
+        await sleep(500);
+        expect((await fetch(`http://${node.admin}/livez`)).status).to.equal(200);
+        for (const { admin, name } of rig.nodes(3)) {
+          const { peers } = (await (await fetch(`http://${admin}/admin/v1/status`)).json()) as AdminStatus;
+          expect(peers.down, `peers that ${name} has marked down`).to.equal(0);
+        }
+      }
+    } finally {
+      flood.abort();
+      await Promise.all(clients);
+    }
+    expect([...statuses]).to.have.members([204, 503]);
+
+    const url = `http://${node.client}/v1/kv/flood/afterwards?w=3&timeout_ms=30000`;
+    expect((await fetch(url, { method: "PUT", body: "v" })).status).to.equal(204);
+    expect(await (await fetch(url)).text()).to.equal("v");
+  });
+});
