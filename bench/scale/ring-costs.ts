@@ -1,13 +1,11 @@
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { md5Digester } from "../../node/adapters/runtime.ts";
-import { digestMessage } from "../../node/core/membership/gossip.ts";
 import { type ChangeRequest, planChange, previewChange } from "../../node/core/reconfig/plan.ts";
 import { takeStep } from "../../node/core/reconfig/transitions.ts";
 import { formedRing, parseRing, ringBytes, ringDigest } from "../../node/core/ring/document.ts";
 import { routesOf } from "../../node/core/ring/preference-list.ts";
 import type { Ring } from "../../node/core/ring/ring.ts";
-import { encodeControl } from "../../node/core/rpc/rpc.ts";
 import { nodeIdOf, zoneOf } from "../../test/simulator/scale-world.ts";
 
 /**
@@ -75,7 +73,7 @@ function gossipDigestBytes(ring: Ring): number {
   const digest = ringDigest(ring, md5Digester);
   const summary = { clusterId, generation, epoch, parameters, digest };
   const stamps = members.map(({ id }) => [id, INCARNATION, 10] as const);
-  return encodeControl(digestMessage({ ring: summary, stamps })).length;
+  return JSON.stringify({ ring: summary, stamps }).length;
 }
 
 function begun(ring: Ring, { type, joining, leaving }: ChangeRequest): Ring {

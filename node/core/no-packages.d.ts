@@ -1,3 +1,3 @@
-// tsconfig.json maps every package name to this empty module. Without it the core could import a package that
-// has types. The types of Node.js would come with it, so that timers and Buffer would compile in the core.
+// tsconfig.json maps every package except TypeBox, which is pure, to this empty module. Otherwise importing a
+// package could bring in the types of Node.js, and timers and Buffer would compile in the core.
 export type NoPackageIsKnownToTheCore = never;

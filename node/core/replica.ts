@@ -1,19 +1,21 @@
-import { encode } from "./codec/codec.ts";
 import type { Footprint } from "./memory-budget.ts";
 import type { NodeId } from "./node-id.ts";
 import type { PageStore } from "./ports/node-store.ts";
-import type { ReplicaStore } from "./ports/replica-store.ts";
+import type { ReplicaRead, ReplicaStore, Stored } from "./ports/replica-store.ts";
 import type { World } from "./ports/runtime.ts";
-import { type PageQuery, pageReadShape } from "./ports/scan.ts";
+import type { PageQuery, PageRead } from "./ports/scan.ts";
 import type { PlanningRing } from "./ring/preference-list.ts";
 import { fence, type RingNumber } from "./ring/ring.ts";
 import {
-  encodeReplicaRead,
-  encodeStale,
-  encodeStored,
+  PAGE,
+  type Planned,
+  READ,
   type ReadRequest,
+  REPLICATE,
   type ReplicateRequest,
-} from "./rpc/messages.ts";
+  type StaleRing,
+} from "./rpc/replica-endpoints.ts";
+import type { Rpc } from "./rpc/rpc.ts";
 
 /**
  * The replica's side of a request (Dynamo §4.5). It stores what a coordinator sends, and shows what it has
@@ -24,8 +26,9 @@ import {
  * this node has lost its ring store, it does not know what it refused before. Then it acknowledges nothing
  * until an epoch lists its new ring store.
  */
-export interface ReplicaParts extends Pick<World, "observer"> {
+export interface ReplicaParts extends World {
   readonly ring: Pick<PlanningRing, "current" | "isMember" | "mayAcknowledge" | "catchUp">;
+  readonly rpc: Rpc;
   readonly store: ReplicaStore;
   readonly pages: PageStore;
   /** False while this node is recovering. What it shows then does not count as a vote. */
@@ -39,64 +42,66 @@ export class Replica {
 
   constructor(parts: ReplicaParts) {
     this.#parts = parts;
+    parts.rpc.handle(REPLICATE, (request, from) => this.#replicate(request, from));
+    parts.rpc.handle(READ, (request, from, footprint) => this.#read(request, from, footprint));
+    parts.rpc.handle(PAGE, (request, from, footprint) => this.#list(request, from, footprint));
   }
 
   /** Resolves when the record is on stable storage: the reply is a durable acknowledgement. */
-  async replicate(from: NodeId, request: ReplicateRequest, planned: RingNumber): Promise<Uint8Array> {
+  async #replicate(
+    { planned, body: request }: Planned<ReplicateRequest>,
+    from: NodeId,
+  ): Promise<Stored | StaleRing> {
     let verdict = this.#verdict(planned);
     if (verdict === "fetch") verdict = await this.#caughtUp(from, planned);
     if (verdict === "stale") return this.#refuse(from);
-    if (verdict === "fetch")
-      return encodeStored({ ok: false, code: "storage_failed", message: behind(planned) });
-    if (!this.#parts.ring.mayAcknowledge())
-      return encodeStored({ ok: false, code: "storage_failed", message: unadmitted });
+    if (verdict === "fetch") return { ok: false, code: "storage_failed", message: behind(planned) };
+    if (!this.#parts.ring.mayAcknowledge()) return { ok: false, code: "storage_failed", message: unadmitted };
     const stored = await this.#parts.store.store(request);
     // The ring may have changed while the disk wrote the record.
     if (stored.ok && this.#verdict(planned) === "stale") return this.#refuse(from);
     if (stored.ok && request.handedOver === true)
       this.#parts.observer.event({ kind: "hint_received", peerId: from });
-    return encodeStored(stored);
+    return stored;
   }
 
   /** `footprint` counts the record that is read, until the reply has left. */
-  async read(
+  async #read(
+    { planned, body: request }: Planned<ReadRequest>,
     from: NodeId,
-    request: ReadRequest,
-    planned: RingNumber,
-    footprint?: Footprint,
-  ): Promise<Uint8Array> {
+    footprint: Footprint,
+  ): Promise<ReplicaRead | StaleRing> {
     let verdict = this.#verdict(planned);
     if (verdict === "fetch") verdict = await this.#caughtUp(from, planned);
     if (verdict === "stale") return this.#refuse(from);
-    if (verdict === "fetch") return encodeReplicaRead({ status: "failed", message: behind(planned) });
+    if (verdict === "fetch") return { status: "failed", message: behind(planned) };
     const read = await this.#parts.store.read(request);
     if (this.#verdict(planned) === "stale") return this.#refuse(from);
-    if (read.status === "found" && read.record !== undefined) footprint?.grow(read.record.length);
-    if (footprint?.isOver === true) return encodeReplicaRead({ status: "failed", message: NO_ROOM });
+    if (read.status === "found" && read.record !== undefined) footprint.grow(read.record.length);
+    if (footprint.isOver) return { status: "failed", message: NO_ROOM };
     if (read.status === "corrupt") this.#parts.onCorrupt(request.position);
     const isSilent = read.status === "corrupt" || read.status === "failed" || this.#parts.isVoter();
-    return encodeReplicaRead(isSilent ? read : { ...read, recovering: true });
+    return isSilent ? read : { ...read, recovering: true };
   }
 
   /** Lists this owner's rows for a scan. A node that may have lost rows lists none. */
-  async list(
+  async #list(
+    { planned, body: query }: Planned<PageQuery>,
     from: NodeId,
-    query: PageQuery,
-    planned: RingNumber,
-    footprint?: Footprint,
-  ): Promise<Uint8Array> {
+    footprint: Footprint,
+  ): Promise<PageRead | StaleRing> {
     let verdict = this.#verdict(planned);
     if (verdict === "fetch") verdict = await this.#caughtUp(from, planned);
     if (verdict === "stale") return this.#refuse(from);
-    if (verdict === "fetch") return encode(pageReadShape, { status: "failed", message: behind(planned) });
+    if (verdict === "fetch") return { status: "failed", message: behind(planned) };
     const read = await this.#parts.pages.readPage(query);
     if (this.#verdict(planned) === "stale") return this.#refuse(from);
-    if (!this.#parts.isVoter()) return encode(pageReadShape, { status: "failed", message: RECOVERING });
-    if (read.status === "failed") return encode(pageReadShape, read);
+    if (!this.#parts.isVoter()) return { status: "failed", message: RECOVERING };
+    if (read.status === "failed") return read;
     for (const position of read.corrupt) this.#parts.onCorrupt(position);
-    for (const { record } of read.rows) footprint?.grow(record?.length ?? 0);
-    if (footprint?.isOver === true) return encode(pageReadShape, { status: "failed", message: NO_ROOM });
-    return encode(pageReadShape, read);
+    for (const { record } of read.rows) footprint.grow(record?.length ?? 0);
+    if (footprint.isOver) return { status: "failed", message: NO_ROOM };
+    return read;
   }
 
   async #caughtUp(from: NodeId, planned: RingNumber): Promise<ReturnType<typeof fence>> {
@@ -113,9 +118,9 @@ export class Replica {
     return verdict === "serve" && !ring.isMember() ? "stale" : verdict;
   }
 
-  #refuse(from: NodeId): Uint8Array {
+  #refuse(from: NodeId): StaleRing {
     this.#parts.observer.event({ kind: "stale_plan_refused", peerId: from });
-    return encodeStale(this.#parts.ring.current()!);
+    return { status: "stale", theirs: this.#parts.ring.current()! };
   }
 }
 

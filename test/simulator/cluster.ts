@@ -1,4 +1,4 @@
-import { decodeForwarded } from "../../node/core/coordinator/forward.ts";
+import { FORWARD } from "../../node/core/coordinator/forward.ts";
 import type { NodeId } from "../../node/core/node-id.ts";
 import type { CoreEvent } from "../../node/core/ports/events.ts";
 import type { PartitionRoutes } from "../../node/core/ring/preference-list.ts";
@@ -10,7 +10,7 @@ import {
   type PreferenceList,
   type RingNumber,
 } from "../../node/core/ring/ring.ts";
-import { decodeMessage, KIND } from "../../node/core/rpc/messages.ts";
+import { decodeEnvelope, decodeRequest, KIND } from "../../node/core/rpc/messages.ts";
 import { defaultSettings } from "../../node/core/settings.ts";
 import { type Coverage, join } from "../../node/core/version/vector-clock.ts";
 import { ComparisonLedger } from "./checkers/comparisons.ts";
@@ -382,7 +382,7 @@ export class Cluster {
       `${from.slice(-2)} -> ${to.slice(-2)} kind ${message[0]}, ${message.length} bytes`,
     );
     this.trace.bytes(message);
-    if (message[0] !== KIND.reply) this.#convictions.asks(this.host(from), to);
+    if (message[0] !== KIND.reply && message[0] !== KIND.error) this.#convictions.asks(this.host(from), to);
     this.registry.sent(message);
     if (this.changesRing) this.#parts.sent(this.host(from), message, this.loop.nowMs);
     if (this.hasSeals && this.seals.sent(message)) this.#lateOrders.given(from, to);
@@ -464,9 +464,7 @@ class LateOrders {
 
 /** Only a node that a client asked may hand a write on. The node that gets it must keep it. */
 function checkForwarded(cluster: Cluster, from: NodeId, message: Uint8Array): void {
-  const decoded = decodeMessage(message);
-  if (decoded.kind !== "request" || decoded.request.kind !== "forward") return;
-  const { operation, request } = decodeForwarded(decoded.request.body);
+  const { operation, request } = decodeRequest(FORWARD, decodeEnvelope(message)).request.body;
   const write = cluster.history.write(request.requestId);
   if (operation === "get" || write === undefined || write.asked.has(from)) return;
   const detail = `${write.id} was handed on by ${from.slice(-2)}, which no client had asked`;

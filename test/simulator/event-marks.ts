@@ -1,6 +1,6 @@
 import type { NodeId } from "../../node/core/node-id.ts";
 import type { CoreEvent } from "../../node/core/ports/events.ts";
-import { decodeMessage, KIND } from "../../node/core/rpc/messages.ts";
+import { KIND } from "../../node/core/rpc/messages.ts";
 import { isMarker } from "../../node/core/storage/rows.ts";
 import type { CoverageMarks, Mark } from "./coverage-marks.ts";
 import type { Scenario } from "./scenario.ts";
@@ -108,11 +108,7 @@ export class ChangeParts {
   readonly #proposedMs = new Map<NodeId, number>();
 
   sent({ id }: SimulatedHost, message: Uint8Array, nowMs: number): void {
-    if (message[0] !== KIND.control) return;
-    const decoded = decodeMessage(message);
-    if (decoded.kind !== "request" || decoded.request.kind !== "control") return;
-    const { type } = JSON.parse(utf8.decode(decoded.request.body)) as { type: string };
-    if (type === "ring.prepare" || type === "ring.accept") this.#proposedMs.set(id, nowMs);
+    if (message[0] === KIND["ring.vote"]) this.#proposedMs.set(id, nowMs);
   }
 
   /** The parts of a running node. */
@@ -127,8 +123,6 @@ export class ChangeParts {
     return [...marks, (state === "joining" ? JOINING_KILLED : SOURCE_KILLED)[phase]];
   }
 }
-
-const utf8 = new TextDecoder();
 
 /** The time from a ballot's question to its decision. */
 const BALLOT_MS = 200;

@@ -175,7 +175,7 @@ export interface Sent {
 }
 
 /**
- * Counts messages between nodes by their kind, and control messages by their type ("gossip.digest"). Bytes
+ * Counts messages between nodes by endpoint, responses included. Bytes
  * are those of the message. A frame adds 4 (node/core/rpc/frames.ts), and TCP and IP add about 50 for each
  * packet.
  */
@@ -184,9 +184,7 @@ class MessageLedger {
   #bytesBySender = new Map<NodeId, number>();
   /** The longest message of each kind since the start, in bytes. */
   readonly longest = new Map<string, number>();
-  /**
-   * Calls that are not control messages, by the node that made them. Their replies do not say what they are.
-   */
+  /** The endpoint of each call in flight, by caller, because a response does not name it. */
   readonly #asked = new Map<NodeId, Map<number, string>>();
 
   sent(from: NodeId, to: NodeId, message: Uint8Array): void {
@@ -210,11 +208,8 @@ class MessageLedger {
 
   #nameOf(from: NodeId, to: NodeId, message: Uint8Array): string {
     const kind = message[0]!;
-    const isReply = kind === KIND.reply;
-    const body = isReply ? REPLY_HEADER_BYTES : REQUEST_HEADER_BYTES;
-    if (kind === KIND.control || (isReply && message[body] === OPEN_BRACE)) return typeOf(message, body);
     const call = new DataView(message.buffer, message.byteOffset).getUint32(1);
-    if (isReply) return this.#answered(to, call);
+    if (kind === KIND.reply || kind === KIND.error) return this.#answered(to, call);
     let calls = this.#asked.get(from);
     if (calls === undefined) this.#asked.set(from, (calls = new Map()));
     const name = NAMES[kind] ?? `kind ${kind}`;
@@ -230,22 +225,6 @@ class MessageLedger {
   }
 }
 
-/** See node/core/rpc/messages.ts for the layout. */
-const REPLY_HEADER_BYTES = 5;
-const REQUEST_HEADER_BYTES = 9;
-const OPEN_BRACE = 0x7b;
-
 const NAMES: Readonly<Record<number, string>> = Object.fromEntries(
   Object.entries(KIND).map(([name, kind]) => [kind, name]),
 );
-
-/** A control message begins with its type. Parsing all of a long message would cost more than sending it. */
-const TYPE = /^\{"type":"([a-z_.]+)"/;
-const TYPE_BYTES_MAX = 64;
-
-function typeOf(message: Uint8Array, body: number): string {
-  const start = ascii.decode(message.subarray(body, body + TYPE_BYTES_MAX));
-  return TYPE.exec(start)?.[1] ?? "control";
-}
-
-const ascii = new TextDecoder("latin1");

@@ -1,7 +1,9 @@
+import * as Type from "typebox/type";
 import { type Refusal, refuse } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
 import type { AccessStore, World } from "../ports/runtime.ts";
-import type { ControlCalls, ControlMessage } from "../ports/transport.ts";
+import { empty, endpoint, json } from "../rpc/endpoint.ts";
+import type { Rpc } from "../rpc/rpc.ts";
 import {
   Access,
   ACCESS_BYTES_MAX,
@@ -26,29 +28,32 @@ import {
  * Invariant: the node that takes a change has it on stable storage before it counts anywhere. The others do
  * not wait for their disks. Otherwise a full or stalled disk would keep a removed user in.
  */
-export interface AccessKeeperParts extends Pick<World, "hash" | "random" | "observer"> {
+interface AccessKeeperParts extends World {
   readonly store: AccessStore;
   /** What requests without credentials may do while the cluster has no document. */
   readonly anonymous: Anonymous;
-  readonly calls: ControlCalls;
+  readonly rpc: Rpc;
   /** The documents of the other nodes that answer, as they say. */
   readonly others: () => readonly HeldAccess[];
   /** Gossips with all peers now, so that a change does not wait for a round. */
   readonly tellAll: () => void;
 }
 
-export interface HeldAccess {
+interface HeldAccess {
   readonly node: NodeId;
   readonly stamp: AccessStamp;
 }
 
 /** Why a change was refused. */
-export type AccessRefusal = Refusal<"version_passed" | "invalid_request" | "storage_failed" | "busy">;
+type AccessRefusal = Refusal<"version_passed" | "invalid_request" | "storage_failed" | "busy">;
 
 interface Kept {
   readonly document: AccessDocument;
   readonly stamp: AccessStamp;
 }
+
+/** The caller validates the document itself, so that it can stop fetching one that it cannot read. */
+const GET_ACCESS = endpoint("access.get", empty, json(Type.Object({ document: Type.Unknown() })), "control");
 
 const FETCH_TIMEOUT_MS = 2_000;
 /** Most changes that wait for the disk. Each may have a megabyte. */
@@ -72,6 +77,7 @@ export class AccessKeeper {
   constructor(parts: AccessKeeperParts) {
     this.#parts = parts;
     this.#current = new Access(this.rules());
+    parts.rpc.handle(GET_ACCESS, () => ({ document: this.#kept?.document ?? null }));
   }
 
   /** Reads what this node knew when it stopped. With a broken file, the node lets nobody in. */
@@ -154,11 +160,6 @@ export class AccessKeeper {
     void this.#storeKept();
   }
 
-  /** Answers a message whose type starts with "access.". */
-  handleControl(): ControlMessage {
-    return { type: "access.document", document: this.#kept?.document ?? null };
-  }
-
   /** Never rejects. */
   async #fetchLater(): Promise<void> {
     const others = this.#parts.others();
@@ -169,8 +170,10 @@ export class AccessKeeper {
     this.#isFetching = true;
     try {
       const { node, stamp } = later[this.#parts.random.below(later.length)]!;
-      const answer = await this.#parts.calls.call(node, { type: "access.get" }, FETCH_TIMEOUT_MS);
-      if (answer !== undefined) this.#take(answer, node, stamp);
+      const { response } = await this.#parts.rpc.call(node, GET_ACCESS, undefined, {
+        timeoutMs: FETCH_TIMEOUT_MS,
+      });
+      if (response !== undefined && response.document !== null) this.#take(response.document, node, stamp);
     } finally {
       this.#isFetching = false;
     }
@@ -189,10 +192,9 @@ export class AccessKeeper {
     return later.filter(({ stamp }) => later.every((other) => compareAccess(other.stamp, stamp) <= 0));
   }
 
-  #take(answer: ControlMessage, from: NodeId, said: AccessStamp): void {
+  #take(fetched: unknown, from: NodeId, said: AccessStamp): void {
     try {
-      if (answer["document"] === null) return;
-      const document = checkAccess(answer["document"]);
+      const document = checkAccess(fetched);
       if (this.#isLater(document)) this.#use(document);
       void this.#storeKept();
     } catch (error) {

@@ -1,6 +1,73 @@
-import { MalformedBytes } from "../codec/bytes.ts";
-import { parseBoundedJson } from "../codec/json.ts";
+import * as Type from "typebox/type";
+import {
+  dictionary,
+  integer,
+  InvalidField,
+  parseDocument,
+  quote,
+  stringWhere,
+  validator,
+} from "../codec/schema.ts";
 import type { Digester } from "../ports/runtime.ts";
+import { BUCKET_BYTES_MAX, isBucketName } from "../ring/document.ts";
+
+/**
+ * Who may read and write what, as one document for the whole cluster. Each change gives it the next version.
+ */
+export interface AccessDocument extends AccessRules {
+  /** From 1 on. */
+  readonly version: number;
+}
+
+export interface AccessRules {
+  /** What a request without credentials may do, in every bucket. */
+  readonly anonymous: Anonymous;
+  readonly users: Readonly<Record<string, AccessUser>>;
+}
+
+/** "write": read and write. */
+export type Anonymous = "none" | "read" | "write";
+export type Right = "read" | "write";
+
+export interface AccessUser {
+  /** Each of them is good. So a password is replaced without a gap. */
+  readonly passwords: readonly AccessPassword[];
+  readonly buckets: readonly BucketRights[];
+}
+
+export interface AccessPassword {
+  /** Of the password, in hex. Passwords are long and random, so that a fast hash protects them. */
+  readonly sha256: string;
+  /** ISO 8601, in UTC. Without it, the password is good until it is removed. */
+  readonly until?: string;
+}
+
+export interface BucketRights {
+  /** The name of a bucket, or the beginning of names before one final `*`. */
+  readonly name: string;
+  readonly can: readonly Right[];
+}
+
+/** Names one state of the document. Nodes gossip it. */
+export interface AccessStamp {
+  readonly version: number;
+  readonly hash: string;
+}
+
+/** Positive if `a` is the later state. Two nodes may give out one version. Then the greater hash wins. */
+export function compareAccess(a: AccessStamp, b: AccessStamp): number {
+  return a.version - b.version || (a.hash < b.hash ? -1 : a.hash === b.hash ? 0 : 1);
+}
+
+/** Equal documents have equal bytes, if both are in canonical form. */
+export function accessBytes(document: AccessDocument): Uint8Array {
+  return utf8.encode(JSON.stringify(document));
+}
+
+export function stampOfAccess(document: AccessDocument, hash: Digester): AccessStamp {
+  const digest = Array.from(hash.md5(accessBytes(document)), (byte) => byte.toString(16).padStart(2, "0"));
+  return { version: document.version, hash: digest.join("") };
+}
 
 /** Somebody whose requests are let in. */
 export class Caller {
@@ -87,194 +154,96 @@ function endOf({ until }: AccessPassword): number {
   return until === undefined ? Infinity : (utcMs(until) ?? -Infinity);
 }
 
-/**
- * Who may read and write what, as one document for the whole cluster. Each change gives it the next version.
- * acl.ts checks one that comes from outside.
- */
-export interface AccessDocument extends AccessRules {
-  /** From 1 on. */
-  readonly version: number;
-}
-
-export interface AccessRules {
-  /** What a request without credentials may do, in every bucket. */
-  readonly anonymous: Anonymous;
-  readonly users: Readonly<Record<string, AccessUser>>;
-}
-
-/** "write": read and write. */
-export type Anonymous = "none" | "read" | "write";
-export type Right = "read" | "write";
-
-export interface AccessUser {
-  /** Each of them is good. So a password is replaced without a gap. */
-  readonly passwords: readonly AccessPassword[];
-  readonly buckets: readonly BucketRights[];
-}
-
-export interface AccessPassword {
-  /** Of the password, in hex. Passwords are long and random, so that a fast hash protects them. */
-  readonly sha256: string;
-  /** ISO 8601, in UTC. Without it, the password is good until it is removed. */
-  readonly until?: string;
-}
-
-export interface BucketRights {
-  /** The name of a bucket, or the beginning of names before one final `*`. */
-  readonly name: string;
-  readonly can: readonly Right[];
-}
-
-/** Names one state of the document. Nodes gossip it. */
-export interface AccessStamp {
-  readonly version: number;
-  readonly hash: string;
-}
-
-/** Positive if `a` is the later state. Two nodes may give out one version. Then the greater hash wins. */
-export function compareAccess(a: AccessStamp, b: AccessStamp): number {
-  return a.version - b.version || (a.hash < b.hash ? -1 : a.hash === b.hash ? 0 : 1);
-}
-
-/** Equal documents have equal bytes, if acl.ts has made both. */
-export function accessBytes(document: AccessDocument): Uint8Array {
-  return new TextEncoder().encode(JSON.stringify(document));
-}
-
-export function stampOfAccess(document: AccessDocument, hash: Digester): AccessStamp {
-  const digest = Array.from(hash.md5(accessBytes(document)), (byte) => byte.toString(16).padStart(2, "0"));
-  return { version: document.version, hash: digest.join("") };
-}
-
-/**
- * Checks an access document that comes from a person, a peer or a file. The result is a new object, with
- * its fields and users in a fixed order. A field that this version does not know is refused: it could be a
- * restriction, and must not be passed over.
- */
-export class AccessInvalid extends Error {
-  /** `field`: its path, such as "users.shop.buckets[2].name". */
-  constructor(field: string, problem: string) {
-    super(`${field}: ${problem}`);
-    this.name = "AccessInvalid";
-  }
+export class AccessInvalid extends InvalidField {
+  override name = "AccessInvalid";
 }
 
 export const ACCESS_BYTES_MAX = 1024 * 1024;
 /** It always exists, with a password made from the cluster secret (common/api/credentials.ts). */
 const CLUSTER_USER = "cluster";
 const USER_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,319}$/;
-const SHA256 = /^[0-9a-f]{64}$/;
-const PASSWORDS_MAX = 8;
-const BUCKETS_MAX = 256;
-/** As common/api/http.ts has it for clients. */
-const BUCKET_BYTES_MAX = 255;
-const VERSION_MAX = 2 ** 52;
-const LONE_SURROGATE = /\p{Surrogate}/u;
+const RIGHTS = ["read", "write"] as const;
+
+/** Unknown fields are rejected, because ignoring a restriction from a newer version would grant access. */
+const closed = { additionalProperties: false };
+
+const passwordSchema = Type.Object(
+  {
+    sha256: stringWhere(/^[0-9a-f]{64}$/, "the SHA-256 of a password, as 64 hex digits"),
+    until: Type.Optional(
+      stringWhere((text) => utcMs(text) !== undefined, "a time in UTC, such as 2030-01-31T10:00:00Z"),
+    ),
+  },
+  closed,
+);
+
+const bucketRightsSchema = Type.Object(
+  {
+    name: stringWhere(
+      (name) => name === "*" || isBucketName(name.replace(/\*$/, "")),
+      `1 to ${BUCKET_BYTES_MAX} bytes of UTF-8, or a prefix followed by "*"`,
+    ),
+    can: Type.Array(Type.Enum([...RIGHTS]), { minItems: 1, maxItems: 2 }),
+  },
+  closed,
+);
+
+const userSchema = Type.Object(
+  {
+    passwords: Type.Array(passwordSchema, { minItems: 1, maxItems: 8 }),
+    buckets: Type.Array(bucketRightsSchema, { maxItems: 256 }),
+  },
+  closed,
+);
+
+const ruleFields = { anonymous: Type.Enum(["none", "read", "write"]), users: dictionary(userSchema) };
+const checkRuleFields = validator(Type.Object(ruleFields, closed), AccessInvalid);
+const checkDocumentFields = validator(
+  Type.Object({ version: integer(1, 2 ** 52), ...ruleFields }, closed),
+  AccessInvalid,
+);
 
 /** Throws AccessInvalid. */
 export function parseAccess(bytes: Uint8Array): AccessDocument {
-  if (bytes.length > ACCESS_BYTES_MAX)
-    throw new AccessInvalid("the document", `${bytes.length} bytes exceed ${ACCESS_BYTES_MAX}`);
-  try {
-    return checkAccess(parseBoundedJson(bytes));
-  } catch (error) {
-    if (error instanceof MalformedBytes) throw new AccessInvalid("the document", error.message);
-    throw error;
-  }
+  return checkAccess(parseDocument(bytes, ACCESS_BYTES_MAX, AccessInvalid));
 }
 
-/** Throws AccessInvalid. */
+/** Validates a document and returns it in canonical form. Throws AccessInvalid. */
 export function checkAccess(value: unknown): AccessDocument {
-  const { version, ...rules } = objectIn(value, "the document");
-  if (!Number.isSafeInteger(version) || (version as number) < 1 || (version as number) > VERSION_MAX)
-    throw new AccessInvalid("version", `${show(version)} is not a whole number from 1 on`);
-  return { version: version as number, ...checkAccessRules(rules) };
+  const document = checkDocumentFields(value);
+  return { version: document.version, ...canonicalize(document) };
 }
 
-/** Throws AccessInvalid. */
+/** Like `checkAccess`, for a document without a version. */
 export function checkAccessRules(value: unknown): AccessRules {
-  const { anonymous, users } = fields(value, "the document", ["anonymous", "users"]);
-  if (anonymous !== "none" && anonymous !== "read" && anonymous !== "write")
-    throw new AccessInvalid("anonymous", `${show(anonymous)} is not none, read or write`);
-  const checked = Object.entries(objectIn(users, "users"))
-    .sort(([a], [b]) => (a < b ? -1 : 1))
-    .map(([name, user]): [string, AccessUser] => [userName(name), checkUser(user, `users.${name}`)]);
-  return { anonymous, users: Object.fromEntries(checked) };
+  return canonicalize(checkRuleFields(value));
 }
 
-function userName(name: string): string {
+/** Checks the user names, and orders users, fields and rights so that equal rules have equal bytes. */
+function canonicalize({ anonymous, users }: AccessRules): AccessRules {
+  const entries = Object.entries(users)
+    .sort(([a], [b]) => (a < b ? -1 : 1))
+    .map(([userName, { passwords, buckets }]): [string, AccessUser] => [
+      checkUserName(userName),
+      {
+        passwords: passwords.map(({ sha256, until }) =>
+          until === undefined ? { sha256 } : { sha256, until },
+        ),
+        buckets: buckets.map(({ name, can }) => ({
+          name,
+          can: RIGHTS.filter((right) => can.includes(right)),
+        })),
+      },
+    ]);
+  return { anonymous, users: Object.fromEntries(entries) };
+}
+
+function checkUserName(name: string): string {
   if (name === CLUSTER_USER)
     throw new AccessInvalid("users", `${CLUSTER_USER} always exists, and cannot be described here`);
   if (USER_NAME.test(name)) return name;
   const rule = `1 to 320 letters, digits, ".", "_" and "-" that begin with a letter or digit`;
-  throw new AccessInvalid("users", `the name ${show(name)} is not ${rule}`);
-}
-
-function checkUser(value: unknown, field: string): AccessUser {
-  const user = fields(value, field, ["passwords", "buckets"]);
-  const passwords = listIn(user["passwords"], `${field}.passwords`, { min: 1, max: PASSWORDS_MAX });
-  const buckets = listIn(user["buckets"], `${field}.buckets`, { min: 0, max: BUCKETS_MAX });
-  return {
-    passwords: passwords.map((password, i) => checkPassword(password, `${field}.passwords[${i}]`)),
-    buckets: buckets.map((bucket, i) => checkBucket(bucket, `${field}.buckets[${i}]`)),
-  };
-}
-
-function checkPassword(value: unknown, field: string): AccessPassword {
-  const { sha256, until } = fields(value, field, ["sha256", "until"]);
-  if (typeof sha256 !== "string" || !SHA256.test(sha256))
-    throw new AccessInvalid(`${field}.sha256`, "is not the SHA-256 of a password, as 64 hex digits");
-  if (until === undefined) return { sha256 };
-  if (typeof until !== "string" || utcMs(until) === undefined)
-    throw new AccessInvalid(
-      `${field}.until`,
-      `${show(until)} is not a time in UTC, such as 2030-01-31T10:00:00Z`,
-    );
-  return { sha256, until };
-}
-
-function checkBucket(value: unknown, field: string): BucketRights {
-  const { name, can } = fields(value, field, ["name", "can"]);
-  const bytes = typeof name === "string" && !LONE_SURROGATE.test(name) ? utf8.encode(name).length : 0;
-  // The final star is no byte of a name.
-  const bytesMax = BUCKET_BYTES_MAX + (typeof name === "string" && name.endsWith("*") ? 1 : 0);
-  if (bytes === 0 || bytes > bytesMax)
-    throw new AccessInvalid(`${field}.name`, `${show(name)} is not a text of 1 to ${BUCKET_BYTES_MAX} bytes`);
-  const rights = listIn(can, `${field}.can`, { min: 1, max: 2 });
-  const odd = rights.find((right) => right !== "read" && right !== "write");
-  if (odd !== undefined) throw new AccessInvalid(`${field}.can`, `${show(odd)} is neither read nor write`);
-  return {
-    name: name as string,
-    can: (["read", "write"] as const).filter((right) => rights.includes(right)),
-  };
-}
-
-function fields(value: unknown, field: string, known: readonly string[]): Record<string, unknown> {
-  const given = objectIn(value, field);
-  const unknown = Object.keys(given).find((name) => !known.includes(name));
-  if (unknown === undefined) return given;
-  throw new AccessInvalid(field, `has an unknown field ${show(unknown)}; it has ${known.join(" and ")}`);
-}
-
-function objectIn(value: unknown, field: string): Record<string, unknown> {
-  if (typeof value === "object" && value !== null && !Array.isArray(value))
-    return value as Record<string, unknown>;
-  throw new AccessInvalid(field, value === undefined ? "is missing" : `${show(value)} is not an object`);
-}
-
-function listIn(
-  value: unknown,
-  field: string,
-  { min, max }: { min: number; max: number },
-): readonly unknown[] {
-  if (Array.isArray(value) && value.length >= min && value.length <= max) return value;
-  throw new AccessInvalid(field, `is not a list of ${min} to ${max}`);
-}
-
-/** It may be anything, so it is cut short. */
-function show(value: unknown): string {
-  const shown = JSON.stringify(value) ?? "undefined";
-  return shown.length > 80 ? `${shown.slice(0, 80)}…` : shown;
+  throw new AccessInvalid("users", `the name ${quote(name)} is not ${rule}`);
 }
 
 /** A time as people write it, without the machine's calendar: the core has no `Date`. */

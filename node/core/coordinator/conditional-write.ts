@@ -1,19 +1,8 @@
-import {
-  bool,
-  byteString,
-  decode,
-  encode,
-  literal,
-  oneOf,
-  optional,
-  struct,
-  text,
-  varint,
-} from "../codec/codec.ts";
+import { bool, byteString, literal, oneOf, optional, struct, text, varint } from "../codec/codec.ts";
 import { isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
-import type { World } from "../ports/runtime.ts";
-import type { RingNumber } from "../ring/ring.ts";
+import { endpoint } from "../rpc/endpoint.ts";
+import { type Planned, withRing } from "../rpc/replica-endpoints.ts";
 import { pause } from "../scheduling.ts";
 import { nothingSeen, type Shown, shownBy } from "../version/context.ts";
 import {
@@ -37,8 +26,6 @@ import type {
   WriteOutcome,
 } from "./types.ts";
 
-type ConditionalParts = WriteParts & Pick<World, "random">;
-
 /** While two clients ask for one key at two nodes, both withdraw and wait up to this long. */
 const AGAIN_MS_MAX = 40;
 
@@ -54,12 +41,13 @@ const AGAIN_MS_MAX = 40;
  * links break.
  */
 export class ConditionalWrites {
-  readonly #parts: ConditionalParts;
+  readonly #parts: WriteParts;
   /** The last write of each key that is under way. It never rejects. */
   readonly #last = new Map<string, Promise<unknown>>();
 
-  constructor(parts: ConditionalParts) {
+  constructor(parts: WriteParts) {
     this.#parts = parts;
+    parts.rpc.handle(CHANGE, (request, from) => this.#accept(request, from));
   }
 
   /** The plan with the node's default quorum. */
@@ -76,19 +64,21 @@ export class ConditionalWrites {
     const first = routes.read.owners.find(this.#parts.isHealthy);
     if (first === undefined) return noOwner;
     if (first === this.#parts.self) return this.#run(request);
-    const message = { kind: "change", body: encode(changeRequestShape, request), planned: ring } as const;
-    const terms = { timeoutMs: request.timeoutMs, lane: "foreground" } as const;
-    const response = await this.#parts.calls.call(first, message, terms);
-    if (response.status === "answered") return decode(changeOutcomeShape, response.body);
-    return response.status === "lost" ? changeInDoubt : noOwner;
+    const { rpc } = this.#parts;
+    const result = await rpc.call(
+      first,
+      CHANGE,
+      { planned: ring, body: request },
+      { timeoutMs: request.timeoutMs },
+    );
+    return result.response ?? (result.status === "not_sent" ? noOwner : changeInDoubt);
   }
 
   /** Runs a write that another node submitted. `planned` is that node's ring. */
-  async accept(from: NodeId, body: Uint8Array, planned: RingNumber): Promise<Uint8Array> {
-    const request = decode(changeRequestShape, body);
+  async #accept({ planned, body: request }: Planned<ChangeRequest>, from: NodeId): Promise<ChangeOutcome> {
     const waitedMs = await catchUpWithSender(from, planned, this.#parts);
     const timeoutMs = Math.max(0, request.timeoutMs - Math.ceil(waitedMs));
-    return encode(changeOutcomeShape, await this.#run({ ...request, timeoutMs }));
+    return this.#run({ ...request, timeoutMs });
   }
 
   /** Runs the writes to one key one at a time. */
@@ -377,3 +367,5 @@ export const changeOutcomeShape = oneOf(
   },
   ({ kind }) => kind,
 );
+
+const CHANGE = endpoint("change", withRing(changeRequestShape), changeOutcomeShape, "foreground");

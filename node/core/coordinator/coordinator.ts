@@ -1,6 +1,5 @@
 import { isError } from "../errors.ts";
 import type { CoreEvent } from "../ports/events.ts";
-import type { World } from "../ports/runtime.ts";
 import { type BucketSettings, BucketTable } from "../ring/ring.ts";
 import { type AskedChange, type ChangeOutcome, ConditionalWrites } from "./conditional-write.ts";
 import { canFailOver, type ForwardedRequest, Forwarder, type Outcome } from "./forward.ts";
@@ -32,17 +31,17 @@ import type {
  */
 export class Coordinator {
   readonly forwarder: Forwarder;
-  readonly conditionalWrites: ConditionalWrites;
+  readonly #conditionalWrites: ConditionalWrites;
   readonly #parts: PageParts & WriteParts;
   readonly #dots: HandedDots;
   readonly #buckets = new BucketTable();
 
-  constructor(parts: PageParts & Pick<World, "random">) {
+  constructor(parts: PageParts) {
     const shared = { ...parts, readRepair: new ReadRepair(parts), ownerMarks: new OwnerMarks(parts) };
     this.#parts = shared;
     this.#dots = new HandedDots(parts.random);
     this.forwarder = new Forwarder(shared, (operation, plan) => this.#coordinate(operation, plan));
-    this.conditionalWrites = new ConditionalWrites(shared);
+    this.#conditionalWrites = new ConditionalWrites(shared);
   }
 
   put(request: PutRequest): Promise<WriteOutcome> {
@@ -78,14 +77,14 @@ export class Coordinator {
 
   /** A conditional write. It is not idempotent, so it goes to a single owner and never fails over. */
   async change(request: AskedChange): Promise<ChangeOutcome> {
-    const plan = this.conditionalWrites.plan(request, request.timeoutMs);
+    const plan = this.#conditionalWrites.plan(request, request.timeoutMs);
     if (isError(plan)) return plan;
     const { change } = request;
-    if (!("timeToLive" in change)) return this.conditionalWrites.submit({ ...request, change }, plan);
+    if (!("timeToLive" in change)) return this.#conditionalWrites.submit({ ...request, change }, plan);
     const bucket = this.#buckets.find(request.bucket, plan.ring.buckets);
     const timeToLive = timeToLiveOf(change.timeToLive, bucket, this.#parts.ttlMarginMs());
     if (isError(timeToLive)) return timeToLive;
-    return this.conditionalWrites.submit({ ...request, change: { ...change, timeToLive } }, plan);
+    return this.#conditionalWrites.submit({ ...request, change: { ...change, timeToLive } }, plan);
   }
 
   #write(request: WriteRequest): Promise<WriteOutcome> {

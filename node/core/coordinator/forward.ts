@@ -1,11 +1,22 @@
-import { ByteReader, ByteWriter, MalformedBytes } from "../codec/bytes.ts";
-import { optional, struct, varint } from "../codec/codec.ts";
+import {
+  bool,
+  byteString,
+  list,
+  literal,
+  oneOf,
+  optional,
+  type Shape,
+  struct,
+  text,
+  varint,
+} from "../codec/codec.ts";
 import { isError } from "../errors.ts";
 import type { Footprint } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
 import type { CancelTimer } from "../ports/runtime.ts";
-import type { RingNumber } from "../ring/ring.ts";
-import { readCoverage, readDot, writeCoverage, writeDot } from "../version/codec.ts";
+import { endpoint } from "../rpc/endpoint.ts";
+import { type Planned, withRing } from "../rpc/replica-endpoints.ts";
+import { coverageShape, dotShape } from "../version/codec.ts";
 import { sealContext } from "../version/context.ts";
 import { timeShape } from "../version/record.ts";
 import { withDot } from "../version/vector-clock.ts";
@@ -22,16 +33,7 @@ import {
 } from "./plan.ts";
 import { type HandedWrite, timestampsOf } from "./put.ts";
 import type { Renewal } from "./renew.ts";
-import type {
-  Failure,
-  FailureCode,
-  GetRequest,
-  ReadOutcome,
-  RenewOutcome,
-  RequestOptions,
-  ShownSibling,
-  WriteOutcome,
-} from "./types.ts";
+import type { Failure, FailureCode, GetRequest, ReadOutcome, RenewOutcome, WriteOutcome } from "./types.ts";
 
 export type Outcome = WriteOutcome | ReadOutcome | RenewOutcome;
 
@@ -47,6 +49,7 @@ export class Forwarder {
   constructor(parts: CoordinatorParts, coordinate: Coordinate) {
     this.#parts = parts;
     this.#coordinate = coordinate;
+    parts.rpc.handle(FORWARD, (request, from, footprint) => this.accept(request, from, footprint));
   }
 
   /** `localError`: why this node could not coordinate the request; undefined if it has not tried. */
@@ -63,29 +66,27 @@ export class Forwarder {
    * `planned` is the sender's ring. `footprint` counts what is read, until the response has been sent.
    */
   async accept(
+    { planned, body: forwarded }: Planned<ForwardedMessage>,
     from: NodeId,
-    body: Uint8Array,
-    planned: RingNumber,
     footprint?: Footprint,
-  ): Promise<Uint8Array> {
-    const { timing, ...forwarded } = decodeForwarded(body);
+  ): Promise<Outcome> {
+    const { sentAtMs, beginWithinMs } = forwarded.timing;
     const nowMs = this.#parts.clock.monotonicMs();
-    const ageMs = this.#ages.observe(from, timing.sentAtMs, nowMs);
+    const ageMs = this.#ages.observe(from, sentAtMs, nowMs);
     // The sender may have failed over to another node by now. If the write began even later, it could follow a
     // delete that never saw it.
-    if (forwarded.operation === "write" && ageMs > timing.beginWithinMs + AGE_ERROR_MS)
-      return encodeOutcome(writeTooLate(ageMs));
+    if (forwarded.operation === "write" && ageMs > beginWithinMs + AGE_ERROR_MS) return writeTooLate(ageMs);
     const waitedMs = await catchUpWithSender(from, planned, this.#parts);
     const plan = planRequest({ ...forwarded.request, footprint }, this.#parts);
-    if (isError(plan)) return encodeOutcome(plan);
+    if (isError(plan)) return plan;
     const deadlineMs = plan.deadlineMs - waitedMs;
     if (forwarded.operation === "write") {
       const mintBeforeMs = Math.floor(nowMs - ageMs + MINT_WITHIN_MS);
-      return encodeOutcome(await this.#coordinate(forwarded, { ...plan, deadlineMs, mintBeforeMs }));
+      return this.#coordinate(forwarded, { ...plan, deadlineMs, mintBeforeMs });
     }
     // Gets and renewals may run twice, so they are rejected only if their client has stopped waiting.
-    if (deadlineMs - ageMs <= nowMs + waitedMs) return encodeOutcome(requestTooLate(ageMs + waitedMs));
-    return encodeOutcome(await this.#coordinate(forwarded, { ...plan, deadlineMs: deadlineMs - ageMs }));
+    if (deadlineMs - ageMs <= nowMs + waitedMs) return requestTooLate(ageMs + waitedMs);
+    return this.#coordinate(forwarded, { ...plan, deadlineMs: deadlineMs - ageMs });
   }
 
   /**
@@ -250,24 +251,26 @@ class RequestRoute {
   }
 
   async #forward(node: NodeId, attempt: number): Promise<Attempted> {
-    const { calls, clock, observer } = this.#parts;
+    const { rpc, clock, observer } = this.#parts;
     const timeoutMs = Math.floor(remainingMs(this.#plan, this.#parts));
     if (timeoutMs <= 0) return "not_taken";
     // The coordinator gets less time than is left here. Its outcome may be late and must still travel back.
     const returnMs = Math.min(RETURN_MS_MAX, Math.ceil(timeoutMs / 10));
-    const options = { ...this.#asked.request.options, timeoutMs: timeoutMs - returnMs };
-    const handed = { ...this.#asked, request: { ...this.#asked.request, options } } as ForwardedRequest;
+    const { operation, request } = this.#asked;
+    const options = { ...request.options, timeoutMs: timeoutMs - returnMs };
     const delayMs = handOnDelayMs(this.#parts);
     const sentAtMs = clock.monotonicMs();
     const timing = { sentAtMs: Math.floor(sentAtMs), beginWithinMs: Math.ceil(delayMs) };
-    const body = encodeForwarded(handed, timing);
-    const request = { kind: "forward", body, planned: this.#plan.ring } as const;
+    const body = { operation, request: { ...request, options }, timing } as ForwardedMessage;
     observer.event({ kind: "request_forwarded", peerId: node });
-    const answering = calls.call(node, request, { timeoutMs, lane: "foreground" });
+    const call = rpc.call(node, FORWARD, { planned: this.#plan.ring, body }, { timeoutMs });
     this.#handOnLater(node, attempt, { delayMs, sentAtMs });
-    const answer = await answering;
-    if (answer.status === "answered") return this.#outcomeFrom(node, answer.body);
-    return answer.status === "lost" && this.#asked.operation === "write" ? "lost" : "not_taken";
+    const result = await call;
+    if (result.status !== "ok")
+      return result.status !== "not_sent" && operation === "write" ? "lost" : "not_taken";
+    const { footprint } = this.#plan;
+    footprint?.grow(result.responseBytes);
+    return footprint?.isOver === true && operation !== "write" ? noRoom : result.response;
   }
 
   /**
@@ -276,12 +279,12 @@ class RequestRoute {
    * has been quiet, a write pings it first.
    */
   #handOnLater(node: NodeId, attempt: number, waited: { delayMs: number; sentAtMs: number }): void {
-    const { timers, clock, calls } = this.#parts;
+    const { timers, clock, rpc } = this.#parts;
     const isOver = (): boolean => this.#finish === undefined || attempt !== this.#latest;
     const lookedMs = clock.monotonicMs();
     const look = (): void => {
       if (isOver()) return;
-      const isBusy = calls.hasAnsweredSince(node, lookedMs);
+      const isBusy = rpc.hasAnsweredSince(node, lookedMs);
       if (isBusy && clock.monotonicMs() - waited.sentAtMs < BUSY_MS_MAX)
         return this.#handOnLater(node, attempt, waited);
       this.#silent.add(node);
@@ -292,23 +295,9 @@ class RequestRoute {
     const quietMs = waited.delayMs * PROBE_AFTER;
     this.#timer = timers.after(quietMs, () => {
       if (isOver()) return;
-      if (this.#asked.operation === "write" && !calls.hasAnsweredSince(node, lookedMs))
-        this.#parts.probe(node);
+      if (this.#asked.operation === "write" && !rpc.hasAnsweredSince(node, lookedMs)) this.#parts.probe(node);
       this.#timer = timers.after(waited.delayMs - quietMs, look);
     });
-  }
-
-  #outcomeFrom(node: NodeId, body: Uint8Array): Attempted {
-    const { footprint } = this.#plan;
-    footprint?.grow(body.length);
-    if (footprint?.isOver === true && this.#asked.operation !== "write") return noRoom;
-    try {
-      return decodeOutcome(body);
-    } catch (error) {
-      if (!(error instanceof MalformedBytes)) throw error;
-      this.#parts.observer.event({ kind: "peer_message_refused", peerId: node, reason: error.message });
-      return this.#asked.operation === "write" ? "lost" : "not_taken";
-    }
   }
 
   #failed(): Failure {
@@ -409,143 +398,94 @@ export interface ForwardTiming {
   readonly beginWithinMs: number;
 }
 
-const NAME_BYTES_MAX = 64 * 1024;
-const BODY_BYTES_MAX = 256 * 1024 * 1024;
-const OPERATION = { get: 1, put: 2, delete: 3, renew: 4 } as const;
-
 /** `timeoutMs` in the options is what is left of the client's time. */
-export function encodeForwarded(asked: ForwardedRequest, timing: ForwardTiming): Uint8Array {
-  const { operation, request } = asked;
-  const isWrite = operation === "write";
-  const writer = new ByteWriter(256 + (isWrite ? request.value.length : 0));
-  writer.u8(OPERATION[isWrite ? (request.tombstone ? "delete" : "put") : operation]);
-  writer.varint(timing.sentAtMs).varint(timing.beginWithinMs);
-  writer.bytes(request.bucket).bytes(request.key).text(request.requestId);
-  writeOptions(writer, request.options);
-  if (!isWrite) writer.u8(request.isLatest === true ? 1 : 0);
-  if (operation === "renew") writer.varint(request.ttlMs);
-  if (!isWrite) return writer.finish();
-  stampShape.write(writer, request.stampMs);
-  if (request.stampMs !== undefined) stampShape.write(writer, request.originMs);
-  writeDot(writer, request.handed.dot);
-  writer.varint(request.handed.modifiedMs);
-  timeToLiveShape.write(writer, request.timeToLive);
-  writeCoverage(writer, request.seen);
-  timeShape.write(writer, request.seenUntilMs);
-  return writer.text(request.contentType).raw(request.value).finish();
-}
+export type ForwardedMessage = ForwardedRequest & { readonly timing: ForwardTiming };
 
-/** Throws MalformedBytes. */
-export function decodeForwarded(bytes: Uint8Array): ForwardedRequest & { readonly timing: ForwardTiming } {
-  const reader = new ByteReader(bytes);
-  const operation = reader.u8();
-  const timing = { sentAtMs: reader.varint(), beginWithinMs: reader.varint() };
-  const common = {
-    bucket: reader.bytes(NAME_BYTES_MAX),
-    key: reader.bytes(NAME_BYTES_MAX),
-    requestId: reader.text(NAME_BYTES_MAX),
-    options: readOptions(reader),
-  };
-  if (operation === OPERATION.get || operation === OPERATION.renew) {
-    const asked = { isLatest: reader.u8() === 1, ...common };
-    if (operation === OPERATION.get) return { operation: "get", request: asked, timing };
-    return { operation: "renew", request: { ttlMs: reader.varint(), ...asked }, timing };
-  }
-  if (operation !== OPERATION.put && operation !== OPERATION.delete)
-    throw new MalformedBytes(`unknown forwarded operation ${operation}`);
-  const stampMs = stampShape.read(reader);
-  const originMs = stampMs === undefined ? undefined : stampShape.read(reader);
-  const handed = { dot: readDot(reader), modifiedMs: reader.varint() };
-  const timeToLive = timeToLiveShape.read(reader);
-  const seen = readCoverage(reader);
-  const seenUntilMs = timeShape.read(reader);
-  const contentType = reader.text(NAME_BYTES_MAX);
-  const value = reader.raw(reader.remaining);
-  const tombstone = operation === OPERATION.delete;
-  const what = { tombstone, contentType, value, timeToLive };
-  return {
-    operation: "write",
-    request: { stampMs, originMs, handed, seen, seenUntilMs, ...common, ...what },
-    timing,
-  };
-}
+const NAME_BYTES_MAX = 64 * 1024;
+const payload = byteString(256 * 1024 * 1024);
+const optionalNumber = optional(varint);
+const timingShape = struct({ sentAtMs: varint, beginWithinMs: varint });
 
-const stampShape = optional(varint);
-const timeToLiveShape = optional(struct({ ttlMs: varint, maxAgeMs: varint }));
+const requestFields = {
+  bucket: byteString(NAME_BYTES_MAX),
+  key: byteString(NAME_BYTES_MAX),
+  requestId: text(NAME_BYTES_MAX),
+  options: struct({
+    r: optionalNumber,
+    w: optionalNumber,
+    pr: optionalNumber,
+    pw: optionalNumber,
+    timeoutMs: optionalNumber,
+  }),
+};
 
-/** Undefined is 0, any value v is v + 1. */
-function writeOptions(writer: ByteWriter, { r, w, pr, pw, timeoutMs }: RequestOptions): void {
-  for (const value of [r, w, pr, pw, timeoutMs]) writer.varint(value === undefined ? 0 : value + 1);
-}
+const writeShape = struct({
+  ...requestFields,
+  tombstone: bool,
+  stampMs: optionalNumber,
+  originMs: optionalNumber,
+  handed: struct({ dot: dotShape, modifiedMs: varint }),
+  timeToLive: optional(struct({ ttlMs: varint, maxAgeMs: varint })),
+  seen: coverageShape,
+  seenUntilMs: timeShape,
+  contentType: text(NAME_BYTES_MAX),
+  value: payload,
+});
 
-function readOptions(reader: ByteReader): RequestOptions {
-  const next = (): number | undefined => {
-    const value = reader.varint();
-    return value === 0 ? undefined : value - 1;
-  };
-  return { r: next(), w: next(), pr: next(), pw: next(), timeoutMs: next() };
-}
+const messageShape = oneOf(
+  {
+    get: struct({
+      operation: literal("get"),
+      timing: timingShape,
+      request: struct({ ...requestFields, isLatest: bool }),
+    }),
+    renew: struct({
+      operation: literal("renew"),
+      timing: timingShape,
+      request: struct({ ...requestFields, isLatest: bool, ttlMs: varint }),
+    }),
+    write: struct({ operation: literal("write"), timing: timingShape, request: writeShape }),
+  },
+  ({ operation }) => operation,
+);
 
-const OUTCOME = { failed: 0, written: 1, read: 2, renewed: 3 } as const;
+const siblingShape = struct({
+  dot: dotShape,
+  contentType: text(NAME_BYTES_MAX),
+  modifiedMs: varint,
+  value: payload,
+  lifetime: struct({ expiresAtMs: timeShape }),
+});
 
-export function encodeOutcome(outcome: WriteOutcome | ReadOutcome | RenewOutcome): Uint8Array {
-  const writer = new ByteWriter(256).u8(OUTCOME[outcome.kind]);
-  if (outcome.kind !== "renewed") writer.bytes(outcome.context);
-  switch (outcome.kind) {
-    case "written":
-    case "renewed":
-      timeShape.write(writer, outcome.expiresAtMs ?? Infinity);
-      return writer.finish();
-    case "failed":
-      return writer
-        .u8(outcome.maybeApplied ? 1 : 0)
-        .text(outcome.code)
-        .text(outcome.message)
-        .finish();
-    case "read":
-      writer.u8(outcome.ownersAnswered).u8(outcome.ownersTotal).varint(outcome.siblings.length);
-      for (const sibling of outcome.siblings) {
-        writeDot(writer, sibling.dot);
-        writer.text(sibling.contentType).varint(sibling.modifiedMs).bytes(sibling.value);
-        timeShape.write(writer, sibling.lifetime.expiresAtMs);
-      }
-      return writer.finish();
-  }
-}
+const outcomeShape = oneOf(
+  {
+    failed: struct({
+      kind: literal("failed"),
+      code: text<FailureCode>(NAME_BYTES_MAX),
+      message: text(NAME_BYTES_MAX),
+      maybeApplied: bool,
+      context: payload,
+    }),
+    written: struct({ kind: literal("written"), context: payload, expiresAtMs: optional(timeShape) }),
+    read: struct({
+      kind: literal("read"),
+      context: payload,
+      ownersAnswered: varint,
+      ownersTotal: varint,
+      siblings: list(siblingShape, Infinity),
+    }),
+    renewed: struct({ kind: literal("renewed"), expiresAtMs: optional(timeShape) }),
+  },
+  ({ kind }) => kind,
+);
 
-/** Throws MalformedBytes. */
-export function decodeOutcome(bytes: Uint8Array): WriteOutcome | ReadOutcome | RenewOutcome {
-  const reader = new ByteReader(bytes);
-  const kind = reader.u8();
-  if (kind === OUTCOME.renewed) return { kind: "renewed", expiresAtMs: readExpiry(reader) };
-  const context = reader.bytes(BODY_BYTES_MAX);
-  if (kind === OUTCOME.written) return { kind: "written", context, expiresAtMs: readExpiry(reader) };
-  if (kind === OUTCOME.failed) return readFailure(reader, context);
-  if (kind !== OUTCOME.read) throw new MalformedBytes(`unknown outcome ${kind}`);
-  const ownersAnswered = reader.u8();
-  const ownersTotal = reader.u8();
-  const siblings: ShownSibling[] = [];
-  for (let left = reader.varint(); left > 0; left--) {
-    const dot = readDot(reader);
-    const contentType = reader.text(NAME_BYTES_MAX);
-    const modifiedMs = reader.varint();
-    const value = reader.bytes(BODY_BYTES_MAX);
-    const lifetime = { expiresAtMs: timeShape.read(reader) };
-    siblings.push({ dot, contentType, modifiedMs, value, lifetime });
-  }
-  return { kind: "read", context, ownersAnswered, ownersTotal, siblings };
-}
-
-function readExpiry(reader: ByteReader): number | undefined {
-  const expiresAtMs = timeShape.read(reader);
-  return expiresAtMs === Infinity ? undefined : expiresAtMs;
-}
-
-function readFailure(reader: ByteReader, context: Uint8Array): Failure {
-  const maybeApplied = reader.u8() === 1;
-  const code = reader.text(NAME_BYTES_MAX) as FailureCode;
-  return { kind: "failed", maybeApplied, code, message: reader.text(NAME_BYTES_MAX), context };
-}
+// The casts allow optional fields to be absent: they are written as undefined or false.
+export const FORWARD = endpoint(
+  "forward",
+  withRing(messageShape satisfies Pick<Shape<ForwardedMessage>, "read"> as Shape<ForwardedMessage>),
+  outcomeShape satisfies Pick<Shape<Outcome>, "read"> as Shape<Outcome>,
+  "foreground",
+);
 
 /**
  * Measures how long a message was under way, although no two nodes agree on the time. Each sender writes the

@@ -1,4 +1,3 @@
-import type { StorePoint } from "../codec/codec.ts";
 import type { Footprint } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
 import type { ReplicaStore } from "../ports/replica-store.ts";
@@ -14,7 +13,7 @@ import {
   type Ring,
   type RingNumber,
 } from "../ring/ring.ts";
-import type { PeerCalls } from "../rpc/rpc.ts";
+import type { Rpc } from "../rpc/rpc.ts";
 import type { NodeSettings } from "../settings.ts";
 import { type Quorum, resolveQuorumFor } from "./quorum.ts";
 import type {
@@ -26,11 +25,11 @@ import type {
   TimeToLive,
 } from "./types.ts";
 
-export interface CoordinatorParts extends Pick<World, "self" | "clock" | "timers" | "hash" | "observer"> {
+export interface CoordinatorParts extends World {
   readonly settings: NodeSettings;
   readonly ring: PlanningRing;
   readonly store: ReplicaStore;
-  readonly calls: PeerCalls;
+  readonly rpc: Rpc;
   /** The time on which the members agree, in whole milliseconds since 1970 (membership/cluster-clock.ts). */
   readonly clusterTimeMs: () => number;
   /** Added to every TTL while cluster time may be too early. */
@@ -39,14 +38,10 @@ export interface CoordinatorParts extends Pick<World, "self" | "clock" | "timers
   readonly isHealthy: (node: NodeId) => boolean;
   /** True if the member answers, but late. It is asked like any other, but last. */
   readonly isSlow: (node: NodeId) => boolean;
-  /** Pings the node, which answers without using its disk. The answer shows in `calls.hasAnsweredSince`. */
+  /** Pings the node, which answers without using its disk. The answer shows in `rpc.hasAnsweredSince`. */
   readonly probe: (node: NodeId) => void;
   /** False while the node may have lost data (recovery/): its answers to reads do not count then. */
   readonly isVoter: (node: NodeId) => boolean;
-  /** See CallParts in rpc/replica-client.ts. */
-  readonly acknowledged?: (peer: NodeId, at: StorePoint) => void;
-  /** See CallParts in rpc/replica-client.ts. */
-  readonly outdated?: (peer: NodeId, theirs: RingNumber) => void;
 }
 
 /** Which nodes keep the key of one request, how many answers it needs, and until when. */
@@ -226,7 +221,7 @@ export function bestFirst(
 
 /** How long a silent replica is waited for before another one is asked too: a quantile, with bounds. */
 export function hedgeDelayMs(kind: "replicate" | "read", parts: CoordinatorParts): number {
-  const recent = parts.calls.latencyMs(kind, kind === "replicate" ? 0.99 : 0.95) ?? 0;
+  const recent = parts.rpc.latencyMs(kind, kind === "replicate" ? 0.99 : 0.95) ?? 0;
   return Math.min(parts.settings.hedgeDelayMsMax, Math.max(parts.settings.hedgeDelayMsMin, recent));
 }
 
@@ -237,7 +232,7 @@ export function hedgeDelayMs(kind: "replicate" | "read", parts: CoordinatorParts
 export function handOnDelayMs(parts: CoordinatorParts): number {
   const { hedgeDelayMsMin, handOnDelayMsMax } = parts.settings;
   // Before the first answer, everything is cold and the first request is slow.
-  const recentMs = parts.calls.latencyMs("forward", 0.99) ?? handOnDelayMsMax;
+  const recentMs = parts.rpc.latencyMs("forward", 0.99) ?? handOnDelayMsMax;
   const hedgedMs = hedgeDelayMs("replicate", parts) + hedgeDelayMsMin;
   return Math.min(handOnDelayMsMax, Math.max(hedgedMs, recentMs));
 }

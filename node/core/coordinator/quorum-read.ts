@@ -2,7 +2,7 @@ import type { NodeId } from "../node-id.ts";
 import type { ReplicaRead } from "../ports/replica-store.ts";
 import type { CancelTimer } from "../ports/runtime.ts";
 import type { RingNumber } from "../ring/ring.ts";
-import { askToRead, type StaleRing } from "../rpc/replica-client.ts";
+import { READ, type ReadRequest, type StaleRing } from "../rpc/replica-endpoints.ts";
 import { decodeRecord, encodeRecord } from "../version/codec.ts";
 import { KnownRecord } from "../version/context.ts";
 import { compareBytes, merge } from "../version/record.ts";
@@ -160,12 +160,29 @@ class ReadRound {
     if (node === this.#parts.self) {
       return this.#parts.store.read(query);
     }
-    const terms = {
-      timeoutMs: remainingMs(this.#plan, this.#parts),
-      lane: "foreground",
-      planned: this.#plan.ring,
-    } as const;
-    return askToRead(node, query, terms, this.#parts);
+    return this.#readFromPeer(node, query);
+  }
+
+  async #readFromPeer(node: NodeId, body: ReadRequest): Promise<ReplicaRead | StaleRing> {
+    const { rpc, hash, observer } = this.#parts;
+    const timeoutMs = remainingMs(this.#plan, this.#parts);
+    const { status, response: read } = await rpc.call(
+      node,
+      READ,
+      { planned: this.#plan.ring, body },
+      { timeoutMs },
+    );
+    if (read === undefined) return { status: "failed", message: status };
+    if (read.status !== "found") return read;
+    if ((read.record === undefined) !== (body.want === "digest"))
+      return { status: "failed", message: "malformed" };
+    if (read.record === undefined || compareBytes(hash.md5(read.record), read.digest) === 0) return read;
+    observer.event({
+      kind: "peer_message_refused",
+      peerId: node,
+      reason: "record does not match its digest",
+    });
+    return { status: "failed", message: "damaged" };
   }
 
   #check(): void {

@@ -1,5 +1,5 @@
 import type { NodeId } from "../node-id.ts";
-import { askToStore } from "../rpc/replica-client.ts";
+import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
 import { compareBytes } from "../version/record.ts";
 import type { CoordinatorParts, RequestPlan } from "./plan.ts";
 import type { ReadRoundResult } from "./quorum-read.ts";
@@ -48,8 +48,9 @@ export class ReadRepair {
   async #repair(node: NodeId, { bytes, keptFor }: Copy, { position, ring }: RequestPlan): Promise<boolean> {
     const body = { position, record: bytes, keptFor };
     if (node === this.#parts.self) return (await this.#parts.store.store(body)).ok;
-    const terms = { timeoutMs: REPAIR_TIMEOUT_MS, lane: "bulk", planned: ring } as const;
-    return (await askToStore(node, body, terms, this.#parts)).ok;
+    const options = { timeoutMs: REPAIR_TIMEOUT_MS, lane: "bulk" } as const;
+    const { response } = await this.#parts.rpc.call(node, REPLICATE, { planned: ring, body }, options);
+    return response !== undefined && !isStale(response) && response.ok;
   }
 }
 

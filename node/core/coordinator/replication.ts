@@ -3,7 +3,7 @@ import type { Observer } from "../ports/events.ts";
 import type { ReplicaStore, Stored } from "../ports/replica-store.ts";
 import type { CancelTimer } from "../ports/runtime.ts";
 import type { PreferenceList, RingNumber } from "../ring/ring.ts";
-import { offerToStore } from "../rpc/replica-client.ts";
+import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
 import {
   bestFirst,
   type CoordinatorParts,
@@ -125,10 +125,16 @@ class Replication {
       else this.#awaitDisk(attempt, parts.store.store(body));
       return;
     }
-    const terms = { timeoutMs: remainingMs(plan, parts), lane: "foreground", planned: plan.ring } as const;
-    void offerToStore(node, body, terms, parts).then((stored) => {
-      if (stored === "not_sent") this.#settle(attempt, parts.isHealthy(node) ? "unsent" : "failed");
-      else if ("status" in stored) this.#refused(attempt, stored.theirs);
+    const call = parts.rpc.call(
+      node,
+      REPLICATE,
+      { planned: plan.ring, body },
+      { timeoutMs: remainingMs(plan, parts) },
+    );
+    void call.then(({ status, response: stored }) => {
+      if (stored === undefined)
+        this.#settle(attempt, status === "not_sent" && parts.isHealthy(node) ? "unsent" : "failed");
+      else if (isStale(stored)) this.#refused(attempt, stored.theirs);
       else this.#settle(attempt, stored.ok ? "stored" : "failed");
     });
   }

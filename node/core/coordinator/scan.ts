@@ -3,7 +3,7 @@ import type { NodeId } from "../node-id.ts";
 import type { PageStore } from "../ports/node-store.ts";
 import type { PageContent, PageQuery, PageRange, PageRead, PageRow } from "../ports/scan.ts";
 import { BucketTable, endOfShare, partitionOf } from "../ring/ring.ts";
-import { askForPage } from "../rpc/replica-client.ts";
+import { isStale, PAGE } from "../rpc/replica-endpoints.ts";
 import { KnownRecord } from "../version/context.ts";
 import { compareBytes, latestValue, visibleSiblings } from "../version/record.ts";
 import { readMerged, type ReadParts } from "./get.ts";
@@ -307,9 +307,20 @@ async function askOwner(
   const timeoutMs = remainingMs(plan, parts) / 2;
   const deadlineMs = parts.clock.monotonicMs() + timeoutMs;
   const isOwn = node === parts.self;
-  const asked = isOwn
-    ? parts.pages.readPage(query)
-    : askForPage(node, query, { timeoutMs, lane: "bulk", planned: plan.ring }, parts);
+  const readFromPeer = async (): Promise<PageRead> => {
+    const { status, response } = await parts.rpc.call(
+      node,
+      PAGE,
+      { planned: plan.ring, body: query },
+      { timeoutMs },
+    );
+    if (response === undefined) return { status: "failed", message: status };
+    if (!isStale(response)) return response;
+    // The failure is reported once this node has the owner's ring, so that the next attempt uses it.
+    await parts.ring.catchUp(node, response.theirs);
+    return { status: "failed", message: response.status };
+  };
+  const asked = isOwn ? parts.pages.readPage(query) : readFromPeer();
   const read = await beforeDeadline(asked, { deadlineMs }, parts);
   if (read === undefined) return notNow;
   return isOwn && (isFencedHere(plan, parts) || !parts.isVoter(node)) ? notNow : read;

@@ -10,7 +10,7 @@ import { pause } from "../scheduling.ts";
  * For each member, this node keeps the difference between that member's wall clock and its own monotonic
  * clock. It hears the other clocks with every control message, the first ones when a peer connects.
  */
-export interface ClusterClockParts extends Pick<World, "self" | "clock" | "observer"> {
+interface ClusterClockParts extends World {
   readonly ring: Pick<RingState, "current">;
 }
 

@@ -48,7 +48,7 @@ export const DETECTOR = {
 } as const;
 
 /** Foreground calls to a replica. It can be slow in one kind and not in the other. */
-export type MeasuredCall = "replicate" | "read";
+type MeasuredCall = "replicate" | "read";
 
 interface Peer {
   connected: boolean;
@@ -68,7 +68,7 @@ interface Peer {
 
 const NONE = -1;
 
-export interface DetectorParts {
+interface DetectorParts {
   /** Monotonic. */
   readonly nowMs: () => number;
   /** Called by the event that changed the belief, before that event returns. */
@@ -301,7 +301,7 @@ export type Belief = "up" | "slow" | "down";
  * - `late`: the peer answers, but not the calls that need its disk.
  * - `heard`: the peer is up.
  */
-export type BeliefReason = "never_connected" | "disconnected" | "silent" | "deaf" | "late" | "heard";
+type BeliefReason = "never_connected" | "disconnected" | "silent" | "deaf" | "late" | "heard";
 
 export interface PeerHealth {
   readonly belief: Belief;

@@ -1,18 +1,20 @@
+import * as Type from "typebox/type";
 import { MalformedBytes } from "../codec/bytes.ts";
-import { isNodeId, type NodeId } from "../node-id.ts";
+import { type Infer, integer, nodeIdSchema } from "../codec/schema.ts";
+import type { NodeId } from "../node-id.ts";
 import type { World } from "../ports/runtime.ts";
-import type { ControlCalls, ControlMessage, PeerDirectory } from "../ports/transport.ts";
+import type { PeerDirectory } from "../ports/transport.ts";
 import type { RingState } from "../ring/preference-list.ts";
-import type { Ring, RingParameters } from "../ring/ring.ts";
+import { empty, endpoint, json } from "../rpc/endpoint.ts";
+import type { Rpc } from "../rpc/rpc.ts";
 import type { NodeSettings } from "../settings.ts";
 import type { FailureDetector } from "./failure-detector.ts";
 import {
+  entrySchema,
   type MemberEntry,
   type MemberTable,
   type OwnDescription,
-  parseEntry,
-  parseStamp,
-  type Stamp,
+  stampSchema,
 } from "./member-table.ts";
 
 /**
@@ -24,13 +26,13 @@ import {
  * No node is special: two nodes that hear of each other through a third one dial each other. The ring keeper
  * exchanges the rings. Gossip only notices that a peer serves another ring, and has the two compared.
  */
-export interface GossipParts extends Pick<World, "self" | "timers" | "random" | "observer"> {
+interface GossipParts extends World {
   readonly table: MemberTable;
   readonly detector: FailureDetector;
   readonly ring: RingState & { peerConnected(id: NodeId): void };
-  readonly calls: ControlCalls;
+  readonly rpc: Rpc;
   readonly directory: PeerDirectory;
-  readonly settings: Pick<NodeSettings, "gossipIntervalMs">;
+  readonly settings: NodeSettings;
   /** What this node says about itself now. Asked before each message that contains it. */
   readonly describeSelf: () => OwnDescription;
   /** Called after each entry or list of entries that a peer has sent. */
@@ -41,7 +43,55 @@ export interface GossipParts extends Pick<World, "self" | "timers" | "random" | 
 const JITTER = 0.2;
 /** Once in this number of rounds, one more exchange goes to a peer that is believed down. */
 const ROUNDS_PER_DOWN_PEER = 10;
-const ANSWER_TIMEOUT_MS = 1_000;
+const CALL_OPTIONS = { timeoutMs: 1_000 };
+/** With the wanted IDs, a message stays below the 64 KiB of one frame. The rest follows in later rounds. */
+const ENTRIES_BYTES_MAX = 40 * 1024;
+const WANTED_MAX = 400;
+/** More than any cluster has. */
+const STAMPS_MAX = 12_000;
+const utf8 = new TextEncoder();
+
+const shortText = Type.String({ maxLength: 64 });
+const entriesSchema = Type.Array(entrySchema, { maxItems: 1_000 });
+
+/** The sender's ring; absent if it has none. */
+const summarySchema = Type.Object({
+  clusterId: shortText,
+  generation: integer(0),
+  epoch: integer(0),
+  parameters: Type.Object({
+    partitions: integer(0),
+    replicas: integer(0),
+    hash: shortText,
+    leafFormat: integer(0),
+  }),
+  digest: shortText,
+});
+type RingSummary = Infer<typeof summarySchema>;
+
+const digestSchema = Type.Object({
+  ring: Type.Optional(summarySchema),
+  stamps: Type.Array(stampSchema, { maxItems: STAMPS_MAX }),
+});
+const deltaSchema = Type.Object({
+  ring: Type.Optional(summarySchema),
+  entries: entriesSchema,
+  wanted: Type.Array(nodeIdSchema, { maxItems: STAMPS_MAX }),
+});
+
+/**
+ * Sends the version of every entry that the caller knows (12 KiB for 200 members). The response has the
+ * entries that the caller lacks, and the IDs of those that the peer wants. Another cluster is rejected.
+ */
+export const GOSSIP_DIGEST = endpoint("gossip.digest", json(digestSchema), json(deltaSchema), "control");
+
+/** Sends the wanted entries. */
+export const GOSSIP_PUSH = endpoint(
+  "gossip.push",
+  json(Type.Object({ entries: entriesSchema })),
+  empty,
+  "control",
+);
 
 export class Gossip {
   readonly #parts: GossipParts;
@@ -49,6 +99,8 @@ export class Gossip {
 
   constructor(parts: GossipParts) {
     this.#parts = parts;
+    parts.rpc.handle(GOSSIP_DIGEST, (digest, from) => this.#handleDigest(digest, from));
+    parts.rpc.handle(GOSSIP_PUSH, ({ entries }) => this.#takeOver(entries));
   }
 
   /** Runs until the process ends. */
@@ -72,26 +124,6 @@ export class Gossip {
     for (const peer of this.#parts.detector.connectedPeers()) void this.#exchange(peer);
   }
 
-  /** Answers a message whose type starts with "gossip.". Refuses and reports malformed and foreign ones. */
-  handleControl(from: NodeId, message: ControlMessage): ControlMessage {
-    try {
-      switch (message.type) {
-        case "gossip.ping":
-          return PONG;
-        case "gossip.digest":
-          return this.#answerDigest(from, message);
-        case "gossip.push":
-          this.#takeOver(parseEntries(message));
-          return DONE;
-        default:
-          throw new MalformedBytes(`unknown message ${message.type.slice(0, 64)}`);
-      }
-    } catch (error) {
-      if (!(error instanceof MalformedBytes)) throw error;
-      return this.#refuse(from, error.message);
-    }
-  }
-
   #round(): void {
     const { detector } = this.#parts;
     const connected = detector.connectedPeers();
@@ -108,39 +140,40 @@ export class Gossip {
   }
 
   async #exchange(peer: NodeId): Promise<void> {
-    const { table, calls, observer } = this.#parts;
+    const { table, rpc, observer } = this.#parts;
     table.describeSelf(this.#parts.describeSelf());
-    const question = digestMessage({ ring: this.#ringSummary(), stamps: table.stamps() });
-    const answer = await calls.call(peer, question, ANSWER_TIMEOUT_MS);
-    if (answer === undefined) return observer.event({ kind: "gossip_finished", outcome: "unanswered" });
-    if (answer.type === "gossip.refused")
+    const ring = this.#ringSummary();
+    const digest = { ...(ring && { ring }), stamps: table.stamps() };
+    const { status, response: delta } = await rpc.call(peer, GOSSIP_DIGEST, digest, CALL_OPTIONS);
+    if (delta === undefined)
+      return observer.event({
+        kind: "gossip_finished",
+        outcome: status === "invalid" ? "refused" : "unanswered",
+      });
+    const difference = ringsDiffer(this.#ringSummary(), delta.ring);
+    if (difference !== undefined) {
+      observer.event({ kind: "peer_message_refused", peerId: peer, reason: difference });
       return observer.event({ kind: "gossip_finished", outcome: "refused" });
-    try {
-      const delta = parseDelta(answer);
-      const difference = ringsDiffer(this.#ringSummary(), delta.ring);
-      if (difference !== undefined) throw new MalformedBytes(difference);
-      this.#compareRings(peer, delta.ring);
-      this.#takeOver(delta.entries);
-      const wanted = delta.wanted.flatMap((id) => table.get(id) ?? []);
-      if (wanted.length > 0) await calls.call(peer, pushMessage(wanted), ANSWER_TIMEOUT_MS);
-      observer.event({ kind: "gossip_finished", outcome: "exchanged" });
-    } catch (error) {
-      if (!(error instanceof MalformedBytes)) throw error;
-      this.#refuse(peer, error.message);
-      observer.event({ kind: "gossip_finished", outcome: "refused" });
     }
+    this.#compareRings(peer, delta.ring);
+    this.#takeOver(delta.entries);
+    const wanted = delta.wanted.flatMap((id) => table.get(id) ?? []);
+    if (wanted.length > 0) await rpc.call(peer, GOSSIP_PUSH, { entries: fitting(wanted) }, CALL_OPTIONS);
+    observer.event({ kind: "gossip_finished", outcome: "exchanged" });
   }
 
-  #answerDigest(from: NodeId, message: ControlMessage): ControlMessage {
+  #handleDigest(
+    { ring: theirs, stamps }: Infer<typeof digestSchema>,
+    from: NodeId,
+  ): Infer<typeof deltaSchema> {
     const { table } = this.#parts;
-    const { ring: theirs, stamps } = parseDigest(message);
-    const ours = this.#ringSummary();
-    const difference = ringsDiffer(ours, theirs);
-    if (difference !== undefined) return this.#refuse(from, difference);
+    const ring = this.#ringSummary();
+    const difference = ringsDiffer(ring, theirs);
+    if (difference !== undefined) throw new MalformedBytes(difference);
     this.#compareRings(from, theirs);
     table.describeSelf(this.#parts.describeSelf());
     const { news, wanted } = table.compare(stamps);
-    return deltaMessage({ ring: ours, entries: news, wanted });
+    return { ...(ring && { ring }), entries: fitting(news), wanted: wanted.slice(0, WANTED_MAX) };
   }
 
   /** The ring keeper finds out which node is behind, or that two rings have the same number. */
@@ -161,137 +194,17 @@ export class Gossip {
     const { clusterId, generation, epoch, parameters } = ring;
     return { clusterId, generation, epoch, parameters, digest: this.#parts.ring.hash() };
   }
-
-  #refuse(peerId: NodeId, reason: string): ControlMessage {
-    this.#parts.observer.event({ kind: "peer_message_refused", peerId, reason });
-    return refusedMessage(reason);
-  }
-}
-
-/**
- * What members tell each other about themselves, as control messages:
- *
- * - `gossip.digest` has the stamps of all entries that the sender knows. The answer is `gossip.delta`. It has
- *   the entries that are old at the sender, and names the entries that are wanted.
- * - `gossip.push` has the wanted entries, if there are any. The answer is `gossip.done`.
- * - `gossip.ping` asks for a sign of life. The answer is `gossip.pong`.
- *
- * A digest and a delta also say which ring their sender serves. The answer to a digest of another cluster is
- * `gossip.refused`.
- *
- * 200 members make a digest of 12 KiB. A message has as many entries as fit into `ENTRIES_BYTES_MAX`. The
- * rest follows in later rounds.
- */
-export interface RingSummary extends Pick<Ring, "clusterId" | "generation" | "epoch" | "parameters"> {
-  /** See `ringDigest` in ring/document.ts. */
-  readonly digest: string;
-}
-
-export interface Digest {
-  readonly ring: RingSummary | undefined;
-  readonly stamps: readonly Stamp[];
-}
-
-export interface Delta {
-  readonly ring: RingSummary | undefined;
-  readonly entries: readonly MemberEntry[];
-  readonly wanted: readonly NodeId[];
-}
-
-export const PING: ControlMessage = { type: "gossip.ping" };
-export const PONG: ControlMessage = { type: "gossip.pong" };
-export const DONE: ControlMessage = { type: "gossip.done" };
-
-/** Together with the wanted ids, a message stays below the 64 KiB of one frame. */
-export const ENTRIES_BYTES_MAX = 40 * 1024;
-const WANTED_MAX = 400;
-/** More than any cluster has. */
-const STAMPS_MAX = 12_000;
-const ENTRIES_MAX = 1_000;
-
-export function digestMessage({ ring, stamps }: Digest): ControlMessage {
-  return { type: "gossip.digest", ring: ring ?? null, stamps };
-}
-
-export function deltaMessage({ ring, entries, wanted }: Delta): ControlMessage {
-  return {
-    type: "gossip.delta",
-    ring: ring ?? null,
-    entries: fitting(entries),
-    wanted: wanted.slice(0, WANTED_MAX),
-  };
-}
-
-export function pushMessage(entries: readonly MemberEntry[]): ControlMessage {
-  return { type: "gossip.push", entries: fitting(entries) };
-}
-
-export function refusedMessage(reason: string): ControlMessage {
-  return { type: "gossip.refused", reason };
-}
-
-/** Throws MalformedBytes, also if a single stamp is malformed. */
-export function parseDigest(message: ControlMessage): Digest {
-  const stamps = listOf(message, "stamps", STAMPS_MAX).map((value) => {
-    const stamp = parseStamp(value);
-    if (stamp === undefined) throw new MalformedBytes("gossip.digest: stamps are not [id, number, number]");
-    return stamp;
-  });
-  return { ring: parseRingSummary(message["ring"]), stamps };
-}
-
-/** Throws MalformedBytes. */
-export function parseDelta(message: ControlMessage): Delta {
-  if (message.type !== "gossip.delta")
-    throw new MalformedBytes(`${message.type.slice(0, 64)} is no gossip.delta`);
-  const wanted = listOf(message, "wanted", STAMPS_MAX);
-  if (!wanted.every(isNodeId)) throw new MalformedBytes("gossip.delta: wanted are not node ids");
-  return { ring: parseRingSummary(message["ring"]), entries: parseEntries(message), wanted };
-}
-
-/** The entries of a push or a delta. Throws MalformedBytes. */
-export function parseEntries(message: ControlMessage): MemberEntry[] {
-  return listOf(message, "entries", ENTRIES_MAX).map((value) => {
-    const entry = parseEntry(value);
-    if (entry === undefined) throw new MalformedBytes(`${message.type.slice(0, 64)}: an entry is malformed`);
-    return entry;
-  });
 }
 
 /** Why these two must not gossip; undefined if they may. A node without a ring may gossip with all. */
-export function ringsDiffer(
-  ours: RingSummary | undefined,
-  theirs: RingSummary | undefined,
-): string | undefined {
+function ringsDiffer(ours: RingSummary | undefined, theirs: RingSummary | undefined): string | undefined {
   if (ours === undefined || theirs === undefined) return undefined;
   if (ours.clusterId !== theirs.clusterId)
     return `other cluster: ${theirs.clusterId} instead of ${ours.clusterId}`;
-  const names = Object.keys(ours.parameters) as (keyof RingParameters)[];
+  const names = Object.keys(ours.parameters) as (keyof RingSummary["parameters"])[];
   const differing = names.find((name) => ours.parameters[name] !== theirs.parameters[name]);
   if (differing === undefined) return undefined;
   return `other parameters: ${differing} is ${theirs.parameters[differing]} instead of ${ours.parameters[differing]}`;
-}
-
-function parseRingSummary(value: unknown): RingSummary | undefined {
-  if (value === null || value === undefined) return undefined;
-  const { clusterId, generation, epoch, digest, parameters } = value as Record<string, unknown>;
-  const { partitions, replicas, hash, leafFormat } = (parameters ?? {}) as Record<string, unknown>;
-  const texts = [clusterId, digest, hash];
-  const numbers = [generation, epoch, partitions, replicas, leafFormat];
-  if (
-    !texts.every((text) => typeof text === "string" && text.length <= 64) ||
-    !numbers.every((number) => Number.isSafeInteger(number))
-  ) {
-    throw new MalformedBytes("gossip: the ring's summary is malformed");
-  }
-  return value as RingSummary;
-}
-
-function listOf(message: ControlMessage, field: string, max: number): readonly unknown[] {
-  const list = message[field];
-  if (!Array.isArray(list) || list.length > max)
-    throw new MalformedBytes(`${message.type.slice(0, 64)}: ${field} is no list of at most ${max}`);
-  return list;
 }
 
 /** The first entries, as many as fit. */
@@ -305,5 +218,3 @@ function fitting(entries: readonly MemberEntry[]): MemberEntry[] {
   }
   return taken;
 }
-
-const utf8 = new TextEncoder();

@@ -1,5 +1,7 @@
+import * as Type from "typebox/type";
 import type { AccessStamp } from "../auth/acl.ts";
-import { isNodeId, isNodeName, type NodeId } from "../node-id.ts";
+import { integer, nodeIdSchema, stringWhere } from "../codec/schema.ts";
+import { isNodeName, type NodeId } from "../node-id.ts";
 import type { World } from "../ports/runtime.ts";
 import type { RingNumber } from "../ring/ring.ts";
 
@@ -15,7 +17,7 @@ import type { RingNumber } from "../ring/ring.ts";
  * Bounded: the members of the ring, and up to `STRANGERS_MAX` other nodes. Of these, the latest to start are
  * kept.
  */
-export interface MemberTableParts extends Pick<World, "self"> {
+interface MemberTableParts extends Pick<World, "self"> {
   /** The wall clock at this process start, at least 1. */
   readonly incarnation: number;
   readonly isMember: (id: NodeId) => boolean;
@@ -28,7 +30,7 @@ export interface MemberTableParts extends Pick<World, "self"> {
  */
 export const STRANGERS_MAX = 512;
 
-export interface Differences {
+interface Differences {
   /** Entries that the peer lacks, or has in an older state. */
   readonly news: readonly MemberEntry[];
   /** Nodes whose entry is missing here, or is later at the peer. */
@@ -181,11 +183,9 @@ export type Stamp = readonly [id: NodeId, incarnation: number, version: number];
 
 export const DOWN_MAX = 32;
 /** In JSON. 200 entries of this size do not fit into one message, see gossip.ts. */
-export const ENTRY_BYTES_MAX = 4_096;
+const ENTRY_BYTES_MAX = 4_096;
 /** No process reaches this by starting. A node that claims more is broken, and could never be exceeded. */
 const NUMBER_MAX = 2 ** 52;
-const TEXT_LENGTH_MAX = 256;
-const FEATURES_MAX = 32;
 
 export function stampOf({ id, incarnation, version }: MemberEntry): Stamp {
   return [id, incarnation, version];
@@ -196,49 +196,32 @@ export function compareStamps(a: Stamp, b: Stamp): number {
   return a[1] - b[1] || a[2] - b[2];
 }
 
-/** An entry from a peer's JSON; undefined if a field is missing, too long or of another type. */
-export function parseEntry(value: unknown): MemberEntry | undefined {
-  if (typeof value !== "object" || value === null) return undefined;
-  if (JSON.stringify(value).length > ENTRY_BYTES_MAX) return undefined;
-  const raw = value as Record<string, unknown>;
-  const stamp = parseStamp([raw["id"], raw["incarnation"], raw["version"]]);
-  const texts = [raw["address"], raw["clientAddress"], raw["zone"], raw["software"], raw["condition"]];
-  if (stamp === undefined || !isNodeName(raw["name"]) || !texts.every(isShortText)) return undefined;
-  const down = raw["down"];
-  if (!Array.isArray(down) || down.length > DOWN_MAX || !down.every(isNodeId)) return undefined;
-  if (!isRingKnowledge(raw) || !isAccessStamp(raw["access"])) return undefined;
-  return value as MemberEntry;
-}
+const counter = integer(1, NUMBER_MAX);
+const shortText = Type.String({ maxLength: 256 });
 
-/** Undefined unless the value is an id and two numbers in the range that processes reach. */
-export function parseStamp(value: unknown): Stamp | undefined {
-  if (!Array.isArray(value) || value.length !== 3) return undefined;
-  const [id, incarnation, version] = value as readonly unknown[];
-  if (!isNodeId(id) || !isNumber(incarnation) || !isNumber(version)) return undefined;
-  return [id, incarnation, version];
-}
+export const stampSchema = Type.Tuple([nodeIdSchema, counter, counter]);
 
-function isNumber(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 1 && (value as number) <= NUMBER_MAX;
-}
-
-function isRingKnowledge(raw: Record<string, unknown>): boolean {
-  const { features, ringStore = "", ring = null, keepsCopies = false } = raw;
-  if (typeof keepsCopies !== "boolean") return false;
-  if (!Array.isArray(features) || features.length > FEATURES_MAX || !features.every(isShortText))
-    return false;
-  if (!isShortText(ringStore)) return false;
-  if (ring === null) return true;
-  const { generation, epoch } = ring as Record<string, unknown>;
-  return Number.isSafeInteger(generation) && Number.isSafeInteger(epoch);
-}
-
-function isAccessStamp(value: unknown): boolean {
-  if (value === undefined) return true;
-  const { version, hash } = (value ?? {}) as Record<string, unknown>;
-  return isNumber(version) && isShortText(hash);
-}
-
-function isShortText(value: unknown): value is string {
-  return typeof value === "string" && value.length <= TEXT_LENGTH_MAX;
-}
+export const entrySchema = Type.Unsafe<MemberEntry>(
+  Type.Refine(
+    Type.Object({
+      id: nodeIdSchema,
+      name: stringWhere(isNodeName, "a node name"),
+      incarnation: counter,
+      version: counter,
+      address: shortText,
+      clientAddress: shortText,
+      zone: shortText,
+      software: shortText,
+      condition: shortText,
+      down: Type.Array(nodeIdSchema, { maxItems: DOWN_MAX }),
+      features: Type.Array(shortText, { maxItems: 32 }),
+      ringStore: Type.Optional(shortText),
+      ring: Type.Optional(Type.Object({ generation: integer(0), epoch: integer(0) })),
+      keepsCopies: Type.Optional(Type.Boolean()),
+      access: Type.Optional(Type.Object({ version: counter, hash: shortText })),
+    }),
+    // Unknown fields are stored and relayed, so they need a bound too.
+    (entry) => JSON.stringify(entry).length <= ENTRY_BYTES_MAX,
+    () => `must not be longer than ${ENTRY_BYTES_MAX} characters`,
+  ),
+);

@@ -1,9 +1,11 @@
 import type { AccessStamp } from "../auth/acl.ts";
 import type { NodeId } from "../node-id.ts";
 import type { World } from "../ports/runtime.ts";
-import type { ControlCalls, ControlMessage, PeerDirectory } from "../ports/transport.ts";
+import type { PeerDirectory } from "../ports/transport.ts";
 import type { RingState } from "../ring/preference-list.ts";
 import { compareRings, departedOf, type Ring, type RingNumber } from "../ring/ring.ts";
+import { empty, endpoint } from "../rpc/endpoint.ts";
+import type { Rpc } from "../rpc/rpc.ts";
 import type { NodeSettings } from "../settings.ts";
 import {
   type Belief,
@@ -12,7 +14,7 @@ import {
   FailureDetector,
   type PeerHealth,
 } from "./failure-detector.ts";
-import { Gossip, PING } from "./gossip.ts";
+import { Gossip } from "./gossip.ts";
 import {
   DOWN_MAX,
   type MemberCondition,
@@ -29,7 +31,7 @@ import {
  * asked now. What other nodes believe is shown to people and decides nothing here. So a wrong belief does not
  * spread.
  */
-export interface MembershipParts extends Pick<World, "self" | "clock" | "timers" | "random" | "observer"> {
+interface MembershipParts extends World {
   /** The part of this node's description that comes from its configuration. */
   readonly about: Pick<OwnDescription, "name" | "address" | "clientAddress" | "zone" | "software">;
   /** This node's own state. Asked each time that the node describes itself. */
@@ -39,14 +41,14 @@ export interface MembershipParts extends Pick<World, "self" | "clock" | "timers"
   readonly ring: RingState & { peerConnected(id: NodeId): void; ringStore(): string | undefined };
   /** The access document of this node. */
   readonly access: { stamp(): AccessStamp | undefined; heard(): void };
-  readonly calls: ControlCalls;
+  readonly rpc: Rpc;
   readonly health: HealthWatch;
   readonly directory: PeerDirectory;
-  readonly settings: Pick<NodeSettings, "gossipIntervalMs">;
+  readonly settings: NodeSettings;
 }
 
 /** What is known about one other node. */
-export interface MemberView extends PeerHealth {
+interface MemberView extends PeerHealth {
   /** Wall time at which the belief began; undefined if this process has not met the node. */
   readonly sinceWallMs: number | undefined;
   /** Undefined if nothing was heard about the node yet. */
@@ -79,16 +81,17 @@ export class Membership {
       describeSelf: () => this.#describeSelf(),
       onEntries: () => parts.access.heard(),
     });
+    parts.rpc.handle(PING, () => {});
   }
 
   start(): void {
-    this.#parts.health.start(this.#parts.calls);
+    this.#parts.health.start(this.#parts.rpc);
     this.#gossip.start();
   }
 
   /** Pings the node now. */
   probe(id: NodeId): void {
-    this.#parts.health.probe(id, this.#parts.calls);
+    this.#parts.health.probe(id, this.#parts.rpc);
   }
 
   peerConnected(id: NodeId): void {
@@ -98,11 +101,6 @@ export class Membership {
   /** Gossips with all connected peers now. */
   tellAll(): void {
     this.#gossip.tellAll();
-  }
-
-  /** Answers a message whose type starts with "gossip.". */
-  handleControl(from: NodeId, message: ControlMessage): ControlMessage {
-    return this.#gossip.handleControl(from, message);
   }
 
   /** True if the node is believed to answer; always true for this node. Costs a map access. */
@@ -220,16 +218,14 @@ export class Membership {
  * A probe is a control message. The peer's network thread answers it alone. So a probe overtakes data on its
  * way, and waits for no disk.
  */
-export interface HealthWatchParts extends Pick<World, "clock" | "timers" | "observer"> {}
-
 export class HealthWatch {
   readonly detector: FailureDetector;
-  readonly #parts: HealthWatchParts;
+  readonly #parts: World;
   readonly #recoveredHandlers: ((peer: NodeId) => void)[] = [];
   /** Wall time at which the belief about a peer began, for people. */
   readonly #sinceWallMs = new Map<NodeId, number>();
 
-  constructor(parts: HealthWatchParts) {
+  constructor(parts: World) {
     this.#parts = parts;
     this.detector = new FailureDetector({
       nowMs: () => parts.clock.monotonicMs(),
@@ -238,23 +234,23 @@ export class HealthWatch {
   }
 
   /** Runs until the process ends. */
-  start(calls: ControlCalls): void {
+  start(rpc: Rpc): void {
     this.detector.start();
-    this.#tickLater(calls);
+    this.#tickLater(rpc);
   }
 
-  #tickLater(calls: ControlCalls): void {
+  #tickLater(rpc: Rpc): void {
     const { timers, observer } = this.#parts;
     timers.after(DETECTOR.tickMs, () => {
       const { probe, stalledMs } = this.detector.tick();
       if (stalledMs > 0) observer.event({ kind: "node_stalled", durationMs: stalledMs });
-      for (const peer of probe) this.probe(peer, calls);
-      this.#tickLater(calls);
+      for (const peer of probe) this.probe(peer, rpc);
+      this.#tickLater(rpc);
     });
   }
 
-  probe(peer: NodeId, calls: ControlCalls): void {
-    void calls.call(peer, PING, PROBE_TIMEOUT_MS);
+  probe(peer: NodeId, rpc: Rpc): void {
+    void rpc.call(peer, PING, undefined, { timeoutMs: PROBE_TIMEOUT_MS });
   }
 
   /** `handler` gets each peer that was believed down, stayed connected, and is heard again. */
@@ -278,6 +274,8 @@ export class HealthWatch {
     for (const handler of this.#recoveredHandlers) handler(peer);
   }
 }
+
+export const PING = endpoint("gossip.ping", empty, empty, "control");
 
 /** A later answer still counts as a sign of life. Only the caller has stopped waiting. */
 const PROBE_TIMEOUT_MS = 1_000;

@@ -48,10 +48,7 @@ export interface Timers {
   soon(run: () => void): void;
 }
 
-/**
- * What the machine gives to a node. Each part of the core says in its own type which of these it uses, such
- * as `Pick<World, "clock">`. So its reader sees whether it looks at the time or draws random numbers.
- */
+/** The runtime of a node. Components receive all of it, and their collaborators by name (node.ts). */
 export interface World {
   /** This node's own id. */
   readonly self: NodeId;

@@ -24,26 +24,7 @@ export interface Transport {
   onPeer(handler: (event: PeerEvent) => void): void;
 }
 
-/**
- * Questions between members about the ring and the membership, and their answers. The link carries them as
- * JSON, so a message contains only what JSON can. A receiver ignores fields that it does not know, because a
- * peer may be newer.
- */
-export interface ControlCalls {
-  /**
-   * Asks a peer and resolves with its answer. Undefined if none came within `timeoutMs`: then the peer may or
-   * may not have acted. Never rejects. The answer is as the peer sent it: only its `type` was checked.
-   */
-  call(to: NodeId, message: ControlMessage, timeoutMs: number): Promise<ControlMessage | undefined>;
-}
-
-export interface ControlMessage {
-  /** What it is, prefixed by its subject: "ring.propose". */
-  readonly type: string;
-  readonly [field: string]: unknown;
-}
-
-/** Questions about another node that people have asked this one (rpc/rpc.ts). */
+/** Questions about another node that people have asked this one (rpc/admin-queries.ts). */
 export interface PassedQuestions {
   /** Undefined if no answer came in time, or if the peer does not know the question. Never rejects. */
   ask(peer: NodeId, question: string, timeoutMs: number): Promise<object | undefined>;

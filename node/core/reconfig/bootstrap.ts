@@ -1,17 +1,19 @@
 import { type Refusal, refuse } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
-import type { Digester, World } from "../ports/runtime.ts";
-import type { ControlCalls, ControlMessage, PeerDirectory } from "../ports/transport.ts";
-import { type Formation, formedRing, ringDigest, RingInvalid } from "../ring/document.ts";
+import type { World } from "../ports/runtime.ts";
+import type { PeerDirectory } from "../ports/transport.ts";
+import { type Formation, formedRing, RingInvalid, withDigest } from "../ring/document.ts";
 import { compareRings, describe, FORMED, type NumberedRing, type Ring } from "../ring/ring.ts";
+import type { CallOptions, Rpc } from "../rpc/rpc.ts";
 import {
   type Answer,
-  commitMessage,
-  parseAnswer,
-  parseState,
-  type PeerRing,
-  proposeMessage,
-  stateMessage,
+  fromAck,
+  fromReport,
+  RING_COMMIT,
+  RING_PROPOSE,
+  RING_STATE,
+  type RingReport,
+  toReport,
 } from "./messages.ts";
 import { conflictMessage, type KeptRing, type RingRefusal, sameParameters } from "./ring-state.ts";
 
@@ -46,16 +48,15 @@ export type FormOutcome =
   | FormRefusal;
 
 /** After `member_unreachable`, `storage_failed` and `busy`, the same request can be sent again. */
-export interface FormRefusal extends Refusal<RingRefusal["code"] | "member_unreachable"> {
+interface FormRefusal extends Refusal<RingRefusal["code"] | "member_unreachable"> {
   /** The node that caused the refusal, if one did. */
   readonly member: NodeId | undefined;
 }
 
 /** The proposer's own ring, which its keeper changes, and its means to reach the others. */
-export interface Proposer extends Pick<World, "self"> {
-  readonly calls: ControlCalls;
+interface Proposer extends World {
+  readonly rpc: Rpc;
   readonly directory: Pick<PeerDirectory, "peers">;
-  readonly hash: Digester;
   kept(): KeptRing;
   /** Says whether this node would accept. Saves nothing. */
   wouldAccept(proposal: NumberedRing): Answer;
@@ -90,7 +91,7 @@ class FormationRound {
     const kept = this.#proposer.kept();
     // An answer may have been lost, and the ring may have gone on since.
     if (kept.state === "serving" && isAskedFor(kept.ring, this.#request)) return this.#announce(kept);
-    const own = this.#look(self, stateMessage(kept, { withRing: true }), "listed");
+    const own = this.#look(self, toReport(kept, { withRing: true }), "listed");
     const refusal =
       refusalIn([{ node: self, answer: own }]) ??
       refusalIn((await Promise.all([this.#ask(this.#others, "listed"), this.#askUnlisted()])).flat());
@@ -107,8 +108,7 @@ class FormationRound {
 
   #firstRing(): NumberedRing | FormRefusal {
     try {
-      const ring = formedRing(this.#request, this.#ringStores);
-      return { ring, digest: ringDigest(ring, this.#proposer.hash) };
+      return withDigest(formedRing(this.#request, this.#ringStores), this.#proposer.hash);
     } catch (error) {
       if (!(error instanceof RingInvalid)) throw error;
       return { ...refuse("invalid_request", error.message), member: undefined };
@@ -116,20 +116,19 @@ class FormationRound {
   }
 
   async #announce({ ring, digest }: NumberedRing): Promise<FormOutcome> {
-    const { self } = this.#proposer;
+    const { self, rpc } = this.#proposer;
     const own = refusalIn([{ node: self, answer: await this.#proposer.commit({ ring, digest }) }]);
     if (own !== undefined) return own;
-    // Sent twice: a member that misses it would be idle until it meets a peer again.
-    const timeoutMs = Math.floor(this.#phaseMs / 2);
-    let silent = await this.#tell(this.#others, { ring, digest }, timeoutMs);
-    if (silent.length > 0) silent = await this.#tell(silent, { ring, digest }, timeoutMs);
-    return { kind: "formed", ring, digest, unconfirmed: silent };
+    // Retried, because a member that misses the commit stays idle until it next meets a peer.
+    const options = { timeoutMs: Math.floor(this.#phaseMs / 2), retries: 1 };
+    const said = await askAll(rpc, this.#others, RING_COMMIT, { ring, digest }, options);
+    const unconfirmed = said.filter(({ answer }) => answer.kind !== "done").map(({ node }) => node);
+    return { kind: "formed", ring, digest, unconfirmed };
   }
 
   async #propose(proposal: NumberedRing): Promise<Said[]> {
-    const { self, calls } = this.#proposer;
-    const terms = { calls, digest: proposal.digest, timeoutMs: this.#phaseMs };
-    const others = askAll(this.#others, proposeMessage(proposal), terms);
+    const { self, rpc } = this.#proposer;
+    const others = askAll(rpc, this.#others, RING_PROPOSE, proposal, { timeoutMs: this.#phaseMs });
     const answer = await this.#proposer.accept(proposal);
     return [{ node: self, answer }, ...(await others)];
   }
@@ -150,25 +149,22 @@ class FormationRound {
 
   async #ask(nodes: readonly NodeId[], as: "listed" | "unlisted"): Promise<Said[]> {
     // A node without a ring gets the whole ring of each peer.
-    const question = stateMessage({ state: "none", store: this.#proposer.kept().store }, { withRing: false });
+    const question = toReport({ state: "none", store: this.#proposer.kept().store }, { withRing: false });
     const asked = nodes.map(async (node): Promise<Said> => {
-      const reply = await this.#proposer.calls.call(node, question, this.#phaseMs);
-      return { node, answer: this.#look(node, reply, as) };
+      const result = await this.#proposer.rpc.call(node, RING_STATE, question, { timeoutMs: this.#phaseMs });
+      if (result.status === "ok") return { node, answer: this.#look(node, result.response, as) };
+      if (result.status !== "invalid") return { node, answer: { kind: "silent" } };
+      return {
+        node,
+        answer: refuse("busy", `could not read the ring of ${nodeName(node)}: ${result.reason}`),
+      };
     });
     return Promise.all(asked);
   }
 
   /** Notes what a node has. Says whether the ring that is asked for is possible beside it. */
-  #look(node: NodeId, reply: ControlMessage | undefined, as: "listed" | "unlisted"): Answer {
-    if (reply === undefined) return { kind: "silent" };
-    let theirs: PeerRing;
-    try {
-      theirs = parseState(reply, this.#proposer.hash);
-    } catch (error) {
-      if (!(error instanceof RingInvalid)) throw error;
-      const message = `the answer of ${nodeName(node)} cannot be read: ${error.message}`;
-      return { kind: "refused", code: "busy", message };
-    }
+  #look(node: NodeId, report: RingReport, as: "listed" | "unlisted"): Answer {
+    const theirs = fromReport(report, this.#proposer.hash);
     if (theirs.state === "none") {
       this.#ringStores.set(node, theirs.ringStore);
       return { kind: "done" };
@@ -183,13 +179,6 @@ class FormationRound {
       return { kind: "refused", code: "proposal_conflict", message: conflictMessage(node, numbered.ring) };
     const message = `${nodeName(node)} already serves ${describe(theirs)}`;
     return { kind: "refused", code: "ring_exists", message };
-  }
-
-  /** Returns the members that did not confirm it. */
-  async #tell(nodes: readonly NodeId[], ring: NumberedRing, timeoutMs: number): Promise<NodeId[]> {
-    const terms = { calls: this.#proposer.calls, digest: ring.digest, timeoutMs };
-    const said = await askAll(nodes, commitMessage(ring), terms);
-    return said.filter(({ answer }) => answer.kind !== "done").map(({ node }) => node);
   }
 }
 
@@ -226,17 +215,19 @@ export interface Said {
   readonly answer: Answer;
 }
 
-/** Sends a message about the ring with this digest, and waits for all answers. */
+/** Proposes or commits a ring on all the nodes, and waits for every result. */
 export function askAll(
+  rpc: Rpc,
   nodes: readonly NodeId[],
-  message: ControlMessage,
-  { calls, digest, timeoutMs }: { calls: ControlCalls; digest: string; timeoutMs: number },
+  endpoint: typeof RING_PROPOSE,
+  { ring, digest }: NumberedRing,
+  options: CallOptions,
 ): Promise<Said[]> {
   return Promise.all(
-    nodes.map(async (node) => {
-      const reply = await calls.call(node, message, timeoutMs);
-      return { node, answer: parseAnswer(reply, digest) };
-    }),
+    nodes.map(async (node) => ({
+      node,
+      answer: fromAck(await rpc.call(node, endpoint, { ring }, options), digest),
+    })),
   );
 }
 

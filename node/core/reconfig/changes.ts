@@ -22,7 +22,7 @@ import { type Step, type StepRefusalCode, takeStep } from "./transitions.ts";
  * Begins and cancels changes of the ring on request, and sets its bucket settings. It plans the step, then
  * has the epoch decided.
  */
-export interface ChangeSubmissionsParts {
+interface ChangeSubmissionsParts {
   readonly serving: () => ServingRing | undefined;
   readonly isMember: () => boolean;
   readonly reported: Reports;
@@ -159,7 +159,7 @@ export function decidedOf({ ring: { generation, epoch }, digest: hash }: Numbere
 }
 
 /** The first answer to a submitted change, before it is planned or proposed. A submission may come twice. */
-export type SubmissionAnswer =
+type SubmissionAnswer =
   /** Nothing blocks it: plan it and propose its begin. */
   | { readonly kind: "begin" }
   /** It has begun already, by an earlier submission. */
@@ -342,7 +342,7 @@ export function proposerRank(ring: Ring, self: NodeId, reported: Reports): numbe
   return rank < 0 ? undefined : rank;
 }
 
-export interface RingUpkeepParts extends Pick<World, "self" | "timers"> {
+interface RingUpkeepParts extends World {
   readonly ring: RingState;
   readonly reported: Reports;
   /** A departed node that is away for longer is released (ring/ring.ts). */

@@ -1,12 +1,12 @@
 import { type Refusal, refuse } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
-import type { Digester, World } from "../ports/runtime.ts";
-import type { ControlCalls, ControlMessage } from "../ports/transport.ts";
-import { ringDigest } from "../ring/document.ts";
+import type { World } from "../ports/runtime.ts";
+import { withDigest } from "../ring/document.ts";
 import type { NumberedRing, Ring } from "../ring/ring.ts";
+import type { Rpc } from "../rpc/rpc.ts";
 import { askAll, objectionIn, type Said } from "./bootstrap.ts";
 import { decidedOf, noRing, type RecoveryAttempt, type Reports, type SubmittedRecovery } from "./changes.ts";
-import { type Answer, commitMessage, proposeMessage } from "./messages.ts";
+import { type Answer, RING_COMMIT, RING_PROPOSE } from "./messages.ts";
 import { recoveredRing, type RingRefusal, type ServingRing, type Survivor } from "./ring-state.ts";
 
 /**
@@ -14,9 +14,8 @@ import { recoveredRing, type RingRefusal, type ServingRing, type Survivor } from
  * of them stores it, then all serve it. After a crash, the same request goes on with the ring that this node
  * has accepted.
  */
-export interface RecoveryAgreementParts extends Pick<World, "self"> {
-  readonly calls: ControlCalls;
-  readonly hash: Digester;
+interface RecoveryAgreementParts extends World {
+  readonly rpc: Rpc;
   readonly reported: Reports;
   readonly serving: () => ServingRing | undefined;
   readonly accept: (proposal: NumberedRing) => Promise<Answer>;
@@ -78,7 +77,7 @@ export class RecoveryAgreement {
   async #propose(proposal: NumberedRing): Promise<Pick<RingRefusal, "code" | "message"> | undefined> {
     const own = await this.#parts.accept(proposal);
     if (own.kind === "refused") return own;
-    const objection = objectionIn(await this.#askOthers(proposal, proposeMessage(proposal)));
+    const objection = objectionIn(await this.#askOthers(RING_PROPOSE, proposal));
     if (objection === undefined) return undefined;
     const { node, answer } = objection;
     if (answer.kind === "refused") return answer;
@@ -89,15 +88,15 @@ export class RecoveryAgreement {
   async #announce(proposal: NumberedRing): Promise<RecoveryAttempt> {
     const own = await this.#parts.serve(proposal, this.#parts.self);
     // A node that misses it learns it by gossip, like any later ring.
-    await this.#askOthers(proposal, commitMessage(proposal));
+    await this.#askOthers(RING_COMMIT, proposal);
     if (own.kind === "refused") return { kind: "undecided", message: own.message };
     return { kind: "recovered", decided: decidedOf(proposal) };
   }
 
-  #askOthers({ ring, digest }: NumberedRing, message: ControlMessage): Promise<Said[]> {
-    const { self, calls } = this.#parts;
-    const others = ring.members.map(({ id }) => id).filter((id) => id !== self);
-    return askAll(others, message, { calls, digest, timeoutMs: PHASE_TIMEOUT_MS });
+  #askOthers(endpoint: typeof RING_PROPOSE, proposal: NumberedRing): Promise<Said[]> {
+    const { self, rpc } = this.#parts;
+    const others = proposal.ring.members.map(({ id }) => id).filter((id) => id !== self);
+    return askAll(rpc, others, endpoint, proposal, { timeoutMs: PHASE_TIMEOUT_MS });
   }
 
   #storesOf(survivors: readonly NodeId[]): Survivor[] | Refusal<"members_unreachable"> {
@@ -114,7 +113,7 @@ export class RecoveryAgreement {
   }
 
   #numbered(ring: Ring): NumberedRing {
-    return { ring, digest: ringDigest(ring, this.#parts.hash) };
+    return withDigest(ring, this.#parts.hash);
   }
 }
 

@@ -1,20 +1,89 @@
-import { parseNodeId } from "../node-id.ts";
+/**
+ * The endpoints with which nodes exchange rings and agree on new ones. Unknown fields are ignored. The digest
+ * of a ring that travels in a message is always computed by the receiver.
+ */
+import * as Type from "typebox/type";
+import { integer, nodeIdSchema, randomIdSchema, taggedValidator } from "../codec/schema.ts";
 import type { Digester } from "../ports/runtime.ts";
-import type { ControlMessage } from "../ports/transport.ts";
-import { checkRing, RING_STORE, ringDigest, RingInvalid } from "../ring/document.ts";
+import { ringSchema, withDigest } from "../ring/document.ts";
 import type { NumberedRing, RingNumber } from "../ring/ring.ts";
-import type { Acceptance, Ballot, Base, PaxosMessage } from "./paxos.ts";
+import { checkedJson, endpoint, json } from "../rpc/endpoint.ts";
+import type { CallResult } from "../rpc/rpc.ts";
+import type { Acceptance, PaxosAnswer, PaxosQuestion } from "./paxos.ts";
 import type { KeptRing, RefusalCode, RingRefusal } from "./ring-state.ts";
 
-/**
- * Messages between nodes about rings. Requests: `ring.state` (this is what I have; what have you?),
- * `ring.propose` (accept this ring), `ring.commit` (all its members accepted it). Answers: `ring.state`,
- * `ring.done`, `ring.refused`.
- *
- * Every incoming field is checked here. Unknown fields are ignored.
- */
+const digestSchema = Type.String({ maxLength: 64 });
 
-/** What a peer says it has. `numbered` is there only if the peer sent its whole ring. */
+const summarySchema = Type.Object({
+  clusterId: Type.String(),
+  generation: integer(0),
+  epoch: integer(0),
+  digest: digestSchema,
+  ring: Type.Optional(ringSchema),
+});
+const checkReport = taggedValidator("state", {
+  none: Type.Object({ ringStore: randomIdSchema }),
+  proposed: summarySchema,
+  serving: summarySchema,
+});
+export type RingReport = ReturnType<typeof checkReport>;
+
+const refusalSchema = Type.Object({ code: Type.String(), message: Type.String() });
+const checkAck = taggedValidator("kind", {
+  done: Type.Object({ digest: digestSchema }),
+  refused: refusalSchema,
+});
+export type RingAck = ReturnType<typeof checkAck>;
+
+export const ballotSchema = Type.Object({ round: integer(1), node: nodeIdSchema });
+export const acceptanceSchema = Type.Object({ ballot: ballotSchema, ring: ringSchema });
+const ballotFields = {
+  base: Type.Object({ generation: integer(0), epoch: integer(0), digest: digestSchema }),
+  ballot: ballotSchema,
+};
+const checkVoteRequest = taggedValidator("kind", {
+  prepare: Type.Object(ballotFields),
+  accept: Type.Object({ ...ballotFields, ring: ringSchema }),
+});
+const checkVoteResponse = taggedValidator("kind", {
+  promised: Type.Object({ ...ballotFields, accepted: Type.Optional(acceptanceSchema) }),
+  accepted: Type.Object(ballotFields),
+  overtaken: Type.Object({ ...ballotFields, promised: ballotSchema }),
+  abstained: Type.Object({ ...ballotFields, reason: Type.String() }),
+  decided: Type.Object({ ring: ringSchema }),
+  refused: refusalSchema,
+});
+type VoteRequest = ReturnType<typeof checkVoteRequest>;
+type VoteResponse = ReturnType<typeof checkVoteResponse>;
+
+const ringRequest = json(Type.Object({ ring: ringSchema }));
+
+/** Each side reports which ring it has. */
+export const RING_STATE = endpoint(
+  "ring.state",
+  checkedJson(checkReport),
+  checkedJson(checkReport),
+  "control",
+);
+
+/** Asks a member to persist a first or force-recovered ring, without activating it. */
+export const RING_PROPOSE = endpoint("ring.propose", ringRequest, checkedJson(checkAck), "control");
+
+/** Activates a proposed ring, once all its members have accepted it. */
+export const RING_COMMIT = endpoint("ring.commit", ringRequest, checkedJson(checkAck), "control");
+
+/** Both phases of Paxos (paxos.ts). */
+export const RING_VOTE = endpoint(
+  "ring.vote",
+  checkedJson(checkVoteRequest),
+  checkedJson(checkVoteResponse),
+  "control",
+);
+
+/** Announces a ring that Paxos has decided. */
+export const RING_DECIDED = endpoint("ring.decided", ringRequest, checkedJson(checkAck), "control");
+
+/** The ring that a peer reported. `numbered` is set only if it sent the entire document. */
 export type PeerRing =
   | { readonly state: "none"; readonly ringStore: string }
   | ({
@@ -24,193 +93,87 @@ export type PeerRing =
       readonly numbered: NumberedRing | undefined;
     } & RingNumber);
 
-/** `withRing` adds the whole document: some hundred bytes to some hundred KiB. */
-export function stateMessage(kept: KeptRing, { withRing }: { withRing: boolean }): ControlMessage {
-  if (kept.state === "none") return { type: "ring.state", state: "none", ringStore: kept.store };
-  const { clusterId, generation, epoch } = kept.ring;
-  const summary = {
-    type: "ring.state",
-    state: kept.state,
-    clusterId,
-    generation,
-    epoch,
-    digest: kept.digest,
-  };
-  return withRing ? { ...summary, ring: kept.ring } : summary;
+/** `withRing` adds the entire document, which has up to several hundred KiB. */
+export function toReport(kept: KeptRing, { withRing }: { withRing: boolean }): RingReport {
+  if (kept.state === "none") return { state: "none", ringStore: kept.store };
+  const { state, ring, digest } = kept;
+  const { clusterId, generation, epoch } = ring;
+  return { state, clusterId, generation, epoch, digest, ...(withRing && { ring }) };
 }
 
-/** Throws RingInvalid. If there is a whole ring, its digest is computed here, not taken from the message. */
-export function parseState(message: ControlMessage, hash: Digester): PeerRing {
-  if (message.type !== "ring.state") throw new RingInvalid("type", `${message.type} is not ring.state`);
-  const { state, ringStore, clusterId, generation, epoch, digest, ring } = message;
-  if (state === "none") return { state, ringStore: ringStoreFromJson(ringStore) };
-  if (state !== "proposed" && state !== "serving")
-    throw new RingInvalid("state", "is neither none, proposed nor serving");
-  if (ring !== undefined) {
-    const numbered = parseRingField(message, hash);
-    const number = { generation: numbered.ring.generation, epoch: numbered.ring.epoch };
-    return { state, clusterId: numbered.ring.clusterId, digest: numbered.digest, numbered, ...number };
-  }
-  if (typeof clusterId !== "string" || typeof digest !== "string")
-    throw new RingInvalid("digest", "is missing");
-  if (!isCount(generation) || !isCount(epoch)) throw new RingInvalid("epoch", "is not a whole number");
-  return { state, clusterId, digest, generation, epoch, numbered: undefined };
+export function fromReport(report: RingReport, hash: Digester): PeerRing {
+  if (report.state === "none") return { state: "none", ringStore: report.ringStore };
+  const numbered = report.ring && withDigest(report.ring, hash);
+  const { clusterId, generation, epoch } = report.ring ?? report;
+  return { state: report.state, clusterId, generation, epoch, digest: (numbered ?? report).digest, numbered };
 }
 
-/** The ring of a proposal or commit. Throws RingInvalid. */
-export function parseRingField(message: ControlMessage, hash: Digester): NumberedRing {
-  return numberedFromJson(message["ring"], hash);
-}
+export type Answer = { readonly kind: "done" } | RingRefusal | { readonly kind: "silent" };
 
-export function proposeMessage({ ring }: NumberedRing): ControlMessage {
-  return { type: "ring.propose", ring };
-}
-
-export function commitMessage({ ring }: NumberedRing): ControlMessage {
-  return { type: "ring.commit", ring };
-}
-
-/** Says that this node has stored the proposal or commit of the ring with this digest. */
-export function doneMessage(digest: string): ControlMessage {
-  return { type: "ring.done", digest };
-}
-
-export function refusedMessage({ code, message }: Pick<RingRefusal, "code" | "message">): ControlMessage {
-  return { type: "ring.refused", code, message };
-}
-
-const REFUSALS: readonly string[] = [
+const REFUSAL_CODES: readonly RefusalCode[] = [
   "invalid_request",
   "ring_exists",
   "proposal_conflict",
   "storage_failed",
   "busy",
-] satisfies RefusalCode[];
+];
+/** Text from a peer is truncated to this length, because it ends up in logs and error messages. */
+const MAX_TEXT_LENGTH = 4_096;
 
-export type Answer = { readonly kind: "done" } | RingRefusal | { readonly kind: "silent" };
-
-/** "silent" if there is no answer, or if it is not about the ring with this digest. */
-export function parseAnswer(message: ControlMessage | undefined, digest: string): Answer {
-  if (message?.type === "ring.done" && message["digest"] === digest) return { kind: "done" };
-  if (message?.type !== "ring.refused") return { kind: "silent" };
-  const code =
-    typeof message["code"] === "string" && REFUSALS.includes(message["code"]) ? message["code"] : "busy";
-  const text =
-    typeof message["message"] === "string" ? message["message"].slice(0, 4_096) : "refused without a reason";
-  return { kind: "refused", code: code as RefusalCode, message: text };
+export function toAck(answer: Answer, digest: string): RingAck {
+  return answer.kind === "refused"
+    ? { kind: "refused", code: answer.code, message: answer.message }
+    : { kind: "done", digest };
 }
 
-function isCount(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 0;
+/** "silent" if there was no response, or if it acknowledges a ring with another digest. */
+export function fromAck(result: CallResult<RingAck>, digest: string): Answer {
+  if (result.status === "invalid")
+    return { kind: "refused", code: "invalid_request", message: result.reason };
+  const ack = result.response;
+  if (ack?.kind !== "refused") return { kind: ack?.digest === digest ? "done" : "silent" };
+  const code = REFUSAL_CODES.find((known) => known === ack.code) ?? "busy";
+  return { kind: "refused", code, message: ack.message.slice(0, MAX_TEXT_LENGTH) };
 }
 
-/**
- * Ballots on the control lane, as JSON: `ring.prepare`, `ring.accept`, and the answers `ring.promised`,
- * `ring.accepted`, `ring.overtaken`, `ring.abstained`, `ring.decided`.
- *
- * Every incoming field is checked here. The digest of a ring is computed, not taken from the message. Unknown
- * fields are ignored. Another version answers `ring.refused`, which does not count as a vote.
- */
-export function paxosToControl(message: PaxosMessage): ControlMessage {
-  const type = `ring.${message.kind}`;
-  switch (message.kind) {
-    case "decided":
-      return { type, ring: message.ring.ring };
-    case "accept":
-      return { type, base: message.base, ballot: message.ballot, ring: message.value.ring };
-    case "promised": {
-      const { base, ballot, accepted } = message;
-      return { type, base, ballot, ...(accepted && { accepted: acceptanceToJson(accepted) }) };
-    }
-    case "prepare":
-    case "accepted":
-      return { type, base: message.base, ballot: message.ballot };
-    case "overtaken":
-      return { type, base: message.base, ballot: message.ballot, promised: message.promised };
-    case "abstained":
-      return { type, base: message.base, ballot: message.ballot, reason: message.reason };
-  }
+export function toVoteRequest(question: PaxosQuestion): VoteRequest {
+  if (question.kind === "prepare") return question;
+  const { kind, base, ballot, value } = question;
+  return { kind, base, ballot, ring: value.ring };
 }
 
-/** Undefined for a message of another type. Throws RingInvalid, which names the field. */
-export function paxosFromControl(message: ControlMessage, hash: Digester): PaxosMessage | undefined {
-  const common = () => ({
-    base: baseFromJson(message["base"]),
-    ballot: ballotFromJson(message["ballot"], "ballot"),
-  });
-  switch (message.type) {
-    case "ring.prepare":
-      return { kind: "prepare", ...common() };
-    case "ring.accept":
-      return { kind: "accept", ...common(), value: numberedFromJson(message["ring"], hash) };
-    case "ring.promised":
-      return { kind: "promised", ...common(), accepted: acceptanceFromJson(message["accepted"], hash) };
-    case "ring.accepted":
-      return { kind: "accepted", ...common() };
-    case "ring.overtaken":
-      return { kind: "overtaken", ...common(), promised: ballotFromJson(message["promised"], "promised") };
-    case "ring.abstained":
-      return { kind: "abstained", ...common(), reason: reasonFromJson(message["reason"]) };
-    case "ring.decided":
-      return { kind: "decided", ring: numberedFromJson(message["ring"], hash) };
-    default:
-      return undefined;
-  }
+export function fromVoteRequest(request: VoteRequest, hash: Digester): PaxosQuestion {
+  const { base } = request;
+  // The ballot is persisted, so unknown fields are dropped.
+  const ballot = { round: request.ballot.round, node: request.ballot.node };
+  return request.kind === "prepare"
+    ? { kind: "prepare", base, ballot }
+    : { kind: "accept", base, ballot, value: withDigest(request.ring, hash) };
 }
 
-export function acceptanceToJson({ ballot, value }: Acceptance): object {
+export function toVoteResponse(answer: PaxosAnswer | RingRefusal): VoteResponse {
+  if (answer.kind === "decided") return { kind: "decided", ring: answer.ring.ring };
+  if (answer.kind !== "promised") return answer;
+  const { accepted, ...promise } = answer;
+  return { ...promise, ...(accepted && { accepted: toAcceptanceJson(accepted) }) };
+}
+
+/** Undefined for a rejection, which does not count as a vote. */
+export function fromVoteResponse(response: VoteResponse, hash: Digester): PaxosAnswer | undefined {
+  if (response.kind === "refused") return undefined;
+  if (response.kind === "decided") return { kind: "decided", ring: withDigest(response.ring, hash) };
+  if (response.kind === "abstained")
+    return { ...response, reason: response.reason.slice(0, MAX_TEXT_LENGTH) };
+  if (response.kind !== "promised") return response;
+  return { ...response, accepted: response.accepted && fromAcceptanceJson(response.accepted, hash) };
+}
+
+type AcceptanceJson = Type.Static<typeof acceptanceSchema>;
+
+export function toAcceptanceJson({ ballot, value }: Acceptance): AcceptanceJson {
   return { ballot, ring: value.ring };
 }
 
-export function acceptanceFromJson(value: unknown, hash: Digester): Acceptance | undefined {
-  if (value === undefined) return undefined;
-  const { ballot, ring } = fieldsOf(value, "accepted");
-  return { ballot: ballotFromJson(ballot, "accepted.ballot"), value: numberedFromJson(ring, hash) };
-}
-
-export function ballotFromJson(value: unknown, field: string): Ballot {
-  const { round, node } = fieldsOf(value, field);
-  if (!Number.isSafeInteger(round) || (round as number) < 1)
-    throw new RingInvalid(`${field}.round`, "is not a whole number from 1");
-  if (typeof node !== "string") throw new RingInvalid(`${field}.node`, "is not a string");
-  try {
-    return { round: round as number, node: parseNodeId(node) };
-  } catch (error) {
-    throw new RingInvalid(`${field}.node`, error instanceof Error ? error.message : "is no node id");
-  }
-}
-
-export function numberedFromJson(value: unknown, hash: Digester): NumberedRing {
-  const ring = checkRing(value);
-  return { ring, digest: ringDigest(ring, hash) };
-}
-
-/** The id of a ring store (ring.ts `RingMember`). Throws RingInvalid. */
-export function ringStoreFromJson(value: unknown): string {
-  if (typeof value !== "string" || !RING_STORE.test(value))
-    throw new RingInvalid("ringStore", "is not 16 hex digits");
-  return value;
-}
-
-function baseFromJson(value: unknown): Base {
-  const { generation, epoch, digest } = fieldsOf(value, "base");
-  for (const [field, count] of Object.entries({ generation, epoch })) {
-    if (!Number.isSafeInteger(count) || (count as number) < 0)
-      throw new RingInvalid(`base.${field}`, "is not a whole number");
-  }
-  if (typeof digest !== "string" || digest.length > DIGEST_LENGTH_MAX)
-    throw new RingInvalid("base.digest", "is not a digest");
-  return { generation: generation as number, epoch: epoch as number, digest };
-}
-
-const DIGEST_LENGTH_MAX = 64;
-const REASON_LENGTH_MAX = 4_096;
-
-function reasonFromJson(value: unknown): string {
-  return typeof value === "string" ? value.slice(0, REASON_LENGTH_MAX) : "abstained without a reason";
-}
-
-function fieldsOf(value: unknown, field: string): Readonly<Record<string, unknown>> {
-  if (typeof value !== "object" || value === null) throw new RingInvalid(field, "is not an object");
-  return value as Readonly<Record<string, unknown>>;
+export function fromAcceptanceJson({ ballot, ring }: AcceptanceJson, hash: Digester): Acceptance {
+  return { ballot, value: withDigest(ring, hash) };
 }

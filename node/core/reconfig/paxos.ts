@@ -19,11 +19,11 @@ export function compareBallots(a: Ballot, b: Ballot): number {
 }
 
 /** The lowest ballot of this node that is higher than all it has seen. */
-export function ballotAbove(seen: Ballot | undefined, node: NodeId): Ballot {
+function ballotAbove(seen: Ballot | undefined, node: NodeId): Ballot {
   return { round: (seen?.round ?? 0) + 1, node };
 }
 
-export function higherBallot(a: Ballot | undefined, b: Ballot | undefined): Ballot | undefined {
+function higherBallot(a: Ballot | undefined, b: Ballot | undefined): Ballot | undefined {
   if (a === undefined || b === undefined) return a ?? b;
   return compareBallots(a, b) < 0 ? b : a;
 }
@@ -32,7 +32,7 @@ export function higherBallot(a: Ballot | undefined, b: Ballot | undefined): Ball
  * The messages with which members decide the epoch after a ring. `base` is that ring, by number and digest.
  * So a vote is about the epoch after exactly this document.
  */
-export type Base = RingNumber & { readonly digest: string };
+type Base = RingNumber & { readonly digest: string };
 
 export type PaxosMessage = PaxosQuestion | PaxosAnswer;
 
@@ -66,7 +66,7 @@ export function baseOf({ ring, digest }: NumberedRing): Base {
   return { generation: ring.generation, epoch: ring.epoch, digest };
 }
 
-export function sameBase(a: Base, b: Base): boolean {
+function sameBase(a: Base, b: Base): boolean {
   return a.generation === b.generation && a.epoch === b.epoch && a.digest === b.digest;
 }
 
@@ -97,7 +97,7 @@ export interface Ballots {
   readonly recovery?: NumberedRing | undefined;
 }
 
-export interface Reaction {
+interface Reaction {
   /** To be saved before the answer is sent. If it is the same object as before, nothing has changed. */
   readonly next: Ballots;
   readonly answer: PaxosAnswer;

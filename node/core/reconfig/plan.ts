@@ -193,7 +193,7 @@ export interface Transfer {
 }
 
 /** What one node has before and after the change. 0 if it is not a member at that time. */
-export interface NodeShare {
+interface NodeShare {
   readonly id: NodeId;
   /** Partitions that the ring assigns to it. */
   readonly owned: { readonly before: number; readonly after: number };

@@ -1,11 +1,11 @@
 import type { Refusal } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
-import type { Digester, World } from "../ports/runtime.ts";
-import type { ControlCalls, ControlMessage } from "../ports/transport.ts";
-import { ringDigest, RingInvalid } from "../ring/document.ts";
+import type { World } from "../ports/runtime.ts";
+import { withDigest } from "../ring/document.ts";
 import type { NumberedRing } from "../ring/ring.ts";
+import type { Rpc } from "../rpc/rpc.ts";
 import { pause } from "../scheduling.ts";
-import { type Answer, paxosFromControl, paxosToControl } from "./messages.ts";
+import { type Answer, fromVoteResponse, RING_DECIDED, RING_VOTE, toVoteRequest } from "./messages.ts";
 import { type PaxosAnswer, type PaxosMessage, type PaxosQuestion, Proposal } from "./paxos.ts";
 import type { RingRefusal, ServingRing } from "./ring-state.ts";
 import type { RingVotes } from "./ring-store.ts";
@@ -16,9 +16,8 @@ import { type Step, type StepRefusalCode, takeStep } from "./transitions.ts";
  * two of them. Then it serves the decided ring and sends it to all members, before and after. A node that
  * misses it learns it by gossip.
  */
-export interface EpochProposerParts extends Pick<World, "self" | "clock" | "timers" | "random" | "observer"> {
-  readonly calls: ControlCalls;
-  readonly hash: Digester;
+interface EpochProposerParts extends World {
+  readonly rpc: Rpc;
   readonly votes: RingVotes;
   /** The ring that this node serves. */
   readonly serving: () => ServingRing | undefined;
@@ -46,7 +45,7 @@ type Begun = Exclude<Decision, { kind: "refused" }>;
 const ANSWER_TIMEOUT_MS = 1_000;
 const PAUSE_MS_MIN = 50;
 const PAUSE_MS_MAX = 500;
-export const PROPOSAL_TIMEOUT_MS = 10_000;
+const PROPOSAL_TIMEOUT_MS = 10_000;
 
 export class EpochProposer {
   readonly #parts: EpochProposerParts;
@@ -62,7 +61,7 @@ export class EpochProposer {
     if (served === undefined) return { kind: "unable", message: `${nodeName(self)} has no ring` };
     const taken = takeStep(served.ring, step);
     if (taken.kind === "refused") return taken;
-    const wanted = { ring: taken.ring, digest: ringDigest(taken.ring, hash) };
+    const wanted = withDigest(taken.ring, hash);
     const { clock, observer } = this.#parts;
     const startedMs = clock.monotonicMs();
     const changeId = "changeId" in step ? step.changeId : "";
@@ -157,37 +156,29 @@ export class EpochProposer {
   }
 
   async #ask(voter: NodeId, message: PaxosMessage): Promise<PaxosAnswer | undefined> {
-    const { self, calls, hash, votes } = this.#parts;
+    const { self, rpc, hash, votes } = this.#parts;
+    if (!isQuestion(message)) return undefined;
     if (voter === self) {
-      const vote = isQuestion(message) ? await votes.vote(message) : undefined;
-      return vote === undefined || isRefusal(vote) ? undefined : vote;
+      const vote = await votes.vote(message);
+      return isRefusal(vote) ? undefined : vote;
     }
-    const answer = await calls.call(voter, paxosToControl(message), ANSWER_TIMEOUT_MS);
-    return answer && answerOf(answer, hash);
+    const { response } = await rpc.call(voter, RING_VOTE, toVoteRequest(message), {
+      timeoutMs: ANSWER_TIMEOUT_MS,
+    });
+    return response && fromVoteResponse(response, hash);
   }
 
   /** Tells the members before and after: joining nodes have to begin, and leaving nodes have to stop. */
   #tell(decided: NumberedRing, { ring: before }: NumberedRing): void {
-    const { self, calls } = this.#parts;
-    const message = paxosToControl({ kind: "decided", ring: decided });
+    const { self, rpc } = this.#parts;
     for (const id of new Set([...decided.ring.members, ...before.members].map((member) => member.id)))
-      if (id !== self) void calls.call(id, message, ANSWER_TIMEOUT_MS);
+      if (id !== self)
+        void rpc.call(id, RING_DECIDED, { ring: decided.ring }, { timeoutMs: ANSWER_TIMEOUT_MS });
   }
 }
 
 /** Most reasons of abstaining voters in one message. */
 const REASONS_MAX = 3;
-
-/** Undefined if this is not an answer to a ballot. Older nodes, and those without a ring, send others. */
-function answerOf(message: ControlMessage, hash: Digester): PaxosAnswer | undefined {
-  try {
-    const answer = paxosFromControl(message, hash);
-    return answer === undefined || isQuestion(answer) ? undefined : answer;
-  } catch (error) {
-    if (error instanceof RingInvalid) return undefined;
-    throw error;
-  }
-}
 
 function isQuestion(message: PaxosMessage): message is PaxosQuestion {
   return message.kind === "prepare" || message.kind === "accept";

@@ -1,6 +1,6 @@
 import type { NodeId } from "../node-id.ts";
-import type { Digester, World } from "../ports/runtime.ts";
-import type { ControlCalls } from "../ports/transport.ts";
+import type { World } from "../ports/runtime.ts";
+import type { Rpc } from "../rpc/rpc.ts";
 import {
   type ChangeOutcome,
   ChangeSubmissions,
@@ -22,7 +22,7 @@ import type { Step } from "./transitions.ts";
  * operator. Each request proposes, and resolves when the outcome is known or the time is up. It never
  * rejects. Sending the same request again is safe.
  */
-export interface RingChangesParts extends Pick<World, "self" | "clock" | "timers" | "random" | "observer"> {
+interface RingChangesParts extends World {
   readonly ring: RingKeeper;
   readonly membership: {
     /** What the node reports about itself. Undefined if nothing has been heard of it. */
@@ -30,10 +30,9 @@ export interface RingChangesParts extends Pick<World, "self" | "clock" | "timers
     isHealthy(id: NodeId): boolean;
     awayMs(id: NodeId): number;
   };
-  readonly calls: ControlCalls;
+  readonly rpc: Rpc;
   /** See changes.ts. */
   readonly departedAwayMsMax: number;
-  readonly hash: Digester;
 }
 
 export class RingChanges {

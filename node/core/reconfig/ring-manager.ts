@@ -1,8 +1,9 @@
+import { MalformedBytes } from "../codec/bytes.ts";
 import { invariant } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
-import type { Digester, RingStore, World } from "../ports/runtime.ts";
-import type { ControlCalls, ControlMessage, PeerDirectory } from "../ports/transport.ts";
-import { type Formation, RingInvalid } from "../ring/document.ts";
+import type { RingStore, World } from "../ports/runtime.ts";
+import type { PeerDirectory } from "../ports/transport.ts";
+import { type Formation, withDigest } from "../ring/document.ts";
 import { type PartitionRoutes, type PlanningRing, routesOf } from "../ring/preference-list.ts";
 import {
   compareRings,
@@ -15,24 +16,32 @@ import {
   type RingNumber,
   standingOf,
 } from "../ring/ring.ts";
+import { isStale, READ, REPLICATE } from "../rpc/replica-endpoints.ts";
+import type { Rpc } from "../rpc/rpc.ts";
 import { type FormOutcome, formRing } from "./bootstrap.ts";
 import {
   type Answer,
-  doneMessage,
-  parseRingField,
-  parseState,
-  paxosFromControl,
-  paxosToControl,
+  fromReport,
+  fromVoteRequest,
   type PeerRing,
-  refusedMessage,
-  stateMessage,
+  RING_COMMIT,
+  RING_DECIDED,
+  RING_PROPOSE,
+  RING_STATE,
+  RING_VOTE,
+  type RingAck,
+  type RingReport,
+  toAck,
+  toReport,
+  toVoteResponse,
 } from "./messages.ts";
-import type { PaxosQuestion } from "./paxos.ts";
+import type { PaxosAnswer, PaxosQuestion } from "./paxos.ts";
 import {
   decideProposal,
   decideServing,
   type KeptRing,
   refusalToServe,
+  type RingRefusal,
   type ServingDecision,
   type ServingRing,
   showsLoss,
@@ -40,20 +49,19 @@ import {
 import { RingVotes, StoredRing } from "./ring-store.ts";
 
 /**
- * Keeps this node's ring: on disk, in memory for the data path, and in step with the peers. formation.ts
- * gives a cluster its first ring. Later rings come from ring-manager.ts, if a peer has one.
+ * Keeps this node's ring: on disk, in memory for the data path, and in step with the peers. bootstrap.ts
+ * gives a cluster its first ring. Later rings come from `RingExchange`, if a peer has one.
  *
  * Invariant: state changes run one after another, and each is on disk before it is visible. If a node has
  * served or accepted a ring, no other ring with the same number replaces it. A peer with such a ring is a
  * fork, reported as ring_conflict.
  */
-export interface RingKeeperOptions extends Pick<World, "self" | "observer"> {
+export interface RingKeeperOptions extends World {
   /** Failure domain of this node, empty if it has none. */
   readonly zone: string;
   readonly store: RingStore;
-  readonly calls: ControlCalls;
+  readonly rpc: Rpc;
   readonly directory: Pick<PeerDirectory, "peers">;
-  readonly hash: Digester;
   /**
    * Awaited before a first ring is stored: data.db must first have all that this node knows about its lost
    * data. False if that takes too long.
@@ -81,9 +89,31 @@ export class RingKeeper implements PlanningRing {
     this.#exchange = new RingExchange({
       ...options,
       kept: () => this.#stored.kept,
-      serve: (ring, from) => this.#commit(ring, from),
+      serve: (ring, from) => this.serve(ring, from),
     });
     this.votes = new RingVotes(options.self, this.#stored);
+
+    const { rpc, hash } = options;
+    rpc.handle(RING_STATE, (report, from) => this.#exchange.answer(from, fromReport(report, hash)));
+    rpc.handle(RING_PROPOSE, ({ ring }, from) =>
+      this.#acknowledge(listingSender(ring, from), (proposal) => this.accept(proposal)),
+    );
+    rpc.handle(RING_COMMIT, ({ ring }, from) =>
+      this.#acknowledge(listingSender(ring, from), (accepted) => this.serve(accepted, from)),
+    );
+    rpc.handle(RING_DECIDED, ({ ring }, from) =>
+      this.#acknowledge(ring, (decided) => this.serve(decided, from)),
+    );
+    rpc.handle(RING_VOTE, async (request, from) =>
+      toVoteResponse(await this.#vote(fromVoteRequest(request, hash), from)),
+    );
+
+    // Replicas keep rejecting this node's requests until it has their ring.
+    const catchUpIfStale = (response: object, from: NodeId): void => {
+      if (isStale(response)) void this.catchUp(from, response.theirs);
+    };
+    rpc.onResponse(REPLICATE, catchUpIfStale);
+    rpc.onResponse(READ, catchUpIfStale);
   }
 
   /** Reads what this node knew when it stopped. Throws if the store cannot be read or understood. */
@@ -152,115 +182,11 @@ export class RingKeeper implements PlanningRing {
     this.#installedHandlers.push(handler);
   }
 
-  /** Serves a ring that is decided, according to `from`. Never rejects. */
+  /**
+   * Serves a ring that `from` says is decided, or accepted by all members. `decideServing` may refuse it.
+   * Never rejects.
+   */
   serve(ring: NumberedRing, from: NodeId): Promise<Answer> {
-    return this.#commit(ring, from);
-  }
-
-  /** Accepts a ring that is served once all members accept it (see `decideProposal`). Never rejects. */
-  accept(proposal: NumberedRing): Promise<Answer> {
-    return this.#accept(proposal);
-  }
-
-  /** Gives the listed members, also this node, their first ring. Never rejects. Takes at most `timeoutMs`. */
-  form(request: Formation, timeoutMs: number): Promise<FormOutcome> {
-    const proposer = {
-      ...this.#options,
-      kept: () => this.#stored.kept,
-      wouldAccept: (proposal: NumberedRing) => this.#wouldAccept(proposal),
-      accept: (proposal: NumberedRing) => this.#accept(proposal),
-      commit: (ring: NumberedRing) => this.#commit(ring, this.#options.self),
-    };
-    return formRing(proposer, request, timeoutMs);
-  }
-
-  /** Compares rings with a connected peer. Call it again from time to time while the peer stays connected. */
-  peerConnected(id: NodeId): void {
-    void this.#exchange.with(id);
-  }
-
-  /** Answers a message whose type starts with "ring.". A malformed one is refused and reported. */
-  async handleControl(from: NodeId, message: ControlMessage): Promise<ControlMessage> {
-    try {
-      switch (message.type) {
-        case "ring.state":
-          return this.#exchange.answer(from, parseState(message, this.#options.hash));
-        case "ring.propose":
-          return await this.#answerRing(from, message, (ring) => this.#accept(ring));
-        case "ring.commit":
-          return await this.#answerRing(from, message, (ring) => this.#commit(ring, from));
-        default:
-          return await this.#answerPaxos(from, message);
-      }
-    } catch (error) {
-      if (error instanceof RingInvalid) return this.#refuseMessage(from, error.message);
-      throw error;
-    }
-  }
-
-  async #answerRing(
-    from: NodeId,
-    message: ControlMessage,
-    act: (ring: NumberedRing) => Promise<Answer>,
-  ): Promise<ControlMessage> {
-    const ring = parseRingField(message, this.#options.hash);
-    if (!ring.ring.members.some(({ id }) => id === from)) {
-      return this.#refuseMessage(from, `${message.type} of a ring that does not list its sender`);
-    }
-    const answer = await act(ring);
-    if (answer.kind === "refused") return refusedMessage(answer);
-    return doneMessage(ring.digest);
-  }
-
-  async #answerPaxos(from: NodeId, message: ControlMessage): Promise<ControlMessage> {
-    const ballot = paxosFromControl(message, this.#options.hash);
-    if (ballot?.kind === "prepare" || ballot?.kind === "accept") return this.#answerBallot(from, ballot);
-    if (ballot?.kind !== "decided")
-      return this.#refuseMessage(from, `unknown message ${message.type.slice(0, 64)}`);
-    const answer = await this.#commit(ballot.ring, from);
-    return answer.kind === "refused" ? refusedMessage(answer) : doneMessage(ballot.ring.digest);
-  }
-
-  async #answerBallot(from: NodeId, ballot: PaxosQuestion): Promise<ControlMessage> {
-    const answer = await this.votes.vote(ballot);
-    if (answer.kind === "refused") return refusedMessage(answer);
-    // The sender knows an epoch that this node missed. This node gets it before the next ballot comes.
-    const kept = this.#stored.kept;
-    if (kept.state === "serving" && compareRings(ballot.base, kept.ring) > 0) void this.#exchange.with(from);
-    return paxosToControl(answer);
-  }
-
-  #refuseMessage(from: NodeId, reason: string): ControlMessage {
-    this.#options.observer.event({ kind: "peer_message_refused", peerId: from, reason });
-    return refusedMessage({ code: "invalid_request", message: reason });
-  }
-
-  #wouldAccept(proposal: NumberedRing): Answer {
-    const decision = decideProposal(this.#stored.kept, proposal, this.#options);
-    if (decision.kind === "refused") return decision;
-    // Only for a first ring: in a recovery, peers that serve the older ring are expected.
-    if (decision.kind === "save" && decision.next.state === "proposed") {
-      const other = this.#exchange.peerServingOther(proposal.digest);
-      if (other !== undefined) {
-        const message = `${nodeName(other.id)} already serves ${describe(other.ring)}`;
-        return { kind: "refused", code: "ring_exists", message, because: other.id };
-      }
-    }
-    return { kind: "done" };
-  }
-
-  #accept(proposal: NumberedRing): Promise<Answer> {
-    return this.#stored.oneByOne(async () => {
-      const answer = this.#wouldAccept(proposal);
-      if (answer.kind !== "done") return answer;
-      const decision = decideProposal(this.#stored.kept, proposal, this.#options);
-      if (decision.kind !== "save") return answer;
-      return (await this.#stored.keep(decision.next)) ?? answer;
-    });
-  }
-
-  /** Serves a ring that `from` says is decided, or accepted by all members. `decideServing` may refuse it. */
-  #commit(ring: NumberedRing, from: NodeId): Promise<Answer> {
     return this.#stored.oneByOne(async () => {
       const { self, beforeFirstRing, observer } = this.#options;
       const decision = decideServing(this.#stored.kept, ring, self);
@@ -282,6 +208,63 @@ export class RingKeeper implements PlanningRing {
       if (isFirst) this.#exchange.withAll();
       return { kind: "done" };
     });
+  }
+
+  /** Accepts a ring that is served once all members accept it (see `decideProposal`). Never rejects. */
+  accept(proposal: NumberedRing): Promise<Answer> {
+    return this.#stored.oneByOne(async () => {
+      const answer = this.#wouldAccept(proposal);
+      if (answer.kind !== "done") return answer;
+      const decision = decideProposal(this.#stored.kept, proposal, this.#options);
+      if (decision.kind !== "save") return answer;
+      return (await this.#stored.keep(decision.next)) ?? answer;
+    });
+  }
+
+  /** Gives the listed members, also this node, their first ring. Never rejects. Takes at most `timeoutMs`. */
+  form(request: Formation, timeoutMs: number): Promise<FormOutcome> {
+    const proposer = {
+      ...this.#options,
+      kept: () => this.#stored.kept,
+      wouldAccept: (proposal: NumberedRing) => this.#wouldAccept(proposal),
+      accept: (proposal: NumberedRing) => this.accept(proposal),
+      commit: (ring: NumberedRing) => this.serve(ring, this.#options.self),
+    };
+    return formRing(proposer, request, timeoutMs);
+  }
+
+  /** Compares rings with a connected peer. Call it again from time to time while the peer stays connected. */
+  peerConnected(id: NodeId): void {
+    void this.#exchange.with(id);
+  }
+
+  async #acknowledge(ring: Ring, apply: (ring: NumberedRing) => Promise<Answer>): Promise<RingAck> {
+    const numbered = withDigest(ring, this.#options.hash);
+    return toAck(await apply(numbered), numbered.digest);
+  }
+
+  async #vote(question: PaxosQuestion, from: NodeId): Promise<PaxosAnswer | RingRefusal> {
+    const answer = await this.votes.vote(question);
+    if (answer.kind === "refused") return answer;
+    // The sender knows an epoch that this node missed. This node gets it before the next ballot comes.
+    const kept = this.#stored.kept;
+    if (kept.state === "serving" && compareRings(question.base, kept.ring) > 0)
+      void this.#exchange.with(from);
+    return answer;
+  }
+
+  #wouldAccept(proposal: NumberedRing): Answer {
+    const decision = decideProposal(this.#stored.kept, proposal, this.#options);
+    if (decision.kind === "refused") return decision;
+    // Only for a first ring: in a recovery, peers that serve the older ring are expected.
+    if (decision.kind === "save" && decision.next.state === "proposed") {
+      const other = this.#exchange.peerServingOther(proposal.digest);
+      if (other !== undefined) {
+        const message = `${nodeName(other.id)} already serves ${describe(other.ring)}`;
+        return { kind: "refused", code: "ring_exists", message, because: other.id };
+      }
+    }
+    return { kind: "done" };
   }
 
   #notInstalled(
@@ -308,14 +291,19 @@ export class RingKeeper implements PlanningRing {
   }
 }
 
+/** Returns the ring. Throws MalformedBytes unless the sender is a member, because only members may propose it. */
+function listingSender(ring: Ring, sender: NodeId): Ring {
+  if (ring.members.some(({ id }) => id === sender)) return ring;
+  throw new MalformedBytes("the proposed ring does not list its sender");
+}
+
 /**
  * Compares this node's ring with those of its peers. Nodes do this whenever they meet. The one that is behind
  * takes the later ring.
  */
-export interface RingExchangeParts extends Pick<World, "observer"> {
-  readonly calls: ControlCalls;
+interface RingExchangeParts extends World {
+  readonly rpc: Rpc;
   readonly directory: Pick<PeerDirectory, "peers">;
-  readonly hash: Digester;
   readonly kept: () => KeptRing;
   /** Serves a ring that `from` serves, if it is later. Never rejects. */
   readonly serve: (ring: NumberedRing, from: NodeId) => Promise<unknown>;
@@ -326,11 +314,9 @@ interface PeerWithRing {
   readonly ring: Pick<Ring, "clusterId" | keyof RingNumber>;
 }
 
-/** Time for a peer to say which ring it has, and how often it is asked if it does not. */
-const EXCHANGE_TIMEOUT_MS = 2_000;
-const EXCHANGE_ATTEMPTS = 3;
+const EXCHANGE_CALL = { timeoutMs: 2_000, retries: 2 };
 
-export class RingExchange {
+class RingExchange {
   readonly #parts: RingExchangeParts;
   /** What each peer reported last. Used only while the peer is connected. */
   readonly #peerRings = new Map<NodeId, PeerRing>();
@@ -362,14 +348,14 @@ export class RingExchange {
   }
 
   /** Answers a peer that has said which ring it has. */
-  answer(from: NodeId, theirs: PeerRing): ControlMessage {
+  answer(from: NodeId, theirs: PeerRing): RingReport {
     this.#noted(from, theirs);
     if (this.#isBehind(theirs)) void this.with(from);
     const kept = this.#parts.kept();
     const isKnown = kept.state !== "none" && theirs.state !== "none" && kept.digest === theirs.digest;
     // A peer with a later ring does not need this one. At each new epoch, that is the case with every member.
     const isOutdated = kept.state === "serving" && this.#isBehind(theirs);
-    return stateMessage(kept, { withRing: !isKnown && !isOutdated });
+    return toReport(kept, { withRing: !isKnown && !isOutdated });
   }
 
   /** A connected peer that serves another ring than this one. */
@@ -392,22 +378,18 @@ export class RingExchange {
   }
 
   async #ask(peer: NodeId): Promise<void> {
-    const { kept, calls, hash, serve, observer } = this.#parts;
-    try {
-      for (let attempt = 0; attempt < EXCHANGE_ATTEMPTS; attempt++) {
-        const question = stateMessage(kept(), { withRing: false });
-        const answer = await calls.call(peer, question, EXCHANGE_TIMEOUT_MS);
-        if (answer === undefined) continue;
-        const theirs = parseState(answer, hash);
-        this.#noted(peer, theirs);
-        const served = this.#servedBy(theirs);
-        if (served !== undefined) await serve(served, peer);
-        return;
-      }
-    } catch (error) {
-      if (!(error instanceof RingInvalid)) throw error;
-      observer.event({ kind: "peer_message_refused", peerId: peer, reason: error.message });
-    }
+    const { kept, rpc, hash, serve } = this.#parts;
+    const { response } = await rpc.call(
+      peer,
+      RING_STATE,
+      toReport(kept(), { withRing: false }),
+      EXCHANGE_CALL,
+    );
+    if (response === undefined) return;
+    const theirs = fromReport(response, hash);
+    this.#noted(peer, theirs);
+    const served = this.#servedBy(theirs);
+    if (served !== undefined) await serve(served, peer);
   }
 
   /** The ring that a peer serves, if the peer sent it, or if this node has accepted the same one. */

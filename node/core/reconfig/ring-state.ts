@@ -38,7 +38,7 @@ export interface NoRing extends Kept {
   readonly state: "none";
 }
 
-export interface ProposedRing extends Kept, NumberedRing {
+interface ProposedRing extends Kept, NumberedRing {
   readonly state: "proposed";
 }
 
@@ -62,7 +62,7 @@ export interface RingRefusal extends Refusal<RefusalCode> {
   readonly because?: NodeId;
 }
 
-export type ProposalDecision =
+type ProposalDecision =
   | { readonly kind: "keep" }
   | { readonly kind: "save"; readonly next: ProposedRing | ServingRing }
   | RingRefusal;
@@ -230,7 +230,7 @@ export function sameParameters(a: Pick<Ring, "parameters">, b: Pick<Ring, "param
  * for that. If most voters have lost their stores, no epoch can admit the new ones. Then all that are left
  * recover in this way too.
  */
-export type RecoveryOutcome =
+type RecoveryOutcome =
   | { readonly kind: "recovered"; readonly ring: Ring }
   | Refusal<"majority_survives" | "unknown_node" | "invalid_document">;
 
@@ -273,8 +273,11 @@ export function recoveredRing(ring: Ring, survivors: readonly Survivor[]): Recov
 
 /** The claim starts from the owners that reads went to, because they have the most data. */
 function survivorsOwn(ring: Ring, members: Ring["members"]): number[] {
-  const { members: serving, owners } = ringAt(ring, ring.change?.phase === "flipped" ? "after" : "before");
+  const { members: readMembers, owners } = ringAt(
+    ring,
+    ring.change?.phase === "flipped" ? "after" : "before",
+  );
   const { partitions, replicas } = ring.parameters;
-  const previousOwners = owners.map((owner) => serving[owner]!.id);
+  const previousOwners = owners.map((owner) => readMembers[owner]!.id);
   return claim({ partitions, replicas, members, previousOwners });
 }

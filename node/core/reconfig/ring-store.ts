@@ -1,15 +1,9 @@
-import { MalformedBytes } from "../codec/bytes.ts";
-import { parseBoundedJson } from "../codec/json.ts";
+import * as Type from "typebox/type";
+import { parseDocument, randomIdSchema, taggedValidator, validator } from "../codec/schema.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import type { Digester, RingStore, World } from "../ports/runtime.ts";
-import { RingInvalid } from "../ring/document.ts";
-import {
-  acceptanceFromJson,
-  acceptanceToJson,
-  ballotFromJson,
-  numberedFromJson,
-  ringStoreFromJson,
-} from "./messages.ts";
+import { RingInvalid, ringSchema, withDigest } from "../ring/document.ts";
+import { acceptanceSchema, ballotSchema, fromAcceptanceJson, toAcceptanceJson } from "./messages.ts";
 import {
   answerBallot,
   type Ballots,
@@ -22,6 +16,23 @@ import { type KeptRing, type RingRefusal, serving, type ServingRing } from "./ri
 
 /** The format of the file in which a node keeps its ring (ring-state.ts). */
 const VERSION = 1;
+
+const checkVersion = validator(Type.Object({ version: Type.Literal(VERSION) }), RingInvalid);
+const checkFile = taggedValidator(
+  "state",
+  {
+    none: Type.Object({ ringStore: randomIdSchema }),
+    proposed: Type.Object({ ringStore: randomIdSchema, ring: ringSchema }),
+    serving: Type.Object({
+      ringStore: randomIdSchema,
+      ring: ringSchema,
+      promised: Type.Optional(ballotSchema),
+      accepted: Type.Optional(acceptanceSchema),
+      recovery: Type.Optional(ringSchema),
+    }),
+  },
+  RingInvalid,
+);
 
 /** The content of a new ring store: no ring yet. `store`: its id, drawn with `drawId` (ports/runtime.ts). */
 export function newRingStore(store: string): Uint8Array {
@@ -38,60 +49,27 @@ export function encodeKept(kept: KeptRing): Uint8Array {
 
 /** Throws RingInvalid. A node that cannot read its promises must not continue as if it had made none. */
 export function decodeKept(bytes: Uint8Array, hash: Digester): KeptRing {
-  const document = parsed(bytes);
-  const { version, state, ring, ringStore } = document;
-  if (version !== VERSION) {
-    throw new RingInvalid(
-      "stored ring",
-      `version ${JSON.stringify(version)} is not ${VERSION}. If it is from a development build, run \`make wipe\``,
-    );
-  }
-  const store = ringStoreFromJson(ringStore);
-  switch (state) {
-    case "none":
-      return { state, store };
-    case "proposed":
-      return { state, store, ...numberedFromJson(ring, hash) };
-    case "serving":
-      return serving(ballotsFromJson(document, store, hash));
-    default:
-      throw new RingInvalid(
-        "stored ring",
-        `state ${JSON.stringify(state)} is neither none, proposed nor serving`,
-      );
-  }
-}
-
-function parsed(bytes: Uint8Array): Readonly<Record<string, unknown>> {
-  let document: unknown;
-  try {
-    document = parseBoundedJson(bytes);
-  } catch (error) {
-    if (!(error instanceof MalformedBytes)) throw error;
-    throw new RingInvalid("stored ring", error.message);
-  }
-  if (typeof document !== "object" || document === null)
-    throw new RingInvalid("stored ring", "is not an object");
-  return document as Readonly<Record<string, unknown>>;
+  const document = parseDocument(bytes, Infinity, RingInvalid);
+  checkVersion(document);
+  const file = checkFile(document);
+  const store = file.ringStore;
+  if (file.state === "none") return { state: "none", store };
+  if (file.state === "proposed") return { state: "proposed", store, ...withDigest(file.ring, hash) };
+  return serving({
+    served: withDigest(file.ring, hash),
+    store,
+    promised: file.promised,
+    accepted: file.accepted && fromAcceptanceJson(file.accepted, hash),
+    ...(file.recovery && { recovery: withDigest(file.recovery, hash) }),
+  });
 }
 
 function ballotsToJson({ served, promised, accepted, recovery }: Ballots): object {
   return {
     ring: served.ring,
     promised,
-    accepted: accepted && acceptanceToJson(accepted),
+    accepted: accepted && toAcceptanceJson(accepted),
     recovery: recovery?.ring,
-  };
-}
-
-function ballotsFromJson(fields: Readonly<Record<string, unknown>>, store: string, hash: Digester): Ballots {
-  const { ring, promised, accepted, recovery } = fields;
-  return {
-    served: numberedFromJson(ring, hash),
-    store,
-    promised: promised === undefined ? undefined : ballotFromJson(promised, "promised"),
-    accepted: acceptanceFromJson(accepted, hash),
-    ...(recovery !== undefined && { recovery: numberedFromJson(recovery, hash) }),
   };
 }
 
@@ -101,9 +79,8 @@ function ballotsFromJson(fields: Readonly<Record<string, unknown>>, store: strin
  *
  * Invariant: what `kept` shows is on stable storage.
  */
-export interface StoredRingParts extends Pick<World, "self"> {
+interface StoredRingParts extends World {
   readonly store: RingStore;
-  readonly hash: Digester;
   /** Called at the same moment at which `kept` begins to show another served ring. */
   readonly onServed: (kept: ServingRing) => void;
 }

@@ -51,7 +51,7 @@ export interface Beginning {
   readonly nextOwners: readonly NodeId[];
 }
 
-export type StepOutcome = { readonly kind: "stepped"; readonly ring: Ring } | Refusal<StepRefusalCode>;
+type StepOutcome = { readonly kind: "stepped"; readonly ring: Ring } | Refusal<StepRefusalCode>;
 
 export type StepRefusalCode =
   | NonNullable<ReturnType<typeof refusalOf>>["code"]
@@ -333,7 +333,7 @@ export function endBlockers(
 }
 
 /** Progress of a change in copies: one for each partition of each new owner. */
-export interface CopiesMoved {
+interface CopiesMoved {
   readonly moved: number;
   readonly total: number;
   /** The same for each node that gets copies, ascending by id. */

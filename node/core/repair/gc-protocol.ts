@@ -2,6 +2,7 @@ import { bool, list, literal, oneOf, sentence, struct, text, type TypeOf, varint
 import type { NodeId } from "../node-id.ts";
 import type { SealOutcome } from "../ports/events.ts";
 import type { Ring } from "../ring/ring.ts";
+import { endpoint } from "../rpc/endpoint.ts";
 import type { NodeSettings } from "../settings.ts";
 import { markShape, sealClockShape, sealedRowShape } from "../version/gc.ts";
 
@@ -120,8 +121,8 @@ function noRound(reason: NoRoundReason, node: NodeId | undefined): Pass {
 }
 
 /**
- * What members tell each other in a seal round: bodies of messages of kind "seal" and of their replies. A
- * release that does not know the kind does not answer. Then there is no round.
+ * What members tell each other in a seal round: the requests and responses of the `SEAL` endpoint. A
+ * release that does not know a request rejects it. Then there is no round.
  */
 const rows = list(sealedRowShape, SEALED_AT_ONCE_MAX);
 
@@ -161,3 +162,5 @@ export const sealReplyShape = oneOf(
   ({ status }) => status,
 );
 export type SealReply = TypeOf<typeof sealReplyShape>;
+
+export const SEAL = endpoint("seal", sealRequestShape, sealReplyShape, "bulk");

@@ -2,9 +2,10 @@ import type { NodeId } from "../node-id.ts";
 import type { HintsLoss, IdentityStore } from "../ports/database.ts";
 import { type HintPlace, NO_OWNER } from "../ports/node-store.ts";
 import type { World } from "../ports/runtime.ts";
-import type { ControlCalls } from "../ports/transport.ts";
 import type { RingState } from "../ring/preference-list.ts";
 import { partitionOf } from "../ring/ring.ts";
+import { empty, endpoint } from "../rpc/endpoint.ts";
+import type { Rpc } from "../rpc/rpc.ts";
 
 /**
  * Handles the loss of hints that this node kept for others: one hint, or all of hints.db. No other node knows
@@ -14,16 +15,17 @@ import { partitionOf } from "../ring/ring.ts";
  * Invariant: data.db remembers a lost hints.db until every member has been asked, also across restarts. A
  * member that is away compares with its co-owners by itself when it is back. It is asked all the same.
  */
-export interface HintLossesParts extends Pick<World, "self" | "timers" | "observer"> {
+export interface HintLossesParts extends World {
   readonly ring: RingState;
   readonly store: Pick<IdentityStore, "opened" | "acceptHints">;
-  readonly calls: ControlCalls;
+  readonly rpc: Rpc;
   readonly isConnected: (peer: NodeId) => boolean;
   /** Makes anti-entropy of this node compare with all of its co-owners soon. */
   readonly compareSoon: () => void;
 }
 
-export const COMPARE = "handoff.compare";
+/** Asks the peer to run anti-entropy with all its replicas soon. */
+const COMPARE = endpoint("handoff.compare", empty, empty, "control");
 /** Many rows rot together. Their owners are asked once. */
 const GATHER_MS = 1_000;
 const AGAIN_MS = 10_000;
@@ -37,6 +39,7 @@ export class HintLosses {
 
   constructor(parts: HintLossesParts) {
     this.#parts = parts;
+    parts.rpc.handle(COMPARE, () => parts.compareSoon());
   }
 
   /** How hints.db was lost; undefined when all members have been asked to compare. */
@@ -100,7 +103,7 @@ export class HintLosses {
   }
 
   async #ask(peer: NodeId): Promise<void> {
-    const answer = await this.#parts.calls.call(peer, { type: COMPARE }, ANSWER_TIMEOUT_MS);
-    if (answer?.["begun"] === true) this.#untold.delete(peer);
+    const { status } = await this.#parts.rpc.call(peer, COMPARE, undefined, { timeoutMs: ANSWER_TIMEOUT_MS });
+    if (status === "ok") this.#untold.delete(peer);
   }
 }

@@ -1,4 +1,3 @@
-import type { StorePoint } from "../codec/codec.ts";
 import type { NodeId } from "../node-id.ts";
 import {
   FIRST_PLACE,
@@ -17,9 +16,9 @@ import {
   type PartitionRoutes,
   type RingState,
 } from "../ring/preference-list.ts";
-import { isGivenUp, partitionOf, type Ring, type RingNumber } from "../ring/ring.ts";
-import { offerToStore } from "../rpc/replica-client.ts";
-import type { PeerCalls } from "../rpc/rpc.ts";
+import { isGivenUp, partitionOf, type Ring } from "../ring/ring.ts";
+import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
+import type { Rpc } from "../rpc/rpc.ts";
 import {
   type AnswerFate,
   backoffMs,
@@ -49,8 +48,8 @@ import type { NodeSettings } from "../settings.ts";
  * those owners are away, the others get these hints once. After that, the hints wait until all owners are
  * connected.
  */
-export interface HintedHandoffParts extends HintDeliveryParts, Pick<World, "clock" | "random"> {
-  readonly settings: Pick<NodeSettings, "handoffIntervalMs" | "handoffBatchRows">;
+export interface HintedHandoffParts extends HintDeliveryParts {
+  readonly settings: NodeSettings;
   /** Called when something was delivered to this owner, and nothing is left that could be. */
   readonly onCompleted: (owner: NodeId) => void;
   /** Called when the copy for this owner has rotted, so that it cannot be delivered. */
@@ -290,16 +289,13 @@ function count(deliveries: readonly Delivery[], round: Round): number {
  * acknowledged exactly that record from stable storage. If the ring has changed meanwhile and names others,
  * the hint stays.
  */
-export interface HintDeliveryParts extends Pick<World, "self" | "timers" | "observer"> {
+export interface HintDeliveryParts extends World {
   readonly ring: KeepersRing;
   readonly store: HintStore;
   /** Stores a record as this node's own: it may be a current owner of an orphan. Bounded in time. */
   readonly keepOwn: ReplicaStore["store"];
-  readonly calls: PeerCalls;
+  readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
-  /** See CallParts in rpc/replica-client.ts. */
-  readonly acknowledged?: (peer: NodeId, at: StorePoint) => void;
-  readonly outdated?: (peer: NodeId, theirs: RingNumber) => void;
 }
 
 export interface Delivery {
@@ -341,20 +337,20 @@ export class HintDelivery {
 
   /** If the connection is full with other hints, it waits for room. The next round may be minutes away. */
   async #give(recipient: NodeId, position: Uint8Array, record: Uint8Array, tries = 1): Promise<AnswerFate> {
-    const { self, keepOwn, ring } = this.#parts;
+    const { self, keepOwn, ring, rpc } = this.#parts;
     const current = ring.current();
     // Checked in the same turn as the send. Members may have forgotten by now that this value was deleted.
     if (current === undefined || isGivenUp(current, self)) return "failed";
     if (recipient === self) return fateOfAnswer(await keepOwn({ position, record, keptFor: [] }));
-    const terms = { timeoutMs: HANDOFF.acknowledgeTimeoutMs, lane: "bulk", planned: current } as const;
+    const options = { timeoutMs: HANDOFF.acknowledgeTimeoutMs, lane: "bulk" } as const;
     const body = { position, record, keptFor: [], handedOver: true } as const;
-    const stored = await offerToStore(recipient, body, terms, this.#parts);
-    if (stored === "not_sent") {
+    const { status, response } = await rpc.call(recipient, REPLICATE, { planned: current, body }, options);
+    if (status === "not_sent") {
       if (tries === HANDOFF.triesToSend || this.#isAway(recipient)) return "failed";
       await pause(HANDOFF.roomMs, this.#parts.timers);
       return this.#give(recipient, position, record, tries + 1);
     }
-    return "status" in stored ? "failed" : fateOfAnswer(stored);
+    return response === undefined || isStale(response) ? "failed" : fateOfAnswer(response);
   }
 
   /** Removes a marker whose record is lost. Other owners may have it, and anti-entropy finds that. */

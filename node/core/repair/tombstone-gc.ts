@@ -1,5 +1,3 @@
-import { MalformedBytes } from "../codec/bytes.ts";
-import { decode, encode } from "../codec/codec.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import type { SealClock } from "../ports/database.ts";
 import type { SealOutcome } from "../ports/events.ts";
@@ -7,7 +5,7 @@ import type { SealableRead, SealStore } from "../ports/node-store.ts";
 import { LEAF_COUNT, type ReplicaStore } from "../ports/replica-store.ts";
 import type { World } from "../ports/runtime.ts";
 import type { RingState } from "../ring/preference-list.ts";
-import type { PeerCalls } from "../rpc/rpc.ts";
+import type { Rpc } from "../rpc/rpc.ts";
 import { answeredWithin, NO_ANSWER, pause, pauseBetweenMs } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
 import { boundOf } from "../storage/merkle/leaves.ts";
@@ -17,13 +15,12 @@ import {
   type NoRoundReason,
   type Pass,
   pauseOf,
+  SEAL,
   type SealAnswer,
   SEALED_AT_ONCE_MAX,
   sealPauseMs,
   type SealReply,
-  sealReplyShape,
   type SealRequest,
-  sealRequestShape,
   secondPass,
 } from "./gc-protocol.ts";
 
@@ -36,15 +33,15 @@ import {
  * A round leaves nothing on disk but its number. If it ends early, or is lost with its process, a later sweep
  * begins again. Rows that some members have forgotten and others have not are garbage for that sweep.
  */
-export interface SealsParts extends Omit<SealServerParts, "store">, Pick<World, "clock" | "random"> {
+export interface SealsParts extends Omit<SealServerParts, "store"> {
   readonly store: SealStore & Pick<ReplicaStore, "oldestWriteAgeMs">;
   /** In cluster time. Values that ended by then are over (expiry.ts). */
   readonly overMs: () => number;
-  readonly calls: PeerCalls;
+  readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
   /** Nodes that have left the ring. They may still have copies or hints that come to members. */
   readonly departed: () => readonly NodeId[];
-  readonly settings: SealServerParts["settings"] & Pick<NodeSettings, "sealIntervalMs">;
+  readonly settings: NodeSettings;
 }
 
 /** How the last round that this node began has ended. */
@@ -72,25 +69,20 @@ interface Group {
 
 export class Seals {
   readonly #parts: SealsParts;
-  readonly #server: SealServer;
   readonly #calls: SealCalls;
   #last: (Ended & { readonly endedMs: number }) | undefined;
 
   constructor(parts: SealsParts) {
     this.#parts = parts;
-    this.#server = new SealServer(parts);
-    this.#calls = new SealCalls({ ...parts, server: this.#server });
+    const server = new SealServer(parts);
+    parts.rpc.handle(SEAL, (request, from) => server.handle(request, from));
+    this.#calls = new SealCalls({ ...parts, server });
   }
 
   /** Runs until the process ends. */
   start(): void {
     const { sealIntervalMs } = this.#parts.settings;
     if (sealIntervalMs > 0) this.#sweepAfter(this.#parts.random.below(sealIntervalMs));
-  }
-
-  /** Answers a message of kind "seal". Throws MalformedBytes. */
-  answer(from: NodeId, body: Uint8Array): Promise<Uint8Array> {
-    return this.#server.answer(from, body);
   }
 
   lastRound(): LastRound | undefined {
@@ -280,7 +272,7 @@ function orDeclined(pass: Pass, declined: ReadonlySet<NodeId>): Pass {
  * The side of a seal round that answers, also to this node's own questions. Between the passes, it keeps only
  * the writer's watch over the rows. It works on few requests at once and declines others.
  */
-export interface SealServerParts extends Pick<World, "self" | "timers" | "observer"> {
+export interface SealServerParts extends World {
   readonly ring: RingState;
   readonly store: Pick<SealStore, "askSealed">;
   /** Forgets rows in the store and in any cache before it. */
@@ -292,7 +284,7 @@ export interface SealServerParts extends Pick<World, "self" | "timers" | "observ
   readonly stamp: (clock: SealClock) => Promise<number | undefined>;
   readonly isRecovering: () => boolean;
   readonly steadyMs: () => number;
-  readonly settings: Pick<NodeSettings, "requestTimeoutMsMax" | "sealPauseMs">;
+  readonly settings: NodeSettings;
 }
 
 /** Requests worked on at once. */
@@ -306,14 +298,12 @@ export class SealServer {
     this.#parts = parts;
   }
 
-  /** Answers a message of kind "seal". Throws MalformedBytes. */
-  async answer(from: NodeId, body: Uint8Array): Promise<Uint8Array> {
-    const request = decode(sealRequestShape, body);
+  async handle(request: SealRequest, from: NodeId): Promise<SealReply> {
     const { self, ring } = this.#parts;
     const isMember = ring.current()?.members.some(({ id }) => id === from) ?? false;
-    if (isMember) return encode(sealReplyShape, await this.reply(request));
+    if (isMember) return this.reply(request);
     const message = `${nodeName(from)} is not in the ring of ${nodeName(self)}`;
-    return encode(sealReplyShape, { status: "declined", message });
+    return { status: "declined", message };
   }
 
   async reply(request: SealRequest): Promise<SealReply> {
@@ -366,8 +356,8 @@ export class SealServer {
 const noAnswer = { status: "failed", message: NO_ANSWER } as const;
 
 /** Requests of a seal round to members, this node included, on the bulk lane. All can be repeated. */
-export interface SealCallsParts extends Pick<World, "self" | "timers" | "observer"> {
-  readonly calls: PeerCalls;
+export interface SealCallsParts extends World {
+  readonly rpc: Rpc;
   readonly server: SealServer;
 }
 
@@ -394,18 +384,9 @@ export class SealCalls {
   }
 
   async #askOnce(member: NodeId, request: SealRequest): Promise<SealReply | undefined> {
-    const { self, server, calls, observer } = this.#parts;
+    const { self, server, rpc } = this.#parts;
     if (member === self) return server.reply(request);
-    const message = { kind: "seal", body: encode(sealRequestShape, request) } as const;
-    const answer = await calls.call(member, message, { timeoutMs: ANSWER_TIMEOUT_MS, lane: "bulk" });
-    if (answer.status !== "answered") return undefined;
-    try {
-      return decode(sealReplyShape, answer.body);
-    } catch (error) {
-      if (!(error instanceof MalformedBytes)) throw error;
-      observer.event({ kind: "peer_message_refused", peerId: member, reason: error.message });
-      return undefined;
-    }
+    return (await rpc.call(member, SEAL, request, { timeoutMs: ANSWER_TIMEOUT_MS })).response;
   }
 }
 

@@ -23,7 +23,7 @@ import type { RingMember } from "./ring.ts";
  *
  * The result is deterministic: the order of `members` does not matter.
  */
-export interface ClaimInput {
+interface ClaimInput {
   /** Q, at least N. */
   readonly partitions: number;
   /** N. */
@@ -273,9 +273,9 @@ function roundToTotal(shares: readonly number[], loads: readonly number[], total
  *
  * Partitions without an owner never clash.
  */
-export const UNOWNED = -1;
+const UNOWNED = -1;
 
-export class ClaimPlan {
+class ClaimPlan {
   /** min(N, members): this number of partitions in a row should have distinct owners. */
   readonly span: number;
   readonly partitionCount: number;
@@ -390,7 +390,7 @@ function bitsIn(mask: number): number {
  * Partitions that move anyway are exchanged for free. Of the others, at most `movesMax` move. Each exchange
  * reduces the sum of clashes, so the loop ends.
  */
-export function removeClashes(plan: ClaimPlan, movesMax: number): void {
+function removeClashes(plan: ClaimPlan, movesMax: number): void {
   if (plan.memberCount <= plan.span) return;
   const budget = { moves: movesMax, looks: LOOKS_MAX };
   for (let progress = true; progress;) {
@@ -412,7 +412,7 @@ export function removeClashes(plan: ClaimPlan, movesMax: number): void {
 const LOOKS_MAX = 2_000_000;
 
 /** Usual limit of additional moves, beyond those of the change itself: one member's share of the ring. */
-export function repairMovesMax(plan: Pick<ClaimPlan, "partitionCount" | "memberCount">): number {
+function repairMovesMax(plan: Pick<ClaimPlan, "partitionCount" | "memberCount">): number {
   return Math.ceil(plan.partitionCount / plan.memberCount);
 }
 

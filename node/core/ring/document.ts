@@ -1,12 +1,22 @@
-import { MalformedBytes } from "../codec/bytes.ts";
-import { parseBoundedJson } from "../codec/json.ts";
-import { isNodeId, type NodeId, parseNodeId } from "../node-id.ts";
+import * as Type from "typebox/type";
+import {
+  integer,
+  InvalidField,
+  nodeIdSchema,
+  parseDocument,
+  quote,
+  randomIdSchema,
+  stringWhere,
+  validator,
+} from "../codec/schema.ts";
+import type { NodeId } from "../node-id.ts";
 import type { Digester } from "../ports/runtime.ts";
 import { claim } from "./claim.ts";
 import {
   BUCKETS_MAX,
   type BucketSettings,
   FORMED,
+  type NumberedRing,
   type Ring,
   type RingChange,
   type RingMember,
@@ -52,6 +62,7 @@ const BUCKET = [
 
 /** Longer documents are refused unread. 65,536 partitions and 10,000 members take less than 2 MiB. */
 const RING_BYTES_MAX = 4 * 1024 * 1024;
+const utf8 = new TextEncoder();
 
 /** Canonical bytes: equal documents have equal bytes, in whatever order their fields came. */
 export function ringBytes(ring: Ring): Uint8Array {
@@ -62,26 +73,21 @@ export function ringBytes(ring: Ring): Uint8Array {
     change: ring.change === null ? null : ordered(ring.change, CHANGE),
     buckets: ring.buckets?.map((settings) => ordered(settings, BUCKET)),
   };
-  return new TextEncoder().encode(JSON.stringify(ordered(document, FIELDS)));
+  return utf8.encode(JSON.stringify(ordered(document, FIELDS)));
 }
 
 /** Throws RingInvalid, which names the field, unless the bytes are a complete ring of a known format. */
 export function parseRing(bytes: Uint8Array): Ring {
-  if (bytes.length > RING_BYTES_MAX)
-    throw new RingInvalid("document", `${bytes.length} bytes exceed ${RING_BYTES_MAX}`);
-  let document: unknown;
-  try {
-    document = parseBoundedJson(bytes);
-  } catch (error) {
-    if (!(error instanceof MalformedBytes)) throw error;
-    throw new RingInvalid("document", error.message);
-  }
-  return checkRing(document);
+  return checkRing(parseDocument(bytes, RING_BYTES_MAX, RingInvalid));
 }
 
 /** Hex MD5 of the canonical bytes, 32 characters. */
 export function ringDigest(ring: Ring, hash: Digester): string {
   return Array.from(hash.md5(ringBytes(ring)), (byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
+export function withDigest(ring: Ring, hash: Digester): NumberedRing {
+  return { ring, digest: ringDigest(ring, hash) };
 }
 
 export interface Formation {
@@ -96,7 +102,7 @@ export function formedRing(
   { clusterId, members, parameters }: Formation,
   ringStores: ReadonlyMap<NodeId, string>,
 ): Ring {
-  const { partitions, replicas, hash, leafFormat } = checkParameters(parameters);
+  const { partitions, replicas, hash, leafFormat } = checkParameters({ parameters }).parameters;
   const unclaimed = checkRing({
     format: 1,
     clusterId,
@@ -138,65 +144,134 @@ function byName([a]: [string, unknown], [b]: [string, unknown]): number {
   return a < b ? -1 : a > b ? 1 : 0;
 }
 
-/**
- * Checks that a parsed JSON value is a complete and consistent ring document. Peers and files are not
- * trusted. So every field that this version uses is checked, and the error names the first wrong one. Unknown
- * fields are kept.
- */
-export class RingInvalid extends Error {
-  /** Path of the field, such as "members[2].zone". */
-  readonly field: string;
-  readonly problem: string;
+export class RingInvalid extends InvalidField {
   constructor(field: string, problem: string) {
-    super(`ring document refused: ${field}: ${problem}`);
+    super(field, problem);
     this.name = "RingInvalid";
-    this.field = field;
-    this.problem = problem;
+    this.message = `ring document refused: ${this.message}`;
   }
 }
 
 /** Larger rings were not tested. Preference lists grow with partitions times members. */
 const MEMBERS_MAX = 10_000;
-const TEXT_LENGTH_MAX = 255;
-const CLUSTER_ID = /^[a-z0-9-]{1,63}$/;
-/** The id of a ring store (ring.ts `RingMember`). */
-export const RING_STORE = /^[0-9a-f]{16}$/;
-const CHANGE_ID = /^[A-Za-z0-9._-]{1,128}$/;
 /** As common/api/http.ts has them for clients. */
 export const BUCKET_BYTES_MAX = 255;
 export const TTL_SECONDS_MAX = 315_360_000;
-const LONE_SURROGATE = /\p{Surrogate}/u;
-const utf8 = new TextEncoder();
-const MEMBER_STATES = ["active", "joining", "leaving"] as const;
-const CHANGE_TYPES = ["join", "leave", "replace"] as const;
-const CHANGE_PHASES = ["transfer", "flipped"] as const;
 
-/** Returns the same value, now known to be a ring. Throws RingInvalid. */
+const parametersSchema = Type.Object({
+  partitions: Type.Refine(
+    integer(8, 65_536),
+    (count) => Number.isInteger(Math.log2(count)),
+    () => "must be a power of two",
+  ),
+  replicas: integer(1, 7),
+  hash: Type.Literal("md5"),
+  leafFormat: Type.Literal(1),
+});
+
+const memberSchema = Type.Object({
+  id: nodeIdSchema,
+  zone: Type.String({ maxLength: 255 }),
+  state: Type.Enum(["active", "joining", "leaving"]),
+  ringStore: randomIdSchema,
+});
+
+const changeSchema = Type.Object({
+  changeId: stringWhere(/^[A-Za-z0-9._-]{1,128}$/, '1 to 128 letters, digits, ".", "_" and "-"'),
+  type: Type.Enum(["join", "leave", "replace"]),
+  phase: Type.Enum(["transfer", "flipped"]),
+  nextOwners: Type.Array(integer(0)),
+});
+
+const bucketsSchema = Type.Array(
+  Type.Object({
+    name: stringWhere(isBucketName, `1 to ${BUCKET_BYTES_MAX} bytes of UTF-8`),
+    conflicts: Type.Optional(Type.Literal("latest")),
+    ttlSeconds: Type.Optional(integer(1, TTL_SECONDS_MAX)),
+    maxAgeSeconds: Type.Optional(integer(1, TTL_SECONDS_MAX)),
+  }),
+  { minItems: 1, maxItems: BUCKETS_MAX },
+);
+
+const formatSchema = Type.Refine(
+  Type.Unknown(),
+  (format) => format === 1,
+  (format) => `${quote(format)}, this version reads format 1 only; upgrade this node`,
+);
+
+const checkFormat = validator(Type.Object({ format: formatSchema }), RingInvalid);
+const checkParameters = validator(Type.Object({ parameters: parametersSchema }), RingInvalid);
+const checkBucketFields = validator(Type.Object({ buckets: bucketsSchema }), RingInvalid);
+const checkRingFields = validator(
+  Type.Object({
+    format: Type.Literal(1),
+    clusterId: stringWhere(/^[a-z0-9-]{1,63}$/, '1 to 63 characters of a-z, 0-9 and "-"'),
+    generation: integer(0),
+    epoch: integer(1),
+    featureLevel: integer(1),
+    parameters: parametersSchema,
+    members: Type.Array(memberSchema, { minItems: 1, maxItems: MEMBERS_MAX }),
+    owners: Type.Array(integer(0)),
+    acceptsFrom: integer(1),
+    change: Type.Union([changeSchema, Type.Null()]),
+    departed: Type.Optional(Type.Array(nodeIdSchema, { minItems: 1 })),
+    buckets: Type.Optional(bucketsSchema),
+  }),
+  RingInvalid,
+);
+
+/** A ring inside another document. Validation throws RingInvalid, which names the field within the ring. */
+export const ringSchema = Type.Unsafe<Ring>(
+  Type.Refine(Type.Unknown(), (value) => checkRing(value) === value),
+);
+
+/**
+ * Returns the value if it is a complete and consistent ring document, with its unknown fields. Otherwise
+ * throws RingInvalid for the first wrong field.
+ */
 export function checkRing(value: unknown): Ring {
-  const ring = record(value, "document");
-  // This check comes first, because another format may have quite different fields.
-  if (ring["format"] !== 1) {
-    throw new RingInvalid(
-      "format",
-      `${show(ring["format"])}, this version reads format 1 only; upgrade this node`,
-    );
+  // The format comes first, because another format may have entirely different fields.
+  checkFormat(value);
+  const ring: Ring = checkRingFields(value);
+  checkAscending(
+    ring.members.map(({ id }) => id),
+    (i) => `members[${i}].id`,
+  );
+  checkOwners(ring, ring.owners, "owners");
+  if (ring.acceptsFrom > ring.epoch) throw new RingInvalid("acceptsFrom", `must be <= epoch ${ring.epoch}`);
+  if (ring.change !== null) checkOwners(ring, ring.change.nextOwners, "change.nextOwners");
+  checkStates(ring);
+  checkDeparted(ring);
+  if (ring.buckets !== undefined) checkBuckets(ring.buckets);
+  return ring;
+}
+
+/** Returns the value if it is a valid, non-empty list of bucket settings. Throws RingInvalid. */
+export function checkBuckets(value: unknown): readonly BucketSettings[] {
+  const { buckets } = checkBucketFields({ buckets: value });
+  const names = new Set<string>();
+  for (const [i, { name, ttlSeconds, maxAgeSeconds }] of buckets.entries()) {
+    if (names.has(name)) throw new RingInvalid(`buckets[${i}].name`, `${quote(name)} is listed twice`);
+    names.add(name);
+    if (maxAgeSeconds === undefined) continue;
+    const field = `buckets[${i}].maxAgeSeconds`;
+    if (ttlSeconds === undefined) throw new RingInvalid(field, "requires ttlSeconds");
+    if (maxAgeSeconds < ttlSeconds) throw new RingInvalid(field, `must be >= ttlSeconds (${ttlSeconds})`);
   }
-  const clusterId = ring["clusterId"];
-  if (typeof clusterId !== "string" || !CLUSTER_ID.test(clusterId)) {
-    throw new RingInvalid("clusterId", `${show(clusterId)} is not 1 to 63 characters of a-z, 0-9 and "-"`);
-  }
-  whole(ring["generation"], "generation", { min: 0 });
-  const epoch = whole(ring["epoch"], "epoch", { min: 1 });
-  whole(ring["featureLevel"], "featureLevel", { min: 1 });
-  const { partitions } = checkParameters(ring["parameters"]);
-  const memberCount = checkMembers(ring["members"]);
-  checkOwners(ring["owners"], "owners", { partitions, memberCount });
-  whole(ring["acceptsFrom"], "acceptsFrom", { min: 1, max: epoch });
-  if (ring["change"] !== null) checkChangeFields(ring["change"], { partitions, memberCount });
-  checkStates(value as Ring);
-  checkDeparted(value as Ring);
-  if (ring["buckets"] !== undefined) checkBuckets(ring["buckets"]);
-  return value as Ring;
+  return buckets;
+}
+
+/** True for 1 to 255 bytes of well-formed Unicode. */
+export function isBucketName(name: string): boolean {
+  return name !== "" && !/\p{Surrogate}/u.test(name) && utf8.encode(name).length <= BUCKET_BYTES_MAX;
+}
+
+function checkOwners({ parameters, members }: Ring, owners: readonly number[], field: string): void {
+  if (owners.length !== parameters.partitions)
+    throw new RingInvalid(field, `${owners.length} owners for ${parameters.partitions} partitions`);
+  const invalid = owners.findIndex((owner) => owner >= members.length);
+  if (invalid >= 0)
+    throw new RingInvalid(`${field}[${invalid}]`, `must be < ${members.length}, the number of members`);
 }
 
 /** Checks that the states of the members match the change. */
@@ -214,148 +289,17 @@ function checkStates({ change, members, owners }: Ring): void {
     throw new RingInvalid("members", "neither join nor leave, though a change is under way");
 }
 
-/** Throws RingInvalid, which names the field. */
-function checkDeparted({ departed, members }: Ring): void {
-  if (departed === undefined) return;
-  if (!Array.isArray(departed) || departed.length === 0)
-    throw new RingInvalid("departed", "is no list of node ids, or an empty one");
-  const listed = new Set(members.map(({ id }) => id));
-  const ids: readonly unknown[] = departed;
-  ids.forEach((id, i) => {
-    if (!isNodeId(id)) throw new RingInvalid(`departed[${i}]`, "is no node id");
-    if (listed.has(id)) throw new RingInvalid(`departed[${i}]`, `${id} is a member`);
-    if (i > 0 && departed[i - 1]! >= id)
-      throw new RingInvalid(`departed[${i}]`, `${id} is not in ascending order`);
-  });
+function checkDeparted({ departed = [], members }: Ring): void {
+  checkAscending(departed, (i) => `departed[${i}]`);
+  const memberIds = new Set(members.map(({ id }) => id));
+  const index = departed.findIndex((id) => memberIds.has(id));
+  if (index >= 0) throw new RingInvalid(`departed[${index}]`, `${departed[index]} is a member`);
 }
 
-/** Throws RingInvalid unless this is the list of a ring with bucket settings. */
-export function checkBuckets(value: unknown): readonly BucketSettings[] {
-  const list = array(value, "buckets");
-  if (list.length === 0) throw new RingInvalid("buckets", "is empty, and must be left out then");
-  if (list.length > BUCKETS_MAX) throw new RingInvalid("buckets", `${list.length} exceed ${BUCKETS_MAX}`);
-  const names = list.map((entry, i) => bucketSettings(entry, `buckets[${i}]`).name);
-  const again = names.findIndex((name, i) => names.indexOf(name) < i);
-  if (again >= 0) throw new RingInvalid(`buckets[${again}].name`, `${show(names[again])} is there twice`);
-  return value as readonly BucketSettings[];
-}
-
-function bucketSettings(value: unknown, field: string): BucketSettings {
-  const { name, ttlSeconds, maxAgeSeconds, conflicts } = record(value, field);
-  const bytes = typeof name === "string" && !LONE_SURROGATE.test(name) ? utf8.encode(name).length : 0;
-  if (bytes === 0 || bytes > BUCKET_BYTES_MAX)
-    throw new RingInvalid(`${field}.name`, `${show(name)} is not a text of 1 to ${BUCKET_BYTES_MAX} bytes`);
-  if (conflicts !== undefined) oneOf(conflicts, `${field}.conflicts`, ["latest"]);
-  if (ttlSeconds !== undefined) whole(ttlSeconds, `${field}.ttlSeconds`, { min: 1, max: TTL_SECONDS_MAX });
-  if (maxAgeSeconds === undefined) return value as BucketSettings;
-  if (ttlSeconds === undefined) throw new RingInvalid(`${field}.maxAgeSeconds`, "needs ttlSeconds beside it");
-  whole(maxAgeSeconds, `${field}.maxAgeSeconds`, { min: ttlSeconds as number, max: TTL_SECONDS_MAX });
-  return value as BucketSettings;
-}
-
-/** Throws RingInvalid unless this version can serve a ring with these parameters. */
-export function checkParameters(value: unknown): RingParameters {
-  const given = record(value, "parameters");
-  const partitions = whole(given["partitions"], "parameters.partitions", { min: 8, max: 65_536 });
-  if (!Number.isInteger(Math.log2(partitions))) {
-    throw new RingInvalid("parameters.partitions", `${partitions} is not a power of two`);
+function checkAscending(ids: readonly NodeId[], fieldAt: (index: number) => string): void {
+  for (const [i, id] of ids.entries()) {
+    const previous = ids[i - 1] ?? "";
+    if (previous === id) throw new RingInvalid(fieldAt(i), `${id} is listed twice`);
+    if (previous > id) throw new RingInvalid(fieldAt(i), `${id} is not in ascending order`);
   }
-  whole(given["replicas"], "parameters.replicas", { min: 1, max: 7 });
-  oneOf(given["hash"], "parameters.hash", ["md5"]);
-  if (given["leafFormat"] !== 1)
-    throw new RingInvalid("parameters.leafFormat", `${show(given["leafFormat"])} is not 1`);
-  return value as RingParameters;
-}
-
-function checkMembers(value: unknown): number {
-  const list = array(value, "members");
-  if (list.length === 0) throw new RingInvalid("members", "names nobody");
-  if (list.length > MEMBERS_MAX) throw new RingInvalid("members", `${list.length} exceed ${MEMBERS_MAX}`);
-  const ids = list.map((entry, i) => member(entry, `members[${i}]`).id);
-  ids.forEach((id, i) => {
-    const before = ids[i - 1] ?? "";
-    if (before === id) throw new RingInvalid(`members[${i}].id`, `${id} is there twice`);
-    if (before > id) throw new RingInvalid(`members[${i}].id`, `${id} is not in ascending order`);
-  });
-  return list.length;
-}
-
-function member(value: unknown, field: string): RingMember {
-  const given = record(value, field);
-  const id = text(given["id"], `${field}.id`);
-  try {
-    parseNodeId(id);
-  } catch (error) {
-    throw new RingInvalid(`${field}.id`, error instanceof Error ? error.message : "not a node id");
-  }
-  text(given["zone"], `${field}.zone`);
-  oneOf(given["state"], `${field}.state`, MEMBER_STATES);
-  const { ringStore } = given;
-  if (typeof ringStore !== "string" || !RING_STORE.test(ringStore))
-    throw new RingInvalid(`${field}.ringStore`, `${show(ringStore)} is not 16 hex digits`);
-  return value as RingMember;
-}
-
-interface Sizes {
-  readonly partitions: number;
-  readonly memberCount: number;
-}
-
-function checkOwners(value: unknown, field: string, { partitions, memberCount }: Sizes): void {
-  const list = array(value, field);
-  if (list.length !== partitions)
-    throw new RingInvalid(field, `${list.length} owners for ${partitions} partitions`);
-  list.forEach((owner, i) => whole(owner, `${field}[${i}]`, { min: 0, max: memberCount - 1 }));
-}
-
-function checkChangeFields(value: unknown, sizes: Sizes): void {
-  const given = record(value, "change");
-  if (!CHANGE_ID.test(text(given["changeId"], "change.changeId")))
-    throw new RingInvalid("change.changeId", 'is not 1 to 128 letters, digits, ".", "_" and "-"');
-  oneOf(given["type"], "change.type", CHANGE_TYPES);
-  oneOf(given["phase"], "change.phase", CHANGE_PHASES);
-  checkOwners(given["nextOwners"], "change.nextOwners", sizes);
-}
-
-function record(value: unknown, field: string): Record<string, unknown> {
-  if (typeof value !== "object" || value === null || Array.isArray(value)) {
-    throw new RingInvalid(field, `${show(value)} is not an object`);
-  }
-  return value as Record<string, unknown>;
-}
-
-function array(value: unknown, field: string): readonly unknown[] {
-  if (!Array.isArray(value)) throw new RingInvalid(field, `${show(value)} is not an array`);
-  return value;
-}
-
-function text(value: unknown, field: string): string {
-  if (typeof value !== "string") throw new RingInvalid(field, `${show(value)} is not a string`);
-  if (value.length > TEXT_LENGTH_MAX) {
-    throw new RingInvalid(field, `${value.length} characters exceed ${TEXT_LENGTH_MAX}`);
-  }
-  return value;
-}
-
-function whole(
-  value: unknown,
-  field: string,
-  { min, max = Number.MAX_SAFE_INTEGER }: { min: number; max?: number },
-): number {
-  if (!Number.isSafeInteger(value) || (value as number) < min || (value as number) > max) {
-    throw new RingInvalid(field, `${show(value)} is not a whole number from ${min} to ${max}`);
-  }
-  return value as number;
-}
-
-function oneOf(value: unknown, field: string, allowed: readonly string[]): void {
-  if (typeof value !== "string" || !allowed.includes(value)) {
-    throw new RingInvalid(field, `${show(value)} is not one of ${allowed.join(", ")}`);
-  }
-}
-
-/** The value for an error message. It may be anything, so it is cut short. */
-function show(value: unknown): string {
-  const shown = JSON.stringify(value) ?? "undefined";
-  return shown.length > 80 ? `${shown.slice(0, 80)}…` : shown;
 }

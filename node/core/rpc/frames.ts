@@ -10,13 +10,13 @@ import type { Lane } from "../ports/transport.ts";
  * them, so a large value delays neither control traffic nor a small message.
  * A reader skips unknown types from 0x80 on.
  */
-export const FRAME_HEADER_BYTES = 4;
-export const FRAME_PAYLOAD_BYTES_MAX = 64 * 1024;
+const FRAME_HEADER_BYTES = 4;
+const FRAME_PAYLOAD_BYTES_MAX = 64 * 1024;
 /** Sub-headers of the frames of a long message. */
-export const FIRST_HEADER_BYTES = 8;
-export const NEXT_HEADER_BYTES = 4;
+const FIRST_HEADER_BYTES = 8;
+const NEXT_HEADER_BYTES = 4;
 /** Most long messages under way at once on one connection. The receiver refuses more. */
-export const PARTIAL_MESSAGES_MAX = 16;
+const PARTIAL_MESSAGES_MAX = 16;
 export const MESSAGE_BYTES_MAX = 256 * 1024 * 1024;
 
 export const FRAME = {
@@ -33,22 +33,22 @@ export const FRAME = {
   cluster: 0x44,
 } as const;
 
-export const PING_BYTES_MAX = 64;
-export const SKIPPED_FROM = 0x80;
+const PING_BYTES_MAX = 64;
+const SKIPPED_FROM = 0x80;
 
 /** By lane code, 1–3. */
 const LANES: readonly (Lane | undefined)[] = [undefined, "control", "foreground", "bulk"];
 
-export function laneCode(lane: Lane): number {
+function laneCode(lane: Lane): number {
   return lane === "foreground" ? 2 : lane === "control" ? 1 : 3;
 }
 
-export function laneOf(code: number): Lane | undefined {
+function laneOf(code: number): Lane | undefined {
   return LANES[code];
 }
 
 /** Writes a header at `at` and returns the offset behind it. */
-export function writeFrameHeader(into: Uint8Array, at: number, type: number, length: number): number {
+function writeFrameHeader(into: Uint8Array, at: number, type: number, length: number): number {
   into[at] = type;
   into[at + 1] = length >>> 16;
   into[at + 2] = length >>> 8;
@@ -56,7 +56,7 @@ export function writeFrameHeader(into: Uint8Array, at: number, type: number, len
   return at + FRAME_HEADER_BYTES;
 }
 
-export function writeU32(into: Uint8Array, at: number, value: number): number {
+function writeU32(into: Uint8Array, at: number, value: number): number {
   into[at] = value >>> 24;
   into[at + 1] = value >>> 16;
   into[at + 2] = value >>> 8;
@@ -64,7 +64,7 @@ export function writeU32(into: Uint8Array, at: number, value: number): number {
   return at + 4;
 }
 
-export function readU32(from: Uint8Array, at: number): number {
+function readU32(from: Uint8Array, at: number): number {
   return ((from[at]! << 24) | (from[at + 1]! << 16) | (from[at + 2]! << 8) | from[at + 3]!) >>> 0;
 }
 

@@ -36,9 +36,9 @@ export interface Hello {
 
 export type LinkLane = "foreground" | "bulk";
 
-export const PROTOCOL_VERSION = 1;
+const PROTOCOL_VERSION = 1;
 export const AUTH_HMAC_SHA256 = "hmac-sha256";
-export const HELLO_BYTES_MAX = 4096;
+const HELLO_BYTES_MAX = 4096;
 const NONCE_BYTES_MIN = 16;
 const NONCE_BYTES_MAX = 64;
 const TEXT_BYTES_MAX = 512;

@@ -1,212 +1,376 @@
 import { MalformedBytes } from "../codec/bytes.ts";
-import { parseBoundedJson } from "../codec/json.ts";
+import { sentence } from "../codec/codec.ts";
+import { invariant } from "../errors.ts";
+import type { ByteBudget, Footprint } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
-import { PendingMap } from "../pending-map.ts";
-import type { Observer } from "../ports/events.ts";
-import type { Clock, Random, Timers } from "../ports/runtime.ts";
-import type {
-  AnswerQuestion,
-  ControlCalls,
-  ControlMessage,
-  Lane,
-  PassedQuestions,
-  Transport,
-} from "../ports/transport.ts";
-import { encodeReply, encodeRequest, type PeerRequest } from "./messages.ts";
+import type { World } from "../ports/runtime.ts";
+import type { Lane, Transport } from "../ports/transport.ts";
+import type { Endpoint, EndpointName } from "./endpoint.ts";
+import {
+  decodeBody,
+  decodeEnvelope,
+  decodeRequest,
+  encodeError,
+  encodeRequest,
+  encodeResponse,
+  type Envelope,
+  KIND,
+  RESPONSE_HEADER_BYTES,
+  type SenderClocks,
+} from "./messages.ts";
+
+export interface RpcParts extends World {
+  readonly transport: Pick<Transport, "send" | "isConnected">;
+  /** Responses count against it until the transport has taken them. */
+  readonly budget: ByteBudget;
+  readonly maxCallsPerPeer: number;
+  /**
+   * The stale-data gate (repair/recovery/stale-data.ts). While it is false for a peer, only control endpoints
+   * are called and served, so no record can travel in either direction.
+   */
+  readonly mayExchangeData: (peer: NodeId) => boolean;
+  readonly watch?: CallWatch;
+  /** Called for each control request, before its handler. */
+  readonly onPeerClocks?: (peer: NodeId, clocks: SenderClocks) => void;
+}
+
+export interface CallOptions {
+  /** For each attempt. */
+  readonly timeoutMs: number;
+  /** Overrides the endpoint's priority. */
+  readonly lane?: Lane;
+  /** How often to resend at once after "not_sent" or "lost". Only for idempotent requests. Default 0. */
+  readonly retries?: number;
+}
+
+/** After "lost" and "invalid", the peer may or may not have executed the request. */
+export type CallResult<Response> =
+  | ({ readonly status: "ok"; readonly response: Response; readonly responseBytes: number } & Sent)
+  /** The peer is disconnected, gated or has too many calls in flight, or the timeout was not positive. */
+  | { readonly status: "not_sent"; readonly response?: undefined }
+  /** The call timed out or the connection closed. */
+  | ({ readonly status: "lost"; readonly response?: undefined } & Sent)
+  /** The peer rejected the request as malformed or unknown, or its response was malformed. */
+  | ({ readonly status: "invalid"; readonly response?: undefined; readonly reason: string } & Sent);
+
+interface Sent {
+  /** Length of the request message, including its envelope. */
+  readonly requestBytes: number;
+}
 
 /**
- * Sends requests to peers and matches the replies by call number. A call ends at its deadline, or when the
- * connection is lost. It never rejects: silence is an answer like any other.
+ * Returns the response to a request. It may throw MalformedBytes to reject the request; any other error is a
+ * bug and ends the process. `footprint` is released once the response has left.
  */
-export class PeerCalls {
-  readonly #transport: Transport;
-  readonly #clock: Clock;
-  readonly #timers: Timers;
-  readonly #observer: Observer;
-  readonly #callsPerPeerMax: number;
-  readonly #watch: CallWatch | undefined;
-  readonly #mayAsk: (peer: NodeId, request: PeerRequest) => boolean;
-  readonly #pending = new PendingMap<number, PendingCall>();
-  readonly #pendingPerPeer = new PendingMap<NodeId, number>();
+type Handler<Request, Response> = (
+  request: Request,
+  from: NodeId,
+  footprint: Footprint,
+) => Response | Promise<Response>;
+
+/** Observes calls for the failure detector. It runs for every call, so it must be cheap and must not throw. */
+export interface CallWatch {
+  sent(to: NodeId): void;
+  /** `measured` is set for foreground calls to a replica. */
+  answered(from: NodeId, waitedMs: number, measured: "replicate" | "read" | undefined): void;
+  /** Called once for a foreground call to a replica that has been pending for longer than `CALL_LATE_MS`. */
+  late(to: NodeId, sentAtMs: number, measured: "replicate" | "read"): void;
+}
+
+export const CALL_LATE_MS = 500;
+const SWEEP_INTERVAL_MS = 20;
+const FULL_WINDOW_RETRY_MS = 5;
+/** Allowed beyond `maxCallsPerPeer`, so that a peer that ignores all other calls can still be pinged. */
+const EXTRA_CONTROL_CALLS = 64;
+const NOT_SENT = { status: "not_sent" } as const;
+
+/** The endpoints that a client's request waits for. */
+type MeasuredKind = "replicate" | "read" | "forward";
+
+type AnyEndpoint = Endpoint<unknown, unknown>;
+
+interface PendingCall {
+  readonly to: NodeId;
+  readonly endpoint: AnyEndpoint;
+  /** Undefined for bulk calls, whose latency says nothing about client requests. */
+  readonly measured: MeasuredKind | undefined;
+  readonly requestBytes: number;
+  readonly sentAtMs: number;
+  readonly deadlineMs: number;
+  /** True once it was reported to the watch as late. */
+  isLate: boolean;
+  readonly resolve: (result: CallResult<unknown>) => void;
+}
+
+interface Route {
+  readonly endpoint: AnyEndpoint;
+  readonly handler: Handler<unknown, unknown>;
+  readonly onResponded:
+    ((request: unknown, response: unknown, to: NodeId, bytes: number) => void) | undefined;
+}
+
+/**
+ * Calls endpoints on peers and serves this node's own. Encoding, timeouts, malformed messages and the
+ * stale-data gate are handled here, so callers and handlers see only typed values.
+ */
+export class Rpc {
+  readonly #parts: RpcParts;
+  /** By endpoint ID. */
+  readonly #routes = new Map<number, Route>();
+  readonly #responseListeners = new Map<EndpointName, ((response: unknown, from: NodeId) => void)[]>();
+  /** By call number. */
+  readonly #pending = new Map<number, PendingCall>();
+  readonly #pendingPerPeer = new Map<NodeId, number>();
+  readonly #lastResponseMs = new Map<NodeId, number>();
   readonly #latencies = {
     replicate: new LatencyWindow(),
     read: new LatencyWindow(),
     forward: new LatencyWindow(),
   };
-  readonly #heardMs = new Map<NodeId, number>();
-  /** A random start: a late reply to the previous process must not answer a call of this one. */
   #lastCall: number;
-  #sweeping = false;
+  #isSweepScheduled = false;
 
-  constructor(options: {
-    transport: Transport;
-    clock: Clock;
-    timers: Timers;
-    observer: Observer;
-    random: Random;
-    callsPerPeerMax: number;
-    watch?: CallWatch;
-    /** A request that this refuses is not sent. */
-    mayAsk?: (peer: NodeId, request: PeerRequest) => boolean;
-  }) {
-    this.#transport = options.transport;
-    this.#clock = options.clock;
-    this.#timers = options.timers;
-    this.#observer = options.observer;
-    this.#callsPerPeerMax = options.callsPerPeerMax;
-    this.#watch = options.watch;
-    this.#mayAsk = options.mayAsk ?? (() => true);
-    this.#lastCall = options.random.below(CALL_NUMBERS);
+  constructor(parts: RpcParts) {
+    this.#parts = parts;
+    // A random start keeps a late response to the previous process from matching a call of this one.
+    this.#lastCall = parts.random.below(2 ** 32);
   }
 
-  call(
+  /** Never rejects. A call ends at its timeout (checked every 20 ms) or when the connection closes. */
+  call<Request, Response>(
     to: NodeId,
-    request: PeerRequest,
-    { timeoutMs, lane }: { timeoutMs: number; lane: Lane },
-  ): Promise<PeerAnswer> {
-    const outstanding = this.#pendingPerPeer.get(to) ?? 0;
-    // A peer that leaves all calls unanswered must still be pinged.
-    const outstandingMax = this.#callsPerPeerMax + (lane === "control" ? CONTROL_CALLS_MAX : 0);
-    if (outstanding >= outstandingMax || timeoutMs <= 0 || !this.#mayAsk(to, request))
-      return Promise.resolve(notSent);
+    endpoint: Endpoint<Request, Response>,
+    request: NoInfer<Request>,
+    options: CallOptions,
+  ): Promise<CallResult<Response>> {
+    const { timeoutMs, lane = endpoint.lane, retries = 0 } = options;
+    const attempt = this.#send(to, endpoint as AnyEndpoint, request, timeoutMs, lane) as Promise<
+      CallResult<Response>
+    >;
+    if (retries === 0) return attempt;
+    return attempt.then((result) =>
+      result.status === "not_sent" || result.status === "lost"
+        ? this.call(to, endpoint, request, { ...options, retries: retries - 1 })
+        : result,
+    );
+  }
+
+  /**
+   * Registers the only handler of an endpoint.
+   * @param onResponded for metrics: called with the encoded size of each response body
+   */
+  handle<Request, Response>(
+    endpoint: Endpoint<Request, Response>,
+    handler: NoInfer<Handler<Request, Response>>,
+    onResponded?: (request: Request, response: Response, to: NodeId, bytes: number) => void,
+  ): void {
+    invariant(!this.#routes.has(KIND[endpoint.name]), `${endpoint.name} already has a handler`);
+    this.#routes.set(KIND[endpoint.name], { endpoint, handler, onResponded } as Route);
+  }
+
+  /** Calls `listener` with every response from an endpoint, before the caller receives it. */
+  onResponse<Request, Response>(
+    { name }: Endpoint<Request, Response>,
+    listener: (response: Response, from: NodeId) => void,
+  ): void {
+    const listeners = this.#responseListeners.get(name) ?? [];
+    this.#responseListeners.set(name, [...listeners, listener as (response: unknown) => void]);
+  }
+
+  /** Processes a message from the transport. */
+  receive(from: NodeId, message: Uint8Array, lane: Lane): void {
+    let envelope: Envelope;
+    try {
+      envelope = decodeEnvelope(message);
+    } catch (error) {
+      this.#reportMalformed(from, error);
+      return;
+    }
+    if (envelope.kind === KIND.reply || envelope.kind === KIND.error) this.#complete(from, envelope);
+    else void this.#serve(from, envelope, lane);
+  }
+
+  /** Ends all calls to the peer as "lost". */
+  disconnected(peer: NodeId): void {
+    this.#lastResponseMs.delete(peer);
+    for (const [call, pending] of this.#pending) if (pending.to === peer) this.#abandon(call, pending);
+  }
+
+  /** The q-quantile of the recent latencies of foreground calls, in milliseconds; undefined before the first. */
+  latencyMs(kind: MeasuredKind, q: number): number | undefined {
+    return this.#latencies[kind].quantile(q);
+  }
+
+  /** True if the peer has responded to any call since then, which tells a busy peer from an unreachable one. */
+  hasAnsweredSince(peer: NodeId, sinceMs: number): boolean {
+    return (this.#lastResponseMs.get(peer) ?? -Infinity) > sinceMs;
+  }
+
+  #send(
+    to: NodeId,
+    endpoint: AnyEndpoint,
+    request: unknown,
+    timeoutMs: number,
+    lane: Lane,
+  ): Promise<CallResult<unknown>> {
+    const { clock, transport, maxCallsPerPeer, watch } = this.#parts;
+    const inFlight = this.#pendingPerPeer.get(to) ?? 0;
+    const maxInFlight = maxCallsPerPeer + (lane === "control" ? EXTRA_CONTROL_CALLS : 0);
+    if (inFlight >= maxInFlight || timeoutMs <= 0 || !this.#isOpen(to, endpoint))
+      return Promise.resolve(NOT_SENT);
+
     const call = this.#nextCall();
-    if (!this.#transport.send(to, encodeRequest(call, timeoutMs, request), lane))
-      return Promise.resolve(notSent);
-    this.#watch?.sent(to);
-    const sentAtMs = this.#clock.monotonicMs();
-    this.#pendingPerPeer.set(to, outstanding + 1);
-    this.#sweepLater();
+    const sentAtMs = clock.monotonicMs();
+    const clocks =
+      endpoint.lane === "control" ? { monotonicMs: sentAtMs, wallMs: clock.wallMs() } : undefined;
+    const message = encodeRequest(endpoint, { call, remainingMs: timeoutMs, clocks }, request);
+    const requestBytes = message.length;
+    if (!transport.send(to, message, lane)) return Promise.resolve(NOT_SENT);
+
+    watch?.sent(to);
+    this.#pendingPerPeer.set(to, inFlight + 1);
+    this.#scheduleSweep();
+    const measured = lane === "foreground" && isMeasured(endpoint.name) ? endpoint.name : undefined;
+    const deadlineMs = sentAtMs + timeoutMs;
     return new Promise((resolve) => {
       this.#pending.set(call, {
         to,
-        measured: lane === "foreground" ? measuredKind(request.kind) : undefined,
+        endpoint,
+        measured,
+        requestBytes,
         sentAtMs,
-        deadlineMs: sentAtMs + timeoutMs,
+        deadlineMs,
         isLate: false,
         resolve,
       });
     });
   }
 
-  /** A reply arrived. A reply with an unknown call number is late or a duplicate, and is dropped. */
-  replied(from: NodeId, call: number, body: Uint8Array): void {
-    const nowMs = this.#clock.monotonicMs();
-    this.#heardMs.set(from, nowMs);
-    const pending = this.#pending.get(call);
-    if (pending === undefined || pending.to !== from) return;
-    if (pending.measured !== undefined) this.#latencies[pending.measured].observe(nowMs - pending.sentAtMs);
-    this.#watch?.answered(from, nowMs - pending.sentAtMs, askedReplica(pending));
-    this.#settle(call, pending, { status: "answered", body });
-  }
-
-  /** The connection is lost. The peer may or may not have carried out the calls that were under way. */
-  disconnected(peer: NodeId): void {
-    this.#heardMs.delete(peer);
-    for (const [call, pending] of this.#pending.entries())
-      if (pending.to === peer) this.#settle(call, pending, lost);
-  }
-
-  /** The q-quantile of recent answer times of such calls in milliseconds; undefined before the first. */
-  latencyMs(kind: MeasuredKind, q: number): number | undefined {
-    return this.#latencies[kind].quantile(q);
-  }
-
-  /** True if the peer has answered any call since: then it is busy. A silent peer is gone or stopped. */
-  hasAnsweredSince(peer: NodeId, sinceMs: number): boolean {
-    return (this.#heardMs.get(peer) ?? -Infinity) > sinceMs;
-  }
-
-  /** 32 bits that wrap around: by then a number is free again, unless its call is still pending. */
+  /** Call numbers have 32 bits and wrap around. */
   #nextCall(): number {
     do this.#lastCall = (this.#lastCall + 1) >>> 0;
     while (this.#pending.has(this.#lastCall));
     return this.#lastCall;
   }
 
-  #settle(call: number, pending: PendingCall, answer: PeerAnswer): void {
-    this.#pending.delete(call);
-    const outstanding = (this.#pendingPerPeer.get(pending.to) ?? 1) - 1;
-    if (outstanding === 0) this.#pendingPerPeer.delete(pending.to);
-    else this.#pendingPerPeer.set(pending.to, outstanding);
-    pending.resolve(answer);
+  #complete(from: NodeId, envelope: Envelope): void {
+    const nowMs = this.#parts.clock.monotonicMs();
+    this.#lastResponseMs.set(from, nowMs);
+    const pending = this.#pending.get(envelope.call);
+    // The response is late or a duplicate.
+    if (pending?.to !== from) return;
+    const { endpoint, measured, sentAtMs } = pending;
+    if (measured !== undefined) this.#latencies[measured].observe(nowMs - sentAtMs);
+    this.#parts.watch?.answered(from, nowMs - sentAtMs, measured === "forward" ? undefined : measured);
+    const result = this.#decodeResult(pending, envelope);
+    this.#settle(envelope.call, pending, result);
+    if (result.status !== "ok") return;
+    for (const listener of this.#responseListeners.get(endpoint.name) ?? []) listener(result.response, from);
   }
 
-  #noteLate(pending: PendingCall, nowMs: number): void {
-    if (pending.isLate || nowMs - pending.sentAtMs <= CALL_LATE_MS) return;
-    pending.isLate = true;
-    const measured = askedReplica(pending);
-    if (measured !== undefined) this.#watch?.late(pending.to, pending.sentAtMs, measured);
+  #decodeResult(
+    { to, endpoint, requestBytes }: PendingCall,
+    { kind, reader }: Envelope,
+  ): CallResult<unknown> {
+    try {
+      if (kind === KIND.error)
+        return { status: "invalid", reason: decodeBody(sentence, reader), requestBytes };
+      const responseBytes = reader.remaining;
+      return { status: "ok", response: decodeBody(endpoint.response, reader), requestBytes, responseBytes };
+    } catch (error) {
+      return { status: "invalid", reason: this.#reportMalformed(to, error), requestBytes };
+    }
   }
 
-  /** One timer serves all calls: a timer for each would cost more than the call. */
-  #sweepLater(): void {
-    if (this.#sweeping) return;
-    this.#sweeping = true;
-    this.#timers.after(SWEEP_INTERVAL_MS, () => {
-      this.#sweeping = false;
-      const nowMs = this.#clock.monotonicMs();
-      for (const [call, pending] of this.#pending.entries()) {
-        this.#noteLate(pending, nowMs);
-        if (pending.deadlineMs > nowMs) continue;
-        this.#observer.event({ kind: "peer_call_timed_out", peerId: pending.to });
-        this.#settle(call, pending, lost);
-      }
-      if (this.#pending.size > 0) this.#sweepLater();
+  /** One timer serves all calls, because a timer for each would cost more than the call. */
+  #scheduleSweep(): void {
+    if (this.#isSweepScheduled) return;
+    this.#isSweepScheduled = true;
+    this.#parts.timers.after(SWEEP_INTERVAL_MS, () => {
+      this.#isSweepScheduled = false;
+      this.#sweep();
+      if (this.#pending.size > 0) this.#scheduleSweep();
     });
   }
+
+  #sweep(): void {
+    const { clock, watch, observer } = this.#parts;
+    const nowMs = clock.monotonicMs();
+    for (const [call, pending] of this.#pending) {
+      const { to, measured, sentAtMs } = pending;
+      if (!pending.isLate && nowMs - sentAtMs > CALL_LATE_MS) {
+        pending.isLate = true;
+        if (measured === "replicate" || measured === "read") watch?.late(to, sentAtMs, measured);
+      }
+      if (pending.deadlineMs > nowMs) continue;
+      observer.event({ kind: "peer_call_timed_out", peerId: to });
+      this.#abandon(call, pending);
+    }
+  }
+
+  #abandon(call: number, pending: PendingCall): void {
+    this.#settle(call, pending, { status: "lost", requestBytes: pending.requestBytes });
+  }
+
+  #settle(call: number, { to, resolve }: PendingCall, result: CallResult<unknown>): void {
+    this.#pending.delete(call);
+    const inFlight = this.#pendingPerPeer.get(to)! - 1;
+    if (inFlight === 0) this.#pendingPerPeer.delete(to);
+    else this.#pendingPerPeer.set(to, inFlight);
+    resolve(result);
+  }
+
+  async #serve(from: NodeId, envelope: Envelope, lane: Lane): Promise<void> {
+    const { clock, budget, transport, onPeerClocks } = this.#parts;
+    let footprint: Footprint | undefined;
+    try {
+      const route = this.#routes.get(envelope.kind);
+      if (route === undefined) throw new MalformedBytes(`unknown endpoint ${envelope.kind}`);
+      const { endpoint, handler, onResponded } = route;
+      if (!this.#isOpen(from, endpoint)) return;
+      const { call, remainingMs, clocks, request } = decodeRequest(endpoint, envelope);
+      const deadlineMs = clock.monotonicMs() + remainingMs;
+      if (clocks !== undefined) onPeerClocks?.(from, clocks);
+
+      footprint = budget.open();
+      const response = await handler(request, from, footprint);
+      // This node may have learned in the meantime that its data is stale.
+      if (!this.#isOpen(from, endpoint)) return footprint.release();
+      const message = encodeResponse(endpoint.response, call, response);
+      onResponded?.(request, response, from, message.length - RESPONSE_HEADER_BYTES);
+      this.#respond(from, message, lane, deadlineMs, footprint);
+    } catch (error) {
+      footprint?.release();
+      transport.send(from, encodeError(envelope.call, this.#reportMalformed(from, error)), lane);
+    }
+  }
+
+  /**
+   * The work is done, so a full send window must not drop the response. It is retried until it fits, the
+   * caller's deadline passes or the connection closes. The number of waiting responses is bounded by the
+   * peers' `maxCallsPerPeer`, and their size by the memory budget.
+   */
+  #respond(to: NodeId, message: Uint8Array, lane: Lane, deadlineMs: number, footprint: Footprint): void {
+    const { clock, timers, transport } = this.#parts;
+    if (clock.monotonicMs() > deadlineMs || transport.send(to, message, lane) || !transport.isConnected(to))
+      footprint.release();
+    else timers.after(FULL_WINDOW_RETRY_MS, () => this.#respond(to, message, lane, deadlineMs, footprint));
+  }
+
+  #isOpen(peer: NodeId, endpoint: AnyEndpoint): boolean {
+    return endpoint.lane === "control" || this.#parts.mayExchangeData(peer);
+  }
+
+  /** Reports MalformedBytes, which is the peer's fault, and returns its message. Rethrows any other error. */
+  #reportMalformed(peerId: NodeId, error: unknown): string {
+    if (!(error instanceof MalformedBytes)) throw error;
+    this.#parts.observer.event({ kind: "peer_message_refused", peerId, reason: error.message });
+    return error.message;
+  }
 }
 
-function askedReplica({ measured }: PendingCall): "replicate" | "read" | undefined {
-  return measured === "forward" ? undefined : measured;
-}
-
-/** Calls that a client's request waits for. */
-export type MeasuredKind = "replicate" | "read" | "forward";
-
-function measuredKind(kind: PeerRequest["kind"]): MeasuredKind | undefined {
-  return kind === "replicate" || kind === "read" || kind === "forward" ? kind : undefined;
-}
-
-const SWEEP_INTERVAL_MS = 20;
-const CONTROL_CALLS_MAX = 64;
-/** A call number has 32 bits on the wire. */
-const CALL_NUMBERS = 2 ** 32;
-
-export type PeerAnswer =
-  | { readonly status: "answered"; readonly body: Uint8Array }
-  /** Nothing was sent: for example, the peer is not connected or the window is full. */
-  | { readonly status: "not_sent" }
-  /** Sent, but no answer came in time or before the connection was lost. */
-  | { readonly status: "lost" };
-
-const notSent: PeerAnswer = { status: "not_sent" };
-const lost: PeerAnswer = { status: "lost" };
-
-interface PendingCall {
-  readonly to: NodeId;
-  /** Undefined if no client's request waits for it: times of bulk calls say nothing about requests. */
-  readonly measured: MeasuredKind | undefined;
-  readonly sentAtMs: number;
-  readonly deadlineMs: number;
-  /** True once the watch was told that the call is late. */
-  isLate: boolean;
-  readonly resolve: (answer: PeerAnswer) => void;
-}
-
-/** Milliseconds after which an unanswered foreground call to a replica is late. */
-export const CALL_LATE_MS = 500;
-
-/**
- * Is told how calls go (membership/failure-detector.ts). It is called for every call, so it must be cheap and
- * must not throw.
- */
-export interface CallWatch {
-  /** A call that expects an answer was sent. */
-  sent(to: NodeId): void;
-  /** `measured` is set if a replica was asked in the foreground. */
-  answered(from: NodeId, waitedMs: number, measured: "replicate" | "read" | undefined): void;
-  /** A foreground call to a replica waits longer than `CALL_LATE_MS`. Called once for each such call. */
-  late(to: NodeId, sentAtMs: number, measured: "replicate" | "read"): void;
+function isMeasured(name: EndpointName): name is MeasuredKind {
+  return name === "replicate" || name === "read" || name === "forward";
 }
 
 /**
@@ -242,140 +406,3 @@ export class LatencyWindow {
     return this.#sorted[Math.min(this.#sorted.length - 1, Math.floor(q * this.#sorted.length))];
   }
 }
-
-export interface PeerReply {
-  readonly call: number;
-  readonly body: Uint8Array;
-  readonly lane: Lane;
-  /** On this node's monotonic clock: when the caller gives up. */
-  readonly untilMs: number;
-  /** Called once, when the transport has the reply or the caller no longer waits. */
-  readonly gone: () => void;
-}
-
-/**
- * Sends replies. The work is done, so a full window must not lose the reply: its caller would wait until the
- * deadline for something that this node knows. The reply is offered again until it fits, the caller has given
- * up, or the connection is lost.
- *
- * The number of waiting replies is bounded by the calls that peers may have under way (PeerCalls). Their
- * bytes are bounded by what a node may hold: long replies count until they are `gone`.
- */
-export class PeerReplies {
-  readonly #transport: Transport;
-  readonly #clock: Clock;
-  readonly #timers: Timers;
-
-  constructor({ transport, clock, timers }: { transport: Transport; clock: Clock; timers: Timers }) {
-    this.#transport = transport;
-    this.#clock = clock;
-    this.#timers = timers;
-  }
-
-  send(to: NodeId, reply: PeerReply): void {
-    this.#offer(to, encodeReply(reply.call, reply.body), reply);
-  }
-
-  #offer(to: NodeId, message: Uint8Array, reply: PeerReply): void {
-    const isLate = this.#clock.monotonicMs() > reply.untilMs;
-    if (isLate || this.#transport.send(to, message, reply.lane) || !this.#transport.isConnected(to))
-      reply.gone();
-    else this.#timers.after(FULL_WINDOW_PAUSE_MS, () => this.#offer(to, message, reply));
-  }
-}
-
-const FULL_WINDOW_PAUSE_MS = 5;
-
-/**
- * Ring and membership messages: JSON documents with a `type`. They are rare and small, and their lane never
- * waits behind data. Unknown fields are ignored, so that a newer peer can say more. Each request says when it
- * was sent, by both clocks of its sender. So the receiver can tell how late the messages of others are
- * (coordinator/forward.ts), and what time it is for them (cluster-clock.ts).
- */
-export class ControlChannel implements ControlCalls {
-  readonly #calls: PeerCalls;
-  readonly #clock: Clock;
-
-  constructor(calls: PeerCalls, clock: Clock) {
-    this.#calls = calls;
-    this.#clock = clock;
-  }
-
-  async call(to: NodeId, message: ControlMessage, timeoutMs: number): Promise<ControlMessage | undefined> {
-    const stamp: SentAt = { sentAtMs: this.#clock.monotonicMs(), wallMs: this.#clock.wallMs() };
-    const stamped = { ...message, ...stamp };
-    const request = { kind: "control", body: encodeControl(stamped) } as const;
-    const answer = await this.#calls.call(to, request, { timeoutMs, lane: "control" });
-    if (answer.status !== "answered") return undefined;
-    try {
-      return decodeControl(answer.body);
-    } catch (error) {
-      if (error instanceof MalformedBytes) return undefined;
-      throw error;
-    }
-  }
-}
-
-/** When a request was sent. */
-export interface SentAt {
-  /** On the sender's monotonic clock. */
-  readonly sentAtMs: number;
-  /** On the sender's wall clock. */
-  readonly wallMs: number;
-}
-
-/** Undefined if the message does not say. */
-export function sentAtOf({ sentAtMs, wallMs }: ControlMessage): SentAt | undefined {
-  return isTime(sentAtMs) && isTime(wallMs) ? { sentAtMs, wallMs } : undefined;
-}
-
-function isTime(value: unknown): value is number {
-  return typeof value === "number" && Number.isFinite(value);
-}
-
-export function encodeControl(message: ControlMessage): Uint8Array {
-  return utf8.encode(JSON.stringify(message));
-}
-
-/** Throws MalformedBytes unless the bytes are a JSON object with a textual `type`. */
-export function decodeControl(bytes: Uint8Array): ControlMessage {
-  const parsed = parseBoundedJson(bytes);
-  if (
-    typeof parsed !== "object" ||
-    parsed === null ||
-    !("type" in parsed) ||
-    typeof parsed.type !== "string"
-  ) {
-    throw new MalformedBytes("control message has no type");
-  }
-  return parsed as ControlMessage;
-}
-
-const utf8 = new TextEncoder();
-
-/**
- * Questions about one node that another node was asked. So people need to reach only one admin port. The core
- * carries them and does not know what they mean: node/http/admin/cluster.ts answers them.
- */
-export class AdminQuestions implements PassedQuestions {
-  readonly #calls: ControlCalls;
-  readonly #answer: AnswerQuestion;
-
-  constructor({ calls, answerQuestion }: { calls: ControlCalls; answerQuestion: AnswerQuestion }) {
-    this.#calls = calls;
-    this.#answer = answerQuestion;
-  }
-
-  async ask(peer: NodeId, question: string, timeoutMs: number): Promise<object | undefined> {
-    const message = await this.#calls.call(peer, { type: ADMIN_QUESTION, question }, timeoutMs);
-    const told = message?.["answer"];
-    return typeof told === "object" && told !== null ? told : undefined;
-  }
-
-  async handleControl({ question }: ControlMessage): Promise<ControlMessage> {
-    const answer = typeof question === "string" ? await this.#answer(question) : undefined;
-    return { type: ADMIN_QUESTION, answer: answer ?? null };
-  }
-}
-
-export const ADMIN_QUESTION = "admin.question";

@@ -1,5 +1,4 @@
 import { bytesOfLatin1, isLatin1Of, latin1Of } from "../codec/bytes.ts";
-import { PendingMap } from "../pending-map.ts";
 import type {
   DroppedRow,
   MisplacedStore,
@@ -50,9 +49,9 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
   /** The oldest comes first. */
   readonly #entries = new Map<string, CacheEntry>();
   /** Number of writes under way, by position. */
-  readonly #writes = new PendingMap<string, number>();
+  readonly #writes = new Map<string, number>();
   /** Reads under way whose answers may be cached, by position. */
-  readonly #fills = new PendingMap<string, Fill>();
+  readonly #fills = new Map<string, Fill>();
   #bytes = 0;
   #hits = 0;
   #misses = 0;

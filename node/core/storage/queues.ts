@@ -1,6 +1,5 @@
 import { decode, encode } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
-import { PendingMap } from "../pending-map.ts";
 import type { Merged, ReplicaQuery, ReplicaRead, Stored } from "../ports/replica-store.ts";
 import type { MessagePipe, World } from "../ports/runtime.ts";
 import {
@@ -352,7 +351,7 @@ export const TAKEN_READ_ONLY: ReadonlySet<WriteCommand["kind"]> = new Set([
 export class WriteLane {
   readonly #parts: WriteLaneParts;
   /** Writes that are not settled, by call number and so by age. */
-  readonly #entries = new PendingMap<number, Entry>();
+  readonly #entries = new Map<number, Entry>();
   #gathered: Entry[] = [];
   #nextCall = 0;
   #bytes = 0;
@@ -374,7 +373,7 @@ export class WriteLane {
   }
 
   oldestAgeMs(): number {
-    const oldest = this.#entries.oldest();
+    const [oldest] = this.#entries.values();
     return oldest === undefined ? 0 : this.#parts.clock.monotonicMs() - oldest.sinceMs;
   }
 
@@ -404,7 +403,7 @@ export class WriteLane {
 
   /** The writer thread is gone: answers all unanswered writes. Writes already sent may be on the disk. */
   fail(message: string): void {
-    const entries = this.#entries.entries();
+    const entries = [...this.#entries];
     this.#entries.clear();
     this.#gathered = [];
     for (const [, { merged, settled, message: sent }] of entries) {

@@ -1,6 +1,5 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { LossReason } from "../../../node/core/ports/events.ts";
-import { SEEN } from "../../../node/core/repair/recovery/recovery.ts";
 import { KIND } from "../../../node/core/rpc/messages.ts";
 import type { Incarnation } from "../world/incarnation.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
@@ -51,8 +50,7 @@ export class ClaimChecker {
   }
 
   received({ incarnation }: SimulatedHost, from: NodeId, message: Uint8Array): void {
-    if (incarnation === undefined || message[0] !== KIND.control) return;
-    if (!Buffer.from(message.buffer, message.byteOffset, message.length).includes(SEEN)) return;
+    if (incarnation === undefined || message[0] !== KIND["recovery.seen"]) return;
     const contacts = this.#contacts.get(incarnation) ?? new Map<NodeId, number>();
     this.#contacts.set(incarnation, contacts.set(from, (contacts.get(from) ?? 0) + 1));
   }

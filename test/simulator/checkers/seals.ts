@@ -1,7 +1,6 @@
-import { decode } from "../../../node/core/codec/codec.ts";
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { sealRequestShape } from "../../../node/core/repair/gc-protocol.ts";
-import { decodeMessage, KIND } from "../../../node/core/rpc/messages.ts";
+import { SEAL } from "../../../node/core/repair/gc-protocol.ts";
+import { decodeEnvelope, decodeRequest, KIND } from "../../../node/core/rpc/messages.ts";
 import { isOver } from "../../../node/core/version/gc.ts";
 import { endsAt, goesByItself, isTombstone, type KeyRecord } from "../../../node/core/version/record.ts";
 import {
@@ -63,9 +62,7 @@ export class SealLedger {
   /** Whether this message tells a node to forget something. */
   sent(message: Uint8Array): boolean {
     if (message[0] !== KIND.seal) return false;
-    const decoded = decodeMessage(message);
-    if (decoded.kind !== "request" || decoded.request.kind !== "seal") return false;
-    const request = decode(sealRequestShape, decoded.request.body);
+    const { request } = decodeRequest(SEAL, decodeEnvelope(message));
     if (request.kind !== "seal") return false;
     for (const row of request.rows)
       if (isOver(row)) this.#forget(placeOf(row.position), row.coverage, this.#writesOf(row.position));

@@ -1,4 +1,4 @@
-import { cp, mkdtemp, readFile, writeFile } from "node:fs/promises";
+import { cp, mkdtemp, readFile, symlink, writeFile } from "node:fs/promises";
 import { rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -18,6 +18,7 @@ export async function buildMutant(bug: Pick<PlantedBug, "edits">): Promise<Mutat
   const folder = await mkdtemp(join(tmpdir(), "dynamokv-mutant-"));
   for (const path of ["node/core", "test/simulator", "test/tree-commit.ts", "package.json"])
     await cp(join(ROOT, path), join(folder, path), { recursive: true });
+  await symlink(join(ROOT, "node_modules"), join(folder, "node_modules"));
   for (const edit of bug.edits) {
     const path = join(folder, edit.file);
     await writeFile(path, applyEdit(await readFile(path, "utf8"), edit));

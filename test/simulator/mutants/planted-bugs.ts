@@ -164,8 +164,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/coordinator/forward.ts",
-        search: "await this.#coordinate(forwarded, { ...plan, deadlineMs, mintBeforeMs })",
-        replace: "await this.forward(forwarded, { ...plan, deadlineMs, mintBeforeMs }, undefined)",
+        search: "this.#coordinate(forwarded, { ...plan, deadlineMs, mintBeforeMs })",
+        replace: "this.forward(forwarded, { ...plan, deadlineMs, mintBeforeMs }, undefined)",
       },
     ],
   },

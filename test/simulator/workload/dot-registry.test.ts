@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import { FORMED } from "../../../node/core/ring/ring.ts";
 import { encodeRequest } from "../../../node/core/rpc/messages.ts";
+import { REPLICATE } from "../../../node/core/rpc/replica-endpoints.ts";
 import { encodeRecord } from "../../../node/core/version/codec.ts";
 import { dotOfRetry, emptyRecord, type KeyRecord, put } from "../../../node/core/version/record.ts";
 import { parseActorId, withDot } from "../../../node/core/version/vector-clock.ts";
@@ -34,7 +35,7 @@ describe("simulator: dot registry", () => {
     registry.stored(recordOf("w1"));
     expect(reported).to.deep.equal([]);
     const body = { position: new Uint8Array(16), keptFor: [], record: encodeRecord(recordOf("w2")) };
-    registry.sent(encodeRequest(1, 100, { kind: "replicate", body, planned: FORMED }));
+    registry.sent(encodeRequest(REPLICATE, { call: 1, remainingMs: 100 }, { body, planned: FORMED }));
     expect(reported).to.deep.equal(["dot_reused"]);
   });
 

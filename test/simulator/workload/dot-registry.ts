@@ -1,5 +1,6 @@
-import { decodeForwarded, type ForwardedRequest } from "../../../node/core/coordinator/forward.ts";
-import { decodeMessage, KIND } from "../../../node/core/rpc/messages.ts";
+import { FORWARD, type ForwardedRequest } from "../../../node/core/coordinator/forward.ts";
+import { decodeEnvelope, decodeRequest, KIND } from "../../../node/core/rpc/messages.ts";
+import { REPLICATE } from "../../../node/core/rpc/replica-endpoints.ts";
 import { decodeRecord } from "../../../node/core/version/codec.ts";
 import { dotOfRetry, isOfRetry, type KeyRecord, type Sibling } from "../../../node/core/version/record.ts";
 import { type ActorId, type Coverage, covers, type Dot } from "../../../node/core/version/vector-clock.ts";
@@ -46,11 +47,10 @@ export class DotRegistry {
   }
 
   sent(message: Uint8Array): void {
-    if (message[0] !== KIND.replicate && message[0] !== KIND.forward) return;
-    const decoded = decodeMessage(message);
-    if (decoded.kind !== "request") return;
-    if (decoded.request.kind === "replicate") this.#learn(decodeRecord(decoded.request.body.record));
-    if (decoded.request.kind === "forward") this.#handed(decodeForwarded(decoded.request.body));
+    if (message[0] === KIND.replicate)
+      this.#learn(decodeRecord(decodeRequest(REPLICATE, decodeEnvelope(message)).request.body.record));
+    if (message[0] === KIND.forward)
+      this.#handed(decodeRequest(FORWARD, decodeEnvelope(message)).request.body);
   }
 
   /** A write that is handed on has its dot before any node carries it out. */

@@ -1,21 +1,18 @@
-import { MalformedBytes } from "../../codec/bytes.ts";
-import { decode, encode } from "../../codec/codec.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { World } from "../../ports/runtime.ts";
-import type { PeerCalls } from "../../rpc/rpc.ts";
+import type { Rpc } from "../../rpc/rpc.ts";
 import { pause } from "../../scheduling.ts";
 import {
   type Answer,
   type AnswerKind,
   type Answers,
-  answerShapes,
+  ANTI_ENTROPY,
   type Declined,
   type Question,
-  questionShape,
   type RingName,
 } from "./messages.ts";
 
-/** The result of an exchange with one peer. Counts are of this exchange; bytes are of message bodies. */
+/** The result of an exchange with one peer. Counts are of this exchange; bytes exclude framing. */
 export interface ExchangeReport extends ExchangeCounts {
   readonly peer: NodeId;
   /**
@@ -98,8 +95,8 @@ export function readOrStop<T extends { readonly status: "read" }>(
  * asked again, with a longer timeout each time. It is also asked again if the peer was too busy in the middle
  * of an exchange.
  */
-export interface PeerQuestionsParts extends Pick<World, "clock" | "timers" | "random" | "observer"> {
-  readonly calls: PeerCalls;
+export interface PeerQuestionsParts extends World {
+  readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
 }
 
@@ -169,37 +166,35 @@ export class PeerQuestions {
     kind: K,
     attempt: number,
   ): Promise<Answer<K> | Silence> {
-    const body = encode(questionShape, question);
-    const limits = { timeoutMs: this.timeoutMs(attempt), lane: "bulk" } as const;
-    const answer = await this.#parts.calls.call(this.peer, { kind: "anti_entropy", body }, limits);
-    if (answer.status === "not_sent")
+    const { rpc, observer } = this.#parts;
+    const result = await rpc.call<Question, Answer<K>>(this.peer, ANTI_ENTROPY[kind], question, {
+      timeoutMs: this.timeoutMs(attempt),
+    });
+    if (result.status === "not_sent")
       return { status: "not_sent", message: "too many messages wait for the peer" };
-    this.tally.bytesSent += body.length;
-    if (answer.status === "lost")
+    this.tally.bytesSent += result.requestBytes;
+    if (result.status === "lost")
       return { status: "lost", message: `the peer did not answer in time when asked for ${kind}` };
-    this.tally.bytesReceived += answer.body.length;
-    try {
-      const decoded = decode(answerShapes[kind], answer.body);
-      requireAnswerTo(question, decoded);
-      return decoded;
-    } catch (error) {
-      if (!(error instanceof MalformedBytes)) throw error;
-      this.#parts.observer.event({
-        kind: "peer_message_refused",
-        peerId: this.peer,
-        reason: error.message,
-      });
-      throw new ExchangeStopped("failed", `the peer's answer cannot be read: ${error.message}`);
-    }
+    if (result.status === "invalid") throw unreadable(result.reason);
+    this.tally.bytesReceived += result.responseBytes;
+    const reason = findMismatch(question, result.response);
+    if (reason === undefined) return result.response;
+    observer.event({ kind: "peer_message_refused", peerId: this.peer, reason });
+    throw unreadable(reason);
   }
 }
 
-/** Indexes of an answer point into the question. Throws MalformedBytes if one may point beyond it. */
-function requireAnswerTo(question: Question, answer: Answer<AnswerKind>): void {
-  if (!("positions" in question) || answer.status !== "ok" || !("positionsRead" in answer.body)) return;
+/** The indexes in a response point into the request. Returns the problem if one may point beyond it. */
+function findMismatch(question: Question, answer: Answer<AnswerKind>): string | undefined {
+  if (!("positions" in question) || answer.status !== "ok" || !("positionsRead" in answer.body))
+    return undefined;
   const { positionsRead } = answer.body;
-  if (positionsRead > question.positions.length)
-    throw new MalformedBytes(`${positionsRead} of ${question.positions.length} positions were looked at`);
+  const { length } = question.positions;
+  return positionsRead > length ? `the response covers ${positionsRead} of ${length} positions` : undefined;
+}
+
+function unreadable(reason: string): ExchangeStopped {
+  return new ExchangeStopped("failed", `the peer's answer cannot be read: ${reason}`);
 }
 
 interface Silence {

@@ -1,8 +1,8 @@
 import type { NodeId } from "../../node-id.ts";
 import type { LeafHash, LeafRange, MerkleStore, ReplicaStore, Stored } from "../../ports/replica-store.ts";
-import type { Digester, World } from "../../ports/runtime.ts";
+import type { World } from "../../ports/runtime.ts";
 import type { RingState } from "../../ring/preference-list.ts";
-import type { PeerCalls } from "../../rpc/rpc.ts";
+import type { Rpc } from "../../rpc/rpc.ts";
 import { pause, pauseBetweenMs } from "../../scheduling.ts";
 import { leafOf } from "../../storage/merkle/leaves.ts";
 import { compareBytes } from "../../version/record.ts";
@@ -39,12 +39,11 @@ import { type DifferingRow, directionsOf, pullRecords, pushRecords, RowCompariso
  * - Each of its leaves was equal at some moment since the exchange began.
  * - Every sound row that the peer had in it is in this node's store.
  */
-export interface ExchangeParts extends Pick<World, "self" | "clock" | "timers" | "random" | "observer"> {
+export interface ExchangeParts extends World {
   readonly ring: RingState;
   readonly merkle: MerkleStore;
   readonly store: Pick<ReplicaStore, "store" | "oldestWriteAgeMs">;
-  readonly calls: PeerCalls;
-  readonly hash: Digester;
+  readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
   /** Called for each row of this node that failed its check. */
   readonly onCorrupt: (position: Uint8Array) => void;

@@ -15,12 +15,13 @@ import {
   varint,
 } from "../../codec/codec.ts";
 import { LEAF_COUNT, type LeafRange, LEAVES_PER_READ_MAX } from "../../ports/replica-store.ts";
+import { type Endpoint, endpoint } from "../../rpc/endpoint.ts";
 import { coverageShape, dotShape, RECORD_BYTES_MAX } from "../../version/codec.ts";
 import { compareBytes, lifetimeShape } from "../../version/record.ts";
 
 /**
- * What one node asks another while they compare their copies, and the answers: the bodies of messages of kind
- * "anti_entropy" and of their replies. Every list is bounded. All but roots and dots are ascending.
+ * What one node asks another while they compare their copies, and the answers.
+ * Every list is bounded. All but roots and dots are ascending.
  */
 
 /** The most positions that one question names. */
@@ -122,6 +123,20 @@ export const answerShapes: { readonly [K in AnswerKind]: Shape<Answer<K>> } = {
   versions: orDeclined(bodies.versions),
   records: orDeclined(bodies.records),
 };
+
+/** One endpoint for each kind of question, because each has its own response. */
+export const ANTI_ENTROPY: { readonly [K in AnswerKind]: Endpoint<Question, Answer<K>> } = {
+  roots: endpointFor("roots"),
+  leaves: endpointFor("leaves"),
+  rows: endpointFor("rows"),
+  versions: endpointFor("versions"),
+  records: endpointFor("records"),
+};
+
+function endpointFor<K extends AnswerKind>(kind: K): Endpoint<Question, Answer<K>> {
+  const request = checked(questionShape, (question) => question.kind === kind, `not a request for ${kind}`);
+  return endpoint<Question, Answer<K>>(`anti_entropy.${kind}`, request, answerShapes[kind], "bulk");
+}
 
 function orDeclined<T>(body: Shape<T>): Shape<{ readonly status: "ok"; readonly body: T } | Declined> {
   return oneOf(

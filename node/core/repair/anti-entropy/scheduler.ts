@@ -23,7 +23,7 @@ export interface AntiEntropyParts extends Omit<ExchangeParts, "ring" | "onCorrup
   readonly tombstones: TombstoneStore;
   /** See ExchangeServerParts. */
   readonly lacksOwnCopies: () => boolean;
-  readonly settings: Pick<NodeSettings, "antiEntropyIntervalMs" | "antiEntropyRecheckMs" | "scrubIntervalMs">;
+  readonly settings: NodeSettings;
 }
 
 /**
@@ -68,7 +68,6 @@ export class AntiEntropy {
   readonly #parts: AntiEntropyParts;
   readonly #exchangeParts: ExchangeParts;
   readonly #schedule: ExchangeSchedule;
-  readonly #server: ExchangeServer;
   readonly #corruptRows: CorruptRows;
   readonly #scrub: Scrub;
   readonly #last = new Map<NodeId, Kept>();
@@ -86,7 +85,7 @@ export class AntiEntropy {
     const onRootsWrong = (leaves: readonly number[]): Promise<Stored> => this.#rebuildRoots(leaves);
     this.#exchangeParts = { ...parts, onCorrupt, onRootsWrong };
     this.#schedule = new ExchangeSchedule(parts.settings.antiEntropyIntervalMs);
-    this.#server = new ExchangeServer({
+    new ExchangeServer({
       ...parts,
       mayBegin: (peer) => this.#mayServe(peer),
       onEqual: (peer, partitions) => this.#foundEqual(peer, partitions),
@@ -127,11 +126,6 @@ export class AntiEntropy {
   /** Called when a row of this node failed its check. It is fetched from a co-owner. */
   corruptRowFound(position: Uint8Array): void {
     this.#corruptRows.found(position);
-  }
-
-  /** Answers a message of kind "anti_entropy". Throws MalformedBytes. */
-  answer(from: NodeId, body: Uint8Array): Promise<Uint8Array> {
-    return this.#server.answer(from, body);
   }
 
   /** Ascending by peer. Peers without an exchange are left out. */

@@ -1,20 +1,20 @@
 import { MalformedBytes } from "../../codec/bytes.ts";
-import { decode, encode, type Shape } from "../../codec/codec.ts";
 import { type NodeId, nodeName } from "../../node-id.ts";
 import type { LeafHash, LeafRange, MerkleStore } from "../../ports/replica-store.ts";
 import type { World } from "../../ports/runtime.ts";
 import { keepersOf, type KeepersRing } from "../../ring/preference-list.ts";
 import { partitionOf } from "../../ring/ring.ts";
+import type { Endpoint } from "../../rpc/endpoint.ts";
+import type { Rpc } from "../../rpc/rpc.ts";
 import { decodeRecord } from "../../version/codec.ts";
 import { compareBytes } from "../../version/record.ts";
 import { partitionOfLeaf, sharedPartitions, type Versions } from "./diff.ts";
 import {
   type Answer,
   type AnswerKind,
-  answerShapes,
+  ANTI_ENTROPY,
   type Declined,
   type Question,
-  questionShape,
   ROWS_PER_ANSWER_MAX,
 } from "./messages.ts";
 
@@ -26,7 +26,8 @@ import {
  * Between two questions, it keeps nothing but the places of `TransfersOut`. The cost of one question is
  * bounded. So is the number of questions that it works on at once: it answers others with "busy".
  */
-export interface ExchangeServerParts extends Pick<World, "self" | "clock" | "observer"> {
+export interface ExchangeServerParts extends World {
+  readonly rpc: Rpc;
   readonly ring: KeepersRing;
   readonly merkle: MerkleStore;
   /** True if this node would begin to serve an exchange to that peer now. */
@@ -58,21 +59,14 @@ export class ExchangeServer {
 
   constructor(parts: ExchangeServerParts) {
     this.#parts = parts;
-  }
-
-  /** Throws MalformedBytes if the body is not a question. */
-  async answer(from: NodeId, body: Uint8Array): Promise<Uint8Array> {
-    const question = decode(questionShape, body);
-    const answered = await this.#admitted(from, question);
-    const bytes = encode(answerShapes[question.kind] as Shape<Answer<AnswerKind>>, answered);
-    this.#parts.observer.event({
-      kind: "antientropy_served",
-      peerId: from,
-      question: question.kind,
-      answer: answered.status,
-      bytes: bytes.length,
-    });
-    return bytes;
+    for (const endpoint of Object.values(ANTI_ENTROPY) as Endpoint<Question, Answer<AnswerKind>>[]) {
+      parts.rpc.handle(
+        endpoint,
+        (question, from) => this.#admitted(from, question),
+        ({ kind: question }, { status: answer }, peerId, bytes) =>
+          parts.observer.event({ kind: "antientropy_served", peerId, question, answer, bytes }),
+      );
+    }
   }
 
   async #admitted(from: NodeId, question: Question): Promise<Answer<AnswerKind>> {

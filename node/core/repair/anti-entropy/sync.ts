@@ -1,9 +1,9 @@
 import type { NodeId } from "../../node-id.ts";
-import type { MerkleStore, RecordRow, ReplicaStore, RowDigest } from "../../ports/replica-store.ts";
-import type { Digester, World } from "../../ports/runtime.ts";
+import type { MerkleStore, RecordRow, ReplicaStore, RowDigest, Stored } from "../../ports/replica-store.ts";
+import type { World } from "../../ports/runtime.ts";
 import type { RingState } from "../../ring/preference-list.ts";
-import { askToStore } from "../../rpc/replica-client.ts";
-import type { PeerCalls } from "../../rpc/rpc.ts";
+import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
+import type { Rpc } from "../../rpc/rpc.ts";
 import { fateOfAnswer, pause, storedWithin } from "../../scheduling.ts";
 import { compareBytes } from "../../version/record.ts";
 import { ExchangeStopped, type PeerQuestions, readOrStop } from "./client.ts";
@@ -17,13 +17,12 @@ import { versionsOf } from "./server.ts";
  *
  * Invariant: a record counts as moved only after the receiving side has acknowledged it from stable storage.
  */
-export interface RecordMovesParts extends Pick<World, "timers" | "observer"> {
+export interface RecordMovesParts extends World {
   /** For writing. What it gets must go through this node's cache, if there is one. */
   readonly store: Pick<ReplicaStore, "store">;
   readonly ring: Pick<RingState, "current">;
   readonly merkle: MerkleStore;
-  readonly calls: PeerCalls;
-  readonly hash: Digester;
+  readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
 }
 
@@ -128,11 +127,16 @@ async function pushRecord(
 ) {
   for (let attempt = 1; ; attempt++) {
     const planned = parts.ring.current()!;
-    const terms = { timeoutMs: questions.timeoutMs(attempt), lane: "bulk", planned } as const;
+    const options = { timeoutMs: questions.timeoutMs(attempt), lane: "bulk" } as const;
     questions.tally.bytesSent += REPLICATE_HEADER_BYTES + record.length;
-    const answer = await askToStore(questions.peer, { position, record, keptFor: [] }, terms, parts);
+    const body = { position, record, keptFor: [] };
+    const { status, response } = await parts.rpc.call(questions.peer, REPLICATE, { planned, body }, options);
+    const answer: Stored =
+      response === undefined || isStale(response)
+        ? { ok: false, code: "storage_failed", message: response?.status ?? status }
+        : response;
     if (answer.ok) questions.tally.recordsPushed += 1;
-    const isSilence = !answer.ok && (answer.message === "lost" || answer.message === "not_sent");
+    const isSilence = status === "lost" || status === "not_sent";
     if (!isSilence || attempt === PUSH_ATTEMPTS_MAX || !parts.isReachable(questions.peer))
       return { position, answer };
     await pause(PUSH_PAUSE_MS * attempt, parts.timers);

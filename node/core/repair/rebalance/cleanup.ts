@@ -7,7 +7,6 @@ import {
   type ReplicaStore,
   type RowDigest,
 } from "../../ports/replica-store.ts";
-import type { World } from "../../ports/runtime.ts";
 import { keepersOf, type KeepersRing } from "../../ring/preference-list.ts";
 import { isGivenUp, type Ring } from "../../ring/ring.ts";
 import { pause, pauseBetweenMs, ROWS_PER_DROP_MIN, rowsOfNextDrop, storedWithin } from "../../scheduling.ts";
@@ -35,7 +34,7 @@ import { directionsOf, pushRecords, type RecordMovesParts, RowComparison } from 
  * under the ring that names these owners and not this node. That is checked in the same turn in which the
  * command leaves. Commands keep their order, so what arrives under a later ring stays.
  */
-export interface MisplacedCopiesParts extends PageParts, PeerQuestionsParts, Pick<World, "self"> {
+export interface MisplacedCopiesParts extends PageParts, PeerQuestionsParts {
   readonly ring: KeepersRing;
   /** For writing and removing. Both must go through this node's cache, if there is one. */
   readonly store: Pick<ReplicaStore, "store" | "oldestWriteAgeMs"> & MisplacedStore;
@@ -43,7 +42,7 @@ export interface MisplacedCopiesParts extends PageParts, PeerQuestionsParts, Pic
   readonly hasHints: () => boolean;
   /** Called at each look that finds rows or hints while they are given up. */
   readonly setCopiesAside: () => void;
-  readonly settings: Pick<NodeSettings, "antiEntropyIntervalMs" | "handoffIntervalMs">;
+  readonly settings: NodeSettings;
 }
 
 export interface MisplacedState {

@@ -1,6 +1,7 @@
+import * as Type from "typebox/type";
+import { type Infer, stringWhere } from "../../codec/schema.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { World } from "../../ports/runtime.ts";
-import type { ControlCalls, ControlMessage } from "../../ports/transport.ts";
 import {
   type Blocker,
   copiesMoved,
@@ -12,6 +13,8 @@ import {
 } from "../../reconfig/transitions.ts";
 import type { RingState } from "../../ring/preference-list.ts";
 import { isAdmitted, type Ring, type RingMember, votersOf } from "../../ring/ring.ts";
+import { empty, endpoint, json } from "../../rpc/endpoint.ts";
+import type { Rpc } from "../../rpc/rpc.ts";
 import type { NodeSettings } from "../../settings.ts";
 import { MisplacedCopies, type MisplacedCopiesParts, type MisplacedState } from "./cleanup.ts";
 import { Transfer, type TransferParts } from "./transfer.ts";
@@ -25,13 +28,13 @@ import { Transfer, type TransferParts } from "./transfer.ts";
  * Joining nodes and nodes that have left look too, so that they can answer how far the change is. But they
  * propose nothing.
  */
-export interface ChangeDriverParts extends Pick<World, "self" | "clock" | "timers" | "random" | "observer"> {
+export interface ChangeDriverParts extends World {
   readonly ring: RingState & {
     /** The id of this node's ring store. */
     ringStore(): string | undefined;
   };
-  readonly settings: Pick<NodeSettings, "readQuorum" | "writeQuorum">;
-  readonly calls: ControlCalls;
+  readonly settings: NodeSettings;
+  readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
   readonly isHealthy: (node: NodeId) => boolean;
   /** True if the node durably serves the epoch `acceptsFrom` of the change's ring, or a later one. */
@@ -70,6 +73,7 @@ export class ChangeDriver {
 
   constructor(parts: ChangeDriverParts) {
     this.#parts = parts;
+    parts.rpc.handle(REPORT, () => this.#ownReport());
   }
 
   /** Call it for each new ring, and once at the start. */
@@ -94,8 +98,7 @@ export class ChangeDriver {
     return this.#blockers.length;
   }
 
-  /** Answers a message of type REPORT. */
-  handleControl(): ControlMessage {
+  #ownReport(): ReportMessage {
     const { self, ring, equalWith } = this.#parts;
     const moves = this.#change?.movesOfNode.get(self) ?? [];
     return reportAnswer({ digest: ring.hash(), ringStore: ring.ringStore(), moves, equalWith });
@@ -157,15 +160,15 @@ export class ChangeDriver {
 
   /** Asks the nodes that gain copies, and those that decide after the flip. */
   async #reports({ ring, digest, movesOfNode }: UnderWay): Promise<Reports> {
-    const { self, calls, isReachable } = this.#parts;
+    const { self, rpc, isReachable } = this.#parts;
     const asked = new Set([...movesOfNode.keys(), ...votersAfterFlip(ring).map(({ id }) => id)]);
     const reports = [...asked].map(async (node) => {
       const isSilent = node !== self && !isReachable(node);
       const answer = isSilent
         ? undefined
         : node === self
-          ? this.handleControl()
-          : await calls.call(node, reportQuestion(digest), ANSWER_TIMEOUT_MS);
+          ? this.#ownReport()
+          : (await rpc.call(node, REPORT, undefined, { timeoutMs: ANSWER_TIMEOUT_MS })).response;
       return [node, parseReport(answer, digest, movesOfNode.get(node) ?? [])] as const;
     });
     return new Map(await Promise.all(reports));
@@ -224,22 +227,24 @@ function nextStep({ change }: Ring): Step {
 }
 
 /**
- * What a node says about its ring store, and about the copies that a change moves to it. The question is
- * `transfer.report {ring}`. The answer is the same with `ringStore` and `equal`: two hex digits for each
+ * What a node says about its ring store, and about the copies that a change moves to it. `equal` has
+ * two hex digits for each
  * partition that the node gains, in order. Bit i says that the node has become equal with the i-th owner
  * before the change. Both sides find that owner in the same ring document, which `ring` names by its digest.
  *
  * The node is asked, and does not report by itself. So an answer is about the disk that the node has now, and
  * about the process that answers.
  */
-export const REPORT = "transfer.report";
+const reportSchema = Type.Object({
+  ring: Type.String(),
+  ringStore: Type.String(),
+  equal: stringWhere(/^[0-9a-f]*$/, "hex digits"),
+});
+type ReportMessage = Infer<typeof reportSchema>;
+const REPORT = endpoint("transfer.report", empty, json(reportSchema), "control");
 
 /** `before` has at most 7 owners. */
 const DIGITS = 2;
-
-function reportQuestion(digest: string): ControlMessage {
-  return { type: REPORT, ring: digest };
-}
 
 export function reportAnswer({
   digest,
@@ -252,26 +257,23 @@ export function reportAnswer({
   /** To the node that reports, in order of partitions. */
   readonly moves: readonly PartitionMove[];
   readonly equalWith: (partition: number) => ReadonlySet<NodeId>;
-}): ControlMessage {
+}): ReportMessage {
   const equal = moves.map(({ partition, before }) => {
     const sources = equalWith(partition);
     const bits = before.reduce((sum, owner, i) => sum | (sources.has(owner) ? 1 << i : 0), 0);
     return bits.toString(16).padStart(DIGITS, "0");
   });
-  return { type: REPORT, ring: digest, ringStore: ringStore ?? "", equal: equal.join("") };
+  return { ring: digest, ringStore: ringStore ?? "", equal: equal.join("") };
 }
 
-/** Undefined for any other message. */
+/** Undefined unless the message describes these moves in this ring. */
 export function parseReport(
-  message: ControlMessage | undefined,
+  message: ReportMessage | undefined,
   digest: string,
   moves: readonly PartitionMove[],
 ): Report | undefined {
-  if (message?.type !== REPORT || message["ring"] !== digest) return undefined;
+  if (message?.ring !== digest || message.equal.length !== moves.length * DIGITS) return undefined;
   const { equal, ringStore } = message;
-  if (typeof ringStore !== "string") return undefined;
-  if (typeof equal !== "string" || equal.length !== moves.length * DIGITS || !/^[0-9a-f]*$/.test(equal))
-    return undefined;
   const sources = moves.map(({ partition, before }, index): [number, NodeId[]] => {
     const bits = Number.parseInt(equal.slice(index * DIGITS, (index + 1) * DIGITS), 16);
     return [partition, before.filter((_, i) => (bits & (1 << i)) !== 0)];
@@ -282,7 +284,7 @@ export function parseReport(
 /** What a node does with copies when the ring changes: gets them, reports its progress, gives them away. */
 export type RingTransfersParts = Omit<TransferParts, "dropsSettled"> &
   MisplacedCopiesParts &
-  Omit<ChangeDriverParts, "calls" | "equalWith"> & { readonly control: ChangeDriverParts["calls"] };
+  Omit<ChangeDriverParts, "equalWith">;
 
 export class RingTransfers {
   readonly #transfer: Transfer;
@@ -294,7 +296,6 @@ export class RingTransfers {
     this.#transfer = new Transfer({ ...parts, dropsSettled: () => this.#misplaced.settled() });
     this.#driver = new ChangeDriver({
       ...parts,
-      calls: parts.control,
       equalWith: (partition) => this.#transfer.equalWith(partition),
     });
   }
@@ -314,11 +315,6 @@ export class RingTransfers {
 
   disconnected(peer: NodeId): void {
     this.#transfer.disconnected(peer);
-  }
-
-  /** Answers a message whose type starts with "transfer.". */
-  handleControl(): ControlMessage {
-    return this.#driver.handleControl();
   }
 
   /** What the next step of the change under way waits for (driver.ts). */

@@ -19,9 +19,9 @@ import type { ExchangeLimits } from "../anti-entropy/exchange.ts";
  * that source and as many owners as the barrier needs had taken over the begin. The source was connected all
  * the time. And no row of this node was being removed.
  */
-export interface TransferParts extends Pick<World, "self" | "clock" | "timers" | "random" | "observer"> {
+export interface TransferParts extends World {
   readonly ring: RingState;
-  readonly settings: Pick<NodeSettings, "writeQuorum">;
+  readonly settings: NodeSettings;
   /** True if the node durably serves the begin of the change under way, or a later epoch. */
   readonly isFencing: (node: NodeId) => boolean;
   readonly isReachable: (peer: NodeId) => boolean;

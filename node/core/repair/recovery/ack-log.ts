@@ -1,5 +1,8 @@
+import { Check } from "typebox/schema";
+import * as Type from "typebox/type";
 import type { StorePoint } from "../../codec/codec.ts";
 import { decodeChecksummedJson, encodeChecksummedJson } from "../../codec/json.ts";
+import { dictionary, integer, randomIdSchema } from "../../codec/schema.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { Digester } from "../../ports/runtime.ts";
 
@@ -97,33 +100,16 @@ export function encodeAcknowledgements(memory: Acknowledgements, hash: Digester)
 /** Undefined if the file is corrupt. The node works without it. */
 export function decodeAcknowledgements(bytes: Uint8Array, hash: Digester): Acknowledgements | undefined {
   const nodes = decodeChecksummedJson(bytes, hash);
-  if (!isObject(nodes)) return undefined;
+  if (!Check(dictionary(storePointsSchema), nodes)) return undefined;
   const memory = new Acknowledgements();
   for (const [node, points] of Object.entries(nodes))
-    for (const point of storePoints(points)) memory.acknowledged(node as NodeId, point);
+    for (const point of points) memory.acknowledged(node as NodeId, point);
   return memory;
 }
 
-/** The well-formed ones, at most 64. What a peer sends is checked like what a file contains. */
-export function storePoints(value: unknown): StorePoint[] {
-  if (!Array.isArray(value)) return [];
-  return value.slice(0, POINTS_READ_MAX).flatMap((point: unknown) => storePoint(point) ?? []);
-}
-
-export function storePoint(value: unknown): StorePoint | undefined {
-  if (!isObject(value)) return undefined;
-  const { storeId, runId, sequence } = value;
-  if (!isId(storeId) || !isId(runId) || typeof sequence !== "number") return undefined;
-  return Number.isSafeInteger(sequence) && sequence >= 0 ? { storeId, runId, sequence } : undefined;
-}
-
-const POINTS_READ_MAX = 64;
-const ID = /^[0-9a-f]{16}$/;
-
-function isId(value: unknown): value is string {
-  return typeof value === "string" && ID.test(value);
-}
-
-function isObject(value: unknown): value is Record<string, unknown> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
-}
+export const storePointSchema = Type.Object({
+  storeId: randomIdSchema,
+  runId: randomIdSchema,
+  sequence: integer(0),
+});
+export const storePointsSchema = Type.Array(storePointSchema, { maxItems: 64 });

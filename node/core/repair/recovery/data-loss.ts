@@ -14,7 +14,7 @@ import { keepersOf, type KeepersRing } from "../../ring/preference-list.ts";
  * everything does. A node that told of the loss tells it again until this node says that it is whole. So a
  * crash before data.db is written loses nothing.
  */
-export interface OwnRecoveryParts extends Pick<World, "self" | "timers" | "random" | "observer"> {
+export interface OwnRecoveryParts extends World {
   readonly store: IdentityStore;
   readonly ring: KeepersRing;
   /** Asks anti-entropy to compare with this co-owner soon. */

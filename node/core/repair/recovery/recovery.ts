@@ -1,16 +1,25 @@
+import * as Type from "typebox/type";
 import type { StorePoint } from "../../codec/codec.ts";
+import type { Infer } from "../../codec/schema.ts";
 import type { NodeId } from "../../node-id.ts";
-import type { AcknowledgementStore, Digester, World } from "../../ports/runtime.ts";
-import type { ControlCalls, ControlMessage } from "../../ports/transport.ts";
+import type { AcknowledgementStore, World } from "../../ports/runtime.ts";
+import { endpoint, json } from "../../rpc/endpoint.ts";
+import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
+import type { Rpc } from "../../rpc/rpc.ts";
 import {
   Acknowledgements,
   decodeAcknowledgements,
   encodeAcknowledgements,
-  storePoint,
-  storePoints,
+  storePointSchema,
+  storePointsSchema,
 } from "./ack-log.ts";
 import { OwnRecovery, type OwnRecoveryParts } from "./data-loss.ts";
-import { CONFIRM_REFILL, ObsoleteCopies, type ObsoleteCopiesParts, parseClockReport } from "./stale-data.ts";
+import {
+  type ClockReport,
+  ObsoleteCopies,
+  type ObsoleteCopiesParts,
+  parseClockReport,
+} from "./stale-data.ts";
 
 /**
  * Amnesia: if a node's disk was lost, restored from an old copy or rolled back, the node does not know what
@@ -23,11 +32,23 @@ import { CONFIRM_REFILL, ObsoleteCopies, type ObsoleteCopiesParts, parseClockRep
 export interface RecoveryParts extends OwnRecoveryParts, Omit<ObsoleteCopiesParts, "recovery"> {
   readonly store: OwnRecoveryParts["store"] & ObsoleteCopiesParts["store"];
   readonly acknowledgements: AcknowledgementStore;
-  readonly hash: Digester;
   readonly isConnected: (peer: NodeId) => boolean;
 }
 
 const SAVE_INTERVAL_MS = 1_000;
+
+// `gc` is a ClockReport. It is validated separately, because an invalid one must close the stale-data gate.
+const seenRequestSchema = Type.Object({ points: storePointsSchema, gc: Type.Optional(Type.Unknown()) });
+const seenResponseSchema = Type.Object({
+  recovering: Type.Boolean(),
+  now: storePointSchema,
+  gc: Type.Optional(Type.Unknown()),
+  // Set while recovering: the digest of a ring in which the node has all the partitions that it owns.
+  hasOwnCopiesIn: Type.Optional(Type.String()),
+});
+
+/** Sends a peer the acknowledgments that it gave this node, and exchanges GC clocks with it. */
+export const SEEN = endpoint("recovery.seen", json(seenRequestSchema), json(seenResponseSchema), "control");
 
 export class Recovery {
   /** Finds databases that were restored from copies that are too old to count. */
@@ -48,8 +69,12 @@ export class Recovery {
     this.#peers = new PeerStores({
       ...parts,
       acknowledgements: () => this.#memory,
-      about: (peer) => ({ gc: this.copies.reportTo(peer) }),
-      heard: (peer, answer) => this.#heard(peer, answer),
+      reportTo: (peer) => this.copies.reportTo(peer),
+      heard: (peer, gc) => this.#heard(peer, gc),
+    });
+    parts.rpc.handle(SEEN, (request, from) => this.#handleSeen(request, from));
+    parts.rpc.onResponse(REPLICATE, (stored, from) => {
+      if (!isStale(stored) && stored.ok && stored.at !== undefined) this.acknowledged(from, stored.at);
     });
   }
 
@@ -85,23 +110,6 @@ export class Recovery {
 
   peerConnected(peer: NodeId): void {
     this.#peers.connected(peer);
-  }
-
-  /** Answers a message whose type starts with "recovery.". */
-  handleControl(from: NodeId, message: ControlMessage): ControlMessage {
-    if (message.type === CONFIRM_REFILL) return this.copies.confirmRefill(message);
-    if (message.type !== SEEN) return { type: "recovery.unknown" };
-    // Data is lost only between two processes, so a peer that is right knows of it at the first contact.
-    if (!this.#checkedPeers.has(from)) this.#own.told(storePoints(message["points"]), "peer");
-    this.#checkedPeers.add(from);
-    this.#heard(from, message);
-    const gc = this.copies.reportTo(from);
-    const mayBeStale = gc.isBehind || this.copies.isObsolete;
-    // If a peer hears "whole", it forgets what it remembers. So this node must first have written it down.
-    const recovering = this.isRecovering || !this.#own.isKept || mayBeStale;
-    const answer = { type: SEEN, recovering, now: this.#parts.store.point(), gc };
-    const hasOwnCopies = this.#own.hasOwnCopies && !mayBeStale;
-    return recovering && hasOwnCopies ? { ...answer, hasOwnCopiesIn: this.#parts.ring.hash() } : answer;
   }
 
   /** This node holds all that the peer held in these partitions. */
@@ -149,8 +157,22 @@ export class Recovery {
     return this.#own.partitionsLeft();
   }
 
-  #heard(peer: NodeId, message: ControlMessage): void {
-    const report = parseClockReport(message["gc"]);
+  #handleSeen(request: Infer<typeof seenRequestSchema>, from: NodeId): Infer<typeof seenResponseSchema> {
+    // Data is lost only between two processes, so a peer that is right knows of it at the first contact.
+    if (!this.#checkedPeers.has(from)) this.#own.told(request.points, "peer");
+    this.#checkedPeers.add(from);
+    this.#heard(from, request.gc);
+    const gc = this.copies.reportTo(from);
+    const mayBeStale = gc.isBehind || this.copies.isObsolete;
+    // If a peer hears "whole", it forgets what it remembers. So this node must first have written it down.
+    const recovering = this.isRecovering || !this.#own.isKept || mayBeStale;
+    const answer = { recovering, now: this.#parts.store.point(), gc };
+    const hasOwnCopies = this.#own.hasOwnCopies && !mayBeStale;
+    return recovering && hasOwnCopies ? { ...answer, hasOwnCopiesIn: this.#parts.ring.hash() } : answer;
+  }
+
+  #heard(peer: NodeId, gc: unknown): void {
+    const report = parseClockReport(gc);
     this.copies.heard(peer, report);
     if (report === undefined)
       this.#parts.observer.event({ kind: "peer_message_refused", peerId: peer, reason: "invalid GC clock" });
@@ -201,17 +223,15 @@ export class Recovery {
  * it is asked until it is whole. If it is whole, it is asked now and then. What it coordinates itself, it
  * acknowledges to no peer. If its disk went back in time, that would be missed.
  */
-export interface PeerStoresParts extends Pick<World, "timers"> {
-  readonly calls: ControlCalls;
+export interface PeerStoresParts extends World {
+  readonly rpc: Rpc;
   readonly acknowledgements: () => Acknowledgements;
   readonly isConnected: (peer: NodeId) => boolean;
-  /** What this node says about itself, beside what it remembers of the peer. */
-  readonly about: (peer: NodeId) => Omit<ControlMessage, "type">;
-  /** Gets what the peer says about itself. */
-  readonly heard: (peer: NodeId, answer: ControlMessage) => void;
+  readonly reportTo: (peer: NodeId) => ClockReport;
+  /** Receives the peer's unvalidated GC clock report. */
+  readonly heard: (peer: NodeId, gc: unknown) => void;
 }
 
-export const SEEN = "recovery.seen";
 const ANSWER_TIMEOUT_MS = 500;
 const AGAIN_MS = 250;
 const RECOVERING_AGAIN_MS = 1_000;
@@ -224,7 +244,7 @@ type Standing = "unasked" | "unknown" | "recovering" | "whole";
 export class PeerStores {
   readonly #parts: PeerStoresParts;
   readonly #standings = new Map<NodeId, Standing>();
-  readonly #ownCopiesIn = new Map<NodeId, unknown>();
+  readonly #ownCopiesIn = new Map<NodeId, string | undefined>();
   /** The connection on which each peer is asked. A later one makes the earlier question useless. */
   readonly #connections = new Map<NodeId, symbol>();
 
@@ -258,16 +278,16 @@ export class PeerStores {
 
   async #ask(peer: NodeId, connection: symbol): Promise<void> {
     const told = this.#parts.acknowledgements().pointsOf(peer);
-    const message = { type: SEEN, points: told, ...this.#parts.about(peer) };
-    const answer = await this.#parts.calls.call(peer, message, ANSWER_TIMEOUT_MS);
+    const request = { points: told, gc: this.#parts.reportTo(peer) };
+    const { response } = await this.#parts.rpc.call(peer, SEEN, request, { timeoutMs: ANSWER_TIMEOUT_MS });
     if (this.#connections.get(peer) !== connection) return;
-    if (answer === undefined) return this.#askAgain(peer, connection, AGAIN_MS);
-    this.#parts.heard(peer, answer);
-    const { recovering, now } = readAnswer(answer);
+    if (response === undefined) return this.#askAgain(peer, connection, AGAIN_MS);
+    const { recovering, now, gc, hasOwnCopiesIn } = response;
+    this.#parts.heard(peer, gc);
     this.#standings.set(peer, recovering ? "recovering" : "whole");
-    this.#ownCopiesIn.set(peer, answer["hasOwnCopiesIn"]);
+    this.#ownCopiesIn.set(peer, hasOwnCopiesIn);
     if (recovering) return this.#askAgain(peer, connection, RECOVERING_AGAIN_MS);
-    if (now !== undefined) this.#parts.acknowledgements().answered(peer, told, now);
+    this.#parts.acknowledgements().answered(peer, told, now);
     this.#askAgain(peer, connection, WHOLE_AGAIN_MS);
   }
 
@@ -277,9 +297,4 @@ export class PeerStores {
       void this.#ask(peer, connection);
     });
   }
-}
-
-/** A peer that does not understand the question knows of no loss. */
-function readAnswer({ recovering, now }: ControlMessage) {
-  return { recovering: recovering === true, now: storePoint(now) };
 }

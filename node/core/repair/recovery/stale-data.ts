@@ -1,16 +1,19 @@
+import { Check } from "typebox/schema";
+import * as Type from "typebox/type";
+import { integer } from "../../codec/schema.ts";
 import type { NodeId } from "../../node-id.ts";
 import {
   type DatabaseName,
   type IdentityStore,
   laterSeals,
-  parseSealClock,
   type SealClock,
   type VolumePart,
 } from "../../ports/database.ts";
 import type { World } from "../../ports/runtime.ts";
-import type { ControlCalls, ControlMessage } from "../../ports/transport.ts";
 import type { KeepersRing } from "../../ring/preference-list.ts";
 import { departedOf, standingOf } from "../../ring/ring.ts";
+import { endpoint, json } from "../../rpc/endpoint.ts";
+import type { Rpc } from "../../rpc/rpc.ts";
 import { pause } from "../../scheduling.ts";
 
 /**
@@ -32,10 +35,10 @@ import { pause } from "../../scheduling.ts";
  * Invariants: no row goes to a peer or comes from it before its clock was received and this node is not
  * behind it. A witness never takes `passed` from a single peer, so one wrong clock does not become two.
  */
-export interface ObsoleteCopiesParts extends Pick<World, "self" | "timers" | "observer"> {
+export interface ObsoleteCopiesParts extends World {
   readonly store: Pick<IdentityStore, "opened" | "rows" | "reachSeals">;
   readonly ring: KeepersRing;
-  readonly calls: ControlCalls;
+  readonly rpc: Rpc;
   readonly writeQuorum: number;
   readonly recovery: {
     readonly isRecovering: boolean;
@@ -63,15 +66,30 @@ export interface ClockReport {
   readonly isBehind: boolean;
 }
 
+const clockReportSchema = Type.Object({
+  clock: Type.Object({ reached: integer(0), passed: integer(0) }),
+  role: Type.Enum([...ROLES]),
+  isBehind: Type.Boolean(),
+});
+
 /** Undefined if the value is malformed or its clock is impossible. */
 export function parseClockReport(value: unknown): ClockReport | undefined {
-  const fields = (value ?? {}) as Partial<Record<keyof ClockReport, unknown>>;
-  const clock = parseSealClock(fields.clock);
-  const role = ROLES.find((each) => each === fields.role);
-  return clock && role && { clock, role, isBehind: fields.isBehind === true };
+  if (!Check(clockReportSchema, value)) return undefined;
+  const {
+    clock: { reached, passed },
+    role,
+    isBehind,
+  } = value;
+  return passed <= reached ? { clock: { reached, passed }, role, isBehind } : undefined;
 }
 
-export const CONFIRM_REFILL = "recovery.confirm_refill";
+/** Asks whether the peer can refill a node whose data missed GC round `round`. `ring` is the caller's digest. */
+const CONFIRM_REFILL = endpoint(
+  "recovery.confirm_refill",
+  json(Type.Object({ round: integer(0), ring: Type.String() })),
+  json(Type.Object({ isConfirmed: Type.Boolean() })),
+  "control",
+);
 const CONFIRM_TIMEOUT_MS = 1_000;
 const CONFIRM_RETRY_MS = 500;
 const DATABASES: readonly DatabaseName[] = ["data", "hints"];
@@ -97,6 +115,7 @@ export class ObsoleteCopies {
     this.#parts = parts;
     this.#clocks = parts.store.opened().seals;
     this.#accepted = laterSeals(this.#clocks.data, this.#clocks.hints);
+    parts.rpc.handle(CONFIRM_REFILL, ({ round, ring }) => ({ isConfirmed: this.#canRefill(round, ring) }));
   }
 
   /** The clock that this node reports to its peers. */
@@ -189,14 +208,6 @@ export class ObsoleteCopies {
     return (await this.#reach(clock)) ? reached : undefined;
   }
 
-  /** Handles `CONFIRM_REFILL`: confirms if this node can refill one whose data misses the given round. */
-  confirmRefill({ round, ring }: ControlMessage): ControlMessage {
-    const { ring: ownRing, recovery } = this.#parts;
-    const hasReached = typeof round === "number" && this.clock.reached >= round;
-    const isConfirmed = hasReached && !this.isExcluded && recovery.hasOwnCopies && ring === ownRing.hash();
-    return { type: CONFIRM_REFILL, isConfirmed };
-  }
-
   /**
    * An administrator accepts this node's data, whatever was deleted since: the clock advances so that no peer
    * is ahead of it. Idempotent. Returns false if the write failed.
@@ -210,6 +221,13 @@ export class ObsoleteCopies {
     this.#parts.observer.event({ kind: "obsolete_copies_kept", databases });
     this.evaluate();
     return true;
+  }
+
+  #canRefill(round: number, ringDigest: string): boolean {
+    const { ring, recovery } = this.#parts;
+    return (
+      this.clock.reached >= round && !this.isExcluded && recovery.hasOwnCopies && ringDigest === ring.hash()
+    );
   }
 
   #role(): Role {
@@ -335,7 +353,7 @@ export class ObsoleteCopies {
 
   /** Always false for a node without a ring, and for the only replica of a partition. */
   async #isRefillConfirmed(): Promise<boolean> {
-    const { self, ring, calls, writeQuorum } = this.#parts;
+    const { self, ring, rpc, writeQuorum } = this.#parts;
     const partitions = [...Array(ring.current()?.parameters.partitions ?? 0).keys()];
     const replicaSets = partitions
       .map((partition) => ring.preferenceList(partition).owners)
@@ -345,11 +363,11 @@ export class ObsoleteCopies {
       this.#waitsFor = [];
       return false;
     }
-    const request = { type: CONFIRM_REFILL, round: this.#missedRound, ring: ring.hash() };
+    const request = { round: this.#missedRound, ring: ring.hash() };
     const confirmed = new Set<NodeId>();
     const ask = async (peer: NodeId): Promise<void> => {
-      const response = await calls.call(peer, request, CONFIRM_TIMEOUT_MS);
-      if (response?.["isConfirmed"] === true) confirmed.add(peer);
+      const { response } = await rpc.call(peer, CONFIRM_REFILL, request, { timeoutMs: CONFIRM_TIMEOUT_MS });
+      if (response?.isConfirmed === true) confirmed.add(peer);
     };
     await Promise.all([...new Set(replicaSets.flat())].map(ask));
     const missing = replicaSets.flatMap((others) => {

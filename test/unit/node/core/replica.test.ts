@@ -1,16 +1,15 @@
 import { expect } from "chai";
-import { decode } from "../../../../node/core/codec/codec.ts";
-import { ByteBudget, type Footprint } from "../../../../node/core/memory-budget.ts";
+import { ByteBudget } from "../../../../node/core/memory-budget.ts";
 import type { CoreEvent } from "../../../../node/core/ports/events.ts";
 import type { ReplicaRead, ReplicaStore, Stored } from "../../../../node/core/ports/replica-store.ts";
-import { pageReadShape } from "../../../../node/core/ports/scan.ts";
 import { Replica } from "../../../../node/core/replica.ts";
-import { FORMED, type Ring } from "../../../../node/core/ring/ring.ts";
-import { decodeReplicaRead, decodeStale, decodeStored } from "../../../../node/core/rpc/messages.ts";
+import { FORMED, type Ring, type RingNumber } from "../../../../node/core/ring/ring.ts";
+import { PAGE, READ, REPLICATE } from "../../../../node/core/rpc/replica-endpoints.ts";
 import { emptyPage } from "./coordinator/coordinator-rig.ts";
 import { join } from "./reconfig/change-scenes.ts";
 import { changed } from "./reconfig/changed-rings.ts";
 import { member, membersOf, nodeId, ringOf } from "./reconfig/made-ring.ts";
+import { DirectRpc, idleWorld } from "./rpc/rpc-fixtures.ts";
 
 const settled = ringOf({ members: membersOf(4), partitions: 64 });
 const { transfer, flipped, ended } = changed(settled, join(member(4)));
@@ -37,11 +36,13 @@ class ReplicaRig implements Pick<ReplicaStore, "store" | "read"> {
   onDisk: () => void = () => undefined;
   ring: Ring | undefined;
   found: ReplicaRead = { status: "not_found" };
-  readonly replica: Replica;
+  readonly rpc = new DirectRpc(undefined, { budget: new ByteBudget(1_000) });
 
   constructor(ring: Ring | undefined) {
     this.ring = ring;
-    this.replica = new Replica({
+    new Replica({
+      ...idleWorld,
+      rpc: this.rpc,
       ring: {
         current: () => this.ring,
         isMember: () => this.isMember,
@@ -71,20 +72,24 @@ class ReplicaRig implements Pick<ReplicaStore, "store" | "read"> {
   }
 
   /** The answers to a write and to a read that were planned by this ring. */
-  async answers(planned: Pick<Ring, "generation" | "epoch">): Promise<unknown[]> {
-    const toWrite = await this.replica.replicate(FROM, write, planned);
-    const toRead = await this.replica.read(FROM, query, planned);
-    return [decodeStale(toWrite) ?? decodeStored(toWrite), decodeStale(toRead) ?? decodeReplicaRead(toRead)];
+  async answers(planned: RingNumber): Promise<unknown[]> {
+    return [await this.toWrite(planned), await this.toRead(planned)];
+  }
+
+  async toWrite(planned: RingNumber) {
+    return (await this.rpc.serve(FROM, REPLICATE, { planned, body: write })).response;
+  }
+
+  async toRead(planned: RingNumber) {
+    return (await this.rpc.serve(FROM, READ, { planned, body: query })).response;
   }
 }
 
 const SERVED = [{ ok: true }, { status: "not_found" }];
 
-function stale({ generation, epoch }: Ring): unknown[] {
-  return [
-    { generation, epoch },
-    { generation, epoch },
-  ];
+function stale({ generation, epoch }: RingNumber): unknown[] {
+  const response = { status: "stale", theirs: { generation, epoch } };
+  return [response, response];
 }
 
 describe("replica", () => {
@@ -103,10 +108,9 @@ describe("replica", () => {
   });
 
   it("refuses what an older generation planned", async () => {
-    expect(await new ReplicaRig({ ...settled, generation: 1, epoch: 1 }).answers(settled)).to.deep.equal([
-      { generation: 1, epoch: 1 },
-      { generation: 1, epoch: 1 },
-    ]);
+    expect(await new ReplicaRig({ ...settled, generation: 1, epoch: 1 }).answers(settled)).to.deep.equal(
+      stale({ generation: 1, epoch: 1 }),
+    );
   });
 
   it("takes a later ring over from who planned by it, before it answers", async () => {
@@ -127,34 +131,29 @@ describe("replica", () => {
   it("acknowledges and shows nothing by a ring that it stopped to accept while the disk was busy", async () => {
     const rig = new ReplicaRig(settled);
     rig.onDisk = () => (rig.ring = transfer);
-    expect(decodeStale(await rig.replica.replicate(FROM, write, settled))).to.include({
-      epoch: transfer.epoch,
-    });
+    expect(await rig.toWrite(settled)).to.deep.equal(stale(transfer)[0]);
     rig.onDisk = () => (rig.ring = flipped);
-    expect(decodeStale(await rig.replica.read(FROM, query, transfer))).to.include({ epoch: flipped.epoch });
+    expect(await rig.toRead(transfer)).to.deep.equal(stale(flipped)[0]);
   });
 
   it("lists rows for a scan by the same rules, and none while it recovers", async () => {
     const rig = new ReplicaRig(transfer);
     const asked = { ranges: [], bucket: undefined, prefix: new Uint8Array(0), rowsMax: 1, bytesMax: 1 };
-    const list = (planned: Ring) => rig.replica.list(FROM, asked, planned);
-    expect(decodeStale(await list(settled))).to.include({ epoch: transfer.epoch });
-    expect(decode(pageReadShape, await list(transfer))).to.deep.equal(emptyPage);
+    const list = async (planned: Ring) =>
+      (await rig.rpc.serve(FROM, PAGE, { planned, body: asked })).response;
+    expect(await list(settled)).to.deep.equal(stale(transfer)[0]);
+    expect(await list(transfer)).to.deep.equal(emptyPage);
     rig.isVoter = false;
-    expect(decode(pageReadShape, await list(transfer))).to.include({ status: "failed" });
+    expect(await list(transfer)).to.include({ status: "failed" });
   });
 
   it("gives no record for which it has no room until the reply has left", async () => {
     const rig = new ReplicaRig(settled);
     rig.found = { status: "found", record: new Uint8Array(300), digest: new Uint8Array(16), keptFor: [] };
-    const budget = new ByteBudget(1_000);
-    const footprints = Array.from({ length: 5 }, () => budget.open());
-    const read = async (footprint: Footprint) =>
-      decodeReplicaRead(await rig.replica.read(FROM, query, FORMED, footprint)).status;
-    const answers = await Promise.all(footprints.map(read));
+    const read = async () => (await rig.toRead(FORMED))?.status;
+    const answers = await Promise.all(Array.from({ length: 5 }, read));
     expect(answers).to.deep.equal(["found", "found", "found", "failed", "failed"]);
-    for (const footprint of footprints) footprint.release();
-    expect(await read(budget.open())).to.equal("found");
+    expect(await read()).to.equal("found");
   });
 
   it("refuses once it has left the ring", async () => {

@@ -5,9 +5,9 @@ import type { AccessRules, Anonymous } from "../../../../../node/core/auth/acl.t
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { AccessStore } from "../../../../../node/core/ports/runtime.ts";
-import type { ControlMessage } from "../../../../../node/core/ports/transport.ts";
 import { simulatedHash } from "../../../../simulator/world/simulated-hash.ts";
 import { nodeId } from "../reconfig/made-ring.ts";
+import { DirectRpc, idleWorld } from "../rpc/rpc-fixtures.ts";
 
 export const PASSWORD = "a-password-of-more-than-32-characters";
 export const OTHER_PASSWORD = "another-password-of-32-characters-or-more";
@@ -58,22 +58,29 @@ export interface AccessNode {
 /** Keepers that reach each other at once, as JSON. `gossip` tells all what the others have. */
 export class AccessRig {
   readonly nodes: AccessNode[] = [];
+  readonly #rpcs = new Map<NodeId, DirectRpc>();
 
   add({ anonymous = "write" }: { anonymous?: Anonymous } = {}): AccessNode {
     const id = nodeId(this.nodes.length);
     const store = new MemoryAccessStore();
     const events: CoreEvent[] = [];
-    const make = (): AccessKeeper =>
-      new AccessKeeper({
+    const make = (): AccessKeeper => {
+      const rpc = new DirectRpc((to, deliver) =>
+        this.#reaches(node, to) ? deliver(this.#rpcs.get(to)!, id) : undefined,
+      );
+      this.#rpcs.set(id, rpc);
+      return new AccessKeeper({
+        ...idleWorld,
         store,
         anonymous,
         hash: simulatedHash,
         random: new CryptoRandom(),
         observer: { event: (event) => void events.push(event) },
-        calls: { call: (to) => Promise.resolve(this.#ask(node, to)) },
+        rpc,
         others: () => this.#others(node),
         tellAll: () => this.gossip(),
       });
+    };
     const restart = (): void => {
       node.keeper = make();
       node.keeper.load();
@@ -104,9 +111,8 @@ export class AccessRig {
     });
   }
 
-  #ask(from: AccessNode, to: NodeId): ControlMessage | undefined {
+  #reaches(from: AccessNode, to: NodeId): boolean {
     const other = this.nodes.find(({ id }) => id === to)!;
-    if (other.isAway || other.isMute || from.isAway) return undefined;
-    return JSON.parse(JSON.stringify(other.keeper.handleControl())) as ControlMessage;
+    return !(other.isAway || other.isMute || from.isAway);
   }
 }

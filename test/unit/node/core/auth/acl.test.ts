@@ -98,22 +98,25 @@ const withPassword = (password: unknown): unknown => user([], { passwords: [pass
 
 describe("access-check", () => {
   const refused: Readonly<Record<string, [value: unknown, message: string]>> = {
-    "a list": [[], "the document: [] is not an object"],
+    "a list": [[], "document: must be object"],
     "a misspelt field": [{ anonymos: "none", users: {} }, 'unknown field "anonymos"'],
-    "a missing field": [{ users: {} }, "anonymous: undefined is not none, read or write"],
+    "a missing field": [{ users: {} }, "anonymous: is missing"],
     "no users": [{ anonymous: "none" }, "users: is missing"],
-    "the user that always exists": [{ anonymous: "none", users: { cluster: {} } }, "cluster always exists"],
+    "the user that always exists": [
+      { anonymous: "none", users: { cluster: { passwords, buckets: [] } } },
+      "cluster always exists",
+    ],
     "a name that Basic cannot carry": [
-      { anonymous: "none", users: { "a:b": {} } },
+      { anonymous: "none", users: { "a:b": { passwords, buckets: [] } } },
       'the name "a:b" is not 1 to 320',
     ],
     "a user without a password": [
       user([], { passwords: [] }),
-      "users.shop.passwords: is not a list of 1 to 8",
+      "users.shop.passwords: must not have fewer than 1 items",
     ],
     "a password in clear": [
       withPassword({ sha256: "secret" }),
-      "users.shop.passwords[0].sha256: is not the SHA-256",
+      "users.shop.passwords[0].sha256: must be the SHA-256",
     ],
     "an end without a zone": [
       withPassword({ ...passwords[0], until: "2030-01-01T00:00:00" }),
@@ -121,15 +124,20 @@ describe("access-check", () => {
     ],
     "an end that no calendar has": [
       withPassword({ ...passwords[0], until: "2030-13-01T00:00:00Z" }),
-      "is not a time in UTC",
+      "must be a time in UTC",
     ],
     "an empty bucket": [user([{ name: "", can: ["read"] }]), "users.shop.buckets[0].name"],
-    "a bucket that is too long": [
-      user([{ name: "é".repeat(128), can: ["read"] }]),
-      "is not a text of 1 to 255",
+    "a bucket that is too long": [user([{ name: "é".repeat(128), can: ["read"] }]), "must be 1 to 255 bytes"],
+    "an unknown field of a user": [user([], { deny: [] }), 'users.shop: unknown field "deny"'],
+    "a malformed user whose name has a line break": [
+      { anonymous: "none", users: { "a\nb": null } },
+      "must be object",
     ],
-    "no rights": [user([{ name: "a", can: [] }]), "users.shop.buckets[0].can: is not a list of 1 to 2"],
-    "an unknown right": [user([{ name: "a", can: ["admin"] }]), '"admin" is neither read nor write'],
+    "no rights": [
+      user([{ name: "a", can: [] }]),
+      "users.shop.buckets[0].can: must not have fewer than 1 items",
+    ],
+    "an unknown right": [user([{ name: "a", can: ["admin"] }]), "can[0]: must be one of read, write"],
   };
   for (const [what, [value, message]] of Object.entries(refused))
     it(`refuses ${what}, and names the field`, () => {

@@ -1,7 +1,11 @@
 import { KeyedHash } from "../../../../../node/adapters/runtime.ts";
 import { ClusterSecret } from "../../../../../node/adapters/secret.ts";
 import { Coordinator } from "../../../../../node/core/coordinator/coordinator.ts";
-import { encodeForwarded } from "../../../../../node/core/coordinator/forward.ts";
+import {
+  FORWARD,
+  type ForwardedMessage,
+  type Outcome,
+} from "../../../../../node/core/coordinator/forward.ts";
 import type { PutRequest, RequestOptions } from "../../../../../node/core/coordinator/types.ts";
 import type { Footprint } from "../../../../../node/core/memory-budget.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
@@ -29,19 +33,29 @@ import {
   type RingMember,
   type RingNumber,
 } from "../../../../../node/core/ring/ring.ts";
+import type { Codec } from "../../../../../node/core/rpc/endpoint.ts";
+import { decodeEnvelope, encodeResponse } from "../../../../../node/core/rpc/messages.ts";
 import {
-  decodeMessage,
-  encodeReplicaRead,
-  encodeStale,
-  encodeStored,
-  type PeerRequest,
-} from "../../../../../node/core/rpc/messages.ts";
-import { PeerCalls } from "../../../../../node/core/rpc/rpc.ts";
+  PAGE,
+  type Planned,
+  READ,
+  type ReadRequest,
+  REPLICATE,
+  type ReplicateRequest,
+} from "../../../../../node/core/rpc/replica-endpoints.ts";
+import type { Rpc } from "../../../../../node/core/rpc/rpc.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { applyCoordinated } from "../../../../../node/core/storage/writer/apply.ts";
 import type { Expiry } from "../../../../../node/core/version/record.ts";
 import { ActorMint, emptyCoverage, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 import { ringOf } from "../reconfig/made-ring.ts";
+import { createRpc, endpointOf, requestOf } from "../rpc/rpc-fixtures.ts";
+
+type PeerRequest =
+  | ({ readonly kind: "replicate" } & Planned<ReplicateRequest>)
+  | ({ readonly kind: "read" } & Planned<ReadRequest>)
+  | ({ readonly kind: "page" } & Planned<PageQuery>)
+  | ({ readonly kind: "forward" } & Planned<ForwardedMessage>);
 
 /** A request that the coordinator sent to a peer. It has no answer yet. */
 export interface SentRequest {
@@ -74,7 +88,7 @@ export class CoordinatorRig implements ReplicaStore, PageStore {
   catchUp: (number: RingNumber) => Promise<void> = (number) => this.#catchUp(number);
   readonly self: NodeId;
   readonly coordinator: Coordinator;
-  readonly calls: PeerCalls;
+  readonly rpc: Rpc;
   readonly events: CoreEvent[] = [];
   readonly unreachable = new Set<NodeId>();
   /** Nodes that this node believes to be recovering. */
@@ -117,11 +131,9 @@ export class CoordinatorRig implements ReplicaStore, PageStore {
     const transport = {
       send: (to: NodeId, message: Uint8Array) => this.#send(to, message),
       isConnected: isHealthy,
-      onMessage: () => undefined,
-      onPeer: () => undefined,
     };
     const random = { bytes: (length: number) => new Uint8Array(length), below: () => 7 };
-    this.calls = new PeerCalls({ transport, clock, timers, observer, random, callsPerPeerMax: 100 });
+    this.rpc = createRpc({ transport, clock, timers, observer, random, maxCallsPerPeer: 100 });
     this.coordinator = new Coordinator({
       self: this.self,
       random,
@@ -137,7 +149,7 @@ export class CoordinatorRig implements ReplicaStore, PageStore {
       },
       store: this,
       pages: this,
-      calls: this.calls,
+      rpc: this.rpc,
       clusterTimeMs: clock.wallMs,
       ttlMarginMs: () => 0,
       clock,
@@ -163,8 +175,8 @@ export class CoordinatorRig implements ReplicaStore, PageStore {
   }
 
   /** Accepts a request that another node hands on. */
-  accept(from: NodeId, body: Uint8Array, planned: RingNumber = FORMED): Promise<Uint8Array> {
-    return this.coordinator.forwarder.accept(from, body, planned);
+  accept(from: NodeId, body: ForwardedMessage, planned: RingNumber = FORMED): Promise<Outcome> {
+    return this.coordinator.forwarder.accept({ planned, body }, from);
   }
 
   /** The i-th node of the preference list: owners, then fallbacks. */
@@ -214,21 +226,26 @@ export class CoordinatorRig implements ReplicaStore, PageStore {
     return this.#sent.splice(0);
   }
 
-  async reply({ to, call }: SentRequest, body: Uint8Array): Promise<void> {
-    this.calls.replied(to, call, body);
+  /** Responds to a forwarded request. */
+  async reply(request: SentRequest, outcome: Outcome): Promise<void> {
+    await this.respond(request, FORWARD.response, outcome);
+  }
+
+  async respond<T>({ to, call }: SentRequest, codec: Codec<T>, response: NoInfer<T>): Promise<void> {
+    this.rpc.receive(to, encodeResponse(codec, call, response), "foreground");
     await settled();
   }
 
   async ack(request: SentRequest): Promise<void> {
-    await this.reply(request, encodeStored({ ok: true }));
+    await this.respond(request, REPLICATE.response, { ok: true });
   }
 
   async refuse(request: SentRequest, theirs: RingNumber): Promise<void> {
-    await this.reply(request, encodeStale(theirs));
+    await this.respond(request, REPLICATE.response, { status: "stale", theirs });
   }
 
   async show(request: SentRequest, read: ReplicaRead): Promise<void> {
-    await this.reply(request, encodeReplicaRead(read));
+    await this.respond(request, READ.response, read);
   }
 
   async advance(ms: number): Promise<void> {
@@ -268,8 +285,10 @@ export class CoordinatorRig implements ReplicaStore, PageStore {
 
   #send(to: NodeId, message: Uint8Array): boolean {
     if (this.unreachable.has(to) || this.full.has(to) || to === this.self) return false;
-    const decoded = decodeMessage(message);
-    if (decoded.kind === "request") this.#sent.push({ to, call: decoded.call, request: decoded.request });
+    const kind = endpointOf(message) as PeerRequest["kind"];
+    const endpoint = { replicate: REPLICATE, read: READ, page: PAGE, forward: FORWARD }[kind] as typeof READ;
+    const request = { kind, ...requestOf(endpoint, message) } as PeerRequest;
+    this.#sent.push({ to, call: decodeEnvelope(message).call, request });
     return true;
   }
 
@@ -286,7 +305,7 @@ const OWN_ACTOR = "00000000000000aa";
 const PEER_ACTOR = "00000000000000bb";
 
 /** A put as another node hands it on. */
-export function forwardedPut(text: string, options: Partial<RequestOptions> = {}): Uint8Array {
+export function forwardedPut(text: string, options: Partial<RequestOptions> = {}): ForwardedMessage {
   const request = {
     ...CART,
     requestId: text,
@@ -299,7 +318,7 @@ export function forwardedPut(text: string, options: Partial<RequestOptions> = {}
     value: utf8.encode(text),
     contentType: "",
   };
-  return encodeForwarded({ operation: "write", request }, { sentAtMs: 0, beginWithinMs: 40 });
+  return { operation: "write", request, timing: { sentAtMs: 0, beginWithinMs: 40 } };
 }
 
 /** The result of a write on a sound disk that does not have the key. */

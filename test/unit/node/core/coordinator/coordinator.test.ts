@@ -1,10 +1,4 @@
 import { expect } from "chai";
-import {
-  decodeForwarded,
-  decodeOutcome,
-  encodeForwarded,
-  encodeOutcome,
-} from "../../../../../node/core/coordinator/forward.ts";
 import type { Failure, FailureCode } from "../../../../../node/core/coordinator/types.ts";
 import { membersOf } from "../reconfig/made-ring.ts";
 import { CART, CoordinatorRig, type SentRequest } from "./coordinator-rig.ts";
@@ -15,10 +9,10 @@ function failed(code: FailureCode, maybeApplied = false): Failure {
 
 function forwarded({ request }: SentRequest) {
   if (request.kind !== "forward") throw new Error(`a ${request.kind} request`);
-  return decodeForwarded(request.body);
+  return request.body;
 }
 
-function forwardBody({ request }: SentRequest): Uint8Array {
+function forwardBody({ request }: SentRequest) {
   if (request.kind !== "forward") throw new Error(`a ${request.kind} request`);
   return request.body;
 }
@@ -29,10 +23,10 @@ describe("coordinator", () => {
       const rig = new CoordinatorRig({ at: 4, members: membersOf(5) });
       const put = rig.put("v");
       const [first] = await rig.sent();
-      await rig.reply(first!, encodeOutcome(failed(code)));
+      await rig.reply(first!, failed(code));
       const [second] = await rig.sent();
       expect([first!.to, second?.to], code).to.deep.equal([rig.node(0), rig.node(1)]);
-      await rig.reply(second!, encodeOutcome({ kind: "written", context: new Uint8Array(0) }));
+      await rig.reply(second!, { kind: "written", context: new Uint8Array(0) });
       expect((await put).kind).to.equal("written");
     }
   });
@@ -41,10 +35,10 @@ describe("coordinator", () => {
     const rig = new CoordinatorRig({ at: 4, members: membersOf(5) });
     const put = rig.put("v");
     const [first] = await rig.sent();
-    await rig.reply(first!, encodeOutcome(failed("storage_failed", true)));
+    await rig.reply(first!, failed("storage_failed", true));
     const [second] = await rig.sent();
     expect(second?.to).to.equal(rig.node(1));
-    await rig.reply(second!, encodeOutcome({ kind: "written", context: new Uint8Array(0) }));
+    await rig.reply(second!, { kind: "written", context: new Uint8Array(0) });
     expect((await put).kind).to.equal("written");
   });
 
@@ -53,7 +47,7 @@ describe("coordinator", () => {
     const put = rig.put("v");
     const [first] = await rig.sent();
     const outcome = failed("too_many_siblings");
-    await rig.reply(first!, encodeOutcome(outcome));
+    await rig.reply(first!, outcome);
     expect(await put).to.deep.equal(outcome);
     expect(await rig.sent()).to.deep.equal([]);
   });
@@ -75,7 +69,7 @@ describe("coordinator", () => {
     const [sent] = await rig.sent();
     expect(forwarded(sent!).request.options.timeoutMs).to.equal(950);
     await rig.advance(951);
-    await rig.reply(sent!, encodeOutcome(failed("too_many_siblings")));
+    await rig.reply(sent!, failed("too_many_siblings"));
     expect(await put).to.include({ code: "too_many_siblings" });
   });
 
@@ -88,7 +82,7 @@ describe("coordinator", () => {
     expect(owner.coordinator.forwarder.heard(from, asked.nowMs)).to.equal(0);
     await owner.advance(10_000);
     expect(owner.coordinator.forwarder.heard(from, asked.nowMs), "how old the message is").to.equal(10_000);
-    const late = decodeOutcome(await owner.accept(from, forwardBody(sent!)));
+    const late = await owner.accept(from, forwardBody(sent!));
     expect(late).to.include({ code: "overloaded", maybeApplied: false });
     expect(await owner.sent(), "nothing was written").to.deep.equal([]);
 
@@ -111,12 +105,12 @@ describe("coordinator", () => {
       await owner.advance(lateMs);
       const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: 950 };
       const get = { operation: "get", request: { ...CART, requestId: "get", options } } as const;
-      const body = encodeForwarded(get, { sentAtMs: 0, beginWithinMs: 75 });
+      const body = { ...get, timing: { sentAtMs: 0, beginWithinMs: 75 } } as const;
       const answer = owner.accept(from, body);
       expect((await owner.sent()).length, `${lateMs} ms late`).to.equal(isBegun ? 1 : 0);
       await owner.advance(950 - lateMs);
       const code = isBegun ? "quorum_unreachable" : "overloaded";
-      expect(decodeOutcome(await answer), `${lateMs} ms late`).to.include({ code });
+      expect(await answer, `${lateMs} ms late`).to.include({ code });
     }
   });
 
@@ -147,11 +141,11 @@ describe("coordinator", () => {
     const put = asked.put("v");
     const [sent] = await asked.sent();
     const answer = await owner.accept(asked.self, forwardBody(sent!));
-    expect(decodeOutcome(answer)).to.include({ code: "overloaded", maybeApplied: false });
+    expect(answer).to.include({ code: "overloaded", maybeApplied: false });
     await asked.reply(sent!, answer);
     const [next] = await asked.sent();
     expect(next).to.include({ to: asked.node(1) });
-    await asked.reply(next!, encodeOutcome({ kind: "written", context: new Uint8Array(1) }));
+    await asked.reply(next!, { kind: "written", context: new Uint8Array(1) });
     expect((await put).kind).to.equal("written");
   });
 
@@ -181,7 +175,7 @@ describe("coordinator", () => {
     void rig.put("v");
     const [sent] = await rig.sent();
     expect(sent).to.include({ to: rig.node(1) });
-    const refused = decodeOutcome(await rig.accept(rig.node(4), forwardBody(sent!)));
+    const refused = await rig.accept(rig.node(4), forwardBody(sent!));
     expect(refused).to.include({ code: "overloaded", maybeApplied: false });
   });
 });

@@ -1,17 +1,22 @@
 import { expect } from "chai";
-import { MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
+import { ByteReader, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import {
-  decodeForwarded,
-  decodeOutcome,
-  encodeForwarded,
-  encodeOutcome,
+  FORWARD,
   type ForwardedRequest,
   MessageAges,
+  type Outcome,
 } from "../../../../../node/core/coordinator/forward.ts";
 import type { HandedName } from "../../../../../node/core/coordinator/put.ts";
 import type { Failure, FailureCode } from "../../../../../node/core/coordinator/types.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { FORMED, positionOf } from "../../../../../node/core/ring/ring.ts";
+import {
+  decodeBody,
+  encodeRequest,
+  encodeResponse,
+  RESPONSE_HEADER_BYTES,
+} from "../../../../../node/core/rpc/messages.ts";
+import { REPLICATE } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { openContext } from "../../../../../node/core/version/context.ts";
 import {
@@ -21,9 +26,10 @@ import {
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
 import { membersOf } from "../reconfig/made-ring.ts";
-import { CART, CoordinatorRig, hash, type SentRequest, shownCopy } from "./coordinator-rig.ts";
+import { requestOf } from "../rpc/rpc-fixtures.ts";
+import { CART, CoordinatorRig, forwardedPut, hash, type SentRequest, shownCopy } from "./coordinator-rig.ts";
 
-const written = encodeOutcome({ kind: "written", context: new Uint8Array(0) });
+const written: Outcome = { kind: "written", context: new Uint8Array(0) };
 
 function failed(code: FailureCode, maybeApplied = false): Failure {
   return { kind: "failed", code, message: code, maybeApplied, context: new Uint8Array(0) };
@@ -35,11 +41,11 @@ function forwards(sent: readonly SentRequest[]): SentRequest[] {
 
 function requestIdOf({ request }: SentRequest): string {
   if (request.kind !== "forward") throw new Error(`a ${request.kind} request`);
-  return decodeForwarded(request.body).request.requestId;
+  return request.body.request.requestId;
 }
 
 function handedOf({ request }: SentRequest): HandedName {
-  const asked = request.kind === "forward" ? decodeForwarded(request.body) : undefined;
+  const asked = request.kind === "forward" ? request.body : undefined;
   if (asked?.operation !== "write") throw new Error(`a ${request.kind} request`);
   return asked.request.handed;
 }
@@ -52,9 +58,8 @@ async function rigOutside(): Promise<CoordinatorRig> {
 }
 
 async function forwardAnswered(rig: CoordinatorRig): Promise<void> {
-  const request = { kind: "forward", body: new Uint8Array(1), planned: FORMED } as const;
-  void rig.calls.call(rig.node(0), request, { timeoutMs: 1_000, lane: "foreground" });
-  for (const sent of await rig.sent()) await rig.reply(sent, new Uint8Array(1));
+  void rig.rpc.call(rig.node(0), FORWARD, { planned: FORMED, body: forwardedPut("v") }, { timeoutMs: 1_000 });
+  for (const sent of await rig.sent()) await rig.reply(sent, written);
 }
 
 describe("request route", () => {
@@ -149,11 +154,12 @@ describe("request route", () => {
     const bytes = new Uint8Array(16);
     const limits = { timeoutMs: 60_000, lane: "foreground" } as const;
     const body = { position: bytes, record: bytes, keptFor: [] };
-    void rig.calls.call(rig.node(0), { kind: "replicate", body, planned: FORMED }, limits);
-    void rig.calls.call(rig.node(0), { kind: "forward", body: bytes, planned: FORMED }, limits);
+    void rig.rpc.call(rig.node(0), REPLICATE, { body, planned: FORMED }, limits);
+    void rig.rpc.call(rig.node(0), FORWARD, { body: forwardedPut("v"), planned: FORMED }, limits);
     const slow = await rig.sent();
     await rig.advance(2_000);
-    for (const request of slow) await rig.ack(request);
+    await rig.ack(slow[0]!);
+    await rig.reply(slow[1]!, written);
 
     const startMs = rig.nowMs;
     let endMs = Infinity;
@@ -177,7 +183,7 @@ describe("request route", () => {
     void rig.put("v");
     const [get] = await rig.sent();
     await rig.advance(30);
-    await rig.reply(get!, encodeOutcome(failed("quorum_unreachable")));
+    await rig.reply(get!, failed("quorum_unreachable"));
     await rig.advance(35);
     expect(forwards(await rig.sent()), "40 ms have passed").to.deep.equal([]);
     await rig.advance(20);
@@ -193,9 +199,10 @@ describe("request route", () => {
     expect(rig.probed).to.deep.equal([rig.node(0)]);
     for (let ms = 25; ms < 885; ms += 20) {
       const body = { position: bytes, record: bytes, keptFor: [] };
-      void rig.calls.call(
+      void rig.rpc.call(
         rig.node(0),
-        { kind: "replicate", body, planned: FORMED },
+        REPLICATE,
+        { body, planned: FORMED },
         { timeoutMs: 60_000, lane: "foreground" },
       );
       const asked = await rig.sent();
@@ -228,7 +235,7 @@ describe("request route", () => {
     const put = rig.put("v");
     const [second] = await rig.sent();
     expect(second!.to).to.equal(rig.node(1));
-    rig.calls.disconnected(rig.node(1));
+    rig.rpc.disconnected(rig.node(1));
     const [third] = await rig.sent();
     expect(third!.to).to.equal(rig.node(2));
     await rig.reply(third!, written);
@@ -245,8 +252,8 @@ describe("request route", () => {
     const [first] = await rig.sent();
     await rig.advance(40);
     const [second] = await rig.sent();
-    await rig.reply(second!, encodeOutcome(failed("read_only")));
-    rig.calls.disconnected(first!.to);
+    await rig.reply(second!, failed("read_only"));
+    rig.rpc.disconnected(first!.to);
     expect(await put).to.include({ code: "coordinator_lost", maybeApplied: true });
   });
 
@@ -262,7 +269,7 @@ describe("request route", () => {
       const receivers = [];
       for (let [request] = await rig.sent(); request !== undefined; [request] = await rig.sent()) {
         receivers.push(request.to);
-        await rig.reply(request, encodeOutcome(failed(code)));
+        await rig.reply(request, failed(code));
       }
       expect(receivers).to.deep.equal(Array.from({ length: tried }, (_, i) => rig.node(i + 1)));
       expect(await put).to.include({ code });
@@ -275,7 +282,7 @@ describe("request route", () => {
     await rig.sent();
     await rig.advance(40);
     const [second] = await rig.sent();
-    await rig.reply(second!, encodeOutcome(failed("too_many_siblings")));
+    await rig.reply(second!, failed("too_many_siblings"));
     expect(await put).to.include({ code: "too_many_siblings", maybeApplied: true });
   });
 
@@ -285,8 +292,8 @@ describe("request route", () => {
     const [first] = await rig.sent();
     await rig.advance(40);
     const [second] = await rig.sent();
-    await rig.reply(second!, encodeOutcome(failed("quorum_unreachable", true)));
-    await rig.reply(first!, encodeOutcome(failed("too_many_siblings")));
+    await rig.reply(second!, failed("quorum_unreachable", true));
+    await rig.reply(first!, failed("too_many_siblings"));
     expect(await put).to.include({ code: "too_many_siblings", maybeApplied: true });
   });
 
@@ -313,7 +320,7 @@ describe("request route", () => {
     const [second] = await rig.sent();
     for (const sent of [first!, second!]) {
       if (sent.request.kind !== "forward") throw new Error("not forwarded");
-      const asked = decodeForwarded(sent.request.body);
+      const asked = sent.request.body;
       if (asked.operation !== "write") throw new Error(asked.operation);
       expect(asked.request.tombstone).to.equal(true);
       expect(asked.request.seen.vector.size).to.be.above(0);
@@ -354,10 +361,18 @@ const requests: ForwardedRequest[] = [
   { operation: "write", request: { ...write, seen, tombstone: true, contentType: "", value: bytes("") } },
 ];
 
+function messageOf(request: ForwardedRequest): Uint8Array {
+  return encodeRequest(
+    FORWARD,
+    { call: 1, remainingMs: 1 },
+    { planned: FORMED, body: { ...request, timing } },
+  );
+}
+
 describe("forwarding", () => {
   for (const request of requests) {
     it(`carries a ${request.operation} unchanged: ${JSON.stringify(request).length}`, () => {
-      expect(decodeForwarded(encodeForwarded(request, timing))).to.deep.equal({ ...request, timing });
+      expect(requestOf(FORWARD, messageOf(request)).body).to.deep.equal({ ...request, timing });
     });
   }
 
@@ -390,14 +405,17 @@ describe("forwarding", () => {
         context: bytes(""),
       },
     ]) {
-      expect(decodeOutcome(encodeOutcome(outcome))).to.deep.equal(outcome);
+      const reader = new ByteReader(encodeResponse(FORWARD.response, 1, outcome), RESPONSE_HEADER_BYTES);
+      expect(decodeBody(FORWARD.response, reader)).to.deep.equal(outcome);
     }
   });
 
   it("refuses bytes that are cut short anywhere before the value", () => {
-    const encoded = encodeForwarded(requests[0]!, timing);
+    const encoded = messageOf(requests[0]!);
     for (let length = 0; length < encoded.length; length++) {
-      expect(() => decodeForwarded(encoded.subarray(0, length)), `${length} bytes`).to.throw(MalformedBytes);
+      expect(() => requestOf(FORWARD, encoded.subarray(0, length)), `${length} bytes`).to.throw(
+        MalformedBytes,
+      );
     }
   });
 });

@@ -1,6 +1,5 @@
 import { expect } from "chai";
 import { ByteReader } from "../../../../../node/core/codec/bytes.ts";
-import { decodeForwarded } from "../../../../../node/core/coordinator/forward.ts";
 import { ByteBudget } from "../../../../../node/core/memory-budget.ts";
 import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-store.ts";
 import { positionOf } from "../../../../../node/core/ring/ring.ts";
@@ -108,7 +107,7 @@ describe("in a bucket that shows the latest value", () => {
     void rig.put("new");
     for (const read of await rig.sent()) await rig.show(read, { status: "not_found" });
     const [first] = await rig.sent();
-    const asked = first!.request.kind === "forward" ? decodeForwarded(first!.request.body) : undefined;
+    const asked = first!.request.kind === "forward" ? first!.request.body : undefined;
     expect(asked?.request).to.deep.include({ stampMs: NOW_MS });
   });
 

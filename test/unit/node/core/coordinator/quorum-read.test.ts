@@ -1,5 +1,4 @@
 import { expect } from "chai";
-import { decodeOutcome, encodeForwarded } from "../../../../../node/core/coordinator/forward.ts";
 import { ByteBudget } from "../../../../../node/core/memory-budget.ts";
 import type { ReplicaRead } from "../../../../../node/core/ports/replica-store.ts";
 import { member, membersOf } from "../reconfig/made-ring.ts";
@@ -51,7 +50,14 @@ describe("read round", () => {
       const get = rig.get({}, footprint);
       for (const asked of await rig.sent()) {
         if (asked.request.kind === "read") await rig.show(asked, shownCopy({ text }, wantOf(asked)));
-        else await rig.reply(asked, new Uint8Array(1_001));
+        else
+          await rig.reply(asked, {
+            kind: "read",
+            siblings: [],
+            context: new Uint8Array(1_001),
+            ownersAnswered: 2,
+            ownersTotal: 3,
+          });
       }
       expect(await get).to.include({ kind: "failed", code: "overloaded", maybeApplied: false });
       expect(await rig.sent()).to.deep.equal([]);
@@ -201,9 +207,9 @@ describe("read round", () => {
     const options = { r: 2, w: undefined, pr: undefined, pw: undefined, timeoutMs: 500 };
     const request = { ...CART, requestId: "get", options };
     let outcome: unknown = "still waiting";
-    const forwarded = encodeForwarded({ operation: "get", request }, { sentAtMs: 0, beginWithinMs: 40 });
+    const forwarded = { operation: "get", request, timing: { sentAtMs: 0, beginWithinMs: 40 } } as const;
     void rig.accept(rig.node(0), forwarded).then((body) => {
-      outcome = decodeOutcome(body);
+      outcome = body;
     });
     const [first] = await rig.sent();
     await rig.show(first!, shownCopy({ text: "other" }, "record"));
@@ -257,7 +263,7 @@ describe("read round", () => {
       rig.unreachable.add(rig.node(0)).add(rig.node(1));
       const options = { r: 2, w: undefined, pr: undefined, pw: undefined, timeoutMs: 1_000 };
       const request = { ...CART, requestId: "get", options };
-      const forwarded = encodeForwarded({ operation: "get", request }, { sentAtMs: 0, beginWithinMs: 40 });
+      const forwarded = { operation: "get", request, timing: { sentAtMs: 0, beginWithinMs: 40 } } as const;
       const outcome = rig.accept(rig.node(3), forwarded);
       for (let round = 0; round < 4; round++) {
         const sent = await rig.sent();
@@ -269,7 +275,7 @@ describe("read round", () => {
         }
         await rig.advance(25);
       }
-      const read = decodeOutcome(await outcome);
+      const read = await outcome;
       expect(read.kind === "read" && read.siblings.length, `order ${order.join(" ")}`).to.equal(1);
     }
   });
@@ -281,7 +287,7 @@ describe("read round", () => {
       if (trouble === "full") rig.full.add(rig.node(2));
       const options = { r: 2, w: undefined, pr: undefined, pw: undefined, timeoutMs: 1_000 };
       const request = { ...CART, requestId: "get", options };
-      const forwarded = encodeForwarded({ operation: "get", request }, { sentAtMs: 0, beginWithinMs: 40 });
+      const forwarded = { operation: "get", request, timing: { sentAtMs: 0, beginWithinMs: 40 } } as const;
       const outcome = rig.accept(rig.node(3), forwarded);
       for (let round = 0; round < 4; round++) {
         for (const query of await rig.sent())
@@ -289,7 +295,7 @@ describe("read round", () => {
         await rig.advance(25);
       }
       await rig.advance(1_000);
-      expect(decodeOutcome(await outcome), trouble).to.include({
+      expect(await outcome, trouble).to.include({
         kind: "failed",
         code: "quorum_unreachable",
       });

@@ -96,7 +96,7 @@ describe("a renewal", () => {
     const [first] = await rig.sent();
     expect(first).to.deep.include({ to: rig.node(0) });
     expect(first!.request.kind).to.equal("forward");
-    rig.calls.disconnected(rig.node(0));
+    rig.rpc.disconnected(rig.node(0));
     const [second] = await rig.sent();
     expect(second).to.deep.include({ to: rig.node(1) });
   });

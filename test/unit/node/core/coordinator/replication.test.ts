@@ -1,5 +1,4 @@
 import { expect } from "chai";
-import { decodeOutcome } from "../../../../../node/core/coordinator/forward.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { positionOf } from "../../../../../node/core/ring/ring.ts";
 import { membersOf } from "../reconfig/made-ring.ts";
@@ -98,7 +97,7 @@ describe("replication", () => {
     // All three owners are silent; this node keeps the copy of the first one.
     expect([standIn!.to, ...keptFor(standIn!)]).to.deep.equal([rig.node(3), rig.node(1)]);
     await rig.ack(standIn!);
-    expect(decodeOutcome(await put).kind).to.equal("written");
+    expect((await put).kind).to.equal("written");
   });
 
   it("keeps its copy for another owner too, if the one it stands in for is the only node that answers", async () => {
@@ -107,7 +106,7 @@ describe("replication", () => {
     const [owner] = await rig.sent();
     await rig.ack(owner!);
     expect(rig.ownStored.map((stored) => stored.keptFor)).to.deep.equal([[rig.node(1)]]);
-    expect(decodeOutcome(await put).kind).to.equal("written");
+    expect((await put).kind).to.equal("written");
   });
 
   it("asks a stand-in for another owner too, if both keep the record for the same one", async () => {
@@ -120,7 +119,7 @@ describe("replication", () => {
       [rig.node(3), rig.node(1)],
     ]);
     await rig.ack(again[0]!);
-    expect(decodeOutcome(await put).kind).to.equal("written");
+    expect((await put).kind).to.equal("written");
   });
 
   it("fails if the spare stand-in cannot keep the record for another owner, and asks it only once", async () => {
@@ -129,10 +128,10 @@ describe("replication", () => {
     const put = rig.accept(rig.node(3), forwardedPut("v"));
     await rig.ack((await rig.sent()).find(({ to }) => to === rig.node(3))!);
     expect(await rig.sent()).to.have.length(1);
-    rig.calls.disconnected(rig.node(3));
+    rig.rpc.disconnected(rig.node(3));
     await rig.advance(1_100);
     expect(await rig.sent()).to.deep.equal([]);
-    expect(decodeOutcome(await put)).to.include({ code: "quorum_unreachable" });
+    expect(await put).to.include({ code: "quorum_unreachable" });
   });
 
   it("asks a slow stand-in after the others", async () => {
@@ -140,7 +139,7 @@ describe("replication", () => {
     rig.slow.add(rig.node(3));
     void rig.put("v");
     await rig.sent();
-    rig.calls.disconnected(rig.node(1));
+    rig.rpc.disconnected(rig.node(1));
     expect((await rig.sent()).map(({ to }) => to)).to.deep.equal([rig.node(4)]);
   });
 });
@@ -181,7 +180,7 @@ describe("replication, owners that missed a put", () => {
     void rig.put("v");
     const [first, second] = await rig.sent();
     await rig.ack(first!);
-    rig.calls.disconnected(second!.to);
+    rig.rpc.disconnected(second!.to);
     expect(await rig.sent(), "no stand-in is asked after the answer").to.deep.equal([]);
     expect(ownersMarkedAt(rig)).to.deep.equal([second!.to]);
   });
@@ -208,7 +207,7 @@ describe("replication, owners that missed a put", () => {
     rig.unreachable.add(rig.node(0)).add(rig.node(1));
     const put = rig.accept(rig.node(2), forwardedPut("v"));
     for (const request of await rig.sent()) await rig.ack(request);
-    expect(decodeOutcome(await put).kind).to.equal("written");
+    expect((await put).kind).to.equal("written");
     await rig.sent();
     expect(rig.ownMarks).to.deep.equal([]);
     expect(rig.ownStored.flatMap((record) => record.keptFor)).to.deep.equal([rig.node(1)]);
@@ -247,7 +246,7 @@ describe("replication, owners that missed a put", () => {
       const standIn = sent.find(({ to }) => to === rig.node(at === 0 ? 3 : 4));
       expect(keptFor(standIn!), `at ${at}`).to.deep.equal([rig.node(0)]);
       for (const request of sent) await rig.ack(request);
-      expect(decodeOutcome(await put).kind).to.equal("written");
+      expect((await put).kind).to.equal("written");
     }
   });
 

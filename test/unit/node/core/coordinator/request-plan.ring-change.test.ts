@@ -1,5 +1,4 @@
 import { expect } from "chai";
-import { decodeOutcome } from "../../../../../node/core/coordinator/forward.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { Stored } from "../../../../../node/core/ports/replica-store.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
@@ -33,7 +32,6 @@ function bodyOf({ request }: SentRequest) {
 }
 
 function epochOf({ request }: SentRequest): number {
-  if (!("planned" in request)) throw new Error(`a ${request.kind} request`);
   return request.planned.epoch;
 }
 
@@ -94,7 +92,7 @@ describe("a put while the ring changes", () => {
             expect(await isOpen(put)).to.equal(true);
             for (const request of sent) await rig.ack(request);
           }
-          expect(decodeOutcome(await put).kind).to.equal(peer === rig.self ? "failed" : "written");
+          expect((await put).kind).to.equal(peer === rig.self ? "failed" : "written");
         }
       }
     }
@@ -128,7 +126,7 @@ describe("a put while the ring changes", () => {
     rig.unreachable.add(SPARE).add(OTHER);
     const put = rig.put("v");
     const early = await rig.sent();
-    rig.calls.disconnected(LEAVES);
+    rig.rpc.disconnected(LEAVES);
     await rig.refuse(sentTo(early, STAYS), transfer);
     for (const request of await rig.sent()) await rig.ack(request);
     expect((await put).kind).to.equal("written");

@@ -1,5 +1,4 @@
 import { expect } from "chai";
-import { decodeForwarded, encodeOutcome } from "../../../../../node/core/coordinator/forward.ts";
 import type { HandedWrite } from "../../../../../node/core/coordinator/put.ts";
 import { HandedDots } from "../../../../../node/core/coordinator/retry.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
@@ -22,7 +21,7 @@ const startOutside = (): CoordinatorRig => new CoordinatorRig({ at: 4, members: 
 function writeHandedOn(sent: readonly SentRequest[]): HandedWrite {
   const forwards = sent.flatMap(({ request }) => (request.kind === "forward" ? [request.body] : []));
   expect(forwards).to.have.length(1);
-  const forwarded = decodeForwarded(forwards[0]!);
+  const forwarded = forwards[0]!;
   if (forwarded.operation !== "write") throw new Error("a get");
   return forwarded.request;
 }
@@ -158,7 +157,7 @@ describe("a write that its client sends again", () => {
     const same = outside.put("v", {}, { attempt: 3 });
     const [sent] = await outside.sent();
     expect(dots).to.deep.equal([writeHandedOn([sent!]).handed.dot]);
-    await outside.reply(sent!, encodeOutcome({ kind: "written", context: new Uint8Array(0) }));
+    await outside.reply(sent!, { kind: "written", context: new Uint8Array(0) });
     expect((await same).kind).to.equal("written");
   });
 });

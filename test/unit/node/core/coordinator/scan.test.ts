@@ -1,12 +1,12 @@
 import { expect } from "chai";
-import { decode, encode } from "../../../../../node/core/codec/codec.ts";
 import { endOfPage, mergeLists, type OwnerList } from "../../../../../node/core/coordinator/scan.ts";
 import type { PageOutcome, PageRequest, ReadOutcome } from "../../../../../node/core/coordinator/types.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { StoredRow } from "../../../../../node/core/ports/database.ts";
 import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-store.ts";
-import { pageQueryShape, pageReadShape, type PageRow } from "../../../../../node/core/ports/scan.ts";
+import type { PageRow } from "../../../../../node/core/ports/scan.ts";
 import type { BucketSettings } from "../../../../../node/core/ring/ring.ts";
+import { PAGE } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import { readPage } from "../../../../../node/core/storage/reader/reader.ts";
 import { applyCoordinated } from "../../../../../node/core/storage/writer/apply.ts";
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
@@ -67,8 +67,7 @@ class PageRig extends CoordinatorRig {
 
   async #answer(sent: SentRequest): Promise<void> {
     const { to, request } = sent;
-    if (request.kind === "page")
-      await this.reply(sent, encode(pageReadShape, this.#list(to, decode(pageQueryShape, request.body))));
+    if (request.kind === "page") await this.respond(sent, PAGE.response, this.#list(to, request.body));
     else if (request.kind === "read") {
       const found = this.#found(to, request.body.position);
       const isDigest = found.status === "found" && request.body.want === "digest";

@@ -3,6 +3,7 @@ import { ClusterClock } from "../../../../../node/core/membership/cluster-clock.
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import { nodeId } from "../reconfig/made-ring.ts";
+import { idleWorld } from "../rpc/rpc-fixtures.ts";
 
 const DAY_MS = 86_400_000;
 const START_MS = Date.UTC(2026, 0, 1);
@@ -13,6 +14,7 @@ function clockOf(count: number) {
   const own = { monotonicMs: 1_000, wallMs: START_MS };
   const members = Array.from({ length: count }, (_, i) => ({ id: nodeId(i + 1) }));
   const clock = new ClusterClock({
+    ...idleWorld,
     self: nodeId(1),
     clock: { monotonicMs: () => own.monotonicMs, wallMs: () => own.wallMs },
     observer: { event: (event) => void events.push(event) },

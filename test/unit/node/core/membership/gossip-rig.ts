@@ -3,15 +3,17 @@ import { MemberTable, type OwnDescription } from "../../../../../node/core/membe
 import { HealthWatch } from "../../../../../node/core/membership/membership.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
-import type { ControlMessage } from "../../../../../node/core/ports/transport.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
+import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { nodeId } from "../reconfig/made-ring.ts";
+import { DirectRpc, idleWorld } from "../rpc/rpc-fixtures.ts";
 import { aboutNode } from "./member-entries.ts";
 
 /** The gossip of one node, with what it has learnt and reported. */
 export interface GossipNode {
   readonly id: NodeId;
   readonly gossip: Gossip;
+  readonly rpc: DirectRpc;
   readonly table: MemberTable;
   readonly health: HealthWatch;
   readonly events: CoreEvent[];
@@ -46,12 +48,22 @@ export class GossipRig {
       },
       soon: (run: () => void) => run(),
     };
-    const health = new HealthWatch({ clock, timers, observer });
+    const health = new HealthWatch({ ...idleWorld, clock, timers, observer });
     const about = aboutNode(n);
     const isMember = (other: NodeId): boolean =>
       node.ring?.members.some((member) => member.id === other) ?? false;
     const table = new MemberTable({ self: id, incarnation: 1, isMember }, about);
+    const rpc = new DirectRpc(
+      async (to, deliver) => {
+        if (this.#unreachable.has(id) || this.#unreachable.has(to)) return undefined;
+        const result = await deliver(this.nodes.get(to)!.rpc, id);
+        if (result.status === "ok") this.bytes.push(result.requestBytes, result.responseBytes);
+        return result;
+      },
+      { observer },
+    );
     const gossip = new Gossip({
+      ...idleWorld,
       self: id,
       table,
       detector: health.detector,
@@ -63,9 +75,9 @@ export class GossipRig {
         },
         peerConnected: (peer) => void compared.push(peer),
       },
-      calls: { call: (to, message) => this.#carry(id, to, message) },
+      rpc,
       directory: { peers: () => [], learn: (peer, address) => void learnt.push([peer, address]) },
-      settings: { gossipIntervalMs: 1_000 },
+      settings: { ...defaultSettings, gossipIntervalMs: 1_000 },
       timers,
       random: {
         bytes: (length) => new Uint8Array(length),
@@ -78,6 +90,7 @@ export class GossipRig {
     const node: GossipNode = {
       id,
       gossip,
+      rpc,
       table,
       health,
       events: observed,
@@ -110,17 +123,5 @@ export class GossipRig {
     this.nowMs += 1_000;
     for (const run of this.#due.splice(0)) run();
     await new Promise((resolve) => void setImmediate(resolve));
-  }
-
-  async #carry(from: NodeId, to: NodeId, message: ControlMessage): Promise<ControlMessage | undefined> {
-    if (this.#unreachable.has(from) || this.#unreachable.has(to)) return undefined;
-    const answer = this.nodes.get(to)!.gossip.handleControl(from, this.#json(message));
-    return this.#json(answer);
-  }
-
-  #json(message: ControlMessage): ControlMessage {
-    const text = JSON.stringify(message);
-    this.bytes.push(Buffer.byteLength(text));
-    return JSON.parse(text) as ControlMessage;
   }
 }

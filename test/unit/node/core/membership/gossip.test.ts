@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { PING } from "../../../../../node/core/membership/gossip.ts";
+import { GOSSIP_DIGEST, GOSSIP_PUSH } from "../../../../../node/core/membership/gossip.ts";
 import { DOWN_MAX } from "../../../../../node/core/membership/member-table.ts";
 import { membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
 import { GossipRig } from "./gossip-rig.ts";
@@ -95,30 +95,24 @@ describe("gossip", () => {
     expect(a.table.get(b.id)).to.deep.equal(b.table.own());
   });
 
-  it("refuses malformed messages one by one, and reports them", () => {
+  it("refuses malformed messages one by one, and reports them", async () => {
     const rig = new GossipRig();
     const node = rig.add(0, { ring });
     const broken = [
-      { type: "gossip.digest" },
-      { type: "gossip.digest", stamps: [["x", 1, 1]] },
-      { type: "gossip.digest", stamps: [], ring: { clusterId: 7 } },
-      { type: "gossip.digest", stamps: [], ring: { ...ringSummary, parameters: { hash: { toString: 1 } } } },
-      { type: "gossip.push", entries: [{ ...entryOf(1), version: "1" }] },
-      { type: "gossip.push", entries: [{ ...entryOf(1), name: "two words" }] },
-      { type: "gossip.push", entries: new Array(2_000).fill(entryOf(1)) },
-      { type: "gossip.gossip" },
-    ];
-    for (const message of broken)
-      expect(node.gossip.handleControl(nodeId(3), message), JSON.stringify(message).slice(0, 80)).to.include({
-        type: "gossip.refused",
-      });
+      [GOSSIP_DIGEST, {}],
+      [GOSSIP_DIGEST, { stamps: [["x", 1, 1]] }],
+      [GOSSIP_DIGEST, { stamps: [], ring: { clusterId: 7 } }],
+      [GOSSIP_DIGEST, { stamps: [], ring: { ...ringSummary, parameters: { hash: { toString: 1 } } } }],
+      [GOSSIP_PUSH, { entries: [{ ...entryOf(1), version: "1" }] }],
+      [GOSSIP_PUSH, { entries: [{ ...entryOf(1), name: "two words" }] }],
+      [GOSSIP_PUSH, { entries: new Array(2_000).fill(entryOf(1)) }],
+    ] as const;
+    for (const [endpoint, message] of broken) {
+      const { status } = await node.rpc.serve(nodeId(3), endpoint as typeof GOSSIP_PUSH, message as never);
+      expect(status, JSON.stringify(message).slice(0, 80)).to.equal("invalid");
+    }
     expect(node.events.filter(({ kind }) => kind === "peer_message_refused")).to.have.lengthOf(broken.length);
     expect(node.table.entries()).to.have.lengthOf(1);
-  });
-
-  it("answers a ping, whatever else is the matter", () => {
-    const node = new GossipRig().add(0);
-    expect(node.gossip.handleControl(nodeId(3), PING)).to.deep.equal({ type: "gossip.pong" });
   });
 
   it("goes to a peer that is believed down every tenth round, and else to the others", async () => {

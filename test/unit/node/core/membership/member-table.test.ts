@@ -1,10 +1,11 @@
 import { expect } from "chai";
 import fc from "fast-check";
+import { InvalidField, validator } from "../../../../../node/core/codec/schema.ts";
 import {
   compareStamps,
   type MemberEntry,
   MemberTable,
-  parseEntry,
+  entrySchema,
   stampOf,
   STRANGERS_MAX,
 } from "../../../../../node/core/membership/member-table.ts";
@@ -23,6 +24,8 @@ function pushPull(a: MemberTable, b: MemberTable): void {
 function sorted(table: MemberTable): MemberEntry[] {
   return table.entries().sort((x, y) => (x.id < y.id ? -1 : 1));
 }
+
+const parseEntry = validator(entrySchema);
 
 describe("member table", () => {
   it("numbers a change of what this node says, and nothing else", () => {
@@ -190,13 +193,13 @@ describe("member entry", () => {
       { ...entryOf(1), down: new Array(33).fill(nodeId(2)) },
       { ...entryOf(1), later: "x".repeat(4_096) },
     ];
-    for (const value of broken) expect(parseEntry(value), JSON.stringify(value)).to.equal(undefined);
+    for (const value of broken) expect(() => parseEntry(value), JSON.stringify(value)).to.throw(InvalidField);
   });
 
   it("keeps what a newer release says beside it, on its way through an older one", () => {
     const table = tableOf(0);
     const newer = { ...entryOf(1), features: ["later"] };
-    table.merge([parseEntry(JSON.parse(JSON.stringify(newer)))!]);
+    table.merge([parseEntry(JSON.parse(JSON.stringify(newer)))]);
     expect(table.get(nodeId(1))).to.deep.equal(newer);
   });
 });

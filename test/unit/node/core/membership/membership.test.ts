@@ -1,9 +1,12 @@
 import { expect } from "chai";
+import { GOSSIP_DIGEST, GOSSIP_PUSH } from "../../../../../node/core/membership/gossip.ts";
 import type { MemberCondition } from "../../../../../node/core/membership/member-table.ts";
 import { HealthWatch, Membership } from "../../../../../node/core/membership/membership.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
+import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
+import { DirectRpc, idleWorld } from "../rpc/rpc-fixtures.ts";
 import { aboutNode, entryOf } from "./member-entries.ts";
 
 const self = nodeId(0);
@@ -19,8 +22,10 @@ function membership({ ring }: { ring: Ring | undefined } = { ring: ringOf({ memb
   const clock = { monotonicMs: () => state.nowMs, wallMs: () => 1_700_000_000_000 };
   const timers = { after: () => () => undefined, soon: (run: () => void) => run() };
   const observer = { event: () => undefined };
-  const health = new HealthWatch({ clock, timers, observer });
+  const health = new HealthWatch({ ...idleWorld, clock, timers, observer });
+  const rpc = new DirectRpc();
   const members = new Membership({
+    ...idleWorld,
     self,
     about: aboutNode(0),
     condition: () => state.condition,
@@ -35,23 +40,22 @@ function membership({ ring }: { ring: Ring | undefined } = { ring: ringOf({ memb
       ringStore: () => "00".repeat(8),
     },
     access: { stamp: () => undefined, heard: () => undefined },
-    calls: { call: async () => undefined },
+    rpc,
     health,
     directory: { peers: () => [], learn: () => undefined },
-    settings: { gossipIntervalMs: 1_000 },
+    settings: { ...defaultSettings, gossipIntervalMs: 1_000 },
     clock,
     timers,
     random: { bytes: (length) => new Uint8Array(length), below: () => 0 },
     observer,
   });
   const tell = (...entries: ReturnType<typeof entryOf>[]): void => {
-    const answer = members.handleControl(nodeId(1), { type: "gossip.push", entries });
-    expect(answer.type).to.equal("gossip.done");
+    void rpc.serve(nodeId(1), GOSSIP_PUSH, { entries });
   };
   /** What the node says about itself to a peer that knows nothing. */
-  const ownWords = (): unknown => {
-    const answer = members.handleControl(nodeId(1), { type: "gossip.digest", stamps: [] });
-    return (answer["entries"] as { id: string }[]).find(({ id }) => id === self);
+  const ownWords = async (): Promise<unknown> => {
+    const { response } = await rpc.serve(nodeId(1), GOSSIP_DIGEST, { stamps: [] });
+    return response?.entries.find(({ id }) => id === self);
   };
   return { members, health, state, tell, ownWords };
 }
@@ -65,11 +69,11 @@ describe("membership", () => {
     expect(members.own().incarnation).to.equal(1_700_000_000_000);
   });
 
-  it("says of itself how it is, and which members it believes down", () => {
+  it("says of itself how it is, and which members it believes down", async () => {
     const { health, state, ownWords } = membership();
     health.detector.connected(nodeId(2));
     state.condition = "read_only";
-    expect(ownWords()).to.deep.include({
+    expect(await ownWords()).to.deep.include({
       id: self,
       address: "10.0.0.0:7080",
       condition: "read_only",
@@ -77,9 +81,9 @@ describe("membership", () => {
     });
   });
 
-  it("has no state but no_ring, and misses nobody, while it is in no ring", () => {
+  it("has no state but no_ring, and misses nobody, while it is in no ring", async () => {
     const { ownWords } = membership({ ring: undefined });
-    expect(ownWords()).to.deep.include({ condition: "no_ring", down: [] });
+    expect(await ownWords()).to.deep.include({ condition: "no_ring", down: [] });
   });
 
   it("shows who says that it believes a member down, as long as that one is believed up itself", () => {
@@ -100,15 +104,15 @@ describe("membership", () => {
     expect([1, 2, 3].map((n) => members.isHealthy(nodeId(n)))).to.deep.equal([true, true, true]);
   });
 
-  it("says, as long as it is no member, whether it keeps anything", () => {
+  it("says, as long as it is no member, whether it keeps anything", async () => {
     for (const ring of [ringOf({ members: membersOf(4).slice(1) }), undefined]) {
       const other = membership({ ring });
-      expect(other.ownWords()).to.deep.include({ keepsCopies: true });
+      expect(await other.ownWords()).to.deep.include({ keepsCopies: true });
       other.state.keepsCopies = false;
       other.members.entry(self);
-      expect(other.ownWords()).to.deep.include({ keepsCopies: false });
+      expect(await other.ownWords()).to.deep.include({ keepsCopies: false });
     }
-    expect(membership().ownWords()).to.not.have.property("keepsCopies", true);
+    expect(await membership().ownWords()).to.not.have.property("keepsCopies", true);
   });
 
   it("knows for how long others are away: one that it never met since it began itself", () => {
@@ -123,7 +127,7 @@ describe("membership", () => {
     expect([0, 1, 2, 3].map((n) => members.awayMs(nodeId(n)))).to.deep.equal([0, 3_000, 0, 9_000]);
   });
 
-  it("counts a departed node as away only when every healthy member reports it down", () => {
+  it("counts a departed node as away only when every healthy member reports it down", async () => {
     const departed = [nodeId(3)];
     const ring = { ...ringOf({ members: membersOf(3) }), departed };
     const { members, health, state, tell, ownWords } = membership({ ring });
@@ -134,7 +138,7 @@ describe("membership", () => {
     tell(entryOf(2, { down: departed }));
     expect(members.awayMs(nodeId(3))).to.equal(9_000);
     members.entry(self);
-    expect(ownWords()).to.deep.include({ down: departed });
+    expect(await ownWords()).to.deep.include({ down: departed });
   });
 });
 
@@ -148,6 +152,7 @@ function watching() {
   let nowMs = 0;
   let tick: () => void = () => undefined;
   const watch = new HealthWatch({
+    ...idleWorld,
     clock: { monotonicMs: () => nowMs, wallMs: () => 1_000_000 + nowMs },
     timers: {
       after: (_delayMs, run) => {
@@ -159,13 +164,13 @@ function watching() {
     observer: { event: (event) => void events.push(event) },
   });
   watch.onRecovered((id) => void recovered.push(id));
-  watch.start({
-    call: async (to, message) => {
-      probes.push(`${to} ${message.type}`);
+  watch.start(
+    new DirectRpc((to) => {
+      probes.push(to);
       watch.detector.sent(to);
       return undefined;
-    },
-  });
+    }),
+  );
   const pass = (ms: number): void => {
     nowMs += ms;
     tick();
@@ -180,7 +185,7 @@ describe("health watch", () => {
     watch.detector.connected(peer);
     watch.detector.sent(peer);
     for (let i = 0; i < 4; i++) pass(200);
-    expect(probes[0]).to.equal(`${peer} gossip.ping`);
+    expect(probes[0]).to.equal(peer);
     expect(watch.describe(peer)).to.deep.equal({
       belief: "down",
       reason: "silent",

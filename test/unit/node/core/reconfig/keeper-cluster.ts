@@ -2,7 +2,6 @@ import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import { drawId, type RingStore } from "../../../../../node/core/ports/runtime.ts";
-import type { ControlCalls, ControlMessage } from "../../../../../node/core/ports/transport.ts";
 import type { FormOutcome } from "../../../../../node/core/reconfig/bootstrap.ts";
 import { isStoreLost } from "../../../../../node/core/reconfig/changes.ts";
 import { RingChanges } from "../../../../../node/core/reconfig/reconfig.ts";
@@ -11,6 +10,7 @@ import type { KeptRing } from "../../../../../node/core/reconfig/ring-state.ts";
 import { decodeKept, newRingStore } from "../../../../../node/core/reconfig/ring-store.ts";
 import type { Formation } from "../../../../../node/core/ring/document.ts";
 import { seededRandom } from "../ring/seeded.ts";
+import { type Carrier, DirectRpc, idleWorld } from "../rpc/rpc-fixtures.ts";
 import { nodeId } from "./made-ring.ts";
 
 /**
@@ -55,6 +55,7 @@ export class KeeperCluster {
   /** Nodes whose next ring showed that they had lost their ring store. */
   readonly losses: NodeId[] = [];
   readonly #alive = new Map<NodeId, RingKeeper>();
+  readonly #rpcs = new Map<NodeId, DirectRpc>();
   readonly random = seededRandom(1);
   /** Nodes that say that they keep copies, while they are not members. */
   readonly keepCopies = new Set<NodeId>();
@@ -74,6 +75,10 @@ export class KeeperCluster {
 
   keeper(n: number): RingKeeper {
     return this.#alive.get(this.ids[n]!)!;
+  }
+
+  rpc(n: number): DirectRpc {
+    return this.#rpcs.get(this.ids[n]!)!;
   }
 
   ringChanges(n: number): RingChanges {
@@ -111,14 +116,17 @@ export class KeeperCluster {
     const isThisLife = (): boolean => this.#alive.get(id) === keeper;
     const disk = this.#disks.get(id)!;
     disk.bytes ??= newRingStore(drawId(this.random));
+    const observer = { event: (event: CoreEvent) => this.#observe(id, event) };
+    const rpc = new DirectRpc((to, deliver) => this.#carry(id, to, deliver, isThisLife), { observer });
+    this.#rpcs.set(id, rpc);
     const keeper = new RingKeeper({
+      ...idleWorld,
       self: id,
       zone: this.zones[this.ids.indexOf(id)]!,
       store: this.#storeOf(id, isThisLife),
-      calls: this.#callsOf(id, isThisLife),
+      rpc,
       directory: { peers: () => this.#peersOf(id) },
-      hash: md5Digester,
-      observer: { event: (event) => this.#observe(id, event) },
+      observer,
       beforeFirstRing: (isLoss) => {
         if (isLoss) this.losses.push(id);
         return this.lossKept;
@@ -126,17 +134,13 @@ export class KeeperCluster {
       isStoreLost: (member, ring) => isStoreLost(ring, member, this.#entry(member)),
     });
     this.#alive.set(id, keeper);
-    this.#ringChanges.set(id, this.#ringChangesOf(id, keeper, isThisLife));
+    this.#ringChanges.set(id, this.#ringChangesOf(id, keeper, rpc));
     keeper.load();
     disk.failure = undefined;
   }
 
-  #callsOf(from: NodeId, isThisLife: () => boolean): ControlCalls {
-    return { call: (to, message) => this.#carry({ from, to, message }, isThisLife) };
-  }
-
   /** Every node knows at once what all others say about themselves. */
-  #ringChangesOf(self: NodeId, ring: RingKeeper, isThisLife: () => boolean): RingChanges {
+  #ringChangesOf(self: NodeId, ring: RingKeeper, rpc: DirectRpc): RingChanges {
     return new RingChanges({
       self,
       ring,
@@ -147,11 +151,11 @@ export class KeeperCluster {
       },
       departedAwayMsMax: DEPARTED_AWAY_MS_MAX,
       observer: { event: (event) => this.#observe(self, event) },
-      calls: this.#callsOf(self, isThisLife),
+      rpc,
       clock: { monotonicMs: () => this.#nowMs, wallMs: () => this.#nowMs },
       timers: { after: (delayMs, run) => this.#after(delayMs, run), soon: (run) => run() },
       random: this.random,
-      hash: md5Digester,
+      hash: idleWorld.hash,
     });
   }
 
@@ -259,26 +263,17 @@ export class KeeperCluster {
     };
   }
 
-  async #carry(
-    { from, to, message }: { from: NodeId; to: NodeId; message: ControlMessage },
-    isThisLife: () => boolean,
-  ): Promise<ControlMessage | undefined> {
+  async #carry(from: NodeId, to: NodeId, deliver: Parameters<Carrier>[1], isThisLife: () => boolean) {
     if (!isThisLife()) return forever();
     this.messages.push({ node: from, to });
     const fault = this.#nextFault({ kind: "message", node: from, to });
-    const packed = JSON.stringify(message);
     await tick();
     const receiver = this.#alive.get(to);
     if (fault === "lose_question" || receiver === undefined) return isThisLife() ? undefined : forever();
-    const answer = await Promise.race([
-      receiver.handleControl(from, JSON.parse(packed) as ControlMessage),
-      this.#death(to, receiver),
-    ]);
+    const answer = await Promise.race([deliver(this.#rpcs.get(to)!, from), this.#death(to, receiver)]);
     await tick();
     if (!isThisLife()) return forever();
-    return fault === "lose_answer" || answer === undefined
-      ? undefined
-      : (JSON.parse(JSON.stringify(answer)) as ControlMessage);
+    return fault === "lose_answer" ? undefined : answer;
   }
 
   /** Resolves when this process of the node ends, or after TICKS. The caller takes that for a timeout. */
@@ -305,6 +300,6 @@ export async function drain(ticks = 150): Promise<void> {
 }
 
 /** Never resolves. A crashed process waits for this. */
-function forever<T>(): Promise<T> {
-  return new Promise<T>(() => undefined);
+function forever(): Promise<never> {
+  return new Promise(() => undefined);
 }

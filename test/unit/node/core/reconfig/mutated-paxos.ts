@@ -1,4 +1,4 @@
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
@@ -20,6 +20,7 @@ export async function mutatedPaxos({ file, search, replace }: Edit): Promise<Pax
   const folder = mkdtempSync(join(tmpdir(), "dynamokv-paxos-"));
   try {
     writeFileSync(join(folder, "package.json"), '{"type":"module"}');
+    symlinkSync(join(CORE, "../../node_modules"), join(folder, "node_modules"));
     for (const part of ["ring", "reconfig", "codec", "errors.ts", "node-id.ts"])
       cpSync(join(CORE, part), join(folder, part), { recursive: true });
     const path = join(folder, `${file}.ts`);

@@ -1,11 +1,17 @@
 import { expect } from "chai";
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
-import type { ControlMessage } from "../../../../../node/core/ports/transport.ts";
+import {
+  fromAck,
+  RING_COMMIT,
+  RING_PROPOSE,
+  RING_STATE,
+} from "../../../../../node/core/reconfig/messages.ts";
 import { serving } from "../../../../../node/core/reconfig/ring-state.ts";
 import { encodeKept } from "../../../../../node/core/reconfig/ring-store.ts";
 import type { Step } from "../../../../../node/core/reconfig/transitions.ts";
 import { formedRing, ringDigest } from "../../../../../node/core/ring/document.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
+import type { Endpoint } from "../../../../../node/core/rpc/endpoint.ts";
 import { beginningOf, changed, stepped } from "./changed-rings.ts";
 import { drain, KeeperCluster } from "./keeper-cluster.ts";
 import { storeOf } from "./made-ring.ts";
@@ -26,6 +32,15 @@ async function formed(count: number): Promise<{ cluster: KeeperCluster; ring: Ri
   const cluster = new KeeperCluster(count);
   await cluster.form(0, cluster.request(cluster.ids.map((_, n) => n)));
   return { cluster, ring: cluster.keeper(0).current()! };
+}
+
+/** Sends node 0 a request from node 1, which need not be valid. */
+function send<Request, Response>(
+  cluster: KeeperCluster,
+  endpoint: Endpoint<Request, Response>,
+  request: object,
+) {
+  return cluster.rpc(0).serve(cluster.ids[1]!, endpoint, request as Request);
 }
 
 describe("RingKeeper", () => {
@@ -89,15 +104,16 @@ describe("RingKeeper", () => {
 
   it("answers with its whole ring who has an older one, and not who has a later one", async () => {
     const { cluster, ring } = await formed(2);
-    const asked = async (epoch: number): Promise<ControlMessage> =>
-      cluster.keeper(0).handleControl(cluster.ids[1]!, {
-        type: "ring.state",
-        state: "serving",
-        clusterId: ring.clusterId,
-        generation: 0,
-        epoch,
-        digest: "another",
-      });
+    const asked = async (epoch: number): Promise<unknown> =>
+      (
+        await send(cluster, RING_STATE, {
+          state: "serving",
+          clusterId: ring.clusterId,
+          generation: 0,
+          epoch,
+          digest: "another",
+        })
+      ).response;
     expect(await asked(0)).to.have.property("ring");
     expect(await asked(2))
       .to.include({ state: "serving", epoch: 1 })
@@ -223,8 +239,8 @@ describe("RingKeeper", () => {
     serve(cluster, 1, { ...ring, clusterId: "other", epoch: 9 });
     await cluster.connectAll();
     expect(cluster.keeper(0).current()).to.deep.equal(ring);
-    const commit = { type: "ring.commit", ring: { ...ring, clusterId: "other", epoch: 9 } };
-    expect(await cluster.keeper(0).handleControl(cluster.ids[1]!, commit)).to.include({
+    const commit = { ring: { ...ring, clusterId: "other", epoch: 9 } };
+    expect((await send(cluster, RING_COMMIT, commit)).response).to.include({
       code: "ring_exists",
     });
   });
@@ -254,21 +270,20 @@ describe("RingKeeper", () => {
     const cluster = new KeeperCluster(2);
     const ring = formedRing(cluster.request([0, 1]), cluster.ringStores());
     const stranger = formedRing(cluster.request([0]), cluster.ringStores());
-    const messages: readonly (readonly [string, ControlMessage])[] = [
-      ["of an unknown type", { type: "ring.dance" }],
-      ["without its ring", { type: "ring.propose" }],
-      ["with a broken ring", { type: "ring.commit", ring: { ...ring, owners: [9] } }],
-      ["with an unknown state", { type: "ring.state", state: "melting" }],
-      ["without a ring, that does not name its ring store", { type: "ring.state", state: "none" }],
-      ["with a state but no epoch", { type: "ring.state", state: "serving", clusterId: "test", digest: "" }],
-      ["that proposes a ring its sender is not in", { type: "ring.propose", ring: stranger }],
-      ["that commits a ring its sender is not in", { type: "ring.commit", ring: stranger }],
-      ["that proposes a first ring of epoch 2", { type: "ring.propose", ring: { ...ring, epoch: 2 } }],
+    const messages: readonly (readonly [string, unknown, object])[] = [
+      ["without its ring", RING_PROPOSE, {}],
+      ["with a broken ring", RING_COMMIT, { ring: { ...ring, owners: [9] } }],
+      ["with an unknown state", RING_STATE, { state: "melting" }],
+      ["without a ring, that does not name its ring store", RING_STATE, { state: "none" }],
+      ["with a state but no epoch", RING_STATE, { state: "serving", clusterId: "test", digest: "" }],
+      ["that proposes a ring its sender is not in", RING_PROPOSE, { ring: stranger }],
+      ["that commits a ring its sender is not in", RING_COMMIT, { ring: stranger }],
+      ["that proposes a first ring of epoch 2", RING_PROPOSE, { ring: { ...ring, epoch: 2 } }],
     ];
-    for (const [title, message] of messages) {
+    for (const [title, endpoint, message] of messages) {
       it(title, async () => {
-        const answer = await cluster.keeper(0).handleControl(cluster.ids[1]!, message);
-        expect(answer).to.include({ type: "ring.refused", code: "invalid_request" });
+        const result = await send(cluster, endpoint as typeof RING_PROPOSE, message);
+        expect(fromAck(result, "")).to.include({ kind: "refused", code: "invalid_request" });
         expect(cluster.states()[0]).to.equal("none");
       });
     }
@@ -321,19 +336,13 @@ describe("RingKeeper", () => {
   it("ignores fields of messages that it does not know", async () => {
     const cluster = new KeeperCluster(2);
     const ring = formedRing(cluster.request([0, 1]), cluster.ringStores());
-    const propose = { type: "ring.propose", ring, ballot: { round: 3 } };
-    const answer = await cluster.keeper(0).handleControl(cluster.ids[1]!, propose);
-    expect(answer).to.deep.equal({ type: "ring.done", digest: ringDigest(ring, md5Digester) });
-    expect(
-      await cluster.keeper(0).handleControl(cluster.ids[1]!, {
-        type: "ring.state",
-        state: "none",
-        ringStore: storeOf(cluster.ids[1]!),
-        x: 1,
-      }),
-    ).to.include({
-      type: "ring.state",
-      state: "proposed",
+    const accepted = await send(cluster, RING_PROPOSE, { ring, ballot: { round: 3 } });
+    expect(accepted.response).to.deep.equal({ kind: "done", digest: ringDigest(ring, md5Digester) });
+    const report = await send(cluster, RING_STATE, {
+      state: "none",
+      ringStore: storeOf(cluster.ids[1]!),
+      x: 1,
     });
+    expect(report.response).to.include({ state: "proposed" });
   });
 });

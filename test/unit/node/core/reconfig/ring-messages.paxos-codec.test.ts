@@ -1,9 +1,16 @@
 import { expect } from "chai";
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
-import type { ControlMessage } from "../../../../../node/core/ports/transport.ts";
-import { paxosFromControl, paxosToControl } from "../../../../../node/core/reconfig/messages.ts";
-import { baseOf, type PaxosMessage } from "../../../../../node/core/reconfig/paxos.ts";
-import { ringDigest, RingInvalid } from "../../../../../node/core/ring/document.ts";
+import { ByteReader } from "../../../../../node/core/codec/bytes.ts";
+import { InvalidField } from "../../../../../node/core/codec/schema.ts";
+import {
+  fromVoteRequest,
+  fromVoteResponse,
+  RING_VOTE,
+  toVoteRequest,
+  toVoteResponse,
+} from "../../../../../node/core/reconfig/messages.ts";
+import { baseOf, type PaxosAnswer, type PaxosMessage } from "../../../../../node/core/reconfig/paxos.ts";
+import { ringDigest } from "../../../../../node/core/ring/document.ts";
 import { join } from "./change-scenes.ts";
 import { changed } from "./changed-rings.ts";
 import { member, membersOf, nodeId, ringOf } from "./made-ring.ts";
@@ -28,26 +35,29 @@ const messages: readonly PaxosMessage[] = [
   { kind: "decided", ring: one! },
   { kind: "decided", ring: two! },
 ];
-const travelled = (message: PaxosMessage): ControlMessage =>
-  JSON.parse(JSON.stringify(paxosToControl(message))) as ControlMessage;
+
+/** Encodes and decodes a message. `changes` replace fields of its JSON. */
+function roundTrip(message: PaxosMessage, changes: object = {}): PaxosMessage | undefined {
+  const reader = (json: object) => new ByteReader(Buffer.from(JSON.stringify({ ...json, ...changes })));
+  return message.kind === "prepare" || message.kind === "accept"
+    ? fromVoteRequest(RING_VOTE.request.read(reader(toVoteRequest(message))), md5Digester)
+    : fromVoteResponse(RING_VOTE.response.read(reader(toVoteResponse(message))), md5Digester);
+}
 
 describe("paxos codec", () => {
   it("brings every message back from its JSON", () => {
-    for (const message of messages)
-      expect(paxosFromControl(travelled(message), md5Digester)).to.deep.equal(message);
+    for (const message of messages) expect(roundTrip(message)).to.deep.equal(message);
   });
 
   it("has this form, for ever", () => {
-    expect(JSON.stringify(paxosToControl({ ...messages[5]! }))).to.equal(
-      `{"type":"ring.overtaken","base":{"generation":0,"epoch":1,"digest":"${common.base.digest}"},` +
+    expect(JSON.stringify(toVoteResponse(messages[5] as PaxosAnswer))).to.equal(
+      `{"kind":"overtaken","base":{"generation":0,"epoch":1,"digest":"${common.base.digest}"},` +
         `"ballot":{"round":3,"node":"${nodeId(1)}"},"promised":{"round":4,"node":"${nodeId(2)}"}}`,
     );
   });
 
-  it("leaves other messages to others, and computes digests instead of believing them", () => {
-    expect(paxosFromControl({ type: "ring.state", state: "none" }, md5Digester)).to.equal(undefined);
-    const lying = { ...travelled(messages[1]!), digest: "0" };
-    expect(paxosFromControl(lying, md5Digester)).to.have.nested.property("value.digest", two!.digest);
+  it("computes digests instead of trusting them", () => {
+    expect(roundTrip(messages[1]!, { digest: "0" })).to.have.nested.property("value.digest", two!.digest);
   });
 
   const faults: readonly (readonly [string, number, object])[] = [
@@ -59,7 +69,7 @@ describe("paxos codec", () => {
     ["ballot.round", 0, { ballot: { round: 0, node: nodeId(1) } }],
     ["ballot.node", 0, { ballot: { round: 1, node: "node-1" } }],
     ["ballot.node", 0, { ballot: { round: 1 } }],
-    ["document", 1, { ring: undefined }],
+    ["ring", 1, { ring: undefined }],
     ["members", 1, { ring: { ...two!.ring, members: [] } }],
     ["accepted", 3, { accepted: "yes" }],
     ["accepted.ballot", 3, { accepted: { ring: two!.ring } }],
@@ -67,18 +77,15 @@ describe("paxos codec", () => {
   ];
   for (const [field, index, fault] of faults) {
     it(`refuses ${JSON.stringify(fault).slice(0, 60)}`, () => {
-      expect(() => paxosFromControl({ ...travelled(messages[index]!), ...fault }, md5Digester))
-        .to.throw(RingInvalid)
+      expect(() => roundTrip(messages[index]!, fault))
+        .to.throw(InvalidField)
         .with.property("field", field);
     });
   }
 
-  it("cuts a long reason short and takes a missing one", () => {
-    const long = { ...travelled(messages[6]!), reason: "r".repeat(5_000) };
-    expect(paxosFromControl(long, md5Digester)).to.have.property("reason").that.has.length(4_096);
-    expect(paxosFromControl({ ...long, reason: 7 }, md5Digester)).to.have.property(
-      "reason",
-      "abstained without a reason",
-    );
+  it("truncates a long reason", () => {
+    expect(roundTrip(messages[6]!, { reason: "r".repeat(5_000) }))
+      .to.have.property("reason")
+      .that.has.length(4_096);
   });
 });

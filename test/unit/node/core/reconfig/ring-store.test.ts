@@ -45,11 +45,6 @@ describe("kept ring codec", () => {
     expect(decoded(newRingStore(own))).to.deep.equal(none);
   });
 
-  it("refuses a file of a development build, and says what to do", () => {
-    const { version: _, ...fields } = fieldsOf(plain);
-    expect(() => decoded(bytesOf({ format: 1, ...fields }))).to.throw(RingInvalid, "run `make wipe`");
-  });
-
   it("is refused where it cannot be read: what was promised must not be forgotten", () => {
     const faults: readonly object[] = [
       { version: 2 },

@@ -2,6 +2,7 @@ import { expect } from "chai";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { Sweep, Swept } from "../../../../../node/core/ports/node-store.ts";
 import { Sweeps } from "../../../../../node/core/repair/expiry.ts";
+import { idleWorld } from "../rpc/rpc-fixtures.ts";
 
 const MINUTE_MS = 60_000;
 
@@ -12,6 +13,7 @@ function sweeping(startMs = 10 * MINUTE_MS + 20_000) {
   const due: { atMs: number; run: () => void }[] = [];
   const rig = { nowMs: startMs, isSure: true, earlyMs: 0, writeAgeMs: 0, answers: [] as Swept[] };
   const sweeps = new Sweeps({
+    ...idleWorld,
     clock: { monotonicMs: () => rig.nowMs, wallMs: () => 0 },
     clusterClock: { nowMs: () => rig.nowMs, isSure: () => rig.isSure },
     timers: {

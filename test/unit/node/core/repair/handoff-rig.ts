@@ -12,17 +12,19 @@ import {
   type RingMember,
   type RingNumber,
 } from "../../../../../node/core/ring/ring.ts";
+import { decodeEnvelope, encodeResponse } from "../../../../../node/core/rpc/messages.ts";
 import {
-  decodeMessage,
-  encodeStale,
-  encodeStored,
+  REPLICATE,
   type ReplicateRequest,
-} from "../../../../../node/core/rpc/messages.ts";
-import { PeerCalls } from "../../../../../node/core/rpc/rpc.ts";
+  type StaleRing,
+} from "../../../../../node/core/rpc/replica-endpoints.ts";
+import type { Rpc } from "../../../../../node/core/rpc/rpc.ts";
+import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { StoreClient } from "../../../../../node/core/storage/client.ts";
 import { ReplicaReader } from "../../../../../node/core/storage/reader/reader.ts";
 import { GroupCommit } from "../../../../../node/core/storage/writer/group-commit.ts";
 import { membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
+import { createRpc, idleWorld, requestOf } from "../rpc/rpc-fixtures.ts";
 import { MemoryDatabase } from "../storage/memory-database.ts";
 import { PipePair } from "../storage/pipe-pair.ts";
 import { countingRandom, keyNamed, writeOf } from "../storage/sample-writes.ts";
@@ -58,13 +60,11 @@ export class HandoffRig extends VirtualTime {
   readonly events: CoreEvent[] = [];
   readonly lost: HintPlace[] = [];
   readonly corruptRows: Uint8Array[] = [];
-  /** Later rings that the node heard of, each with the peer that told it. */
-  readonly laterRings: [NodeId, RingNumber][] = [];
   readonly store: StoreClient;
   readonly handoff: HintedHandoff;
   /** True: messages to the writer wait. */
   writerHangs = false;
-  readonly #calls: PeerCalls;
+  readonly #rpc: Rpc;
   readonly #engine: GroupCommit;
   readonly #pipes: readonly PipePair[];
   #ring: Ring = STAND_IN_RING;
@@ -102,10 +102,8 @@ export class HandoffRig extends VirtualTime {
     const transport = {
       send: (to: NodeId, message: Uint8Array, lane: Lane) => this.#send(to, message, lane),
       isConnected: (peer: NodeId) => this.connected.has(peer),
-      onMessage: () => undefined,
-      onPeer: () => undefined,
     };
-    this.#calls = new PeerCalls({ transport, clock, timers, observer, random, callsPerPeerMax: 1_000 });
+    this.#rpc = createRpc({ transport, clock, timers, observer, random });
     this.handoff = new HintedHandoff({
       self: nodeId(0),
       ring: {
@@ -114,12 +112,12 @@ export class HandoffRig extends VirtualTime {
         preferenceList: (partition) => this.#routes[partition]!.read,
         routes: (partition) => this.#routes[partition]!,
       },
-      settings: { handoffIntervalMs: INTERVAL_MS, handoffBatchRows },
+      settings: { ...defaultSettings, handoffIntervalMs: INTERVAL_MS, handoffBatchRows },
       store: this.store,
       keepOwn: (incoming) => this.store.store(incoming),
-      calls: this.#calls,
+      rpc: this.#rpc,
+      hash: idleWorld.hash,
       isReachable: transport.isConnected,
-      outdated: (peer, theirs) => void this.laterRings.push([peer, theirs]),
       onCompleted: () => undefined,
       onLost: (place) => void this.lost.push(place),
       onCorruptRow: (position) => void this.corruptRows.push(position),
@@ -168,7 +166,7 @@ export class HandoffRig extends VirtualTime {
 
   disconnect(owner: NodeId): void {
     this.connected.delete(owner);
-    this.#calls.disconnected(owner);
+    this.#rpc.disconnected(owner);
   }
 
   /** What was sent since the last call. All work that can continue does so first. */
@@ -177,14 +175,13 @@ export class HandoffRig extends VirtualTime {
     return this.#sent.splice(0);
   }
 
-  async answer(hint: SentHint, stored: Stored = { ok: true }): Promise<void> {
-    this.#calls.replied(hint.to, hint.call, encodeStored(stored));
+  async answer(hint: SentHint, stored: Stored | StaleRing = { ok: true }): Promise<void> {
+    this.#rpc.receive(hint.to, encodeResponse(REPLICATE.response, hint.call, stored), hint.lane);
     await this.settle();
   }
 
   async refuse(hint: SentHint, theirs: RingNumber): Promise<void> {
-    this.#calls.replied(hint.to, hint.call, encodeStale(theirs));
-    await this.settle();
+    await this.answer(hint, { status: "stale", theirs });
   }
 
   /** The number of hints by owner, as the store counts them. */
@@ -209,10 +206,7 @@ export class HandoffRig extends VirtualTime {
 
   #send(to: NodeId, bytes: Uint8Array, lane: Lane): boolean {
     if (!this.connected.has(to)) return false;
-    const message = decodeMessage(bytes);
-    if (message.kind !== "request" || message.request.kind !== "replicate") throw new Error(message.kind);
-    const { body, planned } = message.request;
-    this.#sent.push({ to, call: message.call, lane, planned, body });
+    this.#sent.push({ to, call: decodeEnvelope(bytes).call, lane, ...requestOf(REPLICATE, bytes) });
     return true;
   }
 }

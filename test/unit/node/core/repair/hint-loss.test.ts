@@ -2,10 +2,10 @@ import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { HintsLoss, OpenedStore } from "../../../../../node/core/ports/database.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
-import type { ControlMessage } from "../../../../../node/core/ports/transport.ts";
-import { COMPARE, HintLosses } from "../../../../../node/core/repair/hint-loss.ts";
+import { HintLosses } from "../../../../../node/core/repair/hint-loss.ts";
 import { preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
 import { membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
+import { DirectRpc, idleWorld } from "../rpc/rpc-fixtures.ts";
 import { at, unsealed } from "./recovery/store-points.ts";
 
 const settle = (): Promise<void> => new Promise((resolve) => void setImmediate(resolve));
@@ -35,6 +35,7 @@ class Rig {
       seals: unsealed,
     };
     this.losses = new HintLosses({
+      ...idleWorld,
       self: nodeId(0),
       ring: {
         current: () => (hasRing ? ring : undefined),
@@ -50,12 +51,10 @@ class Rig {
           return Promise.resolve({ ok: true });
         },
       },
-      calls: {
-        call: (to: NodeId, { type }: ControlMessage) => {
-          this.asked.push(to);
-          return Promise.resolve({ type, begun: type === COMPARE });
-        },
-      },
+      rpc: new DirectRpc(async (to) => {
+        this.asked.push(to);
+        return { status: "ok", response: undefined, requestBytes: 0, responseBytes: 0 };
+      }),
       timers: { after: (_, run) => (this.#timers.push(run), () => undefined), soon: (run) => run() },
       observer: { event: (event) => void this.events.push(event) },
       isConnected: (peer) => this.connected.has(peer),

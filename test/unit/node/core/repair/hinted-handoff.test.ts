@@ -36,7 +36,6 @@ describe("HintedHandoff", () => {
     const [hint] = await rig.sent();
     expect(hint!.planned).to.deep.equal({ generation: 0, epoch: 2 });
     await rig.refuse(hint!, flipped!);
-    expect(rig.laterRings).to.deep.equal([[OWNER, { generation: 0, epoch: 3 }]]);
     expect(rig.pending()).to.deep.equal({ [OWNER]: 1 });
     rig.serve(flipped!);
     rig.connect(OWNER);

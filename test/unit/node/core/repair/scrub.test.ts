@@ -2,6 +2,7 @@ import { expect } from "chai";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { MerkleStore, VerifyQuery, VerifyRead } from "../../../../../node/core/ports/replica-store.ts";
 import { Scrub } from "../../../../../node/core/repair/scrub.ts";
+import { idleWorld } from "../rpc/rpc-fixtures.ts";
 
 const HOUR_MS = 3_600_000;
 
@@ -43,6 +44,7 @@ class ScrubRig {
       },
     };
     const scrub = new Scrub({
+      ...idleWorld,
       merkle: merkle as MerkleStore,
       store: { oldestWriteAgeMs: () => this.oldestWriteAgeMs },
       scrubIntervalMs: HOUR_MS,

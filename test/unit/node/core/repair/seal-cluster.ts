@@ -3,9 +3,11 @@ import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import { Seals } from "../../../../../node/core/repair/tombstone-gc.ts";
 import { preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import { decodeMessage, encodeReply } from "../../../../../node/core/rpc/messages.ts";
-import { PeerCalls } from "../../../../../node/core/rpc/rpc.ts";
+import { KIND } from "../../../../../node/core/rpc/messages.ts";
+import type { Rpc } from "../../../../../node/core/rpc/rpc.ts";
+import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
+import { createRpc, idleWorld } from "../rpc/rpc-fixtures.ts";
 import { MemoryDatabase } from "../storage/memory-database.ts";
 import { countingRandom } from "../storage/sample-writes.ts";
 import { StoreRig } from "../storage/store-rig.ts";
@@ -14,6 +16,7 @@ import { VirtualTime } from "../virtual-time.ts";
 export const INTERVAL_MS = 10_000;
 export const PAUSE_MS = 120_000;
 const PARTITIONS = 8;
+const REQUEST_HEADER_BYTES = 9;
 
 /** Nodes with real stores and seal rounds, connected in memory. The test plays the clock. */
 export class SealCluster extends VirtualTime {
@@ -40,6 +43,7 @@ export class SealNode {
   readonly rig: StoreRig;
   readonly events: CoreEvent[] = [];
   readonly seals: Seals;
+  readonly rpc: Rpc;
   isUp = true;
   isRecovering = false;
   /** The highest `reached` of the stamps of seal rounds. */
@@ -60,20 +64,16 @@ export class SealNode {
     };
     const observer = { event: (event: CoreEvent) => void this.events.push(event) };
     const random = countingRandom(1_000 * n);
-    const calls = new PeerCalls({
+    this.rpc = createRpc({
       transport: {
         send: (to, message) => this.#send(to, message),
         isConnected: (peer) => this.#peer(peer).isUp,
-        onMessage: () => undefined,
-        onPeer: () => undefined,
       },
       clock,
       timers,
       observer,
       random,
-      callsPerPeerMax: 100,
     });
-    this.#calls = calls;
     this.seals = new Seals({
       self: this.id,
       ring: {
@@ -84,7 +84,8 @@ export class SealNode {
       store: this.rig.store,
       seal: (rows) => this.rig.store.seal(rows),
       overMs: () => 0,
-      calls,
+      rpc: this.rpc,
+      hash: idleWorld.hash,
       isReachable: (peer) => this.#peer(peer).isUp,
       departed: () => cluster.departed,
       stamp: async ({ reached }) => {
@@ -99,6 +100,7 @@ export class SealNode {
       random,
       observer,
       settings: {
+        ...defaultSettings,
         requestTimeoutMsMax: 60_000,
         sealIntervalMs: INTERVAL_MS,
         sealPauseMs: PAUSE_MS,
@@ -106,23 +108,15 @@ export class SealNode {
     });
   }
 
-  readonly #calls: PeerCalls;
-
   #peer(id: NodeId): SealNode {
     return this.#cluster.nodes.find((node) => node.id === id)!;
   }
 
   #send(to: NodeId, bytes: Uint8Array): boolean {
     const peer = this.#peer(to);
-    const message = decodeMessage(bytes.slice());
     if (!peer.isUp) return false;
-    if (message.kind === "reply" || message.request.kind !== "seal") return true;
-    const { body } = message.request;
-    if (peer.loses.has(body[0]!)) return true;
-    void peer.seals.answer(this.id, body).then((answer) => {
-      const reply = decodeMessage(encodeReply(message.call, answer));
-      if (reply.kind === "reply") this.#calls.replied(to, reply.call, reply.body);
-    });
+    if (bytes[0] === KIND.seal && peer.loses.has(bytes[REQUEST_HEADER_BYTES]!)) return true;
+    queueMicrotask(() => peer.rpc.receive(this.id, bytes.slice(), "bulk"));
     return true;
   }
 }

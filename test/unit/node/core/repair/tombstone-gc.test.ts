@@ -2,7 +2,7 @@ import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { SealClock } from "../../../../../node/core/ports/database.ts";
 import { LEAF_COUNT } from "../../../../../node/core/ports/replica-store.ts";
-import { SEALED_AT_ONCE_MAX } from "../../../../../node/core/repair/gc-protocol.ts";
+import { SEAL as SEAL_ENDPOINT, SEALED_AT_ONCE_MAX } from "../../../../../node/core/repair/gc-protocol.ts";
 import {
   passRound,
   reachRound,
@@ -154,8 +154,11 @@ describe("seals", () => {
   });
 
   it("decline what nodes ask that are no members", async () => {
-    const answer = await cluster.nodes[0]!.seals.answer(nodeId(4), new Uint8Array([SEAL, 0]));
-    expect(Buffer.from(answer).toString()).to.include("is not in the ring");
+    const request = { kind: "seal", rows: [] } as const;
+    const { response } = await cluster.nodes[4]!.rpc.call(nodeId(0), SEAL_ENDPOINT, request, {
+      timeoutMs: 1_000,
+    });
+    expect(response).to.have.property("message").that.includes("is not in the ring");
   });
 
   it("ask about groups of a bounded size, whatever the rows", async () => {

@@ -190,7 +190,7 @@ describe("ring document", () => {
     const id = nodeId(1);
     expect(() => formedRing({ clusterId: "c", members: [], parameters }, new Map())).to.throw(
       RingInvalid,
-      "names nobody",
+      "members: must not have fewer than 1",
     );
     const twice = [
       { id, zone: "" },

@@ -1,156 +1,153 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
-import { type NodeId, parseNodeId } from "../../../../../node/core/node-id.ts";
+import { ByteReader, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
+import type { NodeId } from "../../../../../node/core/node-id.ts";
+import { RING_STATE } from "../../../../../node/core/reconfig/messages.ts";
 import { FORMED, type RingNumber } from "../../../../../node/core/ring/ring.ts";
+import type { Codec, Endpoint } from "../../../../../node/core/rpc/endpoint.ts";
 import {
-  decodeMessage,
-  decodeReplicaRead,
-  decodeStored,
-  encodeReplicaRead,
-  encodeReply,
+  decodeBody,
+  decodeEnvelope,
+  decodeRequest,
+  encodeError,
   encodeRequest,
-  encodeStored,
-  type PeerMessage,
-  type PeerRequest,
+  encodeResponse,
+  RESPONSE_HEADER_BYTES,
+  type SenderClocks,
 } from "../../../../../node/core/rpc/messages.ts";
+import { READ, REPLICATE } from "../../../../../node/core/rpc/replica-endpoints.ts";
+import { nodeId } from "../reconfig/made-ring.ts";
 import { bytesOf, goldenFiles } from "./golden-files.ts";
+import { requestOf } from "./rpc-fixtures.ts";
 
-interface MessageMeaning {
-  readonly about: string;
-  readonly kind: PeerRequest["kind"] | "reply";
-  readonly call: number;
-  readonly remainingMs: number;
-  /** For replicate, read, forward and page. */
-  readonly planned?: RingNumber;
-  readonly body: string | Readonly<Record<string, string | string[]>>;
+const ENDPOINTS = { replicate: REPLICATE, read: READ, "ring.state": RING_STATE } as Record<
+  string,
+  Endpoint<unknown, unknown>
+>;
+const header = { call: 1, remainingMs: 100 };
+const position = new Uint8Array(16);
+const record = new Uint8Array(1);
+
+function readOf(keyBytes: number) {
+  return {
+    planned: FORMED,
+    body: { position, bucket: record, key: new Uint8Array(keyBytes), want: "record" },
+  } as const;
 }
 
-describe("peer messages", () => {
-  it("keeps a time that is left whole and never below zero", () => {
-    const remaining = (ms: number): number => {
-      const message = decodeMessage(
-        encodeRequest(1, ms, { kind: "forward", body: Uint8Array.of(1), planned: FORMED }),
-      );
-      return message.kind === "request" ? message.remainingMs : NaN;
-    };
-    expect([remaining(1.9), remaining(-5), remaining(60_000)]).to.deep.equal([1, 0, 60_000]);
+describe("peer requests", () => {
+  it("carry the remaining time as a non-negative integer", () => {
+    const roundTrip = (remainingMs: number): number =>
+      decodeRequest(READ, decodeEnvelope(encodeRequest(READ, { call: 1, remainingMs }, readOf(1))))
+        .remainingMs;
+    expect([1.9, -5, 60_000].map(roundTrip)).to.deep.equal([1, 0, 60_000]);
   });
 
-  it("fails as MalformedBytes or decodes, whatever the bytes", () => {
+  it("decode or throw MalformedBytes for any bytes", () => {
     fc.assert(
-      fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => {
-        try {
-          decodeMessage(bytes);
-        } catch (error) {
-          expect(error).to.be.instanceOf(MalformedBytes);
-        }
-      }),
+      fc.property(
+        fc.constantFrom(...Object.values(ENDPOINTS)),
+        fc.uint8Array({ maxLength: 60 }),
+        (endpoint, bytes) => {
+          try {
+            requestOf(endpoint, bytes);
+          } catch (error) {
+            expect(error).to.be.instanceOf(MalformedBytes);
+          }
+        },
+      ),
     );
   });
 
-  it("refuses a key that no storage thread would take", () => {
-    const read = (keyBytes: number) =>
-      decodeMessage(
-        encodeRequest(1, 100, {
-          kind: "read",
-          planned: FORMED,
-          body: {
-            position: new Uint8Array(16),
-            bucket: new Uint8Array(1),
-            key: new Uint8Array(keyBytes),
-            want: "record",
-          },
-        }),
-      );
-    expect(read(64 * 1024).kind).to.equal("request");
-    expect(() => read(64 * 1024 + 1)).to.throw(MalformedBytes, "a key of 65537 bytes");
+  it("reject a key that the storage threads would not accept", () => {
+    const roundTrip = (keyBytes: number) => requestOf(READ, encodeRequest(READ, header, readOf(keyBytes)));
+    expect(roundTrip(64 * 1024).body.key).to.have.lengthOf(64 * 1024);
+    expect(() => roundTrip(64 * 1024 + 1)).to.throw(MalformedBytes, "a key of 65537 bytes");
   });
 
-  it("say of a record whether it is handed over, beside any number of owners", () => {
-    const keptFor = Array.from({ length: 16 }, () => "00000000-0000-4000-8000-00000000000a" as NodeId);
+  it("keep the handoff flag with any number of owners", () => {
+    const keptFor = new Array<NodeId>(16).fill(nodeId(10));
     for (const body of [
-      { position: new Uint8Array(16), record: new Uint8Array(1), keptFor, handedOver: true },
-      { position: new Uint8Array(16), record: new Uint8Array(1), keptFor: [], handedOver: true },
-      { position: new Uint8Array(16), record: new Uint8Array(1), keptFor },
+      { position, record, keptFor, handedOver: true },
+      { position, record, keptFor: [], handedOver: true },
+      { position, record, keptFor },
     ] as const) {
-      const message = decodeMessage(encodeRequest(1, 100, { kind: "replicate", body, planned: FORMED }));
-      expect(message)
-        .to.have.property("request")
-        .that.deep.equals({ kind: "replicate", body, planned: FORMED });
+      const request = { planned: FORMED, body };
+      expect(requestOf(REPLICATE, encodeRequest(REPLICATE, header, request))).to.deep.equal(request);
     }
   });
 
-  it("refuses a hint for what is no node", () => {
-    const body = { position: new Uint8Array(16), record: new Uint8Array(1), keptFor: ["nobody" as NodeId] };
-    const message = encodeRequest(1, 100, { kind: "replicate", body, planned: FORMED });
-    expect(() => decodeMessage(message)).to.throw(MalformedBytes, "no node id");
+  it("reject a hint for an invalid node ID", () => {
+    const body = { position, record, keptFor: ["nobody" as NodeId] };
+    const message = encodeRequest(REPLICATE, header, { planned: FORMED, body });
+    expect(() => requestOf(REPLICATE, message)).to.throw(MalformedBytes, "not a node ID");
   });
-
-  for (const { name, bytes, meaning } of goldenFiles<MessageMeaning>("message")) {
-    it(`reads and writes ${name}: ${meaning.about}`, () => {
-      const message = messageOf(meaning);
-      expect(decodeMessage(bytes)).to.deep.equal(message);
-      const written =
-        message.kind === "reply"
-          ? encodeReply(message.call, message.body)
-          : encodeRequest(message.call, message.remainingMs, message.request);
-      expect(Buffer.from(written).toString("hex")).to.equal(Buffer.from(bytes).toString("hex"));
-    });
-  }
 });
 
-function messageOf({ kind, call, remainingMs, planned = FORMED, body }: MessageMeaning): PeerMessage {
-  if (kind === "reply") return { kind, call, body: bytesOf(body as string) };
-  return { kind: "request", call, remainingMs, request: requestOf(kind, body, planned) };
-}
+describe("replica responses", () => {
+  const stale = { status: "stale", theirs: { generation: 1, epoch: 300 } } as const;
+  const roundTrip = <T>(codec: Codec<T>, response: T): T =>
+    decodeBody(codec, new ByteReader(encodeResponse(codec, 1, response), RESPONSE_HEADER_BYTES));
 
-function requestOf(
-  kind: PeerRequest["kind"],
-  body: MessageMeaning["body"],
-  planned: RingNumber,
-): PeerRequest {
-  if (typeof body === "string") {
-    const bytes = bytesOf(body);
-    return kind === "forward" || kind === "page"
-      ? { kind, body: bytes, planned }
-      : { kind: kind as "control" | "anti_entropy", body: bytes };
-  }
-  const part = (field: string): Uint8Array => bytesOf(body[field] as string);
-  if (kind === "replicate") {
-    const keptFor = (body["keptFor"] as string[]).map(parseNodeId);
-    return { kind, planned, body: { position: part("position"), record: part("record"), keptFor } };
-  }
-  const want = body["want"] === "digest" ? "digest" : "record";
-  return {
-    kind: "read",
-    planned,
-    body: { position: part("position"), bucket: part("bucket"), key: part("key"), want },
-  };
-}
-
-describe("replies of a replica", () => {
-  it("keep whether and why a record was not stored", () => {
-    expect(decodeStored(encodeStored({ ok: true }))).to.deep.equal({ ok: true });
+  it("round-trip every result of a write", () => {
     const at = { storeId: "00000000000000aa", runId: "00000000000000bb", sequence: 5_000_000_000 };
-    expect(decodeStored(encodeStored({ ok: true, at }))).to.deep.equal({ ok: true, at });
-    const refused = { ok: false, code: "read_only", message: "disk full" } as const;
-    expect(decodeStored(encodeStored(refused))).to.deep.equal(refused);
+    for (const stored of [
+      { ok: true },
+      { ok: true, at },
+      { ok: false, code: "read_only", message: "disk full" },
+      stale,
+    ] as const)
+      expect(roundTrip(REPLICATE.response, stored)).to.deep.equal(stored);
   });
 
-  it("keep a record, a digest alone, and each way of having none", () => {
+  it("round-trip every result of a read", () => {
     const digest = new Uint8Array(16).fill(7);
-    const owner = parseNodeId("00000000-0000-4000-8000-000000000001");
     for (const read of [
       { status: "found", digest, record: new Uint8Array([1, 2, 3]), keptFor: [] },
-      { status: "found", digest, record: undefined, keptFor: [owner] },
-      { status: "found", digest, record: undefined, keptFor: [owner], recovering: true },
+      { status: "found", digest, record: undefined, keptFor: [nodeId(1)] },
+      { status: "found", digest, record: undefined, keptFor: [nodeId(1)], recovering: true },
       { status: "not_found" },
       { status: "not_found", recovering: true },
       { status: "corrupt" },
       { status: "failed", message: "no such thread" },
+      stale,
     ] as const) {
-      expect(decodeReplicaRead(encodeReplicaRead(read))).to.deep.equal(read);
+      expect(roundTrip(READ.response, read)).to.deep.equal(read);
     }
   });
+});
+
+interface GoldenMessage {
+  readonly about: string;
+  /** An endpoint, "reply" (from `REPLICATE`) or "error". */
+  readonly kind: string;
+  readonly call: number;
+  readonly remainingMs: number;
+  readonly clocks?: SenderClocks;
+  readonly planned?: RingNumber;
+  readonly body: Readonly<Record<string, unknown>>;
+}
+
+describe("golden peer messages", () => {
+  for (const { name, bytes, meaning } of goldenFiles<GoldenMessage>("message")) {
+    it(`${name}: ${meaning.about}`, () => {
+      const { kind, call, remainingMs, clocks, planned } = meaning;
+      const body: unknown = JSON.parse(JSON.stringify(meaning.body), (_, value: unknown) =>
+        typeof value === "string" && /^(hex|utf8):/.test(value) ? bytesOf(value) : value,
+      );
+      const envelope = decodeEnvelope(bytes);
+      if (kind === "error") {
+        expect(encodeError(call, meaning.body["reason"] as string)).to.deep.equal(bytes);
+      } else if (kind === "reply") {
+        const codec = REPLICATE.response as Codec<unknown>;
+        expect(decodeBody(codec, envelope.reader)).to.deep.equal(body);
+        expect(encodeResponse(codec, call, body)).to.deep.equal(bytes);
+      } else {
+        const endpoint = ENDPOINTS[kind]!;
+        const request = planned === undefined ? body : { planned, body };
+        expect(decodeRequest(endpoint, envelope)).to.deep.equal({ call, remainingMs, clocks, request });
+        expect(encodeRequest(endpoint, { call, remainingMs, clocks }, request)).to.deep.equal(bytes);
+      }
+    });
+  }
 });

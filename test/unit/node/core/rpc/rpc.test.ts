@@ -1,168 +1,171 @@
 import { expect } from "chai";
-import { parseNodeId } from "../../../../../node/core/node-id.ts";
+import { varint } from "../../../../../node/core/codec/codec.ts";
+import { ByteBudget } from "../../../../../node/core/memory-budget.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
-import type { Random } from "../../../../../node/core/ports/runtime.ts";
-import { FORMED } from "../../../../../node/core/ring/ring.ts";
-import { decodeMessage } from "../../../../../node/core/rpc/messages.ts";
-import { type CallWatch, PeerCalls, PeerReplies } from "../../../../../node/core/rpc/rpc.ts";
+import { endpoint } from "../../../../../node/core/rpc/endpoint.ts";
+import {
+  decodeEnvelope,
+  encodeError,
+  encodeRequest,
+  encodeResponse,
+  KIND,
+} from "../../../../../node/core/rpc/messages.ts";
+import type { RpcParts } from "../../../../../node/core/rpc/rpc.ts";
+import { nodeId } from "../reconfig/made-ring.ts";
+import { VirtualTime } from "../virtual-time.ts";
+import { createRpc, idleWorld } from "./rpc-fixtures.ts";
 
-const peer = parseNodeId("00000000-0000-4000-8000-000000000001");
-const limits = { timeoutMs: 100, lane: "foreground" } as const;
-const readRequest = {
-  bucket: new Uint8Array([1]),
-  key: new Uint8Array([2]),
-  position: new Uint8Array(16),
-  want: "record",
-} as const;
-const request = { kind: "control", body: new Uint8Array([1]) } as const;
+const peer = nodeId(1);
+const DATA = endpoint("read", varint, varint, "foreground");
+const CONTROL = endpoint("gossip.ping", varint, varint, "control");
+const options = { timeoutMs: 100 };
 
-/** Another seed gives other numbers. */
-function seededRandom(seed: number): Random {
-  return { bytes: (length) => new Uint8Array(length).fill(seed), below: (limit) => (seed * 7_919) % limit };
-}
+/** One Rpc with a virtual clock. The test plays its peer. */
+class Node extends VirtualTime {
+  readonly sent: Uint8Array[] = [];
+  readonly events: CoreEvent[] = [];
+  readonly budget = new ByteBudget(1_000);
+  readonly rpc;
+  isWindowFull = false;
+  isConnected = true;
+  isGateOpen = true;
 
-/** Peer calls with a virtual clock, and a link that records what is sent. */
-function calls({
-  callsPerPeerMax = 10,
-  accepts = true,
-  random = seededRandom(1),
-  watch,
-}: { callsPerPeerMax?: number; accepts?: boolean; random?: Random; watch?: CallWatch } = {}) {
-  const sent: Uint8Array[] = [];
-  const events: CoreEvent[] = [];
-  const timers: { atMs: number; run: () => void }[] = [];
-  let nowMs = 0;
-  const peerCalls = new PeerCalls({
-    callsPerPeerMax,
-    ...(watch === undefined ? {} : { watch }),
-    random,
-    clock: { monotonicMs: () => nowMs, wallMs: () => 0 },
-    timers: {
-      after: (delayMs, run) => {
-        const timer = { atMs: nowMs + delayMs, run };
-        timers.push(timer);
-        return () => void timers.splice(timers.indexOf(timer), 1);
+  constructor(parts: Partial<RpcParts> = {}) {
+    super();
+    this.rpc = createRpc({
+      clock: { monotonicMs: () => this.nowMs, wallMs: () => 5_000 + this.nowMs },
+      timers: { after: (delayMs, run) => this.after(delayMs, run), soon: (run) => run() },
+      observer: { event: (event) => void this.events.push(event) },
+      transport: {
+        send: (_to, message) => this.isConnected && !this.isWindowFull && this.sent.push(message) > 0,
+        isConnected: () => this.isConnected,
       },
-      soon: (run) => run(),
-    },
-    observer: { event: (event) => void events.push(event) },
-    transport: {
-      send: (_to, message) => accepts && sent.push(message) > 0,
-      isConnected: () => true,
-      onMessage: () => undefined,
-      onPeer: () => undefined,
-    },
-  });
-  const advance = (ms: number) => {
-    const endMs = nowMs + ms;
-    for (;;) {
-      const due = timers.filter((timer) => timer.atMs <= endMs).sort((x, y) => x.atMs - y.atMs)[0];
-      if (due === undefined) break;
-      timers.splice(timers.indexOf(due), 1);
-      nowMs = due.atMs;
-      due.run();
-    }
-    nowMs = endMs;
-  };
-  const callOf = (index: number) => decodeMessage(sent[index]!).call;
-  return { peerCalls, sent, events, advance, callOf };
+      budget: this.budget,
+      mayExchangeData: () => this.isGateOpen,
+      ...parts,
+    });
+  }
+
+  settle(): Promise<void> {
+    return new Promise((resolve) => void setImmediate(resolve));
+  }
+
+  callNumber(index: number): number {
+    return decodeEnvelope(this.sent[index]!).call;
+  }
+
+  respond(index: number, value: number, from = peer): void {
+    this.rpc.receive(from, encodeResponse(varint, this.callNumber(index), value), "foreground");
+  }
+
+  async receive(message: Uint8Array): Promise<void> {
+    this.rpc.receive(peer, message, "foreground");
+    await this.settle();
+  }
 }
 
-describe("peer calls", () => {
-  it("resolves with the reply that carries the call's number, whatever the order", async () => {
-    const { peerCalls, callOf } = calls();
-    const first = peerCalls.call(peer, request, limits);
-    const second = peerCalls.call(peer, request, limits);
-    peerCalls.replied(peer, callOf(1), new Uint8Array([2]));
-    peerCalls.replied(peer, callOf(0), new Uint8Array([1]));
-    expect(await first).to.deep.equal({ status: "answered", body: new Uint8Array([1]) });
-    expect(await second).to.deep.equal({ status: "answered", body: new Uint8Array([2]) });
+describe("rpc calls", () => {
+  it("match responses by call number, in any order, and show them to listeners", async () => {
+    const node = new Node();
+    const observed: number[] = [];
+    node.rpc.onResponse(DATA, (response) => observed.push(response));
+    const calls = [node.rpc.call(peer, DATA, 0, options), node.rpc.call(peer, DATA, 0, options)];
+    node.respond(1, 2);
+    node.respond(0, 1);
+    expect((await Promise.all(calls)).map(({ response }) => response)).to.deep.equal([1, 2]);
+    expect(observed).to.deep.equal([2, 1]);
   });
 
-  it("takes no reply from another peer than the one that was asked", async () => {
-    const { peerCalls, callOf, advance } = calls();
-    const call = peerCalls.call(peer, request, limits);
-    peerCalls.replied(parseNodeId("00000000-0000-4000-8000-000000000002"), callOf(0), new Uint8Array([9]));
-    advance(200);
-    expect(await call).to.deep.equal({ status: "lost" });
+  it("ignore a response from another peer or to the previous process, and time out", async () => {
+    const previous = new Node({ random: { ...idleWorld.random, below: () => 7_919 } });
+    void previous.rpc.call(peer, DATA, 0, options);
+    const node = new Node();
+    const call = node.rpc.call(peer, DATA, 0, options);
+    node.respond(0, 9, nodeId(2));
+    await node.receive(encodeResponse(varint, previous.callNumber(0), 9));
+    await node.advance(120);
+    expect(await call).to.include({ status: "lost" });
+    expect(node.events).to.deep.equal([{ kind: "peer_call_timed_out", peerId: peer }]);
   });
 
-  it("takes no reply to a call of the process before it, which numbered its calls from elsewhere", async () => {
-    const before = calls({ random: seededRandom(1) });
-    void before.peerCalls.call(peer, request, limits);
-    const { peerCalls, advance } = calls({ random: seededRandom(2) });
-    const call = peerCalls.call(peer, request, limits);
-    peerCalls.replied(peer, before.callOf(0), new Uint8Array([9]));
-    advance(200);
-    expect(await call).to.deep.equal({ status: "lost" });
+  it("wrap call numbers around at 2^32", () => {
+    const node = new Node({ random: { ...idleWorld.random, below: (limit) => limit - 2 } });
+    for (let i = 0; i < 2; i++) void node.rpc.call(peer, DATA, 0, options);
+    expect([node.callNumber(0), node.callNumber(1)]).to.deep.equal([2 ** 32 - 1, 0]);
   });
 
-  it("numbers on from 2^32-1 to 0", async () => {
-    const { peerCalls, sent, callOf } = calls({
-      random: { ...seededRandom(1), below: (limit) => limit - 2 },
-    });
-    for (let i = 0; i < 2; i++) void peerCalls.call(peer, request, limits);
-    expect(sent.map((_, i) => callOf(i))).to.deep.equal([2 ** 32 - 1, 0]);
+  it("are lost when the connection closes", async () => {
+    const { rpc } = new Node();
+    const call = rpc.call(peer, DATA, 0, options);
+    rpc.disconnected(peer);
+    expect(await call).to.include({ status: "lost" });
   });
 
-  it("gives up soon after the deadline and says so", async () => {
-    const { peerCalls, advance, events } = calls();
-    const call = peerCalls.call(peer, request, limits);
-    advance(120);
-    expect(await call).to.deep.equal({ status: "lost" });
-    expect(events).to.deep.equal([{ kind: "peer_call_timed_out", peerId: peer }]);
+  it("are retried as often as requested", async () => {
+    const node = new Node();
+    const call = node.rpc.call(peer, DATA, 0, { ...options, retries: 2 });
+    await node.advance(1_000);
+    expect([(await call).status, node.sent.length]).to.deep.equal(["lost", 3]);
   });
 
-  it("loses what is under way when the connection goes", async () => {
-    const { peerCalls } = calls();
-    const call = peerCalls.call(peer, request, limits);
-    peerCalls.disconnected(peer);
-    expect(await call).to.deep.equal({ status: "lost" });
+  it("are invalid if the peer rejects the request or sends a malformed response", async () => {
+    const node = new Node();
+    const [rejected, garbled] = [0, 1].map(() => node.rpc.call(peer, DATA, 0, { ...options, retries: 1 }));
+    await node.receive(encodeError(node.callNumber(0), "unknown endpoint"));
+    await node.receive(encodeResponse(varint, node.callNumber(1), 1).subarray(0, -1));
+    expect(await rejected).to.include({ status: "invalid", reason: "unknown endpoint" });
+    expect(await garbled).to.include({ status: "invalid" });
+    expect(node.events.map(({ kind }) => kind)).to.deep.equal(["peer_message_refused"]);
   });
 
-  it("sends nothing over a full window, past the bound of calls, or without time left", async () => {
-    expect(await calls({ accepts: false }).peerCalls.call(peer, request, limits)).to.deep.equal({
-      status: "not_sent",
-    });
-    const { peerCalls, sent } = calls({ callsPerPeerMax: 1 });
-    void peerCalls.call(peer, request, limits);
-    expect(await peerCalls.call(peer, request, limits)).to.deep.equal({ status: "not_sent" });
-    expect(await peerCalls.call(peer, request, { ...limits, timeoutMs: 0 })).to.deep.equal({
-      status: "not_sent",
-    });
-    expect(sent).to.have.length(1);
+  it("are not sent into a full window, without time left, or through a closed gate", async () => {
+    const node = new Node();
+    const status = async (timeoutMs: number) => (await node.rpc.call(peer, DATA, 0, { timeoutMs })).status;
+    expect(await status(0)).to.equal("not_sent");
+    node.isWindowFull = true;
+    expect(await status(100)).to.equal("not_sent");
+    node.isWindowFull = false;
+    node.isGateOpen = false;
+    expect(await status(100)).to.equal("not_sent");
+    void node.rpc.call(peer, CONTROL, 0, options);
+    expect(node.sent.map(([kind]) => kind)).to.deep.equal([KIND["gossip.ping"]]);
   });
 
-  it("measures the answers that requests wait for, not those of bulk work", async () => {
-    const { peerCalls, advance, callOf } = calls();
-    const body = { position: new Uint8Array(16), record: new Uint8Array(1), keptFor: [] };
+  it("are bounded per peer, with extra capacity for control calls", () => {
+    const { rpc, sent } = new Node({ maxCallsPerPeer: 2 });
+    for (let i = 0; i < 3; i++) void rpc.call(peer, DATA, 0, options);
+    expect(sent).to.have.lengthOf(2);
+    for (let i = 0; i < 70; i++) void rpc.call(peer, CONTROL, 0, options);
+    expect(sent).to.have.lengthOf(2 + 64);
+  });
+
+  it("measure the latency of foreground calls only", async () => {
+    const node = new Node();
     for (const [i, lane] of (["bulk", "foreground"] as const).entries()) {
-      void peerCalls.call(peer, { kind: "replicate", body, planned: FORMED }, { timeoutMs: 1_000, lane });
-      advance(lane === "bulk" ? 500 : 5);
-      peerCalls.replied(peer, callOf(i), new Uint8Array(0));
+      void node.rpc.call(peer, DATA, 0, { timeoutMs: 1_000, lane });
+      await node.advance(lane === "bulk" ? 500 : 5);
+      node.respond(i, 0);
     }
-    expect(peerCalls.latencyMs("replicate", 0.99)).to.equal(5);
+    expect(node.rpc.latencyMs("read", 0.99)).to.equal(5);
   });
 
-  it("tells its watch what was sent, how long answers took, and once of each that is late", () => {
-    const told: unknown[] = [];
-    const watch = {
-      sent: (to: string) => void told.push(["sent", to]),
-      answered: (from: string, waitedMs: number, measured: string | undefined) =>
-        void told.push(["answered", from, waitedMs, measured]),
-      late: (to: string, sentAtMs: number, measured: string) =>
-        void told.push(["late", to, sentAtMs, measured]),
-    };
-    const { peerCalls, advance, callOf } = calls({ watch });
-    const read = { kind: "read", body: readRequest, planned: FORMED } as const;
-    void peerCalls.call(peer, request, { timeoutMs: 5_000, lane: "control" });
-    void peerCalls.call(peer, read, { timeoutMs: 5_000, lane: "foreground" });
-    void peerCalls.call(peer, read, { timeoutMs: 5_000, lane: "bulk" });
-    advance(300);
-    peerCalls.replied(peer, callOf(0), new Uint8Array([1]));
-    advance(2_000);
-    peerCalls.replied(peer, callOf(1), new Uint8Array([1]));
-    expect(told).to.deep.equal([
+  it("report sends, latencies and late replica calls to the watch", async () => {
+    const log: unknown[] = [];
+    const record =
+      (name: string) =>
+      (...values: unknown[]) =>
+        void log.push([name, ...values]);
+    const node = new Node({
+      watch: { sent: record("sent"), answered: record("answered"), late: record("late") },
+    });
+    void node.rpc.call(peer, CONTROL, 0, { timeoutMs: 5_000 });
+    void node.rpc.call(peer, DATA, 0, { timeoutMs: 5_000 });
+    void node.rpc.call(peer, DATA, 0, { timeoutMs: 5_000, lane: "bulk" });
+    await node.advance(300);
+    node.respond(0, 1);
+    await node.advance(2_000);
+    node.respond(1, 1);
+    expect(log).to.deep.equal([
       ["sent", peer],
       ["sent", peer],
       ["sent", peer],
@@ -171,80 +174,71 @@ describe("peer calls", () => {
       ["answered", peer, 2_300, "read"],
     ]);
   });
-
-  it("leaves room for control calls to a peer that leaves all others unanswered", async () => {
-    const { peerCalls, sent } = calls({ callsPerPeerMax: 2 });
-    for (let i = 0; i < 3; i++) void peerCalls.call(peer, request, limits);
-    expect(sent).to.have.lengthOf(2);
-    for (let i = 0; i < 70; i++) void peerCalls.call(peer, request, { timeoutMs: 100, lane: "control" });
-    expect(sent, "but not without end").to.have.lengthOf(2 + 64);
-  });
 });
 
-const body = new Uint8Array([1, 2]);
+describe("rpc handlers", () => {
+  const request = encodeRequest(DATA, { call: 7, remainingMs: 100 }, 20);
+  const response = encodeResponse(varint, 7, 21);
+  let node: Node;
+  let handled: number;
+  let whileHandling: () => void;
 
-/** The test opens and closes the window of this link, and moves its clock. */
-class Link {
-  readonly sent: Uint8Array[] = [];
-  full = true;
-  connected = true;
-  nowMs = 0;
-  waiting: (() => void)[] = [];
-  gone = 0;
-  readonly replies = new PeerReplies({
-    clock: { monotonicMs: () => this.nowMs, wallMs: () => 0 },
-    timers: {
-      after: (_delayMs, run) => {
-        this.waiting.push(run);
-        return () => undefined;
-      },
-      soon: (run) => run(),
-    },
-    transport: {
-      send: (_to, message) => !this.full && this.connected && this.sent.push(message) > 0,
-      isConnected: () => this.connected,
-      onMessage: () => undefined,
-      onPeer: () => undefined,
-    },
+  beforeEach(() => {
+    node = new Node();
+    handled = 0;
+    whileHandling = () => undefined;
+    node.rpc.handle(DATA, (value, _from, footprint) => {
+      handled++;
+      footprint.grow(300);
+      whileHandling();
+      return value + 1;
+    });
   });
 
-  reply(): void {
-    const gone = (): void => void (this.gone += 1);
-    this.replies.send(peer, { call: 7, body, lane: "foreground", untilMs: 100, gone });
-  }
-
-  tick(): void {
-    for (const run of this.waiting.splice(0)) run();
-  }
-}
-
-describe("peer replies", () => {
-  it("offers a reply again while the peer's window is full", () => {
-    const link = new Link();
-    link.reply();
-    link.tick();
-    expect([link.sent.length, link.gone]).to.deep.equal([0, 0]);
-    link.full = false;
-    link.tick();
-    expect(link.sent.map(decodeMessage)).to.deep.equal([{ kind: "reply", call: 7, body }]);
-    expect([link.waiting.length, link.gone]).to.deep.equal([0, 1]);
+  it("keep a response and its memory reservation until the window has capacity", async () => {
+    node.isWindowFull = true;
+    await node.receive(request);
+    await node.advance(20);
+    expect([node.sent, node.budget.heldBytes]).to.deep.equal([[], 300]);
+    node.isWindowFull = false;
+    await node.advance(20);
+    expect([node.sent, node.budget.heldBytes]).to.deep.equal([[response], 0]);
   });
 
-  it("gives up when its caller has", () => {
-    const link = new Link();
-    link.reply();
-    link.nowMs = 101;
-    link.full = false;
-    link.tick();
-    expect(link.sent).to.have.length(0);
-    expect([link.waiting.length, link.gone]).to.deep.equal([0, 1]);
+  it("drop a response at the caller's deadline, or when the connection closes", async () => {
+    node.isWindowFull = true;
+    await node.receive(request);
+    await node.advance(110);
+    expect(node.budget.heldBytes).to.equal(0);
+    await node.receive(request);
+    node.isConnected = false;
+    await node.advance(10);
+    expect([node.sent, node.budget.heldBytes]).to.deep.equal([[], 0]);
   });
 
-  it("gives up when the connection is gone: the caller knows", () => {
-    const link = new Link();
-    link.reply();
-    link.connected = false;
-    link.tick();
-    expect([link.waiting.length, link.gone]).to.deep.equal([0, 1]);
+  it("neither run nor respond once the stale-data gate has closed", async () => {
+    whileHandling = () => (node.isGateOpen = false);
+    await node.receive(request);
+    await node.receive(request);
+    expect([handled, node.sent, node.budget.heldBytes]).to.deep.equal([1, [], 0]);
+  });
+
+  it("serve control requests through a closed gate, and report the sender's clocks", async () => {
+    const reported: unknown[] = [];
+    node = new Node({ onPeerClocks: (from, clocks) => reported.push([from, clocks]) });
+    node.isGateOpen = false;
+    node.rpc.handle(CONTROL, (value) => value + 1);
+    const clocks = { monotonicMs: 3, wallMs: 1_700_000_000_000 };
+    await node.receive(encodeRequest(CONTROL, { call: 7, remainingMs: 100, clocks }, 20));
+    expect([node.sent, reported]).to.deep.equal([[response], [[peer, clocks]]]);
+  });
+
+  it("report malformed and unknown requests, and respond with an error", async () => {
+    for (const message of [request.subarray(0, -1), Uint8Array.of(...request, 0), request.with(0, 200)])
+      await node.receive(message);
+    await node.receive(Uint8Array.of(1));
+    expect(handled).to.equal(0);
+    expect(node.sent.map(([kind]) => kind)).to.deep.equal([KIND.error, KIND.error, KIND.error]);
+    expect(node.events.map(({ kind }) => kind)).to.deep.equal(new Array(4).fill("peer_message_refused"));
   });
 });

@@ -349,7 +349,7 @@ describe("ring changes on the admin port", () => {
         [{ name: "b", ttlSeconds: 1.5 }],
         /^buckets\[0\]\.ttlSeconds must be integer\. It is: Default `ttl_s`/,
       ],
-      [[{ name: "b", maxAgeSeconds: 9 }], /^buckets\[0\]\.maxAgeSeconds: needs ttlSeconds beside it/],
+      [[{ name: "b", maxAgeSeconds: 9 }], /^buckets\[0\]\.maxAgeSeconds: requires ttlSeconds/],
       [{}, /^buckets must be array/],
     ] as const) {
       const answer = await put({ epoch: 7, buckets });

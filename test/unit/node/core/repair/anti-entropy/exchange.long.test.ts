@@ -1,12 +1,14 @@
 import { expect } from "chai";
-import { decode, encode } from "../../../../../../node/core/codec/codec.ts";
 import type { ExchangeReport } from "../../../../../../node/core/repair/anti-entropy/client.ts";
-import { answerShapes, questionShape } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
+import { answerShapes } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
+import { decodeEnvelope, encodeResponse, KIND } from "../../../../../../node/core/rpc/messages.ts";
+import { REPLICATE } from "../../../../../../node/core/rpc/replica-endpoints.ts";
 import { STORED_WAIT_MS_MAX } from "../../../../../../node/core/scheduling.ts";
 import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
 import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { compareBytes } from "../../../../../../node/core/version/record.ts";
 import { membersOf, ringOf } from "../../reconfig/made-ring.ts";
+import { requestOf } from "../../rpc/rpc-fixtures.ts";
 import { keyNamed, seenBytes } from "../../storage/sample-writes.ts";
 import { ReplicaCluster, type ReplicaNode } from "./replica-cluster.ts";
 
@@ -50,8 +52,7 @@ describe("an exchange", () => {
     const [a, b] = cluster.nodes as [ReplicaNode, ReplicaNode];
     const planned: unknown[] = [];
     cluster.passes = (_, message) => {
-      if (message.kind === "request" && message.request.kind === "replicate")
-        planned.push(message.request.planned);
+      if (message[0] === KIND.replicate) planned.push(requestOf(REPLICATE, message).planned);
       return true;
     };
     await a.put("x", "only here");
@@ -293,14 +294,16 @@ describe("an exchange", () => {
     const [a, b] = cluster.nodes as [ReplicaNode, ReplicaNode];
     await b.put("x", "value");
     const { position } = keyNamed("x");
-    const answer = b.answer.bind(b);
-    b.answer = async (from, message) => {
-      const { request } = message;
-      if (request.kind !== "anti_entropy" || decode(questionShape, request.body).kind !== "records")
-        return answer(from, message);
+    cluster.passes = (_, message) => {
+      if (message[0] !== KIND["anti_entropy.records"]) return true;
       const { record, digest } = b.data.read(position)!;
       const body = { positionsRead: 2, corrupt: [], found: [{ index: 1, digest, record }] };
-      return encode(answerShapes.records, { status: "ok", body });
+      cluster.send(
+        b,
+        a.id,
+        encodeResponse(answerShapes.records, decodeEnvelope(message).call, { status: "ok", body }),
+      );
+      return false;
     };
     const [report] = await cluster.compareNow(a);
     expect(report).to.include({ outcome: "failed", recordsPulled: 0 });
@@ -342,7 +345,7 @@ describe("an exchange", () => {
     const [a, b] = cluster.nodes as [ReplicaNode, ReplicaNode];
     await b.put("x", "a value of which one byte is changed");
     cluster.passes = (_, message) => {
-      if (message.kind === "reply" && message.body.length > 60) message.body[message.body.length - 40]! ^= 1;
+      if (message[0] === KIND.reply && message.length > 65) message[message.length - 40]! ^= 1;
       return true;
     };
     const [report] = await cluster.compareNow(a);

@@ -1,9 +1,7 @@
 import { md5Digester as hash } from "../../../../../../node/adapters/runtime.ts";
-import { MalformedBytes } from "../../../../../../node/core/codec/bytes.ts";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import type { CoreEvent } from "../../../../../../node/core/ports/events.ts";
 import type { CoordinatedWrite } from "../../../../../../node/core/ports/replica-store.ts";
-import type { ControlMessage } from "../../../../../../node/core/ports/transport.ts";
 import type { ExchangeReport } from "../../../../../../node/core/repair/anti-entropy/client.ts";
 import { AntiEntropy, type ComparedNow } from "../../../../../../node/core/repair/anti-entropy/scheduler.ts";
 import { Replica } from "../../../../../../node/core/replica.ts";
@@ -13,12 +11,14 @@ import {
   routesOf,
 } from "../../../../../../node/core/ring/preference-list.ts";
 import type { Ring } from "../../../../../../node/core/ring/ring.ts";
-import { decodeMessage, encodeReply, type PeerMessage } from "../../../../../../node/core/rpc/messages.ts";
-import { decodeControl, encodeControl, PeerCalls } from "../../../../../../node/core/rpc/rpc.ts";
+import { KIND } from "../../../../../../node/core/rpc/messages.ts";
+import type { Rpc } from "../../../../../../node/core/rpc/rpc.ts";
+import { defaultSettings } from "../../../../../../node/core/settings.ts";
 import { StoreClient } from "../../../../../../node/core/storage/client.ts";
 import { ReplicaReader } from "../../../../../../node/core/storage/reader/reader.ts";
 import { GroupCommit } from "../../../../../../node/core/storage/writer/group-commit.ts";
 import { membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
+import { createRpc, idleWorld } from "../../rpc/rpc-fixtures.ts";
 import { emptyImage, MemoryDatabase } from "../../storage/memory-database.ts";
 import { PipePair } from "../../storage/pipe-pair.ts";
 import { countingRandom, keyNamed, writeOf } from "../../storage/sample-writes.ts";
@@ -41,7 +41,7 @@ export class ReplicaCluster extends VirtualTime {
   readonly #wires: { from: ReplicaNode; to: NodeId; message: Uint8Array }[] = [];
   readonly #cut = new Set<string>();
   /** Called with every message between nodes. If it returns false, the message is lost. */
-  passes: (from: ReplicaNode, message: PeerMessage) => boolean = () => true;
+  passes: (from: ReplicaNode, message: Uint8Array) => boolean = () => true;
 
   constructor({ nodes, replicas = 3, partitions = 256, ring: given }: ClusterOptions) {
     super();
@@ -59,8 +59,8 @@ export class ReplicaCluster extends VirtualTime {
 
   cut(one: ReplicaNode, other: ReplicaNode): void {
     this.#cut.add(`${one.id} ${other.id}`).add(`${other.id} ${one.id}`);
-    one.calls.disconnected(other.id);
-    other.calls.disconnected(one.id);
+    one.rpc.disconnected(other.id);
+    other.rpc.disconnected(one.id);
     one.onDisconnected(other.id);
     other.onDisconnected(one.id);
   }
@@ -75,7 +75,7 @@ export class ReplicaCluster extends VirtualTime {
 
   send(from: ReplicaNode, to: NodeId, message: Uint8Array): boolean {
     if (!this.isConnected(from.id, to)) return false;
-    if (this.passes(from, decodeMessage(message))) this.#wires.push({ from, to, message: message.slice() });
+    if (this.passes(from, message)) this.#wires.push({ from, to, message: message.slice() });
     return true;
   }
 
@@ -109,7 +109,10 @@ export class ReplicaCluster extends VirtualTime {
       let moved = 0;
       for (const node of this.nodes) moved += node.step();
       for (const { from, to, message } of this.#wires.splice(0)) {
-        this.nodes.find(({ id }) => id === to)!.receive(from, message);
+        const node = this.nodes.find(({ id }) => id === to)!;
+        if (node.intercept === undefined || message[0] === KIND.reply)
+          node.rpc.receive(from.id, message, "bulk");
+        else this.send(node, from.id, node.intercept(message));
         moved += 1;
       }
       if (moved > 0) idle = -1;
@@ -123,7 +126,7 @@ export class ReplicaNode {
   readonly id: NodeId;
   readonly data = new MemoryDatabase();
   readonly store: StoreClient;
-  readonly calls: PeerCalls;
+  readonly rpc: Rpc;
   readonly antiEntropy: AntiEntropy;
   readonly events: CoreEvent[] = [];
   /** True: messages to the writer wait. */
@@ -138,13 +141,12 @@ export class ReplicaNode {
     preferenceList: (partition) => this.#routes()[partition]!.read,
     routes: (partition) => this.#routes()[partition]!,
   };
-  /** Answers messages about rings and transfers. */
-  control: (from: NodeId, message: ControlMessage) => ControlMessage = () => ({ type: "nothing" });
+  /** If set, it returns the response to each request in place of the handlers. */
+  intercept: ((request: Uint8Array) => Uint8Array) | undefined;
   /** Called when a connection is cut. */
   onDisconnected: (peer: NodeId) => void = () => undefined;
   #routed: { readonly ring: Ring; readonly routes: readonly PartitionRoutes[] } | undefined;
   readonly #cluster: ReplicaCluster;
-  readonly #replica: Replica;
   readonly #newEngine: () => GroupCommit;
   #engine: GroupCommit;
   #draws = 0;
@@ -177,23 +179,22 @@ export class ReplicaNode {
     const transport = {
       send: (to: NodeId, message: Uint8Array) => cluster.send(this, to, message),
       isConnected: (peer: NodeId) => cluster.isConnected(this.id, peer),
-      onMessage: () => undefined,
-      onPeer: () => undefined,
     };
-    this.calls = new PeerCalls({ transport, clock, timers, observer, random, callsPerPeerMax: 1_000 });
+    this.rpc = createRpc({ transport, clock, timers, observer, random });
     this.antiEntropy = new AntiEntropy({
       self: this.id,
       ring: this.ringState,
       merkle: this.store,
       tombstones: this.store,
       store: this.store,
-      calls: this.calls,
+      rpc: this.rpc,
       clock,
       timers,
       random,
-      hash,
+      hash: idleWorld.hash,
       observer,
       settings: {
+        ...defaultSettings,
         antiEntropyIntervalMs: INTERVAL_MS,
         antiEntropyRecheckMs: 1_000,
         scrubIntervalMs: SCRUB_INTERVAL_MS,
@@ -201,7 +202,9 @@ export class ReplicaNode {
       isReachable: transport.isConnected,
       lacksOwnCopies: () => this.lacksOwnCopies,
     });
-    this.#replica = new Replica({
+    new Replica({
+      ...idleWorld,
+      rpc: this.rpc,
       ring: {
         ...this.ringState,
         isMember: () => true,
@@ -247,27 +250,6 @@ export class ReplicaNode {
     const roots = await read;
     if (roots.status === "failed") throw new Error(roots.message);
     return roots.partitions.map(({ root }) => Buffer.from(root).toString("hex"));
-  }
-
-  receive(from: ReplicaNode, bytes: Uint8Array): void {
-    const message = decodeMessage(bytes);
-    if (message.kind === "reply") return this.calls.replied(from.id, message.call, message.body);
-    const answer = this.answer(from.id, message);
-    void answer.then(
-      (body) => void this.#cluster.send(this, from.id, encodeReply(message.call, body)),
-      (error: unknown) => {
-        if (!(error instanceof MalformedBytes)) throw error;
-        this.events.push({ kind: "peer_message_refused", peerId: from.id, reason: error.message });
-      },
-    );
-  }
-
-  async answer(from: NodeId, { request }: Extract<PeerMessage, { kind: "request" }>): Promise<Uint8Array> {
-    if (request.kind === "replicate") return this.#replica.replicate(from, request.body, request.planned);
-    if (request.kind === "read") return this.#replica.read(from, request.body, request.planned);
-    if (request.kind === "anti_entropy") return this.antiEntropy.answer(from, request.body);
-    if (request.kind === "control") return encodeControl(this.control(from, decodeControl(request.body)));
-    throw new Error(`nobody sends ${request.kind} here`);
   }
 
   #routes(): readonly PartitionRoutes[] {

@@ -1,13 +1,14 @@
 import { expect } from "chai";
-import { encode } from "../../../../../../node/core/codec/codec.ts";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import type { CoreEvent } from "../../../../../../node/core/ports/events.ts";
 import { answerShapes } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
 import { ExchangeSchedule } from "../../../../../../node/core/repair/anti-entropy/scheduler.ts";
 import { FORMED, partitionOf } from "../../../../../../node/core/ring/ring.ts";
+import { decodeEnvelope, encodeResponse, KIND } from "../../../../../../node/core/rpc/messages.ts";
+import { READ } from "../../../../../../node/core/rpc/replica-endpoints.ts";
 import { nodeId } from "../../reconfig/made-ring.ts";
 import { keyNamed } from "../../storage/sample-writes.ts";
-import { INTERVAL_MS, ReplicaCluster, ReplicaNode, SCRUB_INTERVAL_MS } from "./replica-cluster.ts";
+import { INTERVAL_MS, ReplicaCluster, type ReplicaNode, SCRUB_INTERVAL_MS } from "./replica-cluster.ts";
 
 type Exchanged = Extract<CoreEvent, { kind: "antientropy_exchanged" }>;
 
@@ -68,7 +69,7 @@ describe("anti-entropy in the background", () => {
 
   it("tries again sooner than the interval after a failure, at growing distances", async () => {
     const { cluster, a, b } = pair();
-    cluster.passes = (_, message) => message.kind === "reply";
+    cluster.passes = (_, message) => message[0] === KIND.reply;
     a.antiEntropy.start();
     a.antiEntropy.compareSoon(b.id);
     await cluster.advance(120_000);
@@ -167,12 +168,8 @@ describe("anti-entropy in the background", () => {
     await a.put("x", "value");
     await give(cluster, a, b, "x");
     rot(a, "x");
-    const read = a.answer(b.id, {
-      kind: "request",
-      call: 1,
-      remainingMs: 1_000,
-      request: { kind: "read", body: { ...keyNamed("x"), want: "record" }, planned: FORMED },
-    });
+    const request = { planned: FORMED, body: { ...keyNamed("x"), want: "record" } } as const;
+    const read = b.rpc.call(a.id, READ, request, { timeoutMs: 1_000 });
     await cluster.settle();
     await read;
     await cluster.advance(1_000);
@@ -249,10 +246,10 @@ describe("anti-entropy in the background", () => {
 
 describe("anti-entropy that was asked for, with a co-owner that is busy", () => {
   const GIVEN_MS = 60_000;
-  const BUSY = encode(answerShapes.roots, {
+  const BUSY = {
     status: "busy",
     message: "node b is comparing its copies with another node",
-  });
+  } as const;
 
   function threeOfWhichBIsBusy(): {
     cluster: ReplicaCluster;
@@ -262,7 +259,7 @@ describe("anti-entropy that was asked for, with a co-owner that is busy", () => 
   } {
     const cluster = new ReplicaCluster({ nodes: 3, replicas: 3 });
     const [a, b, c] = cluster.nodes as [ReplicaNode, ReplicaNode, ReplicaNode];
-    b.answer = () => Promise.resolve(BUSY);
+    b.intercept = (message) => encodeResponse(answerShapes.roots, decodeEnvelope(message).call, BUSY);
     return { cluster, a, b, c };
   }
 
@@ -288,10 +285,10 @@ describe("anti-entropy that was asked for, with a co-owner that is busy", () => 
   it("repairs with the busy one as soon as it has time", async () => {
     const { cluster, a, b } = pair();
     await b.put("x", "value");
-    b.answer = () => Promise.resolve(BUSY);
+    b.intercept = (message) => encodeResponse(answerShapes.roots, decodeEnvelope(message).call, BUSY);
     const comparing = a.antiEntropy.compareNow(GIVEN_MS);
     await cluster.advance(10_000);
-    b.answer = ReplicaNode.prototype.answer.bind(b);
+    b.intercept = undefined;
     const compared = await cluster.finished(comparing);
     if (compared.status !== "compared") throw new Error(compared.status);
     expect(compared.exchanges.map(({ outcome }) => outcome)).to.deep.equal(["repaired"]);
@@ -299,7 +296,7 @@ describe("anti-entropy that was asked for, with a co-owner that is busy", () => 
 
   it("goes on with its schedule while it waits for the busy one", async () => {
     const { cluster, a, c } = threeOfWhichBIsBusy();
-    cluster.passes = (from, message) => from === a || message.kind === "reply";
+    cluster.passes = (from, message) => from === a || message[0] === KIND.reply;
     const comparing = a.antiEntropy.compareNow(10 * INTERVAL_MS);
     await cluster.advance(5_000);
     await c.put("x", "value");
@@ -324,7 +321,7 @@ describe("anti-entropy that was asked for, with a co-owner that is busy", () => 
     await b.put("x", "value");
     let isWanted = true;
     cluster.passes = (_, message) => {
-      if (message.kind === "reply") isWanted = false;
+      if (message[0] === KIND.reply) isWanted = false;
       return true;
     };
     const compared = await cluster.finished(a.antiEntropy.compareNow(GIVEN_MS, () => isWanted));

@@ -1,17 +1,11 @@
 import { expect } from "chai";
-import { decode, encode, type Shape } from "../../../../../../node/core/codec/codec.ts";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import type { LeavesRead, MerkleStore } from "../../../../../../node/core/ports/replica-store.ts";
-import {
-  type Answer,
-  type AnswerKind,
-  answerShapes,
-  type Question,
-  questionShape,
-} from "../../../../../../node/core/repair/anti-entropy/messages.ts";
+import { ANTI_ENTROPY, type Question } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
 import { ExchangeServer } from "../../../../../../node/core/repair/anti-entropy/server.ts";
 import { routesOf } from "../../../../../../node/core/ring/preference-list.ts";
 import { membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
+import { DirectRpc, idleWorld } from "../../rpc/rpc-fixtures.ts";
 
 /** Node 0 of four. Its disk answers when the test says so. With N=2, it shares partitions with 1 and 3. */
 const ring = ringOf({ members: membersOf(4), replicas: 2, partitions: 8, owners: [0, 1, 2, 3, 0, 1, 2, 3] });
@@ -24,7 +18,7 @@ class ServerRig {
   mayBegin = true;
   nowMs = 0;
   readonly equal: NodeId[] = [];
-  readonly server: ExchangeServer;
+  readonly #rpc = new DirectRpc();
 
   constructor() {
     const merkle: Partial<MerkleStore> = {
@@ -36,7 +30,9 @@ class ServerRig {
       leafHashes: () => new Promise((resolve) => this.waiting.push(resolve)),
       recordsAt: () => Promise.resolve({ status: "failed", message: "disk" }),
     };
-    this.server = new ExchangeServer({
+    new ExchangeServer({
+      ...idleWorld,
+      rpc: this.#rpc,
       self: nodeId(0),
       ring: {
         current: () => ring,
@@ -56,8 +52,8 @@ class ServerRig {
   }
 
   async ask(from: NodeId, question: Question): Promise<string> {
-    const shape = answerShapes[question.kind] as Shape<Answer<AnswerKind>>;
-    return decode(shape, await this.server.answer(from, encode(questionShape, question))).status;
+    const endpoint = ANTI_ENTROPY[question.kind] as typeof ANTI_ENTROPY.roots;
+    return (await this.#rpc.serve(from, endpoint, question)).response!.status;
   }
 }
 

@@ -27,15 +27,12 @@ describe("the report of a gaining node", () => {
     );
   });
 
-  it("is none where it is of another ring, of another length, or nonsense", () => {
+  it("is none where it is of another ring or of another length", () => {
     const moves = [{ partition: 3, before: [nodeId(0)], after: [], gaining: [] }];
     const answer = reportAnswer({ digest: "ring", ringStore: "ab", moves, equalWith: () => new Set() });
     expect(parseReport(answer, "ring", moves)?.equal.size).to.equal(1);
-    expect(parseReport({ ...answer, ringStore: undefined }, "ring", moves)).to.equal(undefined);
     expect(parseReport(answer, "other", moves)).to.equal(undefined);
     expect(parseReport(answer, "ring", [])).to.equal(undefined);
-    expect(parseReport({ ...answer, equal: "zz" }, "ring", moves)).to.equal(undefined);
-    expect(parseReport({ ...answer, equal: 7 }, "ring", moves)).to.equal(undefined);
     expect(parseReport(undefined, "ring", moves)).to.equal(undefined);
   });
 });

@@ -2,6 +2,7 @@ import { expect } from "chai";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import { keepersOf, routesOf } from "../../../../../../node/core/ring/preference-list.ts";
 import { partitionOf, type Ring } from "../../../../../../node/core/ring/ring.ts";
+import { KIND } from "../../../../../../node/core/rpc/messages.ts";
 import { join, leave } from "../../reconfig/change-scenes.ts";
 import { changed, stepped } from "../../reconfig/changed-rings.ts";
 import { member, nodeId } from "../../reconfig/made-ring.ts";
@@ -216,7 +217,7 @@ describe("misplaced copies", () => {
     }
     let sent = 0;
     cluster.wires.passes = (_, message) => {
-      if (message.kind === "request" && message.request.kind === "replicate") sent += 1;
+      if (message[0] === KIND.replicate) sent += 1;
       return true;
     };
     cluster.serve(rings.ended);
@@ -254,7 +255,7 @@ describe("misplaced copies", () => {
     }
     let answers = 0;
     cluster.wires.passes = (from, message) => {
-      if (from !== left.node && message.kind === "reply" && ++answers === 3) then();
+      if (from !== left.node && message[0] === KIND.reply && ++answers === 3) then();
       return true;
     };
     cluster.serve(rings.ended);

@@ -1,13 +1,13 @@
-import { md5Digester as hash } from "../../../../../../node/adapters/runtime.ts";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import type { Step } from "../../../../../../node/core/reconfig/transitions.ts";
 import { MisplacedCopies } from "../../../../../../node/core/repair/rebalance/cleanup.ts";
 import { ChangeDriver } from "../../../../../../node/core/repair/rebalance/driver.ts";
 import { Transfer } from "../../../../../../node/core/repair/rebalance/transfer.ts";
 import type { Ring } from "../../../../../../node/core/ring/ring.ts";
-import { ControlChannel } from "../../../../../../node/core/rpc/rpc.ts";
+import { defaultSettings } from "../../../../../../node/core/settings.ts";
 import { RecordCache } from "../../../../../../node/core/storage/cache.ts";
 import { membersOf, ringOf, storeOf } from "../../reconfig/made-ring.ts";
+import { idleWorld } from "../../rpc/rpc-fixtures.ts";
 import { keyNamed } from "../../storage/sample-writes.ts";
 import { ReplicaCluster, type ReplicaNode } from "../anti-entropy/replica-cluster.ts";
 
@@ -49,8 +49,8 @@ export class TransferNode {
       clock,
       timers,
       random,
-      hash,
-      calls: node.calls,
+      hash: idleWorld.hash,
+      rpc: node.rpc,
       observer: { event: (event: ReplicaNode["events"][number]) => void node.events.push(event) },
       isReachable: (peer: NodeId) => cluster.isConnected(node.id, peer),
       isFencing: (peer: NodeId) => peer === node.id || this.fencing.has(peer),
@@ -59,6 +59,7 @@ export class TransferNode {
       hasHints: () => node.store.hintOwners().length > 0,
       setCopiesAside: () => void this.setAside++,
       settings: {
+        ...defaultSettings,
         readQuorum: 2,
         writeQuorum: 2,
         antiEntropyIntervalMs: 60_000,
@@ -74,12 +75,10 @@ export class TransferNode {
     this.driver = new ChangeDriver({
       ...shared,
       ring: { ...node.ringState, ringStore: () => this.ringStore },
-      calls: new ControlChannel(node.calls, clock),
       isHealthy: (peer) => !this.down.has(peer),
       equalWith: (partition) => this.transfer.equalWith(partition),
       propose: async (step) => void this.proposed.push(step),
     });
-    node.control = () => this.driver.handleControl();
     node.onDisconnected = (peer) => this.transfer.disconnected(peer);
   }
 

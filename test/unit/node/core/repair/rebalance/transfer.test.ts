@@ -3,9 +3,11 @@ import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import { movesOf } from "../../../../../../node/core/reconfig/transitions.ts";
 import { nextTransfer, type TransferView } from "../../../../../../node/core/repair/rebalance/transfer.ts";
 import { partitionOf, type Ring } from "../../../../../../node/core/ring/ring.ts";
+import { KIND } from "../../../../../../node/core/rpc/messages.ts";
 import { join } from "../../reconfig/change-scenes.ts";
 import { beginningOf, changed, stepped } from "../../reconfig/changed-rings.ts";
 import { member, nodeId } from "../../reconfig/made-ring.ts";
+import { endpointOf } from "../../rpc/rpc-fixtures.ts";
 import { keyNamed } from "../../storage/sample-writes.ts";
 import { names, TransferCluster, type TransferNode } from "./transfer-cluster.ts";
 
@@ -65,7 +67,7 @@ describe("the transfer of copies to a node that joins", () => {
   it("does not count a source that went away in the middle, though all of it has come", async () => {
     await cluster.fill(KEYS);
     cluster.wires.passes = (from, message) => {
-      const isQuestion = message.kind === "request" && message.request.kind === "anti_entropy";
+      const isQuestion = endpointOf(message)?.startsWith("anti_entropy.") === true;
       if (isQuestion && from === joining.node) joining.transfer.disconnected(nodeId(0));
       return true;
     };
@@ -170,7 +172,7 @@ describe("the transfer of copies to a node that joins", () => {
 
   it("begins two exchanges at a time at most, with different sources", async () => {
     await cluster.fill(KEYS);
-    cluster.wires.passes = (_, message) => message.kind !== "reply";
+    cluster.wires.passes = (_, message) => message[0] !== KIND.reply;
     cluster.serve(rings.transfer);
     await cluster.advance(100);
     const asked = cluster.nodes.filter((source) => source.events("antientropy_served").length > 0);

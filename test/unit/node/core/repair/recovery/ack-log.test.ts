@@ -4,7 +4,6 @@ import {
   Acknowledgements,
   decodeAcknowledgements,
   encodeAcknowledgements,
-  storePoints,
 } from "../../../../../../node/core/repair/recovery/ack-log.ts";
 import { nodeId } from "../../reconfig/made-ring.ts";
 import { at } from "./store-points.ts";
@@ -86,11 +85,5 @@ describe("Acknowledgements", () => {
     memory.acknowledged(PEER, at(1, 2, 1_000));
     memory.answered(PEER, memory.pointsOf(PEER), at(1, 2, 8));
     expect(memory.pointsOf(PEER)).to.deep.equal([at(1, 2, 8)]);
-  });
-
-  it("skip malformed points that a peer sends", () => {
-    const half = storePoints([at(1, 1, 1), { ...at(1, 1, 1), sequence: -1 }, { storeId: "x" }, null, 7]);
-    expect(half).to.deep.equal([at(1, 1, 1)]);
-    expect(storePoints("no list")).to.deep.equal([]);
   });
 });

@@ -2,7 +2,6 @@ import { md5Digester as hash } from "../../../../../../node/adapters/runtime.ts"
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import type { VolumePart } from "../../../../../../node/core/ports/database.ts";
 import type { CoreEvent } from "../../../../../../node/core/ports/events.ts";
-import type { ControlMessage } from "../../../../../../node/core/ports/transport.ts";
 import { Recovery } from "../../../../../../node/core/repair/recovery/recovery.ts";
 import { routesOf } from "../../../../../../node/core/ring/preference-list.ts";
 import type { Ring } from "../../../../../../node/core/ring/ring.ts";
@@ -10,6 +9,7 @@ import { StoreClient } from "../../../../../../node/core/storage/client.ts";
 import { noRows, type RowCounts } from "../../../../../../node/core/storage/rows.ts";
 import { GroupCommit } from "../../../../../../node/core/storage/writer/group-commit.ts";
 import { membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
+import { type Carrier, DirectRpc, idleWorld } from "../../rpc/rpc-fixtures.ts";
 import { MemoryDatabase } from "../../storage/memory-database.ts";
 import { PipePair } from "../../storage/pipe-pair.ts";
 import { countingRandom, writeOf } from "../../storage/sample-writes.ts";
@@ -82,7 +82,9 @@ export class RecoveryNode {
     });
     const current = () => (this.hasRing ? this.ring : undefined);
     const routes = (partition: number) => routesOf(this.ring)[partition]!;
+    const rpc = new DirectRpc((to, deliver) => this.#cluster.carry(this.id, to, deliver), { observer });
     const recovery = new Recovery({
+      ...idleWorld,
       self: this.id,
       store,
       ring: {
@@ -93,19 +95,18 @@ export class RecoveryNode {
       },
       timers,
       random,
-      hash,
       observer,
       compareSoon: (peer) => void this.compareSoon.push(peer),
       acknowledgements: {
         load: () => this.acknowledgements,
         save: async (bytes) => void (this.acknowledgements = bytes),
       },
-      calls: { call: (to, message) => this.#cluster.call(this.id, to, message) },
+      rpc,
       isConnected: (peer) => this.#cluster.isConnected(this.id, peer),
       writeQuorum: 2,
       setCopiesAside: (databases) => void this.aside.push([...databases]),
     });
-    const life: Life = { writer, engine, store, recovery };
+    const life: Life = { writer, engine, store, recovery, rpc };
     this.#life = life;
     recovery.start();
   }
@@ -130,6 +131,7 @@ interface Life {
   readonly engine: GroupCommit;
   readonly store: StoreClient;
   readonly recovery: Recovery;
+  readonly rpc: DirectRpc;
 }
 
 /** Three nodes that each own everything. */
@@ -197,10 +199,8 @@ export class RecoveryCluster extends VirtualTime {
     if (stored.ok && stored.at !== undefined) from.recovery.acknowledged(to.id, stored.at);
   }
 
-  async call(from: NodeId, to: NodeId, message: ControlMessage): Promise<ControlMessage | undefined> {
-    if (this.isSilent || !this.isConnected(from, to)) return undefined;
-    const sent = JSON.parse(JSON.stringify(message)) as ControlMessage;
-    return JSON.parse(JSON.stringify(this.#node(to).recovery.handleControl(from, sent))) as ControlMessage;
+  carry(from: NodeId, to: NodeId, deliver: Parameters<Carrier>[1]): ReturnType<Carrier> {
+    return this.isSilent || !this.isConnected(from, to) ? undefined : deliver(this.#node(to).life.rpc, from);
   }
 
   timersOf(isAlive: () => boolean) {

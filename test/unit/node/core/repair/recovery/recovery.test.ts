@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { SEEN } from "../../../../../../node/core/repair/recovery/recovery.ts";
 import { join, leave } from "../../reconfig/change-scenes.ts";
 import { changed } from "../../reconfig/changed-rings.ts";
 import { member, membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
@@ -76,8 +77,7 @@ describe("Recovery", () => {
     const kept: boolean[] = [];
     void x.recovery.beforeFirstRing(false);
     await cluster.settle();
-    x.recovery.handleControl(y.id, {
-      type: "recovery.seen",
+    void x.life.rpc.serve(y.id, SEEN, {
       points: [{ storeId: "ab".repeat(8), runId: "cd".repeat(8), sequence: 1 }],
     });
     void x.recovery.beforeFirstRing(false).then((isKept) => kept.push(isKept && x.recovery.isRecovering));
@@ -180,7 +180,7 @@ describe("Recovery", () => {
     });
     expect(x.kinds).to.deep.equal(["rolled_back"]);
     for (const peer of [y, z]) expect(peer.recovery.isVoter(x.id), "all are told").to.equal(false);
-    expect(x.recovery.handleControl(y.id, { type: "recovery.seen", points: [] })).to.include({
+    expect((await x.life.rpc.serve(y.id, SEEN, { points: [] })).response).to.include({
       recovering: true,
     });
   });
@@ -213,7 +213,7 @@ describe("Recovery", () => {
 
   it("does not begin if a peer claims a loss only after its first contact with this process", () => {
     const points = [{ storeId: "f".repeat(16), runId: "e".repeat(16), sequence: 1 }];
-    x.recovery.handleControl(y.id, { type: "recovery.seen", points, gc: y.recovery.copies.reportTo(x.id) });
+    void x.life.rpc.serve(y.id, SEEN, { points, gc: y.recovery.copies.reportTo(x.id) });
     expect(x.recovery.isRecovering).to.equal(false);
   });
 

@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { SEEN } from "../../../../../../node/core/repair/recovery/recovery.ts";
 import { leave } from "../../reconfig/change-scenes.ts";
 import { changed } from "../../reconfig/changed-rings.ts";
 import { member, membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
@@ -202,8 +203,8 @@ describe("ObsoleteCopies", () => {
   });
 
   it("rejects an impossible clock, and a stamp that passes a round which was not reached", async () => {
-    const gc = { clock: { reached: 0, passed: 100 }, role: "witness" };
-    for (const { id } of [y, z]) x.recovery.handleControl(id, { type: "recovery.seen", gc });
+    const gc = { clock: { reached: 0, passed: 100 }, role: "witness", isBehind: false };
+    for (const { id } of [y, z]) await x.life.rpc.serve(id, SEEN, { points: [], gc });
     expect([x.recovery.copies.isExcluded, exchanges(x)]).to.deep.equal([false, [false, false]]);
     expect(await x.recovery.copies.stamp({ reached: 100, passed: 100 })).to.equal(undefined);
   });

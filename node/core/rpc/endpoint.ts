@@ -1,0 +1,88 @@
+import type * as Type from "typebox/type";
+import type { ByteReader, ByteWriter } from "../codec/bytes.ts";
+import { parseBoundedJson } from "../codec/json.ts";
+import { type Infer, validator } from "../codec/schema.ts";
+import type { Lane } from "../ports/transport.ts";
+
+/**
+ * A typed remote procedure, after Garage's `src/rpc`. The component that owns it declares it once and
+ * registers its handler with `rpc.handle`. Callers pass it to `rpc.call`.
+ */
+export interface Endpoint<Request, Response> {
+  readonly name: EndpointName;
+  readonly request: Codec<Request>;
+  readonly response: Codec<Response>;
+  /**
+   * The default priority of its calls. Only "control" endpoints bypass the stale-data gate, so they must
+   * never carry records.
+   */
+  readonly lane: Lane;
+}
+
+export function endpoint<Request, Response>(
+  name: EndpointName,
+  request: Codec<Request>,
+  response: Codec<Response>,
+  lane: Lane,
+): Endpoint<Request, Response> {
+  return { name, request, response, lane };
+}
+
+/** The first byte of a request. 0 and 255 mark responses (messages.ts). Never reuse a number. */
+export const ENDPOINT_IDS = {
+  replicate: 1,
+  read: 2,
+  forward: 3,
+  page: 4,
+  change: 5,
+  seal: 6,
+  "anti_entropy.roots": 7,
+  "anti_entropy.leaves": 8,
+  "anti_entropy.rows": 9,
+  "anti_entropy.versions": 10,
+  "anti_entropy.records": 11,
+  "gossip.ping": 12,
+  "gossip.digest": 13,
+  "gossip.push": 14,
+  "ring.state": 15,
+  "ring.propose": 16,
+  "ring.commit": 17,
+  "ring.vote": 18,
+  "ring.decided": 19,
+  "recovery.seen": 20,
+  "recovery.confirm_refill": 21,
+  "transfer.report": 22,
+  "handoff.compare": 23,
+  "access.get": 24,
+  "admin.query": 25,
+} as const;
+
+export type EndpointName = keyof typeof ENDPOINT_IDS;
+
+/** Encodes the body of a message. Every `Shape` (codec/codec.ts) is one. */
+export interface Codec<T> {
+  readonly write: (writer: ByteWriter, value: T) => void;
+  /** Throws MalformedBytes. */
+  readonly read: (reader: ByteReader) => T;
+  /** The buffer size to allocate. The buffer grows if it is too small. */
+  readonly bytesMax: (value: T) => number;
+}
+
+/** A body of zero bytes. */
+export const empty: Codec<void> = { write: () => {}, read: () => {}, bytesMax: () => 0 };
+
+/** A JSON body. Schemas should accept unknown fields, because the peer may run a newer version. */
+export function json<Schema extends Type.TSchema>(schema: Schema): Codec<Infer<Schema>> {
+  return checkedJson(validator(schema));
+}
+
+/** A JSON body that `check` validates by throwing MalformedBytes. */
+export function checkedJson<T>(check: (value: unknown) => T): Codec<T> {
+  return {
+    write: (writer, value) => writer.raw(utf8.encode(JSON.stringify(value))),
+    read: (reader) => check(parseBoundedJson(reader.raw(reader.remaining))),
+    bytesMax: () => 0,
+  };
+}
+
+const utf8 = new TextEncoder();

@@ -1,0 +1,94 @@
+import { md5Digester } from "../../../../../node/adapters/runtime.ts";
+import { ByteBudget } from "../../../../../node/core/memory-budget.ts";
+import type { NodeId } from "../../../../../node/core/node-id.ts";
+import type { World } from "../../../../../node/core/ports/runtime.ts";
+import { ENDPOINT_IDS, type Endpoint, type EndpointName } from "../../../../../node/core/rpc/endpoint.ts";
+import { decodeEnvelope, decodeRequest, KIND } from "../../../../../node/core/rpc/messages.ts";
+import { type CallOptions, type CallResult, Rpc, type RpcParts } from "../../../../../node/core/rpc/rpc.ts";
+import { simulatedHash } from "../../../../simulator/world/simulated-hash.ts";
+import { nodeId } from "../reconfig/made-ring.ts";
+
+/** A runtime in which time stands still. Tests override the parts that they observe. */
+export const idleWorld: World = {
+  self: nodeId(0),
+  clock: { monotonicMs: () => 0, wallMs: () => 0 },
+  timers: { after: () => () => undefined, soon: (run) => run() },
+  random: { bytes: (length) => new Uint8Array(length), below: () => 0 },
+  hash: { ...simulatedHash, md5: (bytes) => md5Digester.md5(bytes) },
+  observer: { event: () => undefined },
+};
+
+function withDefaults(parts: Partial<RpcParts>): RpcParts {
+  const transport = { send: () => false, isConnected: () => false };
+  const budget = new ByteBudget(2 ** 30);
+  return { ...idleWorld, transport, budget, maxCallsPerPeer: 1_000, mayExchangeData: () => true, ...parts };
+}
+
+export function createRpc(parts: Partial<RpcParts> = {}): Rpc {
+  return new Rpc(withDefaults(parts));
+}
+
+/** The endpoint that a message calls; undefined for a response. */
+export function endpointOf(message: Uint8Array): EndpointName | undefined {
+  return (Object.keys(ENDPOINT_IDS) as EndpointName[]).find((name) => KIND[name] === message[0]);
+}
+
+export function requestOf<Request, Response>(
+  endpoint: Endpoint<Request, Response>,
+  message: Uint8Array,
+): Request {
+  return decodeRequest(endpoint, decodeEnvelope(message)).request;
+}
+
+/** Routes one call by passing the receiver to `deliver`. Returning undefined loses the call. */
+export type Carrier = (
+  to: NodeId,
+  deliver: (receiver: DirectRpc, from: NodeId) => Promise<CallResult<unknown>>,
+) => Promise<CallResult<unknown> | undefined> | undefined;
+
+/** An Rpc for tests without a clock: a lost call ends at once. Messages pass through the real codecs. */
+export class DirectRpc extends Rpc {
+  readonly #carry: Carrier;
+  readonly #client: Rpc;
+
+  constructor(carry: Carrier = () => undefined, parts: Partial<RpcParts> = {}) {
+    const client = createRpc({ transport: loopback(() => this) });
+    super(withDefaults({ ...parts, transport: loopback(() => client) }));
+    this.#carry = carry;
+    this.#client = client;
+  }
+
+  /** Calls one of this node's own endpoints on behalf of `from`. */
+  serve<Request, Response>(
+    from: NodeId,
+    endpoint: Endpoint<Request, Response>,
+    request: NoInfer<Request>,
+  ): Promise<CallResult<Response>> {
+    return this.#client.call(from, endpoint, request, { timeoutMs: 1_000 });
+  }
+
+  override async call<Request, Response>(
+    to: NodeId,
+    endpoint: Endpoint<Request, Response>,
+    request: NoInfer<Request>,
+    { retries = 0 }: CallOptions,
+  ): Promise<CallResult<Response>> {
+    for (let attempt = 0; attempt <= retries; attempt++) {
+      const result = await this.#carry(to, (receiver, from) => receiver.serve(from, endpoint, request));
+      if (result !== undefined) return result as CallResult<Response>;
+    }
+    return { status: "lost", requestBytes: 0 };
+  }
+}
+
+function loopback(receiver: () => Rpc): RpcParts["transport"] {
+  return {
+    isConnected: () => true,
+    send: (peer, message, lane) => {
+      // A request is handled at once, but its response must wait until the call is registered.
+      if (endpointOf(message) === undefined) queueMicrotask(() => receiver().receive(peer, message, lane));
+      else receiver().receive(peer, message, lane);
+      return true;
+    },
+  };
+}
