@@ -1,105 +1,20 @@
-import { readFileSync } from "node:fs";
-import { hostname } from "node:os";
-import { Command, Option } from "commander";
-import { openProcessLog } from "../common/log.ts";
-import { ignoreSignals } from "../common/signals.ts";
-import { memoryLimitBytes } from "./adapters/runtime.ts";
-import { UnusableFile } from "./adapters/watched-file.ts";
-import { parseNodeConfig } from "./config/config.ts";
-import { settingsTable } from "./config/settings.ts";
-import { startNode } from "./start.ts";
+/**
+ * Entry point of a node. V8 reads its heap flags only at startup, so the process first replaces itself with
+ * one that has them. It keeps its pid and standard streams, and has loaded nothing else by then.
+ */
+import { heapFlags } from "../common/heap.ts";
 
-/** The node process. Reads flags and environment variables, and runs one member until SIGTERM or SIGINT. */
+/** `execve` exists since Node.js 22.15, but not in our version of @types/node. */
+type ProcessWithExecve = NodeJS.Process & {
+  execve(file: string, args: string[], env: NodeJS.ProcessEnv): never;
+};
 
-const EXIT_USAGE = 2;
-
-async function main(args: readonly string[]): Promise<void> {
-  // Other users of this machine must not read the node's files. The mask counts for all threads.
-  process.umask(0o077);
-  const version = packageVersion();
-  const parsed = parseNodeConfig({
-    env: process.env,
-    flags: parseFlags(args, version),
-    hostName: hostname(),
-    memoryBytes: memoryLimitBytes(),
-  });
-  if (!parsed.ok) return refuse([...parsed.problems, "see dynamokv node --help"]);
-  const { config, warnings } = parsed;
-  const { log, linesDropped, die } = openProcessLog({
-    program: "dynamokv node",
-    level: config.logLevel,
-    base: { node: config.name, pid: process.pid },
-  });
-  ignoreSignals(log);
-  for (const message of warnings) log({ level: "warn", event: "setting_doubtful", message });
-  let signalled: Promise<NodeJS.Signals> | undefined;
-  const live = async (): Promise<"ended" | "restarts"> => {
-    let restart!: (due: undefined) => void;
-    const restartDue = new Promise<undefined>((resolve) => (restart = resolve));
-    const node = await startNode(config, {
-      version,
-      log,
-      logLinesDropped: linesDropped,
-      onFatal: die("storage_failed", "this process ends, because its storage failed"),
-      onRestartDue: () => restart(undefined),
-    });
-    signalled ??= untilSignalled();
-    const signal = await Promise.race([signalled, restartDue]);
-    const reason = signal === undefined ? "it starts again by itself" : `it received ${signal}`;
-    node.log({ level: "info", event: "shutdown_started", message: `the node stops: ${reason}`, signal });
-    await node.shutDown();
-    node.log({ level: "info", event: "shutdown_finished", message: "the node has stopped" });
-    return signal === undefined ? "restarts" : "ended";
-  };
-  try {
-    while ((await live()) === "restarts");
-    setTimeout(() => process.exit(0), 100).unref();
-  } catch (error) {
-    // Secret and certificate are read before anything is started.
-    if (error instanceof UnusableFile) return refuse([error.message]);
-    die("node_failed", "the node failed to start or to stop")(error);
-  }
+const flags = heapFlags(process.execArgv);
+// Windows has no execve. There, V8's defaults apply.
+if (flags.length > 0 && process.platform !== "win32") {
+  const { execPath, execArgv, argv, env, execve } = process as ProcessWithExecve;
+  execve(execPath, [execPath, ...execArgv, ...flags, ...argv.slice(1)], env);
 }
 
-/** Returns the given flags by name, such as `--data-dir`. Exits after --help, --version or a usage error. */
-function parseFlags(args: readonly string[], version: string): Record<string, string | undefined> {
-  const command = new Command("dynamokv node")
-    .usage("--data-dir PATH --cluster-secret-file PATH [flags]")
-    .description(
-      "Runs one storage node until SIGTERM, logging JSON lines to standard output. " +
-        "Each flag overrides the environment variable that is named with it.",
-    )
-    .version(version, "--version")
-    .showHelpAfterError("(see dynamokv node --help)")
-    .exitOverride(({ exitCode }) => process.exit(exitCode === 0 ? 0 : EXIT_USAGE));
-  // parseNodeConfig applies variables and defaults itself, so that its errors can name the source of a value.
-  const options = settingsTable.map(({ flag, env, placeholder, defaultText, description }) => {
-    const details = defaultText ? `${env}, default ${defaultText}` : env;
-    return new Option(`${flag} <${placeholder}>`, `${description} (${details})`);
-  });
-  for (const option of options) command.addOption(option);
-  const values = command.parse(args, { from: "user" }).opts<Record<string, string | undefined>>();
-  return Object.fromEntries(options.map((option) => [option.long, values[option.attributeName()]]));
-}
-
-/** For mistakes of the person who starts the node: no stack, which would hide what to do. */
-function refuse(lines: readonly string[]): void {
-  process.stderr.write(lines.map((line) => `dynamokv node: ${line}\n`).join(""));
-  process.exitCode = EXIT_USAGE;
-}
-
-function untilSignalled(): Promise<NodeJS.Signals> {
-  return new Promise((resolve) => {
-    process.on("SIGTERM", resolve);
-    process.on("SIGINT", resolve);
-    // SIGHUP means that the terminal was closed. Without a terminal the node ignores it.
-    if (process.stdout.isTTY) process.on("SIGHUP", resolve);
-  });
-}
-
-function packageVersion(): string {
-  const text = readFileSync(new URL("../../package.json", import.meta.url), "utf8");
-  return (JSON.parse(text) as { version: string }).version;
-}
-
-await main(process.argv.slice(2));
+const { runNodeProcess } = await import("./process.ts");
+await runNodeProcess(process.argv.slice(2));

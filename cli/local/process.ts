@@ -14,6 +14,7 @@ import {
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { ENV } from "../../common/api/deployment.ts";
+import { heapFlags } from "../../common/heap.ts";
 import type { LocalNode } from "./layout.ts";
 
 /**
@@ -49,7 +50,8 @@ export function startNode(node: LocalNode, flags: readonly string[]): number {
       env: nodeEnvironment(),
       stdio: ["ignore", log, log] satisfies StdioOptions,
     };
-    const child = spawn(process.execPath, [NODE_MAIN, ...flags], options);
+    // With its heap flags the node need not call execve, during which `runningPid` would not recognize it.
+    const child = spawn(process.execPath, [...heapFlags(), NODE_MAIN, ...flags], options);
     if (child.pid === undefined) throw new Error(`cannot start ${process.execPath} ${NODE_MAIN}`);
     child.unref();
     writeFileSync(node.pidFile, `${child.pid}\n`);
