@@ -1,5 +1,4 @@
 import { setMaxListeners } from "node:events";
-import type { IncomingHttpHeaders } from "node:http";
 import type { Dispatcher } from "undici";
 import Pool from "undici/lib/dispatcher/pool.js";
 import { CONTEXT_HEADER, REQUEST_ID_HEADER } from "../common/api/http.ts";
@@ -27,9 +26,12 @@ export interface Exchange {
   readonly signal: AbortSignal | undefined;
 }
 
+/** By lower-case name. Not the type from node:http, so that users of the package need no @types/node. */
+type ResponseHeaders = Readonly<Record<string, string | string[] | undefined>>;
+
 export interface Answer {
   readonly status: number;
-  readonly headers: IncomingHttpHeaders;
+  readonly headers: ResponseHeaders;
   readonly body: Uint8Array;
 }
 
@@ -166,7 +168,7 @@ class Attempt implements Dispatcher.DispatchHandler {
     this.#timer.refresh();
   }
 
-  onResponseStart(_: unknown, status: number, headers: IncomingHttpHeaders): void {
+  onResponseStart(_: unknown, status: number, headers: ResponseHeaders): void {
     this.#head = { status, headers };
   }
 
