@@ -254,10 +254,10 @@ spec:
                   x-kubernetes-validations:
                     - rule: >-
                         !has(self.limits) || !('memory' in self.limits) || !isQuantity(string(self.limits['memory'])) ||
-                        quantity(string(self.limits['memory'])).compareTo(quantity('256Mi')) >= 0
+                        quantity(string(self.limits['memory'])).compareTo(quantity('384Mi')) >= 0
                       message: >-
-                        resources.limits.memory is below 256Mi, so the node would be killed under load. Use at least
-                        256Mi
+                        resources.limits.memory is below 384Mi, so the node would be killed under load. Use at least
+                        384Mi
                     - rule: >-
                         !has(self.requests) || !('memory' in self.requests) ||
                         !isQuantity(string(self.requests['memory'])) ||
@@ -872,10 +872,10 @@ spec:
                     !has(self.settings.valueBytesMax) || !(has(self.resources.limits) && 'memory' in
                     self.resources.limits && isQuantity(string(self.resources.limits['memory']))) ||
                     quantity(string(self.resources.limits['memory'])).asApproximateFloat() >=
-                    double(self.settings.valueBytesMax * 13 + 192 * 1024 * 1024)
+                    double(self.settings.valueBytesMax * 12 + 256 * 1024 * 1024)
                   message: >-
                     settings.valueBytesMax is too large for resources.limits.memory, so no node would start. The limit
-                    must be at least 192Mi, plus 13 times valueBytesMax
+                    must be at least 256Mi, plus 12 times valueBytesMax
                 - rule: self.size >= self.replication.factor
                   message: >-
                     size is less than replication.factor, the number of copies. Raise size, or create the cluster with

@@ -21,10 +21,10 @@ export interface MemoryShares {
 
 const MEBIBYTE = 1024 * 1024;
 
-/** With less memory a node does not start: values of 1 MB would make the kernel kill it. */
-export const MEMORY_BYTES_MIN = 256 * MEBIBYTE;
-/** Code, heaps, and what the threads' collectors have not freed yet. */
-const FIXED_BYTES = 192 * MEBIBYTE;
+/** A node does not start with less. Under concurrent 1 MB values, it exceeded a limit of 256 MiB. */
+export const MEMORY_BYTES_MIN = 384 * MEBIBYTE;
+/** Code, heaps, the send queues to peers, and buffers that the threads' collectors have not freed yet. */
+const FIXED_BYTES = 256 * MEBIBYTE;
 const MEMORY_BYTES_FULL = 1024 * MEBIBYTE;
 
 const FULL: MemoryShares = {

@@ -172,7 +172,7 @@ function container(cluster: DynamoCluster, { zone, image }: PodTemplateInput): V
   };
 }
 
-/** With less the nodes keep less in memory too (node/config/config.ts). */
+/** With less the nodes keep less in memory too (node/config/memory.ts). */
 const MEMORY_BYTES_FULL = 1024 ** 3;
 
 /**

@@ -100,7 +100,7 @@ const REFUSED: readonly (readonly [string, object, string])[] = [
   [
     "a memory limit in which no node can work",
     { size: 3, resources: { limits: { memory: "200Mi" } } },
-    "resources.limits.memory is below 256Mi, so the node would be killed under load. Use at least 256Mi",
+    "resources.limits.memory is below 384Mi, so the node would be killed under load. Use at least 384Mi",
   ],
   [
     "a request for too little memory, as a number",
@@ -109,13 +109,13 @@ const REFUSED: readonly (readonly [string, object, string])[] = [
   ],
   [
     "a request above the limit",
-    { size: 3, resources: { requests: { cpu: "100m", memory: "384Mi" }, limits: { memory: "256Mi" } } },
+    { size: 3, resources: { requests: { cpu: "100m", memory: "512Mi" }, limits: { memory: "384Mi" } } },
     "resources.requests has more than resources.limits, so Kubernetes would make no pod. Lower the request, or raise the limit",
   ],
   [
     "values that are too long for the memory",
-    { size: 3, resources: { limits: { memory: "256Mi" } }, settings: { valueBytesMax: 8_388_608 } },
-    "settings.valueBytesMax is too large for resources.limits.memory, so no node would start. The limit must be at least 192Mi, plus 13 times valueBytesMax",
+    { size: 3, resources: { limits: { memory: "384Mi" } }, settings: { valueBytesMax: 16_777_216 } },
+    "settings.valueBytesMax is too large for resources.limits.memory, so no node would start. The limit must be at least 256Mi, plus 12 times valueBytesMax",
   ],
   [
     "an amount that is none",
@@ -227,7 +227,7 @@ const ACCEPTED: readonly (readonly [string, object])[] = [
   ],
   [
     "values for which the memory is just enough",
-    { resources: { limits: { memory: "400Mi" } }, settings: { valueBytesMax: 16_777_216 } },
+    { resources: { limits: { memory: "448Mi" } }, settings: { valueBytesMax: 16_777_216 } },
   ],
   ["requests that equal the limits", { resources: { requests: { cpu: 1 }, limits: { cpu: "1000m" } } }],
 ];

@@ -90,8 +90,8 @@ const bucketsSchema = {
  * volume. The API server refuses a change of them before the operator sees it.
  */
 
-/** Smallest memory of a node's container. A node cannot work with less. */
-const MEMORY_MIN = "256Mi";
+/** A request must cover ordinary load. A limit must also cover the peaks of large values. */
+const MEMORY_MIN = { requests: "256Mi", limits: "384Mi" } as const;
 
 const quantity = (description: string) =>
   ({
@@ -209,7 +209,7 @@ const IS_WITHIN = `!isQuantity(${REQUEST}) || !isQuantity(${LIMIT}) || quantity(
 /** The rule holds if the list names no memory, or enough of it. */
 const enoughMemory = (list: "requests" | "limits"): string => {
   const memory = `string(self.${list}['memory'])`;
-  const isEnough = `quantity(${memory}).compareTo(quantity('${MEMORY_MIN}')) >= 0`;
+  const isEnough = `quantity(${memory}).compareTo(quantity('${MEMORY_MIN[list]}')) >= 0`;
   return `!has(self.${list}) || !('memory' in self.${list}) || !isQuantity(${memory}) || ${isEnough}`;
 };
 
@@ -221,11 +221,11 @@ const resources = {
   "x-kubernetes-validations": [
     {
       rule: enoughMemory("limits"),
-      message: `resources.limits.memory is below ${MEMORY_MIN}, so the node would be killed under load. Use at least ${MEMORY_MIN}`,
+      message: `resources.limits.memory is below ${MEMORY_MIN.limits}, so the node would be killed under load. Use at least ${MEMORY_MIN.limits}`,
     },
     {
       rule: enoughMemory("requests"),
-      message: `resources.requests.memory is below ${MEMORY_MIN}, which is too little for a node. Use at least ${MEMORY_MIN}`,
+      message: `resources.requests.memory is below ${MEMORY_MIN.requests}, which is too little for a node. Use at least ${MEMORY_MIN.requests}`,
     },
     {
       rule: `!has(self.requests) || !has(self.limits) || self.requests.all(name, !(name in self.limits) || ${IS_WITHIN})`,
@@ -253,9 +253,9 @@ const service = {
 
 /**
  * A node does not start if its longest value exceeds what it may hold for requests. With little memory, that
- * is a 13th of what exceeds 192 MiB (node/config/config.ts).
+ * is a twelfth of what exceeds 256 MiB (node/config/memory.ts).
  */
-const MEMORY_FOR_VALUES = "double(self.settings.valueBytesMax * 13 + 192 * 1024 * 1024)";
+const MEMORY_FOR_VALUES = "double(self.settings.valueBytesMax * 12 + 256 * 1024 * 1024)";
 const MEMORY = "string(self.resources.limits['memory'])";
 const IS_MEMORY_LIMITED = `has(self.resources.limits) && 'memory' in self.resources.limits && isQuantity(${MEMORY})`;
 
@@ -263,7 +263,7 @@ const rules: readonly ValidationRule[] = [
   {
     rule: `!has(self.settings.valueBytesMax) || !(${IS_MEMORY_LIMITED}) || quantity(${MEMORY}).asApproximateFloat() >= ${MEMORY_FOR_VALUES}`,
     message:
-      "settings.valueBytesMax is too large for resources.limits.memory, so no node would start. The limit must be at least 192Mi, plus 13 times valueBytesMax",
+      "settings.valueBytesMax is too large for resources.limits.memory, so no node would start. The limit must be at least 256Mi, plus 12 times valueBytesMax",
   },
   {
     rule: "self.size >= self.replication.factor",

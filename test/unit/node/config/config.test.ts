@@ -194,12 +194,12 @@ describe("node config", () => {
       });
       return outcome.ok ? outcome.config.settings : outcome.problems;
     };
-    // Every node needs 192 MiB. 608 MiB is half of the way from there to 1 GiB, so each setting is at half.
-    expect(settingsAt(608)).to.include({ heldBytesMax: 32 * 1024 ** 2, readCacheBytesMax: 16 * 1024 ** 2 });
+    // Every node needs 256 MiB. 640 MiB is half of the way from there to 1 GiB, so each setting is at half.
+    expect(settingsAt(640)).to.include({ heldBytesMax: 32 * 1024 ** 2, readCacheBytesMax: 16 * 1024 ** 2 });
     expect(settingsAt(4_096)).to.include({ heldBytesMax: 64 * 1024 ** 2, readCacheBytesMax: 32 * 1024 ** 2 });
     expect(settingsAt(512, { DYNAMOKV_HELD_BYTES_MAX: "5000000" })).to.include({ heldBytesMax: 5_000_000 });
     expect(settingsAt(128)).to.deep.equal([
-      "this process may use 128 MiB of memory, and a node needs 256 MiB: raise the container's memory limit",
+      "this process may use 128 MiB of memory, and a node needs 384 MiB: raise the container's memory limit",
     ]);
   });
 
@@ -213,7 +213,7 @@ describe("node config", () => {
       });
       return outcome.ok && outcome.config.writeQueueBytesMax;
     };
-    expect([queueAt(608), queueAt(65_536)]).to.deep.equal([32 * 1024 ** 2, 64 * 1024 ** 2]);
+    expect([queueAt(640), queueAt(65_536)]).to.deep.equal([32 * 1024 ** 2, 64 * 1024 ** 2]);
   });
 
   it("holds fewer connections where memory is short, unless somebody says how many", () => {
@@ -227,10 +227,10 @@ describe("node config", () => {
       });
       return outcome.ok && outcome.config.connectionsMax;
     };
-    expect([connectionsAt(608), connectionsAt(65_536)]).to.deep.equal([4_096, 8_192]);
+    expect([connectionsAt(640), connectionsAt(65_536)]).to.deep.equal([4_096, 8_192]);
     const tls = { DYNAMOKV_TLS_CERTIFICATE_FILE: "/tls.crt", DYNAMOKV_TLS_KEY_FILE: "/tls.key" };
-    expect([connectionsAt(608, tls), connectionsAt(65_536, tls)]).to.deep.equal([1_024, 2_048]);
-    expect(connectionsAt(256, { DYNAMOKV_CONNECTIONS_MAX: "5000" })).to.equal(5_000);
+    expect([connectionsAt(640, tls), connectionsAt(65_536, tls)]).to.deep.equal([1_024, 2_048]);
+    expect(connectionsAt(384, { DYNAMOKV_CONNECTIONS_MAX: "5000" })).to.equal(5_000);
   });
 
   it("warns of a variable that is no setting, as Kubernetes sets some, and does not stop", () => {

@@ -30,8 +30,8 @@ describe("the settings of a DynamoCluster", () => {
   }
 
   it("need as much memory for long values as the rule of the schema says", () => {
-    for (const valueBytesMax of [5 * MEBIBYTE, 8_000_001, 16 * MEBIBYTE]) {
-      const enough = valueBytesMax * 13 + 192 * MEBIBYTE;
+    for (const valueBytesMax of [11 * MEBIBYTE, 12_000_001, 16 * MEBIBYTE]) {
+      const enough = valueBytesMax * 12 + 256 * MEBIBYTE;
       expect(problemsOf({ valueBytesMax }, enough)).to.deep.equal([]);
       expect(problemsOf({ valueBytesMax }, enough - 1).join()).to.contain("exceeds");
     }
