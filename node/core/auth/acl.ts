@@ -1,4 +1,5 @@
 import * as Type from "typebox/type";
+import { toHex } from "../codec/bytes.ts";
 import {
   dictionary,
   integer,
@@ -10,6 +11,8 @@ import {
 } from "../codec/schema.ts";
 import type { Digester } from "../ports/runtime.ts";
 import { BUCKET_BYTES_MAX, isBucketName } from "../ring/document.ts";
+
+const utf8 = new TextEncoder();
 
 /**
  * Who may read and write what, as one document for the whole cluster. Each change gives it the next version.
@@ -65,8 +68,7 @@ export function accessBytes(document: AccessDocument): Uint8Array {
 }
 
 export function stampOfAccess(document: AccessDocument, hash: Digester): AccessStamp {
-  const digest = Array.from(hash.md5(accessBytes(document)), (byte) => byte.toString(16).padStart(2, "0"));
-  return { version: document.version, hash: digest.join("") };
+  return { version: document.version, hash: toHex(hash.md5(accessBytes(document))) };
 }
 
 /** Somebody whose requests are let in. */
@@ -134,8 +136,6 @@ interface Grant {
   /** Whether names may go on after `bytes`. */
   readonly isPrefix: boolean;
 }
-
-const utf8 = new TextEncoder();
 
 function grantOf({ name, can }: BucketRights): Grant {
   const isPrefix = name.endsWith("*");

@@ -283,6 +283,11 @@ export function encodeUtf8(text: string): Uint8Array {
   return bytes;
 }
 
+/** Two lowercase hex digits for each byte. */
+export function toHex(bytes: Uint8Array): string {
+  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
 /** How many bytes `varint` writes for this value. */
 export function varintBytes(value: number): number {
   let bytes = 1;

@@ -1,5 +1,5 @@
 import type { Digester } from "../ports/runtime.ts";
-import { decodeUtf8, MalformedBytes } from "./bytes.ts";
+import { decodeUtf8, MalformedBytes, toHex } from "./bytes.ts";
 
 /** No document of ours is that deep. Up to this depth it is safe to walk a parsed value recursively. */
 export const JSON_DEPTH_MAX = 64;
@@ -74,7 +74,6 @@ export function decodeChecksummedJson(bytes: Uint8Array, hash: Digester): unknow
 }
 
 function wrap(content: string, hash: Digester): string {
-  let checksum = "";
-  for (const byte of hash.md5(utf8.encode(content))) checksum += byte.toString(16).padStart(2, "0");
+  const checksum = toHex(hash.md5(utf8.encode(content)));
   return `${CHECKSUM_PREFIX}${checksum}${CONTENT_PREFIX}${content}}`;
 }

@@ -20,6 +20,18 @@ interface HeardClock {
   readonly heardMs: number;
 }
 
+/** How old the median can be. A clock that is heard counts at once. */
+const MEASURED_EVERY_MS = 1_000;
+/** Beyond this, the log says that this node's own clock is wrong. */
+const OFF_MS = 1_000;
+const LATELY_MS = 300_000;
+const SETTLE_MS = 1_000;
+const LOOK_MS = 20;
+const ENOUGH_CLOCKS = 50;
+const MOVED_MS_MAX = 30_000;
+const MINUTE_MS = 60_000;
+const HOUR_MS = 3_600_000;
+
 export class ClusterClock {
   readonly #parts: ClusterClockParts;
   readonly #heard = new Map<NodeId, HeardClock>();
@@ -123,15 +135,3 @@ export class ClusterClock {
     return members.flatMap(({ id }) => (id === this.#parts.self ? [] : [id]));
   }
 }
-
-/** How old the median can be. A clock that is heard counts at once. */
-const MEASURED_EVERY_MS = 1_000;
-/** Beyond this, the log says that this node's own clock is wrong. */
-const OFF_MS = 1_000;
-const LATELY_MS = 300_000;
-const SETTLE_MS = 1_000;
-const LOOK_MS = 20;
-const ENOUGH_CLOCKS = 50;
-const MOVED_MS_MAX = 30_000;
-const MINUTE_MS = 60_000;
-const HOUR_MS = 3_600_000;

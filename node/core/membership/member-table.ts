@@ -6,6 +6,61 @@ import type { World } from "../ports/runtime.ts";
 import type { RingNumber } from "../ring/ring.ts";
 
 /**
+ * What a node says about itself to the whole cluster. No other node says it instead. Entries travel by gossip
+ * from node to node. Of two entries of one author, the later one is true.
+ *
+ * Order: first the incarnation of the author's process, then the version that the process counts. Fields that
+ * this release does not know are kept and passed on. So a newer node can say more through older ones.
+ */
+export interface MemberEntry {
+  readonly id: NodeId;
+  /** For people (node-id.ts). */
+  readonly name: string;
+  /** Grows with each start of its process: the wall clock then, or one more than peers remember. */
+  readonly incarnation: number;
+  /** Begins at 1 and grows with each change of the fields below. */
+  readonly version: number;
+  /** host:port of its peer listener. */
+  readonly address: string;
+  /** host:port of its client listener; empty if it has none. */
+  readonly clientAddress: string;
+  readonly zone: string;
+  /** Version of its software, for people. */
+  readonly software: string;
+  /** A MemberCondition, or one that a newer release knows. */
+  readonly condition: string;
+  /** Members and departed nodes that it believes down, ascending; the first `DOWN_MAX`. */
+  readonly down: readonly NodeId[];
+  /** What its release can do. */
+  readonly features: readonly string[];
+  /** The ring store that votes for it; undefined if no ring may list it (`RingKeeper.ringStore`). */
+  readonly ringStore?: string | undefined;
+  /** The ring that it serves and has on its disk; undefined if it serves none. */
+  readonly ring?: RingNumber | undefined;
+  /** If not a member: whether it keeps copies or hints, or does not know yet. Undefined for members. */
+  readonly keepsCopies?: boolean | undefined;
+  /** The access document that counts there; undefined without one. */
+  readonly access?: AccessStamp | undefined;
+}
+
+/** `no_ring`: not a member yet. `recovering`: it lost data, and has no vote in reads until it is repaired. */
+export type MemberCondition = "no_ring" | "serving" | "recovering" | "draining" | "read_only";
+
+/** What the author fills in. The table adds the numbers. */
+export type OwnDescription = Omit<MemberEntry, "id" | "incarnation" | "version" | "condition"> & {
+  readonly condition: MemberCondition;
+};
+
+/** Names one state of one entry: `[id, incarnation, version]`. */
+export type Stamp = readonly [id: NodeId, incarnation: number, version: number];
+
+export const DOWN_MAX = 32;
+/** In JSON. 200 entries of this size do not fit into one message, see gossip.ts. */
+const ENTRY_BYTES_MAX = 4_096;
+/** No process reaches this by starting. A node that claims more is broken, and could never be exceeded. */
+const NUMBER_MAX = 2 ** 52;
+
+/**
  * What this node knows about all nodes, itself included: one entry for each author, the latest that arrived.
  * Pure: gossip.ts carries entries from node to node.
  *
@@ -131,61 +186,6 @@ export class MemberTable {
     return [...this.#others.values()].filter(({ id }) => !this.#parts.isMember(id));
   }
 }
-
-/**
- * What a node says about itself to the whole cluster. No other node says it instead. Entries travel by gossip
- * from node to node. Of two entries of one author, the later one is true.
- *
- * Order: first the incarnation of the author's process, then the version that the process counts. Fields that
- * this release does not know are kept and passed on. So a newer node can say more through older ones.
- */
-export interface MemberEntry {
-  readonly id: NodeId;
-  /** For people (node-id.ts). */
-  readonly name: string;
-  /** Grows with each start of its process: the wall clock then, or one more than peers remember. */
-  readonly incarnation: number;
-  /** Begins at 1 and grows with each change of the fields below. */
-  readonly version: number;
-  /** host:port of its peer listener. */
-  readonly address: string;
-  /** host:port of its client listener; empty if it has none. */
-  readonly clientAddress: string;
-  readonly zone: string;
-  /** Version of its software, for people. */
-  readonly software: string;
-  /** A MemberCondition, or one that a newer release knows. */
-  readonly condition: string;
-  /** Members and departed nodes that it believes down, ascending; the first `DOWN_MAX`. */
-  readonly down: readonly NodeId[];
-  /** What its release can do. */
-  readonly features: readonly string[];
-  /** The ring store that votes for it; undefined if no ring may list it (`RingKeeper.ringStore`). */
-  readonly ringStore?: string | undefined;
-  /** The ring that it serves and has on its disk; undefined if it serves none. */
-  readonly ring?: RingNumber | undefined;
-  /** If not a member: whether it keeps copies or hints, or does not know yet. Undefined for members. */
-  readonly keepsCopies?: boolean | undefined;
-  /** The access document that counts there; undefined without one. */
-  readonly access?: AccessStamp | undefined;
-}
-
-/** `no_ring`: not a member yet. `recovering`: it lost data, and has no vote in reads until it is repaired. */
-export type MemberCondition = "no_ring" | "serving" | "recovering" | "draining" | "read_only";
-
-/** What the author fills in. The table adds the numbers. */
-export type OwnDescription = Omit<MemberEntry, "id" | "incarnation" | "version" | "condition"> & {
-  readonly condition: MemberCondition;
-};
-
-/** Names one state of one entry: `[id, incarnation, version]`. */
-export type Stamp = readonly [id: NodeId, incarnation: number, version: number];
-
-export const DOWN_MAX = 32;
-/** In JSON. 200 entries of this size do not fit into one message, see gossip.ts. */
-const ENTRY_BYTES_MAX = 4_096;
-/** No process reaches this by starting. A node that claims more is broken, and could never be exceeded. */
-const NUMBER_MAX = 2 ** 52;
 
 export function stampOf({ id, incarnation, version }: MemberEntry): Stamp {
   return [id, incarnation, version];

@@ -211,6 +211,16 @@ export class Membership {
   }
 }
 
+const PING = endpoint("gossip.ping", empty, empty, "control");
+
+/** A later answer still counts as a sign of life. Only the caller has stopped waiting. */
+const PROBE_TIMEOUT_MS = 1_000;
+
+const EVENT = { up: "peer_up", slow: "peer_slow", down: "peer_down" } as const satisfies Record<
+  Belief,
+  string
+>;
+
 /**
  * Drives the failure detector: gives it its ticks, sends the probes that it asks for, and reports what it
  * concludes. One timer serves all peers.
@@ -274,13 +284,3 @@ export class HealthWatch {
     for (const handler of this.#recoveredHandlers) handler(peer);
   }
 }
-
-export const PING = endpoint("gossip.ping", empty, empty, "control");
-
-/** A later answer still counts as a sign of life. Only the caller has stopped waiting. */
-const PROBE_TIMEOUT_MS = 1_000;
-
-const EVENT = { up: "peer_up", slow: "peer_slow", down: "peer_down" } as const satisfies Record<
-  Belief,
-  string
->;

@@ -1,3 +1,4 @@
+import { toHex } from "../codec/bytes.ts";
 import type { NodeId } from "../node-id.ts";
 import type { Observer } from "./events.ts";
 
@@ -18,9 +19,7 @@ export interface Random {
 
 /** 64 random bits as 16 hex digits. */
 export function drawId(random: Random): string {
-  let hex = "";
-  for (const byte of random.bytes(8)) hex += byte.toString(16).padStart(2, "0");
-  return hex;
+  return toHex(random.bytes(8));
 }
 
 /** The part of `Hash` that needs no secret. Storage threads have only this part. */

@@ -18,6 +18,80 @@ import type { Decision, EpochProposer } from "./proposer.ts";
 import type { ServingRing } from "./ring-state.ts";
 import { type Step, type StepRefusalCode, takeStep } from "./transitions.ts";
 
+/** Only ids: the joining nodes report their zones and ring stores themselves. */
+export interface SubmittedChange {
+  readonly changeId: string;
+  readonly type: "join" | "leave" | "replace";
+  readonly joining: readonly NodeId[];
+  /** In a replace, each makes room for the joining node at the same index. */
+  readonly leaving: readonly NodeId[];
+  /** Of the ring that the client has seen. */
+  readonly epoch: number;
+}
+
+/** The whole list: buckets that are not in it have no settings afterwards. */
+export interface SubmittedSettings {
+  readonly buckets: readonly BucketSettings[];
+  /** Of the ring that the client has seen. */
+  readonly epoch: number;
+}
+
+export interface SubmittedRecovery {
+  readonly survivors: readonly NodeId[];
+  /** Of the ring that the client has seen. */
+  readonly generation: number;
+  readonly epoch: number;
+}
+
+/** The decided ring. If an earlier call decided it, this is the ring that is served now. */
+export interface DecidedRing {
+  readonly generation: number;
+  readonly epoch: number;
+  /** ring/document.ts `ringDigest`. */
+  readonly hash: string;
+}
+
+export type ChangeOutcome =
+  | { readonly kind: "decided"; readonly decided: DecidedRing }
+  | Refusal<SubmissionRefusalCode>
+  /**
+   * No majority decided in time. With `mayFollow`, a later proposal may still finish it. Otherwise no member
+   * was asked to vote for it.
+   */
+  | { readonly kind: "undecided"; readonly message: string; readonly mayFollow: boolean };
+
+export const noRing = refuse(
+  "no_ring",
+  "this node is not in a ring, or has left it. Ask a member (`dynamokv members` names them), or form a first ring " +
+    "with `dynamokv ring form`.",
+);
+
+export type SubmissionRefusalCode =
+  | "no_ring"
+  | ChangeRefusal["code"]
+  | StepRefusalCode
+  /** The ring is at another epoch than the one that was asked for. */
+  | "epoch_passed"
+  /** Another proposal was decided for this epoch. */
+  | "overtaken"
+  /** A joining node does not answer, is still starting, or may have old copies. */
+  | "not_joinable";
+
+export type RecoveryRefusalCode =
+  | "no_ring"
+  | "majority_survives"
+  | "unknown_node"
+  | "invalid_document"
+  | "epoch_passed"
+  /** Some survivor could not be asked. None has accepted anything. */
+  | "members_unreachable";
+
+export type RecoveryAttempt =
+  | { readonly kind: "recovered"; readonly decided: DecidedRing }
+  | Refusal<RecoveryRefusalCode>
+  /** Some survivors may have accepted it: send the request again. */
+  | { readonly kind: "undecided"; readonly message: string };
+
 /**
  * Begins and cancels changes of the ring on request, and sets its bucket settings. It plans the step, then
  * has the epoch decided.
@@ -190,80 +264,6 @@ export function answerSubmission(
 function conflict(message: string): SubmissionAnswer {
   return { kind: "conflict", message };
 }
-
-/** Only ids: the joining nodes report their zones and ring stores themselves. */
-export interface SubmittedChange {
-  readonly changeId: string;
-  readonly type: "join" | "leave" | "replace";
-  readonly joining: readonly NodeId[];
-  /** In a replace, each makes room for the joining node at the same index. */
-  readonly leaving: readonly NodeId[];
-  /** Of the ring that the client has seen. */
-  readonly epoch: number;
-}
-
-/** The whole list: buckets that are not in it have no settings afterwards. */
-export interface SubmittedSettings {
-  readonly buckets: readonly BucketSettings[];
-  /** Of the ring that the client has seen. */
-  readonly epoch: number;
-}
-
-export interface SubmittedRecovery {
-  readonly survivors: readonly NodeId[];
-  /** Of the ring that the client has seen. */
-  readonly generation: number;
-  readonly epoch: number;
-}
-
-/** The decided ring. If an earlier call decided it, this is the ring that is served now. */
-export interface DecidedRing {
-  readonly generation: number;
-  readonly epoch: number;
-  /** ring/document.ts `ringDigest`. */
-  readonly hash: string;
-}
-
-export type ChangeOutcome =
-  | { readonly kind: "decided"; readonly decided: DecidedRing }
-  | Refusal<SubmissionRefusalCode>
-  /**
-   * No majority decided in time. With `mayFollow`, a later proposal may still finish it. Otherwise no member
-   * was asked to vote for it.
-   */
-  | { readonly kind: "undecided"; readonly message: string; readonly mayFollow: boolean };
-
-export const noRing = refuse(
-  "no_ring",
-  "this node is not in a ring, or has left it. Ask a member (`dynamokv members` names them), or form a first ring " +
-    "with `dynamokv ring form`.",
-);
-
-export type SubmissionRefusalCode =
-  | "no_ring"
-  | ChangeRefusal["code"]
-  | StepRefusalCode
-  /** The ring is at another epoch than the one that was asked for. */
-  | "epoch_passed"
-  /** Another proposal was decided for this epoch. */
-  | "overtaken"
-  /** A joining node does not answer, is still starting, or may have old copies. */
-  | "not_joinable";
-
-export type RecoveryRefusalCode =
-  | "no_ring"
-  | "majority_survives"
-  | "unknown_node"
-  | "invalid_document"
-  | "epoch_passed"
-  /** Some survivor could not be asked. None has accepted anything. */
-  | "members_unreachable";
-
-export type RecoveryAttempt =
-  | { readonly kind: "recovered"; readonly decided: DecidedRing }
-  | Refusal<RecoveryRefusalCode>
-  /** Some survivors may have accepted it: send the request again. */
-  | { readonly kind: "undecided"; readonly message: string };
 
 /**
  * Steps that the members take by themselves (decision 15):

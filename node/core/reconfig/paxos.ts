@@ -5,7 +5,7 @@ import { stepBetween } from "./transitions.ts";
 /**
  * One attempt to have an epoch decided: a proposal number of Lamport's "Paxos made simple". Ballots are
  * totally ordered. No two nodes use the same one. A node uses each only once, because it saves a ballot
- * before it sends it (paxos.ts).
+ * before it sends it.
  */
 export interface Ballot {
   /** From 1. */

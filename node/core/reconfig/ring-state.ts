@@ -69,7 +69,7 @@ type ProposalDecision =
 
 /**
  * Decides whether the node `self`, in failure domain `zone`, accepts this ring. All members must accept it
- * before it is served. It is a first ring or a recovered one (ring-state.ts). The same proposal is
+ * before it is served. It is a first ring or a recovered one. The same proposal is
  * accepted again.
  *
  * A first ring may list another ring store than this node has. Then the node lost its disk after the proposer

@@ -1,4 +1,5 @@
 import * as Type from "typebox/type";
+import { toHex } from "../codec/bytes.ts";
 import {
   integer,
   InvalidField,
@@ -83,7 +84,7 @@ export function parseRing(bytes: Uint8Array): Ring {
 
 /** Hex MD5 of the canonical bytes, 32 characters. */
 export function ringDigest(ring: Ring, hash: Digester): string {
-  return Array.from(hash.md5(ringBytes(ring)), (byte) => byte.toString(16).padStart(2, "0")).join("");
+  return toHex(hash.md5(ringBytes(ring)));
 }
 
 export function withDigest(ring: Ring, hash: Digester): NumberedRing {

@@ -24,11 +24,11 @@ export interface Ring {
   readonly owners: readonly number[];
   /** The change under way, null in a settled ring. */
   readonly change: RingChange | null;
-  /** The oldest epoch of this generation whose reads and writes replicas still serve (ring.ts). */
+  /** The oldest epoch of this generation whose reads and writes replicas still serve (`fence`). */
   readonly acceptsFrom: number;
   /**
    * Nodes that are no longer members, but may still send copies and hints to members. So seal rounds ask them
-   * too (ring.ts). Ascending; left out if empty.
+   * too. Ascending; left out if empty.
    */
   readonly departed?: readonly NodeId[];
   /** Each name once, in the order in which they were given; left out if empty. */

@@ -42,6 +42,7 @@ const HELLO_BYTES_MAX = 4096;
 const NONCE_BYTES_MIN = 16;
 const NONCE_BYTES_MAX = 64;
 const TEXT_BYTES_MAX = 512;
+const utf8 = new TextEncoder();
 
 const TAG = {
   protocol: 1,
@@ -59,6 +60,15 @@ const TAG = {
   clientAddress: 13,
   name: 14,
 } as const;
+
+/** The hello of this release, with the caller's fields. */
+export function currentHello(fields: Omit<Hello, "protocolMin" | "protocolMax" | "features">): {
+  hello: Hello;
+  body: Uint8Array;
+} {
+  const hello = { ...fields, protocolMin: PROTOCOL_VERSION, protocolMax: PROTOCOL_VERSION, features: 0 };
+  return { hello, body: encodeHello(hello) };
+}
 
 /** Throws a RangeError if a field is too long: then the node's own configuration is wrong. */
 export function encodeHello(hello: Hello): Uint8Array {
@@ -187,8 +197,6 @@ function u32(value: number): number[] {
 function readU16(reader: ByteReader): number {
   return reader.u8() * 256 + reader.u8();
 }
-
-const utf8 = new TextEncoder();
 
 /**
  * The exchange that opens a peer connection. Each message is: magic DB 4B 56 · letter · u16 length · body.
@@ -369,13 +377,4 @@ function decode(letter: number, body: Uint8Array): HandshakeMessage {
     default:
       throw new MalformedBytes(`unknown handshake message 0x${letter.toString(16)}`);
   }
-}
-
-/** The hello of this release, with the caller's fields. */
-export function currentHello(fields: Omit<Hello, "protocolMin" | "protocolMax" | "features">): {
-  hello: Hello;
-  body: Uint8Array;
-} {
-  const hello = { ...fields, protocolMin: PROTOCOL_VERSION, protocolMax: PROTOCOL_VERSION, features: 0 };
-  return { hello, body: encodeHello(hello) };
 }
