@@ -7,7 +7,7 @@ import { DynamoError } from "./errors.ts";
  *
  * - An endpoint that did not answer rests. The rest doubles with each failure in a row. After it, one request
  *   goes there as a probe before the others follow.
- * - Preferred endpoints come first (the owners of the key, see routing-table.ts), then the others in turn.
+ * - Preferred endpoints come first (the owners of the key, see RoutingTableCache), then the others in turn.
  * - A resting endpoint is asked only if no other is left. So a client never gives up because of its own
  *   bookkeeping.
  */

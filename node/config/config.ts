@@ -223,7 +223,7 @@ class SettingReader {
 
   count(name: SettingName): number {
     const { defaultText, bounds } = this.#row(name);
-    invariant(bounds !== undefined, `${name} has no bounds in settings-table.ts`);
+    invariant(bounds !== undefined, `${name} has no bounds in settings.ts`);
     const [min, max] = bounds;
     return this.value(name, (text) => parseCount(text, { min, max }), Number(defaultText));
   }

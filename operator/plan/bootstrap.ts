@@ -155,7 +155,7 @@ function isLeftAt(pod: string, claims: ObservedState["claims"]): boolean {
 
 /**
  * An unwanted pod that does not respond is removed once all wanted ones do. Its claim stays unmarked, so it is
- * never deleted automatically, and formation.ts asks an administrator about it.
+ * never deleted automatically, and `formationStep` asks an administrator about it.
  */
 function mayRemovePod(node: NodeView, areWantedHere: boolean): boolean {
   return isKnownEmpty(node) || (node.report === undefined && areWantedHere && !isVolumeGoing(node));

@@ -163,7 +163,7 @@ export function isOfCluster(claim: string, { statefulSets }: Pick<ObservedState,
  * - Every acknowledged write has another replica.
  * - No ring change is under way, or it cannot end without this node.
  *
- * One volume at a time. If no node reports a ring, there is no evidence (see formation.ts).
+ * One volume at a time. If no node reports a ring, there is no evidence (see bootstrap.ts).
  */
 export function lostVolumeStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const lost = nodes.find((node) => isLost(observed, node));

@@ -372,8 +372,8 @@ describe("TLS between peers", () => {
     const source = (path: string) =>
       JSON.stringify(new URL(`../../../../../node/adapters/${path}`, import.meta.url).href);
     const script = `
-      import { ClusterSecret } from ${source("cluster-secret.ts")};
-      import { dialTls } from ${source("peers/peer-tls.ts")};
+      import { ClusterSecret } from ${source("secret.ts")};
+      import { dialTls } from ${source("peers/handshake.ts")};
       const secret = new ClusterSecret([{ id: 1, bytes: new Uint8Array(32) }], Date.now);
       dialTls({ host: "127.0.0.1", port: ${port} }, secret)
         .on("secureConnect", function () { console.log("trusted"); this.end("hello"); })
