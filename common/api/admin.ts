@@ -267,15 +267,9 @@ export const AdminStatus = Type.Object(
           "Why the previous hints.db is gone. Null if it is not, and again when all members compare.",
       }),
     }),
-    tombstones: Type.Object(
-      {
-        count: Type.Integer(),
-        inDoubt: Type.Boolean({
-          description: "True while all rows are counted again, because a disk lost or damaged some.",
-        }),
-      },
-      { description: "Keys of data.db whose siblings are all tombstones." },
-    ),
+    tombstones: Type.Integer({
+      description: "Keys of data.db whose siblings are all tombstones, as counted in the last few seconds.",
+    }),
     access: Type.Object(
       {
         ...AccessStamp.properties,

@@ -187,7 +187,7 @@ function Waiting({ cluster, chip }: { readonly cluster: AdminCluster; readonly c
 /** All nodes must agree before they forget what was deleted. */
 function Forgetting({ statuses, chip }: { readonly statuses: readonly AdminStatus[]; readonly chip: Chip }) {
   const rounds = statuses.flatMap(({ seals }) => seals.lastRound ?? []).toSorted((a, b) => a.agoMs - b.agoMs);
-  const tombstones = statuses.reduce((sum, status) => sum + status.tombstones.count, 0);
+  const tombstones = statuses.reduce((sum, status) => sum + status.tombstones, 0);
   const [last] = rounds;
   return (
     <section class="card">

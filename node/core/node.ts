@@ -221,7 +221,6 @@ export class DynamoNode {
       isReachable,
       store: this.cache,
       merkle: store,
-      tombstones: store,
       lacksOwnCopies: () => this.recovery.lacksOwnCopies,
     });
     this.hintLosses = new HintLosses({

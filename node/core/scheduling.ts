@@ -1,6 +1,6 @@
 import { ROWS_PER_DROP_MAX } from "./ports/node-store.ts";
 import type { Stored, StoreFailureCode } from "./ports/replica-store.ts";
-import type { Timers } from "./ports/runtime.ts";
+import type { CancelTimer, Timers } from "./ports/runtime.ts";
 
 /**
  * The pace of the handoff: the decisions of hinted-handoff.ts that need no state. If a batch takes long, the
@@ -123,6 +123,32 @@ export function untilNextMs(
     case "postponed":
       return Math.min(intervalMs, RETRY_MS) * (0.5 + chance);
   }
+}
+
+/**
+ * Runs `task` repeatedly, with `intervalMs` before each run, until it is cancelled. The interval begins when the
+ * previous run has finished, so runs never overlap. Pass a function for an interval that varies.
+ */
+export function every(
+  intervalMs: number | (() => number),
+  timers: Pick<Timers, "after">,
+  task: () => void | Promise<void>,
+): CancelTimer {
+  let isCancelled = false;
+  let cancelTimer: CancelTimer;
+  const schedule = (): void => {
+    if (isCancelled) return;
+    cancelTimer = timers.after(typeof intervalMs === "number" ? intervalMs : intervalMs(), () => {
+      const running = task();
+      if (running === undefined) schedule();
+      else void running.then(schedule);
+    });
+  };
+  schedule();
+  return () => {
+    isCancelled = true;
+    cancelTimer();
+  };
 }
 
 export function pause(delayMs: number, timers: Pick<Timers, "after">): Promise<void> {

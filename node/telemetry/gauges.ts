@@ -113,11 +113,7 @@ const OF_STORAGE: Readings<ReturnType<Storage["stats"]>> = {
     ({ hintBytesUsed }) => hintBytesUsed,
   ],
   dynamokv_storage_data_rows: ["keys in data.db, tombstones included", ({ dataRows }) => dataRows],
-  dynamokv_storage_tombstones: ["deleted keys in data.db", ({ tombstones }) => tombstones.count],
-  dynamokv_storage_tombstones_in_doubt: [
-    "1 while the node counts its rows again",
-    ({ tombstones }) => Number(tombstones.inDoubt),
-  ],
+  dynamokv_storage_tombstones: ["deleted keys in data.db", ({ tombstones }) => tombstones],
   dynamokv_storage_hint_rows: ["keys in hints.db", ({ hintRows }) => hintRows],
   dynamokv_storage_data_bytes: ["size of data.db", ({ dataBytes }) => dataBytes],
   dynamokv_storage_data_log_bytes: [

@@ -137,7 +137,7 @@ function answersOf({ nodes: count, isInTrouble }: MadeCluster) {
         lastExchange: Object.fromEntries([...coOwners].map((other) => [nodes[other]!.id, exchange(other)])),
       },
       seals: { lastRound: { agoMs: 40_000, outcome: "sealed", node: "", asked: 12, sealed: 12 } },
-      tombstones: { count: 12, inDoubt: false },
+      tombstones: 12,
     };
   };
   const preferenceList = {

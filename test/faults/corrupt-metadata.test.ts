@@ -12,6 +12,7 @@ import { IDENTITY_SEQ } from "../../node/adapters/sqlite/tables.ts";
 import { decodeIdentity, encodeIdentity } from "../../node/core/storage/identity-codec.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { countTombstones } from "./tombstones.ts";
 
 const KEYS = Array.from({ length: 20 }, (_, i) => `key-${i}`);
 const MAX_WAIT_MS = 120_000;
@@ -43,10 +44,7 @@ class Fixture {
 
   async collectTombstone(key: string): Promise<void> {
     await withClient(this.nodes[0]!, (client) => client.delete("carts", key));
-    await until("tombstone GC", async () => {
-      const statuses = await Promise.all(this.nodes.map(status));
-      return statuses.every(({ tombstones }) => tombstones.count === 0 && !tombstones.inDoubt);
-    });
+    await until("tombstone GC", async () => countTombstones(this.nodes) === 0);
   }
 
   async restart(nodes: readonly LocalNode[], whileDown: () => void): Promise<void> {

@@ -9,6 +9,7 @@ import { adminAnswer } from "../integration/admin-answer.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { endAtOnce } from "./rig/node-signals.ts";
 import { storedRows } from "./stored-rows.ts";
+import { countTombstones } from "./tombstones.ts";
 
 /**
  * A node is removed while it is dead. The other members delete the keys that it still has, and then forget
@@ -52,7 +53,7 @@ describe("cluster: a node that left dead and comes back for good", function () {
     expect((await ring()).departed).to.deep.equal([id]);
     for (const key of KEYS) await client.delete("carts", key);
     await until("the departed node to be given up", async () => (await ring()).departed.length === 0);
-    await until("the deleted keys to be forgotten", async () => (await tombstones()) === 0);
+    await until("the deleted keys to be forgotten", async () => countTombstones(members) === 0);
     expect(members.map(rowsOf)).to.deep.equal([0, 0, 0]);
 
     rig.startAlone(old, nodes, ENV);
@@ -70,11 +71,6 @@ describe("cluster: a node that left dead and comes back for good", function () {
   });
 
   const setAside = (): string[] => readdirSync(old.dataDir).filter((name) => name.startsWith("set-aside-"));
-
-  async function tombstones(): Promise<number> {
-    const statuses = await Promise.all(members.map(status));
-    return statuses.reduce((sum, { tombstones: { count, inDoubt } }) => sum + count + Number(inDoubt), 0);
-  }
 
   const ring = (): Promise<AdminRing> => adminAnswer<AdminRing>(nodes[0]!, "ring");
 });

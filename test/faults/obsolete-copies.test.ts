@@ -9,6 +9,7 @@ import type { AdminPreferenceList, AdminStatus } from "../../common/api/admin.ts
 import { adminAnswer } from "../integration/admin-answer.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { endAtOnce } from "./rig/node-signals.ts";
+import { countTombstones } from "./tombstones.ts";
 
 /**
  * Data directories are restored from copies that are older than the last seal round. In that round, the
@@ -145,10 +146,7 @@ describe("cluster: copies of before the last seal round are put back, N=3 R=2 W=
   }
 
   async function untilForgotten(): Promise<void> {
-    await until("what was deleted to be forgotten", async () => {
-      const statuses = await Promise.all(nodes.map(statusOf));
-      return statuses.every(({ tombstones }) => tombstones.count === 0 && !tombstones.inDoubt);
-    });
+    await until("what was deleted to be forgotten", async () => countTombstones(nodes) === 0);
   }
 });
 

@@ -7,6 +7,7 @@ import { adminAnswer } from "../integration/admin-answer.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { endAtOnce } from "./rig/node-signals.ts";
 import { storedRows } from "./stored-rows.ts";
+import { countTombstones } from "./tombstones.ts";
 
 /**
  * All members forget tombstones together. They must not do so while a stand-in is away that still has deleted
@@ -65,10 +66,10 @@ describe("cluster: seal rounds: N=3 W=2 on five nodes", function () {
     await endAtOnce([standIn], "SIGKILL");
     await startAlone(owner);
     await each(without(standIn), keys, (client, key) => client.delete("carts", key));
-    const tombstones = await sumOfTombstones(without(standIn));
+    const tombstones = countTombstones(without(standIn));
     expect(tombstones).to.be.greaterThan(keys.length);
     await new Promise((resolve) => setTimeout(resolve, AWAY_MS));
-    expect(await sumOfTombstones(without(standIn))).to.be.at.least(tombstones);
+    expect(countTombstones(without(standIn))).to.be.at.least(tombstones);
     expect(await outcomes(without(standIn))).to.include("silent");
 
     expectCode(await rig.upWith(ENV, "--nodes", "5"), 0);
@@ -115,7 +116,7 @@ async function each(
 async function untilForgotten(nodes: readonly LocalNode[]): Promise<void> {
   const deadlineMs = performance.now() + COLLECTED_MS_MAX;
   for (;;) {
-    const left = await sumOfTombstones(nodes);
+    const left = countTombstones(nodes);
     const hints = await sumOfHints(nodes);
     if (left + hints === 0) return;
     if (performance.now() > deadlineMs)
@@ -124,11 +125,6 @@ async function untilForgotten(nodes: readonly LocalNode[]): Promise<void> {
       );
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
-}
-
-async function sumOfTombstones(nodes: readonly LocalNode[]): Promise<number> {
-  const statuses = await Promise.all(nodes.map(status));
-  return statuses.reduce((sum, { tombstones }) => sum + tombstones.count, 0);
 }
 
 async function sumOfHints(nodes: readonly LocalNode[]): Promise<number> {

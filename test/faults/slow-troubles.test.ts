@@ -78,7 +78,7 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     await send(first, "DELETE", "gone?w=3");
     await until(async () => {
       const statuses = await Promise.all(nodes.map((node) => adminAnswer<AdminStatus>(node, "status")));
-      return statuses.every(({ storage, tombstones }) => storage.keys === 0 && !tombstones.inDoubt);
+      return statuses.every(({ storage }) => storage.keys === 0);
     });
     await endAtOnce([second, third], "SIGKILL");
     rmSync(third.dataDir, { recursive: true });

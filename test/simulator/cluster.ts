@@ -116,8 +116,6 @@ export class Cluster {
   readonly #piles = new PileLedger((detail) => this.violated("latest_piled_up", detail));
   /** Hosts that lost a row or have a rotten leaf. Their trees are wrong until a scrub has finished. */
   readonly treeSpoilt = new Set<NodeId>();
-  /** Hosts with a rotten row in data.db. Until the row is found, it still counts as what it was. */
-  readonly rowsRotten = new Set<NodeId>();
   readonly violations: Violation[] = [];
   readonly #parts = new ChangeParts();
   readonly #lateOrders = new LateOrders(this);

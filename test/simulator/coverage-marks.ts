@@ -94,7 +94,6 @@ export const REQUIRED_MARKS = [
   "leaf rotten",
   "root rotten",
   "wrong root found by an exchange",
-  "tombstones counted again",
   "anti-entropy pulled a record",
   "anti-entropy pushed a record",
   "anti-entropy found all equal",

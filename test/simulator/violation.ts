@@ -71,8 +71,6 @@ export type ViolationKind =
   | "did_not_rest"
   /** A Merkle leaf is not the sum of its rows, although no disk lost anything. */
   | "tree_wrong"
-  /** A tombstone count does not match the rows or is in doubt, although no disk lost or damaged anything. */
-  | "tombstones_miscounted"
   /** I8: two rings have one number, or a node went back to an older ring. */
   | "ring_forked"
   | "ring_regressed"

@@ -8,7 +8,7 @@ import {
   type StoreIdentity,
 } from "../../core/ports/database.ts";
 import type { RowDigest } from "../../core/ports/replica-store.ts";
-import { addTo } from "../../core/storage/rows.ts";
+import { addTo, isTombstoneRecord } from "../../core/storage/rows.ts";
 import { compareBytes } from "../../core/version/record.ts";
 import {
   type ConnectionOptions,
@@ -55,6 +55,7 @@ export class SqliteDatabase implements Database {
   readonly #digests: Sqlite.Statement;
   readonly #positions: Sqlite.Statement;
   readonly #count: Sqlite.Statement;
+  readonly #countTombstones: Sqlite.Statement;
   readonly #usedBytes: Sqlite.Statement;
   readonly #identity: SqliteIdentity;
   readonly #isWriter: boolean;
@@ -85,9 +86,9 @@ export class SqliteDatabase implements Database {
       .prepare("SELECT position FROM record WHERE id = (SELECT id FROM record WHERE position = ?)")
       .pluck();
     this.#write = connection.prepare(
-      `INSERT INTO record (${columns}) VALUES (?, ?, ?, ?, ?)
+      `INSERT INTO record (${columns}, tombstone) VALUES (?, ?, ?, ?, ?, ?)
        ON CONFLICT (position) DO UPDATE SET digest = excluded.digest, mine = excluded.mine,
-       kept_for = excluded.kept_for, record = excluded.record`,
+       kept_for = excluded.kept_for, record = excluded.record, tombstone = excluded.tombstone`,
     );
     this.#remove = connection.prepare("DELETE FROM record WHERE position = ?");
     this.#scan = connection
@@ -121,6 +122,9 @@ export class SqliteDatabase implements Database {
       )
       .pluck();
     this.#count = connection.prepare("SELECT count(*) FROM record INDEXED BY record_position").pluck();
+    this.#countTombstones = connection
+      .prepare("SELECT count(*) FROM record INDEXED BY record_tombstone WHERE tombstone = 1")
+      .pluck();
     this.tree = new SqliteTree(connection, options.path);
     const of = { file: options.path, isWriter: this.#isWriter };
     const [due, replaced] = [new SideTable(connection, "due", of), new SideTable(connection, "replaced", of)];
@@ -186,7 +190,8 @@ export class SqliteDatabase implements Database {
   }
 
   write({ position, digest, mine, keptFor, record }: StoredRow): void {
-    this.#change(this.#write, position, digest, mine, textOf(keptFor, record), record);
+    const tombstone = Number(isTombstoneRecord(record));
+    this.#change(this.#write, position, digest, mine, textOf(keptFor, record), record, tombstone);
   }
 
   remove(position: Uint8Array): void {
@@ -243,6 +248,14 @@ export class SqliteDatabase implements Database {
   count(): number {
     try {
       return Number(this.#count.get());
+    } catch (error) {
+      throw this.#failureOf(error);
+    }
+  }
+
+  countTombstones(): number {
+    try {
+      return Number(this.#countTombstones.get());
     } catch (error) {
       throw this.#failureOf(error);
     }

@@ -15,15 +15,17 @@ const APPLICATION_ID = 0x444b5631;
 
 /**
  * The second one finds one owner's hints among millions for others. Only hints are in it, so data.db pays
- * nothing.
+ * nothing. The third one serves only to count tombstones.
  */
 const INDEXES = `
   CREATE UNIQUE INDEX record_position ON record (position);
   CREATE INDEX record_kept_for ON record (kept_for, position) WHERE kept_for <> '';
+  CREATE INDEX record_tombstone ON record (tombstone) WHERE tombstone = 1;
 `;
 
 /** Run these in this order. REINDEX would fail if a row that its index had lost was written again. */
-export const DROP_INDEXES = "DROP INDEX record_position; DROP INDEX record_kept_for;";
+export const DROP_INDEXES =
+  "DROP INDEX record_position; DROP INDEX record_kept_for; DROP INDEX record_tombstone;";
 export const READ_DISPLACED = `
   SELECT position, digest, mine, kept_for, record FROM record
   WHERE id NOT IN (SELECT max(id) FROM record GROUP BY position) ORDER BY id`;
@@ -66,6 +68,7 @@ const CREATE = `
     position BLOB NOT NULL,
     digest BLOB NOT NULL,
     mine BLOB NOT NULL,
+    tombstone INTEGER NOT NULL,
     kept_for TEXT NOT NULL,
     record BLOB NOT NULL
   ) STRICT;

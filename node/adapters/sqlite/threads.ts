@@ -1,9 +1,9 @@
 import { type FileHandle, mkdir, open, stat } from "node:fs/promises";
 import { extname } from "node:path";
 import { invariant } from "../../core/errors.ts";
-import type { TombstoneCount } from "../../core/ports/database.ts";
 import type { CoreEvent, Observer } from "../../core/ports/events.ts";
-import type { Clock, Timers } from "../../core/ports/runtime.ts";
+import type { CancelTimer, Clock, Timers } from "../../core/ports/runtime.ts";
+import { every, pause } from "../../core/scheduling.ts";
 import { defaultStoreClientLimits, StoreClient } from "../../core/storage/client.ts";
 import type { StorageLimits } from "../../core/storage/writer/apply.ts";
 import { logOf, PAGE_BYTES, SHARED, type StorageFiles, storageFiles, StorageLock } from "./data-dir.ts";
@@ -55,7 +55,8 @@ export interface Storage {
 
 export interface StorageStats {
   readonly dataRows: number;
-  readonly tombstones: TombstoneCount;
+  /** Deleted keys in data.db, as counted in the last few seconds. */
+  readonly tombstones: number;
   readonly hintRows: number;
   /** The hint rows that are markers. */
   readonly hintMarkers: number;
@@ -83,6 +84,7 @@ const DEFAULTS = {
   checkpointPagesMin: 8_192,
 } as const;
 
+const TOMBSTONE_COUNT_INTERVAL_MS = 3_000;
 const DRAIN_MS_MAX = 5_000;
 const DRAIN_LOOK_MS = 5;
 
@@ -177,6 +179,8 @@ class Running implements Storage {
   readonly #parts: Parts;
   readonly #watermark: DiskWatermark;
   #bytes = { dataBytes: 0, dataLogBytes: 0, hintBytes: 0, hintLogBytes: 0, freeBytes: 0 };
+  #tombstones = 0;
+  #stopCounting: CancelTimer | undefined;
 
   private constructor(options: StorageOptions, parts: Parts) {
     const { clock, timers } = options;
@@ -212,6 +216,10 @@ class Running implements Storage {
   static async start(options: StorageOptions, parts: Parts): Promise<Running> {
     const running = new Running(options, parts);
     await running.#watermark.start();
+    await running.#countTombstones();
+    running.#stopCounting = every(TOMBSTONE_COUNT_INTERVAL_MS, options.timers, () =>
+      running.#countTombstones(),
+    );
     return running;
   }
 
@@ -228,7 +236,7 @@ class Running implements Storage {
     const hintBytesUsed = this.store.hintBytes();
     return {
       dataRows: data,
-      tombstones: this.store.tombstones(),
+      tombstones: this.#tombstones,
       hintRows: hints,
       hintMarkers: markers,
       hintBytesUsed,
@@ -239,6 +247,7 @@ class Running implements Storage {
 
   async close(): Promise<void> {
     this.#watermark.stop();
+    this.#stopCounting?.();
     this.store.refuseWrites({ ok: false, code: "storage_failed", message: "this node is shutting down" });
     await this.#drained();
     await closeAll(this.#parts);
@@ -250,8 +259,14 @@ class Running implements Storage {
     const { clock, timers } = this.#options;
     const untilMs = clock.monotonicMs() + DRAIN_MS_MAX;
     while (this.store.pending > 0 && clock.monotonicMs() < untilMs) {
-      await new Promise<void>((resolve) => void timers.after(DRAIN_LOOK_MS, resolve));
+      await pause(DRAIN_LOOK_MS, timers);
     }
+  }
+
+  /** If the read fails, the previous count stays. Gets and the scrub report a failing disk. */
+  async #countTombstones(): Promise<void> {
+    const read = await this.store.countTombstones();
+    if (read.status === "read") this.#tombstones = read.count;
   }
 
   #observe(event: CoreEvent): void {
@@ -284,9 +299,9 @@ class Running implements Storage {
 
 /** What the writer found when it opened its files. */
 function openedBy({ facts }: StorageThread) {
-  const { rows, hintBytes, tombstones, opened } = facts;
+  const { rows, hintBytes, opened } = facts;
   invariant(opened !== undefined, "the first storage thread is the writer, and says what it opened");
-  return { rows, hintBytes, tombstones, opened };
+  return { rows, hintBytes, opened };
 }
 
 /** 0 if the file does not exist: a clean close deletes the log. */

@@ -5,12 +5,7 @@ import {
   receiveMessageOnPort,
   Worker,
 } from "node:worker_threads";
-import {
-  DatabaseFailure,
-  type DatabaseFailureCode,
-  type OpenedStore,
-  type TombstoneCount,
-} from "../../core/ports/database.ts";
+import { DatabaseFailure, type DatabaseFailureCode, type OpenedStore } from "../../core/ports/database.ts";
 import type { MessagePipe } from "../../core/ports/runtime.ts";
 import type { RowCounts } from "../../core/storage/rows.ts";
 
@@ -93,7 +88,6 @@ export interface ThreadFacts {
   readonly rows?: RowCounts;
   /** Bytes in use in hints.db. */
   readonly hintBytes?: number;
-  readonly tombstones?: TombstoneCount;
   readonly opened?: OpenedStore;
 }
 

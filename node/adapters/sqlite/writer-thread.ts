@@ -56,7 +56,6 @@ serveThread(() => {
     facts: {
       rows: { data: data.count(), hints: hints.count(), ...hints.countKept() },
       hintBytes: hints.usedBytes(),
-      tombstones: engine.tombstones,
       opened: engine.opened,
     },
     close: () => {

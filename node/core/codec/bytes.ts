@@ -8,6 +8,16 @@ export class MalformedBytes extends Error {
   }
 }
 
+/** The result of `decode`, or undefined if it throws MalformedBytes. */
+export function unlessMalformed<T>(decode: () => T): T | undefined {
+  try {
+    return decode();
+  } catch (error) {
+    if (error instanceof MalformedBytes) return undefined;
+    throw error;
+  }
+}
+
 /**
  * Reads what ByteWriter wrote. Every method throws MalformedBytes instead of reading past the end.
  *

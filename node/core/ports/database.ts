@@ -37,6 +37,8 @@ export interface Database {
   /** The same without the digests. It reads no row, so it costs next to nothing. */
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[];
   count(): number;
+  /** Rows whose siblings are all tombstones. The cost is proportional to that number. */
+  countTombstones(): number;
   /**
    * The number of markers, and the number of rows for each owner. Reads the whole index of owners. Rows whose
    * owners cannot be read are in neither number: a writer finds them with positionsKeptFor("").
@@ -125,8 +127,6 @@ export interface StoreIdentity extends KeptIdentity {
   readonly isNew?: boolean | undefined;
   /** In data.db only: the least that hints.db had reached (storage/writer/identity.ts). */
   readonly hints?: HintsPoint | undefined;
-  /** In data.db only (writer/tombstone-counter.ts); undefined before the first write. */
-  readonly tombstones?: TombstoneCount | undefined;
 }
 
 export interface HintsPoint {
@@ -278,29 +278,3 @@ export interface OpenedStore extends StorePoint, KeptIdentity {
 
 /** hints.db does not exist, is another file, or lacks commits that it once had. */
 export type HintsLoss = "missing" | "replaced" | "rolled_back";
-
-/**
- * How many tombstones this node keeps in data.db. They stay until they are collected, and their number shows
- * what that would free. Promises never reject.
- */
-export interface TombstoneStore {
-  /** As of the writer's last report. */
-  tombstones(): TombstoneCount;
-  /**
-   * One short step of counting all rows again, if the number is in doubt. After many such steps the doubt
-   * ends, and a call does nothing.
-   */
-  countTombstones(): Promise<Stored>;
-}
-
-export interface TombstoneCount {
-  /** Rows of data.db whose siblings are all tombstones. */
-  readonly count: number;
-  /**
-   * True if rows changed without a write (damaged or lost), or if the number itself was damaged. It may be
-   * wrong until all rows were counted again.
-   */
-  readonly inDoubt: boolean;
-}
-
-export const noTombstones: TombstoneCount = { count: 0, inDoubt: false };

@@ -1,6 +1,6 @@
 import type { NodeId } from "../node-id.ts";
 import type { SealedRow, WatchMark } from "../version/gc.ts";
-import type { IdentityStore, TombstoneStore } from "./database.ts";
+import type { IdentityStore } from "./database.ts";
 import type { CacheableStore, MerkleStore, RowDigest, Stored } from "./replica-store.ts";
 import type { PageQuery, PageRead } from "./scan.ts";
 
@@ -13,7 +13,6 @@ export type NodeStore = CacheableStore &
   MerkleStore &
   MisplacedStore &
   IdentityStore &
-  TombstoneStore &
   SealStore &
   SweepStore &
   PageStore;
@@ -106,7 +105,7 @@ export interface DeliveredHint {
 /** Removes rows of data.db whose partition this node does not own. Promises never reject. */
 export interface MisplacedStore {
   /**
-   * Removes these rows. What a row adds to its leaf and to the number of tombstones goes too, and so does its
+   * Removes these rows. What a row adds to its leaf goes too, and so does its
    * marker hint. Two kinds of rows stay:
    *
    * - A row whose digest is not the given one: it was written meanwhile.

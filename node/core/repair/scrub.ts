@@ -43,8 +43,6 @@ export interface ScrubParts extends World {
   readonly store: Pick<ReplicaStore, "oldestWriteAgeMs">;
   readonly scrubIntervalMs: number;
   readonly onCorrupt: (position: Uint8Array) => void;
-  /** Called after each step, when the errors that it found are repaired or handed on. */
-  readonly onStep: () => void;
 }
 
 /** Rows that one query reads: some milliseconds of a reader thread with 1 KiB values. */
@@ -89,7 +87,6 @@ export class Scrub {
     if (failure !== undefined) return this.#failed(failure);
     this.#after = read.next;
     this.#hasFailed = false;
-    this.#parts.onStep();
     const share =
       (read.next === undefined ? 1 : placeOf(read.next)) - (after === undefined ? 0 : placeOf(after));
     const pauseMs = pauseBetweenMs(clock.monotonicMs() - startMs, store.oldestWriteAgeMs());

@@ -1,13 +1,7 @@
 import { decode, type Shape, type StorePoint } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
-import {
-  type KeptIdentity,
-  noTombstones,
-  type OpenedStore,
-  type SealClock,
-  type TombstoneCount,
-} from "../ports/database.ts";
+import { type KeptIdentity, type OpenedStore, type SealClock } from "../ports/database.ts";
 import type { CoreEvent, Observer } from "../ports/events.ts";
 import type {
   DeliveredHint,
@@ -84,8 +78,6 @@ export interface StoreClientParts extends Pick<World, "clock" | "timers" | "obse
   readonly rows?: RowCounts | undefined;
   /** Bytes in use in hints.db when it was opened. */
   readonly hintBytes?: number | undefined;
-  /** Tombstones in data.db when it was opened; none if undefined. */
-  readonly tombstones?: TombstoneCount | undefined;
   /** What data.db said of itself when it was opened. */
   readonly opened: OpenedStore;
 }
@@ -124,7 +116,6 @@ export class StoreClient implements NodeStore {
   #onRowsRestored: () => void = () => undefined;
   #rows: RowCounts;
   #hintBytes: number;
-  #tombstones: TombstoneCount;
   readonly #opened: OpenedStore;
   #point: StorePoint;
 
@@ -137,14 +128,12 @@ export class StoreClient implements NodeStore {
     limits = defaultStoreClientLimits,
     rows = noRows,
     hintBytes = 0,
-    tombstones = noTombstones,
     opened,
   }: StoreClientParts) {
     this.#timers = timers;
     this.#observer = observer;
     this.#rows = rows;
     this.#hintBytes = hintBytes;
-    this.#tombstones = tombstones;
     this.#opened = opened;
     this.#point = opened;
     const onBatch = (batch: BatchFacts): void => this.#observeBatch(batch);
@@ -187,12 +176,9 @@ export class StoreClient implements NodeStore {
     return this.#settledInTime({ kind: "accept_hints" });
   }
 
-  tombstones(): TombstoneCount {
-    return this.#tombstones;
-  }
-
-  countTombstones(): Promise<Stored> {
-    return this.#settled({ kind: "count_tombstones" });
+  /** Counts the deleted keys in data.db, on a reader. */
+  countTombstones(): Promise<BulkAnswers["tombstones"]> {
+    return this.#ask("tombstones", undefined);
   }
 
   dropRows(rows: readonly DroppedRow[]): Promise<Stored> {
@@ -384,7 +370,6 @@ export class StoreClient implements NodeStore {
 
   #observeBatch(batch: BatchFacts): void {
     this.#point = batch.at;
-    this.#tombstones = batch.tombstones;
     // Also if the batch failed: data.db may have been committed before hints.db failed.
     if (batch.areRowsRestored) this.#onRowsRestored();
     this.#rows = recounted(addCounts(this.#rows, batch.rowsAdded), batch.rowsCounted);

@@ -17,7 +17,6 @@ import {
   varint,
 } from "../codec/codec.ts";
 import type { NodeId } from "../node-id.ts";
-import type { TombstoneCount } from "../ports/database.ts";
 import type { HintBatch, SealableRead } from "../ports/node-store.ts";
 import type {
   CoordinatedWrite,
@@ -167,7 +166,6 @@ export const commandShape = oneOf(
     }),
     mend: struct({ kind: literal("mend"), place: struct({ position: md5, owner: ownerShape }) }),
     accept_hints: struct({ kind: literal("accept_hints") }),
-    count_tombstones: struct({ kind: literal("count_tombstones") }),
     drop: struct({
       kind: literal("drop"),
       rows: list(struct({ position: md5, digest: md5, isUnread: bool }), Infinity),
@@ -246,6 +244,7 @@ export const questionShape = oneOf(
       query: struct({ after: byteString(64), before: byteString(64), rowsMax: varint, overMs: varint }),
     }),
     page: struct({ kind: literal("page"), query: pageQueryShape }),
+    tombstones: struct({ kind: literal("tombstones"), query: literal(undefined) }),
   },
   ({ kind }) => kind,
 );
@@ -260,6 +259,9 @@ export interface BulkAnswers {
   readonly verify: VerifyRead;
   readonly sealable: SealableRead;
   readonly page: PageRead;
+  readonly tombstones:
+    | { readonly status: "read"; readonly count: number }
+    | { readonly status: "failed"; readonly message: string };
 }
 export type BulkKind = keyof BulkAnswers;
 export type BulkQuery<K extends BulkKind> = Extract<ReaderQuestion, { kind: K }>["query"];
@@ -313,6 +315,7 @@ export const bulkAnswerShapes: { readonly [K in BulkKind]: Shape<BulkAnswers[K]>
   ),
   sealable: orFailed(struct({ status: literal("read"), rows: list(sealedRowShape, Infinity), next: after })),
   page: pageReadShape,
+  tombstones: orFailed(struct({ status: literal("read"), count: varint })),
 };
 
 function orFailed<T extends { readonly status: "read" }>(answer: Shape<T>) {
@@ -463,8 +466,6 @@ export interface BatchFacts {
   readonly hintsRefused: number;
   /** Bytes in use in hints.db; undefined if the batch did not touch it. */
   readonly hintBytes: number | undefined;
-  /** The tombstones as of the last commit. */
-  readonly tombstones: TombstoneCount;
   /** Why the batch failed; undefined if it was committed. */
   readonly failure: { readonly code: string; readonly message: string } | undefined;
   /** The last commit of data.db. */
@@ -490,7 +491,6 @@ const batchShape: Shape<BatchFacts> = struct({
   retriesDropped: varint,
   hintsRefused: varint,
   hintBytes: optional(varint),
-  tombstones: struct({ count: varint, inDoubt: bool }),
   failure: optional(struct({ code: text(64), message: text(TEXT_BYTES_MAX) })),
   at: pointShape,
 });

@@ -240,7 +240,7 @@ function loadOf({ unanswered }: ReaderEnd): number {
 
 function loadOfBulk({ question, isOverdue }: AskedBulk): number {
   if (isOverdue) return HANGING_LOAD;
-  return question.kind === "page" ? PAGE_LOAD : 1;
+  return question.kind === "page" || question.kind === "tombstones" ? PAGE_LOAD : 1;
 }
 
 const PAGE_LOAD = 100;

@@ -1,10 +1,10 @@
-import { ByteReader, MalformedBytes } from "../codec/bytes.ts";
+import { ByteReader, MalformedBytes, unlessMalformed } from "../codec/bytes.ts";
 import { type HintCounts, type StoredRow, UNREADABLE_RECORD } from "../ports/database.ts";
 import type { MissedByOwners } from "../ports/replica-store.ts";
 import type { Digester } from "../ports/runtime.ts";
 import { positionOf } from "../ring/ring.ts";
 import { decodeRecord, encodeRecord, RECORD_VERSION } from "../version/codec.ts";
-import { compareBytes, type KeyRecord, merge } from "../version/record.ts";
+import { compareBytes, isTombstone, type KeyRecord, merge } from "../version/record.ts";
 import { carrying } from "../version/superseded.ts";
 
 /**
@@ -35,6 +35,11 @@ export function checkRow(row: StoredRow | undefined, hash: Digester): CheckedRow
 
 export function hasSoundDigest(row: StoredRow, hash: Digester): boolean {
   return compareBytes(hash.md5(row.record), row.digest) === 0;
+}
+
+/** Whether an encoded record has only tombstones. False for a hint marker and for undecodable bytes. */
+export function isTombstoneRecord(record: Uint8Array): boolean {
+  return record.length > 0 && unlessMalformed(() => isTombstone(decodeRecord(record))) === true;
 }
 
 /** True if a column of this row of hints.db cannot be read. Then it does not show how it was counted. */

@@ -261,7 +261,7 @@ export function ownReport(status: AdminStatus, history: AdminHistory): OwnReport
       ringGeneration: ring.generation,
       ringEpoch: ring.epoch,
       keys: storage.keys,
-      tombstones: tombstones.count,
+      tombstones,
       bytes: storage.bytes,
       freeBytes: storage.volumeFreeBytes,
       keptFor: Object.fromEntries(kept.slice(0, OWNERS_MAX)),

@@ -26,7 +26,6 @@ import type { KeyOfBucket } from "../../core/coordinator/types.ts";
 import { refuse } from "../../core/errors.ts";
 import type { Membership } from "../../core/membership/membership.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
-import type { TombstoneCount } from "../../core/ports/database.ts";
 import type { MerkleStore, PartitionSummary, ReplicaStore } from "../../core/ports/replica-store.ts";
 import type { Hash, Timers } from "../../core/ports/runtime.ts";
 import type { PeerDescription, PeerDirectory } from "../../core/ports/transport.ts";
@@ -63,7 +62,7 @@ export interface StatusParts extends PeerSources {
   };
   readonly misplaced: () => MisplacedState;
   readonly hints: () => AdminStatus["hints"];
-  readonly tombstones: () => TombstoneCount;
+  readonly tombstones: () => number;
   readonly access: Pick<AccessKeeper, "stamp" | "problem">;
   readonly seals: Pick<Seals, "lastRound">;
   readonly secret: () => AdminStatus["secret"];

@@ -1,8 +1,7 @@
-import { noTombstones, type TombstoneCount } from "../../../node/core/ports/database.ts";
 import { departedOf, type RingMember, votersOf } from "../../../node/core/ring/ring.ts";
 import { HASH_BYTES, leafOf, LEAVES_PER_BLOCK, xorHash } from "../../../node/core/storage/merkle/leaves.ts";
 import { TreeReader } from "../../../node/core/storage/merkle/tree.ts";
-import { compareBytes, isTombstone } from "../../../node/core/version/record.ts";
+import { compareBytes } from "../../../node/core/version/record.ts";
 import type { Cluster } from "../cluster.ts";
 import type { DatabaseFile } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
@@ -34,7 +33,7 @@ export function divergence(cluster: Cluster): string | undefined {
   }
   const difference = differenceOfOwners(cluster);
   if (difference !== undefined) return difference;
-  return wrongTree(cluster) ?? miscount(cluster);
+  return wrongTree(cluster);
 }
 
 /**
@@ -66,14 +65,6 @@ function notAdmitted(cluster: Cluster): string | undefined {
   if (2 * voters.filter(isListed).length <= voters.length) return undefined;
   const waiting = ring.members.find((member) => !isListed(member));
   return waiting && `the ring store of ${waiting.id.slice(-2)} is not admitted`;
-}
-
-function miscount({ hosts }: Cluster): string | undefined {
-  for (const { id, disk } of hosts) {
-    const miscounted = tombstonesMiscounted(disk.data);
-    if (miscounted !== undefined) return `${id.slice(-2)} ${miscounted}`;
-  }
-  return undefined;
 }
 
 /**
@@ -157,23 +148,4 @@ export function wrongLeaf(file: DatabaseFile): string | undefined {
     if (leaves.keysOf(leaf) !== keys) return `leaf ${leaf} counts ${leaves.keysOf(leaf)} of ${keys} rows`;
   }
   return undefined;
-}
-
-/** What a data.db on a disk says of its tombstones. */
-export function tombstoneCountOf(file: DatabaseFile): TombstoneCount {
-  return treeOnDisk(file).identity()?.tombstones ?? noTombstones;
-}
-
-/**
- * How the tombstone count of a file differs from its rows. Undefined if it is right. A rotten row without
- * another copy may have been a tombstone when it was counted.
- */
-export function tombstonesMiscounted(file: DatabaseFile): string | undefined {
-  const { count, inDoubt } = tombstoneCountOf(file);
-  if (inDoubt) return "is in doubt about its tombstones";
-  const records = [...file.rows.values()].map(soundRecord);
-  const rotten = records.filter((record) => record === undefined).length;
-  const found = records.filter((record) => record !== undefined && isTombstone(record)).length;
-  if (count >= found && count <= found + rotten) return undefined;
-  return `counts ${count} tombstones and has ${found}`;
 }

@@ -64,11 +64,7 @@ function flipIdentityBit(cluster: Cluster, host: SimulatedHost, random: SeededRa
   if (identity === undefined) return;
   const bytes = flipBit(encodeIdentity(identity, simulatedHash), random);
   host.disk[name].replaceIdentity(decodeIdentity(bytes, simulatedHash));
-  if (name === "data") {
-    cluster.losses.loses(host.id, "emptied");
-    // The row also holds the tombstone count, which is in doubt until the rows have been counted again.
-    cluster.rowsRotten.add(host.id);
-  }
+  if (name === "data") cluster.losses.loses(host.id, "emptied");
   cluster.destroyed(host);
   cluster.claims.mayBeStale(host.id);
   cluster.marks.hit("bit flipped in an identity row");

@@ -190,7 +190,6 @@ export class FaultExecutor {
     this.#cluster.losses.gnaws(host.id);
     this.#cluster.marks.hit(fault.kind === "rotten_row" ? "row rotten" : "row lost");
     if (fault.kind === "rotten_row") {
-      if (fault.database === "data") this.#cluster.rowsRotten.add(host.id);
       return file.flipBit(luck.pick(places), luck);
     }
     file.loseRow(luck.pick(places));

@@ -201,28 +201,6 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     ],
   },
   {
-    name: "merged_tombstone_not_counted",
-    breaks: "a tombstone that comes from another node is not counted",
-    edits: [
-      {
-        file: "node/core/storage/writer/apply.ts",
-        search: "mine, keptFor }, after, retries };",
-        replace: "mine, keptFor }, after: before.record, retries };",
-      },
-    ],
-  },
-  {
-    name: "tombstones_not_counted_again",
-    breaks: "tombstones are not counted again after a row has vanished",
-    edits: [
-      {
-        file: "node/core/storage/writer/batch.ts",
-        search: "    if (this.#tree?.flush() === true) this.#tombstones?.doubt();\n",
-        replace: "    this.#tree?.flush();\n",
-      },
-    ],
-  },
-  {
     name: "rotten_root_not_mended",
     breaks: "a node finds a corrupt Merkle root, but does not compute it again",
     edits: [

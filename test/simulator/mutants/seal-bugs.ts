@@ -63,17 +63,6 @@ export const SEAL_BUGS: readonly PlantedBug[] = [
     ],
   },
   {
-    name: "sealed_row_stays_in_the_count",
-    breaks: "a sealed tombstone is still counted",
-    edits: [
-      {
-        file: "node/core/storage/writer/gc.ts",
-        search: "    data.recordChanged(sealed.position, own.record, undefined);\n",
-        replace: "",
-      },
-    ],
-  },
-  {
     name: "later_write_sealed",
     breaks: "a member forgets a sealed key although the key was written again",
     edits: [

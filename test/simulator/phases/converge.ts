@@ -2,13 +2,7 @@ import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { decodeRecord } from "../../../node/core/version/codec.ts";
 import { compareBytes, endsAt } from "../../../node/core/version/record.ts";
 import { compareDots, includes } from "../../../node/core/version/vector-clock.ts";
-import {
-  differenceOfOwners,
-  divergence,
-  tombstoneCountOf,
-  tombstonesMiscounted,
-  wrongLeaf,
-} from "../checkers/convergence.ts";
+import { differenceOfOwners, divergence, wrongLeaf } from "../checkers/convergence.ts";
 import { notHeardOf } from "../checkers/gossip.ts";
 import { hintsLeft } from "../checkers/hints.ts";
 import { tombstonesLeft } from "../checkers/seals.ts";
@@ -57,14 +51,9 @@ export async function converge(cluster: Cluster): Promise<number> {
   for (const host of hosts) {
     const wrong = cluster.treeSpoilt.has(host.id) ? undefined : wrongLeaf(host.disk.data);
     if (wrong !== undefined) cluster.violated("tree_wrong", `at ${host.id.slice(-2)} ${wrong}`);
-    const isSpoilt = cluster.treeSpoilt.has(host.id) || cluster.rowsRotten.has(host.id);
-    const miscounted = isSpoilt ? undefined : tombstonesMiscounted(host.disk.data);
-    if (miscounted !== undefined)
-      cluster.violated("tombstones_miscounted", `${host.id.slice(-2)} ${miscounted}`);
     const unlisted = unlistedRow(host.disk.data) ?? unlistedRow(host.disk.hints);
     if (unlisted !== undefined) cluster.violated("expired_row_left", `${host.id.slice(-2)} ${unlisted}`);
   }
-  const inDoubt = hosts.filter((host) => tombstoneCountOf(host.disk.data).inDoubt);
   let left = divergence(cluster);
   let byHints = mustConvergeByHints(scenario);
   for (let look = 1; left !== undefined && loop.nowMs - startedMs < convergenceLimitMs(scenario); look++) {
@@ -79,7 +68,6 @@ export async function converge(cluster: Cluster): Promise<number> {
   if (left !== undefined)
     cluster.violated("not_converged", `${left}, ${tookMs.toFixed(0)} ms after the last fault`);
   else {
-    if (inDoubt.length > 0) cluster.marks.hit("tombstones counted again");
     if (cluster.hasSeals) await collect(cluster);
     if (scenario.seed % RESTING_SEEDS === 0) await rest(cluster);
     if (scenario.expiry !== undefined && scenario.seed % EXPIRING_SEEDS === 0) await expire(cluster);

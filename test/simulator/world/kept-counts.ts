@@ -1,5 +1,5 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { addTo, isMarker } from "../../../node/core/storage/rows.ts";
+import { addTo, isMarker, isTombstoneRecord } from "../../../node/core/storage/rows.ts";
 
 /** Database.countKept, for rows in memory. */
 export function countKeptIn(rows: Iterable<StoredRow>): {
@@ -13,4 +13,9 @@ export function countKeptIn(rows: Iterable<StoredRow>): {
     for (const owner of row.keptFor) addTo(hintsByOwner, owner, 1);
   }
   return { markers, hintsByOwner };
+}
+
+/** Database.countTombstones, for rows in memory. */
+export function countTombstonesIn(rows: Iterable<StoredRow>): number {
+  return [...rows].filter(({ record }) => isTombstoneRecord(record)).length;
 }

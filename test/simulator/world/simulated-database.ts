@@ -7,7 +7,7 @@ import {
   type StoreIdentity,
 } from "../../../node/core/ports/database.ts";
 import type { RowDigest } from "../../../node/core/ports/replica-store.ts";
-import { countKeptIn } from "./kept-counts.ts";
+import { countKeptIn, countTombstonesIn } from "./kept-counts.ts";
 import type { SeededRandom } from "./seeded-random.ts";
 import {
   applyTo,
@@ -175,6 +175,10 @@ export class SimulatedDatabase implements Database {
     return countKeptIn(this.#view().values());
   }
 
+  countTombstones(): number {
+    return countTombstonesIn(this.#view().values());
+  }
+
   usedBytes(): number {
     return bytesOf(this.#view());
   }
@@ -301,6 +305,10 @@ export class SimulatedReaderDatabase implements Database {
 
   countKept(): ReturnType<typeof countKeptIn> {
     return countKeptIn(this.#file.rows.values());
+  }
+
+  countTombstones(): number {
+    return countTombstonesIn(this.#file.rows.values());
   }
 
   usedBytes(): number {

@@ -1,6 +1,6 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import { DynamoNode } from "../../../node/core/node.ts";
-import type { Database, OpenedStore, TombstoneCount, VolumePart } from "../../../node/core/ports/database.ts";
+import type { Database, OpenedStore, VolumePart } from "../../../node/core/ports/database.ts";
 import type { Observer } from "../../../node/core/ports/events.ts";
 import type { MessagePipe } from "../../../node/core/ports/runtime.ts";
 import type { NodeSettings } from "../../../node/core/settings.ts";
@@ -95,14 +95,14 @@ export class SimulatedHost {
     const random = this.#parts.random.fork("life", incarnation.number);
     const clock = new SkewedClock(loop, this.quartz);
     const timers = new SkewedTimers(loop, this.quartz, incarnation);
-    const { pipe: writer, opened, tombstones } = this.#startWriter(incarnation, random, clock);
+    const { pipe: writer, opened } = this.#startWriter(incarnation, random, clock);
     const readers = Array.from({ length: READER_THREADS }, (_, i) =>
       this.#startReader(incarnation, random, i),
     );
     const about = { name: `node-${id.slice(-2)}`, address: `${id}:7080`, clientAddress: `${id}:8080` };
     const endpoint = network.attach(incarnation, { ...about, zone, version: "0.1.0" });
     const rows = this.#rows();
-    const store = new StoreClient({ writer, readers, clock, timers, observer, opened, tombstones, rows });
+    const store = new StoreClient({ writer, readers, clock, timers, observer, opened, rows });
     const node = new DynamoNode({
       self: id,
       zone,
@@ -196,7 +196,7 @@ export class SimulatedHost {
     incarnation: Incarnation,
     random: SeededRandom,
     clock: SkewedClock,
-  ): { pipe: MessagePipe; opened: OpenedStore; tombstones: TombstoneCount } {
+  ): { pipe: MessagePipe; opened: OpenedStore } {
     const { hooks, changesPerFold } = this.#parts;
     const thread = new VirtualThread(this.#parts.loop, incarnation);
     const pipe = this.#pipe(incarnation, random.fork("writer pipe"), thread);
@@ -232,7 +232,7 @@ export class SimulatedHost {
       limits: this.settings,
       ...(changesPerFold === undefined ? {} : { changesPerFold }),
     });
-    return { pipe: pipe.near, opened: engine.opened, tombstones: engine.tombstones };
+    return { pipe: pipe.near, opened: engine.opened };
   }
 
   /** Counts rows when the databases are opened, as the storage threads do. */

@@ -1,5 +1,4 @@
 import type { NodeId } from "../../node-id.ts";
-import type { TombstoneStore } from "../../ports/database.ts";
 import type { MerkleStore, Stored } from "../../ports/replica-store.ts";
 import type { KeepersRing } from "../../ring/preference-list.ts";
 import { pause, untilNextMs } from "../../scheduling.ts";
@@ -9,7 +8,6 @@ import { type ExchangeReport, noExchange, type TimeAllowed } from "./client.ts";
 import { coOwners } from "./diff.ts";
 import { Exchange, type ExchangeLimits, type ExchangeParts } from "./exchange.ts";
 import { ExchangeServer } from "./server.ts";
-import { TombstoneRecount } from "./tombstone-recount.ts";
 
 /**
  * Anti-entropy of one node (Dynamo §4.7). The node compares its copies with those of each co-owner once an
@@ -20,7 +18,6 @@ import { TombstoneRecount } from "./tombstone-recount.ts";
 export interface AntiEntropyParts extends Omit<ExchangeParts, "ring" | "onCorrupt" | "onRootsWrong"> {
   readonly ring: KeepersRing;
   readonly merkle: MerkleStore;
-  readonly tombstones: TombstoneStore;
   /** See ExchangeServerParts. */
   readonly lacksOwnCopies: () => boolean;
   readonly settings: NodeSettings;
@@ -93,9 +90,7 @@ export class AntiEntropy {
       onRootsWrong: (leaves) => void onRootsWrong(leaves),
     });
     this.#corruptRows = new CorruptRows(parts);
-    const recount = new TombstoneRecount(parts);
-    const onStep = (): void => recount.wake();
-    this.#scrub = new Scrub({ ...parts, scrubIntervalMs: parts.settings.scrubIntervalMs, onCorrupt, onStep });
+    this.#scrub = new Scrub({ ...parts, scrubIntervalMs: parts.settings.scrubIntervalMs, onCorrupt });
   }
 
   /** Runs until the process ends. */

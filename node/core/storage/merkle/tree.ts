@@ -10,7 +10,6 @@ import {
   blockOf,
   boundOf,
   HASH_BYTES,
-  isZeroHash,
   LeafBlock,
   LeafChanges,
   LEAVES_PER_BLOCK,
@@ -199,22 +198,18 @@ export class TreeWriter {
     this.#doubtfulBlocks.add(blockOf(leaf));
   }
 
-  /**
-   * Writes the changes. To be called in the transaction, after its last change. Returns true if a doubtful
-   * leaf did not match its rows.
-   */
-  flush(): boolean {
+  /** Writes the changes. To be called in the transaction, after its last change. */
+  flush(): void {
     const state = this.#state!;
-    if (state.open.count === this.#flushed && this.#doubtful.size === 0) return false;
+    if (state.open.count === this.#flushed && this.#doubtful.size === 0) return;
     this.#take(state);
-    const wereWrong = this.#settleDoubts(state);
+    this.#settleDoubts(state);
     const seq = state.openSeq;
     this.#database.tree.writeChanges({ seq, changes: state.open.bytes() });
     if (state.seqs.at(-1) !== seq) state.seqs.push(seq);
     const turns = Math.floor(state.open.count / this.#changesPerFold);
     const turnsMin = this.#doubtfulBlocks.size > 0 ? 1 : 0;
     if (Math.max(turns, turnsMin) > 0) this.#close(state, Math.max(turns, turnsMin));
-    return wereWrong;
   }
 
   /** The transaction failed. Its changes are void, and what it read from the disk may no longer be there. */
@@ -277,17 +272,15 @@ export class TreeWriter {
     this.#database.tree.writeBlock(leaves.stored(through));
   }
 
-  #settleDoubts(state: State): boolean {
-    if (this.#doubtful.size === 0) return false;
-    let wereWrong = false;
-    for (const leaf of this.#doubtful) if (this.#correct(leaf, state)) wereWrong = true;
+  #settleDoubts(state: State): void {
+    if (this.#doubtful.size === 0) return;
+    for (const leaf of this.#doubtful) this.#correct(leaf, state);
     this.#doubtful.clear();
     this.#take(state);
-    return wereWrong;
   }
 
-  /** Adds the change that makes the leaf match its rows. Returns true if it did not match. */
-  #correct(leaf: number, { open, waiting }: State): boolean {
+  /** Adds the change that makes the leaf match its rows. */
+  #correct(leaf: number, { open, waiting }: State): void {
     const block = blockOf(leaf);
     const leaves = new LeafBlock(block, this.#database.tree.block(block));
     const changes = waiting.of(block);
@@ -296,7 +289,6 @@ export class TreeWriter {
     xorHash(hash, 0, leaves.hashOf(leaf));
     const keysMissed = keys - leaves.keysOf(leaf);
     open.add(leaf, keysMissed, hash);
-    return keysMissed !== 0 || !isZeroHash(hash);
   }
 }
 

@@ -56,6 +56,8 @@ function answerTo(question: MerkleQuestion, data: Database, hash: Digester): Mer
       return verifyRows(question.query, data, hash);
     case "sealable":
       return readSealableRows(question.query, data, hash);
+    case "tombstones":
+      return { status: "read", count: data.countTombstones() };
   }
 }
 

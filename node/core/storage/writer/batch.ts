@@ -2,7 +2,7 @@ import type { Database, DueEntry, HintCounts, StoredRow } from "../../ports/data
 import { LEAF_COUNT, type Stored } from "../../ports/replica-store.ts";
 import type { Digester } from "../../ports/runtime.ts";
 import { positionOf } from "../../ring/ring.ts";
-import { compareBytes, isTombstone, type KeyRecord, type Sibling } from "../../version/record.ts";
+import { compareBytes, type KeyRecord, type Sibling } from "../../version/record.ts";
 import type { Coverage } from "../../version/vector-clock.ts";
 import { boundOf, leafOf } from "../merkle/leaves.ts";
 import type { TreeWriter } from "../merkle/tree.ts";
@@ -24,7 +24,6 @@ import { applyIncoming } from "./apply.ts";
 import type { DueRows } from "./gc.ts";
 import type { RowWatch } from "./row-watch.ts";
 import { type LoggedAttempt, ReplacedLog } from "./superseded-log.ts";
-import type { TombstoneCounter } from "./tombstone-counter.ts";
 
 /** A batch of group-commit.ts and its report. If the batch failed, the report counts only what was kept. */
 export interface QueuedWrite {
@@ -88,7 +87,6 @@ export function runsOf({ writes, results }: Batch): SettledRun[] {
 interface BatchFollowers {
   readonly due: DueRows;
   readonly tree?: TreeWriter;
-  readonly tombstones?: TombstoneCounter;
   readonly watch?: RowWatch;
 }
 
@@ -116,8 +114,6 @@ export class BatchTable {
 
   /** Undefined for hints.db: its rows are in no tree. */
   readonly #tree: TreeWriter | undefined;
-  /** Undefined for hints.db: its tombstones are not counted. */
-  readonly #tombstones: TombstoneCounter | undefined;
   readonly #watch: RowWatch | undefined;
   readonly #due: DueRows;
   readonly #replaced: ReplacedLog;
@@ -127,7 +123,6 @@ export class BatchTable {
     this.#due = followers.due;
     this.#replaced = new ReplacedLog(database.replaced);
     this.#tree = followers.tree;
-    this.#tombstones = followers.tombstones;
     this.#watch = followers.watch;
   }
 
@@ -139,7 +134,6 @@ export class BatchTable {
   /** The row failed its check: its digest may differ from the one that went into its leaf. */
   foundCorrupt({ position }: StoredRow): void {
     this.rowsCorrupt += 1;
-    this.#tombstones?.doubt();
     this.#tree?.doubt(leafOf(position));
   }
 
@@ -173,7 +167,6 @@ export class BatchTable {
     if (refiled.length > 0) {
       this.areRowsRestored = true;
       this.#watch?.forget();
-      this.#tombstones?.doubt();
     }
     for (const leaf of [...leaves, ...refiled]) this.#tree?.rebuild(leaf);
   }
@@ -187,7 +180,6 @@ export class BatchTable {
 
   /** Call this with `replace` if a sound record came, went or changed. */
   recordChanged(position: Uint8Array, before: KeyRecord | undefined, after: KeyRecord | undefined): void {
-    this.#tombstones?.add(position, tombstonesIn(after) - tombstonesIn(before));
     this.#due.changed(this.database, position, { before, after }, this.#tree !== undefined);
   }
 
@@ -227,21 +219,12 @@ export class BatchTable {
     );
   }
 
-  /** Counts some rows again if the number of tombstones is in doubt; see tombstone-counter.ts. */
-  countTombstones(hash: Digester): void {
-    this.#touch();
-    if (this.#tombstones?.step(hash) === true) this.changed = true;
-  }
-
   /** Call this after the last change and before the commit. */
   flush(hash: Digester): void {
     if (!this.touched) return;
     const rebuilt = this.database.takeRebuilt();
     if (rebuilt !== undefined) {
-      // Even if no command changed anything: the doubt must be stored.
       this.changed = true;
-      // Rows that were not displaced may have been hidden too, and their keys written again.
-      this.#tombstones?.doubt();
       this.areRowsRestored = true;
       this.#watch?.forget();
       for (const displaced of rebuilt.displaced) this.#putBack(displaced, hash);
@@ -249,7 +232,7 @@ export class BatchTable {
       this.#mustCount = true;
     }
     this.#replaced.flush();
-    if (this.#tree?.flush() === true) this.#tombstones?.doubt();
+    this.#tree?.flush();
     if (this.#mustCount) this.counted = this.#countAll();
   }
 
@@ -313,10 +296,6 @@ export class BatchTable {
 
 /** More than a step of the scrub reads (repair/scrub.ts), with the earlier rows of its first leaf. */
 const ROWS_REREAD = 1_024;
-
-function tombstonesIn(record: KeyRecord | undefined): number {
-  return record !== undefined && isTombstone(record) ? 1 : 0;
-}
 
 function countOfMarkers(row: StoredRow | undefined): number {
   return row !== undefined && isMarker(row) ? 1 : 0;

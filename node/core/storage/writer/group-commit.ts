@@ -1,12 +1,6 @@
 import { decode, encode } from "../../codec/codec.ts";
 import { invariant } from "../../errors.ts";
-import {
-  type Database,
-  DatabaseFailure,
-  type OpenedStore,
-  type StoredRow,
-  type TombstoneCount,
-} from "../../ports/database.ts";
+import { type Database, DatabaseFailure, type OpenedStore, type StoredRow } from "../../ports/database.ts";
 import type { DroppedRow } from "../../ports/node-store.ts";
 import type { CoordinatedWrite, Merged, Stored, StoreFailureCode } from "../../ports/replica-store.ts";
 import { type Clock, type Digester, drawId, type MessagePipe, type Random } from "../../ports/runtime.ts";
@@ -47,7 +41,6 @@ import { answerSealed, DueRows, sealRows, type SealTables } from "./gc.ts";
 import { HintBudget, HintChanges } from "./hints.ts";
 import { StoreLife } from "./identity.ts";
 import { RowWatch } from "./row-watch.ts";
-import { TombstoneCounter } from "./tombstone-counter.ts";
 
 /**
  * The writer's engine: many writes, one fsync. All writes that have arrived become one transaction, without a
@@ -90,7 +83,6 @@ export class GroupCommit {
   readonly #tree: TreeWriter;
   readonly #hintBudget: HintBudget;
   readonly #life: StoreLife;
-  readonly #tombstones: TombstoneCounter;
   readonly #watch: RowWatch;
   readonly #due = new DueRows();
   readonly #commandParts: CommandParts;
@@ -110,7 +102,6 @@ export class GroupCommit {
       this.#open!.data.wasReplaced(at, retry, coverage);
     this.#tools = { ...parts, mint: this.#mint, due: this.#due, wasReplaced };
     this.#life = new StoreLife(parts.data, parts.random, parts.hints);
-    this.#tombstones = new TombstoneCounter(parts.data, this.#life.tombstonesFound);
     this.#watch = new RowWatch(() => drawId(parts.random));
     this.#hintBudget = new HintBudget(parts.hints, parts.limits.hintBytesMax);
     this.#commandParts = {
@@ -130,11 +121,6 @@ export class GroupCommit {
     return this.#life.opened;
   }
 
-  /** Tombstones in data.db, as of the last commit. */
-  get tombstones(): TombstoneCount {
-    return this.#tombstones.kept;
-  }
-
   /** Writes that wait for a batch. */
   get waiting(): number {
     return this.#queue.length - this.#next;
@@ -151,7 +137,7 @@ export class GroupCommit {
       if (merged.length > 0) this.#post({ kind: "merged", merged });
       batch.data.flush(this.#parts.hash);
       batch.hints.flush(this.#parts.hash);
-      if (batch.data.changed) this.#life.advance(this.#tombstones.now);
+      if (batch.data.changed) this.#life.advance();
       if (batch.hints.changed) this.#life.hints.advance();
     } catch (error) {
       this.#open = undefined;
@@ -170,7 +156,6 @@ export class GroupCommit {
       if (batch.hints.touched) batch.hintBytes = batch.hints.database.usedBytes();
       batch.data.commit();
       this.#life.committed();
-      this.#tombstones.committed();
       batch.isDataKept = true;
       batch.hints.commit();
       this.#life.hints.committed();
@@ -203,7 +188,7 @@ export class GroupCommit {
     const startMs = clock.monotonicMs();
     const followers = { due: this.#due, watch: this.#watch };
     const tables = {
-      data: new BatchTable(data, { tree: this.#tree, tombstones: this.#tombstones, ...followers }),
+      data: new BatchTable(data, { tree: this.#tree, ...followers }),
       hints: new BatchTable(hints, followers),
     };
     this.#hintBudget.startBatch();
@@ -306,7 +291,6 @@ export class GroupCommit {
       retriesDropped: data.retriesDropped + hints.retriesDropped,
       hintsRefused: batch.hintsRefused,
       hintBytes: batch.hintBytes,
-      tombstones: this.#tombstones.kept,
       failure: failed,
       at: this.#life.point,
     };
@@ -349,7 +333,6 @@ export class GroupCommit {
     for (const table of [data, hints]) table.rollback();
     this.#mint.renew(drawId(this.#parts.random));
     this.#life.failed();
-    this.#tombstones.failed();
     this.#life.hints.failed();
   }
 
@@ -438,9 +421,6 @@ export function applyCommand({ call, command }: QueuedCommand, batch: Batch, par
     case "accept_hints":
       life.hints.accept();
       data.change();
-      return stored;
-    case "count_tombstones":
-      data.countTombstones(hash);
       return stored;
     case "drop":
       dropRows(batch, command.rows, hash);

@@ -10,7 +10,6 @@ import {
   type OpenedStore,
   type SealClock,
   type StoreIdentity,
-  type TombstoneCount,
 } from "../../ports/database.ts";
 import { drawId, type Random } from "../../ports/runtime.ts";
 
@@ -24,8 +23,6 @@ import { drawId, type Random } from "../../ports/runtime.ts";
  */
 export class StoreLife {
   readonly opened: OpenedStore;
-  /** Undefined if the file does not say. */
-  readonly tombstonesFound: TombstoneCount | undefined;
   readonly #database: Database;
   #identity: StoreIdentity;
   #changed: KeptIdentity | undefined;
@@ -40,7 +37,6 @@ export class StoreLife {
     this.#database = database;
     const found = database.identity();
     this.#hints = new HintsDbLife(hintsDatabase, found, random);
-    this.tombstonesFound = found?.tombstones;
     this.#identity = found ?? {
       storeId: drawId(random),
       sequence: 0,
@@ -98,7 +94,7 @@ export class StoreLife {
   }
 
   /** Call this once in each transaction that changes data.db. */
-  advance(tombstones: TombstoneCount): void {
+  advance(): void {
     const { storeId, lostStores, recovering, hasLocalEvidence } = this.#changed ?? this.#identity;
     const isNew = this.#changed === undefined ? this.#identity.isNew : undefined;
     const { remembered: hints } = this.#hints;
@@ -113,7 +109,6 @@ export class StoreLife {
       seals,
       isNew,
       hints,
-      tombstones,
     };
     this.#database.writeIdentity(this.#written);
   }

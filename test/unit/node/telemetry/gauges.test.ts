@@ -6,7 +6,7 @@ const PEER = "11111111-1111-4111-8111-111111111111";
 
 describe("gauges", () => {
   it("read their values at each scrape", async () => {
-    const tombstones = { count: 4, inDoubt: true };
+    const tombstones = 4;
     const bytes = { dataBytes: 3, dataLogBytes: 4, hintBytes: 5, hintLogBytes: 6, freeBytes: 7 };
     const hints = { hintRows: 0, hintMarkers: 1, hintBytesUsed: 4, hintsByOwner: new Map([[PEER, 2]]) };
     const stats = { dataRows: 1, tombstones, ...hints, ...bytes };
@@ -57,7 +57,6 @@ describe("gauges", () => {
       "dynamokv_handoff_hints_orphaned 0",
       "dynamokv_storage_read_only 1",
       "dynamokv_storage_tombstones 4",
-      "dynamokv_storage_tombstones_in_doubt 1",
       "dynamokv_storage_oldest_write_age_seconds 1.5",
       "dynamokv_http_requests_queued 4",
       `dynamokv_peer_messages_sent_total{peer="${PEER}"} 9`,

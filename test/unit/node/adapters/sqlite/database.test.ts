@@ -165,7 +165,7 @@ describe("SqliteDatabase", () => {
     database.rollback();
     expect(database.identity()).to.equal(undefined);
     inside(database, () => database.writeIdentity(identity));
-    const more = { lostStores: ["a", "b"], tombstones: { count: 7, inDoubt: true } };
+    const more = { lostStores: ["a", "b"] };
     const changed = { ...identity, ...more, sequence: 5_000_000_001, recovering: true };
     inside(database, () => database.writeIdentity(changed));
     expect(openDatabase().identity()).to.deep.equal(changed);

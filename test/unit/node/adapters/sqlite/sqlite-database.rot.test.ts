@@ -209,13 +209,6 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
     expect(await siblings()).to.have.members(["newer", VALUE]);
   });
 
-  it("leaves a doubt in the file where the indexes are made anew and nothing else is written", async () => {
-    expect(databases[0]!.identity()!.tombstones).to.deep.equal({ count: 0, inDoubt: false });
-    rotRowNumber();
-    await rig.until(rig.store.rereadRows(0));
-    expect(databases[0]!.identity()!.tombstones).to.deep.equal({ count: 0, inDoubt: true });
-  });
-
   it("is merged with what was written in its place while nobody could find it", async () => {
     rotPlace("index", 0);
     const rowsBefore = rig.store.rows().data;

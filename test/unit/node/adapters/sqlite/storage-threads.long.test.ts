@@ -26,26 +26,18 @@ describe("startStorage, under load and across restarts", () => {
     expect(storage.stats().dataRows).to.equal(2_000);
   });
 
-  it("counts the tombstones of its own data, also after a restart and after its identity row was corrupted", async () => {
+  it("counts the tombstones of its own data, also after a restart", async () => {
     const storage = await start();
     const { dot } = await put(storage, "a", "value");
     await put(storage, "a", "", { tombstone: true, seen: seenDots(dot) });
     await put(storage, "b", "", { tombstone: true });
     await put(storage, "c", "value");
     await put(storage, "d", "", { tombstone: true, keptFor: [OWNER_A] });
-    const counted = { count: 2, inDoubt: false };
-    expect(storage.stats().tombstones).to.deep.equal(counted);
+    const deleted = await put(storage, "e", "", { tombstone: true });
+    await put(storage, "e", "again", { seen: seenDots(deleted.dot) });
+    await until(() => storage.stats().tombstones === 2);
     await stop(storage);
-    const file = new Sqlite(join(dataDir(), "data.db"));
-    const again = await start();
-    expect(again.stats().tombstones).to.deep.equal(counted);
-    await stop(again);
-    file.prepare("UPDATE merkle_changes SET changes = ? WHERE seq = 9007199254740991").run(Buffer.from("{"));
-    file.close();
-    const third = await start();
-    expect(third.stats().tombstones).to.deep.equal({ count: 0, inDoubt: true });
-    expect((await third.store.countTombstones()).ok).to.equal(true);
-    expect(third.stats().tombstones).to.deep.equal(counted);
+    expect((await start()).stats().tombstones).to.equal(2);
   });
 
   it("lists what it keeps for an owner, forgets it when told, and counts both, also after a restart", async () => {

@@ -1,6 +1,5 @@
 import { expect } from "chai";
 import { decode, encode } from "../../../../../node/core/codec/codec.ts";
-import { noTombstones } from "../../../../../node/core/ports/database.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { HintQuery } from "../../../../../node/core/ports/node-store.ts";
 import type { Stored } from "../../../../../node/core/ports/replica-store.ts";
@@ -32,7 +31,6 @@ const batch = {
   retriesDropped: 0,
   hintsRefused: 0,
   hintBytes: undefined,
-  tombstones: noTombstones,
   failure: undefined,
   at: { storeId: "00000000000000aa", runId: "00000000000000bb", sequence: 7 },
 };

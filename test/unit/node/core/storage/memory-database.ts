@@ -5,7 +5,7 @@ import type {
   StoreIdentity,
 } from "../../../../../node/core/ports/database.ts";
 import type { RowDigest } from "../../../../../node/core/ports/replica-store.ts";
-import { countKeptIn } from "../../../../simulator/world/kept-counts.ts";
+import { countKeptIn, countTombstonesIn } from "../../../../simulator/world/kept-counts.ts";
 import { SimulatedDue } from "../../../../simulator/world/simulated-due.ts";
 import { SimulatedReplaced } from "../../../../simulator/world/simulated-replaced.ts";
 import { OverlaidTree, type TreeByName, type TreePart } from "../../../../simulator/world/simulated-tree.ts";
@@ -120,6 +120,10 @@ export class MemoryDatabase implements Database {
 
   countKept(): ReturnType<typeof countKeptIn> {
     return countKeptIn((this.#open ?? this.#committed).values());
+  }
+
+  countTombstones(): number {
+    return countTombstonesIn((this.#open ?? this.#committed).values());
   }
 
   identity(): StoreIdentity | undefined {

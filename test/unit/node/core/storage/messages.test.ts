@@ -76,6 +76,7 @@ const question: fc.Arbitrary<ReaderQuestion> = fc.oneof(
 );
 
 const answers: { readonly [K in BulkKind]: fc.Arbitrary<BulkAnswers[K]> } = {
+  tombstones: fc.record({ status, count: fc.nat() }),
   hints: fc.record({
     status,
     hints: fc.array(
@@ -213,7 +214,6 @@ const identity: fc.Arbitrary<WriteCommand> = fc
   })
   .map((kept) => ({ kind: "identity", identity: kept }));
 
-const count = fc.constant<WriteCommand>({ kind: "count_tombstones" });
 const sweep = fc
   .record({ overMs: fc.maxSafeNat(), rowsMax: fc.nat() })
   .map((asked): WriteCommand => ({ kind: "sweep", sweep: asked }));
@@ -230,7 +230,7 @@ const seal = fc.oneof(
 
 describe("writes", () => {
   it("are read as they were written, in messages of the announced size", () => {
-    const any = fc.oneof(coordinate, store, mark, identity, count, reread, drop, seal, sweep);
+    const any = fc.oneof(coordinate, store, mark, identity, reread, drop, seal, sweep);
     const commands = fc.array(any, { maxLength: 20 });
     fc.assert(
       fc.property(fc.maxSafeNat(), commands, (firstCall, list) => {
@@ -292,7 +292,6 @@ describe("the writer's replies", () => {
       retriesDropped: 2,
       hintsRefused: 3,
       hintBytes: 5_000_000_000,
-      tombstones: { count: 5_000_000_000, inDoubt: true },
       failure: { code: "disk_full", message: "no space" },
       at: { storeId: "00000000000000aa", runId: "00000000000000bb", sequence: 5_000_000_000 },
     };

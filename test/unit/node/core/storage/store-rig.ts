@@ -52,7 +52,6 @@ export class StoreRig {
       timers,
       observer: { event: (event) => void this.events.push(event) },
       opened: this.engine.opened,
-      tombstones: this.engine.tombstones,
       rows: { data: data.count(), hints: hints.count(), ...hints.countKept() },
     });
   }

@@ -73,7 +73,7 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
       clusterId: "c",
       ring: { generation: 0, epoch: 1, hash: "ab" },
       hints: { pending: { [OTHER]: 2 }, count: 2, markers: 1, bytes: 3, bytesMax: 4, lost: null },
-      tombstones: { count: 5, inDoubt: false },
+      tombstones: 5,
       access: { version: 0, hash: "", problem: "" },
       seals: { lastRound: null },
       peers: { up: 2, slow: 0, down: 0 },

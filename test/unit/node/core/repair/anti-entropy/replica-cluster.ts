@@ -185,7 +185,6 @@ export class ReplicaNode {
       self: this.id,
       ring: this.ringState,
       merkle: this.store,
-      tombstones: this.store,
       store: this.store,
       rpc: this.rpc,
       clock,

@@ -1,6 +1,5 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { noTombstones } from "../../../../../../node/core/ports/database.ts";
 import { drawId } from "../../../../../../node/core/ports/runtime.ts";
 import { Acknowledgements } from "../../../../../../node/core/repair/recovery/ack-log.ts";
 import { afterLoss, lossToldBy } from "../../../../../../node/core/repair/recovery/data-loss.ts";
@@ -42,7 +41,7 @@ class Schedule {
         return this.#restart("same disk");
       case "crash in a commit":
         this.#database.begin();
-        this.#life.advance(noTombstones);
+        this.#life.advance();
         this.#database.crash();
         return this.#restart("same disk");
       case "copy":
@@ -59,7 +58,7 @@ class Schedule {
 
   #commit(): void {
     this.#database.begin();
-    this.#life.advance(noTombstones);
+    this.#life.advance();
     this.#database.commit();
     this.#life.committed();
   }

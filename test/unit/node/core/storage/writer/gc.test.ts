@@ -153,7 +153,6 @@ describe("sealing rows", () => {
     expect(sealing).to.deep.equal({ status: "sealed", dropped: 4, pruned: 0 });
     expect(rig.store.rows()).to.include({ data: 1, hints: 0, markers: 0 });
     expect(rig.store.rows().hintsByOwner.size).to.equal(0);
-    expect(rig.store.tombstones()).to.deep.equal({ count: 0, inDoubt: false });
     const leaf = await rig.until(rig.store.leafHashes({ first: leafOf(row.position), count: 1 }));
     expect(leaf.status === "read" && leaf.leaves).to.deep.equal([]);
     const verified = await rig.until(rig.store.verifyRows({ after: undefined, rowsMax: 100 }));
@@ -285,15 +284,13 @@ describe("due rows", () => {
     expect((await sweep(30 * MINUTE_MS)).removed).to.have.length(1);
   });
 
-  it("leave the tree, the number of tombstones and the markers right", async () => {
+  it("leave the tree and the markers right", async () => {
     await put("session", MINUTE_MS);
     await remove("session", NOW_MS + MINUTE_MS);
     void rig.store.mark({ ...keyNamed("session"), owners: [OWNER_A] });
     await rig.run();
-    expect(rig.store.tombstones().count).to.equal(1);
     expect(hints.count()).to.equal(1);
     await sweep(MINUTE_MS);
-    expect(rig.store.tombstones().count).to.equal(0);
     expect(hints.count()).to.equal(0);
     const roots = await rig.until(rig.store.partitionRoots(8));
     if (roots.status === "failed") throw new Error(roots.message);

@@ -167,9 +167,6 @@ describe("GroupCommit", () => {
     });
     expect([writer.data.count(), writer.hints.count()]).to.deep.equal([1, 0]);
     expect(rowsAdded(replies), "what was kept is counted").to.deep.equal([{ ...noRows, data: 1 }]);
-    const [settled] = replies.filter((reply) => reply.kind === "settled");
-    expect(settled?.batch.tombstones).to.deep.equal({ count: 1, inDoubt: false });
-    expect(writer.data.identity()!.tombstones).to.deep.equal({ count: 1, inDoubt: false });
   });
 
   it("refuses one write of a batch without harm to its neighbours", () => {
@@ -416,7 +413,7 @@ describe("dropping rows", () => {
     return read.status === "read" ? read.leaves : read.status;
   }
 
-  it("takes a row and its part of the leaf, of the number of rows and of the tombstones", async () => {
+  it("takes a row and its part of the leaf and of the number of rows", async () => {
     const dead = await put("dead", "", true);
     const live = await put("live");
     await put("stays", "", true);
@@ -426,7 +423,6 @@ describe("dropping rows", () => {
     expect(await leafHash("live")).to.deep.equal([]);
     expect(await leafHash("stays")).to.have.length(1);
     expect(rig.store.rows().data).to.equal(1);
-    expect(rig.store.tombstones()).to.deep.equal({ count: 1, inDoubt: false });
     const roots = await rig.until(rig.store.partitionRoots(8));
     const keys = roots.status === "read" ? roots.partitions.map((partition) => partition.keys) : [];
     expect(keys.reduce((sum, each) => sum + each, 0)).to.equal(1);
@@ -464,7 +460,7 @@ describe("dropping rows", () => {
     expect(hints.read(order.position)?.keptFor).to.deep.equal([OWNER_A]);
   });
 
-  it("takes a rotten row too, and lets its leaf and the tombstones be computed anew", async () => {
+  it("takes a rotten row too, and lets its leaf be computed anew", async () => {
     const cart = await put("cart", "", true);
     const record = new Uint8Array(cart.record);
     record[record.length >> 1]! ^= 4;
@@ -472,7 +468,6 @@ describe("dropping rows", () => {
     await rig.until(rig.store.dropRows([cart]));
     expect(rowOf("cart")).to.equal(undefined);
     expect(await leafHash("cart")).to.deep.equal([]);
-    expect(rig.store.tombstones().inDoubt).to.equal(true);
   });
 
   it("takes a rotten row that nobody could read, but not one that only the readers could not", async () => {
@@ -486,7 +481,6 @@ describe("dropping rows", () => {
     expect(rowOf("order")).to.deep.equal(order);
     expect(await leafHash("order")).to.have.length(1);
     expect(rig.store.rows().data).to.equal(1);
-    expect(rig.store.tombstones().count).to.equal(1);
   });
 
   it("makes room while the disk is too full for writes", async () => {

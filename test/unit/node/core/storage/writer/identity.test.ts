@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { DatabaseFailure, noTombstones } from "../../../../../../node/core/ports/database.ts";
+import { DatabaseFailure } from "../../../../../../node/core/ports/database.ts";
 import { StoreLife } from "../../../../../../node/core/storage/writer/identity.ts";
 import { emptyImage, MemoryDatabase } from "../memory-database.ts";
 import { countingRandom } from "../sample-writes.ts";
@@ -8,7 +8,7 @@ const random = countingRandom();
 
 function commitOnce(database: MemoryDatabase, life: StoreLife): void {
   database.begin();
-  life.advance(noTombstones);
+  life.advance();
   database.commit();
   life.committed();
 }
@@ -80,7 +80,7 @@ describe("StoreLife", () => {
     commitOnce(database, life);
     const { point } = life;
     database.begin();
-    life.advance(noTombstones);
+    life.advance();
     database.rollback();
     life.failed();
     expect(life.point).to.equal(point);
@@ -125,7 +125,7 @@ describe("HintsDbLife", () => {
 
   function commitData(life: StoreLife): void {
     data.begin();
-    life.advance(noTombstones);
+    life.advance();
     data.commit();
     life.committed();
   }
