@@ -1,5 +1,3 @@
-import { allocate } from "./slab.ts";
-
 /** The bytes do not follow the format: cut short, out of range, or not canonical. */
 export class MalformedBytes extends Error {
   constructor(message: string) {
@@ -167,13 +165,8 @@ export class ByteWriter {
   #buffer: Uint8Array;
   #length = 0;
 
-  constructor(capacity = 256, buffer = allocate(capacity)) {
-    this.#buffer = buffer;
-  }
-
-  /** For a message to another thread: the result of `finish` has a buffer of its own. */
-  static forTransfer(capacity: number): ByteWriter {
-    return new ByteWriter(capacity, new Uint8Array(capacity));
+  constructor(capacity = 256) {
+    this.#buffer = new Uint8Array(capacity);
   }
 
   get length(): number {
@@ -282,15 +275,8 @@ const utf8 = new TextEncoder();
  */
 const ASCII_LENGTH_MAX = 64;
 
-/** The UTF-8 form of a short text. It is a part of a slab, which saves most of what TextEncoder costs. */
 export function encodeUtf8(text: string): Uint8Array {
-  const bytes = allocate(text.length);
-  for (let i = 0; i < text.length; i++) {
-    const code = text.charCodeAt(i);
-    if (code >= 0x80) return utf8.encode(text);
-    bytes[i] = code;
-  }
-  return bytes;
+  return utf8.encode(text);
 }
 
 /** Two lowercase hex digits for each byte. */
@@ -316,9 +302,9 @@ export function latin1Of(bytes: Uint8Array): string {
   return Reflect.apply(String.fromCharCode, undefined, bytes) as string;
 }
 
-/** The reverse of `latin1Of`. The result is a part of a slab (slab.ts). */
+/** The reverse of `latin1Of`. */
 export function bytesOfLatin1(text: string): Uint8Array {
-  const bytes = allocate(text.length);
+  const bytes = new Uint8Array(text.length);
   for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
   return bytes;
 }

@@ -27,7 +27,7 @@ export type TypeOf<S extends AnyShape> = ReturnType<S["read"]>;
 
 /** The result can be transferred to another thread. */
 export function encode<T>(shape: Shape<T>, value: T): Uint8Array {
-  const writer = ByteWriter.forTransfer(shape.bytesMax(value));
+  const writer = new ByteWriter(shape.bytesMax(value));
   shape.write(writer, value);
   return writer.finish();
 }

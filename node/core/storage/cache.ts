@@ -222,8 +222,7 @@ function placeOf(p: Uint8Array): string {
 
 /**
  * What the record cache keeps of one key. It has few and small objects, because the garbage collector lets
- * the heap grow in proportion. All of it is copied: a view would keep a slab or a reader's whole message in
- * memory.
+ * the heap grow in proportion. All of it is copied: a view would keep a reader's whole message in memory.
  */
 export interface CacheEntry {
   /** These three are Latin-1 (codec/bytes.ts). */

@@ -338,7 +338,7 @@ const STATUS = { notFound: 0, found: 1, digest: 2, corrupt: 3, failed: 4 } as co
 export function encodeAnswers({ dataRowsCorrupt, hintRowsCorrupt, reads }: AnsweredQueries): Uint8Array {
   let bytes = 16;
   for (const read of reads) bytes += 64 + (read.status === "found" ? (read.record?.length ?? 0) : 0);
-  const writer = ByteWriter.forTransfer(bytes);
+  const writer = new ByteWriter(bytes);
   writer.varint(dataRowsCorrupt).varint(hintRowsCorrupt).varint(reads.length);
   for (const read of reads) writeRead(writer, read);
   return writer.finish();

@@ -384,16 +384,7 @@ export class WriteLane {
     if (this.#entries.size >= limits.writesMax) return false;
     // A single write is accepted whatever its size: merged siblings may be larger than any one write.
     if (this.#bytes > 0 && this.#bytes + bytes > limits.bytesMax) return false;
-    const { command, merged, answered, settled } = write;
-    const entry: Entry = {
-      command,
-      merged,
-      answered,
-      settled,
-      bytes,
-      sinceMs: clock.monotonicMs(),
-      message: undefined,
-    };
+    const entry: Entry = { ...write, bytes, sinceMs: clock.monotonicMs(), message: undefined };
     this.#entries.set(this.#nextCall + this.#gathered.length, entry);
     this.#gathered.push(entry);
     this.#bytes += bytes;

@@ -173,10 +173,10 @@ export const noRows: RowCounts = { data: 0, hints: 0, markers: 0, hintsByOwner: 
 export function addCounts(counts: RowCounts, change: RowCounts): RowCounts {
   const { data, hints, markers } = change;
   const sums = { data: counts.data + data, hints: counts.hints + hints, markers: counts.markers + markers };
-  if (change.hintsByOwner.size === 0) return { hintsByOwner: counts.hintsByOwner, ...sums };
+  if (change.hintsByOwner.size === 0) return { ...sums, hintsByOwner: counts.hintsByOwner };
   const hintsByOwner = new Map(counts.hintsByOwner);
   for (const [owner, count] of change.hintsByOwner) addTo(hintsByOwner, owner, count);
-  return { hintsByOwner, ...sums };
+  return { ...sums, hintsByOwner };
 }
 
 export function recounted(counts: RowCounts, { data, hints }: RowRecount): RowCounts {

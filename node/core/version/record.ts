@@ -613,9 +613,8 @@ class TwoLanes {
   }
 }
 
-/** Each overwrite comes here, and `toString(16)` showed in profiles of the writer. */
 function hexOf(lane: number): string {
-  return HEX[lane >>> 24]! + HEX[(lane >>> 16) & 0xff]! + HEX[(lane >>> 8) & 0xff]! + HEX[lane & 0xff]!;
+  return (lane >>> 0).toString(16).padStart(8, "0");
 }
 
 /** Folds the high bits back, because a product only carries upwards. */
@@ -625,4 +624,3 @@ function mixed(lane: number, word: number): number {
 }
 
 const RETRIED = "#0";
-const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));

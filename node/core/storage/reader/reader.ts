@@ -84,7 +84,7 @@ export class ReplicaReader {
     this.#bytesRead = 0;
     const reads = this.#readAll(queries);
     const facts = { dataRowsCorrupt: this.#dataRowsCorrupt, hintRowsCorrupt: this.#hintRowsCorrupt };
-    this.#parts.pipe.post(encodeAnswers({ reads, ...facts }));
+    this.#parts.pipe.post(encodeAnswers({ ...facts, reads }));
   }
 
   #readAll(queries: readonly ReplicaQuery[]): ReplicaRead[] {

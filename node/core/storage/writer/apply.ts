@@ -198,7 +198,7 @@ export function applyIncoming(
   const { after, retries } = settleRetries(merged, { row: incoming, before: before.record, arrived }, tools);
   const record = encodeRecord(after);
   const digest = hash.md5(record);
-  if (compareBytes(digest, before.row.digest) === 0) return { retries, ...unmerged(kept, before.record) };
+  if (compareBytes(digest, before.row.digest) === 0) return { ...unmerged(kept, before.record), retries };
   const mine = isBehind(before, arrived) ? nobody : before.row.mine;
   const keptFor = kept?.keptFor ?? before.row.keptFor;
   return { outcome: "accepted", row: { position, record, digest, mine, keptFor }, after, retries };

@@ -188,7 +188,7 @@ export class GroupCommit {
     const startMs = clock.monotonicMs();
     const followers = { due: this.#due, watch: this.#watch };
     const tables = {
-      data: new BatchTable(data, { tree: this.#tree, ...followers }),
+      data: new BatchTable(data, { ...followers, tree: this.#tree }),
       hints: new BatchTable(hints, followers),
     };
     this.#hintBudget.startBatch();

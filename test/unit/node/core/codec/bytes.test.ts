@@ -179,13 +179,6 @@ describe("ByteWriter", () => {
       }),
     );
   });
-
-  it("for transfer, shares its buffer with no other writer", () => {
-    const first = ByteWriter.forTransfer(16).u8(1).finish();
-    const second = new ByteWriter(16).u8(2).finish();
-    structuredClone(first, { transfer: [first.buffer as ArrayBuffer] });
-    expect([...second]).to.deep.equal([2]);
-  });
 });
 
 describe("bytes as Latin-1", () => {
