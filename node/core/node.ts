@@ -36,10 +36,11 @@ import { Replica } from "./replica.ts";
 import { departedOf } from "./ring/ring.ts";
 import { relayAdminQueries } from "./rpc/admin-queries.ts";
 import { Rpc } from "./rpc/rpc.ts";
-import { storedWithin } from "./scheduling.ts";
+import { Throttle } from "./scheduling.ts";
 import type { NodeSettings } from "./settings.ts";
 import { RecordCache } from "./storage/cache.ts";
 import { PacedPages, type StoreClient } from "./storage/client.ts";
+import { storedWithin } from "./storage/timeouts.ts";
 
 /** Everything that a member needs from outside. */
 export interface NodePorts extends World {
@@ -90,6 +91,7 @@ export class DynamoNode {
   readonly sweeps: Sweeps;
   readonly questions: PassedQuestions;
   readonly #ports: NodePorts;
+  readonly #throttle: Throttle;
   readonly #health: HealthWatch;
   readonly #rpc: Rpc;
   readonly #coordinator: Coordinator;
@@ -115,7 +117,9 @@ export class DynamoNode {
     // Storage and peers
     this.budget = new ByteBudget(settings.heldBytesMax);
     this.cache = new RecordCache(store, settings.readCacheBytesMax);
-    const pages = new PacedPages({ ...world, store });
+    const throttle = new Throttle(world);
+    this.#throttle = throttle;
+    const pages = new PacedPages({ ...world, throttle, store });
     this.#health = new HealthWatch(world);
     this.#rpc = new Rpc({
       ...world,
@@ -215,6 +219,7 @@ export class DynamoNode {
     // Repair
     this.antiEntropy = new AntiEntropy({
       ...world,
+      throttle,
       rpc,
       ring,
       settings,
@@ -233,6 +238,7 @@ export class DynamoNode {
     });
     this.#handoff = new HintedHandoff({
       ...world,
+      throttle,
       rpc,
       ring,
       store,
@@ -245,6 +251,7 @@ export class DynamoNode {
     });
     this.transfers = new RingTransfers({
       ...world,
+      throttle,
       rpc,
       ring,
       settings,
@@ -260,9 +267,10 @@ export class DynamoNode {
       hasHints: () => store.hintOwners().length > 0,
       setCopiesAside: () => ports.setCopiesAside(["data", "hints"]),
     });
-    this.sweeps = new Sweeps({ ...world, clusterClock: this.clusterClock, store: this.cache });
+    this.sweeps = new Sweeps({ ...world, throttle, clusterClock: this.clusterClock, store: this.cache });
     this.seals = new Seals({
       ...world,
+      throttle,
       rpc,
       ring,
       store,
@@ -286,6 +294,8 @@ export class DynamoNode {
     this.hintLosses.start();
     this.#ports.transport.onMessage((from, message, lane) => {
       this.#health.detector.heard(from);
+      // Only client requests cause foreground messages.
+      if (lane === "foreground") this.#throttle.recordRequest();
       this.#rpc.receive(from, message, lane);
     });
     this.#ports.transport.onPeer(({ kind, peer }) =>
@@ -314,10 +324,12 @@ export class DynamoNode {
   }
 
   put(request: PutRequest): Promise<WriteOutcome> {
+    this.#throttle.recordRequest();
     return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.put(request);
   }
 
   get(request: GetRequest): Promise<ReadOutcome> {
+    this.#throttle.recordRequest();
     return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.get(request);
   }
 
@@ -326,14 +338,17 @@ export class DynamoNode {
   }
 
   renew(request: RenewRequest): Promise<RenewOutcome> {
+    this.#throttle.recordRequest();
     return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.renew(request);
   }
 
   change(request: AskedChange): Promise<ChangeOutcome> {
+    this.#throttle.recordRequest();
     return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.change(request);
   }
 
   delete(request: DeleteRequest): Promise<WriteOutcome> {
+    this.#throttle.recordRequest();
     return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.delete(request);
   }
 

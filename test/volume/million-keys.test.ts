@@ -2,7 +2,6 @@ import { once } from "node:events";
 import { setTimeout as pause } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
 import { expect } from "chai";
-import { median } from "../../bench/median.ts";
 import { AdminClient } from "../../client/admin.ts";
 import { FaultCluster } from "../faults/rig/fault-cluster.ts";
 import { ringOf } from "../faults/rig/ring-change-load.ts";
@@ -10,8 +9,7 @@ import { BulkClient } from "./bulk-client.ts";
 import type { Turn } from "./other-clients.ts";
 
 const KEYS = Number(process.env["SCAN_KEYS"] ?? "1000000");
-const ROUNDS = 15;
-const TURN_SECONDS = 2;
+const LOAD_SECONDS = 30;
 const value = Buffer.alloc(100, "v").toString("base64");
 
 describe(`volume: a scan of ${KEYS} keys while two nodes join three`, () => {
@@ -45,40 +43,29 @@ describe(`volume: a scan of ${KEYS} keys while two nodes join three`, () => {
     }
   }
 
-  /** Prints the p99 of other clients with and without the scan, measured in alternating rounds. */
+  /** Prints the rate of the scan, and the p99 of other clients meanwhile. */
   async function scanBesideOtherClients(): Promise<void> {
     const others = new Worker(new URL("other-clients.ts", import.meta.url));
     const baseUrls = cluster.members.map(({ client }) => `http://${client}`);
-    const p99Ms = async (isScanning: boolean, seconds = TURN_SECONDS): Promise<number> => {
-      const endMs = Date.now() + seconds * 1_000;
-      others.postMessage({ baseUrls, seconds, keys: KEYS } satisfies Turn);
-      const [[answer]] = await Promise.all([
-        once(others, "message"),
-        scanWhile(() => isScanning && Date.now() < endMs),
-      ]);
-      expect(answer, "a request of another client failed").to.be.below(Infinity);
-      return answer as number;
-    };
-    const rounds: { without: number; beside: number }[] = [];
-    const keysBefore = scan.keys;
+    const startedMs = Date.now();
     try {
-      // The nodes compile their code meanwhile.
-      await p99Ms(true, 2 * TURN_SECONDS);
-      while (rounds.length < ROUNDS && !scan.isOver) {
-        // The join changes the load as it goes on. So each side is the first in every other round.
-        const before = rounds.length % 2 === 0 ? await p99Ms(false) : undefined;
-        const beside = await p99Ms(true);
-        rounds.push({ beside, without: before ?? (await p99Ms(false)) });
-      }
+      others.postMessage({ baseUrls, seconds: LOAD_SECONDS, keys: KEYS } satisfies Turn);
+      // The rest of the keys are left for the scan across the ring change.
+      const scanning = scanWhile(
+        () => Date.now() < startedMs + LOAD_SECONDS * 1_000 && scan.keys < 0.5 * KEYS,
+      );
+      const [[p99Ms], scannedMs] = await Promise.all([
+        once(others, "message"),
+        scanning.then(() => Date.now() - startedMs),
+      ]);
+      expect(p99Ms, "a request of another client failed").to.be.below(Infinity);
+      const perSecond = Math.round((1_000 * scan.keys) / scannedMs);
+      process.stdout.write(
+        `      ${perSecond} keys/s; p99 of other clients: ${Math.round(p99Ms as number)} ms\n`,
+      );
     } finally {
       await others.terminate();
     }
-    const ratio = median(rounds.map(({ without, beside }) => beside / without));
-    const perSecond = Math.round((scan.keys - keysBefore) / ((rounds.length + 2) * TURN_SECONDS));
-    const pairs = rounds.map(({ without, beside }) => `${without.toFixed(0)}/${beside.toFixed(0)}`).join(" ");
-    process.stdout.write(
-      `      ratio ${ratio.toFixed(2)} at ${perSecond} keys a second; p99 in ms without/with: ${pairs}\n`,
-    );
   }
 
   const isMoving = async (): Promise<boolean> =>

@@ -3,7 +3,7 @@ import { extname } from "node:path";
 import { invariant } from "../../core/errors.ts";
 import type { CoreEvent, Observer } from "../../core/ports/events.ts";
 import type { CancelTimer, Clock, Timers } from "../../core/ports/runtime.ts";
-import { every, pause } from "../../core/scheduling.ts";
+import { every, sleep } from "../../core/scheduling.ts";
 import { defaultStoreClientLimits, StoreClient } from "../../core/storage/client.ts";
 import type { StorageLimits } from "../../core/storage/writer/apply.ts";
 import { logOf, PAGE_BYTES, SHARED, type StorageFiles, storageFiles, StorageLock } from "./data-dir.ts";
@@ -259,7 +259,7 @@ class Running implements Storage {
     const { clock, timers } = this.#options;
     const untilMs = clock.monotonicMs() + DRAIN_MS_MAX;
     while (this.store.pending > 0 && clock.monotonicMs() < untilMs) {
-      await pause(DRAIN_LOOK_MS, timers);
+      await sleep(DRAIN_LOOK_MS, timers);
     }
   }
 

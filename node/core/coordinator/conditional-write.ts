@@ -3,7 +3,7 @@ import { isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
 import { endpoint } from "../rpc/endpoint.ts";
 import { type Planned, withRing } from "../rpc/replica-endpoints.ts";
-import { pause } from "../scheduling.ts";
+import { sleep } from "../scheduling.ts";
 import { nothingSeen, type Shown, shownBy } from "../version/context.ts";
 import {
   type KeyRecord,
@@ -122,7 +122,7 @@ export class ConditionalWrites {
       const kept = change.kind === "create" ? await this.#keep(request, own, untilMs) : true;
       if (isError(kept)) return { ...kept, maybeApplied: true };
       if (kept) return { kind: "changed", isWritten: true, before: shown?.value, after: afterOf(next) };
-      await pause(1 + this.#parts.random.below(AGAIN_MS_MAX), this.#parts.timers);
+      await sleep(1 + this.#parts.random.below(AGAIN_MS_MAX), this.#parts.timers);
     }
   }
 

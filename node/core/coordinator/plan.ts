@@ -14,6 +14,7 @@ import {
   type RingNumber,
 } from "../ring/ring.ts";
 import type { Rpc } from "../rpc/rpc.ts";
+import { withTimeout } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
 import { type Quorum, resolveQuorumFor } from "./quorum.ts";
 import type {
@@ -187,13 +188,7 @@ export function beforeDeadline<T>(
   plan: Pick<RequestPlan, "deadlineMs">,
   parts: CoordinatorParts,
 ): Promise<T | undefined> {
-  return new Promise((resolve) => {
-    const cancel = parts.timers.after(Math.max(0, remainingMs(plan, parts)), () => resolve(undefined));
-    void promise.then((value) => {
-      cancel();
-      resolve(value);
-    });
-  });
+  return withTimeout(promise, remainingMs(plan, parts), parts.timers, undefined);
 }
 
 /**

@@ -36,9 +36,8 @@ const ROUNDS_MAX = 4;
 /** Of the records, or of their names if only keys are listed. The last one may exceed it. */
 const PAGE_BYTES_MAX = 1024 * 1024;
 const GETS_AT_ONCE = 16;
-/** After a turn of this length, the event loop is left to other requests for three times as long. */
+/** After a turn of this length, the event loop handles the events that are waiting. */
 const TURN_MS_MAX = 2;
-const REST_MS = 3 * TURN_MS_MAX;
 
 class PageReading {
   readonly #request: PageRequest;
@@ -168,7 +167,7 @@ class PageReading {
   async #giveWay(): Promise<void> {
     const { clock, timers } = this.#parts;
     if (clock.monotonicMs() - this.#turnSinceMs < TURN_MS_MAX) return;
-    await new Promise<void>((resolve) => timers.after(REST_MS, resolve));
+    await new Promise<void>((resolve) => timers.soon(resolve));
     this.#turnSinceMs = clock.monotonicMs();
   }
 }

@@ -1,7 +1,7 @@
 import type { NodeId } from "../node-id.ts";
 import type { World } from "../ports/runtime.ts";
 import type { RingState } from "../ring/preference-list.ts";
-import { pause } from "../scheduling.ts";
+import { sleep } from "../scheduling.ts";
 
 /**
  * Cluster time: the median of the members' wall clocks. Values expire by it, so one wrong clock changes
@@ -60,7 +60,7 @@ export class ClusterClock {
   async settled(timers: Pick<World["timers"], "after">): Promise<void> {
     for (let looks = SETTLE_MS / LOOK_MS; looks > 0; looks--) {
       if (this.hasHeardAll()) return;
-      await pause(LOOK_MS, timers);
+      await sleep(LOOK_MS, timers);
     }
   }
 

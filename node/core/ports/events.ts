@@ -60,7 +60,7 @@ export type RequestEvent =
   | { readonly kind: "read_repair_dropped" };
 
 export type HandoffEvent =
-  /** One batch of hints was sent. `fates` has one entry for each (HintFate in scheduling.ts). */
+  /** One batch of hints was sent. `fates` has one entry for each (HintFate in hinted-handoff.ts). */
   | {
       readonly kind: "hints_sent";
       readonly peerId: string;

@@ -124,7 +124,7 @@ export interface DroppedRow extends RowDigest {
   readonly isUnread?: boolean;
 }
 
-/** Some milliseconds of the writer's time if records are small; see scheduling.ts. */
+/** Some milliseconds of the writer's time if records are small; see repair/rebalance/cleanup.ts. */
 export const ROWS_PER_DROP_MAX = 256;
 
 /**

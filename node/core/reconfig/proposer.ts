@@ -4,8 +4,8 @@ import type { World } from "../ports/runtime.ts";
 import { withDigest } from "../ring/document.ts";
 import type { NumberedRing } from "../ring/ring.ts";
 import type { Rpc } from "../rpc/rpc.ts";
-import { pause } from "../scheduling.ts";
 import { type Answer, fromVoteResponse, RING_DECIDED, RING_VOTE, toVoteRequest } from "./messages.ts";
+import { sleep } from "../scheduling.ts";
 import { type PaxosAnswer, type PaxosMessage, type PaxosQuestion, Proposal } from "./paxos.ts";
 import type { RingRefusal, ServingRing } from "./ring-state.ts";
 import type { RingVotes } from "./ring-store.ts";
@@ -99,7 +99,7 @@ export class EpochProposer {
       ballots++;
       await this.#runBallot(proposal, first);
       if (proposal.decided !== undefined) break;
-      await pause(PAUSE_MS_MIN + random.below(pauseMs), timers);
+      await sleep(PAUSE_MS_MIN + random.below(pauseMs), timers);
     }
     return { decision: await this.#outcome(proposal, wanted, { ballots, failure }), ballots };
   }

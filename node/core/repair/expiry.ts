@@ -1,7 +1,6 @@
 import type { SweepStore } from "../ports/node-store.ts";
-import type { ReplicaStore } from "../ports/replica-store.ts";
 import type { World } from "../ports/runtime.ts";
-import { pause, pauseBetweenMs } from "../scheduling.ts";
+import type { Throttle } from "../scheduling.ts";
 import { SWEEP_DELAY_MS } from "../version/record.ts";
 
 /**
@@ -9,8 +8,8 @@ import { SWEEP_DELAY_MS } from "../version/record.ts";
  * writer looks at the rows that are due, some at a time. All nodes do this in the same seconds, so their
  * trees differ only for a moment.
  *
- * A sweep rests between its steps, but only at first. Rests grow with the load, and so does the number of
- * rows that are due. A sweep that always rested would fall behind the puts, and the disk would fill.
+ * A sweep is throttled only in its first 15 s. The number of rows that are due grows with the load, so a sweep
+ * that was always throttled could fall behind the puts, and the disk would fill.
  *
  * A node forgets later than it hides: a minute later, and only if it is sure of the time. So no clock that is
  * a little ahead takes a record away while another node still shows what the record has replaced.
@@ -18,13 +17,14 @@ import { SWEEP_DELAY_MS } from "../version/record.ts";
 export interface SweepsParts extends World {
   readonly clusterClock: { nowMs(): number; isSure(): boolean };
   /** It must go through this node's cache, if there is one. */
-  readonly store: SweepStore & Pick<ReplicaStore, "oldestWriteAgeMs">;
+  readonly store: SweepStore;
+  readonly throttle: Throttle;
 }
 
 const MINUTE_MS = 60_000;
 /** About 8 ms of the writer's time if records are small. */
 const ROWS_PER_SWEEP = 256;
-const RESTS_FOR_MS = 15_000;
+const THROTTLED_FOR_MS = 15_000;
 
 export class Sweeps {
   readonly #parts: SweepsParts;
@@ -52,8 +52,8 @@ export class Sweeps {
   }
 
   async #sweep(): Promise<void> {
-    const { clusterClock, clock, timers, store, observer } = this.#parts;
-    const restsUntilMs = clock.monotonicMs() + RESTS_FOR_MS;
+    const { clusterClock, clock, throttle, store, observer } = this.#parts;
+    const throttledUntilMs = clock.monotonicMs() + THROTTLED_FOR_MS;
     // If the next minute begins meanwhile, its rows are taken too.
     for (let isDone = false; !isDone || this.#overMs < this.#overByNow();) {
       if (!clusterClock.isSure()) return this.#takeBack();
@@ -65,11 +65,7 @@ export class Sweeps {
       this.#overMs = overMs;
       ({ isDone } = swept);
       if (swept.removed.length > 0) observer.event({ kind: "rows_expired", rows: swept.removed.length });
-      const nowMs = clock.monotonicMs();
-      await pause(
-        nowMs < restsUntilMs ? pauseBetweenMs(nowMs - startMs, store.oldestWriteAgeMs()) : 0,
-        timers,
-      );
+      if (clock.monotonicMs() < throttledUntilMs) await throttle.afterStep(startMs);
     }
   }
 

@@ -6,6 +6,7 @@ import type { RingState } from "../ring/preference-list.ts";
 import { partitionOf } from "../ring/ring.ts";
 import { empty, endpoint } from "../rpc/endpoint.ts";
 import type { Rpc } from "../rpc/rpc.ts";
+import { sleep } from "../scheduling.ts";
 
 /**
  * Handles the loss of hints that this node kept for others: one hint, or all of hints.db. No other node knows
@@ -35,7 +36,7 @@ export class HintLosses {
   readonly #parts: HintLossesParts;
   readonly #untold = new Set<NodeId>();
   #loss: HintsLoss | undefined;
-  #isArmed = false;
+  #isRunning = false;
 
   constructor(parts: HintLossesParts) {
     this.#parts = parts;
@@ -70,24 +71,24 @@ export class HintLosses {
 
   /** Retries until it is on disk. Otherwise the next start, with a ring, would take it for a loss. */
   async #acceptFirst(): Promise<void> {
-    const accepted = await this.#parts.store.acceptHints();
-    if (!accepted.ok) this.#parts.timers.after(AGAIN_MS, () => void this.#acceptFirst());
+    const { store, timers } = this.#parts;
+    while (!(await store.acceptHints()).ok) await sleep(AGAIN_MS, timers);
   }
 
   #tell(peers: readonly NodeId[]): void {
     for (const peer of peers) this.#untold.add(peer);
-    this.#arm(GATHER_MS);
+    if (!this.#isRunning) void this.#run();
   }
 
-  #arm(delayMs: number): void {
-    if (this.#isArmed) return;
-    this.#isArmed = true;
-    this.#parts.timers.after(delayMs, () => {
-      void this.#tellAll().then(() => {
-        this.#isArmed = false;
-        if (this.#untold.size > 0 || this.#loss !== undefined) this.#arm(AGAIN_MS);
-      });
-    });
+  async #run(): Promise<void> {
+    this.#isRunning = true;
+    let delayMs = GATHER_MS;
+    do {
+      await sleep(delayMs, this.#parts.timers);
+      await this.#tellAll();
+      delayMs = AGAIN_MS;
+    } while (this.#untold.size > 0 || this.#loss !== undefined);
+    this.#isRunning = false;
   }
 
   async #tellAll(): Promise<void> {

@@ -8,7 +8,7 @@ import {
   NO_OWNER,
   type RottenHint,
 } from "../ports/node-store.ts";
-import type { ReplicaStore } from "../ports/replica-store.ts";
+import type { ReplicaStore, Stored, StoreFailureCode } from "../ports/replica-store.ts";
 import type { World } from "../ports/runtime.ts";
 import {
   keepersOf,
@@ -19,17 +19,7 @@ import {
 import { isGivenUp, partitionOf, type Ring } from "../ring/ring.ts";
 import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
 import type { Rpc } from "../rpc/rpc.ts";
-import {
-  type AnswerFate,
-  backoffMs,
-  fateOfAnswer,
-  fateOfAnswers,
-  HANDOFF,
-  type HintFate,
-  mayGoOn,
-  pause,
-  pauseAfterMs,
-} from "../scheduling.ts";
+import { backoffMs, every, sleep, type Throttle } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
 
 /**
@@ -50,6 +40,7 @@ import type { NodeSettings } from "../settings.ts";
  */
 export interface HintedHandoffParts extends HintDeliveryParts {
   readonly settings: NodeSettings;
+  readonly throttle: Throttle;
   /** Called when something was delivered to this owner, and nothing is left that could be. */
   readonly onCompleted: (owner: NodeId) => void;
   /** Called when the copy for this owner has rotted, so that it cannot be delivered. */
@@ -57,6 +48,21 @@ export interface HintedHandoffParts extends HintDeliveryParts {
   /** Called when a row of this node's own data failed its check. */
   readonly onCorruptRow: (position: Uint8Array) => void;
 }
+
+export const HANDOFF = {
+  /** From a connection to its first batch. The bulk connection comes second, and not all begin at once. */
+  settleMsMin: 200,
+  settleMsMax: 700,
+  /** Size of one batch. Only one is in flight for each owner: far below a peer's window. */
+  batchBytes: 1024 * 1024,
+  /** Owners that are delivered to at once. The memory in use is this number of batches. */
+  ownersMax: 4,
+  acknowledgeTimeoutMs: 10_000,
+  /** How often a record is offered to a connection that is full, and the pause in between. */
+  triesToSend: 10,
+  roomMs: 100,
+  maxBackoffMs: 60_000,
+} as const;
 
 interface OwnerState {
   /** Where the next batch begins; undefined: at the first hint. */
@@ -101,10 +107,7 @@ export class HintedHandoff {
 
   /** Runs until the process ends. */
   start(): void {
-    this.#parts.timers.after(this.#parts.settings.handoffIntervalMs, () => {
-      this.#scan();
-      this.start();
-    });
+    every(this.#parts.settings.handoffIntervalMs, this.#parts.timers, () => this.#scan());
   }
 
   /**
@@ -187,7 +190,7 @@ export class HintedHandoff {
         state.hasDisplaced = state.displacedSoFar;
         return this.#completed(owner, state, round);
       }
-      await pause(pauseAfterMs(durationMs), this.#parts.timers);
+      await this.#parts.throttle.afterStep(startMs);
     }
     this.#interrupted(owner, state, round);
   }
@@ -236,8 +239,10 @@ export class HintedHandoff {
 
   #interrupted(owner: NodeId, state: OwnerState, { delivered, waitsFor }: Round): void {
     state.failures += 1;
-    const { clock, settings } = this.#parts;
-    state.notBeforeMs = clock.monotonicMs() + backoffMs(state.failures, settings.handoffIntervalMs);
+    // The wait for the next scan is already one interval of the backoff.
+    const intervalMs = this.#parts.settings.handoffIntervalMs;
+    const waitMs = backoffMs(state.failures, intervalMs, intervalMs + HANDOFF.maxBackoffMs) - intervalMs;
+    state.notBeforeMs = this.#parts.clock.monotonicMs() + waitMs;
     if (!this.#isOrphaning(owner) && waitsFor.size === 0)
       return this.#parts.observer.event({ kind: "handoff_interrupted", peerId: owner, delivered });
     const told = [...waitsFor].slice(0, TOLD_MAX);
@@ -298,6 +303,40 @@ export interface HintDeliveryParts extends World {
   readonly isReachable: (peer: NodeId) => boolean;
 }
 
+/**
+ * What happened to one hint:
+ *
+ * - "refused": its owner will never take it. It must not hold up other hints.
+ * - "failed": the owner did not answer, or could not store it now.
+ * - "not_forgotten": the owner has it, but this node could not remove its hint. Its own disk failed or took
+ *   too long.
+ * - "record_lost": a marker whose record is gone was removed.
+ * - "waiting": not all nodes that must have it are connected. Or its owner has it, but the node that gains
+ *   the partition does not.
+ */
+export type HintFate = AnswerFate | "not_forgotten" | "record_lost" | "waiting";
+
+/** What one node's answer says about the hint. */
+type AnswerFate = "delivered" | "refused" | "failed";
+
+const NEVER: ReadonlySet<StoreFailureCode> = new Set(["invalid_record", "key_collision", "record_too_large"]);
+
+export function fateOfAnswer(stored: Stored): AnswerFate {
+  if (stored.ok) return "delivered";
+  return NEVER.has(stored.code) ? "refused" : "failed";
+}
+
+/** The fate of a hint that all of them must have. If no node was asked, it was not delivered. */
+function fateOfAnswers(fates: readonly AnswerFate[]): AnswerFate {
+  if (fates.length === 0 || fates.includes("failed")) return "failed";
+  return fates.includes("refused") ? "refused" : "delivered";
+}
+
+/** True if the next batch can follow now. */
+function mayGoOn(fates: readonly HintFate[]): boolean {
+  return !fates.includes("failed") && !fates.includes("not_forgotten");
+}
+
 export interface Delivery {
   readonly fate: HintFate;
   /** Nodes that have not acknowledged it yet. Empty if the hint waits only for its own owner. */
@@ -347,7 +386,7 @@ export class HintDelivery {
     const { status, response } = await rpc.call(recipient, REPLICATE, { planned: current, body }, options);
     if (status === "not_sent") {
       if (tries === HANDOFF.triesToSend || this.#isAway(recipient)) return "failed";
-      await pause(HANDOFF.roomMs, this.#parts.timers);
+      await sleep(HANDOFF.roomMs, this.#parts.timers);
       return this.#give(recipient, position, record, tries + 1);
     }
     return response === undefined || isStale(response) ? "failed" : fateOfAnswer(response);

@@ -1,14 +1,9 @@
 import type { NodeId } from "../node-id.ts";
-import {
-  LEAVES_PER_READ_MAX,
-  type MerkleStore,
-  type ReplicaStore,
-  type VerifyRead,
-} from "../ports/replica-store.ts";
+import { LEAVES_PER_READ_MAX, type MerkleStore, type VerifyRead } from "../ports/replica-store.ts";
 import type { World } from "../ports/runtime.ts";
 import type { RingState } from "../ring/preference-list.ts";
 import { partitionOf } from "../ring/ring.ts";
-import { pauseBetweenMs } from "../scheduling.ts";
+import { sleep, type Throttle } from "../scheduling.ts";
 import { leafOf } from "../storage/merkle/leaves.ts";
 import { compareBytes } from "../version/record.ts";
 import {
@@ -40,7 +35,7 @@ import { pullRecords, type RecordMovesParts } from "./anti-entropy/sync.ts";
  */
 export interface ScrubParts extends World {
   readonly merkle: MerkleStore;
-  readonly store: Pick<ReplicaStore, "oldestWriteAgeMs">;
+  readonly throttle: Throttle;
   readonly scrubIntervalMs: number;
   readonly onCorrupt: (position: Uint8Array) => void;
 }
@@ -65,16 +60,18 @@ export class Scrub {
 
   start(): void {
     this.#after = this.#parts.random.bytes(POSITION_BYTES);
-    this.#stepAfter(Math.min(SETTLE_MS, this.#parts.scrubIntervalMs));
+    void this.#run();
   }
 
-  #stepAfter(delayMs: number): void {
-    this.#parts.timers.after(delayMs, () => void this.#step().then((waitMs) => this.#stepAfter(waitMs)));
+  async #run(): Promise<never> {
+    const { timers, scrubIntervalMs } = this.#parts;
+    await sleep(Math.min(SETTLE_MS, scrubIntervalMs), timers);
+    for (;;) await sleep(await this.#step(), timers);
   }
 
   /** Returns the pause before the next step, in milliseconds. */
   async #step(): Promise<number> {
-    const { merkle, clock, store, scrubIntervalMs } = this.#parts;
+    const { merkle, clock, throttle, scrubIntervalMs } = this.#parts;
     const startMs = clock.monotonicMs();
     const after = this.#after;
     const read = await merkle.verifyRows({ after, rowsMax: ROWS_PER_STEP });
@@ -89,8 +86,7 @@ export class Scrub {
     this.#hasFailed = false;
     const share =
       (read.next === undefined ? 1 : placeOf(read.next)) - (after === undefined ? 0 : placeOf(after));
-    const pauseMs = pauseBetweenMs(clock.monotonicMs() - startMs, store.oldestWriteAgeMs());
-    return Math.max(pauseMs, share * scrubIntervalMs);
+    return Math.max(throttle.pauseMs(startMs), share * scrubIntervalMs);
   }
 
   /** Why leaves and lists could not be repaired; undefined if they were. */

@@ -2,13 +2,14 @@ import { type NodeId, nodeName } from "../node-id.ts";
 import type { SealClock } from "../ports/database.ts";
 import type { SealOutcome } from "../ports/events.ts";
 import type { SealableRead, SealStore } from "../ports/node-store.ts";
-import { LEAF_COUNT, type ReplicaStore } from "../ports/replica-store.ts";
+import { LEAF_COUNT } from "../ports/replica-store.ts";
 import type { World } from "../ports/runtime.ts";
 import type { RingState } from "../ring/preference-list.ts";
 import type { Rpc } from "../rpc/rpc.ts";
-import { answeredWithin, NO_ANSWER, pause, pauseBetweenMs } from "../scheduling.ts";
+import { sleep, type Throttle, withTimeout } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
 import { boundOf } from "../storage/merkle/leaves.ts";
+import { WRITE_TIMED_OUT, WRITE_TIMEOUT_MS } from "../storage/timeouts.ts";
 import { type SealedRow, sealedRowShape, type WatchMark } from "../version/gc.ts";
 import {
   firstPass,
@@ -34,7 +35,8 @@ import {
  * begins again. Rows that some members have forgotten and others have not are garbage for that sweep.
  */
 export interface SealsParts extends Omit<SealServerParts, "store"> {
-  readonly store: SealStore & Pick<ReplicaStore, "oldestWriteAgeMs">;
+  readonly store: SealStore;
+  readonly throttle: Throttle;
   /** In cluster time. Values that ended by then are over (expiry.ts). */
   readonly overMs: () => number;
   readonly rpc: Rpc;
@@ -81,8 +83,7 @@ export class Seals {
 
   /** Runs until the process ends. */
   start(): void {
-    const { sealIntervalMs } = this.#parts.settings;
-    if (sealIntervalMs > 0) this.#sweepAfter(this.#parts.random.below(sealIntervalMs));
+    if (this.#parts.settings.sealIntervalMs > 0) void this.#run();
   }
 
   lastRound(): LastRound | undefined {
@@ -91,14 +92,14 @@ export class Seals {
     return { ...ended, agoMs: this.#nowMs() - endedMs };
   }
 
-  #sweepAfter(delayMs: number): void {
+  /** The intervals are random so that nodes that started together do not stay in step. */
+  async #run(): Promise<never> {
     const { timers, random, settings } = this.#parts;
-    timers.after(delayMs, () => {
-      void this.#sweep().then(() => {
-        const { sealIntervalMs } = settings;
-        this.#sweepAfter(sealIntervalMs / 2 + random.below(sealIntervalMs));
-      });
-    });
+    await sleep(random.below(settings.sealIntervalMs), timers);
+    for (;;) {
+      await this.#sweep();
+      await sleep(settings.sealIntervalMs / 2 + random.below(settings.sealIntervalMs), timers);
+    }
   }
 
   async #sweep(): Promise<void> {
@@ -134,7 +135,7 @@ export class Seals {
       const read = await sweep.step();
       if (read.status === "failed") return undefined;
       for (const row of read.rows) gathered.add(row);
-      await this.#yield(startMs);
+      await this.#parts.throttle.afterStep(startMs);
     }
     return gathered.groups;
   }
@@ -182,7 +183,7 @@ export class Seals {
     const members = this.#asked().map(({ id }) => id);
     const reached = await reachRound(members, this.#parts.clock.wallMs(), this.#calls);
     if ("reason" in reached) return reached;
-    await pause(pauseMs, this.#parts.timers);
+    await sleep(pauseMs, this.#parts.timers);
     // A node that joined during the pause may not have reached the round, and would then count as stale.
     if (this.#parts.ring.hash() !== digest) return { node: undefined, reason: "changing" };
     return passRound(members, reached.round, this.#calls);
@@ -229,7 +230,7 @@ export class Seals {
       marks.set(id, reply.mark);
     };
     await Promise.all(this.#asked().map(({ id }) => ask(id)));
-    await this.#yield(startMs);
+    await this.#parts.throttle.afterStep(startMs);
     return { answers, marks, declined };
   }
 
@@ -243,14 +244,6 @@ export class Seals {
     this.#last = { ...ended, endedMs: this.#nowMs() };
     const { outcome, node, asked, sealed } = ended;
     this.#parts.observer.event({ kind: "seal_round_ended", outcome, peerId: node ?? "", asked, sealed });
-  }
-
-  /** Clients' writes go first. */
-  #yield(startMs: number): Promise<void> {
-    return pause(
-      pauseBetweenMs(this.#nowMs() - startMs, this.#parts.store.oldestWriteAgeMs()),
-      this.#parts.timers,
-    );
   }
 
   #nowMs(): number {
@@ -323,7 +316,7 @@ export class SealServer {
 
   async #ask({ rows, since }: Extract<SealRequest, { kind: "ask" }>): Promise<SealReply> {
     const { store, ring, settings, timers } = this.#parts;
-    const answered = await answeredWithin(store.askSealed({ rows, since }), timers, noAnswer);
+    const answered = await withTimeout(store.askSealed({ rows, since }), WRITE_TIMEOUT_MS, timers, noAnswer);
     if (answered.status === "failed") return { status: "declined", message: answered.message };
     return {
       status: "answered",
@@ -345,7 +338,7 @@ export class SealServer {
   }
 
   async #seal({ rows }: Extract<SealRequest, { kind: "seal" }>): Promise<SealReply> {
-    const sealing = await answeredWithin(this.#parts.seal(rows), this.#parts.timers, noAnswer);
+    const sealing = await withTimeout(this.#parts.seal(rows), WRITE_TIMEOUT_MS, this.#parts.timers, noAnswer);
     if (sealing.status === "failed") return { status: "declined", message: sealing.message };
     const { dropped, pruned } = sealing;
     this.#parts.observer.event({ kind: "rows_sealed", dropped, pruned });
@@ -353,7 +346,7 @@ export class SealServer {
   }
 }
 
-const noAnswer = { status: "failed", message: NO_ANSWER } as const;
+const noAnswer = { status: "failed", message: WRITE_TIMED_OUT } as const;
 
 /** Requests of a seal round to members, this node included, on the bulk lane. All can be repeated. */
 export interface SealCallsParts extends World {
@@ -376,7 +369,7 @@ export class SealCalls {
   async ask(member: NodeId, request: SealRequest): Promise<SealReply | undefined> {
     let reply: SealReply | undefined;
     for (let attempt = 1; attempt <= ATTEMPTS_MAX; attempt++) {
-      if (attempt > 1) await pause(AGAIN_MS, this.#parts.timers);
+      if (attempt > 1) await sleep(AGAIN_MS, this.#parts.timers);
       reply = await this.#askOnce(member, request);
       if (reply !== undefined && reply.status !== "declined") return reply;
     }

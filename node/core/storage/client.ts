@@ -40,7 +40,7 @@ import type {
 } from "../ports/replica-store.ts";
 import type { MessagePipe, Timers, World } from "../ports/runtime.ts";
 import type { PageQuery, PageRead } from "../ports/scan.ts";
-import { storedWithin } from "../scheduling.ts";
+import type { Throttle } from "../scheduling.ts";
 import type { SealedRow, WatchMark } from "../version/gc.ts";
 import {
   type BatchFacts,
@@ -63,6 +63,7 @@ import {
   type WriteLaneLimits,
 } from "./queues.ts";
 import { addCounts, noRows, recounted, type RowCounts } from "./rows.ts";
+import { storedWithin } from "./timeouts.ts";
 
 /**
  * This node's copies as the network thread sees them. Commands leave as packed messages for the writer and
@@ -403,37 +404,37 @@ export function corruptRows({ dataRowsCorrupt, hintRowsCorrupt }: CorruptRows): 
 }
 
 /**
- * Reads parts of scans for all members, one after the other. After each it rests for as long as that took. So
- * scans take at most half of one core from this node's other work, however many clients scan.
+ * Reads the pages of all scans one at a time, throttled. However many clients scan, they occupy at most one
+ * reader, and only half of its time while the node has other clients.
  */
 export class PacedPages implements PageStore {
-  readonly #parts: Pick<World, "clock" | "timers"> & { readonly store: PageStore };
-  /** Ends when the next part may be read. */
+  readonly #parts: PacedPagesParts;
+  /** Resolves when the next page may be read. */
   #turn: Promise<void> = Promise.resolve();
   #waiting = 0;
 
-  constructor(parts: Pick<World, "clock" | "timers"> & { readonly store: PageStore }) {
+  constructor(parts: PacedPagesParts) {
     this.#parts = parts;
   }
 
   async readPage(query: PageQuery): Promise<PageRead> {
     if (this.#waiting >= WAITING_MAX) return crowded;
+    const { store, clock, throttle } = this.#parts;
     this.#waiting += 1;
-    const read = this.#turn.then(() => this.#parts.store.readPage(query));
-    this.#turn = this.#restAfter(read);
-    const page = await read;
+    const step = this.#turn.then(async () => ({
+      startedMs: clock.monotonicMs(),
+      page: await store.readPage(query),
+    }));
+    this.#turn = step.then(({ startedMs }) => throttle.afterStep(startedMs));
+    const { page } = await step;
     this.#waiting -= 1;
     return page;
   }
+}
 
-  async #restAfter(read: Promise<PageRead>): Promise<void> {
-    const { clock, timers } = this.#parts;
-    await this.#turn;
-    const beganMs = clock.monotonicMs();
-    await read;
-    const tookMs = clock.monotonicMs() - beganMs;
-    await new Promise<void>((resolve) => timers.after(tookMs, resolve));
-  }
+interface PacedPagesParts extends Pick<World, "clock"> {
+  readonly store: PageStore;
+  readonly throttle: Throttle;
 }
 
 /** Each of them takes up to 50 ms, and the rest. Who asks for more may ask another owner. */

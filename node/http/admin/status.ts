@@ -37,7 +37,7 @@ import type { Recovery } from "../../core/repair/recovery/recovery.ts";
 import type { LastRound, Seals } from "../../core/repair/tombstone-gc.ts";
 import type { RingState } from "../../core/ring/preference-list.ts";
 import { partitionOf, positionOf, type Ring } from "../../core/ring/ring.ts";
-import { readInTime } from "../../core/scheduling.ts";
+import { readInTime } from "../../core/storage/timeouts.ts";
 import { decodeRecord } from "../../core/version/codec.ts";
 import { isTombstone } from "../../core/version/record.ts";
 import type { AdminRefusal } from "./bodies.ts";

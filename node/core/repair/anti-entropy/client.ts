@@ -1,7 +1,7 @@
 import type { NodeId } from "../../node-id.ts";
 import type { World } from "../../ports/runtime.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
-import { pause } from "../../scheduling.ts";
+import { backoffMs, sleep } from "../../scheduling.ts";
 import {
   type Answer,
   type AnswerKind,
@@ -144,7 +144,7 @@ export class PeerQuestions {
     const leftMs = this.#allowed.deadlineMs - this.#parts.clock.monotonicMs();
     if (leftMs <= 0)
       throw new ExchangeStopped("failed", "the time for this exchange is up; the next exchange continues");
-    return Math.min(ANSWER_TIMEOUT_MS * 2 ** (attempt - 1), ANSWER_TIMEOUT_MS_MAX, leftMs);
+    return Math.min(backoffMs(attempt, ANSWER_TIMEOUT_MS, ANSWER_TIMEOUT_MS_MAX), leftMs);
   }
 
   /** Throws ExchangeStopped if there is no answer. */
@@ -157,7 +157,7 @@ export class PeerQuestions {
       if (attempt === ATTEMPTS_MAX || !this.#parts.isReachable(this.peer))
         throw new ExchangeStopped("failed", answer.message);
       if (answer.status !== "lost")
-        await pause(BUSY_PAUSE_MS * attempt + this.#parts.random.below(BUSY_PAUSE_MS), this.#parts.timers);
+        await sleep(BUSY_PAUSE_MS * attempt + this.#parts.random.below(BUSY_PAUSE_MS), this.#parts.timers);
     }
   }
 

@@ -3,7 +3,7 @@ import type { LeafHash, LeafRange, MerkleStore, ReplicaStore, Stored } from "../
 import type { World } from "../../ports/runtime.ts";
 import type { RingState } from "../../ring/preference-list.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
-import { pause, pauseBetweenMs } from "../../scheduling.ts";
+import { sleep, type Throttle } from "../../scheduling.ts";
 import { leafOf } from "../../storage/merkle/leaves.ts";
 import { compareBytes } from "../../version/record.ts";
 import {
@@ -42,8 +42,9 @@ import { type DifferingRow, directionsOf, pullRecords, pushRecords, RowCompariso
 export interface ExchangeParts extends World {
   readonly ring: RingState;
   readonly merkle: MerkleStore;
-  readonly store: Pick<ReplicaStore, "store" | "oldestWriteAgeMs">;
+  readonly store: Pick<ReplicaStore, "store">;
   readonly rpc: Rpc;
+  readonly throttle: Throttle;
   readonly isReachable: (peer: NodeId) => boolean;
   /** Called for each row of this node that failed its check. */
   readonly onCorrupt: (position: Uint8Array) => void;
@@ -180,7 +181,7 @@ export class Exchange {
     if (this.#limits.recheckMs === undefined) return left.partitions;
     for (let looks = 1; looks < ROOT_LOOKS_MAX && left.keys > CHEAP_KEYS_MAX; looks++) {
       const before = left.partitions.length;
-      await pause(ROOT_LOOK_PAUSE_MS, this.#parts.timers);
+      await sleep(ROOT_LOOK_PAUSE_MS, this.#parts.timers);
       left = await look();
       if (left.partitions.length === before) break;
     }
@@ -192,7 +193,7 @@ export class Exchange {
     let leaves: readonly number[] = [];
     if (this.#limits.recheckMs === undefined) leaves = first;
     else if (first.length > 0) {
-      await pause(this.#limits.recheckMs, this.#parts.timers);
+      await sleep(this.#limits.recheckMs, this.#parts.timers);
       const again = [...new Set(first.map((leaf) => partitionOfLeaf(leaf, partitions)))];
       leaves = inBoth(first, await this.#leavesThatDiffer(leafGroups(again, partitions), questions));
     }
@@ -256,7 +257,7 @@ export class Exchange {
       }
       this.#tally.rowsDiffering += differing.length;
       await this.#repairRows(differing, partitions, questions);
-      await pause(this.#pauseMs(startMs), this.#parts.timers);
+      await this.#parts.throttle.afterStep(startMs);
       if (differing.length < POSITIONS_MAX) break;
     }
     this.#tally.rowsCompared += rows.rowsCompared;
@@ -290,11 +291,6 @@ export class Exchange {
   async #rebuild(leaves: readonly number[]): Promise<void> {
     const rebuilt = await this.#parts.merkle.rebuildLeaves(leaves);
     if (!rebuilt.ok) this.#reason = `a leaf of this node's tree is wrong and stays so: ${rebuilt.message}`;
-  }
-
-  #pauseMs(startMs: number): number {
-    const { clock, store } = this.#parts;
-    return pauseBetweenMs(clock.monotonicMs() - startMs, store.oldestWriteAgeMs());
   }
 
   #cannotRead(positions: readonly Uint8Array[], partitions: number): void {

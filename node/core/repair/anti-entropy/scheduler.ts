@@ -1,7 +1,7 @@
 import type { NodeId } from "../../node-id.ts";
 import type { MerkleStore, Stored } from "../../ports/replica-store.ts";
 import type { KeepersRing } from "../../ring/preference-list.ts";
-import { pause, untilNextMs } from "../../scheduling.ts";
+import { backoffMs, sleep } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
 import { CorruptRows, Scrub } from "../scrub.ts";
 import { type ExchangeReport, noExchange, type TimeAllowed } from "./client.ts";
@@ -167,13 +167,14 @@ export class AntiEntropy {
     const reports = new Map<NodeId, ExchangeReport>();
     let peers: readonly NodeId[] = coOwners(ring, self);
     this.#comingBackTo = peers;
-    for (let pauseMs = POSTPONED_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, POSTPONED_PAUSE_MS_MAX)) {
+    for (let attempt = 1; ; attempt++) {
+      const pauseMs = backoffMs(attempt, POSTPONED_PAUSE_MS, POSTPONED_PAUSE_MS_MAX);
       for (const peer of peers) await this.#compareWith(peer, limits, reports);
       peers = peers.filter((peer) => reports.get(peer)?.outcome === "postponed");
       if (peers.length === 0 || !isWanted() || limits.deadlineMs - this.#nowMs() <= pauseMs) break;
       this.#comingBackTo = peers;
       this.#arm();
-      await pause(pauseMs, this.#parts.timers);
+      await sleep(pauseMs, this.#parts.timers);
     }
     this.#comingBackTo = undefined;
     this.#arm();
@@ -340,5 +341,34 @@ export class ExchangeSchedule {
       if (first === undefined || dueMs < first.dueMs) first = { peer, dueMs };
     }
     return first;
+  }
+}
+
+/** What the time until the next exchange with a peer depends on, beside the result of the last one. */
+interface PaceOfExchanges {
+  readonly intervalMs: number;
+  /** Uniform in [0, 1). */
+  readonly chance: number;
+}
+
+/** Share of the interval, either way. Nodes that started together must not stay in step. */
+const JITTER = 0.1;
+const RETRY_MS = 1_000;
+/** After a repair, copies are compared again soon. Only then is it known that they are equal. */
+const RECHECK_MS = 2_000;
+
+export function untilNextMs(
+  last: { readonly outcome: "equal" | "repaired" | "failed" | "postponed"; readonly inARow: number },
+  { intervalMs, chance }: PaceOfExchanges,
+): number {
+  switch (last.outcome) {
+    case "equal":
+      return intervalMs * (1 - JITTER + 2 * JITTER * chance);
+    case "repaired":
+      return backoffMs(last.inARow, RECHECK_MS, intervalMs) * (0.5 + chance);
+    case "failed":
+      return backoffMs(last.inARow, RETRY_MS, intervalMs) * (0.5 + chance);
+    case "postponed":
+      return Math.min(intervalMs, RETRY_MS) * (0.5 + chance);
   }
 }

@@ -4,8 +4,10 @@ import type { World } from "../../ports/runtime.ts";
 import type { RingState } from "../../ring/preference-list.ts";
 import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
-import { fateOfAnswer, pause, storedWithin } from "../../scheduling.ts";
+import { sleep } from "../../scheduling.ts";
+import { storedWithin } from "../../storage/timeouts.ts";
 import { compareBytes } from "../../version/record.ts";
+import { fateOfAnswer } from "../hinted-handoff.ts";
 import { ExchangeStopped, type PeerQuestions, readOrStop } from "./client.ts";
 import { type Direction, directionOf, type Versions } from "./diff.ts";
 import { POSITIONS_MAX } from "./messages.ts";
@@ -139,7 +141,7 @@ async function pushRecord(
     const isSilence = status === "lost" || status === "not_sent";
     if (!isSilence || attempt === PUSH_ATTEMPTS_MAX || !parts.isReachable(questions.peer))
       return { position, answer };
-    await pause(PUSH_PAUSE_MS * attempt, parts.timers);
+    await sleep(PUSH_PAUSE_MS * attempt, parts.timers);
   }
 }
 

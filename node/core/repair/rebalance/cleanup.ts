@@ -9,9 +9,10 @@ import {
 } from "../../ports/replica-store.ts";
 import { keepersOf, type KeepersRing } from "../../ring/preference-list.ts";
 import { isGivenUp, type Ring } from "../../ring/ring.ts";
-import { pause, pauseBetweenMs, ROWS_PER_DROP_MIN, rowsOfNextDrop, storedWithin } from "../../scheduling.ts";
+import type { Throttle } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
 import { leafOf } from "../../storage/merkle/leaves.ts";
+import { storedWithin } from "../../storage/timeouts.ts";
 import { compareBytes } from "../../version/record.ts";
 import {
   ExchangeStopped,
@@ -37,7 +38,8 @@ import { directionsOf, pushRecords, type RecordMovesParts, RowComparison } from 
 export interface MisplacedCopiesParts extends PageParts, PeerQuestionsParts {
   readonly ring: KeepersRing;
   /** For writing and removing. Both must go through this node's cache, if there is one. */
-  readonly store: Pick<ReplicaStore, "store" | "oldestWriteAgeMs"> & MisplacedStore;
+  readonly store: Pick<ReplicaStore, "store"> & MisplacedStore;
+  readonly throttle: Throttle;
   readonly merkle: MerkleStore;
   readonly hasHints: () => boolean;
   /** Called at each look that finds rows or hints while they are given up. */
@@ -209,7 +211,7 @@ export class MisplacedCopies {
     owners: readonly NodeId[],
     ring: Ring,
   ): Promise<{ readonly rowsDropped: number; readonly failed: ReadonlySet<NodeId> } | undefined> {
-    const { merkle, clock, store } = this.#parts;
+    const { merkle, clock, throttle } = this.#parts;
     const failed = new Set<NodeId>();
     let rowsDropped = 0;
     for (let after: Uint8Array | undefined; ;) {
@@ -221,13 +223,10 @@ export class MisplacedCopies {
         if (!this.#isCurrent(ring)) return undefined;
         for (const owner of owners) if (!taken.has(owner)) failed.add(owner);
         await this.#refile([...taken.values()].flatMap(({ refused }) => refused));
+        await throttle.afterStep(startMs);
         const rows = droppableRows(read.rows, owners, taken);
         rowsDropped += rows.length;
         if (!(await this.#drop(rows, ring))) return undefined;
-        await pause(
-          pauseBetweenMs(clock.monotonicMs() - startMs, store.oldestWriteAgeMs()),
-          this.#parts.timers,
-        );
       }
       if (read.next === undefined) return { rowsDropped, failed };
       after = read.next;
@@ -273,7 +272,7 @@ export class MisplacedCopies {
 
   /** False if the ring has changed, or if this node's disk did not do it in time. */
   async #drop(rows: readonly DroppedRow[], ring: Ring): Promise<boolean> {
-    const { clock, store, timers } = this.#parts;
+    const { clock, store, timers, throttle } = this.#parts;
     for (let at = 0; at < rows.length;) {
       // Checked in the same turn in which the command leaves.
       if (!this.#isCurrent(ring)) return false;
@@ -286,7 +285,7 @@ export class MisplacedCopies {
       at += step.length;
       const tookMs = clock.monotonicMs() - startMs;
       this.#rowsPerDrop = rowsOfNextDrop(this.#rowsPerDrop, tookMs);
-      if (at < rows.length) await pause(pauseBetweenMs(tookMs, store.oldestWriteAgeMs()), this.#parts.timers);
+      await throttle.afterStep(startMs);
     }
     return true;
   }
@@ -298,6 +297,20 @@ export class MisplacedCopies {
   #isCurrent(ring: Ring): boolean {
     return this.#parts.ring.current() === ring;
   }
+}
+
+/**
+ * The least number of rows that one command removes. The writer reads and checks each row before it removes
+ * it, while clients' writes wait. A record can have some bytes or a megabyte. So after a slow command, the
+ * next one is smaller.
+ */
+export const ROWS_PER_DROP_MIN = 16;
+const SLOW_MS = 50;
+const QUICK_MS = 20;
+
+export function rowsOfNextDrop(rows: number, tookMs: number): number {
+  if (tookMs > SLOW_MS) return Math.max(ROWS_PER_DROP_MIN, Math.floor(rows / 2));
+  return tookMs < QUICK_MS ? Math.min(ROWS_PER_DROP_MAX, rows * 2) : rows;
 }
 
 function isEmpty({ root, keys }: PartitionSummary): boolean {

@@ -15,6 +15,7 @@ import type { RingState } from "../../ring/preference-list.ts";
 import { isAdmitted, type Ring, type RingMember, votersOf } from "../../ring/ring.ts";
 import { empty, endpoint, json } from "../../rpc/endpoint.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
+import { sleep } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
 import { MisplacedCopies, type MisplacedCopiesParts, type MisplacedState } from "./cleanup.ts";
 import { Transfer, type TransferParts } from "./transfer.ts";
@@ -84,7 +85,7 @@ export class ChangeDriver {
     this.#blockers = this.#change === undefined ? [] : this.#blockersOf(this.#change, new Map());
     this.#lookedMs = this.#parts.clock.monotonicMs();
     this.#sinceMs = this.#lookedMs;
-    this.#tick();
+    void this.#tick();
   }
 
   /** What the next step lacked when this node last looked. Before its first look: everything. */
@@ -104,15 +105,15 @@ export class ChangeDriver {
     return reportAnswer({ digest: ring.hash(), ringStore: ring.ringStore(), moves, equalWith });
   }
 
-  #tick(): void {
-    if (this.#isTicking || this.#change === undefined) return;
+  async #tick(): Promise<void> {
+    if (this.#isTicking) return;
+    const { timers, random } = this.#parts;
     this.#isTicking = true;
-    const jitterMs = this.#parts.random.below(LOOK_MS / 4);
-    this.#parts.timers.after(LOOK_MS / 2 + jitterMs, () => {
-      this.#isTicking = false;
+    while (this.#change !== undefined) {
+      await sleep(LOOK_MS / 2 + random.below(LOOK_MS / 4), timers);
       if (this.#isDue()) void this.#look();
-      this.#tick();
-    });
+    }
+    this.#isTicking = false;
   }
 
   #isDue(): boolean {

@@ -3,6 +3,7 @@ import type { World } from "../../ports/runtime.ts";
 import { barrierOf, movesOf, type PartitionMove, transferSources } from "../../reconfig/transitions.ts";
 import type { RingState } from "../../ring/preference-list.ts";
 import type { Ring } from "../../ring/ring.ts";
+import { backoffMs, sleep } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
 import type { ExchangeReport } from "../anti-entropy/client.ts";
 import type { ExchangeLimits } from "../anti-entropy/exchange.ts";
@@ -82,7 +83,7 @@ export class Transfer {
     this.#change = this.#ledger.open(this.#ring);
     this.#moves = movesOf(this.#ring).filter(({ gaining }) => gaining.includes(self));
     this.#turn = this.#parts.random.below(1_000);
-    this.#look();
+    void this.#look();
   }
 
   /** When the peer comes back, it may be another process on another disk. So exchanges with it are void. */
@@ -92,7 +93,7 @@ export class Transfer {
 
   peerConnected(peer: NodeId): void {
     this.#backoffs.delete(peer);
-    this.#look();
+    void this.#look();
   }
 
   /** The previous owners with which this node has become equal in that partition. */
@@ -100,14 +101,15 @@ export class Transfer {
     return this.#ledger.equalWith(partition);
   }
 
-  #look(): void {
-    if (this.#isLooking || this.#moves.length === 0) return;
+  /** Begins transfers until this node gains nothing more. */
+  async #look(): Promise<void> {
+    if (this.#isLooking) return;
     this.#isLooking = true;
-    this.#begin();
-    this.#parts.timers.after(LOOK_MS, () => {
-      this.#isLooking = false;
-      this.#look();
-    });
+    while (this.#moves.length > 0) {
+      this.#begin();
+      await sleep(LOOK_MS, this.#parts.timers);
+    }
+    this.#isLooking = false;
   }
 
   #begin(): void {
@@ -183,8 +185,8 @@ export class Transfer {
 
   #failed(source: NodeId): void {
     const failures = (this.#backoffs.get(source)?.failures ?? 0) + 1;
-    const backoffMs = Math.min(BACKOFF_MS_MAX, BACKOFF_MS * 2 ** Math.min(failures - 1, 16));
-    const notBeforeMs = this.#parts.clock.monotonicMs() + backoffMs * (0.5 + this.#chance());
+    const waitMs = backoffMs(failures, BACKOFF_MS, BACKOFF_MS_MAX);
+    const notBeforeMs = this.#parts.clock.monotonicMs() + waitMs * (0.5 + this.#chance());
     this.#backoffs.set(source, { failures, notBeforeMs });
   }
 

@@ -14,7 +14,7 @@ import type { KeepersRing } from "../../ring/preference-list.ts";
 import { departedOf, standingOf } from "../../ring/ring.ts";
 import { endpoint, json } from "../../rpc/endpoint.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
-import { pause } from "../../scheduling.ts";
+import { sleep } from "../../scheduling.ts";
 
 /**
  * Detects databases that were restored from a copy older than the last tombstone GC round. Their rows may
@@ -344,7 +344,7 @@ export class ObsoleteCopies {
     const { timers, setCopiesAside } = this.#parts;
     this.#isQuarantining = true;
     while (this.#obsolete.includes("data") && !(await this.#isRefillConfirmed()))
-      await pause(CONFIRM_RETRY_MS, timers);
+      await sleep(CONFIRM_RETRY_MS, timers);
     this.#isQuarantining = false;
     // Most likely the whole volume was restored. Then the ring store has forgotten what it promised.
     const ring = this.#obsolete.includes("data") ? (["ring"] as const) : [];

@@ -2,6 +2,8 @@ import { expect } from "chai";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { Sweep, Swept } from "../../../../../node/core/ports/node-store.ts";
 import { Sweeps } from "../../../../../node/core/repair/expiry.ts";
+import type { World } from "../../../../../node/core/ports/runtime.ts";
+import { Throttle } from "../../../../../node/core/scheduling.ts";
 import { idleWorld } from "../rpc/rpc-fixtures.ts";
 
 const MINUTE_MS = 60_000;
@@ -11,11 +13,10 @@ function sweeping(startMs = 10 * MINUTE_MS + 20_000) {
   const asked: Sweep[] = [];
   const events: CoreEvent[] = [];
   const due: { atMs: number; run: () => void }[] = [];
-  const rig = { nowMs: startMs, isSure: true, earlyMs: 0, writeAgeMs: 0, answers: [] as Swept[] };
-  const sweeps = new Sweeps({
+  const rig = { nowMs: startMs, isSure: true, earlyMs: 0, stepMs: 0, answers: [] as Swept[] };
+  const runtime: World = {
     ...idleWorld,
     clock: { monotonicMs: () => rig.nowMs, wallMs: () => 0 },
-    clusterClock: { nowMs: () => rig.nowMs, isSure: () => rig.isSure },
     timers: {
       after: (delayMs, run) => {
         due.push({ atMs: rig.nowMs + Math.max(1, delayMs - rig.earlyMs), run });
@@ -23,13 +24,20 @@ function sweeping(startMs = 10 * MINUTE_MS + 20_000) {
       },
       soon: (run) => run(),
     },
+  };
+  const throttle = new Throttle(runtime);
+  const sweeps = new Sweeps({
+    ...runtime,
+    throttle,
+    clusterClock: { nowMs: () => rig.nowMs, isSure: () => rig.isSure },
     observer: { event: (event) => void events.push(event) },
     store: {
       sweep: async (sweep) => {
         asked.push(sweep);
+        rig.nowMs += rig.stepMs;
+        throttle.recordRequest();
         return rig.answers.shift() ?? { status: "swept", removed: [], isDone: true };
       },
-      oldestWriteAgeMs: () => rig.writeAgeMs,
     },
   });
   const pass = async (ms: number): Promise<void> => {
@@ -42,7 +50,7 @@ function sweeping(startMs = 10 * MINUTE_MS + 20_000) {
       rig.nowMs = Math.max(rig.nowMs, atMs);
       run();
     }
-    rig.nowMs = untilMs;
+    rig.nowMs = Math.max(rig.nowMs, untilMs);
   };
   sweeps.start();
   return { rig, sweeps, asked, events, pass };
@@ -79,17 +87,17 @@ describe("sweeps", () => {
 
   it("rest on a busy node, but not for so long that they fall behind", async () => {
     const { rig, asked, pass } = sweeping(11 * MINUTE_MS - 1);
-    rig.writeAgeMs = 250;
-    rig.answers = Array.from({ length: 400 }, () => ({ status: "swept", removed: [], isDone: false }));
+    rig.stepMs = 500;
+    rig.answers = Array.from({ length: 40 }, () => ({ status: "swept", removed: [], isDone: false }));
     await pass(10_000);
     expect(asked).to.have.length(10);
     await pass(10_000);
-    expect(asked).to.have.length(401);
+    expect(asked).to.have.length(41);
   });
 
   it("take the next minute too if it begins before they are done", async () => {
     const { rig, asked, pass } = sweeping(11 * MINUTE_MS - 1);
-    rig.writeAgeMs = 250;
+    rig.stepMs = 500;
     await pass(1);
     // The process stands still during the rest.
     rig.nowMs += MINUTE_MS;

@@ -19,6 +19,7 @@ import {
   type StaleRing,
 } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import type { Rpc } from "../../../../../node/core/rpc/rpc.ts";
+import { Throttle } from "../../../../../node/core/scheduling.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { StoreClient } from "../../../../../node/core/storage/client.ts";
 import { ReplicaReader } from "../../../../../node/core/storage/reader/reader.ts";
@@ -62,6 +63,7 @@ export class HandoffRig extends VirtualTime {
   readonly corruptRows: Uint8Array[] = [];
   readonly store: StoreClient;
   readonly handoff: HintedHandoff;
+  readonly throttle: Throttle;
   /** True: messages to the writer wait. */
   writerHangs = false;
   readonly #rpc: Rpc;
@@ -104,7 +106,9 @@ export class HandoffRig extends VirtualTime {
       isConnected: (peer: NodeId) => this.connected.has(peer),
     };
     this.#rpc = createRpc({ transport, clock, timers, observer, random });
+    this.throttle = new Throttle({ clock, timers });
     this.handoff = new HintedHandoff({
+      throttle: this.throttle,
       self: nodeId(0),
       ring: {
         current: () => this.#ring,

@@ -2,7 +2,6 @@ import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { keepersOf, routesOf } from "../../../../../node/core/ring/preference-list.ts";
 import { partitionOf, type Ring } from "../../../../../node/core/ring/ring.ts";
-import { pauseAfterMs } from "../../../../../node/core/scheduling.ts";
 import { compareBytes } from "../../../../../node/core/version/record.ts";
 import { join, leave } from "../reconfig/change-scenes.ts";
 import { changed, stepped } from "../reconfig/changed-rings.ts";
@@ -10,7 +9,7 @@ import { member, membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
 import { keyNamed } from "../storage/sample-writes.ts";
 import { HandoffRig, INTERVAL_MS, type SentHint } from "./handoff-rig.ts";
 
-const PAUSE_MS_MAX = pauseAfterMs(Infinity);
+const PAUSE_MS_MAX = 5_000;
 const SELF = nodeId(0);
 const before = ringOf({ members: membersOf(8) });
 const { transfer, ended } = changed(before, join(member(8), member(9)));

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { HANDOFF } from "../../../../../node/core/scheduling.ts";
+import { HANDOFF } from "../../../../../node/core/repair/hinted-handoff.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { membersOf, nodeId } from "../reconfig/made-ring.ts";
 import { keyNamed } from "../storage/sample-writes.ts";

@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import { NO_OWNER } from "../../../../../node/core/ports/node-store.ts";
-import { HANDOFF, pauseAfterMs, STORED_WAIT_MS_MAX } from "../../../../../node/core/scheduling.ts";
+import { HANDOFF } from "../../../../../node/core/repair/hinted-handoff.ts";
+import { WRITE_TIMEOUT_MS } from "../../../../../node/core/storage/timeouts.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { nodeId } from "../reconfig/made-ring.ts";
 import { emptyImage } from "../storage/memory-database.ts";
@@ -9,7 +10,7 @@ import { HandoffRig, INTERVAL_MS, type SentHint, STAND_IN_RING } from "./handoff
 
 const OWNER = nodeId(1);
 const OTHER = nodeId(2);
-const PAUSE_MS_MAX = pauseAfterMs(Infinity);
+const PAUSE_MS_MAX = 5_000;
 const STRANGER = nodeId(99);
 
 function valuesOf({ body }: SentHint): string[] {
@@ -135,7 +136,7 @@ describe("HintedHandoff", () => {
     expect(eventsOf(rig, "handoff_interrupted")).to.deep.equal([]);
   });
 
-  it("delivers in batches, the next one only when the last one is answered, pausing in between", async () => {
+  it("delivers in batches, the next one only when the last one is answered, pausing if the node has clients", async () => {
     rig = new HandoffRig(4);
     for (let i = 0; i < 10; i++) await rig.keep(`key-${i}`, "v", OWNER);
     rig.connect(OWNER);
@@ -146,6 +147,7 @@ describe("HintedHandoff", () => {
       sizes.push(batch.length);
       await rig.advance(100);
       expect(await rig.sent(), "one batch at a time").to.deep.equal([]);
+      rig.throttle.recordRequest();
       for (const hint of batch) await rig.answer(hint);
       expect(await rig.sent(), "no pause").to.deep.equal([]);
       await rig.advance(PAUSE_MS_MAX);
@@ -281,7 +283,7 @@ describe("HintedHandoff", () => {
     const [first] = await rig.sent();
     rig.writerHangs = true;
     await rig.answer(first!);
-    await rig.advance(STORED_WAIT_MS_MAX);
+    await rig.advance(WRITE_TIMEOUT_MS);
     expect(eventsOf(rig, "hints_sent")[0]).to.deep.include({ fates: ["not_forgotten"] });
     rig.writerHangs = false;
     await rig.advance(INTERVAL_MS - 500);
@@ -310,7 +312,7 @@ describe("HintedHandoff", () => {
     rig.connect(OWNER);
     await rig.advance(1_000);
     expect(await rig.sent()).to.have.length(0);
-    await rig.advance(STORED_WAIT_MS_MAX);
+    await rig.advance(WRITE_TIMEOUT_MS);
     expect(await rig.sent()).to.have.length(1);
   });
 });

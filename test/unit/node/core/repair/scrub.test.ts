@@ -1,7 +1,9 @@
 import { expect } from "chai";
+import { nodeTimers, wallClock } from "../../../../../node/adapters/runtime.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { MerkleStore, VerifyQuery, VerifyRead } from "../../../../../node/core/ports/replica-store.ts";
 import { Scrub } from "../../../../../node/core/repair/scrub.ts";
+import { Throttle } from "../../../../../node/core/scheduling.ts";
 import { idleWorld } from "../rpc/rpc-fixtures.ts";
 
 const HOUR_MS = 3_600_000;
@@ -15,7 +17,6 @@ class ScrubRig {
   readonly corrupt: Uint8Array[] = [];
   readonly events: CoreEvent[] = [];
   answer: (query: VerifyQuery) => VerifyRead = () => read({});
-  oldestWriteAgeMs = 0;
   random = 128;
   nowMs = 0;
   #timer: { atMs: number; run: () => void } | undefined;
@@ -45,7 +46,7 @@ class ScrubRig {
     const scrub = new Scrub({
       ...idleWorld,
       merkle: merkle as MerkleStore,
-      store: { oldestWriteAgeMs: () => this.oldestWriteAgeMs },
+      throttle: new Throttle({ clock: wallClock, timers: nodeTimers }),
       scrubIntervalMs: HOUR_MS,
       clock: { monotonicMs: () => this.nowMs, wallMs: () => 0 },
       timers: {
@@ -140,13 +141,5 @@ describe("the scrub", () => {
     rig.random = 7;
     await rig.steps(4);
     expect(rig.asked.map(({ after }) => after)).to.deep.equal(["128", "128", "7", "128"]);
-  });
-
-  it("steps aside while clients' writes wait, but goes on", async () => {
-    const rig = new ScrubRig();
-    rig.answer = ({ after }) => read({ next: new Uint8Array(16).fill(after?.[0] ?? 0, 0, 1) });
-    rig.oldestWriteAgeMs = 1_000;
-    await rig.steps(3);
-    expect(rig.asked[2]!.atMs - rig.asked[1]!.atMs).to.equal(4_000);
   });
 });

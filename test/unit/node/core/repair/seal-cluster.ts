@@ -5,6 +5,7 @@ import { preferenceLists } from "../../../../../node/core/ring/preference-list.t
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import { KIND } from "../../../../../node/core/rpc/messages.ts";
 import type { Rpc } from "../../../../../node/core/rpc/rpc.ts";
+import { Throttle } from "../../../../../node/core/scheduling.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
 import { createRpc, idleWorld } from "../rpc/rpc-fixtures.ts";
@@ -75,6 +76,7 @@ export class SealNode {
       random,
     });
     this.seals = new Seals({
+      throttle: new Throttle({ clock, timers }),
       self: this.id,
       ring: {
         current: () => cluster.ring,

@@ -4,6 +4,7 @@ import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { HintQuery } from "../../../../../node/core/ports/node-store.ts";
 import type { Stored } from "../../../../../node/core/ports/replica-store.ts";
 import type { PageRead } from "../../../../../node/core/ports/scan.ts";
+import { Throttle } from "../../../../../node/core/scheduling.ts";
 import { PacedPages, StoreClient } from "../../../../../node/core/storage/client.ts";
 import {
   bulkAnswerShapes,
@@ -304,12 +305,18 @@ describe("parts of scans", () => {
     let nowMs = 0;
     const asked: ((read: PageRead) => void)[] = [];
     const rests: { afterMs: number; run: () => void }[] = [];
-    const pages = new PacedPages({
-      clock: { monotonicMs: () => nowMs, wallMs: () => 0 },
+    const clock = { monotonicMs: () => nowMs, wallMs: () => 0 };
+    const throttle = new Throttle({
+      clock,
       timers: {
         after: (afterMs, run) => (rests.push({ afterMs, run }), () => undefined),
         soon: () => undefined,
       },
+    });
+    throttle.recordRequest();
+    const pages = new PacedPages({
+      clock,
+      throttle,
       store: { readPage: () => new Promise((resolve) => asked.push(resolve)) },
     });
     const answers: string[] = [];

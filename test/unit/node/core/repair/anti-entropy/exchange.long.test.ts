@@ -3,8 +3,8 @@ import type { ExchangeReport } from "../../../../../../node/core/repair/anti-ent
 import { answerShapes } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
 import { decodeEnvelope, encodeResponse, KIND } from "../../../../../../node/core/rpc/messages.ts";
 import { REPLICATE } from "../../../../../../node/core/rpc/replica-endpoints.ts";
-import { STORED_WAIT_MS_MAX } from "../../../../../../node/core/scheduling.ts";
 import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
+import { WRITE_TIMEOUT_MS } from "../../../../../../node/core/storage/timeouts.ts";
 import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { compareBytes } from "../../../../../../node/core/version/record.ts";
 import { membersOf, ringOf } from "../../reconfig/made-ring.ts";
@@ -336,7 +336,7 @@ describe("an exchange", () => {
     await copy(cluster, a, b, ["x"]);
     b.writerHangs = true;
     const [rebuilding] = await cluster.compareNow(b, 600_000);
-    expect(rebuilding!.durationMs).to.be.greaterThan(STORED_WAIT_MS_MAX);
+    expect(rebuilding!.durationMs).to.be.greaterThan(WRITE_TIMEOUT_MS);
     expect(rebuilding!.outcome).to.equal("failed");
   });
 

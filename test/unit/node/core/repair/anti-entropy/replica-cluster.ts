@@ -13,6 +13,7 @@ import {
 import type { Ring } from "../../../../../../node/core/ring/ring.ts";
 import { KIND } from "../../../../../../node/core/rpc/messages.ts";
 import type { Rpc } from "../../../../../../node/core/rpc/rpc.ts";
+import { Throttle } from "../../../../../../node/core/scheduling.ts";
 import { defaultSettings } from "../../../../../../node/core/settings.ts";
 import { StoreClient } from "../../../../../../node/core/storage/client.ts";
 import { ReplicaReader } from "../../../../../../node/core/storage/reader/reader.ts";
@@ -182,6 +183,7 @@ export class ReplicaNode {
     };
     this.rpc = createRpc({ transport, clock, timers, observer, random });
     this.antiEntropy = new AntiEntropy({
+      throttle: new Throttle({ clock, timers }),
       self: this.id,
       ring: this.ringState,
       merkle: this.store,

@@ -4,6 +4,7 @@ import { MisplacedCopies } from "../../../../../../node/core/repair/rebalance/cl
 import { ChangeDriver } from "../../../../../../node/core/repair/rebalance/driver.ts";
 import { Transfer } from "../../../../../../node/core/repair/rebalance/transfer.ts";
 import type { Ring } from "../../../../../../node/core/ring/ring.ts";
+import { Throttle } from "../../../../../../node/core/scheduling.ts";
 import { defaultSettings } from "../../../../../../node/core/settings.ts";
 import { RecordCache } from "../../../../../../node/core/storage/cache.ts";
 import { membersOf, ringOf, storeOf } from "../../reconfig/made-ring.ts";
@@ -46,6 +47,7 @@ export class TransferNode {
       ring: node.ringState,
       merkle: node.store,
       store: this.cache,
+      throttle: new Throttle({ clock, timers }),
       clock,
       timers,
       random,

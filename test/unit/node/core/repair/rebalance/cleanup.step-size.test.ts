@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { ROWS_PER_DROP_MAX } from "../../../../node/core/ports/node-store.ts";
-import { ROWS_PER_DROP_MIN, rowsOfNextDrop } from "../../../../node/core/scheduling.ts";
+import { ROWS_PER_DROP_MAX } from "../../../../../../node/core/ports/node-store.ts";
+import { ROWS_PER_DROP_MIN, rowsOfNextDrop } from "../../../../../../node/core/repair/rebalance/cleanup.ts";
 
 describe("how many rows a command removes", () => {
   it("is more after a quick one, fewer after a slow one, within bounds", () => {

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { pauseBetweenMs, untilNextMs } from "../../../../node/core/scheduling.ts";
+import { untilNextMs } from "../../../../../../node/core/repair/anti-entropy/scheduler.ts";
 
 const outcomes = fc.constantFrom(
   "equal" as const,
@@ -10,20 +10,6 @@ const outcomes = fc.constantFrom(
 );
 
 describe("the pace of exchanges", () => {
-  it("leaves two thirds of the time to others, and more while clients' writes wait for the disk", () => {
-    expect(pauseBetweenMs(100, 0)).to.equal(200);
-    expect(pauseBetweenMs(100, 50)).to.equal(400);
-    expect(pauseBetweenMs(0, 0)).to.equal(0);
-  });
-
-  it("starves under no load: a pause has an end", () => {
-    fc.assert(
-      fc.property(fc.nat(), fc.nat(), (stepMs, ageMs) => {
-        expect(pauseBetweenMs(stepMs, ageMs)).to.be.within(0, 5_000);
-      }),
-    );
-  });
-
   it("waits an interval where all is equal, a tenth more or less", () => {
     const next = (chance: number) =>
       untilNextMs({ outcome: "equal", inARow: 9 }, { intervalMs: 60_000, chance });

@@ -1,0 +1,32 @@
+import type { Stored } from "../ports/replica-store.ts";
+import type { Timers } from "../ports/runtime.ts";
+import { withTimeout } from "../scheduling.ts";
+
+/**
+ * How long background work waits for the writer, so that a hung disk does not block it forever. Client requests
+ * have their own deadline instead.
+ */
+export const WRITE_TIMEOUT_MS = 30_000;
+export const WRITE_TIMED_OUT = `this node's disk has not finished a write in ${WRITE_TIMEOUT_MS / 1_000} s: check whether it hangs`;
+const READ_TIMEOUT_MS = 10_000;
+const READ_TIMED_OUT = `this node's disk did not answer in ${READ_TIMEOUT_MS / 1_000} s: check whether it hangs, then retry`;
+
+/** The result of a write, or `storage_lost` after WRITE_TIMEOUT_MS. The write may still reach the disk. */
+export function storedWithin(stored: Promise<Stored>, timers: Timers): Promise<Stored> {
+  return withTimeout(stored, WRITE_TIMEOUT_MS, timers, {
+    ok: false,
+    code: "storage_lost",
+    message: WRITE_TIMED_OUT,
+  } as const);
+}
+
+/** The result of a read, or `failed` after READ_TIMEOUT_MS. */
+export function readInTime<T>(
+  reading: Promise<T>,
+  timers: Pick<Timers, "after">,
+): Promise<T | { readonly status: "failed"; readonly message: string }> {
+  return withTimeout(reading, READ_TIMEOUT_MS, timers, {
+    status: "failed",
+    message: READ_TIMED_OUT,
+  } as const);
+}
