@@ -5,7 +5,7 @@ import { SHARED, storageFiles } from "./data-dir.ts";
 import { serveThread } from "./worker.ts";
 
 /** The thread that keeps both write-ahead logs short. It also says how much of data.db is free. */
-export interface CheckpointThreadData {
+interface CheckpointThreadData {
   readonly dataDir: string;
   readonly pagesMin: number;
   /** Of data.db and hints.db. They stay open until all threads have ended. */

@@ -12,7 +12,7 @@ import { openConnection } from "./schema.ts";
  * Each look makes one small step. Hints may fill a volume, and after their delivery other writes need that
  * space. A batch that writes to the same file waits for a step, as it would for another commit.
  */
-export interface CheckpointerOptions {
+interface CheckpointerOptions {
   readonly path: string;
   /** Of the same file. It must stay open as long as any connection: closing it drops the process's locks. */
   readonly descriptor: number;

@@ -12,7 +12,7 @@ import type { CancelTimer, Clock, Timers } from "../../core/ports/runtime.ts";
  * data.db never shrinks, but it uses free pages again. So they count as free. Otherwise a disk that is full
  * of sessions would stay full when they have expired. The logs still need some space of the volume itself.
  */
-export interface WatermarkOptions {
+interface WatermarkOptions {
   readonly dataDir: string;
   readonly ballastPath: string;
   readonly ballastBytes: number;
@@ -160,7 +160,7 @@ function ignoreUnlessUnexpected(error: unknown): void {
  */
 const CHUNK_BYTES = 1024 * 1024;
 
-export async function layBallast(path: string, bytes: number): Promise<void> {
+async function layBallast(path: string, bytes: number): Promise<void> {
   const present = await stat(path).then(
     ({ size }) => size,
     () => 0,
@@ -177,7 +177,7 @@ export async function layBallast(path: string, bytes: number): Promise<void> {
   }
 }
 
-export async function dropBallast(path: string): Promise<void> {
+async function dropBallast(path: string): Promise<void> {
   await rm(path, { force: true });
 }
 

@@ -6,7 +6,7 @@ import { SqliteDatabase } from "./database.ts";
 import { PortPipe, serveThread } from "./worker.ts";
 
 /** A thread that reads committed rows on connections of its own, so that no get waits for an fsync. */
-export interface ReaderThreadData {
+interface ReaderThreadData {
   readonly dataDir: string;
   readonly cacheBytes: number;
   readonly port: MessagePort;

@@ -90,7 +90,7 @@ const CREATE = `
 `;
 
 /** Creates the schema in an empty file. Throws DatabaseFailure if this release cannot use the file. */
-export function prepareSchema(connection: Sqlite.Database, file: string): void {
+function prepareSchema(connection: Sqlite.Database, file: string): void {
   if (isEmpty(connection)) connection.transaction(() => connection.exec(CREATE)).exclusive();
   else {
     checkSchema(connection, file);
@@ -118,7 +118,7 @@ export function renewTable(
 }
 
 /** Throws DatabaseFailure, for the same reason. */
-export function checkSchema(connection: Sqlite.Database, file: string): void {
+function checkSchema(connection: Sqlite.Database, file: string): void {
   if (numberOf(connection, "application_id") !== APPLICATION_ID) {
     throw new DatabaseFailure(
       "not_writable",

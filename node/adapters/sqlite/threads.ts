@@ -53,7 +53,7 @@ export interface Storage {
   close(): Promise<void>;
 }
 
-export interface StorageStats {
+interface StorageStats {
   readonly dataRows: number;
   /** Deleted keys in data.db, as counted in the last few seconds. */
   readonly tombstones: number;

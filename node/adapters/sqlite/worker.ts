@@ -18,7 +18,7 @@ export interface StorageThread {
   close(): Promise<void>;
 }
 
-export interface StartThread {
+interface StartThread {
   readonly name: string;
   readonly script: URL;
   /** Passed to the thread as workerData, beside `port`. */
@@ -79,21 +79,21 @@ function opened(worker: Worker, name: string): Promise<ThreadFacts> {
  * The thread's own side of every storage thread. It opens its files, reports success or the reason of a
  * failure, and closes when told. Later errors are not caught: if its state is unknown, the process must end.
  */
-export type ThreadOpened =
+type ThreadOpened =
   | { readonly kind: "ready"; readonly facts: ThreadFacts }
   | { readonly kind: "failed"; readonly code: string; readonly message: string };
 
 /** What a thread found when it opened its files. Only the writer reports any facts. */
-export interface ThreadFacts {
+interface ThreadFacts {
   readonly rows?: RowCounts;
   /** Bytes in use in hints.db. */
   readonly hintBytes?: number;
   readonly opened?: OpenedStore;
 }
 
-export const CLOSE = "close";
+const CLOSE = "close";
 
-export interface ServedThread {
+interface ServedThread {
   readonly facts: ThreadFacts;
   close(): void;
 }

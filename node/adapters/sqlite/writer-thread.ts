@@ -7,7 +7,7 @@ import { SqliteDatabase } from "./database.ts";
 import { PortPipe, serveThread } from "./worker.ts";
 
 /** The only thread that writes. It moves messages. core/storage cuts the batches and acknowledges them. */
-export interface WriterThreadData {
+interface WriterThreadData {
   readonly dataDir: string;
   readonly cacheBytes: number;
   readonly fileBytesMax: number | undefined;

@@ -1,6 +1,6 @@
 import { isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
-import type { Merged, Stored } from "../ports/replica-store.ts";
+import type { Merged, Stored, StoreError } from "../ports/replica-store.ts";
 import { type BucketSettings, isRedisBucket } from "../ring/ring.ts";
 import { decodeRecord, encodeCoverage } from "../version/codec.ts";
 import {
@@ -328,7 +328,7 @@ async function rememberOthers(
   if (others.length > 0) ownerMarks.remember(others, kept);
 }
 
-function refused(merged: Extract<Merged, { ok: false }>): Failure {
+function refused(merged: StoreError): Failure {
   if (merged.code === "storage_lost")
     return { ...failure("storage_failed", merged.message), maybeApplied: true };
   if (merged.code === "hints_full" || merged.code === "too_late")

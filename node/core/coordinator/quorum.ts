@@ -29,7 +29,7 @@ export interface QuorumOverrides {
   readonly pw: number | undefined;
 }
 
-export type ResolvedQuorum =
+type ResolvedQuorum =
   { readonly ok: true; readonly quorum: Quorum } | { readonly ok: false; readonly message: string };
 
 /**

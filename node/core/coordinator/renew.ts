@@ -53,7 +53,7 @@ export async function coordinateRenewal(
 /** Share of the time to live that a renewal adds, so that the next ones need not write. */
 const RESERVE = 1 / 16;
 
-export function earliestOf(siblings: readonly Pick<ShownSibling, "lifetime">[]): number {
+function earliestOf(siblings: readonly Pick<ShownSibling, "lifetime">[]): number {
   return siblings.reduce((earliest, { lifetime }) => Math.min(earliest, lifetime.expiresAtMs), Infinity);
 }
 

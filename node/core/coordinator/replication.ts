@@ -16,7 +16,7 @@ import {
 import { belongsTo, type Copy, matchCopies, WriteTally } from "./quorum.ts";
 import type { QuorumMember } from "./sloppy-quorum.ts";
 
-export interface ReplicatedWrite {
+interface ReplicatedWrite {
   readonly record: Uint8Array;
   readonly durable: Promise<Stored>;
   /** The first N healthy nodes. While a ring change moves copies, those of both sets of owners. */
@@ -289,7 +289,7 @@ export class OwnerMarks {
   }
 }
 
-export interface KeptWrite {
+interface KeptWrite {
   readonly position: Uint8Array;
   readonly record: Uint8Array;
   /** True if this node keeps the copy for another node. */

@@ -186,7 +186,7 @@ function tooFewOwners({ quorum: { r } }: RequestPlan): Failure {
 export type PageParts = CoordinatorParts & { readonly pages: PageStore };
 
 /** What is read: positions > `after` and <= `through`. */
-export interface PageSpan extends Pick<PageQuery, "bucket" | "prefix"> {
+interface PageSpan extends Pick<PageQuery, "bucket" | "prefix"> {
   readonly after: Uint8Array;
   readonly through: Uint8Array;
   readonly content: Exclude<PageContent, "digests">;
@@ -213,7 +213,7 @@ const BYTES_MAX = 1024 * 1024;
  * asked. Stand-ins do not count: they know only what they were given, and a list must not miss keys in
  * silence. `complete`: R owners have answered up to there. It is `after` if the first partition has too few.
  */
-export async function askOwners(
+async function askOwners(
   span: PageSpan,
   plan: RequestPlan,
   parts: PageParts,

@@ -28,7 +28,7 @@ export interface QuorumMember {
   readonly standsInFor: NodeId | undefined;
 }
 
-export interface SloppyQuorumInput {
+interface SloppyQuorumInput {
   readonly list: PreferenceList;
   readonly isHealthy: (node: NodeId) => boolean;
   /** Failure domain of a member, empty if it has none. Without this function all nodes count as one zone. */
@@ -73,7 +73,7 @@ export function writeTargets(
   return [...targets, ...standIns({ list: sets[1]!, ...health }).filter(isNew)];
 }
 
-export interface WriteAvailability {
+interface WriteAvailability {
   /** The default W, limited to the size of the largest replica set. */
   readonly w: number;
   /** Partitions in which a put with the default quorum fails. */

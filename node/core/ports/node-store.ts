@@ -1,7 +1,7 @@
 import type { NodeId } from "../node-id.ts";
 import type { SealedRow, WatchMark } from "../version/gc.ts";
 import type { IdentityStore } from "./database.ts";
-import type { CacheableStore, MerkleStore, RowDigest, Stored } from "./replica-store.ts";
+import type { CacheableStore, MerkleStore, ReadError, RowDigest, Stored } from "./replica-store.ts";
 import type { PageQuery, PageRead } from "./scan.ts";
 
 /**
@@ -82,7 +82,7 @@ export type HintBatch =
       /** The `after` of the next batch; undefined if this was the last one. */
       readonly next: Uint8Array | undefined;
     }
-  | { readonly status: "failed"; readonly message: string };
+  | ReadError;
 
 export interface KeptHint {
   readonly position: Uint8Array;
@@ -171,9 +171,7 @@ export type Swept =
       /** False if more rows are due. */
       readonly isDone: boolean;
     }
-  | Failed;
-
-type Failed = { readonly status: "failed"; readonly message: string };
+  | ReadError;
 
 export interface SealableQuery {
   /** Only positions > `after`. */
@@ -193,7 +191,7 @@ export type SealableRead =
       /** The `after` of the next call; undefined if these were the last. */
       readonly next: Uint8Array | undefined;
     }
-  | Failed;
+  | ReadError;
 
 export interface SealedQuestion {
   readonly rows: readonly SealedRow[];
@@ -208,7 +206,7 @@ export type SealedAnswer =
       readonly covered: readonly boolean[];
       readonly mark: WatchMark;
     }
-  | Failed;
+  | ReadError;
 
 export type Sealing =
   | {
@@ -218,4 +216,4 @@ export type Sealing =
       /** Rows of data.db that now have fewer entries. */
       readonly pruned: number;
     }
-  | Failed;
+  | ReadError;

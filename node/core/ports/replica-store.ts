@@ -109,10 +109,21 @@ export type StoreFailureCode =
   /** The hint was damaged, and its owner was removed from it (HintStore.mendHint). */
   | "hint_lost";
 
+/** A write that the store rejected, or could not complete. */
+export interface StoreError {
+  readonly ok: false;
+  readonly code: StoreFailureCode;
+  readonly message: string;
+}
+
+/** A query that the store could not answer. Callers treat all causes alike, so it has no code. */
+export interface ReadError {
+  readonly status: "failed";
+  readonly message: string;
+}
+
 /** The record as it will be committed, handed out early so that peers fsync at the same time. */
-export type Merged =
-  | { readonly ok: true; readonly record: Uint8Array; readonly dot: Dot }
-  | { readonly ok: false; readonly code: StoreFailureCode; readonly message: string };
+export type Merged = { readonly ok: true; readonly record: Uint8Array; readonly dot: Dot } | StoreError;
 
 /** Whether the write is on stable storage. */
 export type Stored =
@@ -121,7 +132,7 @@ export type Stored =
       /** The point that the store had reached, for recovery/. Absent if no store was asked. */
       readonly at?: StorePoint;
     }
-  | { readonly ok: false; readonly code: StoreFailureCode; readonly message: string };
+  | StoreError;
 
 export type ReplicaRead =
   | {
@@ -139,7 +150,7 @@ export type ReplicaRead =
   | { readonly status: "not_found"; readonly recovering?: true }
   /** The row failed its check. It is never served, and does not count towards R. */
   | { readonly status: "corrupt" }
-  | { readonly status: "failed"; readonly message: string };
+  | ReadError;
 
 /**
  * This node's own copies as anti-entropy sees them (Dynamo §4.7): hashes over ranges of the hash space, and
@@ -185,8 +196,6 @@ export const LEAF_COUNT = 2 ** LEAF_BITS;
 /** Most leaves that one call reads. */
 export const LEAVES_PER_READ_MAX = 1_024;
 
-type Failed = { readonly status: "failed"; readonly message: string };
-
 export interface PartitionSummary {
   /** 16 bytes. */
   readonly root: Uint8Array;
@@ -194,7 +203,7 @@ export interface PartitionSummary {
 }
 
 export type RootsRead =
-  { readonly status: "read"; readonly partitions: readonly PartitionSummary[] } | Failed;
+  { readonly status: "read"; readonly partitions: readonly PartitionSummary[] } | ReadError;
 
 export interface LeafRange {
   /** 0 … LEAF_COUNT - 1. */
@@ -219,7 +228,7 @@ export type LeavesRead =
        */
       readonly rootsWrong: readonly number[];
     }
-  | Failed;
+  | ReadError;
 
 export interface LeafRowsQuery {
   /** Ascending, at most LEAVES_PER_READ_MAX. */
@@ -241,7 +250,7 @@ export type LeafRowsRead =
       /** The `after` of the next call; undefined if these were the last. */
       readonly next: Uint8Array | undefined;
     }
-  | Failed;
+  | ReadError;
 
 export interface RecordsQuery {
   readonly positions: readonly Uint8Array[];
@@ -263,7 +272,7 @@ export type RecordsRead =
       /** Positions of rows that failed their check. */
       readonly corrupt: readonly Uint8Array[];
     }
-  | Failed;
+  | ReadError;
 
 export interface VerifyQuery {
   /** Only positions > `after`; from the start of the hash space if undefined. */
@@ -284,4 +293,4 @@ export type VerifyRead =
       /** The `after` of the next call; undefined at the end of the hash space. */
       readonly next: Uint8Array | undefined;
     }
-  | Failed;
+  | ReadError;

@@ -14,7 +14,7 @@ import { SWEEP_DELAY_MS } from "../version/record.ts";
  * A node forgets later than it hides: a minute later, and only if it is sure of the time. So no clock that is
  * a little ahead takes a record away while another node still shows what the record has replaced.
  */
-export interface SweepsParts extends World {
+interface SweepsParts extends World {
   readonly clusterClock: { nowMs(): number; isSure(): boolean };
   /** It must go through this node's cache, if there is one. */
   readonly store: SweepStore;

@@ -182,7 +182,7 @@ export class HintedHandoff {
       const kind = this.#isOrphaning(owner) ? "orphans_sent" : "hints_sent";
       if (fates.length > 0) this.#parts.observer.event({ kind, peerId: owner, fates, durationMs });
       state.after = batch.next;
-      if (count(deliveries, round) > 0) state.failures = 0;
+      if (recordDeliveries(deliveries, round) > 0) state.failures = 0;
       if (round.waitsFor.size > 0) state.displacedSoFar = true;
       if (!mayGoOn(fates)) return this.#interrupted(owner, state, round);
       if (batch.next === undefined) {
@@ -279,7 +279,7 @@ export class HintedHandoff {
 const TOLD_MAX = 8;
 
 /** Returns how many were delivered. */
-function count(deliveries: readonly Delivery[], round: Round): number {
+function recordDeliveries(deliveries: readonly Delivery[], round: Round): number {
   const delivered = deliveries.filter(({ fate }) => fate === "delivered").length;
   round.delivered += delivered;
   for (const { waitsFor } of deliveries) for (const node of waitsFor) round.waitsFor.add(node);

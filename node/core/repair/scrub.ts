@@ -33,7 +33,7 @@ import { pullRecords, type RecordMovesParts } from "./anti-entropy/sync.ts";
  * If a place cannot be read twice, the scrub goes on at another random place. Once an hour at most, the
  * writer is asked to read such a place too. If an index has rotted, the writer builds it again.
  */
-export interface ScrubParts extends World {
+interface ScrubParts extends World {
   readonly merkle: MerkleStore;
   readonly throttle: Throttle;
   readonly scrubIntervalMs: number;
@@ -132,7 +132,7 @@ function placeOf(position: Uint8Array): number {
  * no co-owner has the row, the row is lost here, and that is reported. If a co-owner does not answer, it is
  * asked again later.
  */
-export interface CorruptRowsParts extends PeerQuestionsParts, RecordMovesParts {
+interface CorruptRowsParts extends PeerQuestionsParts, RecordMovesParts {
   readonly ring: RingState;
 }
 

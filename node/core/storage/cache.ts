@@ -224,7 +224,7 @@ function placeOf(p: Uint8Array): string {
  * What the record cache keeps of one key. It has few and small objects, because the garbage collector lets
  * the heap grow in proportion. All of it is copied: a view would keep a reader's whole message in memory.
  */
-export interface CacheEntry {
+interface CacheEntry {
   /** These three are Latin-1 (codec/bytes.ts). */
   readonly bucket: string;
   readonly key: string;
@@ -252,7 +252,7 @@ export function entryOf({ bucket, key }: ReplicaQuery, { digest, record }: Found
 }
 
 /** The memory that the entry takes, in bytes. */
-export function costOf({ bucket, key, known }: CacheEntry): number {
+function costOf({ bucket, key, known }: CacheEntry): number {
   const recordBytes = known === undefined ? 0 : KNOWN_BYTES + known.bytes.length;
   return ENTRY_BYTES + bucket.length + key.length + recordBytes;
 }

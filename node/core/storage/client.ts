@@ -1,7 +1,7 @@
 import { decode, type Shape, type StorePoint } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
-import { type KeptIdentity, type OpenedStore, type SealClock } from "../ports/database.ts";
+import type { KeptIdentity, OpenedStore, SealClock } from "../ports/database.ts";
 import type { CoreEvent, Observer } from "../ports/events.ts";
 import type {
   DeliveredHint,
@@ -28,13 +28,14 @@ import type {
   LeavesRead,
   Merged,
   MissedByOwners,
+  ReadError,
   RecordsQuery,
   RecordsRead,
   ReplicaQuery,
   ReplicaRead,
   RootsRead,
   Stored,
-  StoreFailureCode,
+  StoreError,
   VerifyQuery,
   VerifyRead,
 } from "../ports/replica-store.ts";
@@ -70,7 +71,7 @@ import { storedWithin } from "./timeouts.ts";
  * the readers, and answers come back as values. If the disk is full, writes are refused here, before they
  * cost anything. What the storage threads report becomes events here.
  */
-export interface StoreClientParts extends Pick<World, "clock" | "timers" | "observer"> {
+interface StoreClientParts extends Pick<World, "clock" | "timers" | "observer"> {
   readonly writer: MessagePipe;
   /** One end per reader thread; at least one. */
   readonly readers: readonly MessagePipe[];
@@ -83,7 +84,7 @@ export interface StoreClientParts extends Pick<World, "clock" | "timers" | "obse
   readonly opened: OpenedStore;
 }
 
-export interface StoreClientLimits {
+interface StoreClientLimits {
   readonly writes: WriteLaneLimits;
   readonly reads: ReadLaneLimits;
 }
@@ -93,16 +94,10 @@ export const defaultStoreClientLimits: StoreClientLimits = {
   reads: { queriesMax: 16_384, messagesPerReaderMax: 2, bulkWaitMsMax: 30_000 },
 };
 
-export interface WriteRefusal {
-  readonly ok: false;
-  readonly code: StoreFailureCode;
-  readonly message: string;
-}
-
 /** With a hundred million rows a leaf has some 400 of them: a millisecond of the writer's time. */
 const LEAVES_PER_REBUILD = 16;
 
-const overloaded: WriteRefusal = {
+const overloaded: StoreError = {
   ok: false,
   code: "overloaded",
   message: "too many writes wait for this node's disk: retry",
@@ -113,7 +108,7 @@ export class StoreClient implements NodeStore {
   readonly #reads: ReadLane;
   readonly #timers: Timers;
   readonly #observer: Observer;
-  #refusal: WriteRefusal | undefined;
+  #refusal: StoreError | undefined;
   #onRowsRestored: () => void = () => undefined;
   #rows: RowCounts;
   #hintBytes: number;
@@ -325,7 +320,7 @@ export class StoreClient implements NodeStore {
    * disk is only too full (`read_only`), commands that free space are still accepted: hints may be what
    * filled it.
    */
-  refuseWrites(refusal: WriteRefusal | undefined): void {
+  refuseWrites(refusal: StoreError | undefined): void {
     this.#refusal = refusal;
   }
 
@@ -350,7 +345,7 @@ export class StoreClient implements NodeStore {
   async #answered<T>(
     command: WriteCommand,
     shape: Shape<T>,
-  ): Promise<{ status: "answered"; answer: T } | { status: "failed"; message: string }> {
+  ): Promise<{ status: "answered"; answer: T } | ReadError> {
     let answer: T | undefined;
     const stored = await this.#settled(command, (bytes) => (answer = decode(shape, bytes)));
     if (!stored.ok) return { status: "failed", message: stored.message };
@@ -362,7 +357,7 @@ export class StoreClient implements NodeStore {
     return storedWithin(this.#settled(command), this.#timers);
   }
 
-  #refusalOf(write: Parameters<WriteLane["submit"]>[0]): WriteRefusal | undefined {
+  #refusalOf(write: Parameters<WriteLane["submit"]>[0]): StoreError | undefined {
     const refusal = this.#refusal;
     if (refusal !== undefined && !(refusal.code === "read_only" && TAKEN_READ_ONLY.has(write.command.kind)))
       return refusal;
@@ -380,7 +375,7 @@ export class StoreClient implements NodeStore {
 }
 
 /** What a batch of the writer means for the log and the metrics. `hintBytes`: in use after it. */
-export function batchEvents(batch: BatchFacts, hintBytes: number): CoreEvent[] {
+function batchEvents(batch: BatchFacts, hintBytes: number): CoreEvent[] {
   const events: CoreEvent[] = [];
   if (batch.hintsRefused > 0) events.push({ kind: "hints_refused", count: batch.hintsRefused, hintBytes });
   events.push(...corruptRows(batch));

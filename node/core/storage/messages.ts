@@ -23,6 +23,7 @@ import type {
   IncomingRecord,
   LeafRowsRead,
   LeavesRead,
+  ReadError,
   RecordsRead,
   ReplicaQuery,
   ReplicaRead,
@@ -44,7 +45,7 @@ import type { RowCounts, RowRecount } from "./rows.ts";
  *
  * Each value is copied once, into the message. The message itself is moved, not copied.
  */
-const NAME_BYTES_MAX = 64 * 1024;
+const TEXT_BYTES_MAX = 64 * 1024;
 const FIXED_BYTES = 112;
 const OWNER_BYTES = 48;
 /** Stands for a missing `mintBeforeMs`: a clock in use never shows 0. */
@@ -71,8 +72,8 @@ const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: Coor
   read: (reader) => {
     const position = reader.raw(16);
     const keptFor = readOwners(reader);
-    const bucket = reader.bytes(NAME_BYTES_MAX);
-    const key = reader.bytes(NAME_BYTES_MAX);
+    const bucket = reader.bytes(TEXT_BYTES_MAX);
+    const key = reader.bytes(TEXT_BYTES_MAX);
     const seen = reader.bytes(RECORD_BYTES_MAX);
     const flags = reader.u8();
     const kind = flags & ~LATEST;
@@ -87,9 +88,9 @@ const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: Coor
       value: reader.bytes(RECORD_BYTES_MAX),
       seenUntilMs: timeShape.read(reader),
       expiry: kind === EXPIRES ? expiryShape.read(reader) : undefined,
-      contentType: reader.text(NAME_BYTES_MAX),
+      contentType: reader.text(TEXT_BYTES_MAX),
       modifiedMs: reader.varint(),
-      requestId: reader.text(NAME_BYTES_MAX),
+      requestId: reader.text(TEXT_BYTES_MAX),
       originMs: originShape.read(reader),
     };
     const mintBeforeMs = reader.varint();
@@ -136,13 +137,13 @@ export function readOwners(reader: ByteReader): readonly NodeId[] {
   const count = reader.varint();
   if (count === 0) return noOwners;
   const owners: NodeId[] = [];
-  for (let i = 0; i < count; i++) owners.push(reader.text(NAME_BYTES_MAX) as NodeId);
+  for (let i = 0; i < count; i++) owners.push(reader.text(TEXT_BYTES_MAX) as NodeId);
   return owners;
 }
 
-export const ownerShape = text<NodeId>(NAME_BYTES_MAX);
+const ownerShape = text<NodeId>(TEXT_BYTES_MAX);
 
-const storeId = text(NAME_BYTES_MAX);
+const storeId = text(TEXT_BYTES_MAX);
 const identityShape = struct({
   storeId,
   lostStores: list(storeId, Infinity),
@@ -210,8 +211,8 @@ const getsShape: Shape<{ readonly kind: "gets"; readonly queries: readonly Repli
     for (let left = reader.varint(); left > 0; left--) {
       const position = reader.raw(16);
       const want = reader.u8() === 1 ? "record" : "digest";
-      const bucket = reader.bytes(NAME_BYTES_MAX);
-      queries.push({ position, want, bucket, key: reader.bytes(NAME_BYTES_MAX) });
+      const bucket = reader.bytes(TEXT_BYTES_MAX);
+      queries.push({ position, want, bucket, key: reader.bytes(TEXT_BYTES_MAX) });
     }
     return { kind: "gets", queries };
   },
@@ -221,7 +222,6 @@ const getsShape: Shape<{ readonly kind: "gets"; readonly queries: readonly Repli
     return bytes;
   },
 };
-const TEXT_BYTES_MAX = 64 * 1024;
 
 const after = optional(md5);
 const numbers = list(varint, Infinity);
@@ -259,9 +259,7 @@ export interface BulkAnswers {
   readonly verify: VerifyRead;
   readonly sealable: SealableRead;
   readonly page: PageRead;
-  readonly tombstones:
-    | { readonly status: "read"; readonly count: number }
-    | { readonly status: "failed"; readonly message: string };
+  readonly tombstones: { readonly status: "read"; readonly count: number } | ReadError;
 }
 export type BulkKind = keyof BulkAnswers;
 export type BulkQuery<K extends BulkKind> = Extract<ReaderQuestion, { kind: K }>["query"];
@@ -325,7 +323,7 @@ function orFailed<T extends { readonly status: "read" }>(answer: Shape<T>) {
   );
 }
 
-export interface AnsweredQueries {
+interface AnsweredQueries {
   /** Rows that failed their check while these queries were answered. */
   readonly dataRowsCorrupt: number;
   readonly hintRowsCorrupt: number;

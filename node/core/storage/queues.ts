@@ -33,7 +33,7 @@ import {
  * must not hold a turn for ever. The reader still owes its answer. Until that comes, gets go to another
  * reader if there is one.
  */
-export interface ReadLaneParts extends Pick<World, "timers"> {
+interface ReadLaneParts extends Pick<World, "timers"> {
   readonly pipes: readonly MessagePipe[];
   readonly limits: ReadLaneLimits;
   /** Called with each answer: the number of rows that failed their check. */
@@ -292,7 +292,7 @@ function corruptRowsOf(answer: BulkAnswers[BulkKind]): CorruptRows {
  * `messagesMax` messages are unanswered, the next one gathers writes. So messages grow under load, as batches
  * do. Writes and bytes are bounded, and so is the writer's queue at the other end.
  */
-export interface WriteLaneParts extends Pick<World, "clock" | "timers"> {
+interface WriteLaneParts extends Pick<World, "clock" | "timers"> {
   readonly pipe: MessagePipe;
   readonly limits: WriteLaneLimits;
   onBatch(batch: BatchFacts): void;
@@ -307,7 +307,7 @@ export interface WriteLaneLimits {
   readonly messagesMax: number;
 }
 
-export interface PendingWrite {
+interface PendingWrite {
   readonly command: WriteCommand;
   /** Undefined if the caller does not need the merged record. */
   readonly merged: ((result: Merged) => void) | undefined;

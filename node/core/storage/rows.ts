@@ -123,7 +123,7 @@ const nothing = new Uint8Array(0);
  * A row that failed its check, or that lies at the position of another key, is not sent. The reader uses this
  * to know what to deliver. The writer uses it to check that exactly this was delivered.
  */
-export type Owed =
+type Owed =
   | { readonly state: "record"; readonly record: Uint8Array; readonly digest: Uint8Array }
   /** A marker whose record is not in data.db: there is nothing to deliver. */
   | { readonly state: "lost"; readonly digest: Uint8Array }

@@ -1,4 +1,4 @@
-import type { Stored } from "../ports/replica-store.ts";
+import type { ReadError, Stored } from "../ports/replica-store.ts";
 import type { Timers } from "../ports/runtime.ts";
 import { withTimeout } from "../scheduling.ts";
 
@@ -21,10 +21,7 @@ export function storedWithin(stored: Promise<Stored>, timers: Timers): Promise<S
 }
 
 /** The result of a read, or `failed` after READ_TIMEOUT_MS. */
-export function readInTime<T>(
-  reading: Promise<T>,
-  timers: Pick<Timers, "after">,
-): Promise<T | { readonly status: "failed"; readonly message: string }> {
+export function readInTime<T>(reading: Promise<T>, timers: Pick<Timers, "after">): Promise<T | ReadError> {
   return withTimeout(reading, READ_TIMEOUT_MS, timers, {
     status: "failed",
     message: READ_TIMED_OUT,

@@ -5,10 +5,10 @@ import {
   isOfRetry,
   type KeyRecord,
   type Lifetime,
+  type ReplacedAttempt,
   type Sibling,
   type UnknownField,
 } from "./record.ts";
-import type { ReplacedAttempt } from "./superseded.ts";
 import { type ActorId, compareDots, type Coverage, covers, type Dot, EPOCH_MAX } from "./vector-clock.ts";
 
 /**

@@ -1,7 +1,6 @@
 import { encodeUtf8 } from "../codec/bytes.ts";
 import { type Shape, struct } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
-import type { ReplacedAttempt } from "./superseded.ts";
 import {
   type ActorId,
   compareDots,
@@ -52,6 +51,19 @@ export interface Sibling {
   readonly requestId: string;
   readonly lifetime: Lifetime;
   readonly unknownFields: readonly UnknownField[];
+}
+
+/** A first attempt of a write that another write has replaced; see superseded.ts. */
+export interface ReplacedAttempt {
+  /** The actor that every retry of the write has. */
+  readonly retry: ActorId;
+  /**
+   * The attempt was replaced by then, in cluster time: the latest stamp of the record in which this node saw
+   * it. A later retry is a new write, and stays.
+   */
+  readonly replacedMs: number;
+  /** The attempt's own dot. A hint does not carry it. */
+  readonly dot?: Dot;
 }
 
 export interface UnknownField {
@@ -319,7 +331,7 @@ export const ETERNAL: Lifetime = {
 };
 
 /** @param replacedUntilMs the bound of everything that the write replaces; 0 if that is nothing */
-export function lifetimeOf(
+function lifetimeOf(
   { tombstone, modifiedMs, expiry }: { tombstone: boolean; modifiedMs: number; expiry?: Expiry | undefined },
   replacedUntilMs: number,
 ): Lifetime {
@@ -335,7 +347,7 @@ export function lifetimeOf(
  * GC must wait until the deleted values would have reached their maximum age, because a client may still save
  * one of them until then.
  */
-export function outliving(tombstone: Lifetime, { siblings }: Pick<KeyRecord, "siblings">): Lifetime {
+function outliving(tombstone: Lifetime, { siblings }: Pick<KeyRecord, "siblings">): Lifetime {
   if (tombstone.replacedUntilMs < Infinity) return tombstone;
   const endsMs = siblings.map(({ lifetime }) => lifetime.renewableUntilMs).filter(Number.isFinite);
   return { ...tombstone, renewableUntilMs: Math.max(0, ...endsMs) };
@@ -470,7 +482,7 @@ export function newestOrigin({ siblings }: { readonly siblings: readonly Version
 }
 
 /** The `deletedMs` of a new write: that of the record's siblings, or the timestamp of a tombstone it replaces. */
-export function inheritedDeletedMs(siblings: readonly Sibling[], unseen: readonly Sibling[]): number {
+function inheritedDeletedMs(siblings: readonly Sibling[], unseen: readonly Sibling[]): number {
   const replaced = siblings.filter((each) => each.tombstone && !unseen.includes(each));
   return Math.max(newestDeletedMs(siblings), newestStamp({ siblings: replaced }));
 }
@@ -479,7 +491,7 @@ export function inheritedDeletedMs(siblings: readonly Sibling[], unseen: readonl
  * The concurrent siblings that a new write keeps: those that still decide what `latestValue` returns, here or
  * after any later merge. With the write itself, a record then has at most four siblings.
  */
-export function besideWrite(unseen: readonly Sibling[], write: Version): Sibling[] {
+function besideWrite(unseen: readonly Sibling[], write: Version): Sibling[] {
   const { values, tombstones } = split([write, ...unseen]);
   const deciding = [newestOf(values), newestOf(tombstones), newestOf(values, originOf)];
   return unseen.filter((each) => deciding.includes(each));
@@ -565,7 +577,7 @@ export function namedAfterRetry<W extends NamedValue & { readonly seen: Coverage
  *
  * The order of merges does not matter: a dot that is covered and has no sibling never gets one again.
  */
-export function withoutReplacedRetries(siblings: Sibling[], coverage: Coverage): Sibling[] {
+function withoutReplacedRetries(siblings: Sibling[], coverage: Coverage): Sibling[] {
   if (siblings.length === 0 || !hasRetries(coverage)) return siblings;
   return siblings.filter((sibling) => {
     if (sibling.requestId === "") return true;

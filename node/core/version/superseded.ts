@@ -4,12 +4,13 @@ import {
   isOfRetry,
   type KeyRecord,
   newestStamp,
+  type ReplacedAttempt,
   type Sibling,
 } from "./record.ts";
-import { type ActorId, type Dot, sameDot } from "./vector-clock.ts";
+import { type ActorId, sameDot } from "./vector-clock.ts";
 
 /**
- * A first attempt that was replaced. Its retry must not bring the value back.
+ * Keeps the retry of a write from bringing its value back after the first attempt was replaced.
  *
  * A client sends a write again if it gets no answer. The retry can have a dot of its own, and be hidden for a
  * while, say by a netsplit. Meanwhile a reader sees only the first attempt, and replaces it. The reader's
@@ -19,17 +20,6 @@ import { type ActorId, type Dot, sameDot } from "./vector-clock.ts";
  * An owner writes these facts into its log (storage/writer/superseded-log.ts). A stand-in keeps them in the
  * hint, which brings them to the owners. One owner that knows is enough: the others take over its coverage.
  */
-export interface ReplacedAttempt {
-  /** The actor that every retry of the write has. */
-  readonly retry: ActorId;
-  /**
-   * The attempt was replaced by then, in cluster time: the latest stamp of the record in which this node saw
-   * it. A later retry is a new write, and stays.
-   */
-  readonly replacedMs: number;
-  /** The attempt's own dot. A hint does not carry it. */
-  readonly dot?: Dot;
-}
 
 /** A hint keeps the latest ones, 16 bytes each. */
 const HINT_ATTEMPTS_MAX = 128;

@@ -110,8 +110,8 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/storage/writer/group-commit.ts",
-        search: '    return { outcome: "refused", code: refusal.code, message: refusal.message };\n',
-        replace: "    return { ...applied, row: undefined };\n",
+        search: "    batch.hintsRefused += 1;\n    return refusal;\n",
+        replace: "    batch.hintsRefused += 1;\n    return { ...applied, row: undefined };\n",
       },
     ],
   },

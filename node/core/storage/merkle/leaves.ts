@@ -35,7 +35,7 @@ export function xorHash(target: Uint8Array, at: number, source: Uint8Array, from
   for (let i = 0; i < HASH_BYTES; i++) target[at + i]! ^= source[from + i]!;
 }
 
-export function isZeroHash(bytes: Uint8Array, at = 0): boolean {
+function isZeroHash(bytes: Uint8Array, at = 0): boolean {
   for (let i = 0; i < HASH_BYTES; i++) if (bytes[at + i] !== 0) return false;
   return true;
 }
@@ -259,7 +259,7 @@ const CHANGE_BYTES = 4 + 4 + HASH_BYTES;
 const HASH_AT = 8;
 const LEAF_MASK = BLOCK_COUNT * LEAVES_PER_BLOCK - 1;
 
-export function writeInt(bytes: Uint8Array, at: number, value: number): void {
+function writeInt(bytes: Uint8Array, at: number, value: number): void {
   bytes[at] = value >> 24;
   bytes[at + 1] = value >> 16;
   bytes[at + 2] = value >> 8;
@@ -267,6 +267,6 @@ export function writeInt(bytes: Uint8Array, at: number, value: number): void {
 }
 
 /** Signed. */
-export function readInt(bytes: Uint8Array, at: number): number {
+function readInt(bytes: Uint8Array, at: number): number {
   return (bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!;
 }

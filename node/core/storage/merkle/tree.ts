@@ -151,7 +151,7 @@ interface Summary {
  * Lists are numbered by turns, and turn v folds block v mod 256. After 256 turns all blocks have a list, and
  * it is dropped. So all lists together always have at most some 256 × CHANGES_PER_FOLD changes.
  */
-export const CHANGES_PER_FOLD = 128;
+const CHANGES_PER_FOLD = 128;
 
 interface State {
   readonly open: LeafChanges;

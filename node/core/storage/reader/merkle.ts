@@ -1,5 +1,5 @@
-import { MalformedBytes } from "../../codec/bytes.ts";
-import { type Database, DatabaseFailure } from "../../ports/database.ts";
+import { unlessMalformed } from "../../codec/bytes.ts";
+import type { Database } from "../../ports/database.ts";
 import type { SealableQuery, SealableRead } from "../../ports/node-store.ts";
 import type {
   LeafRange,
@@ -22,27 +22,14 @@ import type { BulkAnswers, ReaderQuestion } from "../messages.ts";
 import { hasSoundDigest } from "../rows.ts";
 import { verifyRows } from "./verify.ts";
 
-/**
- * Answers one question of anti-entropy or of a seal round. It reads committed data in one short transaction,
- * so that the answer about the tree matches the answer about the rows.
- */
-export function answerMerkle(question: MerkleQuestion, data: Database, hash: Digester): MerkleAnswer {
-  try {
-    data.begin();
-    const answer = answerTo(question, data, hash);
-    data.commit();
-    return answer;
-  } catch (error) {
-    data.rollback();
-    if (!(error instanceof DatabaseFailure)) throw error;
-    return { status: "failed", message: error.message };
-  }
-}
-
 type MerkleQuestion = Exclude<ReaderQuestion, { kind: "gets" | "hints" | "page" }>;
 type MerkleAnswer = BulkAnswers[MerkleQuestion["kind"]];
 
-function answerTo(question: MerkleQuestion, data: Database, hash: Digester): MerkleAnswer {
+/**
+ * Answers one question of anti-entropy or of a seal round. Call it in a transaction,
+ * so that the answer about the tree matches the answer about the rows.
+ */
+export function answerMerkle(question: MerkleQuestion, data: Database, hash: Digester): MerkleAnswer {
   switch (question.kind) {
     case "roots":
       return readRoots(question.query, data);
@@ -137,18 +124,9 @@ function readSealableRows(
     const row = data.read(position);
     if (row === undefined || !hasSoundDigest(row, hash)) continue;
     bytes += row.record.length;
-    const sealed = sealedOf(row.record, overMs);
+    const sealed = unlessMalformed(() => sealedRecord(decodeRecord(row.record), overMs));
     if (sealed !== undefined) rows.push({ ...sealed, position });
   }
   const next = rowsRead < wanted.length ? wanted[rowsRead - 1] : undefined;
   return { status: "read", rows, next };
-}
-
-function sealedOf(record: Uint8Array, overMs: number): ReturnType<typeof sealedRecord> {
-  try {
-    return sealedRecord(decodeRecord(record), overMs);
-  } catch (error) {
-    if (error instanceof MalformedBytes) return undefined;
-    throw error;
-  }
 }

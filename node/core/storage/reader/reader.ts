@@ -1,4 +1,4 @@
-import { MalformedBytes } from "../../codec/bytes.ts";
+import { MalformedBytes, unlessMalformed } from "../../codec/bytes.ts";
 import { decode, encode, type Shape } from "../../codec/codec.ts";
 import { type Database, DatabaseFailure, type StoredRow } from "../../ports/database.ts";
 import {
@@ -8,7 +8,7 @@ import {
   type KeptHint,
   type RottenHint,
 } from "../../ports/node-store.ts";
-import type { ReplicaQuery, ReplicaRead } from "../../ports/replica-store.ts";
+import type { ReadError, ReplicaQuery, ReplicaRead } from "../../ports/replica-store.ts";
 import type { Clock, Digester, MessagePipe } from "../../ports/runtime.ts";
 import type { PageContent, PageQuery, PageRange, PageRead, PageRow } from "../../ports/scan.ts";
 import { decodeRecord, encodeRecord } from "../../version/codec.ts";
@@ -31,7 +31,7 @@ import { answerMerkle } from "./merkle.ts";
  * may be in both databases: as this node's own copy, and as a copy for other owners. Then the answer is their
  * merge.
  */
-export interface ReplicaReaderParts {
+interface ReplicaReaderParts {
   readonly data: Database;
   readonly hints: Database;
   readonly pipe: MessagePipe;
@@ -44,6 +44,8 @@ export interface ReplicaReaderParts {
  * have no answer are asked again. A single record may be larger.
  */
 const MESSAGE_BYTES_MAX = 1024 * 1024;
+
+type Tables = Pick<ReplicaReaderParts, "data" | "hints">;
 
 type FoundRow = StoredRow | "absent" | "corrupt" | "collision";
 
@@ -67,8 +69,14 @@ export class ReplicaReader {
       this.#answer(question.queries);
       return;
     }
-    const answer = this.#answerBulk(question);
+    const answer = inTransaction(this.#databasesFor(question.kind), () => this.#answerBulk(question));
     pipe.post(encode(bulkAnswerShapes[question.kind] as Shape<BulkAnswers[BulkKind]>, answer));
+  }
+
+  /** Anti-entropy, the scrub and tombstone GC read only data.db, so they still work if hints.db fails. */
+  #databasesFor(kind: BulkKind): Database[] {
+    const { data, hints } = this.#parts;
+    return kind === "hints" || kind === "page" ? [data, hints] : [data];
   }
 
   #answerBulk(question: Exclude<ReaderQuestion, { kind: "gets" }>): BulkAnswers[BulkKind] {
@@ -89,25 +97,16 @@ export class ReplicaReader {
 
   #readAll(queries: readonly ReplicaQuery[]): ReplicaRead[] {
     const { data, hints } = this.#parts;
-    try {
-      data.begin();
-      hints.begin();
+    const result = inTransaction([data, hints], () => {
       const anyHints = mayHoldRows(hints);
       const reads: ReplicaRead[] = [];
       for (const query of queries) {
         reads.push(this.#read(query, anyHints));
         if (this.#bytesRead >= MESSAGE_BYTES_MAX) break;
       }
-      hints.commit();
-      data.commit();
       return reads;
-    } catch (error) {
-      data.rollback();
-      hints.rollback();
-      if (!(error instanceof DatabaseFailure)) throw error;
-      const { message } = error;
-      return queries.map(() => ({ status: "failed", message }));
-    }
+    });
+    return Array.isArray(result) ? result : queries.map(() => result);
   }
 
   #read(query: ReplicaQuery, anyHints: boolean): ReplicaRead {
@@ -129,13 +128,13 @@ export class ReplicaReader {
     if (row === undefined || isMarker(row)) return "absent";
     this.#bytesRead += row.record.length;
     if (!hasSoundDigest(row, this.#parts.hash)) return "corrupt";
-    return unlessMalformed(() => (sameKey(keyOfRecord(row.record), query) ? row : "collision"));
+    return unlessMalformed(() => (sameKey(keyOfRecord(row.record), query) ? row : "collision")) ?? "corrupt";
   }
 
   /** Without what the hint carries: it would differ from the owners' copies, and each get would repair it. */
   #foundKept(kept: StoredRow, query: ReplicaQuery): ReplicaRead {
     const decoded = unlessMalformed(() => decodeRecord(kept.record));
-    if (decoded === "corrupt") return { status: "corrupt" };
+    if (decoded === undefined) return { status: "corrupt" };
     if (decoded.replaced === undefined) return found(kept, query);
     const record = encodeRecord(withoutCarried(decoded));
     return found({ ...kept, record, digest: this.#parts.hash.md5(record) }, query);
@@ -145,8 +144,22 @@ export class ReplicaReader {
     const record = unlessMalformed(() =>
       encodeRecord(merge(decodeRecord(own.record), decodeRecord(kept.record))),
     );
-    if (record === "corrupt") return { status: "corrupt" };
+    if (record === undefined) return { status: "corrupt" };
     return found({ ...kept, record, digest: this.#parts.hash.md5(record) }, query);
+  }
+}
+
+/** Runs `read` on a snapshot of each database. A failure of the disk becomes the result. */
+function inTransaction<T>(databases: readonly Database[], read: () => T): T | ReadError {
+  try {
+    for (const database of databases) database.begin();
+    const result = read();
+    for (const database of databases) database.commit();
+    return result;
+  } catch (error) {
+    for (const database of databases) database.rollback();
+    if (!(error instanceof DatabaseFailure)) throw error;
+    return { status: "failed", message: error.message };
   }
 }
 
@@ -164,15 +177,6 @@ function found({ record, digest, keptFor }: StoredRow, { want }: ReplicaQuery): 
   return { status: "found", record: want === "record" ? record : undefined, digest, keptFor };
 }
 
-function unlessMalformed<T>(read: () => T): T | "corrupt" {
-  try {
-    return read();
-  } catch (error) {
-    if (error instanceof MalformedBytes) return "corrupt";
-    throw error;
-  }
-}
-
 /**
  * Reads one bounded batch of hints for one owner, in one short transaction. Two kinds of hints cannot be
  * delivered. They are left out and listed in `rotten`, so that the hints behind them do not wait:
@@ -183,29 +187,7 @@ function unlessMalformed<T>(read: () => T): T | "corrupt" {
  *
  * A marker whose record is lost is in the batch without a record, so that the loss is logged.
  */
-export interface HintTables {
-  readonly hints: Database;
-  readonly data: Database;
-}
-
-export function readHints(query: HintQuery, tables: HintTables, hash: Digester): HintBatch {
-  const { hints, data } = tables;
-  try {
-    data.begin();
-    hints.begin();
-    const answer = collectHints(query, tables, hash);
-    hints.commit();
-    data.commit();
-    return answer;
-  } catch (error) {
-    hints.rollback();
-    data.rollback();
-    if (!(error instanceof DatabaseFailure)) throw error;
-    return { status: "failed", message: error.message };
-  }
-}
-
-function collectHints({ owner, after, limits }: HintQuery, tables: HintTables, hash: Digester): HintBatch {
+export function readHints({ owner, after, limits }: HintQuery, tables: Tables, hash: Digester): HintBatch {
   const positions = positionsFor({ owner, after, limits }, tables.hints);
   // The writer rebuilds the index if it finds no row at the reported position. At `after` there may be a row.
   if (positions === "damaged") {
@@ -246,45 +228,20 @@ function positionsFor({ owner, after, limits }: HintQuery, hints: Database): Uin
   }
 }
 
-/**
- * Reads one part of a scan, in the order of positions. What this node keeps for others is merged in, as in a
- * get. The time is bounded too, because gets may wait for this thread. At least one row is read, so every
- * scan comes to its end.
- */
-export interface PageTables {
-  readonly data: Database;
-  readonly hints: Database;
-}
-
 const ROWS_READ_MAX = 10_000;
 const READ_MS_MAX = 50;
 const BYTES_MAX = 1024 * 1024;
 const POSITIONS_PER_READ = 256;
 
+/**
+ * Reads one part of a scan, in the order of positions. What this node keeps for others is merged in, as in a
+ * get. The time is bounded too, because gets may wait for this thread. At least one row is read, so every
+ * scan comes to its end.
+ */
 export function readPage(
   query: PageQuery,
-  { data, hints }: PageTables,
-  world: { readonly hash: Digester; readonly clock: Pick<Clock, "monotonicMs"> },
-): PageRead {
-  try {
-    data.begin();
-    hints.begin();
-    const answer = collectPage(query, { data, hints }, world);
-    hints.commit();
-    data.commit();
-    return answer;
-  } catch (error) {
-    data.rollback();
-    hints.rollback();
-    if (!(error instanceof DatabaseFailure)) throw error;
-    return { status: "failed", message: error.message };
-  }
-}
-
-function collectPage(
-  query: PageQuery,
-  tables: PageTables,
-  { hash, clock }: Parameters<typeof readPage>[2],
+  tables: Tables,
+  { hash, clock }: Pick<ReplicaReaderParts, "hash" | "clock">,
 ): PageRead {
   const untilMs = clock.monotonicMs() + READ_MS_MAX;
   const bytesMax = Math.min(BYTES_MAX, query.bytesMax);
@@ -317,7 +274,7 @@ interface Place {
 }
 
 /** The positions of both databases, each of them once. */
-function* placesOf(range: PageRange, { data, hints }: PageTables): Generator<Place, void, undefined> {
+function* placesOf(range: PageRange, { data, hints }: Tables): Generator<Place, void, undefined> {
   const kept = positionsIn(hints, range);
   let hint = kept.next();
   for (const position of positionsIn(data, range)) {
@@ -338,10 +295,10 @@ function* positionsIn(
   const before = new Uint8Array(through.length + 1);
   before.set(through);
   for (let from = after; ;) {
-    const found = database.positions(from, before, POSITIONS_PER_READ);
-    yield* found;
-    if (found.length < POSITIONS_PER_READ) return;
-    from = found.at(-1)!;
+    const positions = database.positions(from, before, POSITIONS_PER_READ);
+    yield* positions;
+    if (positions.length < POSITIONS_PER_READ) return;
+    from = positions.at(-1)!;
   }
 }
 
@@ -349,7 +306,7 @@ function* positionsIn(
 function rowAt(
   { position, isInHints }: Place,
   query: PageQuery,
-  { data, hints, hash, content }: PageTables & { readonly hash: Digester; readonly content: PageContent },
+  { data, hints, hash, content }: Tables & { readonly hash: Digester; readonly content: PageContent },
 ): PageRow | "corrupt" | undefined {
   const own = data.read(position);
   const hint = isInHints ? hints.read(position) : undefined;

@@ -1,4 +1,4 @@
-import { MalformedBytes } from "../../codec/bytes.ts";
+import { unlessMalformed } from "../../codec/bytes.ts";
 import type { Database, StoredRow } from "../../ports/database.ts";
 import { LEAF_COUNT, type RowDigest, type VerifyQuery, type VerifyRead } from "../../ports/replica-store.ts";
 import type { Digester } from "../../ports/runtime.ts";
@@ -136,7 +136,7 @@ function sumsByBlock(rows: readonly RowDigest[]): Map<number, Map<number, LeafSu
  * Compares rows with the lists of due rows (storage/writer/gc.ts), for one step of the scrub. It may name rows
  * that are listed rightly, such as renewed ones: the writer looks at each of them.
  */
-export class DueCheck {
+class DueCheck {
   readonly #data: Database;
   readonly #mislisted: Uint8Array[] = [];
   readonly #sealable = new Set<string>();
@@ -147,7 +147,7 @@ export class DueCheck {
 
   /** The row passed its check. */
   sound({ position, record: bytes }: StoredRow): void {
-    const record = unlessMalformed(bytes);
+    const record = unlessMalformed(() => decodeRecord(bytes));
     if (record === undefined) return;
     if (isSealable(record, Infinity)) this.#sealable.add(position.join());
     const minutes = minutesOf(record);
@@ -159,14 +159,5 @@ export class DueCheck {
   mislisted(after: Uint8Array, before: Uint8Array, rowsMax: number): Uint8Array[] {
     const listed = this.#data.due.forSeals(after, before, rowsMax);
     return [...this.#mislisted, ...listed.filter((position) => !this.#sealable.has(position.join()))];
-  }
-}
-
-function unlessMalformed(bytes: Uint8Array): ReturnType<typeof decodeRecord> | undefined {
-  try {
-    return decodeRecord(bytes);
-  } catch (error) {
-    if (error instanceof MalformedBytes) return undefined;
-    throw error;
   }
 }

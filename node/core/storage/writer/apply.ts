@@ -1,6 +1,11 @@
-import { ByteReader, encodeUtf8, MalformedBytes } from "../../codec/bytes.ts";
+import { ByteReader, encodeUtf8, latin1Of, unlessMalformed } from "../../codec/bytes.ts";
 import type { StoredRow } from "../../ports/database.ts";
-import type { CoordinatedWrite, IncomingRecord, StoreFailureCode } from "../../ports/replica-store.ts";
+import type {
+  CoordinatedWrite,
+  IncomingRecord,
+  StoreError,
+  StoreFailureCode,
+} from "../../ports/replica-store.ts";
 import type { Digester } from "../../ports/runtime.ts";
 import { positionOf } from "../../ring/ring.ts";
 import { decodeRecord, encodeRecord, readCoverage } from "../../version/codec.ts";
@@ -12,6 +17,7 @@ import {
   type KeyRecord,
   merge,
   put,
+  type ReplacedAttempt,
   type Sibling,
   siblingOfWrite,
 } from "../../version/record.ts";
@@ -19,7 +25,6 @@ import {
   carrying,
   hasDot,
   hasFirstAttempt,
-  type ReplacedAttempt,
   replacedOf,
   withoutCarried,
   withoutHiddenRetries,
@@ -35,7 +40,6 @@ import {
   sameDot,
 } from "../../version/vector-clock.ts";
 import { type CheckedRow, sameKey, union } from "../rows.ts";
-import type { DueRows } from "./gc.ts";
 import type { LoggedAttempt } from "./superseded-log.ts";
 
 /**
@@ -44,7 +48,7 @@ import type { LoggedAttempt } from "./superseded-log.ts";
  * not, because otherwise replicas could never converge again. A row that failed its check counts as absent:
  * the record that arrives replaces it, under a new epoch.
  */
-export interface WriteLimits {
+interface WriteLimits {
   /** A coordinated write that leaves more siblings than this is refused. */
   readonly siblingsMax: number;
   /** The same for the bytes of the encoded record. */
@@ -57,14 +61,8 @@ export interface StorageLimits extends WriteLimits {
   readonly hintBytesMax: number;
 }
 
-export type Refused = {
-  readonly outcome: "refused";
-  readonly code: StoreFailureCode;
-  readonly message: string;
-};
-
 interface Accepted {
-  readonly outcome: "accepted";
+  readonly ok: true;
   /** Undefined if nothing has to be written. */
   readonly row: StoredRow | undefined;
   /** Its record, decoded. */
@@ -73,20 +71,20 @@ interface Accepted {
   readonly retries?: SettledRetries;
 }
 
-export type Coordinated = (Accepted & { readonly record: Uint8Array; readonly dot: Dot }) | Refused;
+export type Coordinated = (Accepted & { readonly record: Uint8Array; readonly dot: Dot }) | StoreError;
 
-export type MergedRow = Accepted | Refused;
+export type MergedRow = Accepted | StoreError;
 
 /** The answer to a write that comes after its `mintBeforeMs`. */
-export const tooLate: Refused = {
-  outcome: "refused",
+export const tooLate: StoreError = {
+  ok: false,
   code: "too_late",
   message: "the write waited too long for this node's disk, and another node may have it",
 };
 
 const nobody = new Uint8Array(0);
 
-export interface MergeTools extends HiddenRetryTools {
+interface MergeTools extends HiddenRetryTools {
   readonly hash: Digester;
 }
 
@@ -115,9 +113,9 @@ export function applyCoordinated(
   const known = knownDot(record, seen, write);
   if (known !== undefined && before.state === "sound") {
     const row = withKeptFor(before.row, write.keptFor);
-    return { outcome: "accepted", row, after: record, record: before.row.record, dot: known };
+    return { ok: true, row, after: record, record: before.row.record, dot: known };
   }
-  const mine = before.state === "sound" ? actorText(before.row.mine) : "";
+  const mine = before.state === "sound" ? latin1Of(before.row.mine) : "";
   const dot = write.dot ?? tools.mint.nextDot({ mine, coverage: record.coverage, seen });
   const { seenUntilMs, isLatest } = write;
   const { overMs } = tools.due;
@@ -132,7 +130,7 @@ export function applyCoordinated(
   const kept = after.replaced === undefined ? bytes : encodeRecord(after);
   const minted = encodeUtf8(write.dot === undefined ? dot.actor : mine);
   return {
-    outcome: "accepted",
+    ok: true,
     row: { position: write.position, record: kept, digest: tools.hash.md5(kept), mine: minted, keptFor },
     after,
     retries,
@@ -178,7 +176,7 @@ export function applyIncoming(
   tools: MergeTools,
 ): MergedRow {
   const { hash, due } = tools;
-  const arrived = decodeIncoming(incoming.record);
+  const arrived = unlessMalformed(() => decodeRecord(incoming.record));
   if (arrived === undefined) return refused("invalid_record", "the record cannot be decoded");
   if (compareBytes(positionOf(arrived, hash), incoming.position) !== 0) return misplaced();
   if (before.state === "absent" && forgetAt(arrived) <= due.overMs) return unmerged(undefined, arrived);
@@ -188,7 +186,7 @@ export function applyIncoming(
     const record = after === arrived ? incoming.record : encodeRecord(after);
     const keptFor = union(ownersBefore(before), incoming.keptFor);
     const row = { position, record, digest: hash.md5(record), mine: nobody, keptFor };
-    return { outcome: "accepted", row, after, retries };
+    return { ok: true, row, after, retries };
   }
   if (!sameKey(before.record, arrived)) return collision();
   const unchanged = incoming.rewrite === true ? before.row : undefined;
@@ -201,21 +199,21 @@ export function applyIncoming(
   if (compareBytes(digest, before.row.digest) === 0) return { ...unmerged(kept, before.record), retries };
   const mine = isBehind(before, arrived) ? nobody : before.row.mine;
   const keptFor = kept?.keptFor ?? before.row.keptFor;
-  return { outcome: "accepted", row: { position, record, digest, mine, keptFor }, after, retries };
+  return { ok: true, row: { position, record, digest, mine, keptFor }, after, retries };
 }
 
 /** The row at this position belongs to another key. */
 export function isCollision(applied: Coordinated | MergedRow): boolean {
-  return applied.outcome === "refused" && applied.code === "key_collision";
+  return !applied.ok && applied.code === "key_collision";
 }
 
 function unmerged(row: StoredRow | undefined, after: KeyRecord): Accepted {
-  return { outcome: "accepted", row, after };
+  return { ok: true, row, after };
 }
 
 /** True if another node knows a later counter of this node than the row does: the row was rolled back. */
 function isBehind(before: { row: StoredRow; record: KeyRecord }, arrived: KeyRecord): boolean {
-  const actor = actorText(before.row.mine) as ActorId;
+  const actor = latin1Of(before.row.mine) as ActorId;
   return highestOf(arrived.coverage, actor) > highestOf(before.record.coverage, actor);
 }
 
@@ -241,26 +239,7 @@ function decodeSeen(bytes: Uint8Array): Coverage | undefined {
   });
 }
 
-function decodeIncoming(bytes: Uint8Array): KeyRecord | undefined {
-  return unlessMalformed(() => decodeRecord(bytes));
-}
-
-function unlessMalformed<T>(decode: () => T): T | undefined {
-  try {
-    return decode();
-  } catch (error) {
-    if (error instanceof MalformedBytes) return undefined;
-    throw error;
-  }
-}
-
-function actorText(mine: Uint8Array): string {
-  let text = "";
-  for (let i = 0; i < mine.length; i++) text += String.fromCharCode(mine[i]!);
-  return text;
-}
-
-function tooManySiblings(siblings: number, { siblingsMax }: WriteLimits): Refused {
+function tooManySiblings(siblings: number, { siblingsMax }: WriteLimits): StoreError {
   const advice = "Get the key, merge its siblings, and put the result with the context of that get.";
   return refused(
     "too_many_siblings",
@@ -268,7 +247,7 @@ function tooManySiblings(siblings: number, { siblingsMax }: WriteLimits): Refuse
   );
 }
 
-function tooLarge(bytes: number, { recordBytesMax }: WriteLimits): Refused {
+function tooLarge(bytes: number, { recordBytesMax }: WriteLimits): StoreError {
   const advice = "Put a smaller value, or merge the siblings and put the result with the context of a get.";
   return refused(
     "record_too_large",
@@ -276,25 +255,26 @@ function tooLarge(bytes: number, { recordBytesMax }: WriteLimits): Refused {
   );
 }
 
-function misplaced(): Refused {
+function misplaced(): StoreError {
   return refused("invalid_record", "the position is not the hash of bucket and key");
 }
 
-function collision(): Refused {
+function collision(): StoreError {
   return refused("key_collision", "another key with the same MD5 is stored: choose another key");
 }
 
-function refused(code: StoreFailureCode, message: string): Refused {
-  return { outcome: "refused", code, message };
+function refused(code: StoreFailureCode, message: string): StoreError {
+  return { ok: false, code, message };
 }
 
-export interface HiddenRetryTools {
-  readonly due: Pick<DueRows, "overMs">;
+interface HiddenRetryTools {
+  /** `overMs`: the cluster time up to which values count as expired, as of the last sweep (gc.ts). */
+  readonly due: { readonly overMs: number };
   /** Asks the log of data.db (superseded-log.ts `has`). */
   readonly wasReplaced: (position: Uint8Array, retry: Sibling, coverage: Coverage) => boolean;
 }
 
-export interface SettledRetries {
+interface SettledRetries {
   /** What goes into the log of replaced attempts. */
   readonly toLog: readonly LoggedAttempt[];
   /** How many siblings were dropped. */
@@ -317,7 +297,7 @@ interface Change {
  * that this change replaces (version/superseded.ts). A hint carries them. An owner's record does not,
  * so that the owners' copies stay equal: they go into its log.
  */
-export function settleRetries(
+function settleRetries(
   changed: KeyRecord,
   { row, before, arrived, dot }: Change,
   { due, wasReplaced }: HiddenRetryTools,

@@ -21,7 +21,6 @@ import {
   union,
 } from "../rows.ts";
 import { applyIncoming } from "./apply.ts";
-import type { DueRows } from "./gc.ts";
 import type { RowWatch } from "./row-watch.ts";
 import { type LoggedAttempt, ReplacedLog } from "./superseded-log.ts";
 
@@ -83,9 +82,19 @@ export function runsOf({ writes, results }: Batch): SettledRun[] {
   return runs;
 }
 
+/** Keeps the table of due rows in step with the records (`DueRows` in gc.ts). */
+interface ExpiryIndex {
+  changed(
+    database: Database,
+    position: Uint8Array,
+    change: { readonly before: KeyRecord | undefined; readonly after: KeyRecord | undefined },
+    hasSeals: boolean,
+  ): void;
+}
+
 /** What learns of each changed row. */
 interface BatchFollowers {
-  readonly due: DueRows;
+  readonly due: ExpiryIndex;
   readonly tree?: TreeWriter;
   readonly watch?: RowWatch;
 }
@@ -115,7 +124,7 @@ export class BatchTable {
   /** Undefined for hints.db: its rows are in no tree. */
   readonly #tree: TreeWriter | undefined;
   readonly #watch: RowWatch | undefined;
-  readonly #due: DueRows;
+  readonly #due: ExpiryIndex;
   readonly #replaced: ReplacedLog;
 
   constructor(database: Database, followers: BatchFollowers) {
@@ -309,7 +318,7 @@ function countOfMarkers(row: StoredRow | undefined): number {
  *
  * Call this within a transaction. Returns the leaves that have changed besides the given ones.
  */
-export function refileRows(database: Database, leaves: readonly number[], hash: Digester): number[] {
+function refileRows(database: Database, leaves: readonly number[], hash: Digester): number[] {
   const found = misplacedIn(database, leaves, hash);
   if (found === "disordered") {
     database.rebuildIndexes();
@@ -336,7 +345,7 @@ export function isAstray(row: StoredRow, database: Database, hash: Digester): bo
 }
 
 /** Removes a row where it was read. A sound row is merged into what is at its own position. */
-export function refileRow(database: Database, row: StoredRow, hash: Digester): void {
+function refileRow(database: Database, row: StoredRow, hash: Digester): void {
   const position = placeOf(row, hash);
   database.remove(row.position);
   const refiled = withDisplaced(database.read(position), { ...row, position }, hash);
@@ -347,7 +356,7 @@ export function refileRow(database: Database, row: StoredRow, hash: Digester): v
  * Merges a displaced row into the row that took its position, because each of them may have been
  * acknowledged. Undefined if that row already contains all of it, or if the displaced row failed its check.
  */
-export function withDisplaced(
+function withDisplaced(
   before: StoredRow | undefined,
   displaced: StoredRow,
   hash: Digester,
@@ -360,7 +369,7 @@ export function withDisplaced(
   // Nothing is over here: the next sweep decides what can go.
   const tools = { hash, due: { overMs: 0 }, wasReplaced: () => false };
   const merged = applyIncoming(checkRow(before, hash), { position, record, keptFor }, tools);
-  return merged.outcome === "accepted" ? merged.row : undefined;
+  return merged.ok ? merged.row : undefined;
 }
 
 const ROWS_PER_READ = 1_024;

@@ -220,7 +220,7 @@ function minuteAfter(timeMs: number): number {
   return Math.ceil(timeMs / MINUTE_MS);
 }
 
-export const FOR_SEALS = 0;
+const FOR_SEALS = 0;
 const MINUTE_MS = 60_000;
 /** A sweep ends with the row that exceeds this: other writes wait for it. */
 const BYTES_PER_SWEEP = 4 * 1024 * 1024;

@@ -2,7 +2,7 @@ import { decode, encode } from "../../codec/codec.ts";
 import { invariant } from "../../errors.ts";
 import { type Database, DatabaseFailure, type OpenedStore, type StoredRow } from "../../ports/database.ts";
 import type { DroppedRow } from "../../ports/node-store.ts";
-import type { CoordinatedWrite, Merged, Stored, StoreFailureCode } from "../../ports/replica-store.ts";
+import type { CoordinatedWrite, Merged, Stored, StoreError } from "../../ports/replica-store.ts";
 import { type Clock, type Digester, drawId, type MessagePipe, type Random } from "../../ports/runtime.ts";
 import { compareBytes } from "../../version/record.ts";
 import { ActorMint } from "../../version/vector-clock.ts";
@@ -23,7 +23,6 @@ import {
   type CoordinationTools,
   isCollision,
   type MergedRow,
-  type Refused,
   type StorageLimits,
   tooLate,
 } from "./apply.ts";
@@ -55,7 +54,7 @@ import { RowWatch } from "./row-watch.ts";
  * The caller owns the thread. It lets all waiting messages in, then calls `apply` and `commit`, until `apply`
  * finds nothing. The sender limits the queue (storage/client.ts).
  */
-export interface GroupCommitParts {
+interface GroupCommitParts {
   /** The node's own keys. */
   readonly data: Database;
   /** Keys kept for other owners. Each record that arrives goes to exactly one of the two databases. */
@@ -74,7 +73,7 @@ export interface GroupCommitParts {
  * short write to a key with many siblings makes a long row. The rows stay in memory until the merged records
  * are handed out.
  */
-export const BATCH_BYTES_MAX = 4 * 1024 * 1024;
+const BATCH_BYTES_MAX = 4 * 1024 * 1024;
 
 export class GroupCommit {
   readonly #parts: GroupCommitParts;
@@ -261,12 +260,12 @@ export class GroupCommit {
   #withinBudget<T extends Coordinated | MergedRow>(
     batch: Batch,
     { table, row, applied }: { table: BatchTable; row: StoredRow | undefined; applied: T },
-  ): T | Refused {
-    if (table !== batch.hints || applied.outcome === "refused" || applied.row === undefined) return applied;
+  ): T | StoreError {
+    if (table !== batch.hints || !applied.ok || applied.row === undefined) return applied;
     const refusal = this.#hintBudget.refusalOf(row, applied.row, "copy");
     if (refusal === undefined) return applied;
     batch.hintsRefused += 1;
-    return { outcome: "refused", code: refusal.code, message: refusal.message };
+    return refusal;
   }
 
   #check(table: BatchTable, row: StoredRow | undefined): CheckedRow {
@@ -344,7 +343,7 @@ export class GroupCommit {
     this.#rollback(batch);
     if (!(error instanceof DatabaseFailure)) throw error;
     const code = error.code === "disk_full" ? "read_only" : "storage_failed";
-    const result = failure(code, error.message);
+    const result: StoreError = { ok: false, code, message: error.message };
     batch.results.length = 0;
     for (const _ of batch.writes) batch.results.push(result);
     this.#release(batch, { code: error.code, message: error.message });
@@ -363,7 +362,7 @@ function keep(
   applied: Coordinated | MergedRow,
   rewrite = false,
 ): Stored {
-  if (applied.outcome === "refused") return failure(applied.code, applied.message);
+  if (!applied.ok) return applied;
   if (applied.row !== undefined) {
     table.replace(row, applied.row, rewrite);
     const before = checked.state === "sound" ? checked.record : undefined;
@@ -375,20 +374,16 @@ function keep(
 }
 
 function bytesOf(applied: Coordinated | MergedRow): number {
-  return applied.outcome === "accepted" ? (applied.row?.record.length ?? 0) : 0;
+  return applied.ok ? (applied.row?.record.length ?? 0) : 0;
 }
 
 function handedOut(applied: Coordinated): Merged {
-  if (applied.outcome === "refused") return failure(applied.code, applied.message);
+  if (!applied.ok) return applied;
   return { ok: true, record: applied.record, dot: applied.dot };
 }
 
-function failure(code: StoreFailureCode, message: string) {
-  return { ok: false, code, message } as const;
-}
-
 /** What commands use besides the rows of their batch. */
-export interface CommandParts extends Omit<SealTables, "data" | "hints"> {
+interface CommandParts extends Omit<SealTables, "data" | "hints"> {
   readonly life: StoreLife;
   readonly hintChanges: HintChanges;
 }
@@ -399,7 +394,7 @@ interface QueuedCommand {
   readonly command: Exclude<WriteCommand, { kind: "coordinate" | "store" }>;
 }
 
-export function applyCommand({ call, command }: QueuedCommand, batch: Batch, parts: CommandParts): Stored {
+function applyCommand({ call, command }: QueuedCommand, batch: Batch, parts: CommandParts): Stored {
   const { data, hints, answers } = batch;
   const { life, hintChanges, hash } = parts;
   switch (command.kind) {

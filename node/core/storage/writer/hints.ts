@@ -1,6 +1,6 @@
 import type { Database, StoredRow } from "../../ports/database.ts";
 import { type DeliveredHint, type HintPlace, NO_OWNER } from "../../ports/node-store.ts";
-import type { Stored } from "../../ports/replica-store.ts";
+import type { Stored, StoreError } from "../../ports/replica-store.ts";
 import type { Clock, Digester } from "../../ports/runtime.ts";
 import { compareBytes } from "../../version/record.ts";
 import type { WriteCommand } from "../messages.ts";
@@ -94,7 +94,7 @@ function owedDigest(row: StoredRow, own: StoredRow, hash: Digester): Uint8Array 
  * removed, so that the row does not block the handoff and is not counted for ever. The handoff then lets the
  * owners compare what they have (repair/hint-loss.ts).
  */
-export interface MendedHint {
+interface MendedHint {
   /** Undefined if no owner is left. */
   readonly after: StoredRow | undefined;
   readonly isLost: boolean;
@@ -121,13 +121,11 @@ export function mendedHint(
  *
  * The file is measured once in a batch, at its first change. What the batch adds is estimated.
  */
-type NotStored = Extract<Stored, { ok: false }>;
-
 export class HintBudget {
   readonly #hints: Database;
   readonly #bytesMax: number;
   #usedBytes: number | undefined;
-  #refusal: NotStored | undefined;
+  #refusal: StoreError | undefined;
 
   constructor(hints: Database, bytesMax: number) {
     this.#hints = hints;
@@ -140,7 +138,11 @@ export class HintBudget {
   }
 
   /** Undefined if `after` may replace `before`. From then on `after` counts as written. */
-  refusalOf(before: StoredRow | undefined, after: StoredRow, kind: "copy" | "marker"): NotStored | undefined {
+  refusalOf(
+    before: StoredRow | undefined,
+    after: StoredRow,
+    kind: "copy" | "marker",
+  ): StoreError | undefined {
     const growth = bytesOf(after) - (before === undefined ? 0 : bytesOf(before));
     if (growth <= 0) return undefined;
     this.#usedBytes ??= this.#hints.usedBytes();
@@ -151,7 +153,7 @@ export class HintBudget {
   }
 
   /** One object for each batch, so that neighbours with it become one run. */
-  #full(): NotStored {
+  #full(): StoreError {
     const message =
       `this node keeps ${this.#usedBytes ?? 0} of at most ${this.#bytesMax} bytes for absent owners. ` +
       "Start those nodes again, or raise hint-bytes-max.";

@@ -226,7 +226,7 @@ function lossOf(found: StoreIdentity | undefined, data: StoreIdentity | undefine
  * Writes the identity in a transaction of its own, so that the next process finds the same one. If the disk
  * fails, the first commit tries again.
  */
-export function writeNow(database: Database, identity: StoreIdentity): void {
+function writeNow(database: Database, identity: StoreIdentity): void {
   try {
     database.begin();
     database.writeIdentity(identity);

@@ -1,6 +1,5 @@
 import type { ReplacedTable } from "../../ports/database.ts";
-import type { Sibling } from "../../version/record.ts";
-import type { ReplacedAttempt } from "../../version/superseded.ts";
+import type { ReplacedAttempt, Sibling } from "../../version/record.ts";
 import { type ActorId, type Coverage, covers, type Dot } from "../../version/vector-clock.ts";
 
 export interface LoggedAttempt extends Omit<ReplacedAttempt, "dot"> {

@@ -332,7 +332,7 @@ function mergedCopy(write: CoordinatedWrite, databaseActor: string): Merged & { 
     due: { overMs: 0 },
     wasReplaced: () => false,
   });
-  if (applied.outcome === "refused") throw new Error(applied.message);
+  if (!applied.ok) throw new Error(applied.message);
   return { ok: true, record: applied.record, dot: applied.dot };
 }
 

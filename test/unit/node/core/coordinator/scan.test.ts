@@ -30,7 +30,7 @@ function rowOf(name: string, value: string, more: Partial<CoordinatedWrite> = {}
   const tools = { mint: new ActorMint(actor), limits, hash, due: { overMs: 0 }, wasReplaced: () => false };
   const write = writeOf(name, value, { requestId: value, ...more });
   const result = applyCoordinated({ state: "absent" }, write, tools);
-  if (result.outcome === "refused") throw new Error(result.message);
+  if (!result.ok) throw new Error(result.message);
   return result.row!;
 }
 

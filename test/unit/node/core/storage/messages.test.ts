@@ -217,7 +217,7 @@ const identity: fc.Arbitrary<WriteCommand> = fc
 const sweep = fc
   .record({ overMs: fc.maxSafeNat(), rowsMax: fc.nat() })
   .map((asked): WriteCommand => ({ kind: "sweep", sweep: asked }));
-const reread = fc.nat(2 ** 18 - 1).map((leaf): WriteCommand => ({ kind: "reread", leaf }));
+const reread = fc.nat(2 ** 18 - 1).map((index): WriteCommand => ({ kind: "reread", leaf: index }));
 const digest = fc.uint8Array({ minLength: 16, maxLength: 16 });
 const dropped = fc.record({ position, digest, isUnread: fc.boolean() });
 const drop = fc.array(dropped, { maxLength: 5 }).map((rows): WriteCommand => ({ kind: "drop", rows }));

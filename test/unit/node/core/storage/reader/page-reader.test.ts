@@ -23,7 +23,7 @@ function rowOf(
   const named = { bucket: utf8.encode(bucket), key: utf8.encode(name) };
   const write = { ...writeOf(name, value), ...named, position: positionOf(named, hash) };
   const result = applyCoordinated({ state: "absent" }, write, tools);
-  if (result.outcome === "refused") throw new Error(result.message);
+  if (!result.ok) throw new Error(result.message);
   return result.row!;
 }
 

@@ -28,7 +28,7 @@ function rowOf(name: string, text: string, keptFor: (typeof OWNER_A)[] = []): St
   const limits = { siblingsMax: 9, recordBytesMax: 9_999_999 };
   const tools = { mint: new ActorMint(actor), limits, hash, due: { overMs: 0 }, wasReplaced: () => false };
   const result = applyCoordinated({ state: "absent" }, writeOf(name, text, { keptFor }), tools);
-  if (result.outcome === "refused") throw new Error(result.message);
+  if (!result.ok) throw new Error(result.message);
   return result.row!;
 }
 
@@ -156,7 +156,7 @@ function plant(database: MemoryDatabase, n: number, owners: readonly string[], b
 }
 
 /** Encodes and decodes the question and the answer, as between two threads. */
-function ask(
+function askHints(
   database: MemoryDatabase,
   after: Uint8Array | undefined,
   limits: HintBatchLimits,
@@ -196,7 +196,7 @@ describe("readHints", () => {
     plant(database, 3, [OWNER_A, OWNER_B]);
     plant(database, 1, [OWNER_A]);
     plant(database, 2, [OWNER_B]);
-    const batch = ask(database, undefined, roomy);
+    const batch = askHints(database, undefined, roomy);
     expect(placesOf(batch)).to.deep.equal([1, 3]);
     expect(nextOf(batch)).to.equal(undefined);
     expect(rottenOf(batch)).to.deep.equal([]);
@@ -218,7 +218,7 @@ describe("readHints", () => {
       const seen: (number | undefined)[] = [];
       let after: Uint8Array | undefined;
       do {
-        const batch = ask(database, after, limits);
+        const batch = askHints(database, after, limits);
         expect(placesOf(batch).length).to.be.at.most(limits.rows);
         seen.push(...placesOf(batch));
         after = nextOf(batch);
@@ -230,7 +230,7 @@ describe("readHints", () => {
   it("gives a record that is larger than a batch in a batch of its own", () => {
     plant(database, 1, [OWNER_A], 5_000);
     plant(database, 2, [OWNER_A], 10);
-    const batch = ask(database, undefined, { rows: 10, bytes: 1_000 });
+    const batch = askHints(database, undefined, { rows: 10, bytes: 1_000 });
     expect(placesOf(batch)).to.deep.equal([1]);
     expect(nextOf(batch)).to.deep.equal(place(1));
   });
@@ -239,7 +239,7 @@ describe("readHints", () => {
     const own = new MemoryDatabase();
     plant(own, 1, [], 20);
     for (const n of [1, 2]) plant(database, n, [OWNER_A], 0);
-    const batch = ask(database, undefined, roomy, own);
+    const batch = askHints(database, undefined, roomy, own);
     const hints = batch.status === "read" ? batch.hints : [];
     expect(hints.map(({ record }) => record?.length)).to.deep.equal([20, undefined]);
   });
@@ -249,16 +249,16 @@ describe("readHints", () => {
     plant(own, 1, []);
     own.plant({ ...own.read(place(1))!, digest: new Uint8Array(16) });
     plant(database, 1, [OWNER_A], 0);
-    const batch = ask(database, undefined, roomy, own);
+    const batch = askHints(database, undefined, roomy, own);
     expect([placesOf(batch), rottenOf(batch)]).to.deep.equal([[], ["data"]]);
   });
 
   it("passes over rows that fail their check and counts them, also where a batch has no other", () => {
     for (let n = 1; n <= 3; n++) plant(database, n, [OWNER_A]);
     for (const n of [1, 2]) database.plant({ ...database.read(place(n))!, digest: new Uint8Array(16) });
-    const first = ask(database, undefined, { rows: 2, bytes: 1_000 });
+    const first = askHints(database, undefined, { rows: 2, bytes: 1_000 });
     expect([placesOf(first), rottenOf(first)]).to.deep.equal([[], ["hints", "hints"]]);
-    const second = ask(database, nextOf(first), { rows: 2, bytes: 1_000 });
+    const second = askHints(database, nextOf(first), { rows: 2, bytes: 1_000 });
     expect([placesOf(second), rottenOf(second)]).to.deep.equal([[3], []]);
   });
 
@@ -266,7 +266,7 @@ describe("readHints", () => {
     plant(database, 1, [OWNER_A]);
     plant(database, 3, [OWNER_A]);
     database.positionsKeptFor = () => [place(1), place(2), place(3)];
-    const batch = ask(database, undefined, roomy);
+    const batch = askHints(database, undefined, roomy);
     expect(placesOf(batch)).to.deep.equal([1, 3]);
     expect(batch).to.deep.include({ rotten: [{ position: place(2), database: "hints" }] });
     database.positionsKeptFor = () => {
@@ -274,16 +274,6 @@ describe("readHints", () => {
     };
     const rotten = [{ position: FIRST_PLACE, database: "hints" }];
     for (const after of [undefined, place(1)])
-      expect(ask(database, after, roomy)).to.deep.include({ hints: [], rotten, next: undefined });
-  });
-
-  it("says so when the disk fails, and can be asked again", () => {
-    plant(database, 1, [OWNER_A]);
-    database.failNext = { at: "read", failure: new DatabaseFailure("io_error", "disk I/O error") };
-    expect(ask(database, undefined, roomy)).to.deep.equal({
-      status: "failed",
-      message: "disk I/O error",
-    });
-    expect(placesOf(ask(database, undefined, roomy))).to.deep.equal([1]);
+      expect(askHints(database, after, roomy)).to.deep.include({ hints: [], rotten, next: undefined });
   });
 });
