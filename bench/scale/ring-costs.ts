@@ -87,13 +87,13 @@ function begun(ring: Ring, { type, joining, leaving }: ChangeRequest): Ring {
 const STORE = "0123456789abcdef";
 
 function stepped(outcome: ReturnType<typeof takeStep>): Ring {
-  if (outcome.kind === "refused") throw new Error(outcome.message);
+  if (outcome.kind === "failed") throw new Error(outcome.message);
   return outcome.ring;
 }
 
 function planned(ring: Ring, request: ChangeRequest) {
   const plan = planChange(ring, request);
-  if (plan.kind === "refused") throw new Error(plan.message);
+  if (plan.kind === "failed") throw new Error(plan.message);
   return plan;
 }
 

@@ -12,17 +12,8 @@ export function isError(value: unknown): value is CoreError {
   return typeof value === "object" && value !== null && "kind" in value && value.kind === "failed";
 }
 
-/**
- * One way to say no: a code for programs, and a message for people that says what is wrong and what to do.
- */
-export interface Refusal<Code extends string> {
-  readonly kind: "refused";
-  readonly code: Code;
-  readonly message: string;
-}
-
-export function refuse<Code extends string>(code: Code, message: string): Refusal<Code> {
-  return { kind: "refused", code, message };
+export function refuse<Code extends string>(code: Code, message: string): CoreError<Code> {
+  return { kind: "failed", code, message };
 }
 
 /**

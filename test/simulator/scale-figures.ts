@@ -149,14 +149,14 @@ function stepOn(ring: Ring): Step {
   const index = ring.members.length;
   const joining = [{ id: nodeIdOf(index), zone: zoneOf(index), ringStore: "0".repeat(16) }];
   const plan = planChange(ring, { type: "join", joining, leaving: [] });
-  if (plan.kind === "refused") throw new Error(`the join was refused: ${plan.message}`);
+  if (plan.kind === "failed") throw new Error(`the join was refused: ${plan.message}`);
   const { nextOwners } = plan;
   return { kind: "begin", changeId: `join-${ring.epoch}`, type: "join", joining, leaving: [], nextOwners };
 }
 
 function nextOf(ring: Ring): NumberedRing {
   const taken = takeStep(ring, stepOn(ring));
-  if (taken.kind === "refused") throw new Error(`no step on from epoch ${ring.epoch}: ${taken.message}`);
+  if (taken.kind === "failed") throw new Error(`no step on from epoch ${ring.epoch}: ${taken.message}`);
   return { ring: taken.ring, digest: ringDigest(taken.ring, simulatedHash) };
 }
 

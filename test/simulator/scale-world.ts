@@ -85,7 +85,7 @@ export class ScaleWorld {
     let refusal: string | undefined;
     void this.nodes[0]!.ring.form({ clusterId: "scale", members, parameters }, FORM_TIMEOUT_MS).then(
       (outcome) => {
-        if (outcome.kind === "refused") refusal = outcome.message;
+        if (outcome.kind === "failed") refusal = outcome.message;
       },
     );
     const isServed = (): boolean => {

@@ -1,5 +1,5 @@
 import * as Type from "typebox/type";
-import { type Refusal, refuse } from "../errors.ts";
+import { type CoreError, refuse } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
 import type { AccessStore, World } from "../ports/runtime.ts";
 import { empty, endpoint, json } from "../rpc/endpoint.ts";
@@ -45,7 +45,7 @@ interface HeldAccess {
 }
 
 /** Why a change was refused. */
-type AccessRefusal = Refusal<"version_passed" | "invalid_request" | "storage_failed" | "busy">;
+type AccessRefusal = CoreError<"version_passed" | "invalid_request" | "storage_failed" | "busy">;
 
 interface Kept {
   readonly document: AccessDocument;

@@ -1,4 +1,4 @@
-import { type Refusal, refuse } from "../errors.ts";
+import { type CoreError, refuse } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import type { World } from "../ports/runtime.ts";
 import type { PeerDirectory } from "../ports/transport.ts";
@@ -48,7 +48,7 @@ export type FormOutcome =
   | FormRefusal;
 
 /** After `member_unreachable`, `storage_failed` and `busy`, the same request can be sent again. */
-interface FormRefusal extends Refusal<RingRefusal["code"] | "member_unreachable"> {
+interface FormRefusal extends CoreError<RingRefusal["code"] | "member_unreachable"> {
   /** The node that caused the refusal, if one did. */
   readonly member: NodeId | undefined;
 }
@@ -176,9 +176,9 @@ class FormationRound {
       return { kind: "done" };
     }
     if (theirs.state === "proposed" && numbered !== undefined)
-      return { kind: "refused", code: "proposal_conflict", message: conflictMessage(node, numbered.ring) };
+      return { kind: "failed", code: "proposal_conflict", message: conflictMessage(node, numbered.ring) };
     const message = `${nodeName(node)} already serves ${describe(theirs)}`;
-    return { kind: "refused", code: "ring_exists", message };
+    return { kind: "failed", code: "ring_exists", message };
   }
 }
 
@@ -198,7 +198,7 @@ function refusalIn(said: readonly Said[]): FormRefusal | undefined {
   const objection = objectionIn(said);
   if (objection === undefined) return undefined;
   const { node, answer } = objection;
-  if (answer.kind === "refused")
+  if (answer.kind === "failed")
     return { ...refuse(answer.code, answer.message), member: answer.because ?? node };
   const message =
     `node ${node} did not answer: check that it runs and that its peer port can be reached, ` +
@@ -234,7 +234,6 @@ export function askAll(
 /** The first refusal, else the first silence. A refusal comes first because a retry does not help. */
 export function objectionIn(said: readonly Said[]): Said | undefined {
   return (
-    said.find(({ answer }) => answer.kind === "refused") ??
-    said.find(({ answer }) => answer.kind === "silent")
+    said.find(({ answer }) => answer.kind === "failed") ?? said.find(({ answer }) => answer.kind === "silent")
   );
 }

@@ -1,4 +1,4 @@
-import { type Refusal, refuse } from "../errors.ts";
+import { type CoreError, refuse } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import type { World } from "../ports/runtime.ts";
 import type { RingState } from "../ring/preference-list.ts";
@@ -53,7 +53,7 @@ export interface DecidedRing {
 
 export type ChangeOutcome =
   | { readonly kind: "decided"; readonly decided: DecidedRing }
-  | Refusal<SubmissionRefusalCode>
+  | CoreError<SubmissionRefusalCode>
   /**
    * No majority decided in time. With `mayFollow`, a later proposal may still finish it. Otherwise no member
    * was asked to vote for it.
@@ -88,7 +88,7 @@ export type RecoveryRefusalCode =
 
 export type RecoveryAttempt =
   | { readonly kind: "recovered"; readonly decided: DecidedRing }
-  | Refusal<RecoveryRefusalCode>
+  | CoreError<RecoveryRefusalCode>
   /** Some survivors may have accepted it: send the request again. */
   | { readonly kind: "undecided"; readonly message: string };
 
@@ -121,7 +121,7 @@ export class ChangeSubmissions {
     const joining = this.#joining(change.joining, ring);
     if ("kind" in joining) return joining;
     const plan = planChange(ring, { ...change, joining });
-    if (plan.kind === "refused") return plan;
+    if (plan.kind === "failed") return plan;
     const { changeId, type, leaving } = change;
     const { nextOwners } = plan;
     const step = { kind: "begin", changeId, type, joining, leaving, nextOwners } as const;
@@ -142,9 +142,9 @@ export class ChangeSubmissions {
     const taken = takeStep(served.ring, step);
     // If this node missed a later ring, that one may have other settings.
     const isKnown = served.ring.epoch >= epoch;
-    if (isKnown && taken.kind === "refused" && taken.code === "nothing_to_configure")
+    if (isKnown && taken.kind === "failed" && taken.code === "nothing_to_configure")
       return { kind: "decided", decided: decidedOf(served) };
-    if (isKnown && taken.kind === "refused") return taken;
+    if (isKnown && taken.kind === "failed") return taken;
     if (served.ring.epoch !== epoch)
       return refuse(
         "epoch_passed",
@@ -157,7 +157,7 @@ export class ChangeSubmissions {
   #joining(
     ids: readonly NodeId[],
     ring: Ring,
-  ): readonly Pick<RingMember, "id" | "zone" | "ringStore">[] | Refusal<SubmissionRefusalCode> {
+  ): readonly Pick<RingMember, "id" | "zone" | "ringStore">[] | CoreError<SubmissionRefusalCode> {
     const joining: Pick<RingMember, "id" | "zone" | "ringStore">[] = [];
     for (const id of ids) {
       const node = this.#parts.reported(id);
@@ -219,7 +219,7 @@ function outcomeOf(decision: Decision, what: string): ChangeOutcome {
         `${what} was not decided: the ring changed at the same time and is now at epoch ${epoch}. Look at it, then retry.`,
       );
     }
-    case "refused":
+    case "failed":
       return decision;
     case "unable":
       return { kind: "undecided", message: decision.message, mayFollow: false };

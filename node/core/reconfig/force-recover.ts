@@ -1,4 +1,4 @@
-import { type Refusal, refuse } from "../errors.ts";
+import { type CoreError, refuse } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import type { World } from "../ports/runtime.ts";
 import { withDigest } from "../ring/document.ts";
@@ -51,7 +51,7 @@ export class RecoveryAgreement {
     const stores = this.#storesOf(survivors);
     if ("kind" in stores) return stores;
     const outcome = recoveredRing(ring, stores);
-    if (outcome.kind === "refused") return outcome;
+    if (outcome.kind === "failed") return outcome;
     return this.#agree(served, outcome.ring);
   }
 
@@ -76,11 +76,11 @@ export class RecoveryAgreement {
   /** Undefined once every survivor has stored it, also this node. */
   async #propose(proposal: NumberedRing): Promise<Pick<RingRefusal, "code" | "message"> | undefined> {
     const own = await this.#parts.accept(proposal);
-    if (own.kind === "refused") return own;
+    if (own.kind === "failed") return own;
     const objection = objectionIn(await this.#askOthers(RING_PROPOSE, proposal));
     if (objection === undefined) return undefined;
     const { node, answer } = objection;
-    if (answer.kind === "refused") return answer;
+    if (answer.kind === "failed") return answer;
     const message = `${nodeName(node)} did not answer. Check that it runs, or leave it out, then retry.`;
     return { code: "busy", message };
   }
@@ -89,7 +89,7 @@ export class RecoveryAgreement {
     const own = await this.#parts.serve(proposal, this.#parts.self);
     // A node that misses it learns it by gossip, like any later ring.
     await this.#askOthers(RING_COMMIT, proposal);
-    if (own.kind === "refused") return { kind: "undecided", message: own.message };
+    if (own.kind === "failed") return { kind: "undecided", message: own.message };
     return { kind: "recovered", decided: decidedOf(proposal) };
   }
 
@@ -99,7 +99,7 @@ export class RecoveryAgreement {
     return askAll(rpc, others, endpoint, proposal, { timeoutMs: PHASE_TIMEOUT_MS });
   }
 
-  #storesOf(survivors: readonly NodeId[]): Survivor[] | Refusal<"members_unreachable"> {
+  #storesOf(survivors: readonly NodeId[]): Survivor[] | CoreError<"members_unreachable"> {
     const stores: Survivor[] = [];
     for (const id of survivors) {
       const node = this.#parts.reported(id);

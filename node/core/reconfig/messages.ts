@@ -31,7 +31,7 @@ export type RingReport = ReturnType<typeof checkReport>;
 const refusalSchema = Type.Object({ code: Type.String(), message: Type.String() });
 const checkAck = taggedValidator("kind", {
   done: Type.Object({ digest: digestSchema }),
-  refused: refusalSchema,
+  failed: refusalSchema,
 });
 export type RingAck = ReturnType<typeof checkAck>;
 
@@ -51,7 +51,7 @@ const checkVoteResponse = taggedValidator("kind", {
   overtaken: Type.Object({ ...ballotFields, promised: ballotSchema }),
   abstained: Type.Object({ ...ballotFields, reason: Type.String() }),
   decided: Type.Object({ ring: ringSchema }),
-  refused: refusalSchema,
+  failed: refusalSchema,
 });
 type VoteRequest = ReturnType<typeof checkVoteRequest>;
 type VoteResponse = ReturnType<typeof checkVoteResponse>;
@@ -121,19 +121,18 @@ const REFUSAL_CODES: readonly RefusalCode[] = [
 const MAX_TEXT_LENGTH = 4_096;
 
 export function toAck(answer: Answer, digest: string): RingAck {
-  return answer.kind === "refused"
-    ? { kind: "refused", code: answer.code, message: answer.message }
+  return answer.kind === "failed"
+    ? { kind: "failed", code: answer.code, message: answer.message }
     : { kind: "done", digest };
 }
 
 /** "silent" if there was no response, or if it acknowledges a ring with another digest. */
 export function fromAck(result: CallResult<RingAck>, digest: string): Answer {
-  if (result.status === "invalid")
-    return { kind: "refused", code: "invalid_request", message: result.reason };
+  if (result.status === "invalid") return { kind: "failed", code: "invalid_request", message: result.reason };
   const ack = result.response;
-  if (ack?.kind !== "refused") return { kind: ack?.digest === digest ? "done" : "silent" };
+  if (ack?.kind !== "failed") return { kind: ack?.digest === digest ? "done" : "silent" };
   const code = REFUSAL_CODES.find((known) => known === ack.code) ?? "busy";
-  return { kind: "refused", code, message: ack.message.slice(0, MAX_TEXT_LENGTH) };
+  return { kind: "failed", code, message: ack.message.slice(0, MAX_TEXT_LENGTH) };
 }
 
 export function toVoteRequest(question: PaxosQuestion): VoteRequest {
@@ -160,7 +159,7 @@ export function toVoteResponse(answer: PaxosAnswer | RingRefusal): VoteResponse 
 
 /** Undefined for a rejection, which does not count as a vote. */
 export function fromVoteResponse(response: VoteResponse, hash: Digester): PaxosAnswer | undefined {
-  if (response.kind === "refused") return undefined;
+  if (response.kind === "failed") return undefined;
   if (response.kind === "decided") return { kind: "decided", ring: withDigest(response.ring, hash) };
   if (response.kind === "abstained")
     return { ...response, reason: response.reason.slice(0, MAX_TEXT_LENGTH) };

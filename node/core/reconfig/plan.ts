@@ -1,4 +1,4 @@
-import { type Refusal, refuse } from "../errors.ts";
+import { type CoreError, refuse } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import { claim } from "../ring/claim.ts";
 import { preferenceLists } from "../ring/preference-list.ts";
@@ -73,7 +73,7 @@ export interface ChangeRequest {
   readonly leaving: readonly NodeId[];
 }
 
-export type ChangeRefusal = Refusal<
+export type ChangeRefusal = CoreError<
   | "change_under_way"
   | "nothing_to_change"
   | "wrong_type"

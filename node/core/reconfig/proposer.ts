@@ -1,4 +1,4 @@
-import type { Refusal } from "../errors.ts";
+import type { CoreError } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import type { World } from "../ports/runtime.ts";
 import { withDigest } from "../ring/document.ts";
@@ -31,7 +31,7 @@ export type Decision =
   /** Another ring was decided, and is served now. The client has to decide again, by that ring. */
   | { readonly kind: "overtaken"; readonly ring: NumberedRing }
   /** This step cannot follow the ring that is served. Nothing was proposed. */
-  | Refusal<StepRefusalCode>
+  | CoreError<StepRefusalCode>
   /** This node cannot propose now. Nothing was proposed. */
   | { readonly kind: "unable"; readonly message: string }
   /**
@@ -40,7 +40,7 @@ export type Decision =
    */
   | { readonly kind: "undecided"; readonly message: string; readonly mayFollow: boolean };
 
-type Begun = Exclude<Decision, { kind: "refused" }>;
+type Begun = Exclude<Decision, { kind: "failed" }>;
 
 const ANSWER_TIMEOUT_MS = 1_000;
 const PAUSE_MS_MIN = 50;
@@ -60,7 +60,7 @@ export class EpochProposer {
     const served = serving();
     if (served === undefined) return { kind: "unable", message: `${nodeName(self)} has no ring` };
     const taken = takeStep(served.ring, step);
-    if (taken.kind === "refused") return taken;
+    if (taken.kind === "failed") return taken;
     const wanted = withDigest(taken.ring, hash);
     const { clock, observer } = this.#parts;
     const startedMs = clock.monotonicMs();
@@ -185,5 +185,5 @@ function isQuestion(message: PaxosMessage): message is PaxosQuestion {
 }
 
 function isRefusal(value: PaxosMessage | RingRefusal): value is RingRefusal {
-  return value.kind === "refused";
+  return value.kind === "failed";
 }

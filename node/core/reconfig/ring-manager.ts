@@ -245,7 +245,7 @@ export class RingKeeper implements PlanningRing {
 
   async #vote(question: PaxosQuestion, from: NodeId): Promise<PaxosAnswer | RingRefusal> {
     const answer = await this.votes.vote(question);
-    if (answer.kind === "refused") return answer;
+    if (answer.kind === "failed") return answer;
     // The sender knows an epoch that this node missed. This node gets it before the next ballot comes.
     const kept = this.#stored.kept;
     if (kept.state === "serving" && compareRings(question.base, kept.ring) > 0)
@@ -255,13 +255,13 @@ export class RingKeeper implements PlanningRing {
 
   #wouldAccept(proposal: NumberedRing): Answer {
     const decision = decideProposal(this.#stored.kept, proposal, this.#options);
-    if (decision.kind === "refused") return decision;
+    if (decision.kind === "failed") return decision;
     // Only for a first ring: in a recovery, peers that serve the older ring are expected.
     if (decision.kind === "save" && decision.next.state === "proposed") {
       const other = this.#exchange.peerServingOther(proposal.digest);
       if (other !== undefined) {
         const message = `${nodeName(other.id)} already serves ${describe(other.ring)}`;
-        return { kind: "refused", code: "ring_exists", message, because: other.id };
+        return { kind: "failed", code: "ring_exists", message, because: other.id };
       }
     }
     return { kind: "done" };

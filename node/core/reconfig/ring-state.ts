@@ -1,4 +1,4 @@
-import { type Refusal, refuse } from "../errors.ts";
+import { type CoreError, refuse } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import { claim } from "../ring/claim.ts";
 import { checkRing, RingInvalid } from "../ring/document.ts";
@@ -57,7 +57,7 @@ export function serving(ballots: Ballots): ServingRing {
 
 export type RefusalCode = "invalid_request" | "ring_exists" | "proposal_conflict" | "storage_failed" | "busy";
 
-export interface RingRefusal extends Refusal<RefusalCode> {
+export interface RingRefusal extends CoreError<RefusalCode> {
   /** The node that caused the refusal, if it is not the one that refuses. */
   readonly because?: NodeId;
 }
@@ -129,7 +129,7 @@ function decideRecovery(kept: ServingRing, proposal: NumberedRing, listed: RingM
     return refuse("proposal_conflict", `${nodeName(self)} has already accepted ${describe(recovery.ring)}`);
   if (ring.epoch === kept.ring.epoch + 1) {
     const possible = recoveredRing(kept.ring, ring.members);
-    if (possible.kind === "refused") return refuse("invalid_request", possible.message);
+    if (possible.kind === "failed") return refuse("invalid_request", possible.message);
   }
   return { kind: "save", next: serving({ ...kept.ballots, recovery: { ring, digest } }) };
 }
@@ -232,7 +232,7 @@ export function sameParameters(a: Pick<Ring, "parameters">, b: Pick<Ring, "param
  */
 type RecoveryOutcome =
   | { readonly kind: "recovered"; readonly ring: Ring }
-  | Refusal<"majority_survives" | "unknown_node" | "invalid_document">;
+  | CoreError<"majority_survives" | "unknown_node" | "invalid_document">;
 
 export interface Survivor {
   readonly id: NodeId;

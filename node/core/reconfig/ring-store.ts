@@ -114,7 +114,7 @@ export class StoredRing {
   async oneByOne<T>(change: () => Promise<T>): Promise<T | RingRefusal> {
     if (this.#waiting >= WAITING_MAX) {
       const message = `${nodeName(this.#parts.self)} still has to store ${WAITING_MAX} ring changes. Retry in a few seconds.`;
-      return { kind: "refused", code: "busy", message };
+      return { kind: "failed", code: "busy", message };
     }
     this.#waiting++;
     const done = this.#lastChange.then(change);
@@ -138,7 +138,7 @@ export class StoredRing {
 
   failed(reason: string): RingRefusal {
     const message = `${nodeName(this.#parts.self)} could not store the ring: ${reason}`;
-    return { kind: "refused", code: "storage_failed", message };
+    return { kind: "failed", code: "storage_failed", message };
   }
 
   #show(next: KeptRing): void {
@@ -180,7 +180,7 @@ export class RingVotes {
     return this.#stored.oneByOne(async (): Promise<T | RingRefusal> => {
       const { kept } = this.#stored;
       if (kept.state !== "serving")
-        return { kind: "refused", code: "invalid_request", message: `${nodeName(this.#self)} has no ring` };
+        return { kind: "failed", code: "invalid_request", message: `${nodeName(this.#self)} has no ring` };
       const { next, value } = change(kept.ballots);
       const failure = next === kept.ballots ? undefined : await this.#stored.keep(serving(next));
       return failure ?? value;

@@ -1,4 +1,4 @@
-import { invariant, type Refusal, refuse } from "../errors.ts";
+import { type CoreError, invariant, refuse } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import { checkRing, ringBytes, RingInvalid } from "../ring/document.ts";
 import { preferenceLists } from "../ring/preference-list.ts";
@@ -51,7 +51,7 @@ export interface Beginning {
   readonly nextOwners: readonly NodeId[];
 }
 
-type StepOutcome = { readonly kind: "stepped"; readonly ring: Ring } | Refusal<StepRefusalCode>;
+type StepOutcome = { readonly kind: "stepped"; readonly ring: Ring } | CoreError<StepRefusalCode>;
 
 export type StepRefusalCode =
   | NonNullable<ReturnType<typeof refusalOf>>["code"]

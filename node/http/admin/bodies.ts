@@ -3,7 +3,7 @@ import type { TSchema } from "typebox";
 import { Errors } from "typebox/schema";
 import type { AdminRing } from "../../../common/api/admin.ts";
 import type { Shape } from "../../../common/api/schema.ts";
-import type { Refusal } from "../../core/errors.ts";
+import type { CoreError } from "../../core/errors.ts";
 import type { RecoveryRefusalCode, SubmissionRefusalCode } from "../../core/reconfig/changes.ts";
 import { HttpError } from "../errors.ts";
 import { sendError } from "../express.ts";
@@ -46,7 +46,7 @@ const STATUS = {
 } as const satisfies Readonly<Record<SubmissionRefusalCode | RecoveryRefusalCode, number>> &
   Readonly<Record<string, number>>;
 
-export type AdminRefusal<Code extends keyof typeof STATUS = keyof typeof STATUS> = Refusal<Code>;
+export type AdminRefusal<Code extends keyof typeof STATUS = keyof typeof STATUS> = CoreError<Code>;
 
 /** Sends what was asked for as JSON, or why it is refused. `ring`: the one that a 409 of a change shows. */
 export function answer(response: Response, outcome: object | AdminRefusal, ring?: AdminRing): void {
@@ -61,7 +61,7 @@ export function answer(response: Response, outcome: object | AdminRefusal, ring?
 }
 
 function isRefusal(outcome: object | AdminRefusal): outcome is AdminRefusal {
-  return "kind" in outcome && outcome.kind === "refused";
+  return "kind" in outcome && outcome.kind === "failed";
 }
 
 /** Checks a JSON body with the schema that also documents it. Throws HttpError for the first wrong field. */

@@ -88,7 +88,7 @@ export class RingAdmin {
     }
     const request = { type, leaving, joining: joining.map((id) => ({ id, zone: known.get(id)!.zone })) };
     const plan = planChange(ring, request);
-    if (plan.kind === "refused") return withNames(plan, this.#parts);
+    if (plan.kind === "failed") return withNames(plan, this.#parts);
     const bytes = await this.#partitionBytes(ring.parameters.partitions);
     const preview = previewChange(ring, plan, bytes);
     return describePlan({ ring, hash, plan, preview, bytes, known });
@@ -287,7 +287,7 @@ function sendChange(
 ): void {
   if (outcome.kind === "undecided") {
     sendUndecided(outcome.message, response, outcome.mayFollow);
-  } else if (outcome.kind === "refused") {
+  } else if (outcome.kind === "failed") {
     answer(response, outcome, ring());
   } else {
     const result: RingChangeResult = { changeId, ...numberOf(outcome.decided) };
@@ -297,7 +297,7 @@ function sendChange(
 
 function sendRecovery(outcome: RecoveryAttempt, response: Response, ring: ShownRing): void {
   if (outcome.kind === "undecided") sendUndecided(outcome.message, response, true);
-  else answer(response, outcome.kind === "refused" ? outcome : numberOf(outcome.decided), ring());
+  else answer(response, outcome.kind === "failed" ? outcome : numberOf(outcome.decided), ring());
 }
 
 export function sendUndecided(message: string, response: Response, maybeApplied: boolean): void {

@@ -220,7 +220,7 @@ export function addBucketRoutes(app: Express, { changes, ring }: BucketRoutes): 
     const outcome = await changes.configure(parseBucketList(request.body));
     if (outcome.kind === "undecided") {
       sendUndecided(outcome.message, response, outcome.mayFollow);
-    } else if (outcome.kind === "refused") {
+    } else if (outcome.kind === "failed") {
       answer(response, outcome, ring());
     } else {
       const result: BucketListResult = outcome.decided;

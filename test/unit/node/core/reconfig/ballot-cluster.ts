@@ -169,7 +169,7 @@ export class BallotCluster {
       newest.ring,
       survivors.map(({ id, store }) => ({ id, ringStore: store })),
     );
-    if (outcome.kind === "refused") return false;
+    if (outcome.kind === "failed") return false;
     const ring = numbered(outcome.ring);
     // A second recovery of one generation would be a mistake of a person. It is not a fault to test.
     if (this.#decided.has(keyOf(ring.ring))) return false;
@@ -280,7 +280,7 @@ export class BallotCluster {
     const joiners = type === "leave" ? [] : [{ ...member(0), id: joining!.id, ringStore: joining!.store }];
     const request = { type, joining: joiners, leaving: type === "join" ? [] : [leaving] };
     const plan = planChange(ring, request);
-    if (plan.kind === "refused") return undefined;
+    if (plan.kind === "failed") return undefined;
     const { nextOwners } = plan;
     return { kind: "begin", changeId: `change-${++this.#changes}`, ...request, nextOwners };
   }

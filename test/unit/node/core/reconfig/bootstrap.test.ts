@@ -67,7 +67,7 @@ describe("ring formation", () => {
       cluster.request([0, 1, 2], "other"),
       { ...cluster.request([0, 1, 2]), parameters: two },
     ])
-      expect(await cluster.form(0, other)).to.include({ kind: "refused", code: "ring_exists" });
+      expect(await cluster.form(0, other)).to.include({ kind: "failed", code: "ring_exists" });
   });
 
   it("serves from the disk after a restart", async () => {
@@ -278,7 +278,7 @@ describe("ring formation", () => {
       const cluster = new KeeperCluster(3);
       cluster.crash(cluster.ids[2]!);
       const outcome = await refused(cluster, 0, [0, 1, 2]);
-      expect(outcome).to.include({ kind: "refused", code: "member_unreachable", member: cluster.ids[2] });
+      expect(outcome).to.include({ kind: "failed", code: "member_unreachable", member: cluster.ids[2] });
       expect(outcome).to.have.property("message").that.includes("repeat the same request");
     });
 
@@ -286,7 +286,7 @@ describe("ring formation", () => {
       const cluster = new KeeperCluster(4);
       await cluster.form(0, cluster.request([0, 1, 2], "older"));
       const outcome = await refused(cluster, 3, [2, 3]);
-      expect(outcome).to.include({ kind: "refused", code: "ring_exists" });
+      expect(outcome).to.include({ kind: "failed", code: "ring_exists" });
       expect(outcome).to.have.property("member").that.is.oneOf(cluster.ids.slice(0, 3));
       expect(outcome).to.have.property("message").that.includes("cluster older, epoch 1");
     });
@@ -325,7 +325,7 @@ describe("ring formation", () => {
     it("where the request does not list the node it was sent to", async () => {
       const cluster = new KeeperCluster(3);
       const outcome = await refused(cluster, 0, [1, 2]);
-      expect(outcome).to.include({ kind: "refused", code: "invalid_request", member: cluster.ids[0] });
+      expect(outcome).to.include({ kind: "failed", code: "invalid_request", member: cluster.ids[0] });
     });
 
     it("where a member is in another zone than the request says", async () => {
@@ -351,7 +351,7 @@ describe("ring formation", () => {
       ];
       for (const [field, request] of cases) {
         const outcome = await cluster.form(0, request);
-        expect(outcome).to.include({ kind: "refused", code: "invalid_request" });
+        expect(outcome).to.include({ kind: "failed", code: "invalid_request" });
         expect(outcome).to.have.property("message").that.includes(field);
       }
     });
@@ -360,7 +360,7 @@ describe("ring formation", () => {
       const cluster = new KeeperCluster(2);
       cluster.disk(1).failure = "ENOSPC: no space left";
       const outcome = await cluster.form(0, cluster.request([0, 1]));
-      expect(outcome).to.include({ kind: "refused", code: "storage_failed", member: cluster.ids[1] });
+      expect(outcome).to.include({ kind: "failed", code: "storage_failed", member: cluster.ids[1] });
       expect(outcome).to.have.property("message").that.includes("ENOSPC");
       cluster.disk(1).failure = undefined;
       expect(await cluster.form(1, cluster.request([0, 1]))).to.include({ kind: "formed" });

@@ -60,7 +60,7 @@ describe("change request", () => {
   for (const [title, { ring: of, request }, code, message] of cases) {
     it(`is refused where ${title}`, () => {
       const refusal = refusalOf(of, request);
-      expect(refusal).to.include({ kind: "refused", code });
+      expect(refusal).to.include({ kind: "failed", code });
       expect(refusal?.message).to.match(message);
     });
   }

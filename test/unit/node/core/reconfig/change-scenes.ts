@@ -6,7 +6,7 @@ import { member, membersOf, ringOf, storeOf } from "./made-ring.ts";
 /** The plan of a request that must be possible. */
 export function planned(ring: Ring, request: ChangeRequest): ChangePlan {
   const plan = planChange(ring, request);
-  if (plan.kind === "refused") throw new Error(plan.message);
+  if (plan.kind === "failed") throw new Error(plan.message);
   return plan;
 }
 

@@ -7,7 +7,7 @@ import { storeOf } from "./made-ring.ts";
 /** A step that must be possible. */
 export function stepped(ring: Ring, step: Step): Ring {
   const outcome = takeStep(ring, step);
-  if (outcome.kind === "refused") throw new Error(outcome.message);
+  if (outcome.kind === "failed") throw new Error(outcome.message);
   return outcome.ring;
 }
 

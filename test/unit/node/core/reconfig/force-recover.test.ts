@@ -57,11 +57,11 @@ describe("recovery agreement", () => {
     await cluster.connectAll();
     const refusals = [{ survivors: [0, 1, 2] }, { epoch: 8 }, { survivors: [0, 5] }];
     const outcomes = await Promise.all(refusals.map((request) => recover(cluster, 0, request)));
-    const codes = outcomes.map((outcome) => (outcome?.kind === "refused" ? outcome.code : outcome?.kind));
+    const codes = outcomes.map((outcome) => (outcome?.kind === "failed" ? outcome.code : outcome?.kind));
     expect(codes).to.deep.equal(["majority_survives", "epoch_passed", "unknown_node"]);
-    expect(await recover(cluster, 5)).to.include({ kind: "refused", code: "no_ring" });
+    expect(await recover(cluster, 5)).to.include({ kind: "failed", code: "no_ring" });
     cluster.crash(cluster.ids[1]!);
-    expect(await recover(cluster, 0)).to.include({ kind: "refused", code: "members_unreachable" });
+    expect(await recover(cluster, 0)).to.include({ kind: "failed", code: "members_unreachable" });
     expect(numberOf(cluster, 0)).to.deep.equal([0, 1, 5]);
   });
 

@@ -94,7 +94,7 @@ describe("change plan", () => {
 
   it("refuses what the ring does not allow", () => {
     const ring = ringOf({ members: membersOf(3) });
-    expect(planChange(ring, leave(member(0)))).to.include({ kind: "refused", code: "too_few_members" });
+    expect(planChange(ring, leave(member(0)))).to.include({ kind: "failed", code: "too_few_members" });
   });
 });
 

@@ -28,7 +28,7 @@ function change(
 
 const epochs = (cluster: KeeperCluster): (number | undefined)[] =>
   cluster.ids.map((_, n) => (cluster.isAlive(n) ? cluster.keeper(n).current()?.epoch : undefined));
-const codeOf = (outcome: ChangeOutcome): string => (outcome.kind === "refused" ? outcome.code : outcome.kind);
+const codeOf = (outcome: ChangeOutcome): string => (outcome.kind === "failed" ? outcome.code : outcome.kind);
 
 /** Waits for the promise, and then for everything that follows from it. */
 async function settled<T>(promise: Promise<T>): Promise<T> {
@@ -254,7 +254,7 @@ describe("ring changes", () => {
       const leave = change(cluster, { leave: [1] });
       expect(await cluster.ringChanges(2).propose({ kind: "cancel", changeId: "x" })).to.have.property(
         "kind",
-        "refused",
+        "failed",
       );
       const ringStore = cluster.keeper(2).ringStore()!;
       const admit = { kind: "admit", node: cluster.ids[2]!, ringStore } as const;

@@ -15,7 +15,7 @@ describe("recovered ring", () => {
   it("goes on with the survivors, one generation and epoch higher, and fences every older request", () => {
     for (const ring of [settled, changed(settled, join(member(5))).flipped]) {
       const outcome = recoveredRing(ring, survivorsOf(membersOf(2), 1));
-      if (outcome.kind === "refused") throw new Error(outcome.message);
+      if (outcome.kind === "failed") throw new Error(outcome.message);
       const { generation, epoch, members, change } = outcome.ring;
       expect({ generation, epoch, change }).to.deep.equal({
         generation: 1,
@@ -34,7 +34,7 @@ describe("recovered ring", () => {
 
   it("leaves partitions with survivors that own them", () => {
     const outcome = recoveredRing(settled, survivorsOf(membersOf(2)));
-    if (outcome.kind === "refused") throw new Error(outcome.message);
+    if (outcome.kind === "failed") throw new Error(outcome.message);
     settled.owners.forEach((owner, partition) => {
       if (owner < 2) expect(outcome.ring.owners[partition]).to.equal(owner);
     });
@@ -43,7 +43,7 @@ describe("recovered ring", () => {
   it("is refused where a majority of those that decide survives, or a survivor is a stranger, or there is none", () => {
     const codeOf = (survivors: readonly Survivor[]): string => {
       const outcome = recoveredRing(settled, survivors);
-      return outcome.kind === "refused" ? outcome.code : "ok";
+      return outcome.kind === "failed" ? outcome.code : "ok";
     };
     expect(codeOf(survivorsOf(membersOf(3)))).to.equal("majority_survives");
     expect(codeOf(survivorsOf([member(9)]))).to.equal("unknown_node");
@@ -59,6 +59,6 @@ describe("recovered ring", () => {
       leaving: [member(3).id, member(4).id],
     });
     const outcome = recoveredRing(flipped, survivorsOf(membersOf(2)));
-    expect(outcome).to.include({ kind: "refused", code: "majority_survives" });
+    expect(outcome).to.include({ kind: "failed", code: "majority_survives" });
   });
 });

@@ -95,7 +95,7 @@ describe("RingKeeper", () => {
     await cluster.connectAll();
     cluster.lossKept = Promise.resolve(false);
     const outcome = await cluster.form(0, cluster.request([0, 1, 2]));
-    expect(outcome).to.include({ kind: "refused", code: "storage_failed" });
+    expect(outcome).to.include({ kind: "failed", code: "storage_failed" });
     expect(cluster.states()).to.deep.equal(["proposed", "proposed", "proposed"]);
     cluster.lossKept = Promise.resolve(true);
     expect(await cluster.form(0, cluster.request([0, 1, 2]))).to.include({ kind: "formed" });
@@ -182,7 +182,7 @@ describe("RingKeeper", () => {
     await cluster.form(0, cluster.request([0, 1]));
     await cluster.connectAll();
     expect(cluster.states()[2]).to.equal("none");
-    expect(await cluster.form(2, cluster.request([2]))).to.include({ kind: "refused", code: "ring_exists" });
+    expect(await cluster.form(2, cluster.request([2]))).to.include({ kind: "failed", code: "ring_exists" });
   });
 
   it("takes over, from any peer, a later epoch and a later generation of its cluster, and persists it", async () => {
@@ -283,7 +283,7 @@ describe("RingKeeper", () => {
     for (const [title, endpoint, message] of messages) {
       it(title, async () => {
         const result = await send(cluster, endpoint as typeof RING_PROPOSE, message);
-        expect(fromAck(result, "")).to.include({ kind: "refused", code: "invalid_request" });
+        expect(fromAck(result, "")).to.include({ kind: "failed", code: "invalid_request" });
         expect(cluster.states()[0]).to.equal("none");
       });
     }

@@ -23,7 +23,7 @@ const settled = ringOf({ members: membersOf(4), partitions: 64 });
 const { transfer, flipped, ended, cancelled } = changed(settled, join(member(4)));
 const codeOf = (ring: Ring, step: Step): string => {
   const outcome = takeStep(ring, step);
-  return outcome.kind === "refused" ? outcome.code : "ok";
+  return outcome.kind === "failed" ? outcome.code : "ok";
 };
 const changeId = "change-1";
 

@@ -39,7 +39,7 @@ describe("departed nodes", () => {
     expect([fence(left, settled), fence(released, left)]).to.deep.equal(["stale", "stale"]);
     const codeOf = (ring: Ring, n: number): string => {
       const outcome = takeStep(ring, { kind: "release", node: nodeId(n) });
-      return outcome.kind === "refused" ? outcome.code : "ok";
+      return outcome.kind === "failed" ? outcome.code : "ok";
     };
     expect([codeOf(released, 3), codeOf(left, 0), codeOf(left, 3)]).to.deep.equal([
       "nothing_to_release",

@@ -90,11 +90,11 @@ describe("a plan on the admin port", () => {
   });
 
   it("is refused without a ring, with a node that nobody has met, and as the ring refuses it", async () => {
-    expect(await adminOf(undefined).plan(join)).to.include({ kind: "refused", code: "no_ring" });
+    expect(await adminOf(undefined).plan(join)).to.include({ kind: "failed", code: "no_ring" });
     const stranger = await adminOf(settled).plan({ ...join, joining: [nodeId(9)] });
-    expect(stranger).to.include({ kind: "refused", code: "not_joinable" });
+    expect(stranger).to.include({ kind: "failed", code: "not_joinable" });
     const leave = await adminOf(settled).plan({ type: "leave", joining: [], leaving: [nodeId(1)] });
-    expect(leave).to.include({ kind: "refused", code: "too_few_members" });
+    expect(leave).to.include({ kind: "failed", code: "too_few_members" });
   });
 });
 
@@ -282,9 +282,9 @@ describe("ring changes on the admin port", () => {
   it("answers 400 to what no ring could grant, 409 with the ring to what this one does not, 503 where nobody knows", async () => {
     const body = { changeId: "c-1", epoch: 4, type: "leave", leaving: [A] };
     const refusedAs = async (
-      code: Extract<ChangeOutcome, { kind: "refused" }>["code"],
+      code: Extract<ChangeOutcome, { kind: "failed" }>["code"],
     ): Promise<RawAnswer> => {
-      changes.change = { kind: "refused", code, message: "said" };
+      changes.change = { kind: "failed", code, message: "said" };
       return post("changes", body);
     };
     for (const code of ["nothing_to_change", "wrong_type", "unequal_replacement", "named_twice"] as const) {

@@ -26,7 +26,7 @@ describe("the admin API over a disk that gives no answer", () => {
     expect(timers.length).to.equal(2);
     for (const run of timers) run();
     for (const answer of await answers) {
-      expect(answer).to.include({ kind: "refused", code: "storage_failed" });
+      expect(answer).to.include({ kind: "failed", code: "storage_failed" });
       expect(answer).to.have.property("message").that.includes("did not answer in 10 s");
     }
   });
