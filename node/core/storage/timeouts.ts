@@ -1,4 +1,4 @@
-import type { ReadError, Stored } from "../ports/replica-store.ts";
+import type { Stored } from "../ports/replica-store.ts";
 import type { Timers } from "../ports/runtime.ts";
 import { withTimeout } from "../scheduling.ts";
 
@@ -8,8 +8,6 @@ import { withTimeout } from "../scheduling.ts";
  */
 export const WRITE_TIMEOUT_MS = 30_000;
 export const WRITE_TIMED_OUT = `this node's disk has not finished a write in ${WRITE_TIMEOUT_MS / 1_000} s: check whether it hangs`;
-const READ_TIMEOUT_MS = 10_000;
-const READ_TIMED_OUT = `this node's disk did not answer in ${READ_TIMEOUT_MS / 1_000} s: check whether it hangs, then retry`;
 
 /** The result of a write, or `storage_lost` after WRITE_TIMEOUT_MS. The write may still reach the disk. */
 export function storedWithin(stored: Promise<Stored>, timers: Timers): Promise<Stored> {
@@ -17,13 +15,5 @@ export function storedWithin(stored: Promise<Stored>, timers: Timers): Promise<S
     ok: false,
     code: "storage_lost",
     message: WRITE_TIMED_OUT,
-  } as const);
-}
-
-/** The result of a read, or `failed` after READ_TIMEOUT_MS. */
-export function readInTime<T>(reading: Promise<T>, timers: Pick<Timers, "after">): Promise<T | ReadError> {
-  return withTimeout(reading, READ_TIMEOUT_MS, timers, {
-    status: "failed",
-    message: READ_TIMED_OUT,
   } as const);
 }

@@ -37,10 +37,10 @@ import type { RingChanges } from "../../core/reconfig/reconfig.ts";
 import { type Blocker, copiesMoved } from "../../core/reconfig/transitions.ts";
 import type { RingState } from "../../core/ring/preference-list.ts";
 import type { Ring } from "../../core/ring/ring.ts";
-import { readInTime } from "../../core/storage/timeouts.ts";
 import { methodNotAllowed, sendError } from "../express.ts";
 import { type AdminRefusal, answer, checkBody, invalidBody, jsonBody } from "./bodies.ts";
 import { knownNames, knownPeers, type PeerSources, withNames } from "./status.ts";
+import { readInTime } from "./read-timeout.ts";
 
 /** What operators can do to an existing ring. ring.ts offers it over HTTP. */
 export interface RingAdminParts extends PeerSources {

@@ -37,10 +37,10 @@ import type { Recovery } from "../../core/repair/recovery/recovery.ts";
 import type { LastRound, Seals } from "../../core/repair/tombstone-gc.ts";
 import type { RingState } from "../../core/ring/preference-list.ts";
 import { partitionOf, positionOf, type Ring } from "../../core/ring/ring.ts";
-import { readInTime } from "../../core/storage/timeouts.ts";
 import { decodeRecord } from "../../core/version/codec.ts";
 import { isTombstone } from "../../core/version/record.ts";
 import type { AdminRefusal } from "./bodies.ts";
+import { readInTime } from "./read-timeout.ts";
 
 /** What a running node tells about itself, for the admin API. Nothing here changes anything. */
 export interface StatusParts extends PeerSources {

@@ -1,0 +1,14 @@
+import type { ReadError } from "../../core/ports/replica-store.ts";
+import type { Timers } from "../../core/ports/runtime.ts";
+import { withTimeout } from "../../core/scheduling.ts";
+
+const READ_TIMEOUT_MS = 10_000;
+const READ_TIMED_OUT = `this node's disk did not answer in ${READ_TIMEOUT_MS / 1_000} s: check whether it hangs, then retry`;
+
+/** The result of a read, or `failed` after READ_TIMEOUT_MS, so that a hung disk cannot hold an admin request. */
+export function readInTime<T>(reading: Promise<T>, timers: Pick<Timers, "after">): Promise<T | ReadError> {
+  return withTimeout(reading, READ_TIMEOUT_MS, timers, {
+    status: "failed",
+    message: READ_TIMED_OUT,
+  } as const);
+}
