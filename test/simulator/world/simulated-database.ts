@@ -154,6 +154,7 @@ export class SimulatedDatabase implements Database {
 
   /** There are no indexes. But the writer counts its rows again after it, and so learns of a lost hint. */
   rebuildIndexes(): void {
+    this.#file.hasCorruptIndex = false;
     this.#rebuilt = { displaced: [] };
   }
 
@@ -275,7 +276,7 @@ export class SimulatedReaderDatabase implements Database {
 
   positionsKeptFor(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[] {
     this.#thread.spend(0.005);
-    return positionsOf(this.#file.rows, owner, after).slice(0, limit);
+    return this.#file.hasCorruptIndex ? [] : positionsOf(this.#file.rows, owner, after).slice(0, limit);
   }
 
   digests(after: Uint8Array, before: Uint8Array, limit: number): RowDigest[] {

@@ -30,6 +30,8 @@ export class DatabaseFile {
   #revision = 0;
   /** This many of the next reads of rows fail with io_error, in any thread. */
   failingReads = 0;
+  /** If true, readers find no hints by owner until the writer rebuilds the indexes. */
+  hasCorruptIndex = false;
   /** Called with every commit whose sync has ended, before `rows` has its changes. */
   onSynced: (changes: Changes) => void = () => undefined;
   /** A commit that is being synced. After a crash, either all of it is there or nothing. */
@@ -100,6 +102,11 @@ export class DatabaseFile {
   /** Undefined stands for an identity row that cannot be read. */
   replaceIdentity(identity: StoreIdentity | undefined): void {
     applyTo(this.#tree, new Map([[IDENTITY, identity && ({ kind: "identity", identity } as const)]]));
+    this.#revision += 1;
+  }
+
+  putRow(row: StoredRow): void {
+    this.#rows.set(placeOf(row.position), row);
     this.#revision += 1;
   }
 

@@ -1,8 +1,8 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
-import { DynamoNode } from "../../../node/core/node.ts";
+import { DynamoNode, type NodePorts } from "../../../node/core/node.ts";
 import type { Database, OpenedStore, VolumePart } from "../../../node/core/ports/database.ts";
 import type { Observer } from "../../../node/core/ports/events.ts";
-import type { MessagePipe } from "../../../node/core/ports/runtime.ts";
+import type { Hash, MessagePipe } from "../../../node/core/ports/runtime.ts";
 import type { NodeSettings } from "../../../node/core/settings.ts";
 import { StoreClient } from "../../../node/core/storage/client.ts";
 import { ReplicaReader } from "../../../node/core/storage/reader/reader.ts";
@@ -41,6 +41,10 @@ export interface HostParts {
   readonly pipeDelayMsMax: number;
   readonly observer: Observer;
   readonly hooks: DatabaseHooks;
+  /** These three let unit tests (test/unit/node/core/cluster-harness.ts) adapt the wiring. */
+  readonly hash?: Hash;
+  readonly wrapWriter?: (pipe: MessagePipe) => MessagePipe;
+  readonly createNode?: (ports: NodePorts) => DynamoNode;
 }
 
 /**
@@ -57,7 +61,7 @@ export class SimulatedHost {
   readonly id: NodeId;
   /** A change takes effect at the next start. */
   settings: NodeSettings;
-  readonly #parts: HostParts;
+  readonly #parts: Required<HostParts>;
   #incarnation: Incarnation | undefined;
   #node: DynamoNode | undefined;
   #store: StoreClient | undefined;
@@ -67,7 +71,12 @@ export class SimulatedHost {
   readonly #mourners = new Set<() => void>();
 
   constructor(parts: HostParts) {
-    this.#parts = parts;
+    this.#parts = {
+      hash: simulatedHash,
+      wrapWriter: (pipe) => pipe,
+      createNode: (ports) => new DynamoNode(ports),
+      ...parts,
+    };
     this.id = parts.id;
     this.quartz = parts.quartz;
     this.settings = parts.settings;
@@ -103,7 +112,7 @@ export class SimulatedHost {
     const endpoint = network.attach(incarnation, { ...about, zone, version: "0.1.0" });
     const rows = this.#rows();
     const store = new StoreClient({ writer, readers, clock, timers, observer, opened, rows });
-    const node = new DynamoNode({
+    const node = this.#parts.createNode({
       self: id,
       zone,
       about: { ...about, software: "0.1.0" },
@@ -112,7 +121,7 @@ export class SimulatedHost {
       clock,
       timers,
       random: random.fork("core"),
-      hash: simulatedHash,
+      hash: this.#parts.hash,
       observer,
       transport: endpoint,
       directory: endpoint,
@@ -226,13 +235,13 @@ export class SimulatedHost {
             wake();
           }),
       },
-      hash: simulatedHash,
+      hash: this.#parts.hash,
       random: random.fork("actor"),
       clock,
       limits: this.settings,
       ...(changesPerFold === undefined ? {} : { changesPerFold }),
     });
-    return { pipe: pipe.near, opened: engine.opened };
+    return { pipe: this.#parts.wrapWriter(pipe.near), opened: engine.opened };
   }
 
   /** Counts rows when the databases are opened, as the storage threads do. */
@@ -248,7 +257,7 @@ export class SimulatedHost {
       data: new SimulatedReaderDatabase(this.disk.data, thread),
       hints: new SimulatedReaderDatabase(this.disk.hints, thread),
       pipe: pipe.far,
-      hash: simulatedHash,
+      hash: this.#parts.hash,
       clock: { monotonicMs: () => thread.localMs },
     });
     void reader;

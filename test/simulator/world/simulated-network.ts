@@ -117,8 +117,21 @@ export class SimulatedNetwork {
     if (connection === undefined) return;
     const patienceMs = this.#random.fork("patience", ++this.#dials).between(500, 6_000);
     this.#loop.after(patienceMs, () => {
-      if (this.#isSplit(from, to)) this.#break(connection, { soon: false });
+      if (this.isSplit(from, to)) this.#break(connection, { soon: false });
     });
+  }
+
+  /** Blocks both directions and resets the connection, so that both nodes notice at once. */
+  disconnect(left: NodeId, right: NodeId): void {
+    this.#blocked.add(linkName(left, right)).add(linkName(right, left));
+    const connection = this.#connections.get(pairName(left, right));
+    if (connection !== undefined) this.#break(connection, { soon: true });
+  }
+
+  /** Undoes `disconnect`. */
+  unblock(left: NodeId, right: NodeId): void {
+    this.#blocked.delete(linkName(left, right));
+    this.#blocked.delete(linkName(right, left));
   }
 
   heal(): void {
@@ -172,7 +185,7 @@ export class SimulatedNetwork {
     return [...this.#endpoints.values()].every(({ incarnation }) => {
       const other = incarnation.nodeId;
       if (other === node || !incarnation.alive) return true;
-      if (this.#isSplit(node, other) || this.#isSplit(other, node)) return false;
+      if (this.isSplit(node, other) || this.isSplit(other, node)) return false;
       return this.isConnected(self.incarnation, other) && this.isConnected(incarnation, node);
     });
   }
@@ -196,7 +209,7 @@ export class SimulatedNetwork {
     flow.lastArrivalMs = Math.max(flow.lastArrivalMs + 1e-6, this.#arrival(from, to, luck));
     this.#loop.at(flow.lastArrivalMs, () => {
       flow.bytes -= copy.length;
-      if (this.#isSplit(from, to) || flow.held.length > 0) flow.held.push(copy);
+      if (this.isSplit(from, to) || flow.held.length > 0) flow.held.push(copy);
       else this.#deliver(connection, { from, to, lane, copy });
     });
   }
@@ -212,7 +225,7 @@ export class SimulatedNetwork {
     flow.leaving.push({ atMs: this.#loop.nowMs + this.#weather.latencyMsMin, bytes: copy.length });
     for (let i = 0; i < copies; i++) {
       this.#loop.at(this.#arrival(from, to, luck), () => {
-        if (!this.#isSplit(from, to)) this.#deliver(connection, { from, to, lane, copy: copy.slice() });
+        if (!this.isSplit(from, to)) this.#deliver(connection, { from, to, lane, copy: copy.slice() });
       });
     }
   }
@@ -254,7 +267,7 @@ export class SimulatedNetwork {
     }
   }
 
-  #isSplit(from: NodeId, to: NodeId): boolean {
+  isSplit(from: NodeId, to: NodeId): boolean {
     return this.#blocked.has(linkName(from, to));
   }
 
@@ -300,12 +313,7 @@ export class SimulatedNetwork {
     const old = this.#connections.get(pairName(left, right));
     if (old !== undefined && !old.broken) return;
     const busy = ends.some((end) => end.pausedUntilMs > this.#loop.nowMs);
-    if (
-      (old !== undefined && !old.over) ||
-      busy ||
-      this.#isSplit(left, right) ||
-      this.#isSplit(right, left)
-    ) {
+    if ((old !== undefined && !old.over) || busy || this.isSplit(left, right) || this.isSplit(right, left)) {
       return this.#dialLater(left, right);
     }
     const connection = new Connection(ends[0]!, ends[1]!);
