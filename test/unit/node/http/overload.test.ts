@@ -4,7 +4,7 @@ import { expect } from "chai";
 import { Access } from "../../../../node/core/auth/acl.ts";
 import { FakeClock } from "../../fake-clock.ts";
 import { until } from "../../until.ts";
-import { PASSWORD, rulesFor } from "../core/auth/access-rig.ts";
+import { PASSWORD, rulesFor } from "../core/auth/acl-fixtures.ts";
 import { HttpRig, PATIENT_LIMITS, type RigLimits } from "./http-rig.ts";
 import { errorCode, exchange, RawConnection, request } from "./raw-http.ts";
 

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { clusterPassword } from "../../../../common/api/credentials.ts";
 import { Access } from "../../../../node/core/auth/acl.ts";
-import { OTHER_PASSWORD, PASSWORD, rulesFor, sha256 } from "../core/auth/access-rig.ts";
+import { OTHER_PASSWORD, PASSWORD, rulesFor, sha256 } from "../core/auth/acl-fixtures.ts";
 import { CLUSTER_KEY, HttpRig } from "../http/http-rig.ts";
 import { errorCode, exchange, type RawAnswer, RawConnection, request } from "../http/raw-http.ts";
 

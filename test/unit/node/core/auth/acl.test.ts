@@ -11,7 +11,7 @@ import {
   parseAccess,
   utcMs,
 } from "../../../../../node/core/auth/acl.ts";
-import { OTHER_PASSWORD, PASSWORD, rulesFor, sha256 } from "./access-rig.ts";
+import { OTHER_PASSWORD, PASSWORD, rulesFor, sha256 } from "./acl-fixtures.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 

@@ -13,7 +13,7 @@ import {
 } from "../../../../../node/http/admin/routes.ts";
 import { requireToken } from "../../../../../node/http/admin/server.ts";
 import { addFallbacks, createApp } from "../../../../../node/http/express.ts";
-import { AccessRig, rulesFor } from "../../core/auth/access-rig.ts";
+import { rulesFor, standaloneAccess } from "../../core/auth/acl-fixtures.ts";
 import { errorCode, exchange, type RawAnswer, request } from "../raw-http.ts";
 
 const SECRET = new Uint8Array(32).fill(9);
@@ -21,7 +21,7 @@ const SECRET = new Uint8Array(32).fill(9);
 describe("users on the admin port", () => {
   const target = { host: "127.0.0.1", port: 0 };
   const app = createApp({ versioned: [ACCESS_PATH] });
-  const access = new AccessRig().add({ anonymous: "read" }).keeper;
+  const access = standaloneAccess("read");
   app.use(requireToken(() => [SECRET]));
   addAccessRoutes(app, { access, signedIn: requireToken(() => [SECRET], { ofReads: true }) });
   addFallbacks(app, () => {});

@@ -9,7 +9,7 @@ import type { RingAdmin } from "../../../../../node/http/admin/ring.ts";
 import { AdminServer } from "../../../../../node/http/admin/server.ts";
 import { adminHttpLimits } from "../../../../../node/http/limits.ts";
 import { Admission } from "../../../../../node/server/admission.ts";
-import { AccessRig } from "../../core/auth/access-rig.ts";
+import { standaloneAccess } from "../../core/auth/acl-fixtures.ts";
 import { PATIENT_LIMITS } from "../http-rig.ts";
 import { failed, MemoryKeyValueService } from "../memory-key-value-service.ts";
 import { errorCode, exchange, type RawAnswer, RawConnection, request } from "../raw-http.ts";
@@ -38,7 +38,7 @@ describe("admin port", () => {
       compareAll: () => Promise.resolve(["node-1"]),
     },
     keys: () => [SECRET, RETIRED],
-    access: new AccessRig().add({ anonymous: "read" }).keeper,
+    access: standaloneAccess("read"),
     kv: {
       service,
       admission: new Admission(256, new ByteBudget(1_000_000)),
