@@ -2,7 +2,7 @@ import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { SealClock } from "../../../../../node/core/ports/database.ts";
 import { LEAF_COUNT } from "../../../../../node/core/ports/replica-store.ts";
-import { SEAL as SEAL_ENDPOINT, SEALED_AT_ONCE_MAX } from "../../../../../node/core/repair/gc-protocol.ts";
+import { SEAL, SEALED_AT_ONCE_MAX, type SealRequest } from "../../../../../node/core/repair/gc-protocol.ts";
 import {
   passRound,
   reachRound,
@@ -13,54 +13,71 @@ import {
 import { boundOf } from "../../../../../node/core/storage/merkle/leaves.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { emptyCoverage } from "../../../../../node/core/version/vector-clock.ts";
-import { nodeId } from "../reconfig/made-ring.ts";
-import { keyNamed, OWNER_A, seenBytes, writeOf } from "../storage/sample-writes.ts";
-import { INTERVAL_MS, PAUSE_MS, SealCluster, type SealNode } from "./seal-cluster.ts";
+import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
+import { leave } from "../reconfig/change-scenes.ts";
+import { changed, stepped } from "../reconfig/changed-rings.ts";
+import { member, membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
+import { requestOf } from "../rpc/rpc-fixtures.ts";
+import { keyNamed, OWNER_A, seenBytes } from "../storage/sample-writes.ts";
 
 const keys = Array.from({ length: 12 }, (_, i) => `key-${i}`);
-const ROUND_MS = 2 * INTERVAL_MS + 1.1 * PAUSE_MS + 10_000;
-const SECOND_PASS = 1;
-const SEAL = 2;
+const INTERVAL_MS = 1_000;
+const PAUSE_MS = 12_000;
+const ROUND_MS = 3 * INTERVAL_MS + 1.1 * PAUSE_MS;
+/** Long enough for a request to a member to time out, with its retries. */
+const TIMEOUT_MS = 32_000;
+const ring = ringOf({ members: membersOf(4), partitions: 8 });
+const settings = {
+  sealIntervalMs: INTERVAL_MS,
+  sealPauseMs: PAUSE_MS,
+  requestTimeoutMsMax: PAUSE_MS / 2,
+  // Only the failure detector is needed, which notices pauses.
+  gossipIntervalMs: 3_600_000,
+  // Hints must stay where the tests put them.
+  handoffIntervalMs: 3_600_000,
+};
 
+/** Nodes 0 to 3 are members, and each has a tombstone of every key. */
 describe("seals", () => {
-  let cluster: SealCluster;
-  /** For each key: the record that contains only its value. */
-  let values: Map<string, Uint8Array>;
+  let cluster: ClusterHarness;
+  let members: readonly TestNode[];
+  /** The record of key-0 before it was deleted. */
+  let value: Uint8Array;
 
   beforeEach(async () => {
-    cluster = new SealCluster();
-    values = new Map();
-    const [first, ...others] = cluster.nodes as [SealNode, ...SealNode[]];
-    for (const key of keys) {
-      const { position } = keyNamed(key);
-      first.rig.store.coordinate(writeOf(key, "value"));
-      await first.rig.run();
-      const { record } = first.data.read(position)!;
-      values.set(key, record);
-      const seen = seenBytes(decodeRecord(record).coverage);
-      first.rig.store.coordinate(writeOf(key, "", { seen, tombstone: true }));
-      await first.rig.run();
-      for (const node of others.slice(0, 3)) {
-        const deleted = first.data.read(position)!.record;
-        void node.rig.store.store({ position, record: deleted, keptFor: [] });
-        await node.rig.run();
-      }
-    }
+    cluster = await startCluster({ nodes: 5, ring, settings, tasks: ["membership"] });
+    members = cluster.nodes.slice(0, 4);
+    const first = members[0]!;
+    await first.put(keys, "value");
+    value = first.record("key-0")!;
+    for (const key of keys)
+      await first.put(key, "", {
+        seen: seenBytes(decodeRecord(first.record(key)!).coverage),
+        tombstone: true,
+      });
+    await first.copyTo(members.slice(1), keys);
   });
 
-  function begin(): void {
-    for (const node of cluster.nodes.slice(0, 4)) node.seals.start();
+  function begin(nodes = members): void {
+    for (const node of nodes) node.enable("tombstoneGc");
   }
 
   const left = (): number =>
-    cluster.nodes.reduce((sum, { data, hints }) => sum + data.count() + hints.count(), 0);
+    cluster.nodes.reduce((sum, { disk }) => sum + disk.data.rows.size + disk.hints.rows.size, 0);
   const outcomes = (): string[] =>
-    cluster.nodes.slice(0, 4).flatMap(({ seals }) => seals.lastRound()?.outcome ?? []);
+    members.flatMap((node) => (node.isUp ? (node.core.seals.lastRound()?.outcome ?? []) : []));
 
-  async function keepHint(node: SealNode, key: string): Promise<void> {
-    const incoming = { position: keyNamed(key).position, record: values.get(key)!, keptFor: [OWNER_A] };
-    void node.rig.store.store(incoming);
-    await node.rig.run();
+  async function keepHint({ store }: TestNode): Promise<void> {
+    await cluster.run(
+      store.store({ position: keyNamed("key-0").position, record: value, keptFor: [OWNER_A] }),
+    );
+  }
+
+  function dropRequests(node: TestNode, matches: (request: SealRequest) => boolean): () => void {
+    return cluster.drop(
+      ({ to, endpoint, isResponse, bytes }) =>
+        to === node && endpoint === "seal" && !isResponse && matches(requestOf(SEAL, bytes)),
+    );
   }
 
   it("forget everywhere what is deleted everywhere, and not before the pause is over", async () => {
@@ -73,34 +90,37 @@ describe("seals", () => {
   });
 
   it("leave a key alone of which a stand-in keeps the value, and forget the others", async () => {
-    await keepHint(cluster.nodes[3]!, "key-0");
+    await keepHint(cluster.nodes[3]!);
     begin();
     await cluster.advance(2 * ROUND_MS);
     expect(left()).to.equal(4 + 1);
-    for (const { data } of cluster.nodes.slice(0, 4))
-      expect(data.read(keyNamed("key-0").position)).to.not.equal(undefined);
+    for (const node of members) expect(node.row("key-0")).to.not.equal(undefined);
   });
 
   it("leave a key alone to which something came between the passes, though it is gone by the second", async () => {
     begin();
     await cluster.advance(2 * INTERVAL_MS);
     const standIn = cluster.nodes[3]!;
-    await keepHint(standIn, "key-0");
-    standIn.hints.remove(keyNamed("key-0").position);
+    await keepHint(standIn);
+    standIn.loseRow("key-0", "hints");
     await cluster.advance(ROUND_MS - 3 * INTERVAL_MS);
     expect(left()).to.equal(4);
   });
 
-  const hindrances: readonly (readonly [string, string, (cluster: SealCluster) => void])[] = [
-    ["is away", "silent", ({ nodes }) => (nodes[3]!.isUp = false)],
-    ["does not answer the second time", "silent", ({ nodes }) => nodes[3]!.loses.add(SECOND_PASS)],
-    ["has lost data", "recovering", ({ nodes }) => (nodes[3]!.isRecovering = true)],
+  const hindrances: readonly (readonly [string, string, (node: TestNode) => unknown])[] = [
+    ["is away", "silent", (node) => node.crash()],
+    [
+      "does not answer the second time",
+      "silent",
+      (node) => dropRequests(node, (request) => request.kind === "ask" && request.since !== undefined),
+    ],
+    ["has lost data", "recovering", (node) => node.core.recovery.beforeFirstRing(true)],
   ];
   for (const [title, outcome, hinder] of hindrances) {
     it(`forget nothing while a member ${title}`, async () => {
-      hinder(cluster);
-      for (const node of cluster.nodes.slice(0, 3)) node.seals.start();
-      await cluster.advance(2 * ROUND_MS);
+      hinder(members[3]!);
+      begin(members.slice(0, 3));
+      await cluster.advance(ROUND_MS + TIMEOUT_MS);
       expect(left()).to.equal(4 * keys.length);
       expect(new Set(outcomes())).to.deep.equal(new Set([outcome]));
     });
@@ -109,7 +129,7 @@ describe("seals", () => {
   it("forget nothing where a member stood still since the first pass", async () => {
     begin();
     await cluster.advance(2 * INTERVAL_MS);
-    cluster.nodes[3]!.steadySinceMs = cluster.nowMs;
+    members[3]!.pause(1_000);
     await cluster.advance(ROUND_MS - 3 * INTERVAL_MS);
     expect(left()).to.equal(4 * keys.length);
     expect(outcomes()).to.include("unsteady");
@@ -118,7 +138,7 @@ describe("seals", () => {
   it("forget nothing where the ring has changed since the first pass", async () => {
     begin();
     await cluster.advance(2 * INTERVAL_MS);
-    cluster.digest = "d2";
+    await cluster.install({ ...ring, epoch: 2 }, members);
     await cluster.advance(ROUND_MS - 3 * INTERVAL_MS);
     expect(left()).to.equal(4 * keys.length);
     expect(outcomes()).to.include("changing");
@@ -126,38 +146,37 @@ describe("seals", () => {
 
   it("ask nodes that have left and still keep copies; not for ever, and not once those are gone", async () => {
     const gone = cluster.nodes[4]!;
-    await keepHint(gone, "key-0");
-    cluster.departed.push(gone.id);
+    await keepHint(gone);
+    const { ended } = changed(ringOf({ members: membersOf(5), partitions: 8 }), leave(member(4)));
+    await cluster.install(ended);
     begin();
     await cluster.advance(2 * ROUND_MS);
     expect(left()).to.equal(4 + 1);
-    gone.isUp = false;
+    gone.crash();
     await cluster.advance(ROUND_MS);
     expect(outcomes()).to.include("silent");
-    cluster.departed.length = 0;
-    gone.hints.remove(keyNamed("key-0").position);
+    await cluster.install(stepped(ended, { kind: "release", node: gone.id }), members);
+    gone.loseRow("key-0", "hints");
     await cluster.advance(2 * ROUND_MS);
     expect(left()).to.equal(0);
   });
 
   it("leave it to a later round where a member was not told", async () => {
     const deaf = cluster.nodes[3]!;
-    deaf.loses.add(SEAL);
+    const restore = dropRequests(deaf, ({ kind }) => kind === "seal");
     begin();
     await cluster.advance(ROUND_MS);
-    const kept = deaf.data.count();
+    const kept = deaf.disk.data.rows.size;
     expect(kept).to.be.greaterThan(0);
     expect(left()).to.be.within(kept, kept + 4 * keys.length - 1);
-    deaf.loses.clear();
+    restore();
     await cluster.advance(2 * ROUND_MS);
-    for (const { data } of cluster.nodes.slice(0, 3)) expect(data.count()).to.equal(0);
+    for (const { disk } of members.slice(0, 3)) expect(disk.data.rows.size).to.equal(0);
   });
 
   it("decline what nodes ask that are no members", async () => {
     const request = { kind: "seal", rows: [] } as const;
-    const { response } = await cluster.nodes[4]!.rpc.call(nodeId(0), SEAL_ENDPOINT, request, {
-      timeoutMs: 1_000,
-    });
+    const { response } = await cluster.nodes[4]!.call(members[0]!, SEAL, request);
     expect(response).to.have.property("message").that.includes("is not in the ring");
   });
 
@@ -173,8 +192,8 @@ describe("seals", () => {
   it("walk over the partitions of which the node is the first owner, and no others", async () => {
     const found: string[] = [];
     for (const node of cluster.nodes.slice(0, 4)) {
-      const ring = {
-        current: () => cluster.ring,
+      const state = {
+        current: () => ring,
         hash: () => "",
         preferenceList: (partition: number) => ({
           partition,
@@ -182,9 +201,9 @@ describe("seals", () => {
           fallbacks: [],
         }),
       };
-      const sweep = new SealableSweep(cluster.nodes[0]!.rig.store, ring, node.id, 0);
+      const sweep = new SealableSweep(cluster.nodes[0]!.store, state, node.id, 0);
       while (!sweep.isDone) {
-        const read = await cluster.nodes[0]!.rig.until(sweep.step());
+        const read = await cluster.run(sweep.step());
         if (read.status === "read") found.push(...read.rows.map(({ key }) => Buffer.from(key).toString()));
       }
     }
