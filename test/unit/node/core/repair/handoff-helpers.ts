@@ -1,0 +1,68 @@
+import type { NodeId } from "../../../../../node/core/node-id.ts";
+import type { Stored } from "../../../../../node/core/ports/replica-store.ts";
+import {
+  type Planned,
+  REPLICATE,
+  type ReplicateRequest,
+  type StaleRing,
+} from "../../../../../node/core/rpc/replica-endpoints.ts";
+import type { Ring } from "../../../../../node/core/ring/ring.ts";
+import { defaultSettings } from "../../../../../node/core/settings.ts";
+import { ClusterHarness, type InterceptedCall } from "../cluster-harness.ts";
+import { keyNamed } from "../storage/sample-writes.ts";
+
+export const INTERVAL_MS = defaultSettings.handoffIntervalMs;
+
+export type SentHint = InterceptedCall<Planned<ReplicateRequest>, Stored | StaleRing>;
+export type Handoff = Awaited<ReturnType<typeof startHandoff>>;
+
+/** Starts node 0 of ten, which holds the hints. The test responds in place of the nodes that it delivers to. */
+export async function startHandoff(ring: Ring, handoffBatchRows = 128) {
+  const cluster = new ClusterHarness({ nodes: 10, settings: { handoffBatchRows } });
+  const node = cluster.nodes[0]!;
+  const unanswered: SentHint[] = [];
+  cluster.intercept(REPLICATE, (call) => void unanswered.push(call));
+  // The peers need no ring.
+  cluster.drop(({ endpoint }) => endpoint === "ring.state");
+  await cluster.start([node]);
+  await cluster.install(ring, [node]);
+
+  return {
+    cluster,
+    node,
+
+    /** Starts peers. They are not connected to each other, because that would only cost time. */
+    async connect(...peers: readonly NodeId[]): Promise<void> {
+      for (const peer of peers.map((id) => cluster.node(id))) {
+        for (const other of cluster.nodes.slice(1)) cluster.network.disconnect(peer.id, other.id);
+        peer.start();
+      }
+      await cluster.connected();
+    },
+
+    /** Writes a key as a hint for `owners`. */
+    keep: (name: string, text: string, ...owners: readonly NodeId[]) =>
+      node.put(name, text, { keptFor: owners }),
+
+    /** Writes a key to the node's own data, with a hint marker for `owners`. */
+    async mark(name: string, text: string, ...owners: readonly NodeId[]): Promise<void> {
+      await node.put(name, text);
+      await cluster.run(node.store.mark({ position: keyNamed(name).position, owners }));
+    },
+
+    /** Returns the hints that were sent since the last call. If there are none, waits for the next batch. */
+    async sent(withinMs = 0): Promise<SentHint[]> {
+      await cluster.until(() => unanswered.length > 0, withinMs);
+      await cluster.settle();
+      return unanswered.splice(0);
+    },
+
+    async respond(hint: SentHint, response: Stored | StaleRing = { ok: true }): Promise<void> {
+      hint.respond(response);
+      await cluster.settle();
+    },
+
+    /** The number of hints by owner, as the store counts them. */
+    pending: (): Record<string, number> => Object.fromEntries(node.store.rows().hintsByOwner),
+  };
+}
