@@ -242,7 +242,7 @@ const reportSchema = Type.Object({
   equal: stringWhere(/^[0-9a-f]*$/, "hex digits"),
 });
 type ReportMessage = Infer<typeof reportSchema>;
-const REPORT = endpoint("transfer.report", empty, json(reportSchema), "control");
+export const REPORT = endpoint("transfer.report", empty, json(reportSchema), "control");
 
 /** `before` has at most 7 owners. */
 const DIGITS = 2;

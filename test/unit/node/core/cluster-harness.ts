@@ -165,10 +165,17 @@ export class ClusterHarness {
 
   /** Waits until all running nodes that can reach each other are connected and have exchanged their state. */
   async connected(): Promise<void> {
-    const up = this.nodes.filter(({ isUp }) => isUp);
     const isCurrent = (a: TestNode, b: TestNode): boolean =>
-      a === b || a.ports.transport.isConnected(b.id) !== this.network.isSplit(a.id, b.id);
-    if (!(await this.until(() => up.every((a) => up.every((b) => isCurrent(a, b))), MAX_WAIT_MS)))
+      a === b ||
+      !a.isUp ||
+      !b.isUp ||
+      a.ports.transport.isConnected(b.id) !== this.network.isSplit(a.id, b.id);
+    if (
+      !(await this.until(
+        () => this.nodes.every((a) => this.nodes.every((b) => isCurrent(a, b))),
+        MAX_WAIT_MS,
+      ))
+    )
       throw new Error("the nodes never connected");
     await this.settle();
   }

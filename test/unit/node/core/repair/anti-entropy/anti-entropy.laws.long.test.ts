@@ -3,8 +3,10 @@ import fc from "fast-check";
 import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { type KeyRecord, merge } from "../../../../../../node/core/version/record.ts";
 import { scaled } from "../../../../../property-defaults.ts";
-import { keyNamed, seenBytes } from "../../storage/sample-writes.ts";
-import { ReplicaCluster, type ReplicaNode } from "./replica-cluster.ts";
+import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
+import type { ClusterHarness, TestNode } from "../../cluster-harness.ts";
+import { seenBytes } from "../../storage/sample-writes.ts";
+import { compareNow, roots, startAntiEntropy, startReplicas } from "./exchange-helpers.ts";
 
 /**
  * Histories of three nodes that each own everything. They contain writes, deletes, copies from node to node,
@@ -26,7 +28,7 @@ const steps = fc.array(
 );
 type Step = typeof steps extends fc.Arbitrary<(infer S)[]> ? S : never;
 
-async function apply(step: Step, text: string, cluster: ReplicaCluster): Promise<void> {
+async function apply(step: Step, text: string, cluster: ClusterHarness): Promise<void> {
   const at = cluster.nodes[step.node]!;
   switch (step.kind) {
     case "put":
@@ -34,32 +36,19 @@ async function apply(step: Step, text: string, cluster: ReplicaCluster): Promise
     case "delete":
       return at.put(step.key, "", { seen: seenAt(at, step.key), tombstone: true, contentType: "" });
     case "copy":
-      return copy(cluster, at, cluster.nodes[step.to]!, step.key);
+      return at.copyTo(cluster.nodes[step.to]!, at.record(step.key) === undefined ? [] : step.key);
     case "loseDisk":
-      at.loseDisk();
+      await at.restart(() => at.disk.data.restore(emptyFile));
   }
 }
 
-function seenAt(at: ReplicaNode, name: string): Uint8Array {
+function seenAt(at: TestNode, name: string): Uint8Array {
   const record = at.record(name);
   return record === undefined ? new Uint8Array(0) : seenBytes(decodeRecord(record).coverage);
 }
 
-async function copy(
-  cluster: ReplicaCluster,
-  from: ReplicaNode,
-  to: ReplicaNode,
-  name: string,
-): Promise<void> {
-  const record = from.record(name);
-  if (record === undefined) return;
-  const stored = to.store.store({ position: keyNamed(name).position, record, keptFor: [] });
-  await cluster.settle();
-  await stored;
-}
-
 /** The merge of all copies of each key, in hex. */
-function wanted(cluster: ReplicaCluster): Record<string, string> {
+function wanted(cluster: ClusterHarness): Record<string, string> {
   const merged: Record<string, string> = {};
   for (const name of KEYS) {
     const copies = cluster.nodes.flatMap((each) => each.record(name) ?? []).map(decodeRecord);
@@ -68,7 +57,7 @@ function wanted(cluster: ReplicaCluster): Record<string, string> {
   return merged;
 }
 
-function held(at: ReplicaNode): Record<string, string> {
+function held(at: TestNode): Record<string, string> {
   return Object.fromEntries(
     KEYS.flatMap((name) => {
       const record = at.record(name);
@@ -87,22 +76,21 @@ describe("anti-entropy", function () {
   it("makes any copies equal to their merge, moving at most two records for each row that differs", async () => {
     await fc.assert(
       fc.asyncProperty(steps, async (history) => {
-        const cluster = new ReplicaCluster({ nodes: NODES });
+        const { cluster } = await startReplicas(NODES);
         for (const [i, step] of history.entries()) await apply(step, `value ${i}`, cluster);
         const goal = wanted(cluster);
         // Every node asks twice. The second one learns what the third one had only when one asks the other.
         for (const at of [...cluster.nodes, ...cluster.nodes]) {
-          for (const report of await cluster.compareNow(at)) {
+          for (const report of await compareNow(cluster, at)) {
             expect(report.outcome, report.reason).to.be.oneOf(["equal", "repaired"]);
             expect(report.recordsPulled + report.recordsPushed).to.be.at.most(2 * report.rowsDiffering);
             expect(report.partitionsCovered.length).to.equal(256);
           }
         }
         for (const at of cluster.nodes) expect(held(at)).to.deep.equal(goal);
-        const roots = await Promise.all(cluster.nodes.map((at) => at.roots()));
-        expect(roots[1]).to.deep.equal(roots[0]);
-        expect(roots[2]).to.deep.equal(roots[0]);
-        for (const report of await cluster.compareNow(cluster.nodes[0]!))
+        const expected = await roots(cluster, cluster.nodes[0]!);
+        for (const at of cluster.nodes) expect(await roots(cluster, at)).to.deep.equal(expected);
+        for (const report of await compareNow(cluster, cluster.nodes[0]!))
           expect(report).to.include({ outcome: "equal", partitionsDiffering: 0 });
       }),
       { numRuns: scaled(20) },
@@ -112,10 +100,10 @@ describe("anti-entropy", function () {
   it("does the same by itself, in the background, whoever begins", async () => {
     await fc.assert(
       fc.asyncProperty(steps, async (history) => {
-        const cluster = new ReplicaCluster({ nodes: NODES });
+        const { cluster } = await startReplicas(NODES);
         for (const [i, step] of history.entries()) await apply(step, `value ${i}`, cluster);
         const goal = wanted(cluster);
-        cluster.start();
+        startAntiEntropy(cluster);
         await cluster.advance(30_000);
         for (const at of cluster.nodes) expect(held(at)).to.deep.equal(goal);
       }),

@@ -1,32 +1,34 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import { movesOf } from "../../../../../../node/core/reconfig/transitions.ts";
+import { parseReport, REPORT } from "../../../../../../node/core/repair/rebalance/driver.ts";
 import { nextTransfer, type TransferView } from "../../../../../../node/core/repair/rebalance/transfer.ts";
 import { partitionOf, type Ring } from "../../../../../../node/core/ring/ring.ts";
-import { KIND } from "../../../../../../node/core/rpc/messages.ts";
+import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
+import type { ClusterHarness, TestNode } from "../../cluster-harness.ts";
 import { join } from "../../reconfig/change-scenes.ts";
 import { beginningOf, changed, stepped } from "../../reconfig/changed-rings.ts";
 import { member, nodeId } from "../../reconfig/made-ring.ts";
-import { endpointOf } from "../../rpc/rpc-fixtures.ts";
 import { keyNamed } from "../../storage/sample-writes.ts";
-import { names, TransferCluster, type TransferNode } from "./transfer-cluster.ts";
+import { fill, names, setFencing, startRebalancing } from "./rebalance-helpers.ts";
 
 const KEYS = names(200);
 
 describe("the transfer of copies to a node that joins", () => {
-  let cluster: TransferCluster;
+  let cluster: ClusterHarness;
+  let settled: Ring;
   let rings: ReturnType<typeof changed>;
-  let joining: TransferNode;
+  let joining: TestNode;
 
-  beforeEach(() => {
-    cluster = new TransferCluster({ members: 3, nodes: 4 });
-    rings = changed(cluster.settled, join(member(3)));
+  beforeEach(async () => {
+    ({ cluster, settled } = await startRebalancing({ members: 3, nodes: 4 }));
+    rings = changed(settled, join(member(3)));
     joining = cluster.nodes[3]!;
   });
 
   function gained(ring: Ring = rings.transfer): number[] {
     return movesOf(ring)
-      .filter(({ gaining }) => gaining.includes(joining.node.id))
+      .filter(({ gaining }) => gaining.includes(joining.id))
       .map(({ partition }) => partition);
   }
 
@@ -35,167 +37,173 @@ describe("the transfer of copies to a node that joins", () => {
     return KEYS.filter((name) => partitions.includes(partitionOf(keyNamed(name).position, 16)));
   }
 
-  /** For each partition that the node gains: the number of owners that it is equal with. */
-  function equalWith(): number[] {
-    return gained().map((partition) => joining.transfer.equalWith(partition).size);
+  /** For each partition that the node gains: the owners that it reports to be equal with. */
+  async function equalSources(): Promise<(readonly NodeId[])[]> {
+    const { response } = await cluster.nodes[1]!.call(joining, REPORT, undefined);
+    const moves = movesOf(joining.core.ring.current()!).filter(({ gaining }) => gaining.includes(joining.id));
+    return [...parseReport(response, joining.core.ring.hash(), moves)!.equal.values()];
+  }
+
+  async function equalWith(): Promise<number[]> {
+    return (await equalSources()).map(({ length }) => length);
+  }
+
+  async function partitionsEqualWith(source: NodeId): Promise<number[]> {
+    const sources = await equalSources();
+    return gained().filter((_, i) => sources[i]!.includes(source));
+  }
+
+  /** Corrupts rows of node 0, so that no other node can send them to the joining node or repair them. */
+  async function corruptOnlyCopies(keys: readonly string[]): Promise<void> {
+    const [first, second, third] = cluster.nodes as [TestNode, TestNode, TestNode];
+    for (const name of keys) {
+      first.corruptRow(name);
+      second.loseRow(name);
+    }
+    await cluster.partition(third, [first, second]);
+    setFencing(joining, [first, second]);
   }
 
   it("brings it every row of the partitions that it gains, and of no other", async () => {
-    await cluster.fill(KEYS);
-    cluster.serve(rings.transfer);
+    await fill(cluster, settled, KEYS);
+    await cluster.install(rings.transfer);
     await cluster.advance(60_000);
     for (const name of KEYS)
-      expect(joining.node.record(name) !== undefined, name).to.equal(keysGained().includes(name));
-    expect(Math.min(...equalWith())).to.be.at.least(2);
+      expect(joining.record(name) !== undefined, name).to.equal(keysGained().includes(name));
+    expect(Math.min(...(await equalWith()))).to.be.at.least(2);
   });
 
   it("counts nothing, and asks nobody, before N-W+1 of the owners have taken over the begin", async () => {
-    await cluster.fill(KEYS);
-    cluster.serve(rings.transfer);
-    joining.fencing.clear();
-    joining.fencing.add(nodeId(0));
+    await fill(cluster, settled, KEYS);
+    setFencing(joining, [cluster.nodes[0]!]);
+    await cluster.install(rings.transfer);
     await cluster.advance(60_000);
-    expect(Math.max(...equalWith())).to.equal(0);
-    expect(joining.events("partitions_transferred")).to.deep.equal([]);
-    joining.fencing.add(nodeId(2));
+    expect(Math.max(...(await equalWith()))).to.equal(0);
+    expect(joining.eventsOf("partitions_transferred")).to.deep.equal([]);
+    setFencing(joining, [cluster.nodes[0]!, cluster.nodes[2]!]);
     await cluster.advance(60_000);
-    expect(gained().map((partition) => [...joining.transfer.equalWith(partition)].sort())).to.deep.equal(
+    expect((await equalSources()).map((sources) => sources.toSorted())).to.deep.equal(
       gained().map(() => [nodeId(0), nodeId(2)]),
     );
   });
 
   it("does not count a source that went away in the middle, though all of it has come", async () => {
-    await cluster.fill(KEYS);
-    cluster.wires.passes = (from, message) => {
-      const isQuestion = endpointOf(message)?.startsWith("anti_entropy.") === true;
-      if (isQuestion && from === joining.node) joining.transfer.disconnected(nodeId(0));
-      return true;
-    };
-    cluster.serve(rings.transfer);
+    await fill(cluster, settled, KEYS);
+    cluster.observe(({ from, endpoint }) => {
+      if (from === joining && endpoint.startsWith("anti_entropy."))
+        joining.core.transfers.disconnected(nodeId(0));
+    });
+    await cluster.install(rings.transfer);
     await cluster.advance(20_000);
-    expect(gained().some((partition) => joining.transfer.equalWith(partition).has(nodeId(0)))).to.equal(
-      false,
-    );
-    expect(Math.min(...equalWith())).to.equal(2);
+    expect(await partitionsEqualWith(nodeId(0))).to.deep.equal([]);
+    expect(Math.min(...(await equalWith()))).to.equal(2);
   });
 
   it("does not count a source that has lost data", async () => {
-    await cluster.fill(KEYS);
-    joining.notVoting.add(nodeId(0));
-    cluster.serve(rings.transfer);
+    await fill(cluster, settled, KEYS);
+    joining.core.recovery.hasOwnCopies = (peer) => peer !== nodeId(0);
+    await cluster.install(rings.transfer);
     await cluster.advance(60_000);
-    expect(gained().some((partition) => joining.transfer.equalWith(partition).has(nodeId(0)))).to.equal(
-      false,
-    );
-    expect(Math.min(...equalWith())).to.equal(2);
+    expect(await partitionsEqualWith(nodeId(0))).to.deep.equal([]);
+    expect(Math.min(...(await equalWith()))).to.equal(2);
   });
 
   it("does not count a source that has lost data either where nobody has told it of that yet", async () => {
-    await cluster.fill(KEYS);
-    cluster.nodes[0]!.node.loseDisk();
-    cluster.nodes[0]!.node.lacksOwnCopies = true;
-    cluster.serve(rings.transfer);
+    await fill(cluster, settled, KEYS);
+    const source = cluster.nodes[0]!;
+    await source.restart(() => source.disk.data.restore(emptyFile));
+    joining.core.recovery.hasOwnCopies = () => true;
+    await cluster.install(rings.transfer);
     await cluster.advance(60_000);
-    expect(gained().some((partition) => joining.transfer.equalWith(partition).has(nodeId(0)))).to.equal(
-      false,
-    );
-    expect(Math.min(...equalWith())).to.equal(2);
-    cluster.nodes[0]!.node.lacksOwnCopies = false;
+    expect(await partitionsEqualWith(nodeId(0))).to.deep.equal([]);
+    expect(Math.min(...(await equalWith()))).to.equal(2);
+    await cluster.run(source.core.antiEntropy.compareNow(30_000));
     await cluster.advance(60_000);
-    expect(Math.min(...equalWith())).to.equal(3);
+    expect(Math.min(...(await equalWith()))).to.equal(3);
   });
 
   it("does not count a source with a row that it cannot read", async () => {
     const [name] = keysGained();
-    await cluster.fill(KEYS);
-    const { data } = cluster.nodes[0]!.node;
-    const row = data.read(keyNamed(name!).position)!;
-    const record = new Uint8Array(row.record);
-    record[record.length >> 1]! ^= 4;
-    data.plant({ ...row, record });
-    // No other node can send the row to the joining node, or repair it.
-    for (const { node } of cluster.nodes.slice(0, 2)) cluster.wires.cut(node, cluster.nodes[2]!.node);
-    cluster.nodes[1]!.node.data.lose(keyNamed(name!).position);
-    cluster.serve(rings.transfer);
-    joining.fencing.delete(nodeId(2));
+    await fill(cluster, settled, KEYS);
+    await corruptOnlyCopies([name!]);
+    await cluster.install(rings.transfer);
     await cluster.advance(30_000);
     const partition = partitionOf(keyNamed(name!).position, 16);
-    expect(joining.transfer.equalWith(partition).has(nodeId(0))).to.equal(false);
-    const others = gained().filter((each) => each !== partition);
-    expect(others.every((each) => joining.transfer.equalWith(each).has(nodeId(0)))).to.equal(true);
+    expect(await partitionsEqualWith(nodeId(0))).to.deep.equal(gained().filter((each) => each !== partition));
   });
 
   it("gets to all other partitions of a source that cannot read a row in some of them", async () => {
-    await cluster.fill(KEYS);
+    await fill(cluster, settled, KEYS);
     const rotten = gained().slice(0, 5);
-    for (const partition of rotten) {
-      const name = KEYS.find((key) => partitionOf(keyNamed(key).position, 16) === partition)!;
-      const { data } = cluster.nodes[0]!.node;
-      const row = data.read(keyNamed(name).position)!;
-      const record = new Uint8Array(row.record);
-      record[record.length >> 1]! ^= 4;
-      data.plant({ ...row, record });
-      cluster.nodes[1]!.node.data.lose(keyNamed(name).position);
-    }
-    for (const { node } of cluster.nodes.slice(0, 2)) cluster.wires.cut(node, cluster.nodes[2]!.node);
-    cluster.serve(rings.transfer);
-    joining.fencing.delete(nodeId(2));
+    await corruptOnlyCopies(
+      rotten.map((partition) => KEYS.find((key) => partitionOf(keyNamed(key).position, 16) === partition)!),
+    );
+    await cluster.install(rings.transfer);
     await cluster.advance(60_000);
-    const equal = gained().filter((each) => joining.transfer.equalWith(each).has(nodeId(0)));
+    const equal = await partitionsEqualWith(nodeId(0));
     expect(equal).to.deep.equal(gained().filter((each) => !rotten.includes(each)));
   });
 
   it("forgets what it compared once the change was cancelled, also where it begins again under its name", async () => {
-    await cluster.fill(KEYS);
-    cluster.serve(rings.transfer);
+    await fill(cluster, settled, KEYS);
+    await cluster.install(rings.transfer);
     await cluster.advance(60_000);
-    expect(Math.min(...equalWith())).to.be.at.least(2);
+    expect(Math.min(...(await equalWith()))).to.be.at.least(2);
     const again = stepped(rings.cancelled, beginningOf(rings.cancelled, join(member(3))));
-    joining.serve(again, []);
-    expect(Math.max(...equalWith())).to.equal(0);
+    setFencing(joining, []);
+    await cluster.install(again, [joining]);
+    expect(Math.max(...(await equalWith()))).to.equal(0);
   });
 
   it("goes on after an interruption, and moves nothing twice", async () => {
-    await cluster.fill(KEYS);
-    cluster.serve(rings.transfer);
-    await cluster.advance(300);
-    for (const n of [0, 1, 2]) cluster.wires.cut(cluster.nodes[n]!.node, joining.node);
+    await fill(cluster, settled, KEYS);
+    await cluster.install(rings.transfer);
+    await cluster.until(() => joining.disk.data.rows.size > 0, 1_000);
+    await cluster.partition(joining);
     await cluster.advance(60_000);
-    cluster.wires.mend();
+    await cluster.heal();
     await cluster.advance(120_000);
-    expect(Math.min(...equalWith())).to.be.at.least(2);
+    expect(Math.min(...(await equalWith()))).to.be.at.least(2);
     const pulled = joining
-      .events("partitions_transferred")
+      .eventsOf("partitions_transferred")
       .reduce((sum, each) => sum + each.recordsPulled, 0);
     expect(pulled).to.equal(keysGained().length);
   });
 
   it("begins two exchanges at a time at most, with different sources", async () => {
-    await cluster.fill(KEYS);
-    cluster.wires.passes = (_, message) => message[0] !== KIND.reply;
-    cluster.serve(rings.transfer);
-    await cluster.advance(100);
-    const asked = cluster.nodes.filter((source) => source.events("antientropy_served").length > 0);
+    await fill(cluster, settled, KEYS);
+    cluster.drop(({ lane, isResponse }) => lane === "bulk" && isResponse);
+    await cluster.install(rings.transfer);
+    await cluster.advance(900);
+    const asked = cluster.nodes.filter((source) => source.eventsOf("antientropy_served").length > 0);
     expect(asked.length).to.equal(2);
   });
 
   it("is over with the flip: nothing is compared any more", async () => {
-    await cluster.fill(KEYS);
-    cluster.serve(rings.transfer);
+    await fill(cluster, settled, KEYS);
+    await cluster.install(rings.transfer);
     await cluster.advance(60_000);
-    const before = joining.events("partitions_transferred").length;
-    cluster.serve(rings.flipped);
+    const before = joining.eventsOf("partitions_transferred").length;
+    await cluster.install(rings.flipped);
     await cluster.advance(60_000);
-    expect(joining.events("partitions_transferred").length).to.equal(before);
+    expect(joining.eventsOf("partitions_transferred").length).to.equal(before);
   });
 
   it("waits for rows of its own that are on their way out", async () => {
-    await cluster.fill(KEYS);
-    const settled = new Promise<void>(() => undefined);
-    joining.misplaced.settled = () => settled;
-    cluster.serve(rings.transfer);
+    await fill(cluster, settled, KEYS);
+    await cluster.nodes[0]!.copyTo(
+      joining,
+      KEYS.filter((name) => !keysGained().includes(name)),
+    );
+    let isDropping = false;
+    joining.store.dropRows = (rows) =>
+      rows.length === 0 ? Promise.resolve({ ok: true }) : new Promise(() => (isDropping = true));
+    setFencing(joining, []);
+    await cluster.install(rings.transfer);
+    expect(await cluster.until(() => isDropping, 10_000)).to.equal(true);
+    setFencing(joining, cluster.nodes);
     await cluster.advance(60_000);
-    expect(joining.events("partitions_transferred")).to.deep.equal([]);
+    expect(joining.eventsOf("partitions_transferred")).to.deep.equal([]);
   });
 });
 

@@ -1,0 +1,41 @@
+import type { ExchangeReport } from "../../../../../../node/core/repair/anti-entropy/client.ts";
+import { type ClusterHarness, startCluster, type TestNode } from "../../cluster-harness.ts";
+import { membersOf, ringOf } from "../../reconfig/made-ring.ts";
+
+export const INTERVAL_MS = 60_000;
+export const SCRUB_INTERVAL_MS = 600_000;
+
+/** Starts a ring of `nodes` members, of which the first three are named. Scheduled exchanges are off. */
+export async function startReplicas(nodes: number, { replicas = nodes, partitions = 256 } = {}) {
+  const ring = ringOf({ members: membersOf(nodes), replicas, partitions });
+  const settings = { antiEntropyIntervalMs: INTERVAL_MS, scrubIntervalMs: SCRUB_INTERVAL_MS };
+  const cluster = await startCluster({ nodes, ring, settings });
+  const [a, b, c] = cluster.nodes as [TestNode, TestNode, TestNode];
+  return { cluster, a, b, c };
+}
+
+/** Turns on scheduled exchanges, with the first ones due as after a new connection. */
+export function startAntiEntropy({ nodes }: ClusterHarness): void {
+  for (const node of nodes) {
+    node.enable("antiEntropy");
+    node.core.antiEntropy.compareWithAll();
+  }
+}
+
+/** Compares a node with all its peer replicas. */
+export async function compareNow(
+  cluster: ClusterHarness,
+  { core }: TestNode,
+  timeoutMs = 30_000,
+): Promise<readonly ExchangeReport[]> {
+  const compared = await cluster.run(core.antiEntropy.compareNow(timeoutMs));
+  if (compared.status !== "compared") throw new Error(compared.status);
+  return compared.exchanges;
+}
+
+/** The Merkle roots of 256 partitions, in hex. */
+export async function roots(cluster: ClusterHarness, { store }: TestNode): Promise<string[]> {
+  const read = await cluster.run(store.partitionRoots(256));
+  if (read.status === "failed") throw new Error(read.message);
+  return read.partitions.map(({ root }) => Buffer.from(root).toString("hex"));
+}

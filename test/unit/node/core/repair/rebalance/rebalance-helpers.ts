@@ -1,0 +1,40 @@
+import type { Ring } from "../../../../../../node/core/ring/ring.ts";
+import { type ClusterHarness, startCluster, type TestNode } from "../../cluster-harness.ts";
+import { membersOf, ringOf } from "../../reconfig/made-ring.ts";
+import type { Step } from "../../../../../../node/core/reconfig/transitions.ts";
+
+/**
+ * Starts `nodes` nodes, of which the first `members` form a ring of 16 partitions. The test installs each further
+ * ring: rings do not spread, and steps are recorded in `proposed` instead of being decided.
+ */
+export async function startRebalancing({ members, nodes }: { members: number; nodes: number }) {
+  const settled = ringOf({ members: membersOf(members), partitions: 16 });
+  const cluster = await startCluster({ nodes, ring: settled, tasks: ["rebalance"] });
+  cluster.drop(({ endpoint }) => endpoint.startsWith("ring."));
+  const proposed = cluster.nodes.map((node) => {
+    const steps: Step[] = [];
+    node.core.ringChanges.propose = (step) => {
+      steps.push(step);
+      return Promise.resolve({ kind: "unable", message: "recorded by the test" });
+    };
+    setFencing(node, cluster.nodes);
+    return steps;
+  });
+  return { cluster, settled, proposed };
+}
+
+/** Replaces gossip: `node` believes that only itself and `peers` have installed the current ring. */
+export function setFencing(node: TestNode, peers: readonly TestNode[]): void {
+  node.core.membership.serves = (id) => id === node.id || peers.some((peer) => peer.id === id);
+}
+
+/** Stores the same rows on all members of `ring`, whether they own them or not. */
+export async function fill(cluster: ClusterHarness, ring: Ring, keys: readonly string[]): Promise<void> {
+  const [first, ...others] = ring.members.map(({ id }) => cluster.node(id));
+  await first!.put(keys, "value");
+  await first!.copyTo(others, keys);
+}
+
+export function names(count: number, prefix = "key"): string[] {
+  return Array.from({ length: count }, (_, n) => `${prefix}-${n}`);
+}
