@@ -1,47 +1,56 @@
 import { expect } from "chai";
+import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import { SEEN } from "../../../../../../node/core/repair/recovery/recovery.ts";
+import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
+import type { ClusterHarness, TestNode } from "../../cluster-harness.ts";
 import { join, leave } from "../../reconfig/change-scenes.ts";
 import { changed } from "../../reconfig/changed-rings.ts";
 import { member, membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
-import { emptyImage } from "../../storage/memory-database.ts";
 import { writeOf } from "../../storage/sample-writes.ts";
-import { RecoveryCluster, type RecoveryNode } from "./recovery-rig.ts";
+import { markCompared, replicate, RING, startRecoveryCluster } from "./recovery-helpers.ts";
+
+/** The reason of each recovery that started, and the kind of each other event about lost data. */
+function recoveryEvents({ events }: TestNode): string[] {
+  return events
+    .filter(({ kind }) => /^(recovery_|acknowledgements_|identity_|copies_|gc_clock_)/.test(kind))
+    .map((event) => (event.kind === "recovery_started" ? event.reason : event.kind));
+}
+
+/** Records the peers with which the node's next process schedules an exchange. */
+function recordScheduledExchanges(node: TestNode): NodeId[] {
+  const peers: NodeId[] = [];
+  node.beforeStart = ({ antiEntropy }) => (antiEntropy.compareSoon = (peer) => void peers.push(peer));
+  return peers;
+}
 
 describe("Recovery", () => {
-  let cluster: RecoveryCluster;
-  let x: RecoveryNode;
-  let y: RecoveryNode;
-  let z: RecoveryNode;
+  let cluster: ClusterHarness;
+  let x: TestNode;
+  let y: TestNode;
+  let z: TestNode;
 
   beforeEach(async () => {
-    cluster = new RecoveryCluster();
-    [x, y, z] = cluster.nodes as [RecoveryNode, RecoveryNode, RecoveryNode];
-    await cluster.form();
+    cluster = await startRecoveryCluster();
+    [x, y, z] = cluster.nodes as [TestNode, TestNode, TestNode];
   });
-
-  async function restart(node: RecoveryNode, meanwhile: () => void = () => undefined): Promise<void> {
-    node.crash();
-    meanwhile();
-    await cluster.start(node);
-  }
 
   /** x acknowledges `count` writes to y. */
   async function write(count = 3): Promise<void> {
-    for (let i = 0; i < count; i++) await cluster.replicate(y, x);
+    for (let i = 0; i < count; i++) await replicate(cluster, y, x);
   }
 
   it("does not begin in a new cluster, nor when all of it restarts, with or without writes", async () => {
     for (const rounds of [1, 2]) {
       for (const node of cluster.nodes) node.crash();
-      await cluster.startAll();
+      for (const node of cluster.nodes) node.start();
       await cluster.advance(5_000);
       for (const node of cluster.nodes) {
-        expect(node.kinds, `round ${rounds}`).to.deep.equal([]);
-        expect(node.recovery.partitionsLeft()).to.equal(0);
-        for (const other of cluster.nodes) expect(node.recovery.isVoter(other.id)).to.equal(true);
+        expect(recoveryEvents(node), `round ${rounds}`).to.deep.equal([]);
+        expect(node.core.recovery.partitionsLeft()).to.equal(0);
+        for (const other of cluster.nodes) expect(node.core.recovery.isVoter(other.id)).to.equal(true);
       }
       await write();
-      await cluster.replicate(x, z);
+      await replicate(cluster, x, z);
     }
   });
 
@@ -49,10 +58,10 @@ describe("Recovery", () => {
     await write();
     await cluster.advance(2_000);
     x.crash();
-    x.data.restore(emptyImage);
+    x.disk.data.restore(emptyFile);
     x.start();
-    expect([x.recovery.isRecovering, x.recovery.isVoter(x.id)]).to.deep.equal([true, false]);
-    expect(x.kinds).to.deep.equal(["replaced_database"]);
+    expect([x.core.recovery.isRecovering, x.core.recovery.isVoter(x.id)]).to.deep.equal([true, false]);
+    expect(recoveryEvents(x)).to.deep.equal(["replaced_database"]);
   });
 
   it("begins again where what it got is lost too, and the ring, before the node ran for a second", async () => {
@@ -60,150 +69,169 @@ describe("Recovery", () => {
     await cluster.advance(2_000);
     for (let lives = 0; lives < 3; lives++) {
       x.crash();
-      x.data.restore(emptyImage);
-      await cluster.start(x);
-      expect(x.recovery.isRecovering, `life ${lives}`).to.equal(true);
-      x.hasRing = false;
+      x.disk.data.restore(emptyFile);
+      await x.restart();
+      expect(x.core.recovery.isRecovering, `life ${lives}`).to.equal(true);
+      x.writeRing(undefined);
     }
   });
 
   it("says when what it was told of is on stable storage", async () => {
     await write();
     x.crash();
-    x.data.restore(emptyImage);
-    x.acknowledgements = undefined;
-    x.hasRing = false;
+    x.disk.data.restore(emptyFile);
+    x.disk.acknowledgements = undefined;
+    x.writeRing(undefined);
     x.start();
     const kept: boolean[] = [];
-    void x.recovery.beforeFirstRing(false);
+    await cluster.run(x.core.recovery.beforeFirstRing(false));
+    expect(x.core.recovery.isRecovering).to.equal(false);
+    const resumeWriter = x.stallWriter();
+    await cluster.connected();
+    void x.core.recovery
+      .beforeFirstRing(false)
+      .then((isKept) => kept.push(isKept && x.core.recovery.isRecovering));
     await cluster.settle();
-    void x.life.rpc.serve(y.id, SEEN, {
-      points: [{ storeId: "ab".repeat(8), runId: "cd".repeat(8), sequence: 1 }],
-    });
-    void x.recovery.beforeFirstRing(false).then((isKept) => kept.push(isKept && x.recovery.isRecovering));
-    await Promise.resolve();
     expect(kept).to.deep.equal([]);
+    resumeWriter();
     await cluster.settle();
     expect(kept).to.deep.equal([true]);
     x.crash();
-    x.hasRing = true;
+    x.writeRing(RING);
     x.start();
-    expect(x.recovery.isRecovering, "and the next process knows it").to.equal(true);
+    expect(x.core.recovery.isRecovering, "and the next process knows it").to.equal(true);
   });
 
   it("remembers the store of its first second", async () => {
-    await restart(x);
+    await x.restart();
     x.crash();
-    x.data.restore(emptyImage);
-    x.hasRing = false;
+    x.disk.data.restore(emptyFile);
+    x.writeRing(undefined);
     x.start();
-    expect(x.recovery.isRecovering).to.equal(true);
+    expect(x.core.recovery.isRecovering).to.equal(true);
   });
 
   it("begins where the database and the file are lost, as long as there is a ring", async () => {
     await write();
-    await restart(x, () => {
-      x.data.restore(emptyImage);
-      x.acknowledgements = undefined;
+    await x.restart(() => {
+      x.disk.data.restore(emptyFile);
+      x.disk.acknowledgements = undefined;
     });
-    expect(x.kinds[0]).to.equal("new_database");
-    expect(x.recovery.isRecovering).to.equal(true);
+    expect(recoveryEvents(x)[0]).to.equal("new_database");
+    expect(x.core.recovery.isRecovering).to.equal(true);
   });
 
   it("begins where a member has no ring although nobody remembers a loss, and has that written down first", async () => {
-    expect(x.recovery.isRecovering).to.equal(false);
+    expect(x.core.recovery.isRecovering).to.equal(false);
     let isKept = false;
-    void x.recovery.beforeFirstRing(true).then(() => (isKept = true));
-    expect(x.kinds).to.deep.equal(["lost_ring"]);
+    void x.core.recovery.beforeFirstRing(true).then(() => (isKept = true));
+    expect(recoveryEvents(x)).to.deep.equal(["lost_ring"]);
     await Promise.resolve();
     expect(isKept).to.equal(false);
     await cluster.settle();
     expect(isKept).to.equal(true);
     x.crash();
     x.start();
-    expect(x.recovery.isRecovering).to.equal(true);
+    expect(x.core.recovery.isRecovering).to.equal(true);
   });
 
   it("begins where the process that found a new database beside the ring died before it had written that down", async () => {
     x.crash();
-    x.data.restore(emptyImage);
-    x.acknowledgements = undefined;
+    x.disk.data.restore(emptyFile);
+    x.disk.acknowledgements = undefined;
     x.start();
-    expect(x.recovery.isRecovering).to.equal(true);
+    expect(x.core.recovery.isRecovering).to.equal(true);
     x.crash();
-    x.acknowledgements = undefined;
+    x.disk.acknowledgements = undefined;
     x.start();
-    expect(x.recovery.isRecovering).to.equal(true);
+    expect(x.core.recovery.isRecovering).to.equal(true);
   });
 
   it("says within 2 s that data.db takes no write, and nothing twice", async () => {
     x.crash();
-    x.data.restore(emptyImage);
-    x.acknowledgements = undefined;
-    x.hasRing = false;
+    x.disk.data.restore(emptyFile);
+    x.disk.acknowledgements = undefined;
+    x.writeRing(undefined);
+    await cluster.partition(x);
     x.start();
     const kept: boolean[] = [];
-    x.life.store.refuseWrites({ ok: false, code: "storage_failed", message: "the disk fails" });
-    void x.recovery.beforeFirstRing(false).then((isKept) => kept.push(isKept));
+    x.store.refuseWrites({ ok: false, code: "storage_failed", message: "the disk fails" });
+    void x.core.recovery.beforeFirstRing(false).then((isKept) => kept.push(isKept));
     await cluster.advance(1_900);
     expect(kept).to.deep.equal([]);
     await cluster.advance(200);
     expect(kept).to.deep.equal([false]);
-    x.life.store.refuseWrites(undefined);
+    x.store.refuseWrites(undefined);
     await cluster.advance(3_000);
     expect(kept).to.deep.equal([false]);
-    expect(await x.recovery.beforeFirstRing(false)).to.equal(true);
+    expect(await x.core.recovery.beforeFirstRing(false)).to.equal(true);
   });
 
   it("does not begin with a first ring that was agreed on, nor ever after", async () => {
     x.crash();
-    x.data.restore(emptyImage);
-    x.acknowledgements = undefined;
-    x.hasRing = false;
+    x.disk.data.restore(emptyFile);
+    x.disk.acknowledgements = undefined;
+    x.writeRing(undefined);
+    await cluster.partition(x);
     x.start();
-    void x.recovery.beforeFirstRing(false);
+    void x.core.recovery.beforeFirstRing(false);
     await cluster.settle();
     x.crash();
-    x.acknowledgements = undefined;
-    x.hasRing = true;
+    x.disk.acknowledgements = undefined;
+    x.writeRing(RING);
     x.start();
-    expect(x.recovery.isRecovering).to.equal(false);
+    expect(x.core.recovery.isRecovering).to.equal(false);
   });
 
   it("begins when a peer tells of acknowledgements that the disk does not have any more", async () => {
     await write(2);
-    const old = { data: x.data.snapshot(), file: x.acknowledgements };
+    const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgements };
     await write(2);
-    await restart(x, () => {
-      x.data.restore(old.data);
-      x.acknowledgements = old.file;
+    await x.restart(() => {
+      x.disk.data.restore(old.data);
+      x.disk.acknowledgements = old.file;
     });
-    expect(x.kinds).to.deep.equal(["rolled_back"]);
-    for (const peer of [y, z]) expect(peer.recovery.isVoter(x.id), "all are told").to.equal(false);
-    expect((await x.life.rpc.serve(y.id, SEEN, { points: [] })).response).to.include({
+    expect(recoveryEvents(x)).to.deep.equal(["rolled_back"]);
+    for (const peer of [y, z]) expect(peer.core.recovery.isVoter(x.id), "all are told").to.equal(false);
+    expect((await y.call(x, SEEN, { points: [] })).response).to.include({
       recovering: true,
     });
   });
 
+  it("begins when a coordinator remembers the acknowledgment of a replicated write that the disk lost", async () => {
+    const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgements };
+    // Otherwise a periodic poll could tell y how far the store of x is.
+    const restorePolls = cluster.drop(({ endpoint }) => endpoint === "recovery.seen");
+    await y.put("cart", "v");
+    await cluster.run(y.core.antiEntropy.compareNow(10_000));
+    expect(x.values("cart")).to.deep.equal(["v"]);
+    await x.restart(() => {
+      x.disk.data.restore(old.data);
+      x.disk.acknowledgements = old.file;
+      restorePolls();
+    });
+    expect(recoveryEvents(x)).to.deep.equal(["rolled_back"]);
+  });
+
   it("begins where what a node coordinated itself is gone, which it acknowledged to nobody", async () => {
-    const old = { data: x.data.snapshot(), file: x.acknowledgements };
-    const { durable } = x.life.store.coordinate(writeOf("of its own", "v"));
+    const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgements };
+    const { durable } = x.store.coordinate(writeOf("of its own", "v"));
     await cluster.settle();
     expect((await durable).ok).to.equal(true);
     await cluster.advance(10_000);
-    await restart(x, () => {
-      x.data.restore(old.data);
-      x.acknowledgements = old.file;
+    await x.restart(() => {
+      x.disk.data.restore(old.data);
+      x.disk.acknowledgements = old.file;
     });
-    expect(x.kinds).to.deep.equal(["rolled_back"]);
+    expect(recoveryEvents(x)).to.deep.equal(["rolled_back"]);
   });
 
   it("keeps no file that says nothing new", async () => {
     await write();
     await cluster.advance(10_000);
-    const file = y.acknowledgements;
+    const file = y.disk.acknowledgements;
     await cluster.advance(60_000);
-    expect(y.acknowledgements).to.equal(file);
+    expect(y.disk.acknowledgements).to.equal(file);
     expect(Object.keys(JSON.parse(Buffer.from(file!).toString()).content[y.id][0])).to.deep.equal([
       "storeId",
       "runId",
@@ -211,143 +239,151 @@ describe("Recovery", () => {
     ]);
   });
 
-  it("does not begin if a peer claims a loss only after its first contact with this process", () => {
+  it("does not begin if a peer claims a loss only after its first contact with this process", async () => {
     const points = [{ storeId: "f".repeat(16), runId: "e".repeat(16), sequence: 1 }];
-    void x.life.rpc.serve(y.id, SEEN, { points, gc: y.recovery.copies.reportTo(x.id) });
-    expect(x.recovery.isRecovering).to.equal(false);
+    await y.call(x, SEEN, { points, gc: y.core.recovery.copies.reportTo(x.id) });
+    expect(x.core.recovery.isRecovering).to.equal(false);
   });
 
   it("does not begin where a peer tells of less than there is", async () => {
     await write(2);
-    cluster.split(x, y);
-    for (let i = 0; i < 3; i++) await cluster.replicate(z, x);
-    await restart(x);
-    await cluster.heal(x, y);
-    expect(x.kinds).to.deep.equal([]);
+    await cluster.partition(x, [y]);
+    for (let i = 0; i < 3; i++) await replicate(cluster, z, x);
+    await x.restart();
+    await cluster.heal();
+    expect(recoveryEvents(x)).to.deep.equal([]);
   });
 
   it("is no vote for a peer that remembers it until that peer has its answer", async () => {
     await write();
-    cluster.isSilent = true;
-    await restart(x);
-    expect(y.recovery.isVoter(x.id)).to.equal(false);
-    expect(z.recovery.isVoter(x.id), "it heard of it at the last connect").to.equal(false);
-    cluster.isSilent = false;
+    const restoreMessages = cluster.drop(() => true);
+    await x.restart();
+    expect(y.core.recovery.isVoter(x.id)).to.equal(false);
+    expect(z.core.recovery.isVoter(x.id), "it heard of it at the last connect").to.equal(false);
+    restoreMessages();
     await cluster.advance(1_000);
-    for (const peer of [y, z]) expect(peer.recovery.isVoter(x.id)).to.equal(true);
+    for (const peer of [y, z]) expect(peer.core.recovery.isVoter(x.id)).to.equal(true);
   });
 
   it("ends once everything was compared with every co-owner, and not before", async () => {
     await write();
-    await restart(x, () => x.data.restore(emptyImage));
-    expect(x.compareSoon).to.include.members([y.id, z.id]);
-    x.comparedWith(y.id);
-    x.comparedWith(z.id, [0, 1, 2]);
-    expect([x.recovery.isRecovering, x.recovery.partitionsLeft()]).to.deep.equal([true, 5]);
-    x.comparedWith(z.id, [3, 4, 5, 6, 7]);
-    expect([x.recovery.isRecovering, x.recovery.partitionsLeft()]).to.deep.equal([false, 0]);
-    expect(x.kinds.at(-1)).to.equal("recovery_finished");
+    const scheduled = recordScheduledExchanges(x);
+    x.crash();
+    x.disk.data.restore(emptyFile);
+    x.start();
+    expect(scheduled, "before any peer connects").to.include.members([y.id, z.id]);
+    await cluster.connected();
+    markCompared(x, y.id);
+    markCompared(x, z.id, [0, 1, 2]);
+    expect([x.core.recovery.isRecovering, x.core.recovery.partitionsLeft()]).to.deep.equal([true, 5]);
+    markCompared(x, z.id, [3, 4, 5, 6, 7]);
+    expect([x.core.recovery.isRecovering, x.core.recovery.partitionsLeft()]).to.deep.equal([false, 0]);
+    expect(recoveryEvents(x).at(-1)).to.equal("recovery_finished");
     await cluster.advance(2_000);
-    expect(y.recovery.isVoter(x.id), "its peers hear of it").to.equal(true);
+    expect(y.core.recovery.isVoter(x.id), "its peers hear of it").to.equal(true);
   });
 
   it("lets others copy what it owns while it only waits for the flip, and not by a later ring", async () => {
     const rings = changed(ringOf({ members: membersOf(4), partitions: 8 }), leave(member(3)));
-    for (const node of cluster.nodes) node.ring = rings.transfer;
+    await cluster.install(rings.transfer);
     await write();
-    await restart(x, () => x.data.restore(emptyImage));
+    await x.restart(() => x.disk.data.restore(emptyFile));
     const seen = async (): Promise<boolean[]> => {
       await cluster.advance(2_000);
-      return [!x.recovery.lacksOwnCopies, y.recovery.hasOwnCopies(x.id), y.recovery.isVoter(x.id)];
+      return [
+        !x.core.recovery.lacksOwnCopies,
+        y.core.recovery.hasOwnCopies(x.id),
+        y.core.recovery.isVoter(x.id),
+      ];
     };
-    for (const peer of [y.id, z.id]) x.comparedWith(peer);
+    for (const peer of [y.id, z.id]) markCompared(x, peer);
     expect(await seen()).to.deep.equal([false, false, false]);
-    x.comparedWith(nodeId(3));
+    markCompared(x, nodeId(3));
     expect(await seen()).to.deep.equal([true, true, false]);
-    y.ring = rings.flipped;
-    expect(y.recovery.hasOwnCopies(x.id)).to.equal(false);
+    await cluster.install(rings.flipped, [y]);
+    expect(y.core.recovery.hasOwnCopies(x.id)).to.equal(false);
   });
 
   it("goes on after a restart in the middle, and does not come again after its end", async () => {
     await write();
-    await restart(x, () => x.data.restore(emptyImage));
-    x.comparedWith(y.id);
-    await restart(x);
-    expect(x.kinds.at(-1)).to.equal("restarted");
-    expect(x.recovery.partitionsLeft()).to.equal(8);
-    x.comparedWith(y.id);
-    x.comparedWith(z.id);
+    await x.restart(() => x.disk.data.restore(emptyFile));
+    markCompared(x, y.id);
+    await x.restart();
+    expect(recoveryEvents(x).at(-1)).to.equal("restarted");
+    expect(x.core.recovery.partitionsLeft()).to.equal(8);
+    markCompared(x, y.id);
+    markCompared(x, z.id);
     await cluster.advance(2_000);
-    await restart(x);
+    await x.restart();
     await cluster.advance(2_000);
-    expect(x.recovery.isRecovering).to.equal(false);
-    expect(x.kinds.at(-1)).to.equal("recovery_finished");
+    expect(x.core.recovery.isRecovering).to.equal(false);
+    expect(recoveryEvents(x).at(-1)).to.equal("recovery_finished");
   });
 
   it("does not come again when a peer that was away all the while tells of the same loss", async () => {
     await write(2);
-    await cluster.replicate(z, x);
-    const old = { data: x.data.snapshot(), file: x.acknowledgements };
+    await replicate(cluster, z, x);
+    const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgements };
     await write(2);
-    await cluster.replicate(z, x);
-    cluster.split(x, z);
-    await restart(x, () => {
-      x.data.restore(old.data);
-      x.acknowledgements = old.file;
+    await replicate(cluster, z, x);
+    await cluster.partition(x, [z]);
+    await x.restart(() => {
+      x.disk.data.restore(old.data);
+      x.disk.acknowledgements = old.file;
     });
-    for (const peer of [y, z]) x.comparedWith(peer.id);
+    for (const peer of [y, z]) markCompared(x, peer.id);
     await write();
-    await restart(x);
-    await cluster.heal(x, z);
-    expect(x.kinds).to.deep.equal(["rolled_back", "recovery_finished"]);
+    await x.restart();
+    await cluster.heal();
+    expect(recoveryEvents(x)).to.deep.equal(["rolled_back", "recovery_finished"]);
     await cluster.advance(2_000);
-    expect(z.recovery.isVoter(x.id)).to.equal(true);
+    expect(z.core.recovery.isVoter(x.id)).to.equal(true);
   });
 
   it("begins again where the same old copy is put back a second time", async () => {
     await write(2);
-    const old = x.data.snapshot();
+    const old = x.disk.data.snapshot();
     for (const times of [1, 2]) {
       await write(2);
       await cluster.advance(2_000);
-      await restart(x, () => {
-        x.data.restore(old);
-        x.acknowledgements = undefined;
+      await x.restart(() => {
+        x.disk.data.restore(old);
+        x.disk.acknowledgements = undefined;
       });
-      expect(x.recovery.isRecovering, `${times}. time`).to.equal(true);
-      for (const peer of [y, z]) x.comparedWith(peer.id);
+      expect(x.core.recovery.isRecovering, `${times}. time`).to.equal(true);
+      for (const peer of [y, z]) markCompared(x, peer.id);
       await cluster.advance(2_000);
-      expect(x.recovery.isRecovering).to.equal(false);
+      expect(x.core.recovery.isRecovering).to.equal(false);
     }
   });
 
   it("remembers the loss through a crash that comes before it is written down", async () => {
     await write(2);
-    const old = x.data.snapshot();
+    const old = x.disk.data.snapshot();
     await write(2);
-    await restart(x, () => {
-      x.data.restore(old);
-      x.acknowledgements = undefined;
+    await x.restart(() => {
+      x.disk.data.restore(old);
+      x.disk.acknowledgements = undefined;
     });
     x.crash();
-    x.data.restore(old);
-    x.acknowledgements = undefined;
-    await cluster.start(x);
-    expect(x.recovery.isRecovering).to.equal(true);
+    x.disk.data.restore(old);
+    x.disk.acknowledgements = undefined;
+    await x.restart();
+    expect(x.core.recovery.isRecovering).to.equal(true);
   });
 
   it("counts comparisons from the start of the process: what was lost was lost before", async () => {
     await write();
-    cluster.split(x, y);
-    const old = x.data.snapshot();
+    await cluster.partition(x, [y]);
+    const old = x.disk.data.snapshot();
     await write();
-    await restart(x, () => {
-      x.data.restore(old);
-      x.acknowledgements = undefined;
+    await x.restart(() => {
+      x.disk.data.restore(old);
+      x.disk.acknowledgements = undefined;
     });
-    for (const peer of [y, z]) x.comparedWith(peer.id);
-    await cluster.heal(x, y);
-    expect(x.kinds).to.deep.equal(["rolled_back", "recovery_finished"]);
+    for (const peer of [y, z]) markCompared(x, peer.id);
+    await cluster.heal();
+    expect(recoveryEvents(x)).to.deep.equal(["rolled_back", "recovery_finished"]);
   });
 
   it("of a node that gains copies goes on until it owns them: the flip may rest on what it said before", async () => {
@@ -355,34 +391,33 @@ describe("Recovery", () => {
       ringOf({ members: [member(1), member(2)], partitions: 8 }),
       join(member(0)),
     );
-    for (const node of cluster.nodes) node.ring = transfer;
-    await restart(x, () => x.data.restore(emptyImage));
-    expect([x.recovery.isRecovering, x.recovery.partitionsLeft()]).to.deep.equal([true, 8]);
-    x.comparedWith(y.id);
-    for (const node of cluster.nodes) node.ring = flipped;
-    x.recovery.ringChanged();
-    await cluster.settle();
-    expect([x.recovery.isVoter(x.id), x.compareSoon.at(-1)]).to.deep.equal([false, z.id]);
-    x.comparedWith(z.id);
-    expect(x.recovery.isVoter(x.id)).to.equal(true);
+    await cluster.install(transfer);
+    const scheduled = recordScheduledExchanges(x);
+    await x.restart(() => x.disk.data.restore(emptyFile));
+    expect([x.core.recovery.isRecovering, x.core.recovery.partitionsLeft()]).to.deep.equal([true, 8]);
+    markCompared(x, y.id);
+    await cluster.install(flipped);
+    expect([x.core.recovery.isVoter(x.id), scheduled.at(-1)]).to.deep.equal([false, z.id]);
+    markCompared(x, z.id);
+    expect(x.core.recovery.isVoter(x.id)).to.equal(true);
   });
 
   it("goes on without its file, and says that it could not read it", async () => {
     await write();
-    await restart(x, () => (x.acknowledgements = new Uint8Array([1, 2, 3])));
-    expect(x.kinds).to.deep.equal(["acknowledgements_unreadable"]);
-    expect(x.recovery.isRecovering).to.equal(false);
+    await x.restart(() => (x.disk.acknowledgements = new Uint8Array([1, 2, 3])));
+    expect(recoveryEvents(x)).to.deep.equal(["acknowledgements_unreadable"]);
+    expect(x.core.recovery.isRecovering).to.equal(false);
   });
 
   it("saves what it remembers within a second, and when it stops", async () => {
     await cluster.advance(1_100);
-    const before = y.acknowledgements;
+    const before = y.disk.acknowledgements;
     await write();
     await cluster.advance(1_100);
-    const later = y.acknowledgements;
+    const later = y.disk.acknowledgements;
     expect(later).not.to.equal(before);
     await write();
-    await y.recovery.stop();
-    expect(y.acknowledgements).not.to.equal(later);
+    await cluster.run(y.core.stop());
+    expect(y.disk.acknowledgements).not.to.equal(later);
   });
 });

@@ -1,24 +1,24 @@
 import { expect } from "chai";
 import { SEEN } from "../../../../../../node/core/repair/recovery/recovery.ts";
+import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
+import type { ClusterHarness, TestNode } from "../../cluster-harness.ts";
 import { leave } from "../../reconfig/change-scenes.ts";
 import { changed } from "../../reconfig/changed-rings.ts";
 import { member, membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
-import { emptyImage } from "../../storage/memory-database.ts";
-import { RecoveryCluster, type RecoveryNode } from "./recovery-rig.ts";
+import { markCompared, replicate, startRecoveryCluster } from "./recovery-helpers.ts";
 
 /** Databases that were restored from a copy. Node x has the restored one. All three nodes own everything. */
 describe("ObsoleteCopies", () => {
-  let cluster: RecoveryCluster;
-  let x: RecoveryNode;
-  let y: RecoveryNode;
-  let z: RecoveryNode;
+  let cluster: ClusterHarness;
+  let x: TestNode;
+  let y: TestNode;
+  let z: TestNode;
 
   beforeEach(async () => {
-    cluster = new RecoveryCluster();
-    [x, y, z] = cluster.nodes as [RecoveryNode, RecoveryNode, RecoveryNode];
-    await cluster.form();
-    for (const from of cluster.nodes) await cluster.replicate(from, from === x ? y : x);
-    await cluster.replicate(x, z);
+    cluster = await startRecoveryCluster();
+    [x, y, z] = cluster.nodes as [TestNode, TestNode, TestNode];
+    for (const from of cluster.nodes) await replicate(cluster, from, from === x ? y : x);
+    await replicate(cluster, x, z);
   });
 
   /** A seal round as in node/core/repair/tombstone-gc.ts. If `isPassed` is false, it ends after the first stamps. */
@@ -26,7 +26,7 @@ describe("ObsoleteCopies", () => {
     const stampAll = (passed: number) =>
       cluster.nodes
         .filter(({ isUp }) => isUp)
-        .map((node) => node.recovery.copies.stamp({ reached: at, passed }));
+        .map((node) => node.core.recovery.copies.stamp({ reached: at, passed }));
     const begun = stampAll(0);
     await cluster.settle();
     expect(Math.max(...(await Promise.all(begun)).map((before) => before ?? Infinity))).to.be.lessThan(at);
@@ -35,32 +35,37 @@ describe("ObsoleteCopies", () => {
     await Promise.all(ended);
   }
 
-  async function restore(node: RecoveryNode, copy: Copy): Promise<void> {
-    if (node.isUp) node.crash();
-    node.data.restore(copy.data);
-    node.hints.restore(copy.hints);
-    await cluster.start(node);
+  async function restore(node: TestNode, copy: Copy): Promise<void> {
+    node.crash();
+    node.disk.data.restore(copy.data);
+    node.disk.hints.restore(copy.hints);
+    await node.restart();
   }
 
-  async function falsifyClock(node: RecoveryNode, round: number): Promise<void> {
+  async function falsifyClock(node: TestNode, round: number): Promise<void> {
     for (const passed of [0, round]) {
-      void node.recovery.copies.stamp({ reached: round, passed });
+      void node.core.recovery.copies.stamp({ reached: round, passed });
       await cluster.settle();
     }
     await restore(node, copyOf(node));
   }
 
   type Copy = ReturnType<typeof copyOf>;
-  const copyOf = ({ data, hints }: RecoveryNode) => ({ data: data.snapshot(), hints: hints.snapshot() });
-  const exchanges = (node: RecoveryNode): boolean[] =>
-    cluster.nodes.filter((other) => other !== node).map(({ id }) => node.recovery.copies.mayExchange(id));
+  const copyOf = ({ disk: { data, hints } }: TestNode) => ({
+    data: data.snapshot(),
+    hints: hints.snapshot(),
+  });
+  const exchanges = (node: TestNode): boolean[] =>
+    cluster.nodes
+      .filter((other) => other !== node)
+      .map(({ id }) => node.core.recovery.copies.mayExchange(id));
 
   it("lets rows go to a peer, and come from it, once it was heard", async () => {
     x.crash();
-    cluster.isSilent = true;
-    await cluster.start(x);
+    const restoreMessages = cluster.drop(() => true);
+    await x.restart();
     expect(exchanges(x)).to.deep.equal([false, false]);
-    cluster.isSilent = false;
+    restoreMessages();
     await cluster.advance(1_000);
     expect(exchanges(x)).to.deep.equal([true, true]);
   });
@@ -75,11 +80,11 @@ describe("ObsoleteCopies", () => {
       reached: 0,
       passed: 100,
     });
-    expect(x.recovery.copies.isObsolete).to.equal(true);
+    expect(x.core.recovery.copies.isObsolete).to.equal(true);
     expect(exchanges(x)).to.deep.equal([false, false]);
     await cluster.advance(1_000);
-    expect(x.aside[0]).to.deep.equal(["data", "ring"]);
-    expect([...y.aside, ...z.aside]).to.deep.equal([]);
+    expect(x.quarantined[0]).to.deep.equal(["data", "ring"]);
+    expect([...y.quarantined, ...z.quarantined]).to.deep.equal([]);
   });
 
   it("does not wait for an owner that recovers only until the flip, which needs this node", async () => {
@@ -87,28 +92,28 @@ describe("ObsoleteCopies", () => {
     await seal(100);
     await cluster.advance(2_000);
     const { transfer } = changed(ringOf({ members: membersOf(4), partitions: 8 }), leave(member(3)));
-    for (const node of cluster.nodes) node.ring = transfer;
-    await restore(y, { data: emptyImage, hints: emptyImage });
+    await cluster.install(transfer);
+    await restore(y, { data: emptyFile, hints: emptyFile });
     await restore(x, copy);
-    for (const peer of [z.id, nodeId(3)]) y.comparedWith(peer);
+    for (const peer of [z.id, nodeId(3)]) markCompared(y, peer);
     await cluster.advance(5_000);
-    expect(y.recovery.isRecovering).to.equal(true);
-    expect(x.recovery.copies.waitsFor).to.deep.equal([nodeId(3)]);
+    expect(y.core.recovery.isRecovering).to.equal(true);
+    expect(x.core.recovery.copies.waitsFor).to.deep.equal([nodeId(3)]);
   });
 
   it("keeps a copy of after the last round, and one of before a round that nobody passed", async () => {
     await seal(100);
     const copy = copyOf(x);
-    await cluster.replicate(y, x);
+    await replicate(cluster, y, x);
     await restore(x, copy);
     x.crash();
     const older = copyOf(x);
-    await cluster.start(x);
+    await x.restart();
     await seal(200, false);
     await restore(x, older);
     await cluster.advance(2_000);
-    expect([x.recovery.copies.isObsolete, exchanges(x)]).to.deep.equal([false, [true, true]]);
-    expect(x.aside).to.deep.equal([]);
+    expect([x.core.recovery.copies.isObsolete, exchanges(x)]).to.deep.equal([false, [true, true]]);
+    expect(x.quarantined).to.deep.equal([]);
   });
 
   it("finds nothing where all nodes start together, or are put back from copies of one time", async () => {
@@ -119,28 +124,28 @@ describe("ObsoleteCopies", () => {
       for (const node of cluster.nodes) node.crash();
       for (const [i, node] of cluster.nodes.entries()) {
         if (isPutBack) await restore(node, copies[i]!);
-        else await cluster.start(node);
+        else await node.restart();
       }
       await cluster.advance(2_000);
       for (const node of cluster.nodes)
-        expect([node.recovery.copies.isObsolete, exchanges(node)]).to.deep.equal([false, [true, true]]);
+        expect([node.core.recovery.copies.isObsolete, exchanges(node)]).to.deep.equal([false, [true, true]]);
     }
   });
 
   it("takes over how far the others are where it has no rows", async () => {
     await seal(100);
     x.crash();
-    x.data.restore(emptyImage);
-    x.hints.restore(emptyImage);
-    await cluster.start(x);
-    expect([x.recovery.copies.clock, exchanges(x)]).to.deep.equal([
+    x.disk.data.restore(emptyFile);
+    x.disk.hints.restore(emptyFile);
+    await x.restart();
+    expect([x.core.recovery.copies.clock, exchanges(x)]).to.deep.equal([
       { reached: 100, passed: 100 },
       [true, true],
     ]);
-    await cluster.replicate(y, x);
+    await replicate(cluster, y, x);
     x.crash();
-    await cluster.start(x);
-    expect(x.recovery.copies.isObsolete, "with rows, in its next life").to.equal(false);
+    await x.restart();
+    expect(x.core.recovery.copies.isObsolete, "with rows, in its next life").to.equal(false);
   });
 
   it("exchanges no rows with a single peer that is ahead, and quarantines once a second one confirms", async () => {
@@ -149,42 +154,59 @@ describe("ObsoleteCopies", () => {
     z.crash();
     await restore(x, copy);
     await cluster.advance(2_000);
-    const { isExcluded, peersAhead } = x.recovery.copies;
-    expect([x.aside, isExcluded, peersAhead]).to.deep.equal([[], false, [y.id]]);
+    const { isExcluded, peersAhead } = x.core.recovery.copies;
+    expect([x.quarantined, isExcluded, peersAhead]).to.deep.equal([[], false, [y.id]]);
     expect([exchanges(x)[0], exchanges(y)[0]]).to.deep.equal([false, false]);
-    await cluster.start(z);
+    await z.restart();
     await cluster.advance(1_000);
-    expect(x.aside[0]).to.deep.equal(["data", "ring"]);
+    expect(x.quarantined[0]).to.deep.equal(["data", "ring"]);
   });
 
   it("does not quarantine on the earlier report of a replica that no longer responds", async () => {
     const copy = copyOf(x);
     await seal(100);
-    cluster.split(x, y);
+    await cluster.partition(x, [y]);
     await restore(x, copy);
     z.crash();
-    await cluster.heal(x, y);
+    await cluster.heal();
     await cluster.advance(2_000);
-    const { isObsolete, waitsFor } = x.recovery.copies;
-    expect([x.aside, isObsolete, waitsFor]).to.deep.equal([[], true, [z.id]]);
+    const { isObsolete, waitsFor } = x.core.recovery.copies;
+    expect([x.quarantined, isObsolete, waitsFor]).to.deep.equal([[], true, [z.id]]);
   });
 
   it("catches up if a round was passed by only some members, because nothing was purged", async () => {
     const copy = copyOf(x);
     await seal(100, false);
-    void y.recovery.copies.stamp({ reached: 100, passed: 100 });
+    void y.core.recovery.copies.stamp({ reached: 100, passed: 100 });
     await cluster.settle();
     await restore(x, copy);
     await cluster.advance(2_000);
-    expect([x.aside, exchanges(x), exchanges(y)]).to.deep.equal([[], [true, true], [true, true]]);
+    expect([x.quarantined, exchanges(x), exchanges(y)]).to.deep.equal([[], [true, true], [true, true]]);
   });
 
   it("does not let an empty node copy a false clock and become its second witness", async () => {
     await falsifyClock(z, 500);
-    await restore(y, { data: emptyImage, hints: emptyImage });
+    // It hears the correct clock first.
+    await cluster.partition(y, [z]);
+    await restore(y, { data: emptyFile, hints: emptyFile });
+    await cluster.heal();
     await cluster.advance(6_000);
-    expect([y.recovery.copies.clock.passed, x.recovery.copies.isExcluded]).to.deep.equal([0, false]);
+    expect([y.core.recovery.copies.clock.passed, x.core.recovery.copies.isExcluded]).to.deep.equal([
+      0,
+      false,
+    ]);
     expect(exchanges(x)).to.deep.equal([true, false]);
+  });
+
+  it("does not count an empty node as a witness of a false clock that it heard first", async () => {
+    await falsifyClock(z, 500);
+    await cluster.partition(y, [x]);
+    await restore(y, { data: emptyFile, hints: emptyFile });
+    await cluster.heal();
+    for (const node of cluster.nodes) node.enable("antiEntropy");
+    await cluster.advance(30_000);
+    expect([y.core.recovery.isRecovering, x.core.recovery.copies.isExcluded]).to.deep.equal([true, false]);
+    expect(x.quarantined).to.deep.equal([]);
   });
 
   it("lets no read count two restored nodes, although they agree with each other", async () => {
@@ -192,32 +214,35 @@ describe("ObsoleteCopies", () => {
     await seal(100);
     await cluster.advance(6_000);
     for (const node of [x, y]) node.crash();
-    for (const node of [x, y]) node.acknowledgements = undefined;
+    for (const node of [x, y]) node.disk.acknowledgements = undefined;
     await restore(x, copies[0]);
     await restore(y, copies[1]);
-    x.comparedWith(y.id);
-    y.comparedWith(x.id);
+    markCompared(x, y.id);
+    markCompared(y, x.id);
     await cluster.advance(6_000);
-    expect([x, y].map(({ id, recovery }) => recovery.isVoter(id))).to.deep.equal([false, false]);
-    expect([z.recovery.copies.isExcluded, exchanges(z)]).to.deep.equal([false, [false, false]]);
+    expect([x, y].map(({ id, core }) => core.recovery.isVoter(id))).to.deep.equal([false, false]);
+    expect([z.core.recovery.copies.isExcluded, exchanges(z)]).to.deep.equal([false, [false, false]]);
   });
 
   it("rejects an impossible clock, and a stamp that passes a round which was not reached", async () => {
     const gc = { clock: { reached: 0, passed: 100 }, role: "witness", isBehind: false };
-    for (const { id } of [y, z]) await x.life.rpc.serve(id, SEEN, { points: [], gc });
-    expect([x.recovery.copies.isExcluded, exchanges(x)]).to.deep.equal([false, [false, false]]);
-    expect(await x.recovery.copies.stamp({ reached: 100, passed: 100 })).to.equal(undefined);
+    for (const peer of [y, z]) await peer.call(x, SEEN, { points: [], gc });
+    expect([x.core.recovery.copies.isExcluded, exchanges(x)]).to.deep.equal([false, [false, false]]);
+    expect(await x.core.recovery.copies.stamp({ reached: 100, passed: 100 })).to.equal(undefined);
   });
 
   it("waits for a person where nobody else keeps what it keeps", async () => {
     const copy = copyOf(x);
     await seal(100);
-    for (const node of cluster.nodes)
-      node.ring = ringOf({ members: membersOf(3), partitions: 8, replicas: 1 });
+    for (const node of cluster.nodes) {
+      node.crash();
+      node.writeRing(ringOf({ members: membersOf(3), partitions: 8, replicas: 1 }));
+    }
+    for (const node of [y, z]) await node.restart();
     await restore(x, copy);
     await cluster.advance(2_000);
-    expect([x.aside, x.recovery.copies.waitsFor]).to.deep.equal([[], []]);
-    const kept = x.recovery.copies.keep();
+    expect([x.quarantined, x.core.recovery.copies.waitsFor]).to.deep.equal([[], []]);
+    const kept = x.core.recovery.copies.keep();
     await cluster.settle();
     expect(await kept).to.equal(true);
   });
@@ -228,24 +253,24 @@ describe("ObsoleteCopies", () => {
     z.crash();
     await restore(x, copy);
     await cluster.advance(6_000);
-    expect(y.recovery.copies.mayExchange(x.id)).to.equal(false);
+    expect(y.core.recovery.copies.mayExchange(x.id)).to.equal(false);
     x.crash();
-    x.data.restore(emptyImage);
-    await cluster.start(x);
-    expect(y.recovery.copies.mayExchange(x.id), "begun anew").to.equal(true);
+    x.disk.data.restore(emptyFile);
+    await x.restart();
+    expect(y.core.recovery.copies.mayExchange(x.id), "begun anew").to.equal(true);
   });
 
   it("isolates a node that was refilled from a restored one, together with its source", async () => {
     const copy = copyOf(x);
     await seal(100);
     for (const node of cluster.nodes) node.crash();
-    y.data.restore(emptyImage);
-    y.hints.restore(emptyImage);
+    y.disk.data.restore(emptyFile);
+    y.disk.hints.restore(emptyFile);
     y.start();
     await restore(x, copy);
-    await cluster.replicate(x, y);
-    await cluster.start(z);
-    expect([x, y].map(({ recovery }) => recovery.copies.peersAhead)).to.deep.equal([[z.id], [z.id]]);
+    await replicate(cluster, x, y);
+    await z.restart();
+    expect([x, y].map(({ core }) => core.recovery.copies.peersAhead)).to.deep.equal([[z.id], [z.id]]);
     expect(exchanges(z)).to.deep.equal([false, false]);
   });
 
@@ -254,11 +279,11 @@ describe("ObsoleteCopies", () => {
     await seal(100);
     z.crash();
     await restore(x, copy);
-    const kept = x.recovery.copies.keep();
+    const kept = x.core.recovery.copies.keep();
     await cluster.settle();
-    expect([await kept, x.recovery.copies.isObsolete]).to.deep.equal([true, false]);
+    expect([await kept, x.core.recovery.copies.isObsolete]).to.deep.equal([true, false]);
     await cluster.advance(2_000);
-    expect(x.recovery.copies.mayExchange(y.id)).to.equal(true);
-    expect(x.aside).to.deep.equal([]);
+    expect(x.core.recovery.copies.mayExchange(y.id)).to.equal(true);
+    expect(x.quarantined).to.deep.equal([]);
   });
 });

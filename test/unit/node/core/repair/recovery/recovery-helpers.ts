@@ -1,0 +1,26 @@
+import type { NodeId } from "../../../../../../node/core/node-id.ts";
+import { type ClusterHarness, startCluster, type TestNode } from "../../cluster-harness.ts";
+import { membersOf, ringOf } from "../../reconfig/made-ring.ts";
+import { writeOf } from "../../storage/sample-writes.ts";
+
+export const RING = ringOf({ members: membersOf(3), partitions: 8 });
+
+/** Three nodes that each own everything. Rings do not spread, and only `markCompared` advances a recovery. */
+export async function startRecoveryCluster(): Promise<ClusterHarness> {
+  const cluster = await startCluster({ nodes: 3, ring: RING });
+  cluster.drop(({ endpoint }) => endpoint.startsWith("ring."));
+  // A peer that was polled while it stored its first ring is polled again after a second.
+  await cluster.advance(1_000);
+  return cluster;
+}
+
+/** `to` stores a new record, and `from` records the acknowledgment. */
+export async function replicate(cluster: ClusterHarness, from: TestNode, to: TestNode): Promise<void> {
+  const stored = await cluster.run(to.store.coordinate(writeOf(`key ${cluster.nowMs}`, "v")).durable);
+  if (!stored.ok) throw new Error(stored.message);
+  from.core.recovery.acknowledged(to.id, stored.at!);
+}
+
+export function markCompared({ core }: TestNode, peer: NodeId, partitions = [...RING.owners.keys()]): void {
+  core.recovery.compared(peer, partitions);
+}
