@@ -1,10 +1,10 @@
 import { expect } from "chai";
 import type { RecoveryAttempt } from "../../../../../node/core/reconfig/changes.ts";
-import { drain, KeeperCluster } from "./keeper-cluster.ts";
+import { ReconfigHarness } from "./reconfig-helpers.ts";
 
 /** Five members at epoch 1. The last three are down. */
-async function lostMajority(): Promise<KeeperCluster> {
-  const cluster = new KeeperCluster(5);
+async function lostMajority(): Promise<ReconfigHarness> {
+  const cluster = new ReconfigHarness(5);
   await cluster.form(0, cluster.request([0, 1, 2, 3, 4]));
   for (const n of [2, 3, 4]) cluster.crash(cluster.ids[n]!);
   return cluster;
@@ -12,21 +12,15 @@ async function lostMajority(): Promise<KeeperCluster> {
 
 /** Undefined if the node that was asked crashed meanwhile. */
 async function recover(
-  cluster: KeeperCluster,
+  cluster: ReconfigHarness,
   at: number,
   { survivors = [0, 1], epoch = 1 }: { survivors?: number[]; epoch?: number } = {},
 ): Promise<RecoveryAttempt | undefined> {
-  let attempt: RecoveryAttempt | undefined;
   const request = { survivors: survivors.map((n) => cluster.ids[n]!), generation: 0, epoch };
-  void cluster
-    .ringChanges(at)
-    .recover(request)
-    .then((outcome) => (attempt = outcome));
-  await drain(400);
-  return attempt;
+  return cluster.unlessCrashed(at, cluster.ringChanges(at).recover(request));
 }
 
-const numberOf = (cluster: KeeperCluster, n: number): unknown[] => {
+const numberOf = (cluster: ReconfigHarness, n: number): unknown[] => {
   const { generation, epoch, members } = cluster.keeper(n).current()!;
   return [generation, epoch, members.length];
 };
@@ -44,19 +38,20 @@ describe("recovery agreement", () => {
       [1, 2, 2],
     ]);
     expect(await recover(cluster, 0), "sent again, to another one").to.deep.equal(attempt);
-    cluster.restartAll();
-    await cluster.connectAll();
+    await cluster.restartAll();
+    await cluster.meetAll();
     expect([2, 3, 4].map((n) => cluster.keeper(n).standing())).to.deep.equal(["left", "left", "left"]);
     const join = { changeId: "c", epoch: 2, type: "join", joining: [cluster.ids[2]!], leaving: [] } as const;
-    expect(await cluster.ringChanges(0).submit(join)).to.have.property("kind", "decided");
+    expect(await cluster.run(cluster.ringChanges(0).submit(join))).to.have.property("kind", "decided");
   });
 
   it("is refused where a majority survives, where the ring is another one, and for who is no member", async () => {
-    const cluster = new KeeperCluster(6);
+    const cluster = new ReconfigHarness(6);
     await cluster.form(0, cluster.request([0, 1, 2, 3, 4]));
-    await cluster.connectAll();
+    await cluster.meetAll();
     const refusals = [{ survivors: [0, 1, 2] }, { epoch: 8 }, { survivors: [0, 5] }];
-    const outcomes = await Promise.all(refusals.map((request) => recover(cluster, 0, request)));
+    const outcomes = [];
+    for (const request of refusals) outcomes.push(await recover(cluster, 0, request));
     const codes = outcomes.map((outcome) => (outcome?.kind === "failed" ? outcome.code : outcome?.kind));
     expect(codes).to.deep.equal(["majority_survives", "epoch_passed", "unknown_node"]);
     expect(await recover(cluster, 5)).to.include({ kind: "failed", code: "no_ring" });
@@ -66,10 +61,10 @@ describe("recovery agreement", () => {
   });
 
   it("goes on with all members where most of them have lost their ring stores and none can be admitted", async () => {
-    const cluster = new KeeperCluster(3);
+    const cluster = new ReconfigHarness(3);
     await cluster.form(0, cluster.request([0, 1, 2]));
-    for (const n of [1, 2]) cluster.loseDisk(n);
-    await cluster.connectAll();
+    for (const n of [1, 2]) await cluster.loseDisk(n);
+    await cluster.meetAll();
     for (let look = 0; look < 5; look++) await cluster.keepUp();
     expect(numberOf(cluster, 0), "one of three cannot decide").to.deep.equal([0, 1, 3]);
     expect(cluster.keeper(1).mayAcknowledge(), "and writes go on").to.equal(true);
@@ -84,7 +79,7 @@ describe("recovery agreement", () => {
 
   it("is not accepted from a survivor that has missed an epoch", async () => {
     const cluster = await lostMajority();
-    cluster.restartAll();
+    await cluster.restartAll();
     const cut = cluster.ids[1];
     cluster.faults = ({ node, to }) => (node === cut || to === cut ? "lose_question" : undefined);
     const leave = {
@@ -94,7 +89,7 @@ describe("recovery agreement", () => {
       joining: [],
       leaving: [cluster.ids[4]!],
     } as const;
-    expect(await cluster.ringChanges(0).submit(leave)).to.have.property("kind", "decided");
+    expect(await cluster.run(cluster.ringChanges(0).submit(leave))).to.have.property("kind", "decided");
     cluster.faults = () => undefined;
     for (const n of [2, 3, 4]) cluster.crash(cluster.ids[n]!);
     expect(await recover(cluster, 1)).to.have.property("kind", "undecided");
@@ -113,7 +108,7 @@ describe("recovery agreement", () => {
     expect(numberOf(cluster, 0)).to.deep.equal([0, 1, 5]);
     cluster.crash(cluster.ids[0]!);
     cluster.faults = () => undefined;
-    cluster.restartAll();
+    await cluster.restartAll();
     for (const n of [2, 3, 4]) cluster.crash(cluster.ids[n]!);
     expect(
       await recover(cluster, 1, { survivors: [1] }),
@@ -124,7 +119,7 @@ describe("recovery agreement", () => {
     other.faults = ({ to }) => (to === other.ids[1] ? "lose_question" : undefined);
     await recover(other, 0);
     other.faults = () => undefined;
-    other.restartAll();
+    await other.restartAll();
     other.crash(other.ids[3]!);
     other.crash(other.ids[4]!);
     other.crash(other.ids[1]!);
@@ -147,12 +142,12 @@ describe("recovery agreement", () => {
       };
       await recover(cluster, 0);
       cluster.faults = () => undefined;
-      cluster.restartAll();
+      await cluster.restartAll();
       for (const n of [2, 3, 4]) cluster.crash(cluster.ids[n]!);
       expect(await recover(cluster, 0), `step ${fatal}`).to.have.property("kind", "recovered");
       expect(cluster.keeper(0).hash()).to.equal(cluster.keeper(1).hash());
       expect(numberOf(cluster, 0)).to.deep.equal([1, 2, 2]);
-      expect(cluster.events.map(({ event }) => event.kind)).to.not.include("ring_conflict");
+      expect(cluster.conflicts).to.deep.equal([]);
     }
   });
 });

@@ -2,18 +2,19 @@ import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { ChangeOutcome, SubmittedChange } from "../../../../../node/core/reconfig/changes.ts";
 import { departedOf } from "../../../../../node/core/ring/ring.ts";
-import { DEPARTED_AWAY_MS_MAX, drain, KeeperCluster } from "./keeper-cluster.ts";
+import { defaultSettings } from "../../../../../node/core/settings.ts";
+import { ReconfigHarness } from "./reconfig-helpers.ts";
 
 /** The first `members` of `count` nodes form a ring. The other nodes are connected to them. */
-async function formedCluster(count: number, members = count): Promise<KeeperCluster> {
-  const cluster = new KeeperCluster(count);
+async function formedCluster(count: number, members = count): Promise<ReconfigHarness> {
+  const cluster = new ReconfigHarness(count);
   await cluster.form(0, cluster.request(cluster.ids.slice(0, members).map((_, n) => n)));
-  await cluster.connectAll();
+  await cluster.meetAll();
   return cluster;
 }
 
 function change(
-  cluster: KeeperCluster,
+  cluster: ReconfigHarness,
   {
     join = [],
     leave = [],
@@ -26,14 +27,14 @@ function change(
   return { changeId, epoch, type, joining: named(join), leaving: named(leave) };
 }
 
-const epochs = (cluster: KeeperCluster): (number | undefined)[] =>
-  cluster.ids.map((_, n) => (cluster.isAlive(n) ? cluster.keeper(n).current()?.epoch : undefined));
+const epochs = (cluster: ReconfigHarness): (number | undefined)[] =>
+  cluster.ids.map((_, n) => (cluster.nodes[n]!.isUp ? cluster.keeper(n).current()?.epoch : undefined));
 const codeOf = (outcome: ChangeOutcome): string => (outcome.kind === "failed" ? outcome.code : outcome.kind);
 
 /** Waits for the promise, and then for everything that follows from it. */
-async function settled<T>(promise: Promise<T>): Promise<T> {
-  const value = await promise;
-  await drain();
+async function settled<T>(cluster: ReconfigHarness, promise: Promise<T>): Promise<T> {
+  const value = await cluster.run(promise);
+  await cluster.drain();
   return value;
 }
 
@@ -43,7 +44,7 @@ describe("ring changes", () => {
       const cluster = await formedCluster(4, 3);
       const store = cluster.keeper(3).ringStore();
       expect(store).to.match(/^[0-9a-f]{16}$/);
-      const outcome = await settled(cluster.ringChanges(1).submit(change(cluster, { join: [3] })));
+      const outcome = await settled(cluster, cluster.ringChanges(1).submit(change(cluster, { join: [3] })));
       expect(outcome).to.deep.equal({
         kind: "decided",
         decided: { generation: 0, epoch: 2, hash: cluster.keeper(0).hash() },
@@ -56,20 +57,20 @@ describe("ring changes", () => {
     it("is no second one when it is sent again, and cancelled it is over", async () => {
       const cluster = await formedCluster(4, 3);
       const join = change(cluster, { join: [3] });
-      const first = await settled(cluster.ringChanges(0).submit(join));
-      expect(await settled(cluster.ringChanges(2).submit(join))).to.deep.equal(first);
-      expect(codeOf(await settled(cluster.ringChanges(1).cancel("other")))).to.equal("other_change");
-      expect(codeOf(await settled(cluster.ringChanges(1).cancel("c1")))).to.equal("decided");
+      const first = await settled(cluster, cluster.ringChanges(0).submit(join));
+      expect(await settled(cluster, cluster.ringChanges(2).submit(join))).to.deep.equal(first);
+      expect(codeOf(await settled(cluster, cluster.ringChanges(1).cancel("other")))).to.equal("other_change");
+      expect(codeOf(await settled(cluster, cluster.ringChanges(1).cancel("c1")))).to.equal("decided");
       expect(epochs(cluster), "who is no member by it is told too").to.deep.equal([3, 3, 3, 3]);
       expect([cluster.keeper(3).standing(), cluster.keeper(3).isMember()]).to.deep.equal(["left", false]);
       expect(
         cluster.keeper(3).mayAcknowledge(),
         "nor does a write that it coordinates count its copy",
       ).to.equal(false);
-      expect(codeOf(await settled(cluster.ringChanges(0).submit(join)))).to.equal("epoch_passed");
-      expect(codeOf(await settled(cluster.ringChanges(1).cancel("c1")))).to.equal("no_change");
+      expect(codeOf(await settled(cluster, cluster.ringChanges(0).submit(join)))).to.equal("epoch_passed");
+      expect(codeOf(await settled(cluster, cluster.ringChanges(1).cancel("c1")))).to.equal("no_change");
       const again = change(cluster, { join: [3], changeId: "c2", epoch: 3 });
-      expect(codeOf(await settled(cluster.ringChanges(0).submit(again)))).to.equal("decided");
+      expect(codeOf(await settled(cluster, cluster.ringChanges(0).submit(again)))).to.equal("decided");
       expect(cluster.keeper(3).standing()).to.equal("joining");
     });
 
@@ -77,7 +78,7 @@ describe("ring changes", () => {
       const cluster = await formedCluster(4, 3);
       const buckets = [{ name: "sessions", ttlSeconds: 60 }];
       const configure = async (n: number, epoch: number, list = buckets): Promise<string> =>
-        codeOf(await settled(cluster.ringChanges(n).configure({ epoch, buckets: list })));
+        codeOf(await settled(cluster, cluster.ringChanges(n).configure({ epoch, buckets: list })));
       expect(await configure(0, 1)).to.equal("decided");
       expect([0, 1, 2].map((n) => cluster.keeper(n).current()?.buckets)).to.deep.equal([
         buckets,
@@ -89,7 +90,9 @@ describe("ring changes", () => {
       expect(await configure(1, 3), "a node that is behind does not know").to.equal("epoch_passed");
       expect(await configure(3, 2, []), "a spare does not decide").to.equal("no_ring");
       expect(
-        codeOf(await settled(cluster.ringChanges(0).submit(change(cluster, { join: [3], epoch: 2 })))),
+        codeOf(
+          await settled(cluster, cluster.ringChanges(0).submit(change(cluster, { join: [3], epoch: 2 }))),
+        ),
       ).to.equal("decided");
       expect(await configure(1, 3, [])).to.equal("change_under_way");
       expect(cluster.keeper(3).current()?.buckets, "who joins gets them too").to.deep.equal(buckets);
@@ -98,21 +101,23 @@ describe("ring changes", () => {
     it("is refused where the ring is another one or busy, or a node cannot join", async () => {
       const cluster = await formedCluster(5, 3);
       const submit = async (asked: SubmittedChange): Promise<string> =>
-        codeOf(await settled(cluster.ringChanges(0).submit(asked)));
+        codeOf(await settled(cluster, cluster.ringChanges(0).submit(asked)));
       expect(await submit(change(cluster, { join: [3], epoch: 2 }))).to.equal("epoch_passed");
       expect(await submit(change(cluster, { leave: [1] }))).to.equal("too_few_members");
       cluster.crash(cluster.ids[3]!);
       expect(await submit(change(cluster, { join: [3] }))).to.equal("not_joinable");
-      cluster.restartAll();
+      await cluster.restartAll();
       expect(await submit(change(cluster, { join: [3] }))).to.equal("decided");
       expect(await submit(change(cluster, { join: [4], changeId: "c2", epoch: 2 }))).to.equal(
         "change_under_way",
       );
-      expect(codeOf(await cluster.ringChanges(4).submit(change(cluster, { join: [4] })))).to.equal("no_ring");
+      expect(
+        codeOf(await cluster.run(cluster.ringChanges(4).submit(change(cluster, { join: [4] })))),
+      ).to.equal("no_ring");
     });
 
     it("takes in no node that has accepted a first ring which was never formed", async () => {
-      const cluster = new KeeperCluster(5);
+      const cluster = new ReconfigHarness(5);
       cluster.faults = ({ kind, node }) =>
         kind === "save" && node === cluster.ids[4] ? "crash_before" : undefined;
       await cluster.form(3, cluster.request([3, 4], "never"));
@@ -120,9 +125,9 @@ describe("ring changes", () => {
       const accepted = cluster.ids[3]!;
       cluster.crash(accepted);
       await cluster.form(0, cluster.request([0, 1, 2]));
-      cluster.restartAll();
-      await cluster.connectAll();
-      const outcome = await settled(cluster.ringChanges(0).submit(change(cluster, { join: [3] })));
+      await cluster.restartAll();
+      await cluster.meetAll();
+      const outcome = await settled(cluster, cluster.ringChanges(0).submit(change(cluster, { join: [3] })));
       expect(codeOf(outcome)).to.equal("not_joinable");
       expect(outcome).to.have.property("message").that.contains("remove its ring.json");
     });
@@ -131,9 +136,9 @@ describe("ring changes", () => {
       const cluster = await formedCluster(5, 4);
       const { ids } = cluster;
       const submit = async (asked: SubmittedChange): Promise<string> =>
-        codeOf(await settled(cluster.ringChanges(0).submit(asked)));
+        codeOf(await settled(cluster, cluster.ringChanges(0).submit(asked)));
       cluster.keepCopies.add(ids[4]!);
-      const refused = await settled(cluster.ringChanges(0).submit(change(cluster, { join: [4] })));
+      const refused = await settled(cluster, cluster.ringChanges(0).submit(change(cluster, { join: [4] })));
       expect(codeOf(refused), "a spare on an old volume").to.equal("not_joinable");
       expect(refused, "which sets nothing aside by itself")
         .to.have.property("message")
@@ -145,17 +150,17 @@ describe("ring changes", () => {
       cluster.crash(dead);
       expect(await submit(change(cluster, { leave: [3] }))).to.equal("decided");
       for (const kind of ["flip", "end"] as const)
-        await settled(cluster.ringChanges(0).propose({ kind, changeId: "c1" }));
+        await settled(cluster, cluster.ringChanges(0).propose({ kind, changeId: "c1" }));
       await cluster.keepUp();
       expect(departedOf(cluster.keeper(0).current())).to.deep.equal([dead]);
-      cluster.awayMs = DEPARTED_AWAY_MS_MAX;
+      cluster.awayMs = defaultSettings.departedAwayMsMax;
       await cluster.keepUp();
       expect(departedOf(cluster.keeper(0).current())).to.deep.equal([]);
       const { epoch } = cluster.keeper(0).current()!;
-      cluster.restartAll();
+      await cluster.restartAll();
       const again = change(cluster, { join: [3], changeId: "c2", epoch });
       expect(await submit(again), "it serves the ring of before").to.equal("not_joinable");
-      await cluster.connectAll();
+      await cluster.meetAll();
       expect(await submit(again), "it has copies").to.equal("not_joinable");
       cluster.keepCopies.delete(dead);
       expect(await submit(again)).to.equal("decided");
@@ -164,12 +169,12 @@ describe("ring changes", () => {
     it("takes back a node that has just left, with what it keeps", async () => {
       const cluster = await formedCluster(4);
       const submit = async (asked: SubmittedChange): Promise<string> =>
-        codeOf(await settled(cluster.ringChanges(0).submit(asked)));
+        codeOf(await settled(cluster, cluster.ringChanges(0).submit(asked)));
       cluster.keepCopies.add(cluster.ids[3]!);
       expect(await submit(change(cluster, { leave: [3] }))).to.equal("decided");
       for (const kind of ["flip", "end"] as const)
-        await settled(cluster.ringChanges(0).propose({ kind, changeId: "c1" }));
-      await cluster.connectAll();
+        await settled(cluster, cluster.ringChanges(0).propose({ kind, changeId: "c1" }));
+      await cluster.meetAll();
       await cluster.keepUp();
       const { epoch } = cluster.keeper(0).current()!;
       expect(await submit(change(cluster, { join: [3], changeId: "c2", epoch }))).to.equal("decided");
@@ -178,13 +183,15 @@ describe("ring changes", () => {
 
     it("is one of two that are asked for at once; the other is told so", async () => {
       const cluster = await formedCluster(5, 3);
-      const outcomes = await Promise.all([
-        cluster.ringChanges(0).submit(change(cluster, { join: [3], changeId: "one" })),
-        cluster.ringChanges(2).submit(change(cluster, { join: [4], changeId: "two" })),
-      ]);
-      await drain();
+      const outcomes = await cluster.run(
+        Promise.all([
+          cluster.ringChanges(0).submit(change(cluster, { join: [3], changeId: "one" })),
+          cluster.ringChanges(2).submit(change(cluster, { join: [4], changeId: "two" })),
+        ]),
+      );
+      await cluster.drain();
       expect(outcomes.map(codeOf).sort()).to.deep.equal(["decided", "overtaken"]);
-      await cluster.connectAll();
+      await cluster.meetAll();
       const won = codeOf(outcomes[0]) === "decided" ? "one" : "two";
       for (const n of [0, 1, 2]) expect(cluster.keeper(n).current()!.change!.changeId).to.equal(won);
     });
@@ -195,15 +202,17 @@ describe("ring changes", () => {
       const isCut = (id: NodeId | undefined): boolean => id === c || id === e;
       cluster.faults = ({ kind, node, to }) =>
         kind === "message" && isCut(node) !== isCut(to) ? "lose_question" : undefined;
-      const [small, great] = await Promise.all([
-        cluster.ringChanges(2).submit(change(cluster, { join: [4], changeId: "small" })),
-        cluster.ringChanges(0).submit(change(cluster, { join: [3], changeId: "great" })),
-      ]);
+      const [small, great] = await cluster.run(
+        Promise.all([
+          cluster.ringChanges(2).submit(change(cluster, { join: [4], changeId: "small" })),
+          cluster.ringChanges(0).submit(change(cluster, { join: [3], changeId: "great" })),
+        ]),
+      );
       expect(small, "nobody was asked to vote for it").to.include({ kind: "undecided", mayFollow: false });
       expect(codeOf(great)).to.equal("decided");
       expect(cluster.keeper(2).current()!.epoch).to.equal(1);
       cluster.faults = () => undefined;
-      await cluster.connectAll();
+      await cluster.meetAll();
       expect(cluster.hashes()[2]).to.equal(cluster.hashes()[cluster.ids.indexOf(a!)]);
     });
 
@@ -224,18 +233,18 @@ describe("ring changes", () => {
           .ringChanges(0)
           .submit(change(cluster, { join: [3], changeId: "first" }))
           .then(() => (isOver = true));
-        await drain();
+        await cluster.drain();
         cluster.faults = () => undefined;
-        cluster.restartAll();
-        await cluster.connectAll();
+        await cluster.restartAll();
+        await cluster.meetAll();
         const other = change(cluster, { join: [4], changeId: "second" });
-        const outcome = codeOf(await settled(cluster.ringChanges(1).submit(other)));
-        await cluster.connectAll();
+        const outcome = codeOf(await settled(cluster, cluster.ringChanges(1).submit(other)));
+        await cluster.meetAll();
         const decided = cluster.keeper(1).current()!;
         expect(outcome, `step ${fatal}`).to.be.oneOf(["decided", "overtaken", "change_under_way"]);
         expect(decided.epoch).to.equal(2);
         expect(new Set([0, 1, 2].map((n) => cluster.hashes()[n])).size).to.equal(1);
-        expect(cluster.events.map(({ event }) => event.kind)).to.not.include("ring_conflict");
+        expect(cluster.conflicts).to.deep.equal([]);
         seen.add(decided.change!.changeId);
         if (isOver && cluster.steps > 0 && fatal > 60) break;
       }
@@ -246,33 +255,35 @@ describe("ring changes", () => {
   describe("a lost ring store", () => {
     it("neither votes nor proposes until the others have admitted the new one", async () => {
       const cluster = await formedCluster(3);
-      cluster.loseDisk(2);
-      await cluster.connectAll();
+      await cluster.loseDisk(2);
+      await cluster.meetAll();
       expect(cluster.losses).to.deep.equal([cluster.ids[2]]);
       expect(cluster.keeper(2).current()!.epoch).to.equal(1);
       expect(cluster.keeper(2).mayAcknowledge()).to.equal(false);
-      const leave = change(cluster, { leave: [1] });
-      expect(await cluster.ringChanges(2).propose({ kind: "cancel", changeId: "x" })).to.have.property(
-        "kind",
-        "failed",
-      );
+      expect(
+        await cluster.run(cluster.ringChanges(2).propose({ kind: "cancel", changeId: "x" })),
+      ).to.have.property("kind", "failed");
       const ringStore = cluster.keeper(2).ringStore()!;
       const admit = { kind: "admit", node: cluster.ids[2]!, ringStore } as const;
-      expect(await cluster.ringChanges(2).propose(admit), "it may have used its ballots").to.include({
+      expect(
+        await cluster.run(cluster.ringChanges(2).propose(admit)),
+        "it may have used its ballots",
+      ).to.include({
         kind: "unable",
       });
       cluster.crash(cluster.ids[1]!);
-      expect(await cluster.ringChanges(0).propose(admit), "it has no vote").to.include({ kind: "undecided" });
-      cluster.restartAll();
+      expect(await cluster.run(cluster.ringChanges(0).propose(admit)), "it has no vote").to.include({
+        kind: "undecided",
+      });
+      await cluster.restartAll();
       await cluster.keepUp();
-      await cluster.connectAll();
+      await cluster.meetAll();
       expect(epochs(cluster)).to.deep.equal([2, 2, 2]);
       expect(cluster.keeper(2).mayAcknowledge()).to.equal(true);
       cluster.crash(cluster.ids[1]!);
-      expect(await settled(cluster.ringChanges(2).propose(admit)), "listed").to.include({
+      expect(await settled(cluster, cluster.ringChanges(2).propose(admit)), "listed").to.include({
         code: "nothing_to_admit",
       });
-      expect(leave.leaving).to.have.lengthOf(1);
     });
   });
 
@@ -281,23 +292,23 @@ describe("ring changes", () => {
       const cluster = await formedCluster(4, 3);
       const store = cluster.keeper(3).ringStore();
       cluster.crash(cluster.ids[3]!);
-      cluster.restartAll();
+      await cluster.restartAll();
       expect([cluster.keeper(3).ringStore(), cluster.keeper(3).standing()]).to.deep.equal([store, "none"]);
       cluster.faults = ({ to }) => (to === cluster.ids[3] ? "lose_question" : undefined);
-      await settled(cluster.ringChanges(0).submit(change(cluster, { join: [3] })));
+      await settled(cluster, cluster.ringChanges(0).submit(change(cluster, { join: [3] })));
       cluster.crash(cluster.ids[3]!);
       cluster.faults = () => undefined;
-      cluster.restartAll();
-      await cluster.connectAll();
+      await cluster.restartAll();
+      await cluster.meetAll();
       expect(cluster.keeper(3).standing()).to.equal("joining");
       expect(cluster.losses).to.deep.equal([]);
     });
 
     it("that loses it after it was made a member has lost a ring", async () => {
       const cluster = await formedCluster(4, 3);
-      await settled(cluster.ringChanges(0).submit(change(cluster, { join: [3] })));
-      cluster.loseDisk(3);
-      await cluster.connectAll();
+      await settled(cluster, cluster.ringChanges(0).submit(change(cluster, { join: [3] })));
+      await cluster.loseDisk(3);
+      await cluster.meetAll();
       expect(cluster.losses).to.deep.equal([cluster.ids[3]]);
     });
 
@@ -305,18 +316,18 @@ describe("ring changes", () => {
       const cluster = await formedCluster(4, 3);
       cluster.faults = ({ node, to }) =>
         node === cluster.ids[2] || to === cluster.ids[2] ? "lose_question" : undefined;
-      await settled(cluster.ringChanges(0).submit(change(cluster, { join: [3] })));
+      await settled(cluster, cluster.ringChanges(0).submit(change(cluster, { join: [3] })));
       const listed = cluster.keeper(3).ringStore();
-      cluster.loseDisk(3);
+      await cluster.loseDisk(3);
       cluster.faults = () => undefined;
-      cluster.keeper(3).peerConnected(cluster.ids[2]!);
-      await drain();
+      cluster.meet(3, cluster.ids[2]!);
+      await cluster.drain();
       expect(cluster.keeper(2).current()!.epoch, "who is behind").to.equal(1);
       expect(cluster.keeper(3).ringStore())
         .to.match(/^[0-9a-f]{16}$/)
         .and.not.equal(listed);
-      cluster.keeper(3).peerConnected(cluster.ids[0]!);
-      await drain();
+      cluster.meet(3, cluster.ids[0]!);
+      await cluster.drain();
       expect(cluster.keeper(3).standing()).to.equal("joining");
       expect(cluster.losses).to.deep.equal([cluster.ids[3]]);
     });

@@ -216,14 +216,14 @@ describe("change progress", () => {
   it("has the moves that the preview promised, and none without a change", () => {
     const ring = ringOf({ members: membersOf(5) });
     for (const request of [join(member(5)), leave(member(1))]) {
-      const { transfer, flipped, ended } = changed(ring, request);
-      const moves = movesOf(transfer);
+      const rings = changed(ring, request);
+      const moves = movesOf(rings.transfer);
       const promised = previewChange(ring, planned(ring, request)).transfers;
       expect(
         moves.flatMap(({ partition, gaining }) => gaining.map((to) => ({ partition, to }))),
       ).to.deep.equal(promised.map(({ partition, to }) => ({ partition, to })));
-      expect(movesOf(flipped)).to.deep.equal(moves);
-      expect(movesOf(ended)).to.deep.equal([]);
+      expect(movesOf(rings.flipped)).to.deep.equal(moves);
+      expect(movesOf(rings.ended)).to.deep.equal([]);
     }
   });
 
