@@ -51,7 +51,7 @@ class Rig {
           return Promise.resolve({ ok: true });
         },
       },
-      rpc: new DirectRpc(async (to) => {
+      rpc: new DirectRpc((to) => {
         this.asked.push(to);
         return { status: "ok", response: undefined, requestBytes: 0, responseBytes: 0 };
       }),

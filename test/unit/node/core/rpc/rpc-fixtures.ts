@@ -4,7 +4,7 @@ import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { World } from "../../../../../node/core/ports/runtime.ts";
 import { ENDPOINT_IDS, type Endpoint, type EndpointName } from "../../../../../node/core/rpc/endpoint.ts";
 import { decodeEnvelope, decodeRequest, KIND } from "../../../../../node/core/rpc/messages.ts";
-import { type CallOptions, type CallResult, Rpc, type RpcParts } from "../../../../../node/core/rpc/rpc.ts";
+import { type CallResult, Rpc, type RpcParts } from "../../../../../node/core/rpc/rpc.ts";
 import { simulatedHash } from "../../../../simulator/world/simulated-hash.ts";
 import { nodeId } from "../reconfig/made-ring.ts";
 
@@ -40,25 +40,25 @@ export function requestOf<Request, Response>(
   return decodeRequest(endpoint, decodeEnvelope(message)).request;
 }
 
-/** Routes one call by passing the receiver to `deliver`. Returning undefined loses the call. */
-export type Carrier = (
-  to: NodeId,
-  deliver: (receiver: DirectRpc, from: NodeId) => Promise<CallResult<unknown>>,
-) => Promise<CallResult<unknown> | undefined> | undefined;
-
-/** An Rpc for tests without a clock: a lost call ends at once. Messages pass through the real codecs. */
+/**
+ * An Rpc for tests of a single component, which have no clock and no peers. `respond` stands in for the peers;
+ * if it returns undefined, the call is lost at once.
+ */
 export class DirectRpc extends Rpc {
-  readonly #carry: Carrier;
+  readonly #respond: (to: NodeId) => CallResult<unknown> | undefined;
   readonly #client: Rpc;
 
-  constructor(carry: Carrier = () => undefined, parts: Partial<RpcParts> = {}) {
+  constructor(
+    respond: (to: NodeId) => CallResult<unknown> | undefined = () => undefined,
+    parts: Partial<RpcParts> = {},
+  ) {
     const client = createRpc({ transport: loopback(() => this) });
     super(withDefaults({ ...parts, transport: loopback(() => client) }));
-    this.#carry = carry;
+    this.#respond = respond;
     this.#client = client;
   }
 
-  /** Calls one of this node's own endpoints on behalf of `from`. */
+  /** Calls one of this node's own endpoints on behalf of `from`, through the real codecs. */
   serve<Request, Response>(
     from: NodeId,
     endpoint: Endpoint<Request, Response>,
@@ -67,17 +67,10 @@ export class DirectRpc extends Rpc {
     return this.#client.call(from, endpoint, request, { timeoutMs: 1_000 });
   }
 
-  override async call<Request, Response>(
-    to: NodeId,
-    endpoint: Endpoint<Request, Response>,
-    request: NoInfer<Request>,
-    { retries = 0 }: CallOptions,
-  ): Promise<CallResult<Response>> {
-    for (let attempt = 0; attempt <= retries; attempt++) {
-      const result = await this.#carry(to, (receiver, from) => receiver.serve(from, endpoint, request));
-      if (result !== undefined) return result as CallResult<Response>;
-    }
-    return { status: "lost", requestBytes: 0 };
+  override call<Response>(to: NodeId): Promise<CallResult<Response>> {
+    return Promise.resolve(
+      (this.#respond(to) ?? { status: "lost", requestBytes: 0 }) as CallResult<Response>,
+    );
   }
 }
 

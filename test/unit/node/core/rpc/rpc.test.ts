@@ -12,7 +12,8 @@ import {
 } from "../../../../../node/core/rpc/messages.ts";
 import type { RpcParts } from "../../../../../node/core/rpc/rpc.ts";
 import { nodeId } from "../reconfig/made-ring.ts";
-import { VirtualTime } from "../virtual-time.ts";
+import { EventLoop } from "../../../../simulator/world/event-loop.ts";
+import { SeededRandom } from "../../../../simulator/world/seeded-random.ts";
 import { createRpc, idleWorld } from "./rpc-fixtures.ts";
 
 const peer = nodeId(1);
@@ -21,7 +22,8 @@ const CONTROL = endpoint("gossip.ping", varint, varint, "control");
 const options = { timeoutMs: 100 };
 
 /** One Rpc with a virtual clock. The test plays its peer. */
-class Node extends VirtualTime {
+class Node {
+  readonly loop = new EventLoop(SeededRandom.ofSeed(1));
   readonly sent: Uint8Array[] = [];
   readonly events: CoreEvent[] = [];
   readonly budget = new ByteBudget(1_000);
@@ -31,10 +33,9 @@ class Node extends VirtualTime {
   isGateOpen = true;
 
   constructor(parts: Partial<RpcParts> = {}) {
-    super();
     this.rpc = createRpc({
-      clock: { monotonicMs: () => this.nowMs, wallMs: () => 5_000 + this.nowMs },
-      timers: { after: (delayMs, run) => this.after(delayMs, run), soon: (run) => run() },
+      clock: { monotonicMs: () => this.loop.nowMs, wallMs: () => 5_000 + this.loop.nowMs },
+      timers: { after: (delayMs, run) => this.loop.after(delayMs, run), soon: (run) => run() },
       observer: { event: (event) => void this.events.push(event) },
       transport: {
         send: (_to, message) => this.isConnected && !this.isWindowFull && this.sent.push(message) > 0,
@@ -46,8 +47,8 @@ class Node extends VirtualTime {
     });
   }
 
-  settle(): Promise<void> {
-    return new Promise((resolve) => void setImmediate(resolve));
+  advance(ms: number): Promise<void> {
+    return this.loop.runUntil(this.loop.nowMs + ms);
   }
 
   callNumber(index: number): number {
@@ -60,7 +61,7 @@ class Node extends VirtualTime {
 
   async receive(message: Uint8Array): Promise<void> {
     this.rpc.receive(peer, message, "foreground");
-    await this.settle();
+    await this.advance(0);
   }
 }
 
