@@ -86,9 +86,15 @@ describe("gossip", () => {
       [2, a, b],
       [3, b, a],
     ] as const) {
+      // The node that is behind must notice by itself.
+      const restore = cluster.drop(
+        ({ endpoint, from, isResponse }) => endpoint === "ring.state" && from === ahead && !isResponse,
+      );
       await cluster.install({ ...ring, epoch }, [ahead]);
       await cluster.advance(MAX_ROUND_MS + 100);
       expect(behind.core.ring.current()).to.include({ epoch });
+      restore();
+      await cluster.advance(2_100);
     }
   });
 
