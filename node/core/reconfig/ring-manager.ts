@@ -16,7 +16,7 @@ import {
   type RingNumber,
   standingOf,
 } from "../ring/ring.ts";
-import { isStale, READ, REPLICATE } from "../rpc/replica-endpoints.ts";
+import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import { type FormOutcome, formRing } from "./bootstrap.ts";
 import {
@@ -108,12 +108,10 @@ export class RingKeeper implements PlanningRing {
       toVoteResponse(await this.#vote(fromVoteRequest(request, hash), from)),
     );
 
-    // Replicas keep rejecting this node's requests until it has their ring.
-    const catchUpIfStale = (response: object, from: NodeId): void => {
+    // Replicas keep rejecting hints and repairs until this node has their ring. Coordinators catch up themselves.
+    rpc.onResponse(REPLICATE, (response, from) => {
       if (isStale(response)) void this.catchUp(from, response.theirs);
-    };
-    rpc.onResponse(REPLICATE, catchUpIfStale);
-    rpc.onResponse(READ, catchUpIfStale);
+    });
   }
 
   /** Reads what this node knew when it stopped. Throws if the store cannot be read or understood. */
