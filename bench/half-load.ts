@@ -68,7 +68,7 @@ async function targetOf(baseUrls: readonly string[], workload: Series["workload"
   const deadlineMs = 2_000;
   const text = new RequestText({ workload, valueBytes: 1_024, deadlineMs, keys: KEYS, random });
   if (workload === "get") await preload(baseUrls, (index) => text.preload(index));
-  return { baseUrls, connectionsMax: CONNECTIONS, deadlineMs, nextRequest: () => text.next() };
+  return { baseUrls, maxConnections: CONNECTIONS, deadlineMs, nextRequest: () => text.next() };
 }
 
 async function measure(

@@ -1,7 +1,7 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { type AdminClient, askAny } from "../client/admin.ts";
 import { DynamoError } from "../client/errors.ts";
-import type { AccessRules, AccessStamp } from "../common/api/auth.ts";
+import type { AccessRules, AccessVersion } from "../common/api/auth.ts";
 
 export interface ChangedAccess {
   readonly rules: AccessRules;
@@ -31,7 +31,7 @@ export function changeAccess(
         const stamp = await admin.setAccess(changed, version);
         return { rules: changed, late: await membersWithout(stamp, admin) };
       } catch (error) {
-        const isPassed = error instanceof DynamoError && error.code === "version_passed";
+        const isPassed = error instanceof DynamoError && error.code === "version_conflict";
         if (!isPassed || attempt === ATTEMPTS_MAX) throw error;
         await delay(AGAIN_MS);
       }
@@ -39,7 +39,7 @@ export function changeAccess(
   });
 }
 
-async function membersWithout(stamp: AccessStamp, admin: AdminClient): Promise<readonly string[]> {
+async function membersWithout(stamp: AccessVersion, admin: AdminClient): Promise<readonly string[]> {
   const endsMs = performance.now() + SPREADS_MS;
   const { members } = await admin.members();
   let late = members.filter(({ state, self }) => state !== "none" && !self);
@@ -51,7 +51,7 @@ async function membersWithout(stamp: AccessStamp, admin: AdminClient): Promise<r
   }
 }
 
-async function hasAccess(node: string, stamp: AccessStamp, admin: AdminClient): Promise<boolean> {
+async function hasAccess(node: string, stamp: AccessVersion, admin: AdminClient): Promise<boolean> {
   try {
     const { access } = await admin.statusOf(node);
     return access.version > stamp.version || (access.version === stamp.version && access.hash >= stamp.hash);

@@ -90,12 +90,12 @@ function adviceFor(error: DynamoError): string {
     case "timeout":
       return "Try again, or allow more time with --timeout-ms.";
     case "no_ring":
-      return "The nodes are not formed into a ring yet: `dynamokv ring form --cluster-id NAME`.";
+      return "The nodes are not formed into a ring yet: `dynamokv ring bootstrap --cluster-id NAME`.";
     case "too_many_siblings":
       return "Resolve the key first: `dynamokv put BUCKET KEY VALUE --resolve`.";
-    case "change_under_way":
+    case "change_in_progress":
       return "See how far it is with `dynamokv ring show`; `dynamokv ring cancel` takes it back.";
-    case "epoch_passed":
+    case "stale_epoch":
     case "overtaken":
       return "The ring has changed meanwhile: look at it (`dynamokv ring show`) and ask again.";
     case "majority_survives":

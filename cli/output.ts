@@ -66,10 +66,10 @@ export function ringPlanText(
       standing(plan, node),
       arrow(node.owned),
       arrow(node.copies),
-      node.bytesGained === null ? "?" : node.bytesGained === 0 ? "-" : shownBytes(node.bytesGained),
+      node.incomingBytes === null ? "?" : node.incomingBytes === 0 ? "-" : shownBytes(node.incomingBytes),
     ],
   }));
-  const columns = ["ZONE", "THEN", "FIRST OWNER OF", "COPIES", "RECEIVES"];
+  const columns = ["ZONE", "THEN", "PRIMARY PARTITIONS", "COPIES", "RECEIVES"];
   return `${titleOf(plan)}\n${nodeTable(columns, rows, options)}${movesText(plan)}\n`;
 }
 
@@ -94,11 +94,11 @@ function arrow({ before, after }: { before: number; after: number }): string {
   return before === after ? String(after) : `${before} -> ${after}`;
 }
 
-function movesText({ transfers, copiesMovedMin, bytesMoved }: RingPlan): string {
+function movesText({ transfers, minReplicasMoved, bytesMoved }: RingPlan): string {
   const least =
-    copiesMovedMin === transfers.length
+    minReplicasMoved === transfers.length
       ? "the least that is possible"
-      : `${copiesMovedMin} is the least for any plan with these loads`;
+      : `${minReplicasMoved} is the least for any plan with these loads`;
   const size = bytesMoved === null ? "their size is not known" : `about ${shownBytes(bytesMoved)}`;
   return `Moves ${transfers.length} copies of partitions (${least}), ${size}. Reads and writes go on meanwhile.`;
 }

@@ -101,7 +101,7 @@ const COMMANDS = {
     bucket: async () => (await import("./commands/bucket.ts")).addBucketCommand,
     user: async () => (await import("./commands/user.ts")).addUserCommand,
     repair: async () => (await import("./commands/repair.ts")).addRepairCommand,
-    "keep-copies": async () => (await import("./commands/keep-copies.ts")).addKeepCopiesCommand,
+    "accept-stale-data": async () => (await import("./commands/accept-stale-data.ts")).addAcceptStaleDataCommand,
   },
   "Start nodes:": {
     local: async () => (await import("./commands/local.ts")).addLocalCommand,

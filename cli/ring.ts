@@ -39,7 +39,7 @@ export async function changeBuckets(
   }
 }
 
-const PASSED: readonly string[] = ["epoch_passed", "overtaken"];
+const PASSED: readonly string[] = ["stale_epoch", "overtaken"];
 
 /**
  * How far a change is: the farthest that any node has reported. Each look may ask another node. If that node
@@ -159,7 +159,7 @@ export function beginPlanned(
   const request: RingChangeRequest = { changeId, type, epoch, joining, leaving };
   return decided(admins, {
     ask: (admin) => admin.beginRingChange(request),
-    isPast: ({ code }) => code === "epoch_passed",
+    isPast: ({ code }) => code === "stale_epoch",
     isOpenIn: () => false,
     isMadeIn: (ring) => isMade(ring, request),
     changeId,

@@ -6,11 +6,11 @@ import type {
   AdminStatus,
   BucketList,
   BucketListResult,
-  FormRingRequest,
-  FormRingResult,
+  BootstrapRingRequest,
+  BootstrapRingResult,
   Readiness,
 } from "../common/api/admin.ts";
-import type { AccessRules, AccessStamp } from "../common/api/auth.ts";
+import type { AccessRules, AccessVersion } from "../common/api/auth.ts";
 import type { AdminCluster } from "../common/api/cluster.ts";
 import { READINESS_PATH } from "../common/api/deployment.ts";
 import { REQUEST_ID_HEADER } from "../common/api/http.ts";
@@ -138,8 +138,8 @@ export class AdminClient {
   }
 
   /** Forming the same ring again is no error. */
-  async formRing(request: FormRingRequest): Promise<FormRingResult> {
-    return (await this.#json("POST", "/admin/v1/ring/form", { body: request })) as FormRingResult;
+  async bootstrapRing(request: BootstrapRingRequest): Promise<BootstrapRingResult> {
+    return (await this.#json("POST", "/admin/v1/ring/bootstrap", { body: request })) as BootstrapRingResult;
   }
 
   /**
@@ -159,7 +159,7 @@ export class AdminClient {
   }
 
   /**
-   * Resolves when the ring is back at its previous owners. Rejects with code wrong_phase if the change has
+   * Resolves when the ring is back at its previous owners. Rejects with code invalid_phase if the change has
    * flipped.
    */
   async cancelRingChange(changeId: string): Promise<RingChangeResult> {
@@ -190,21 +190,21 @@ export class AdminClient {
     return { version: Number(headerOf(answer, "etag").replaceAll('"', "")), rules: parsed as AccessRules };
   }
 
-  /** `seen`: the version that `access` has shown. Rejects with code version_passed if it is another. */
-  async setAccess(rules: AccessRules, seen: number): Promise<AccessStamp> {
+  /** `seen`: the version that `access` has shown. Rejects with code version_conflict if it is another. */
+  async setAccess(rules: AccessRules, seen: number): Promise<AccessVersion> {
     const headers = { "If-Match": `"${seen}"` };
     const { parsed } = await this.#ask("PUT", "/admin/v1/access", { body: rules, headers });
-    return parsed as AccessStamp;
+    return parsed as AccessVersion;
   }
 
   /** Accepts this node's data although its GC clock is behind. Does nothing if the clock is not behind. */
-  async keepCopies(): Promise<void> {
-    await this.#json("POST", "/admin/v1/copies/keep", {});
+  async acceptStaleData(): Promise<void> {
+    await this.#json("POST", "/admin/v1/stale-data/accept", {});
   }
 
   /**
    * Tells an empty node to take over the id of a member whose volume was lost. The node restarts by itself.
-   * Rejects with code identity_refused if the node is not empty or the id is in use.
+   * Rejects with code identity_rejected if the node is not empty or the id is in use.
    */
   async adoptIdentity(id: string): Promise<void> {
     await this.#json("POST", "/admin/v1/identity", { body: { id } });
@@ -235,7 +235,7 @@ export class AdminClient {
     if (isObject(parsed)) return { parsed, answer };
     throw new DynamoError(`${this.endpoint} is not the admin port of a DynamoKV node: no JSON at ${path}`, {
       ...asked,
-      code: "bad_answer",
+      code: "invalid_response",
       status: answer.status,
     });
   }
@@ -372,8 +372,8 @@ export function roomLacks(
   { nodes }: Pick<RingPlan, "nodes">,
   freeBytes: ReadonlyMap<string, number>,
 ): RoomLack[] {
-  return nodes.flatMap(({ id, bytesGained }) => {
-    const gained = bytesGained ?? 0;
+  return nodes.flatMap(({ id, incomingBytes }) => {
+    const gained = incomingBytes ?? 0;
     const free = freeBytes.get(id);
     const needed = Math.ceil(gained * ESTIMATE_FACTOR) + RESERVE_BYTES;
     return gained === 0 || free === undefined || free >= needed ? [] : [{ id, gained, free, needed }];

@@ -1,6 +1,6 @@
 import { randomUUID } from "node:crypto";
 import { NOTHING_SEEN, REQUEST_ID_HEADER } from "../common/api/http.ts";
-import { encodeValue, Entry, type OwnersAnswered, Sibling, type Value } from "./entry.ts";
+import { encodeValue, Entry, type OwnersResponded, Sibling, type Value } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import { type Asked, isObject, parseJson, pathSegment } from "./http.ts";
 import type { Name, ReadOptions, WriteOptions } from "./options.ts";
@@ -40,7 +40,7 @@ function bodyOf(operations: readonly BatchOperation[]): Uint8Array {
   return Buffer.from(JSON.stringify({ operations: sent }));
 }
 
-/** In the order of the operations. Throws DynamoError bad_answer if it is no answer to them. */
+/** In the order of the operations. Throws DynamoError invalid_response if it is no answer to them. */
 export function batchResults(
   { answer, endpoint }: CallResult,
   operations: readonly BatchOperation[],
@@ -50,7 +50,7 @@ export function batchResults(
   const results = isObject(body) && Array.isArray(body["results"]) ? body["results"] : [];
   if (results.length !== operations.length || !operations.every(({ op }, i) => isResult(op, results[i]))) {
     const message = `${endpoint} answered no result for each operation: is it a DynamoKV node?`;
-    throw new DynamoError(message, { code: "bad_answer", requestId, endpoint });
+    throw new DynamoError(message, { code: "invalid_response", requestId, endpoint });
   }
   return operations.map((operation, i) =>
     resultOf(operation, results[i] as Fields, { endpoint, requestId: `${requestId}.${i}`, writes: false }),
@@ -82,7 +82,7 @@ function resultOf(operation: BatchOperation, result: Fields, asked: Asked): Batc
     const encoded = encodeValue(operation.value, operation.contentType);
     shown.push(new Sibling({ ...encoded, modified: new Date(), expires }));
   }
-  const entry = new Entry({ bucket, key, siblings: shown, context, owners: owners as OwnersAnswered });
+  const entry = new Entry({ bucket, key, siblings: shown, context, owners: owners as OwnersResponded });
   return { entry, expires, error: undefined };
 }
 

@@ -289,7 +289,7 @@ export class DynamoClient {
   }
 
   /** The same without the values: it costs less. */
-  scanNames(options: ScanOptions = {}): Promise<Page<Named>> {
+  scanKeys(options: ScanOptions = {}): Promise<Page<Named>> {
     return this.#walk.names(options);
   }
 
@@ -301,7 +301,7 @@ export class DynamoClient {
       return table as unknown as RoutingTable;
     }
     throw new DynamoError(`${endpoint} answered no routing table`, {
-      code: "bad_answer",
+      code: "invalid_response",
       requestId,
       endpoint,
     });

@@ -16,7 +16,7 @@ export class Entry {
    */
   readonly context: string;
   /** How many of the key's owners answered this read. Undefined for an entry as written. */
-  readonly owners: OwnersAnswered | undefined;
+  readonly owners: OwnersResponded | undefined;
   readonly #resolved: Sibling | undefined;
 
   constructor(fields: EntryFields) {
@@ -91,12 +91,12 @@ export interface EntryFields {
   readonly key: string | Uint8Array;
   readonly siblings: readonly Sibling[];
   readonly context: string;
-  readonly owners?: OwnersAnswered | undefined;
+  readonly owners?: OwnersResponded | undefined;
   readonly resolved?: Sibling;
 }
 
 /** If a key was not found and fewer than R owners answered, the owners that are down may have it. */
-export interface OwnersAnswered {
+export interface OwnersResponded {
   readonly answered: number;
   readonly total: number;
 }

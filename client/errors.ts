@@ -45,7 +45,7 @@ export class DynamoError extends Error {
  * - connection_lost: the connection broke before the answer
  * - timeout: the deadline passed
  * - client_busy: too many calls at once, so this one was not sent
- * - bad_answer: a node does not answer like this; perhaps another program listens there
+ * - invalid_response: a node does not answer like this; perhaps another program listens there
  * - unreadable_value: it is not JSON or text, and was asked for as that
  * - siblings_unresolved: several values and no resolver
  * - aborted: the caller's signal, or the client was closed
@@ -56,7 +56,7 @@ export type ClientErrorCode =
   | "connection_lost"
   | "timeout"
   | "client_busy"
-  | "bad_answer"
+  | "invalid_response"
   | "unreadable_value"
   | "siblings_unresolved"
   | "aborted";

@@ -36,7 +36,7 @@ export interface Answer {
 }
 
 export type ExchangeFailure =
-  "unreachable" | "connection_lost" | "timeout" | "aborted" | "bad_answer" | "invalid_argument";
+  "unreachable" | "connection_lost" | "timeout" | "aborted" | "invalid_response" | "invalid_argument";
 
 /** No usable answer came. `sent` is false only if certainly no byte of the request left this process. */
 export class ExchangeFailed extends Error {
@@ -189,7 +189,7 @@ class Attempt implements Dispatcher.DispatchHandler {
     else if (this.#connection === undefined)
       this.#fail("unreachable", `cannot connect to ${endpoint}: ${detail}`, error);
     else if (NO_ANSWER_OF_OURS.test(code))
-      this.#fail("bad_answer", `${endpoint} gave no usable answer: ${detail}`, error);
+      this.#fail("invalid_response", `${endpoint} gave no usable answer: ${detail}`, error);
     else {
       const what = "closed the connection before its answer was complete";
       this.#fail("connection_lost", `${endpoint} ${what}: ${detail}`, error);
@@ -307,7 +307,7 @@ export function errorOfAnswer(answer: Answer, asked: Asked): DynamoError {
   const body = errorBody(answer.body);
   const status = answer.status;
   const known = body !== undefined;
-  const code = body?.code ?? (status >= 500 ? "server_error" : "bad_answer");
+  const code = body?.code ?? (status >= 500 ? "server_error" : "invalid_response");
   const message =
     body?.message ?? `${asked.endpoint} answered ${status} without an explanation: is it a DynamoKV node?`;
   return new DynamoError(message, {
@@ -333,7 +333,7 @@ export function errorOfFailure(failure: ExchangeFailed, asked: Asked): DynamoErr
   });
 }
 
-const FINAL: readonly ExchangeFailure[] = ["aborted", "bad_answer", "invalid_argument"];
+const FINAL: readonly ExchangeFailure[] = ["aborted", "invalid_response", "invalid_argument"];
 
 export function headerOf(answer: Answer, name: string): string {
   const value = answer.headers[name.toLowerCase()];

@@ -5,7 +5,7 @@ import {
   MODIFIED_HEADER,
   OWNERS_HEADER,
 } from "../common/api/http.ts";
-import { dateOf, type Entry, entryOf, nameOf, type OwnersAnswered, Sibling, siblingOf } from "./entry.ts";
+import { dateOf, type Entry, entryOf, nameOf, type OwnersResponded, Sibling, siblingOf } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import {
   type Answer,
@@ -27,7 +27,7 @@ import type { CallResult } from "./retry.ts";
 export interface ReadAnswer {
   readonly siblings: readonly Sibling[];
   readonly context: string;
-  readonly owners: OwnersAnswered | undefined;
+  readonly owners: OwnersResponded | undefined;
 }
 
 export function readAnswer(answer: Answer, asked: Asked): ReadAnswer {
@@ -55,7 +55,7 @@ export function readAnswer(answer: Answer, asked: Asked): ReadAnswer {
   }
 }
 
-function ownersOf(header: string): OwnersAnswered | undefined {
+function ownersOf(header: string): OwnersResponded | undefined {
   const match = /^(\d+)\/(\d+)$/.exec(header);
   return match === null ? undefined : { answered: Number(match[1]), total: Number(match[2]) };
 }
@@ -75,7 +75,7 @@ function badAnswer(what: string, asked: Asked): DynamoError {
   return new DynamoError(
     `${asked.endpoint} answered ${what}: is it a DynamoKV node of a version that we know?`,
     {
-      code: "bad_answer",
+      code: "invalid_response",
       requestId: asked.requestId,
       endpoint: asked.endpoint,
     },
@@ -130,7 +130,7 @@ function namesOf(record: unknown): Named | undefined {
 
 function badPage({ endpoint, requestId }: Asked): DynamoError {
   const message = `${endpoint} answered no page of keys: is it a DynamoKV node of a version that we know?`;
-  return new DynamoError(message, { code: "bad_answer", requestId, endpoint });
+  return new DynamoError(message, { code: "invalid_response", requestId, endpoint });
 }
 
 /** Asks for the pages of scans and key lists. */

@@ -193,7 +193,7 @@ export function openProcessLog({ program, level, base }: ProcessLogOptions): Pro
   // By default, Node.js writes warnings to stderr as text, and waits until they are read.
   process.removeAllListeners("warning");
   process.on("warning", (warning) =>
-    log({ level: "warn", event: "runtime_warned", message: `Node.js warns: ${warning.message}`, warning }),
+    log({ level: "warn", event: "runtime_warning", message: `Node.js warns: ${warning.message}`, warning }),
   );
   return { log, linesDropped: () => output.dropped, die };
 }

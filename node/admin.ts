@@ -80,7 +80,7 @@ export function nodeStatus(
         count: Object.values(pending).reduce((sum, count) => sum + count, 0),
         markers: hintMarkers,
         bytes: hintBytesUsed,
-        bytesMax: settings.hintBytesMax,
+        bytesMax: settings.maxHintBytes,
         lost: node.hintLosses.databaseLoss ?? null,
       };
     },

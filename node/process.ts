@@ -30,7 +30,7 @@ export async function runNodeProcess(args: readonly string[]): Promise<void> {
     base: { node: config.name, pid: process.pid },
   });
   ignoreSignals(log);
-  for (const message of warnings) log({ level: "warn", event: "setting_doubtful", message });
+  for (const message of warnings) log({ level: "warn", event: "config_warning", message });
   let signalled: Promise<NodeJS.Signals> | undefined;
   const live = async (): Promise<"ended" | "restarts"> => {
     let restart!: (due: undefined) => void;

@@ -115,11 +115,11 @@ export async function startNode(config: NodeConfig, around: NodeSurroundings): P
         becomeUnready: () => {
           draining = true;
           clients.drain();
-          redis.drain(config.shutdownServeMs);
+          redis.drain(config.shutdownDelayMs);
         },
         // A node without a ring, or with obsolete copies, serves no client. So there is no reason to wait.
         serveMs:
-          node.ring.current() === undefined || node.recovery.copies.isExcluded ? 0 : config.shutdownServeMs,
+          node.ring.current() === undefined || node.recovery.copies.isExcluded ? 0 : config.shutdownDelayMs,
         stopClients: async () =>
           void (await Promise.all([clients.stop(STOP_GRACE_MS), redis.stop(STOP_GRACE_MS)])),
         closeRest: async () => {
@@ -146,7 +146,7 @@ function logStart(
   if (setAside.bytes > 0)
     log({
       level: "warn",
-      event: "copies_set_aside_kept",
+      event: "quarantined_data_present",
       message: `old copies still use ${setAside.bytes} bytes of the volume`,
       advice: SET_ASIDE_ADVICE,
       ...setAside,
@@ -220,7 +220,7 @@ async function openMember(
     ringStore,
     accessStore: new FileAccessStore(storageFiles(config.dataDir).access),
     anonymous: config.anonymous,
-    acknowledgements: new FileAcknowledgementStore(join(config.dataDir, "acknowledgements.json")),
+    acknowledgements: new FileAcknowledgementStore(join(config.dataDir, "ack-log.json")),
     setCopiesAside: setAside,
     answerQuestion: (question) => answerQuestion(question),
   });
@@ -244,7 +244,7 @@ interface FileSurroundings {
 
 async function openSecret(path: string, around: FileSurroundings): Promise<ClusterSecret> {
   const { keys, warnings } = await readSecretFile(path);
-  for (const message of warnings) around.log({ level: "warn", event: "secret_file_suspicious", message });
+  for (const message of warnings) around.log({ level: "warn", event: "secret_file_warning", message });
   const secret = new ClusterSecret(keys, () => Date.now());
   watchSecretFile({ path, secret, ...around });
   return secret;
@@ -287,7 +287,7 @@ function putAside(dataDir: string, parts: readonly VolumePart[], log: Log): void
   const directory = setCopiesAside(dataDir, parts, new Date().toISOString());
   log({
     level: "warn",
-    event: "copies_set_aside",
+    event: "data_quarantined",
     message: `moved old copies to ${directory}`,
     advice: SET_ASIDE_ADVICE,
     directory,
@@ -296,9 +296,9 @@ function putAside(dataDir: string, parts: readonly VolumePart[], log: Log): void
 }
 
 /** The data directory must exist. */
-async function settingsOf({ settings, hintBytesMax, dataDir }: NodeConfig): Promise<NodeSettings> {
-  const room = hintBytesMax ?? (await hintRoomIn(dataDir, defaultSettings.hintBytesMax));
-  return { ...settings, hintBytesMax: room };
+async function settingsOf({ settings, maxHintBytes, dataDir }: NodeConfig): Promise<NodeSettings> {
+  const room = maxHintBytes ?? (await hintRoomIn(dataDir, defaultSettings.maxHintBytes));
+  return { ...settings, maxHintBytes: room };
 }
 
 /** The state that this node tells the other nodes. */
@@ -333,12 +333,12 @@ function serversOf(
   cluster: ClusterView;
   admission: Admission;
 } {
-  const { valueBytesMax, connectionsMax } = config;
+  const { maxValueBytes, maxConnections } = config;
   const { self, node, status, secret, registry, transport } = member;
   const { membership, ring, budget } = node;
   const observer = httpEvents(registry, log, config.logLevel);
   const redisObserver = redisEvents(registry, log, member.unserved);
-  const { requestTimeoutMs, requestTimeoutMsMax } = config.settings;
+  const { requestTimeoutMs, maxRequestTimeoutMs } = config.settings;
   const routingTable = new RoutingTableText({ self, directory: transport, membership, ring });
   const ringChanges = ringAdmin(member);
   // All that the cluster still accepts. So a rotation locks no client out.
@@ -346,8 +346,8 @@ function serversOf(
   const cluster = clusterView(member, { status, answer: member.answerQuestion, ringChanges });
   const nowMs = (): number => node.clusterClock.nowMs();
   const signIns = new SignIns({ access: () => node.access.current, clusterKeys, nowMs, observer });
-  const admission = new Admission(config.requestsMax, budget);
-  const kv = { service: node, admission, valueBytesMax, requestTimeoutMs, requestTimeoutMsMax, nowMs };
+  const admission = new Admission(config.maxRequests, budget);
+  const kv = { service: node, admission, maxValueBytes, requestTimeoutMs, maxRequestTimeoutMs, nowMs };
   return {
     cluster,
     admission,
@@ -356,7 +356,7 @@ function serversOf(
       signIns,
       routingTable: () => routingTable.read(),
       hasLeft: () => ring.standing() === "left",
-      limits: { ...defaultHttpLimits, connectionsMax },
+      limits: { ...defaultHttpLimits, maxConnections },
       observer,
     }),
     redis: redisServer({ node, admission, signIns, config, observer: redisObserver }),
@@ -387,19 +387,19 @@ async function openPorts(
   config: NodeConfig,
   { clients, redis, administration, certificates }: Ports,
 ): Promise<void> {
-  const { hostNames, plainClientListen, redisListen, probeListen, consoleListen } = config;
+  const { allowedHosts, plaintextClientListen, redisListen, probeListen, consoleListen } = config;
   await clients.start(config.clientListen, {
-    hostNames,
+    allowedHosts,
     certificate: certificates.clients,
-    sideDoors: sideDoor(plainClientListen, "all"),
+    sideDoors: sideDoor(plaintextClientListen, "all"),
   });
   // Like HTTP clients, those of Redis may come without TLS if there is an address for that.
-  const isPlainAllowed = certificates.clients === undefined || plainClientListen !== undefined;
+  const isPlainAllowed = certificates.clients === undefined || plaintextClientListen !== undefined;
   if (redisListen !== undefined)
     await redis.start({ ...redisListen, certificate: certificates.clients, isPlainAllowed });
   // The last one: it says whether the node is ready for clients.
   await administration.start(config.adminListen, {
-    hostNames,
+    allowedHosts,
     certificate: certificates.administration,
     sideDoors: [...sideDoor(consoleListen, "all"), ...sideDoor(probeListen, "probes")],
   });
@@ -414,7 +414,7 @@ function redisServer({
   node,
   admission,
   signIns,
-  config: { settings, redisAddress: address, valueBytesMax, connectionsMax },
+  config: { settings, redisAddress: address, maxValueBytes, maxConnections },
   observer,
 }: {
   readonly node: DynamoNode;
@@ -434,8 +434,8 @@ function redisServer({
         const owners = node.ring.current() === undefined ? 0 : node.ring.routes(0).read.owners.length;
         return { pr: Math.min(settings.readQuorum, owners), pw: Math.min(settings.writeQuorum, owners) };
       },
-      valueBytesMax,
-      walkMsMax: settings.requestTimeoutMsMax,
+      maxValueBytes,
+      walkMsMax: settings.maxRequestTimeoutMs,
       nowMs,
     },
     signIns,
@@ -448,6 +448,6 @@ function redisServer({
       return 2 * members.filter(({ id }) => node.membership.isHealthy(id)).length <= members.length;
     },
     observer,
-    connectionsMax,
+    maxConnections,
   });
 }

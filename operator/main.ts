@@ -57,7 +57,7 @@ async function run(config: OperatorConfig, { log, linesDropped, die }: ProcessLo
     hasEnded: (holder) => isPredecessor(config, holder),
     onLeading: () => {
       const message = `${config.identity} now leads and looks after the clusters`;
-      log({ level: "info", event: "leadership_began", message, identity: config.identity });
+      log({ level: "info", event: "leadership_acquired", message, identity: config.identity });
       void controller.start();
     },
     onLost: (why) => die("lease_lost", "this operator no longer leads and ends")(new Error(why)),

@@ -11,7 +11,7 @@ import { LoadSender, type SendOutcome } from "./load-sender.ts";
 export interface LoadTarget {
   readonly baseUrls: readonly string[];
   /** Open connections to each node, at most. */
-  readonly connectionsMax: number;
+  readonly maxConnections: number;
   readonly deadlineMs: number;
   readonly nextRequest: () => string;
 }
@@ -27,7 +27,7 @@ export interface OpenLoad {
 export interface OpenLoadResult {
   readonly steps: readonly StepResult[];
   readonly slices: GoodSlices;
-  readonly connectionsMax: number;
+  readonly maxConnections: number;
 }
 
 const SWEEP_EVERY_MS = 10;
@@ -53,7 +53,7 @@ class OpenRun {
   #step = 0;
   #turn = 0;
   #underWay = 0;
-  #connectionsMax = 0;
+  #maxConnections = 0;
   #finish = (): void => {};
 
   constructor(target: LoadTarget, load: OpenLoad, sender: LoadSender) {
@@ -73,7 +73,7 @@ class OpenRun {
 
   result(): OpenLoadResult {
     const steps = this.#counts.map((counts, index) => counts.result(this.#load.steps[index]!));
-    return { steps, slices: this.#slices, connectionsMax: this.#connectionsMax };
+    return { steps, slices: this.#slices, maxConnections: this.#maxConnections };
   }
 
   #tick(): void {
@@ -84,7 +84,7 @@ class OpenRun {
       this.#arrivals.advance();
     }
     this.#sender.sweep(nowMs);
-    this.#connectionsMax = Math.max(this.#connectionsMax, this.#sender.connections);
+    this.#maxConnections = Math.max(this.#maxConnections, this.#sender.connections);
     if (this.#arrivals.nextMs === undefined && this.#underWay === 0) this.#finish();
     else setTimeout(() => this.#tick(), this.#pauseMs());
   }
@@ -120,7 +120,7 @@ export async function runClosedLoop(
   target: LoadTarget,
   { clients, seconds }: { clients: number; seconds: number },
 ): Promise<number> {
-  const sender = new LoadSender(target.baseUrls, { connectionsMax: clients });
+  const sender = new LoadSender(target.baseUrls, { maxConnections: clients });
   const startMs = performance.now();
   const endMs = startMs + seconds * 1_000;
   let good = 0;

@@ -21,7 +21,7 @@ export interface LoadRequest {
 
 export interface SenderLimits {
   /** Open connections to each node, at most. */
-  readonly connectionsMax: number;
+  readonly maxConnections: number;
 }
 
 export class LoadSender {
@@ -106,7 +106,7 @@ class NodePool {
   }
 
   #opened(): Connection | undefined {
-    if (this.#connections.size >= this.#limits.connectionsMax) return undefined;
+    if (this.#connections.size >= this.#limits.maxConnections) return undefined;
     const connection: Connection = new Connection(this.#url, {
       idle: () => this.#idled(connection),
       gone: () => this.#gone(connection),

@@ -69,7 +69,7 @@ async function main(): Promise<void> {
     warmupSeconds: positive("warmup", values.warmup),
     capacityPerSecond: values.capacity === undefined ? undefined : positive("capacity", values.capacity),
     clients: positive("clients", values.clients),
-    connectionsMax: positive("connections", values.connections),
+    maxConnections: positive("connections", values.connections),
     deadlineMs: positive("deadline-ms", values["deadline-ms"]),
     valueBytes: positive("value-bytes", values["value-bytes"]),
     random: seededRandom(1),
@@ -152,7 +152,7 @@ function roundLines(result: OverloadResult, number: number): string[] {
     "| ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |",
     ...result.steps.map((step) => row(step, peak)),
     "",
-    `Recovery after the load fell: ${recoveryText(result.recoveryMs)}. Connections at most: ${result.connectionsMax}.`,
+    `Recovery after the load fell: ${recoveryText(result.recoveryMs)}. Connections at most: ${result.maxConnections}.`,
     `Liveness probes: ${bystanders.probes}, failed ${bystanders.probesFailed}, slowest ${bystanders.slowestProbeMs.toFixed(0)} ms. ` +
       `Links between nodes lost: ${bystanders.peerDisconnects}.`,
   ];

@@ -23,7 +23,7 @@ export interface OverloadPlan {
   readonly capacityPerSecond: number | undefined;
   /** Clients of the closed loop, at each node. */
   readonly clients: number;
-  readonly connectionsMax: number;
+  readonly maxConnections: number;
   readonly deadlineMs: number;
   readonly valueBytes: number;
   readonly random: () => number;
@@ -40,7 +40,7 @@ export interface OverloadResult {
    * good again. Undefined if no such step was asked for. "never" if the run ended before that.
    */
   readonly recoveryMs: number | "never" | undefined;
-  readonly connectionsMax: number;
+  readonly maxConnections: number;
   readonly bystanders: BystanderResult;
 }
 
@@ -89,7 +89,7 @@ export async function measureOverload(cluster: Cluster, plan: OverloadPlan): Pro
     })),
     recoveryMs:
       drop === undefined ? undefined : (open.slices.recoveryMs(drop * seconds * 1_000, totalMs) ?? "never"),
-    connectionsMax: open.connectionsMax,
+    maxConnections: open.maxConnections,
     bystanders: await bystanders.stop(),
   };
 }
@@ -102,7 +102,7 @@ function dropAfterOverload(percents: readonly number[]): number | undefined {
 
 /** Puts the keys that gets read. */
 export async function preload(baseUrls: readonly string[], textOf: (index: number) => string): Promise<void> {
-  const sender = new LoadSender(baseUrls, { connectionsMax: PRELOAD_CONNECTIONS });
+  const sender = new LoadSender(baseUrls, { maxConnections: PRELOAD_CONNECTIONS });
   const answers = Array.from({ length: KEYS }, (_, index) => {
     const node = index % baseUrls.length;
     return new Promise<boolean>((resolve) => {

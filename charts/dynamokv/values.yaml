@@ -38,5 +38,5 @@ monitoring:
   enabled: false
   # For a Prometheus or Grafana that selects by labels what it reads.
   labels: {}
-  # Where your people read docs/how-to/troubles.md. Each alert then links to its heading.
+  # Where your people read docs/how-to/troubleshooting.md. Each alert then links to its heading.
   runbookUrl: ""

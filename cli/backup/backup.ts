@@ -261,7 +261,7 @@ export async function awaitHints(
 export function undeliveredHints({ nodes }: AdminCluster): string[] {
   const up = new Map(nodes.filter(({ answered }) => answered).map(({ id, name }) => [id, name]));
   return nodes.flatMap(({ name, report }) =>
-    Object.entries(report?.keptFor ?? {})
+    Object.entries(report?.hintFor ?? {})
       .filter(([owner, writes]) => writes > 0 && up.has(owner))
       .map(([owner]) => `${name} keeps writes for ${up.get(owner)}`),
   );
@@ -335,7 +335,7 @@ class PackedEntries {
   readonly #pieces: Uint8Array[] = [];
   #keys = 0;
   #bytes = 0;
-  #lineBytes = 0;
+  #uncompressedBytes = 0;
 
   get bytes(): number {
     return this.#bytes;
@@ -350,7 +350,7 @@ class PackedEntries {
     this.#pieces.push(piece);
     this.#keys += entries.length;
     this.#bytes += piece.length;
-    this.#lineBytes += lines.length;
+    this.#uncompressedBytes += lines.length;
   }
 
   /** @param encrypt the last thing that happens to the bytes of the file */
@@ -360,6 +360,6 @@ class PackedEntries {
   } {
     const bytes = encrypt(Buffer.concat(this.#pieces));
     const sha256 = createHash("sha256").update(bytes).digest("hex");
-    return { bytes, about: { keys: this.#keys, bytes: bytes.length, lineBytes: this.#lineBytes, sha256 } };
+    return { bytes, about: { keys: this.#keys, bytes: bytes.length, uncompressedBytes: this.#uncompressedBytes, sha256 } };
   }
 }

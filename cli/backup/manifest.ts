@@ -35,7 +35,7 @@ export interface BackupFile {
   readonly keys: number;
   readonly bytes: number;
   /** Unpacked. */
-  readonly lineBytes: number;
+  readonly uncompressedBytes: number;
   /** Of the stored bytes, in hex. */
   readonly sha256: string;
 }

@@ -33,7 +33,7 @@ export async function* linesOfBackup(
   const absent = new Set(buckets);
   let before = 0;
   for (const file of files) {
-    const after = before + file.lineBytes;
+    const after = before + file.uncompressedBytes;
     try {
       for await (const { bytes, end } of linesOfFile(place, file, cipher)) {
         const bucket = heads?.find(({ head }) => head.equals(bytes.subarray(0, head.length)));

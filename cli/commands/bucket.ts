@@ -99,7 +99,7 @@ function bucketTable(buckets: readonly BucketSettings[]): string {
     shown(maxAgeSeconds ?? ttlSeconds, "-"),
     conflicts,
   ]);
-  return formatTable(["BUCKET", "EXPIRES AFTER", "RENEWABLE FOR", "CONFLICTS"], rows);
+  return formatTable(["BUCKET", "TTL", "MAX AGE", "CONFLICTS"], rows);
 }
 
 const setHelp = `

@@ -37,7 +37,7 @@ function commandsOf(command: Command, path: string): CompletedCommand[] {
 
 /** A command with the words that may follow it. */
 export interface CompletedCommand {
-  /** With the names of the commands above it, such as "dynamokv ring form". */
+  /** With the names of the commands above it, such as "dynamokv ring bootstrap". */
   readonly path: string;
   readonly offers: readonly { readonly word: string; readonly meaning: string }[];
 }

@@ -95,7 +95,7 @@ async function walkNames(
   try {
     await walkSegments(
       places,
-      (page) => client.scanNames({ ...page, ...only }),
+      (page) => client.scanKeys({ ...page, ...only }),
       (names) => {
         take(names);
         count += names.length;

@@ -89,7 +89,7 @@ function doctorText(
   );
   const sections = [`${verdict.headline}\n`];
   if (told.length > 0)
-    sections.push(`${told.join("")}More on each: docs/how-to/troubles.md#${findings[0]!.code}\n`);
+    sections.push(`${told.join("")}More on each: docs/how-to/troubleshooting.md#${findings[0]!.code}\n`);
   if (new Set(statuses.map(({ secret }) => JSON.stringify(secret))).size > 1)
     sections.push(`${SECRETS_DIFFER}\n${secretTable(statuses, names)}`);
   const unsupported = new Set(statuses.flatMap(({ redisUnsupported = [] }) => redisUnsupported));
@@ -99,13 +99,13 @@ function doctorText(
     );
   const hints = statuses.flatMap((status) => hintRows(status, names));
   if (hints.length > 0)
-    sections.push(`Writes that wait:\n${formatTable(["KEPT BY", "FOR", "WRITES"], hints)}`);
+    sections.push(`Writes that wait:\n${formatTable(["HELD BY", "FOR", "WRITES"], hints)}`);
   const repairs = statuses.flatMap((status) => repairRows(status, names));
   const shown = repairs.length <= REPAIR_ROWS_MAX ? repairs : repairs.filter((row) => row[3] !== "equal");
   if (repairs.length > 0) {
     const left = repairs.length - shown.length;
     const title = left === 0 ? LAST_COMPARISON : `${LAST_COMPARISON} (${left} equal pairs left out)`;
-    const header = ["NODE", "WITH", "AGO", "OUTCOME", "KEYS MOVED", "LAST EQUAL", "REASON"];
+    const header = ["NODE", "WITH", "AGO", "OUTCOME", "KEYS MOVED", "LAST SYNC", "REASON"];
     sections.push(`${title}:\n${formatTable(header, shown)}`);
   }
   return sections.join("\n");
@@ -120,7 +120,7 @@ function secretTable(statuses: readonly AdminStatus[], names: NodeNames): string
     String(secret.signs),
     secret.accepts.join(", "),
   ]);
-  return formatTable(["NODE", "SIGNS WITH KEY", "ACCEPTS KEYS"], rows);
+  return formatTable(["NODE", "SIGNING KEY", "ACCEPTED KEYS"], rows);
 }
 
 /** If the other node began a comparison that found differences, it is in the other node's row. */
@@ -143,10 +143,10 @@ function repairRows({ node, antiEntropy }: AdminStatus, names: NodeNames): strin
   return sortedByName(exchanges, ([peer]) => names.of(peer)).map(([peer, last]) => [
     names.of(node.id),
     names.of(peer),
-    shownDuration(last.agoMs),
+    shownDuration(last.ageMs),
     last.outcome === "failed" ? "FAILED" : last.outcome,
     String(last.recordsMoved),
-    last.equalAgoMs === null ? "not since start" : `${shownDuration(last.equalAgoMs)} ago`,
+    last.lastSyncAgeMs === null ? "not since start" : `${shownDuration(last.lastSyncAgeMs)} ago`,
     last.reason || "-",
   ]);
 }
@@ -161,7 +161,7 @@ const SIBLINGS_MAX = 10;
 
 /** What hurts nobody now, but surprises people later. */
 export function furtherFindings(
-  { askedNode, ring, nodes }: Pick<AdminCluster, "askedNode" | "ring" | "nodes">,
+  { reportedBy, ring, nodes }: Pick<AdminCluster, "reportedBy" | "ring" | "nodes">,
   cutOff: readonly ClusterNode[],
   views: readonly AdminCluster[],
 ): Finding[] {
@@ -169,14 +169,14 @@ export function furtherFindings(
   const versions = [...new Set(nodes.flatMap(({ answered, version }) => (answered ? [version] : [])))];
   if (versions.length > 1)
     found.push({
-      code: "versions_differ",
+      code: "version_skew",
       nodes: [],
       text: `The nodes run ${versions.length} versions: ${versions.toSorted().join(", ")}.`,
       next: "Finish the update.",
     });
   if (ring !== null && ring.readQuorum + ring.writeQuorum <= ring.replicas)
     found.push({
-      code: "reads_miss_writes",
+      code: "quorums_do_not_overlap",
       nodes: [],
       text: `R + W is ${ring.readQuorum + ring.writeQuorum}, not more than N = ${ring.replicas}, so a get can miss the latest put.`,
       next: "Raise the quorums, unless speed matters more to you.",
@@ -184,16 +184,16 @@ export function furtherFindings(
   for (const { name, believed, suspectedBy } of nodes)
     if (believed !== "down" && suspectedBy.length > 0)
       found.push({
-        code: "links_broken",
+        code: "network_partition",
         nodes: [name, ...suspectedBy],
         text: `${suspectedBy.join(", ")} cannot reach ${name}, but others can.`,
         next: "Check the network between them. `dynamokv members --all` shows each broken link.",
       });
   for (const { name } of cutOff)
     found.push({
-      code: "links_broken",
-      nodes: [name, askedNode],
-      text: `${name} runs, but ${askedNode} cannot reach it.`,
+      code: "network_partition",
+      nodes: [name, reportedBy],
+      text: `${name} runs, but ${reportedBy} cannot reach it.`,
       next: "Mend the network between them. Then both sides exchange what they missed by themselves.",
     });
   return [...found, ...differentQuorums(views), ...nodes.flatMap(warningsOf)].map(withLevel);
@@ -201,15 +201,15 @@ export function furtherFindings(
 
 function differentQuorums(views: readonly AdminCluster[]): Found[] {
   const nodeWith = new Map(
-    views.flatMap(({ ring, askedNode }) =>
-      ring === null ? [] : [[`R=${ring.readQuorum} W=${ring.writeQuorum}`, askedNode] as const],
+    views.flatMap(({ ring, reportedBy }) =>
+      ring === null ? [] : [[`R=${ring.readQuorum} W=${ring.writeQuorum}`, reportedBy] as const],
     ),
   );
   if (nodeWith.size < 2) return [];
   const text = `${[...nodeWith].map(([quorums, node]) => `${node} has ${quorums}`).join(", ")}.`;
   return [
     {
-      code: "settings_differ",
+      code: "config_mismatch",
       nodes: [...nodeWith.values()],
       text,
       next: "Start all nodes with the same quorums.",
@@ -219,25 +219,25 @@ function differentQuorums(views: readonly AdminCluster[]): Found[] {
 
 function warningsOf({ name, report }: ClusterNode): Found[] {
   if (report?.trends === undefined) return [];
-  const { clockOffsetSeconds: offset, certificateDays: days, siblings } = report.trends;
+  const { clockOffsetSeconds: offset, certificateDaysRemaining: days, siblings } = report.trends;
   const found: Found[] = [];
   if (Math.abs(offset) > CLOCK_OFFSET_SECONDS_MAX)
     found.push({
-      code: "clock_wrong",
+      code: "clock_skew",
       nodes: [name],
       text: `The clock of ${name} is ${shownDuration(1_000 * Math.abs(offset))} ${offset > 0 ? "ahead" : "behind"}.`,
       next: "Mend the time service of its host.",
     });
   if (days !== null && days < CERTIFICATE_DAYS_MIN)
     found.push({
-      code: "certificate_ends",
+      code: "certificate_expiring",
       nodes: [name],
       text: `The certificate of ${name} ${days > 0 ? `ends within ${Math.ceil(days)} d` : "has ended"}.`,
       next: "Renew it. Nothing has to be restarted.",
     });
   if (siblings > SIBLINGS_MAX)
     found.push({
-      code: "siblings_pile_up",
+      code: "sibling_explosion",
       nodes: [name],
       text: `Gets at ${name} find keys with more than ${SIBLINGS_MAX} values.`,
       next: "Let the client that writes them read, merge and write back.",

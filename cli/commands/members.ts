@@ -69,7 +69,7 @@ function membersText(members: AdminMembers["members"], options: GlobalOptions): 
       node.version || "-",
     ],
   }));
-  const columns = ["ZONE", "STATE", "BELIEVED", "SAYS", "SUSPECTED BY", "VERSION"];
+  const columns = ["ZONE", "STATE", "STATUS", "SAYS", "SUSPECTED BY", "VERSION"];
   return nodeTable(
     columns,
     sortedByName(rows, ({ name }) => name),
@@ -102,7 +102,7 @@ function matrixText(asked: readonly Asked[], options: GlobalOptions): string {
     const about = ids.map((id) => cellText(byId.get(id)));
     return { name: names.of(own.id), node: own, cells: [...about, own.condition || "-"] };
   });
-  const table = nodeTable([...ids.map((id) => names.of(id)), "ABOUT ITSELF"], rows, options);
+  const table = nodeTable([...ids.map((id) => names.of(id)), "SELF-REPORTED"], rows, options);
   return `What each node (row) believes of each other (column):\n${table}`;
 }
 

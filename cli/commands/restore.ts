@@ -80,7 +80,7 @@ function linesToRestore(
   io: CliIo,
 ) {
   const buckets = bucket?.map((name) => pathSegment(name, "bucket"));
-  const progress = new ImportProgress(manifest.files.reduce((sum, { lineBytes }) => sum + lineBytes, 0));
+  const progress = new ImportProgress(manifest.files.reduce((sum, { uncompressedBytes }) => sum + uncompressedBytes, 0));
   const onDamaged = ({ message }: DamagedFile, { keys }: BackupFile, end: number): void => {
     progress.add("damaged", { end, keys });
     io.err(`${message}. Its ${keys} keys are not restored.\n`);

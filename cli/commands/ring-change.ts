@@ -134,7 +134,7 @@ async function change(
   const isText = options.output === "text";
   const { plan, names } = await planOf(asked, type, nodes);
   if (isText) io.out(ringPlanText(plan, names, options));
-  const notBegun = (outcome: "no_room" | "declined", text: string): ExitCode => {
+  const notBegun = (outcome: "insufficient_capacity" | "declined", text: string): ExitCode => {
     io.err(text);
     if (!isText) io.out(`${JSON.stringify({ outcome, plan })}\n`);
     return EXIT.failed;
@@ -143,7 +143,7 @@ async function change(
     io.err(noRoomText(plan.noRoom, names));
     const advice =
       "nothing was changed: give these nodes larger volumes, or begin all the same with --force\n";
-    if (!force) return notBegun("no_room", advice);
+    if (!force) return notBegun("insufficient_capacity", advice);
   }
   if (!(await confirm(io, { question: "Begin?", yes }))) return notBegun("declined", "nothing was changed\n");
   const changeId = drawChangeId(type);
@@ -175,12 +175,12 @@ async function watch(
       epoch,
       joining,
       leaving,
-      onProgress: ({ phase, moved, total, waitsFor }) =>
+      onProgress: ({ phase, moved, total, waitingFor }) =>
         bar.show({
           what: phase === "transfer" ? "moving copies" : "ending",
           done: moved,
           total,
-          note: waitsFor,
+          note: waitingFor,
         }),
       onTrouble: (message) => {
         bar.close();

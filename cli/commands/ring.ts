@@ -7,7 +7,7 @@ import { globalOptions, type GlobalOptions, openAdmins } from "../global-options
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { nodeTable } from "../output.ts";
 import { addRingChangeCommands } from "./ring-change.ts";
-import { addRingFormCommand } from "./ring-form.ts";
+import { addRingFormCommand } from "./ring-bootstrap.ts";
 import { addRingRecoverCommand } from "./ring-recover.ts";
 
 /** `dynamokv ring` shows the ring. */
@@ -55,14 +55,14 @@ function ringText(
   const far =
     progress === undefined
       ? ""
-      : `${progress.moved} of ${progress.total} copies are complete${progress.waitsFor === "" ? "" : `; ${progress.waitsFor}`}\n`;
+      : `${progress.moved} of ${progress.total} copies are complete${progress.waitingFor === "" ? "" : `; ${progress.waitingFor}`}\n`;
   const gone = departed.map((id) => names.of(id)).join(", ");
   const left = gone === "" ? "" : `left, and still to say that they keep nothing: ${gone}\n`;
   return (
     `cluster ${clusterId}, generation ${generation}, epoch ${epoch}, hash ${hash.slice(0, 8)}\n` +
     `${parameters.partitions} partitions, ${parameters.replicas} replicas, change under way: ${changing}\n${far}${left}` +
     nodeTable(
-      ["ZONE", "STATE", "FIRST OWNER OF"],
+      ["ZONE", "STATE", "PRIMARY PARTITIONS"],
       sortedByName(rows, ({ name }) => name),
       options,
     )

@@ -1,7 +1,7 @@
 import type { Command } from "commander";
 import { type AdminClient, askMember } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
-import type { AdminCluster, ClusterNode, VerdictLevel } from "../../common/api/cluster.ts";
+import type { AdminCluster, ClusterNode, HealthStatus } from "../../common/api/cluster.ts";
 import { isAway } from "../../common/api/health.ts";
 import { shownBytes, shownDuration } from "../../common/format.ts";
 import { globalOptions, openAdmins } from "../global-options.ts";
@@ -21,7 +21,7 @@ export function addStatusCommand(program: Command, io: CliIo, exit: (code: ExitC
         const cluster = await clusterSeenBy(admins);
         const { all } = command.opts<{ all: boolean }>();
         const views = all ? await viewsOf(admins) : [];
-        const verdicts = views.map(({ askedNode, verdict }) => ({ askedNode, verdict }));
+        const verdicts = views.map(({ reportedBy, verdict }) => ({ reportedBy, verdict }));
         if (options.output === "json")
           io.out(`${JSON.stringify({ ...cluster, ...(all && { verdicts }) })}\n`);
         else io.out(statusText(cluster, options) + (all ? dissentText(cluster, views) : ""));
@@ -32,7 +32,7 @@ export function addStatusCommand(program: Command, io: CliIo, exit: (code: ExitC
     });
 }
 
-export const EXIT_OF: Readonly<Record<VerdictLevel, ExitCode>> = {
+export const EXIT_OF: Readonly<Record<HealthStatus, ExitCode>> = {
   ok: EXIT.ok,
   degraded: EXIT.failed,
   down: EXIT.notServed,
@@ -64,7 +64,7 @@ export async function viewsOf(admins: readonly AdminClient[]): Promise<AdminClus
 /** In a netsplit, each side is right for itself. */
 function dissentText(cluster: AdminCluster, views: readonly AdminCluster[]): string {
   const others = views.filter((view) => troublesIn(view) !== troublesIn(cluster));
-  const lines = others.map(({ askedNode, verdict }) => `${askedNode} says: ${verdict.headline}\n`);
+  const lines = others.map(({ reportedBy, verdict }) => `${reportedBy} says: ${verdict.headline}\n`);
   return `\n${views.length - others.length} of ${views.length} nodes that answer say so.\n${lines.join("")}`;
 }
 
@@ -76,7 +76,7 @@ function troublesIn({ verdict }: AdminCluster): string {
 }
 
 function statusText({ verdict, nodes }: AdminCluster, options: { readonly verbose: boolean }): string {
-  const columns = ["STATE", "KEYS", "DISK FREE", "WAITS FOR IT", "UP"];
+  const columns = ["STATE", "KEYS", "DISK FREE", "HINTS", "UP"];
   const rows = nodes.map((node) => ({
     name: node.name,
     node: { id: node.id, address: node.clientAddress },
@@ -88,13 +88,13 @@ function statusText({ verdict, nodes }: AdminCluster, options: { readonly verbos
 }
 
 function cellsOf(node: ClusterNode): string[] {
-  const { state, member, report, writesWaiting } = node;
+  const { state, member, report, pendingHints } = node;
   const shownState = isAway(node) ? "AWAY" : state || "unknown";
   return [
     member === "joining" || member === "leaving" ? `${shownState}, ${member}` : shownState,
     report === null ? "-" : String(report.keys),
     report === null ? "-" : shownBytes(report.freeBytes),
-    String(writesWaiting),
+    String(pendingHints),
     report === null ? "-" : shownDuration(Math.max(1, report.uptimeSeconds) * 1_000),
   ];
 }

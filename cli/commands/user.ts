@@ -1,7 +1,7 @@
 import { createHash, randomBytes } from "node:crypto";
 import { type Command, Option } from "commander";
 import { askAny } from "../../client/admin.ts";
-import type { AccessRules, AccessUser, BucketRights } from "../../common/api/auth.ts";
+import type { AccessRules, AccessUser, BucketPermissions } from "../../common/api/auth.ts";
 import { changeAccess, type ChangedAccess } from "../acl.ts";
 import { parseSeconds } from "../duration.ts";
 import { globalOptions, type GlobalOptions, openAdmins, readAdminToken } from "../global-options.ts";
@@ -183,11 +183,11 @@ function known(users: AccessRules["users"], name: string): AccessUser {
   return user;
 }
 
-function bucketsIn({ read = "", write = "" }: Given): readonly BucketRights[] {
+function bucketsIn({ read = "", write = "" }: Given): readonly BucketPermissions[] {
   const names = (text: string): string[] => text.split(",").flatMap((name) => name.trim() || []);
   const buckets = [
-    ...names(write).map((name): BucketRights => ({ name, can: ["read", "write"] })),
-    ...names(read).map((name): BucketRights => ({ name, can: ["read"] })),
+    ...names(write).map((name): BucketPermissions => ({ name, can: ["read", "write"] })),
+    ...names(read).map((name): BucketPermissions => ({ name, can: ["read"] })),
   ];
   if (buckets.length === 0)
     throw new UsageError("name a bucket, such as --write 'carts-*'; --write '*' means all");
@@ -216,7 +216,7 @@ function tableOf({ anonymous, users }: AccessRules): string {
 
 const MAY = { none: "do nothing", read: "read everything", write: "read and write everything" } as const;
 
-function namesOf(buckets: readonly BucketRights[], isMeant: (can: BucketRights["can"]) => boolean): string {
+function namesOf(buckets: readonly BucketPermissions[], isMeant: (can: BucketPermissions["can"]) => boolean): string {
   const names = buckets.filter(({ can }) => isMeant(can)).map(({ name }) => name);
   return names.length === 0 ? "-" : names.join(",");
 }

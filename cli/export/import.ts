@@ -233,7 +233,7 @@ async function outcomeOf(
  * A node does not want this key or value, for example because it is too large here. Others may be welcome.
  */
 function isRefusal({ status, code, retriable }: DynamoError): boolean {
-  return status !== undefined && status < 500 && !retriable && code !== "bad_answer";
+  return status !== undefined && status < 500 && !retriable && code !== "invalid_response";
 }
 
 function notOfExport(from: string, line: number): DynamoError {

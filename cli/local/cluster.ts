@@ -282,7 +282,7 @@ function nodeFlags(directory: string, node: LocalNode, cluster: StoredCluster): 
     "cluster-secret-file": localSecretFile(directory),
     "read-quorum": String(quorum),
     "write-quorum": String(quorum),
-    "shutdown-serve-ms": "0",
+    "shutdown-delay-ms": "0",
   };
   return Object.entries(flags).flatMap(([name, value]) => [`--${name}`, value]);
 }
@@ -300,7 +300,7 @@ function portFlags({ client, admin, redis }: LocalNode): Readonly<Record<string,
     "admin-listen": listen(admin),
     "redis-listen": listen(redis),
     "advertise-client-address": client,
-    "host-names": process.env[ENV.hostNames] || "localhost",
+    "allowed-hosts": process.env[ENV.allowedHosts] || "localhost",
     anonymous: process.env[ENV.anonymous] || "write",
   };
 }

@@ -39,7 +39,7 @@ export async function awaitServing({ nodes, cluster, token, progress }: RingStar
     if (statuses.every(({ ring }) => ring.epoch === 0)) {
       const members = ids.slice(0, cluster.members);
       progress(`forming a ring of ${members.length}`);
-      await wait.until("for the ring to form", () => admins[0]!.formRing({ clusterId, members, replicas }));
+      await wait.until("for the ring to form", () => admins[0]!.bootstrapRing({ clusterId, members, replicas }));
     }
     const resize = { admins, nodes, ids, size, wait, progress };
     await joinMissing(resize);
@@ -78,7 +78,7 @@ async function partitionsUnread(admins: readonly AdminClient[], replicas: number
   const statuses = await Promise.all(admins.map((admin) => admin.status()));
   const filled = statuses.map(({ recovery }) => recovery).filter(({ recovering }) => recovering);
   if (filled.length <= replicas - quorumOf(replicas)) return 0;
-  return filled.reduce((sum, { partitionsLeft }) => sum + partitionsLeft, 0);
+  return filled.reduce((sum, { partitionsRemaining }) => sum + partitionsRemaining, 0);
 }
 
 /**
@@ -168,7 +168,7 @@ async function settledRing({ admins }: RingResize, told: ToldProgress): Promise<
   if (ring.change === null) return ring;
   const progress = await admin.ringChangeProgress();
   if (progress !== undefined) told.tell(progress);
-  throw new NotYet(progress?.waitsFor || `change ${ring.change.changeId} is under way`);
+  throw new NotYet(progress?.waitingFor || `change ${ring.change.changeId} is under way`);
 }
 
 /**
@@ -178,7 +178,7 @@ async function settledRing({ admins }: RingResize, told: ToldProgress): Promise<
 const UNDECIDED = ["undecided", "no_ring"];
 
 /** Errors that may pass after a moment: nodes have not met yet, or the ring has just changed. */
-const TRANSIENT = ["not_joinable", "epoch_passed", "overtaken", "change_under_way", ...UNDECIDED];
+const TRANSIENT = ["not_joinable", "stale_epoch", "overtaken", "change_in_progress", ...UNDECIDED];
 
 /** If an answer is lost, the next look shows whether the change has begun. `says`: what the nodes do. */
 async function begin(resize: RingResize, request: PlanRingChangeRequest, says: string): Promise<void> {

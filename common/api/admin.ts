@@ -6,7 +6,7 @@
  * A `name` is what its node calls itself. Two nodes can have one name (common/format.ts), so requests take ids.
  */
 import { Type } from "typebox";
-import { AccessStamp } from "./auth.ts";
+import { AccessVersion } from "./auth.ts";
 import { TTL_SECONDS_MAX } from "./http.ts";
 import { closed, described, dictionary, nodeId, nodeIds, type Shape } from "./schema.ts";
 
@@ -49,7 +49,7 @@ export type BucketSettings = Shape<typeof BucketSettings>;
  * list, and answers 200 when the ring with it is decided. If the ring has it already, nothing changes.
  *
  * - 400 `invalid_request` names the wrong field.
- * - 409 with the ring. `epoch_passed` or `overtaken`: read the list again. `change_under_way`: members
+ * - 409 with the ring. `stale_epoch` or `overtaken`: read the list again. `change_in_progress`: members
  *   change, so wait for the end.
  * - 503 `no_ring`, or `undecided` with `maybeApplied`: send the request again.
  */
@@ -70,15 +70,15 @@ export const BucketListResult = Type.Object(
 export type BucketListResult = Shape<typeof BucketListResult>;
 
 /** The part of GET /admin/v1/status about seal rounds. It belongs to the contract in admin.ts. */
-export const AdminSealRound = Type.Object(
+export const AdminTombstoneGcRound = Type.Object(
   {
-    agoMs: Type.Number(),
+    ageMs: Type.Number(),
     outcome: Type.String({
       description:
         '"sealed": the round succeeded, though maybe for no key. Any other outcome says why ' +
         "it did not. `changing`: the ring was changing. The others are about a member, or " +
         "about a node that has left and is still waited for. It was `silent`, `recovering` or " +
-        "`unsteady` (blocked or restarted during the round), had `other_ring`, `declined`, or " +
+        "`unsteady` (blocked or restarted during the round), had `ring_mismatch`, `declined`, or " +
         "gave a `malformed` answer.",
     }),
     node: Type.String({ description: "Id of the node that was the reason. Empty if it was not a node." }),
@@ -88,9 +88,9 @@ export const AdminSealRound = Type.Object(
     }),
     sealed: Type.Integer(),
   },
-  { title: "AdminSealRound" },
+  { title: "AdminTombstoneGcRound" },
 );
-export type AdminSealRound = Shape<typeof AdminSealRound>;
+export type AdminTombstoneGcRound = Shape<typeof AdminTombstoneGcRound>;
 
 /** GET /admin/v1/ring. Without a ring: 404 `no_ring`. */
 export const AdminRing = Type.Object(
@@ -134,7 +134,7 @@ export const AdminRing = Type.Object(
       }),
       Type.Null(),
     ]),
-    acceptsFrom: Type.Integer({
+    minAcceptedEpoch: Type.Integer({
       description: "The oldest epoch of this generation whose requests replicas serve.",
     }),
     departed: Type.Array(Type.String(), {
@@ -212,7 +212,7 @@ export type NodeState = Shape<typeof NodeState>;
  */
 export const AdminLastExchange = Type.Object(
   {
-    agoMs: Type.Number(),
+    ageMs: Type.Number(),
     outcome: Type.Enum(["equal", "repaired", "failed"], {
       description:
         '"equal": nothing differed. "failed": not all differences could be copied, and ' +
@@ -220,7 +220,7 @@ export const AdminLastExchange = Type.Object(
     }),
     reason: Type.String(),
     recordsMoved: Type.Integer(),
-    equalAgoMs: Type.Union([Type.Number(), Type.Null()], {
+    lastSyncAgeMs: Type.Union([Type.Number(), Type.Null()], {
       description:
         "Time since all that both own was found equal. Null if it never was since this node started.",
     }),
@@ -229,11 +229,11 @@ export const AdminLastExchange = Type.Object(
 );
 export type AdminLastExchange = Shape<typeof AdminLastExchange>;
 
-export const PeerBelief = Type.Enum(["up", "slow", "down"], {
+export const PeerStatus = Type.Enum(["up", "slow", "down"], {
   description: "`slow`: it is heard, but is late with reads or writes. It is asked after the others.",
-  title: "PeerBelief",
+  title: "PeerStatus",
 });
-export type PeerBelief = Shape<typeof PeerBelief>;
+export type PeerStatus = Shape<typeof PeerStatus>;
 
 /** GET /admin/v1/status */
 export const AdminStatus = Type.Object(
@@ -272,7 +272,7 @@ export const AdminStatus = Type.Object(
     }),
     access: Type.Object(
       {
-        ...AccessStamp.properties,
+        ...AccessVersion.properties,
         problem: Type.String({
           description: "Why this node lets no client in. Empty unless the document is broken or late.",
         }),
@@ -281,7 +281,7 @@ export const AdminStatus = Type.Object(
     ),
     seals: Type.Object(
       {
-        lastRound: Type.Union([AdminSealRound, Type.Null()], {
+        lastRound: Type.Union([AdminTombstoneGcRound, Type.Null()], {
           description: "How the last one ended. Null before the first.",
         }),
       },
@@ -325,7 +325,7 @@ export const AdminStatus = Type.Object(
         keys: Type.Union([Type.Integer(), Type.Null()], {
           description: "Null until it has looked since the last ring.",
         }),
-        waitsFor: Type.Array(Type.String(), {
+        waitingFor: Type.Array(Type.String(), {
           description: "Owners that are away. Some of the copies stay until they are back.",
         }),
       },
@@ -337,10 +337,10 @@ export const AdminStatus = Type.Object(
           "True until this node has back what its disk lost. Its writes count, its answers to " +
           "reads do not.",
       }),
-      partitionsLeft: Type.Integer({
+      partitionsRemaining: Type.Integer({
         description: "Partitions that were not yet compared with every co-owner. 0 if it is not recovering.",
       }),
-      waitsFor: Type.Array(Type.String(), {
+      waitingFor: Type.Array(Type.String(), {
         description:
           "Ids of members that must serve before obsolete databases are set aside. Otherwise empty.",
       }),
@@ -369,7 +369,7 @@ export const AdminMember = Type.Object(
     }),
     reachable: Type.Boolean({ description: "Whether this node can reach it now. True for itself." }),
     self: Type.Boolean(),
-    believed: described(PeerBelief, {
+    believed: described(PeerStatus, {
       description: 'What this node believes of it. "up" for itself. Other nodes may believe something else.',
     }),
     reason: Type.String({
@@ -418,8 +418,8 @@ export type AdminPreferenceList = Shape<typeof AdminPreferenceList>;
 
 const PARTITION_COUNTS = Array.from({ length: 14 }, (_, i) => 8 * 2 ** i);
 
-/** POST /admin/v1/ring/form */
-export const FormRingRequest = Type.Object(
+/** POST /admin/v1/ring/bootstrap */
+export const BootstrapRingRequest = Type.Object(
   {
     clusterId: Type.String({
       pattern: "^[a-z0-9-]{1,63}$",
@@ -444,20 +444,20 @@ export const FormRingRequest = Type.Object(
       }),
     ),
   },
-  { title: "FormRingRequest", ...closed },
+  { title: "BootstrapRingRequest", ...closed },
 );
-export type FormRingRequest = Shape<typeof FormRingRequest>;
+export type BootstrapRingRequest = Shape<typeof BootstrapRingRequest>;
 
 /** Its answer, 200. If the same ring is formed again, the answer is the same. */
-export const FormRingResult = Type.Object(
+export const BootstrapRingResult = Type.Object(
   { clusterId: Type.String(), epoch: Type.Integer(), hash: Type.String() },
-  { title: "FormRingResult" },
+  { title: "BootstrapRingResult" },
 );
-export type FormRingResult = Shape<typeof FormRingResult>;
+export type BootstrapRingResult = Shape<typeof BootstrapRingResult>;
 
-/** POST /admin/v1/copies/keep: accepts the node's data although its GC clock is behind. Idempotent. */
-export const KeptCopies = Type.Object({ kept: Type.Literal(true) }, { title: "KeptCopies" });
-export type KeptCopies = Shape<typeof KeptCopies>;
+/** POST /admin/v1/stale-data/accept: accepts the node's data although its GC clock is behind. Idempotent. */
+export const AcceptStaleDataResult = Type.Object({ kept: Type.Literal(true) }, { title: "AcceptStaleDataResult" });
+export type AcceptStaleDataResult = Shape<typeof AcceptStaleDataResult>;
 
 /** POST /admin/v1/identity, and its answer, 200: an empty node takes over the id of a lost one. */
 export const AdoptedIdentity = Type.Object(

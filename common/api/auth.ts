@@ -14,14 +14,14 @@ const AccessPassword = Type.Object(
   { title: "AccessPassword", ...closed },
 );
 
-const BucketRights = Type.Object(
+const BucketPermissions = Type.Object(
   {
     name: Type.String({ description: "A bucket, or the beginning of names before one final `*`." }),
     can: Type.Array(Type.Enum(["read", "write"]), { minItems: 1, maxItems: 2 }),
   },
-  { title: "BucketRights", ...closed },
+  { title: "BucketPermissions", ...closed },
 );
-export type BucketRights = Shape<typeof BucketRights>;
+export type BucketPermissions = Shape<typeof BucketPermissions>;
 
 export const AccessUser = Type.Object(
   {
@@ -30,7 +30,7 @@ export const AccessUser = Type.Object(
       maxItems: 8,
       description: "Each of them is good, so that one can be replaced without a gap.",
     }),
-    buckets: Type.Array(BucketRights, { maxItems: 256 }),
+    buckets: Type.Array(BucketPermissions, { maxItems: 256 }),
   },
   { title: "AccessUser", ...closed },
 );
@@ -41,7 +41,7 @@ export type AccessUser = Shape<typeof AccessUser>;
  * document is the answer's ETag. The PUT names the version that its author has read, in If-Match.
  *
  * - 400 `invalid_request` names the wrong field.
- * - 412 `version_passed`: somebody else has changed it. Read it again.
+ * - 412 `version_conflict`: somebody else has changed it. Read it again.
  * - 428 `precondition_required`: If-Match is missing.
  *
  * If the document is as wanted already, the answer is 200, whatever If-Match says. So a PUT can be sent
@@ -61,8 +61,8 @@ export const AccessRules = Type.Object(
 export type AccessRules = Shape<typeof AccessRules>;
 
 /** Names one state of the document. Of two, the greater version counts, then the greater hash. */
-export const AccessStamp = Type.Object(
+export const AccessVersion = Type.Object(
   { version: Type.Integer(), hash: Type.String() },
-  { title: "AccessStamp" },
+  { title: "AccessVersion" },
 );
-export type AccessStamp = Shape<typeof AccessStamp>;
+export type AccessVersion = Shape<typeof AccessVersion>;

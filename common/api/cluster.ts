@@ -1,5 +1,5 @@
 import { Type } from "typebox";
-import { NodeState, PeerBelief } from "./admin.ts";
+import { NodeState, PeerStatus } from "./admin.ts";
 import { FINDING_LEVELS } from "./findings.ts";
 import { RingChangeProgress } from "./ring.ts";
 import { described, dictionary, type Shape } from "./schema.ts";
@@ -30,15 +30,15 @@ export type ClusterRing = Shape<typeof ClusterRing>;
 
 export const NodeTrends = Type.Object(
   {
-    refusedShare: Type.Number({
+    shedRatio: Type.Number({
       description: "Part of the last minute's requests that it refused for load. 0 after a mere burst.",
     }),
-    fullInMs: Type.Union([Type.Number(), Type.Null()], {
+    timeToFullMs: Type.Union([Type.Number(), Type.Null()], {
       description: "When its disk is full, if it fills as in the last hour. Null if it does not.",
     }),
     siblings: Type.Number({ description: "The greatest p99 of values in a get, in the last minute." }),
     clockOffsetSeconds: Type.Number({ description: "How far it is ahead of the median of the members." }),
-    certificateDays: Type.Union([Type.Number(), Type.Null()], {
+    certificateDaysRemaining: Type.Union([Type.Number(), Type.Null()], {
       description: "Days until its certificate for clients ends. Null without one.",
     }),
   },
@@ -56,19 +56,19 @@ export const NodeReport = Type.Object(
     tombstones: Type.Integer(),
     bytes: Type.Number(),
     freeBytes: Type.Number(),
-    keptFor: dictionary(Type.Integer(), {
+    hintFor: dictionary(Type.Integer(), {
       description: "Writes that it keeps for others, by id of the owner. The 32 owners with most writes.",
     }),
-    partitionsLeft: Type.Integer({
+    partitionsRemaining: Type.Integer({
       description: "Partitions that a disk lost and that are not back yet. 0 if none.",
     }),
-    unequal: Type.Array(Type.Object({ with: Type.String(), agoMs: Type.Number() }), {
+    unequal: Type.Array(Type.Object({ with: Type.String(), ageMs: Type.Number() }), {
       description: "Ids of co-owners whose copies were not found equal for an hour. The 8 that wait longest.",
     }),
     peersAhead: Type.Array(Type.String(), {
       description: "Ids of up to 8 members whose tombstone GC clock is ahead, so that no data is exchanged.",
     }),
-    accessProblem: Type.String({ description: "Why it lets no client in. Empty if it does." }),
+    aclError: Type.String({ description: "Why it lets no client in. Empty if it does." }),
     uptimeSeconds: Type.Number(),
     trends: Type.Optional(NodeTrends),
   },
@@ -93,7 +93,7 @@ export const ClusterNode = Type.Object(
       description: "What it says of itself. If it did not answer: what it said last, empty if unknown.",
     }),
     stateReason: Type.String({ description: "Why it is not simply serving, for people." }),
-    believed: described(PeerBelief, {
+    believed: described(PeerStatus, {
       description: "What the asked node believes of it, and why: see AdminMember.",
     }),
     reason: Type.String(),
@@ -101,26 +101,26 @@ export const ClusterNode = Type.Object(
       description: "ISO 8601. Null if it is not believed down, or if it was never met.",
     }),
     suspectedBy: Type.Array(Type.String(), { description: "Other nodes that believe it down." }),
-    writesWaiting: Type.Integer({ description: "Writes that others keep for it until it is back." }),
+    pendingHints: Type.Integer({ description: "Writes that others keep for it until it is back." }),
     report: Type.Union([NodeReport, Type.Null()]),
   },
   { title: "ClusterNode" },
 );
 export type ClusterNode = Shape<typeof ClusterNode>;
 
-export const VerdictLevel = Type.Enum(["ok", "degraded", "down"], { title: "VerdictLevel" });
-export type VerdictLevel = Shape<typeof VerdictLevel>;
+export const HealthStatus = Type.Enum(["ok", "degraded", "down"], { title: "HealthStatus" });
+export type HealthStatus = Shape<typeof HealthStatus>;
 
-export type FindingCode = keyof typeof FINDING_LEVELS;
-export const FindingCode = Type.Unsafe<FindingCode>({
+export type HealthIssueCode = keyof typeof FINDING_LEVELS;
+export const HealthIssueCode = Type.Unsafe<HealthIssueCode>({
   enum: Object.keys(FINDING_LEVELS),
-  title: "FindingCode",
+  title: "HealthIssueCode",
 });
 
 export const Finding = Type.Object(
   {
-    code: FindingCode,
-    level: VerdictLevel,
+    code: HealthIssueCode,
+    level: HealthStatus,
     nodes: Type.Array(Type.String(), { description: "Names of the nodes that it is about." }),
     text: Type.String(),
     next: Type.String({ description: "What to do about it. Empty if nothing." }),
@@ -129,9 +129,9 @@ export const Finding = Type.Object(
 );
 export type Finding = Shape<typeof Finding>;
 
-export const ClusterVerdict = Type.Object(
+export const ClusterHealth = Type.Object(
   {
-    level: described(VerdictLevel, {
+    level: described(HealthStatus, {
       description:
         "`down`: some keys cannot be read or written. `degraded`: all can, but something " +
         "wants a person.",
@@ -139,9 +139,9 @@ export const ClusterVerdict = Type.Object(
     headline: Type.String({ description: "One sentence or two: first whether users are hurt." }),
     findings: Type.Array(Finding, { description: "The worst first." }),
   },
-  { title: "ClusterVerdict" },
+  { title: "ClusterHealth" },
 );
-export type ClusterVerdict = Shape<typeof ClusterVerdict>;
+export type ClusterHealth = Shape<typeof ClusterHealth>;
 
 /**
  * GET /admin/v1/cluster: the whole cluster, as the asked node sees it. It asks all others at once and waits
@@ -151,8 +151,8 @@ export type ClusterVerdict = Shape<typeof ClusterVerdict>;
  */
 export const AdminCluster = Type.Object(
   {
-    askedNode: Type.String(),
-    verdict: ClusterVerdict,
+    reportedBy: Type.String(),
+    verdict: ClusterHealth,
     clusterId: Type.String({ description: "Empty without a ring." }),
     ring: Type.Union([ClusterRing, Type.Null()]),
     change: Type.Union([RingChangeProgress, Type.Null()], {

@@ -22,7 +22,7 @@ export const SECRET_FIELD = "cluster-secret";
 /** The certificate of the authority that clients trust. */
 export const CA_FIELD = "ca.crt";
 /** The same certificate with its key, for nodes only. */
-export const AUTHORITY_FIELD = "authority.pem";
+export const AUTHORITY_FIELD = "issuer.pem";
 export const CONTAINER_SECRET_FILE = `${CONTAINER_SECRET_DIRECTORY}/${SECRET_FIELD}`;
 export const CONTAINER_TEMPORARY_DIRECTORY = "/tmp";
 
@@ -38,16 +38,16 @@ const SETTINGS = [
   "peerListen",
   "advertiseAddress",
   "advertiseClientAddress",
-  "hostNames",
+  "allowedHosts",
   "anonymous",
   "seeds",
   "zone",
   "clusterSecretFile",
   "tlsCertificateFile",
   "tlsKeyFile",
-  "tlsAuthorityFile",
+  "tlsIssuerFile",
   "tlsNames",
-  "plainClientListen",
+  "plaintextClientListen",
   "redisListen",
   "redisAddress",
   "probeListen",
@@ -56,22 +56,22 @@ const SETTINGS = [
   "readQuorum",
   "writeQuorum",
   "requestTimeoutMs",
-  "requestTimeoutMsMax",
-  "valueBytesMax",
-  "siblingsMax",
-  "recordBytesMax",
-  "hintBytesMax",
-  "requestsMax",
-  "heldBytesMax",
-  "connectionsMax",
+  "maxRequestTimeoutMs",
+  "maxValueBytes",
+  "maxSiblings",
+  "maxRecordBytes",
+  "maxHintBytes",
+  "maxRequests",
+  "maxInflightBytes",
+  "maxConnections",
   "antiEntropyIntervalMs",
   "scrubIntervalMs",
-  "sealIntervalMs",
-  "sealPauseMs",
-  "departedAwayMsMax",
+  "tombstoneGcIntervalMs",
+  "tombstoneGcGraceMs",
+  "departedNodeTimeoutMs",
   "readers",
-  "readCacheBytesMax",
-  "shutdownServeMs",
+  "readCacheBytes",
+  "shutdownDelayMs",
 ] as const;
 
 export type SettingName = (typeof SETTINGS)[number];

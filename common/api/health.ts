@@ -1,5 +1,5 @@
 import { shownDuration } from "../format.ts";
-import type { ClusterNode, ClusterRing, ClusterVerdict, Finding, VerdictLevel } from "./cluster.ts";
+import type { ClusterNode, ClusterRing, ClusterHealth, Finding, HealthStatus } from "./cluster.ts";
 import { FINDING_LEVELS } from "./findings.ts";
 import type { RingChangeProgress } from "./ring.ts";
 
@@ -8,7 +8,7 @@ import type { RingChangeProgress } from "./ring.ts";
  * whether users are hurt, then what is wrong, and what to do.
  */
 export interface ClusterPicture {
-  readonly askedNode: string;
+  readonly reportedBy: string;
   readonly ring: ClusterRing | null;
   /** For each partition, the indexes into `nodes` of the owners that are read. Empty without a ring. */
   readonly owners: readonly (readonly number[])[];
@@ -23,7 +23,7 @@ export interface ClusterPicture {
   readonly nowMs: number;
 }
 
-export function verdictOf(picture: ClusterPicture): ClusterVerdict {
+export function verdictOf(picture: ClusterPicture): ClusterHealth {
   const findings = RULES.flatMap((rule) => rule(picture))
     .map(withLevel)
     .toSorted((a, b) => LEVELS.indexOf(a.level) - LEVELS.indexOf(b.level));
@@ -31,7 +31,7 @@ export function verdictOf(picture: ClusterPicture): ClusterVerdict {
   if (worst === undefined || worst.level === "ok")
     return { level: "ok", headline: "Every key is served by all of its owners.", findings };
   // Who hears only of reads believes that writes go on.
-  const alsoWrites = findings.slice(1).some(({ code }) => code === "writes_refused");
+  const alsoWrites = findings.slice(1).some(({ code }) => code === "write_quorum_lost");
   if (worst.level === "down")
     return { level: "down", headline: worst.text + (alsoWrites ? " Nothing can be written." : ""), findings };
   // These need a majority of the owners themselves, in both replica sets during a ring change.
@@ -44,7 +44,7 @@ export function verdictOf(picture: ClusterPicture): ClusterVerdict {
 }
 
 /** The worst first. */
-const LEVELS: readonly VerdictLevel[] = ["down", "degraded", "ok"];
+const LEVELS: readonly HealthStatus[] = ["down", "degraded", "ok"];
 const NAMED_MAX = 3;
 /** What is normal in the first moments of a node is no finding. */
 const STARTING_SECONDS = 30;
@@ -59,7 +59,7 @@ export function withLevel(found: Found): Finding {
   return { ...found, level: FINDING_LEVELS[found.code] };
 }
 
-const noRing: Rule = ({ ring, askedNode, nodes }) => {
+const noRing: Rule = ({ ring, reportedBy, nodes }) => {
   if (ring !== null) return [];
   const member = nodes.find(({ report }) => report !== null && report.ringHash !== "");
   const finding = { code: "no_ring" } as const;
@@ -69,15 +69,15 @@ const noRing: Rule = ({ ring, askedNode, nodes }) => {
         ...finding,
         nodes: [],
         text: "The nodes have not formed a ring yet, so nothing is served.",
-        next: "On Kubernetes the operator forms it. Elsewhere run `dynamokv ring form`.",
+        next: "On Kubernetes the operator forms it. Elsewhere run `dynamokv ring bootstrap`.",
       },
     ];
   return [
     {
       ...finding,
-      nodes: [askedNode],
-      text: `${askedNode} is not in the ring, so it cannot judge the cluster.`,
-      next: `Ask ${member.name}, or let ${askedNode} join with \`dynamokv ring join\`.`,
+      nodes: [reportedBy],
+      text: `${reportedBy} is not in the ring, so it cannot judge the cluster.`,
+      next: `Ask ${member.name}, or let ${reportedBy} join with \`dynamokv ring join\`.`,
     },
   ];
 };
@@ -97,7 +97,7 @@ const twoRings: Rule = ({ ring, nodes }) => {
   const names = [same, ...others].map(({ name }) => name);
   return [
     {
-      code: "two_rings",
+      code: "split_brain",
       nodes: names,
       text: `${listed(names)} have different rings.`,
       next: "Keep all volumes, and let clients write to one side only. Then follow the runbook.",
@@ -126,7 +126,7 @@ const writesRefused: Rule = ({ writes, nodes }) => {
   const those = writable === 1 ? "1 node takes writes" : `${writable} nodes take writes`;
   return [
     {
-      code: "writes_refused",
+      code: "write_quorum_lost",
       nodes: nodes.filter((node) => node.member !== "none" && !canWrite(node)).map(({ name }) => name),
       text: `Nothing can be written: ${those}, and a write needs ${writes.w}.`,
       next: "Bring nodes back, or free space on their disks.",
@@ -139,7 +139,7 @@ const nodeAway: Rule = ({ nodes, nowMs }) => {
   const names = away.map(({ name }) => name);
   const [them, run] = names.length === 1 ? [names[0], "it runs"] : ["them", "they run"];
   const next = `Start ${them} again, or mend the network if ${run}. A node that is gone for good leaves with \`dynamokv ring leave\`.`;
-  const finding = { code: "node_away", nodes: names, next } as const;
+  const finding = { code: "node_down", nodes: names, next } as const;
   const [first, ...more] = away;
   if (first === undefined) return [];
   if (more.length > 0) return [{ ...finding, text: `${listed(names)} are away.` }];
@@ -175,7 +175,7 @@ const dataRecovering: Rule = ({ nodes, ring }) =>
         `${name} lost data and copies it back` +
         (report === null
           ? "."
-          : `: ${report.partitionsLeft} of ${ring?.partitions ?? "?"} partitions are left.`),
+          : `: ${report.partitionsRemaining} of ${ring?.partitions ?? "?"} partitions are left.`),
       next: "Wait, and keep all other nodes running until it is done. Then check its disk.",
     }));
 
@@ -183,7 +183,7 @@ const oldCopies: Rule = ({ nodes }) =>
   nodes
     .filter(({ state }) => state === "obsolete")
     .map(({ name, stateReason }) => ({
-      code: "old_copies",
+      code: "stale_data",
       nodes: [name],
       text: `${name} serves nobody: ${stateReason || "its databases are an old copy"}`,
       next: "Start the nodes that it waits for. If it waits for none, follow the runbook.",
@@ -210,11 +210,11 @@ const gcClockConflict: Rule = ({ nodes }) => {
 
 const clientsRefused: Rule = ({ nodes }) =>
   nodes
-    .filter(({ report }) => report !== null && report.accessProblem !== "")
+    .filter(({ report }) => report !== null && report.aclError !== "")
     .map(({ name, report }) => ({
-      code: "clients_refused",
+      code: "acl_unavailable",
       nodes: [name],
-      text: `${name} lets no client in: ${report!.accessProblem}.`,
+      text: `${name} lets no client in: ${report!.aclError}.`,
       next: "It takes the users from the other nodes. If none has them, write them again with `dynamokv user`.",
     }));
 
@@ -223,7 +223,7 @@ const fewCopies: Rule = ({ ring }) => {
   const copies = ring.members === 1 ? "1 copy" : `${ring.members} copies`;
   return [
     {
-      code: "few_copies",
+      code: "under_replicated",
       nodes: [],
       text: `Each key has ${copies}. The cluster was meant to have ${ring.replicas}.`,
       next: "Start more nodes, and let them join with `dynamokv ring join`.",
@@ -238,16 +238,16 @@ const copiesDiffer: Rule = ({ nodes }) => {
   const pairs = [...present.values()].flatMap(({ name, report }) =>
     (report?.unequal ?? []).flatMap((other) => {
       const coOwner = present.get(other.with);
-      return coOwner === undefined ? [] : [{ names: [name, coOwner.name], agoMs: other.agoMs }];
+      return coOwner === undefined ? [] : [{ names: [name, coOwner.name], ageMs: other.ageMs }];
     }),
   );
-  const [worst] = pairs.toSorted((a, b) => b.agoMs - a.agoMs);
+  const [worst] = pairs.toSorted((a, b) => b.ageMs - a.ageMs);
   if (worst === undefined) return [];
   return [
     {
-      code: "copies_differ",
+      code: "replicas_out_of_sync",
       nodes: worst.names,
-      text: `${listed(worst.names)} were last equal ${shownDuration(worst.agoMs)} ago.`,
+      text: `${listed(worst.names)} were last equal ${shownDuration(worst.ageMs)} ago.`,
       next: "Run `dynamokv repair`. If they differ again, look for disk errors on both.",
     },
   ];
@@ -255,33 +255,33 @@ const copiesDiffer: Rule = ({ nodes }) => {
 
 const overloaded: Rule = ({ nodes }) =>
   nodes
-    .filter(({ report }) => (report?.trends?.refusedShare ?? 0) > REFUSED_SHARE_MAX)
+    .filter(({ report }) => (report?.trends?.shedRatio ?? 0) > REFUSED_SHARE_MAX)
     .map(({ name, report }) => ({
       code: "overloaded",
       nodes: [name],
-      text: `${name} refused ${Math.round(100 * report!.trends!.refusedShare)} % of the requests of the last minute.`,
+      text: `${name} refused ${Math.round(100 * report!.trends!.shedRatio)} % of the requests of the last minute.`,
       next: "Add nodes, or give them more CPU. Check whether one client sends far more than the others.",
     }));
 
 const diskFills: Rule = ({ nodes }) =>
   nodes
     .filter(
-      ({ state, report }) => state !== "read_only" && (report?.trends?.fullInMs ?? Infinity) < FULL_IN_MS_MIN,
+      ({ state, report }) => state !== "read_only" && (report?.trends?.timeToFullMs ?? Infinity) < FULL_IN_MS_MIN,
     )
     .map(({ name, report }) => ({
-      code: "disk_fills",
+      code: "disk_filling",
       nodes: [name],
-      text: `The disk of ${name} is full in ${shownDuration(report!.trends!.fullInMs!)}, if it fills as in the last hour.`,
+      text: `The disk of ${name} is full in ${shownDuration(report!.trends!.timeToFullMs!)}, if it fills as in the last hour.`,
       next: "Enlarge the volume, or add nodes.",
     }));
 
 const writesWait: Rule = ({ nodes }) =>
   nodes
-    .filter(({ writesWaiting }) => writesWaiting > 0)
-    .map(({ name, writesWaiting }) => ({
-      code: "writes_wait",
+    .filter(({ pendingHints }) => pendingHints > 0)
+    .map(({ name, pendingHints }) => ({
+      code: "hints_pending",
       nodes: [name],
-      text: `${writesWaiting} ${writesWaiting === 1 ? "write waits" : "writes wait"} for ${name}.`,
+      text: `${pendingHints} ${pendingHints === 1 ? "write waits" : "writes wait"} for ${name}.`,
       next: "",
     }));
 
@@ -299,10 +299,10 @@ const ringChanges: Rule = ({ change, nodes }) => {
   const [movers, verb] = change.joining.length > 0 ? [change.joining, "join"] : [change.leaving, "leave"];
   const moving = movers.map((id) => names.get(id) ?? id);
   const orBack = change.phase === "transfer" ? ", or take it back with `dynamokv ring cancel`" : "";
-  const waits = change.waitsFor === "" ? "" : ` It waits: ${change.waitsFor}.`;
+  const waits = change.waitingFor === "" ? "" : ` It waits: ${change.waitingFor}.`;
   return [
     {
-      code: "ring_changes",
+      code: "rebalancing",
       nodes: moving,
       text: `${listed(moving)} ${moving.length === 1 ? `${verb}s` : verb}: ${change.moved} of ${change.total} copies are there.${waits}`,
       next: nodes.some(isAway) ? `Start the nodes that it waits for${orBack}.` : "",

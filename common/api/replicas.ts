@@ -24,7 +24,7 @@ export const AdminHistory = Type.Object(
     siblingsP99: series("How many values 99 % of the gets found at most."),
     waiting: series("Writes that this node kept for others."),
     clockOffsetSeconds: series("How far its clock was ahead of the median of the members."),
-    certificateDays: series("Days until the certificate ends that it shows to clients."),
+    certificateDaysRemaining: series("Days until the certificate ends that it shows to clients."),
     freeBytes: series("Free bytes on its volume."),
   },
   { title: "AdminHistory" },
@@ -54,12 +54,12 @@ export const AdminReplica = Type.Object(
     versionVector: dictionary(Type.Integer(), {
       description: "The highest contiguous counter of each actor.",
     }),
-    looseDots: dictionary(Type.Array(Type.Integer()), {
+    dotCloud: dictionary(Type.Array(Type.Integer()), {
       description: "The counters of each actor that are not contiguous yet.",
     }),
     dots: Type.Array(AdminDot, { description: "The siblings, ascending by dot." }),
     tombstone: Type.Boolean({ description: "True if every sibling is a tombstone." }),
-    keptFor: Type.Array(Type.String(), {
+    hintFor: Type.Array(Type.String(), {
       description: "Ids of the owners that this copy is kept for. Empty for an owner's own copy.",
     }),
   },

@@ -43,7 +43,7 @@ export const RingPlanNode = Type.Object(
       { before: Type.Integer(), after: Type.Integer() },
       { description: "Partitions that it keeps a copy of." },
     ),
-    bytesGained: Type.Union([Type.Number(), Type.Null()], {
+    incomingBytes: Type.Union([Type.Number(), Type.Null()], {
       description: "What it receives, estimated like `bytesMoved`.",
     }),
   },
@@ -80,14 +80,14 @@ export const RingPlan = Type.Object(
     transfers: Type.Array(RingPlanTransfer, {
       description: "Copies that are made, in the order of partitions.",
     }),
-    copiesMovedMin: Type.Integer({
+    minReplicasMoved: Type.Integer({
       description: "The fewest copies that any plan moves that has these copies on each node.",
     }),
     ownersMoved: Type.Integer({
       description:
-        "Partitions that change their owner. `ownersMovedMin`: the fewest in any plan with these loads.",
+        "Partitions that change their owner. `minOwnersMoved`: the fewest in any plan with these loads.",
     }),
-    ownersMovedMin: Type.Integer(),
+    minOwnersMoved: Type.Integer(),
     bytesMoved: Type.Union([Type.Number(), Type.Null()], {
       description:
         "An estimate from what the node that was asked keeps. If it keeps nothing of a " +
@@ -103,10 +103,10 @@ export type RingPlan = Shape<typeof RingPlan>;
  * POST /admin/v1/ring/changes, to any member: asks for a change. The answer is 200 when its begin is decided,
  * or was decided by an earlier request with the same `changeId`. GET …/current shows how it goes on.
  *
- * - 400 `invalid_request`, or a request that no ring could grant: `nothing_to_change`, `wrong_type`,
- *   `unequal_replacement`, `named_twice`, `invalid_document`.
- * - 409 with the ring. `epoch_passed`: the ring is no longer the one that the caller has seen. `overtaken`:
- *   another change was decided. Or `change_under_way`, `unknown_node`, `already_member`, `too_few_members`,
+ * - 400 `invalid_request`, or a request that no ring could grant: `nothing_to_change`, `invalid_change_type`,
+ *   `replacement_count_mismatch`, `duplicate_node`, `invalid_document`.
+ * - 409 with the ring. `stale_epoch`: the ring is no longer the one that the caller has seen. `overtaken`:
+ *   another change was decided. Or `change_in_progress`, `unknown_node`, `already_member`, `too_few_members`,
  *   `too_many_members`.
  * - 409 `not_joinable`, with the ring. A joining node does not answer, is still starting, or has copies from
  *   an earlier membership.
@@ -132,7 +132,7 @@ export type RingChangeRequest = Shape<typeof RingChangeRequest>;
 
 /**
  * POST /admin/v1/ring/changes/cancel: back to the previous owners. The answer is 200 when it is decided. 409,
- * with the ring: `no_change`, `other_change`, `wrong_phase` (it has flipped: let it end, then ask for the
+ * with the ring: `no_change`, `change_id_mismatch`, `invalid_phase` (it has flipped: let it end, then ask for the
  * reverse), `overtaken`. 503 as above.
  */
 export const CancelRingChangeRequest = Type.Object(
@@ -167,7 +167,7 @@ export const RingChangeProgress = Type.Object(
     nodes: Type.Array(Type.Object({ id: Type.String(), moved: Type.Integer(), total: Type.Integer() }), {
       description: "The same for each node that gets copies, ascending by id.",
     }),
-    waitsFor: Type.String({
+    waitingFor: Type.String({
       description: "What its next step waits for, for people. Empty if the step is due.",
     }),
   },
@@ -180,7 +180,7 @@ export type RingChangeProgress = Shape<typeof RingChangeProgress>;
  * higher generation.
  *
  * - 400 `invalid_document`.
- * - 409, with the ring: `majority_survives` (use leave or replace), `unknown_node`, `epoch_passed`.
+ * - 409, with the ring: `majority_survives` (use leave or replace), `unknown_node`, `stale_epoch`.
  * - 503 `members_unreachable` or `undecided`. With `maybeApplied: true`, some may have accepted it: send it
  *   again.
  */

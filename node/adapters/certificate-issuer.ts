@@ -93,7 +93,7 @@ export function watchIssued({ certificate, timers, log, everyMs = PEM_POLL_MS }:
     refused: (problem) => {
       const until = new Date(certificate.endsMs).toISOString();
       const message = `this node keeps its certificate, which ends at ${until}: ${problem}`;
-      log({ level: "error", event: "certificate_refused", message });
+      log({ level: "error", event: "certificate_rejected", message });
     },
   });
 }

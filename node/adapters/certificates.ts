@@ -122,13 +122,13 @@ export function watchCertificate(options: CertificateWatchOptions): void {
   const { files, certificate, timers, log, everyMs = PEM_POLL_MS } = options;
   let daysLeftSaid = WARNS_BEFORE_DAYS;
   const warnOnceADay = (): void => {
-    const daysLeft = Math.floor((certificate.endsMs - Date.now()) / DAY_MS);
-    if (daysLeft < daysLeftSaid) {
+    const daysRemaining = Math.floor((certificate.endsMs - Date.now()) / DAY_MS);
+    if (daysRemaining < daysLeftSaid) {
       const until = new Date(certificate.endsMs).toISOString();
-      const message = `the certificate ${files.certificateFile} ${daysLeft < 0 ? "ended" : "ends"} at ${until}: renew it, and clients go on`;
-      log({ level: daysLeft < 0 ? "error" : "warn", event: "certificate_not_renewed", message, daysLeft });
+      const message = `the certificate ${files.certificateFile} ${daysRemaining < 0 ? "ended" : "ends"} at ${until}: renew it, and clients go on`;
+      log({ level: daysRemaining < 0 ? "error" : "warn", event: "certificate_renewal_overdue", message, daysRemaining });
     }
-    daysLeftSaid = Math.min(WARNS_BEFORE_DAYS, daysLeft);
+    daysLeftSaid = Math.min(WARNS_BEFORE_DAYS, daysRemaining);
   };
   warnOnceADay();
   watchFile({
@@ -144,7 +144,7 @@ export function watchCertificate(options: CertificateWatchOptions): void {
     },
     refused: (problem) => {
       const message = `this node keeps the certificate that it has: ${problem}`;
-      log({ level: "error", event: "certificate_refused", message });
+      log({ level: "error", event: "certificate_rejected", message });
     },
   });
 }

@@ -120,7 +120,7 @@ export class FileAccessStore implements AccessStore {
 }
 
 /**
- * Keeps acknowledgements.json in the data directory. It writes a new file and renames it, so a reader never
+ * Keeps ack-log.json in the data directory. It writes a new file and renames it, so a reader never
  * sees half a file. It does not fsync, because an older file does no harm.
  */
 export class FileAcknowledgementStore implements AcknowledgementStore {

@@ -109,7 +109,7 @@ export function watchSecretFile(options: SecretWatchOptions): void {
     },
     refused: (problem) => {
       const message = `this node keeps the cluster secret that it has: ${problem}`;
-      log({ level: "error", event: "secret_file_refused", message });
+      log({ level: "error", event: "secret_file_rejected", message });
     },
   });
 }

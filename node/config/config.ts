@@ -2,7 +2,7 @@ import { isIP } from "node:net";
 import { CLI_ENV, isLoopback, type SettingName } from "../../common/api/deployment.ts";
 import { invariant } from "../core/errors.ts";
 import { isNodeName } from "../core/node-id.ts";
-import { defaultSettings, type NodeSettings, SAFE_SEAL_PAUSE_MS } from "../core/settings.ts";
+import { defaultSettings, type NodeSettings, SAFE_TOMBSTONE_GC_GRACE_MS } from "../core/settings.ts";
 import { MEMORY_BYTES_MIN, type MemoryShares, memoryShares } from "./memory.ts";
 import { type SettingDescription, settingsTable } from "./settings.ts";
 
@@ -22,7 +22,7 @@ export interface NodeConfig {
   readonly adminListen: HostAndPort;
   readonly peerListen: HostAndPort;
   /** Addresses without TLS, where the ports themselves speak it. Undefined: none. */
-  readonly plainClientListen: HostAndPort | undefined;
+  readonly plaintextClientListen: HostAndPort | undefined;
   /** Undefined: Redis clients are not served. */
   readonly redisListen: HostAndPort | undefined;
   /** Where Redis clients are sent before the node stops. Undefined: nowhere. */
@@ -32,25 +32,25 @@ export interface NodeConfig {
   /** Port 0 stands for the port that the listener gets. */
   readonly advertise: HostAndPort;
   readonly advertiseClient: HostAndPort;
-  readonly hostNames: readonly string[];
+  readonly allowedHosts: readonly string[];
   /** What requests without credentials may do while the cluster has no access document. */
   readonly anonymous: "none" | "read" | "write";
   readonly seeds: readonly string[];
   readonly zone: string;
   readonly logLevel: LogLevel;
-  readonly settings: Omit<NodeSettings, "hintBytesMax">;
+  readonly settings: Omit<NodeSettings, "maxHintBytes">;
   /** If undefined, the size of the volume decides (node/adapters/sqlite/disk-space.ts). */
-  readonly hintBytesMax: number | undefined;
+  readonly maxHintBytes: number | undefined;
   /** The other HTTP limits are defaults of node/http/limits.ts. */
-  readonly valueBytesMax: number;
-  readonly requestsMax: number;
+  readonly maxValueBytes: number;
+  readonly maxRequests: number;
   readonly writeQueueBytesMax: number;
   /** Page cache for each database file: the writer's, and each reader's. */
   readonly writerCacheBytes: number;
   readonly readerCacheBytes: number;
-  readonly connectionsMax: number;
+  readonly maxConnections: number;
   readonly readers: number;
-  readonly shutdownServeMs: number;
+  readonly shutdownDelayMs: number;
 }
 
 export type LogLevel = "error" | "warn" | "info" | "debug";
@@ -80,10 +80,10 @@ export function parseNodeConfig(source: ConfigSource): ConfigOutcome {
   return { ok: true, config: deepFreeze(config), warnings };
 }
 
-function unsafeSettings({ settings: { sealPauseMs } }: NodeConfig): string[] {
-  if (sealPauseMs >= SAFE_SEAL_PAUSE_MS) return [];
+function unsafeSettings({ settings: { tombstoneGcGraceMs } }: NodeConfig): string[] {
+  if (tombstoneGcGraceMs >= SAFE_TOMBSTONE_GC_GRACE_MS) return [];
   return [
-    `seal-pause-ms ${sealPauseMs} is for tests: below ${SAFE_SEAL_PAUSE_MS}, deleted values can come back`,
+    `tombstone-gc-grace-ms ${tombstoneGcGraceMs} is for tests: below ${SAFE_TOMBSTONE_GC_GRACE_MS}, deleted values can come back`,
   ];
 }
 
@@ -98,10 +98,10 @@ function readAll(reader: SettingReader, shares: MemoryShares): NodeConfig {
   const advertiseClient = reader.advertised("advertiseClientAddress", clientFallback);
   const authority = reader.authority(advertiseClient.host);
   const speaksTls = certificate !== undefined || authority !== undefined;
-  const plainClientListen = reader.sideAddress("plainClientListen", speaksTls);
+  const plaintextClientListen = reader.sideAddress("plaintextClientListen", speaksTls);
   const redisListen = reader.optionalAddress("redisListen");
-  const forClients = [clientListen, plainClientListen, redisListen];
-  const connectionsMax = speaksTls ? shares.tlsConnectionsMax : shares.connectionsMax;
+  const forClients = [clientListen, plaintextClientListen, redisListen];
+  const maxConnections = speaksTls ? shares.tlsConnectionsMax : shares.maxConnections;
   return {
     name: reader.name(),
     dataDir: reader.required("dataDir"),
@@ -111,14 +111,14 @@ function readAll(reader: SettingReader, shares: MemoryShares): NodeConfig {
     clientListen,
     adminListen: reader.address("adminListen"),
     peerListen,
-    plainClientListen,
+    plaintextClientListen,
     redisListen,
     redisAddress: reader.optionalAdvertised("redisAddress"),
     probeListen: reader.sideAddress("probeListen", speaksTls),
     consoleListen: reader.sideAddress("consoleListen", speaksTls),
     advertise,
     advertiseClient,
-    hostNames: reader.value("hostNames", parseHostNames, []),
+    allowedHosts: reader.value("allowedHosts", parseAllowedHosts, []),
     anonymous: reader.value("anonymous", parseAnonymous, "none") ?? loopbackOnly(forClients),
     seeds: reader.value("seeds", parseAddresses, []),
     zone: reader.value("zone", parseZone, ""),
@@ -126,33 +126,33 @@ function readAll(reader: SettingReader, shares: MemoryShares): NodeConfig {
     settings: {
       ...defaultSettings,
       ...reader.coreCounts(),
-      heldBytesMax: reader.optionalCount("heldBytesMax") ?? shares.heldBytesMax,
-      readCacheBytesMax: reader.optionalCount("readCacheBytesMax") ?? shares.readCacheBytesMax,
+      maxInflightBytes: reader.optionalCount("maxInflightBytes") ?? shares.maxInflightBytes,
+      readCacheBytes: reader.optionalCount("readCacheBytes") ?? shares.readCacheBytes,
     },
-    hintBytesMax: reader.optionalCount("hintBytesMax"),
-    valueBytesMax: reader.count("valueBytesMax"),
-    requestsMax: reader.count("requestsMax"),
+    maxHintBytes: reader.optionalCount("maxHintBytes"),
+    maxValueBytes: reader.count("maxValueBytes"),
+    maxRequests: reader.count("maxRequests"),
     writeQueueBytesMax: shares.writeQueueBytesMax,
     writerCacheBytes: shares.writerCacheBytes,
     readerCacheBytes: shares.readerCacheBytes,
-    connectionsMax: reader.optionalCount("connectionsMax") ?? connectionsMax,
+    maxConnections: reader.optionalCount("maxConnections") ?? maxConnections,
     readers: reader.count("readers"),
-    shutdownServeMs: reader.count("shutdownServeMs"),
+    shutdownDelayMs: reader.count("shutdownDelayMs"),
   };
 }
 
 function crossCheck(config: NodeConfig, reader: SettingReader): void {
-  const { settings, valueBytesMax, consoleListen } = config;
+  const { settings, maxValueBytes, consoleListen } = config;
   if (consoleListen !== undefined && !isLoopback(consoleListen.host))
     reader.refuse(
       "consoleListen",
       "is not on the loopback, and everyone who reaches it could read the state",
     );
-  if (settings.requestTimeoutMs > settings.requestTimeoutMsMax) {
-    reader.conflict("requestTimeoutMs", "exceeds", "requestTimeoutMsMax");
+  if (settings.requestTimeoutMs > settings.maxRequestTimeoutMs) {
+    reader.conflict("requestTimeoutMs", "exceeds", "maxRequestTimeoutMs");
   }
-  if (valueBytesMax > settings.heldBytesMax) reader.conflict("valueBytesMax", "exceeds", "heldBytesMax");
-  if (valueBytesMax > settings.recordBytesMax) reader.conflict("valueBytesMax", "exceeds", "recordBytesMax");
+  if (maxValueBytes > settings.maxInflightBytes) reader.conflict("maxValueBytes", "exceeds", "maxInflightBytes");
+  if (maxValueBytes > settings.maxRecordBytes) reader.conflict("maxValueBytes", "exceeds", "maxRecordBytes");
 }
 
 /** Looks up settings and collects every problem. After a problem it goes on, to find them all. */
@@ -183,7 +183,7 @@ class SettingReader {
   }
 
   authority(advertisedHost: string): NodeConfig["authority"] {
-    const { text: authorityFile } = this.#look("tlsAuthorityFile");
+    const { text: authorityFile } = this.#look("tlsIssuerFile");
     const names = this.value("tlsNames", parseTlsNames, []);
     if (authorityFile === "") return undefined;
     const own = ["localhost", "127.0.0.1", "::1", advertisedHost];
@@ -375,7 +375,7 @@ function parseAddresses(text: string): Parsed<readonly string[]> {
 }
 
 /** A comma-separated list of names without ports. Empty text is an empty list. */
-function parseHostNames(text: string): Parsed<readonly string[]> {
+function parseAllowedHosts(text: string): Parsed<readonly string[]> {
   const names = text.split(",").map((piece) => piece.trim());
   const bad = names.find((name) => name !== "" && (!HOST.test(name) || name.startsWith("[")));
   if (bad !== undefined) return { ok: false, problem: `has ${JSON.stringify(bad)}, which is no host name` };

@@ -6,15 +6,15 @@ import { defaultSettings } from "../core/settings.ts";
  * make the node faster.
  */
 export interface MemoryShares {
-  readonly heldBytesMax: number;
-  readonly readCacheBytesMax: number;
+  readonly maxInflightBytes: number;
+  readonly readCacheBytes: number;
   /** Writes that wait for the disk. Peers send whole records, however little memory is here. */
   readonly writeQueueBytesMax: number;
   /** Page cache for each database file: the writer's, and each reader's. */
   readonly writerCacheBytes: number;
   readonly readerCacheBytes: number;
   /** Each connection may bring an unfinished head of 24 KiB. */
-  readonly connectionsMax: number;
+  readonly maxConnections: number;
   /** The same with TLS. An unfinished handshake may hold 240 KiB. */
   readonly tlsConnectionsMax: number;
 }
@@ -28,13 +28,13 @@ const FIXED_BYTES = 256 * MEBIBYTE;
 const MEMORY_BYTES_FULL = 1024 * MEBIBYTE;
 
 const FULL: MemoryShares = {
-  heldBytesMax: defaultSettings.heldBytesMax,
-  readCacheBytesMax: defaultSettings.readCacheBytesMax,
+  maxInflightBytes: defaultSettings.maxInflightBytes,
+  readCacheBytes: defaultSettings.readCacheBytes,
   writeQueueBytesMax: 64 * MEBIBYTE,
   writerCacheBytes: 4 * MEBIBYTE,
   // SQLite empties it after each commit of the writer. The kernel keeps the pages anyway.
   readerCacheBytes: MEBIBYTE,
-  connectionsMax: 8_192,
+  maxConnections: 8_192,
   tlsConnectionsMax: 2_048,
 };
 
@@ -44,12 +44,12 @@ export function memoryShares(memoryBytes = MEMORY_BYTES_FULL): MemoryShares {
   const share = Math.min(1, sharedBytes / (MEMORY_BYTES_FULL - FIXED_BYTES));
   const of = (most: number): number => Math.floor(most * share);
   return {
-    heldBytesMax: of(FULL.heldBytesMax),
-    readCacheBytesMax: of(FULL.readCacheBytesMax),
+    maxInflightBytes: of(FULL.maxInflightBytes),
+    readCacheBytes: of(FULL.readCacheBytes),
     writeQueueBytesMax: of(FULL.writeQueueBytesMax),
     writerCacheBytes: of(FULL.writerCacheBytes),
     readerCacheBytes: of(FULL.readerCacheBytes),
-    connectionsMax: of(FULL.connectionsMax),
+    maxConnections: of(FULL.maxConnections),
     tlsConnectionsMax: of(FULL.tlsConnectionsMax),
   };
 }

@@ -43,13 +43,13 @@ const ROWS: Readonly<Record<SettingName, Row>> = {
     "PEM file with the certificate for clients; client and admin port then speak TLS only",
   ],
   tlsKeyFile: ["path", "", "PEM file with the key of that certificate"],
-  tlsAuthorityFile: [
+  tlsIssuerFile: [
     "path",
     "",
     "PEM file with an authority's certificate and key; the node then makes its own certificate",
   ],
   tlsNames: ["name,…", "", "more host names and IP addresses for the certificate that the node makes"],
-  plainClientListen: ["host:port", "", "with TLS: a second address for clients, without it; if empty, none"],
+  plaintextClientListen: ["host:port", "", "with TLS: a second address for clients, without it; if empty, none"],
   redisListen: ["host:port", "", "address for clients of Redis; if empty, none"],
   redisAddress: [
     "host:port",
@@ -75,7 +75,7 @@ const ROWS: Readonly<Record<SettingName, Row>> = {
     "",
     "how clients reach client-listen; if empty, the host of advertise-address",
   ],
-  hostNames: [
+  allowedHosts: [
     "name,…",
     "",
     "the host names that a node serves, besides localhost; if empty, all, but on the loopback none",
@@ -106,44 +106,44 @@ const ROWS: Readonly<Record<SettingName, Row>> = {
     "default timeout of a request",
     [1, DAY_MS],
   ],
-  requestTimeoutMsMax: [
+  maxRequestTimeoutMs: [
     "ms",
-    String(defaultSettings.requestTimeoutMsMax),
+    String(defaultSettings.maxRequestTimeoutMs),
     "longest timeout; a request with a longer one gets this",
     [1, DAY_MS],
   ],
-  valueBytesMax: ["bytes", String(MEBIBYTE), "largest value", [1, GIBIBYTE / 16]],
-  siblingsMax: [
+  maxValueBytes: ["bytes", String(MEBIBYTE), "largest value", [1, GIBIBYTE / 16]],
+  maxSiblings: [
     "count",
-    String(defaultSettings.siblingsMax),
+    String(defaultSettings.maxSiblings),
     "most siblings of a key; a put that would leave more is refused",
     [1, 100_000],
   ],
-  recordBytesMax: [
+  maxRecordBytes: [
     "bytes",
-    String(defaultSettings.recordBytesMax),
+    String(defaultSettings.maxRecordBytes),
     "most bytes of all siblings of a key; a larger put is refused",
     [1_024, GIBIBYTE / 4],
   ],
-  hintBytesMax: [
+  maxHintBytes: [
     "bytes",
     "",
     "most bytes of hints; if empty, a quarter of the volume, at most 4 GiB",
     [MEBIBYTE, 1024 * GIBIBYTE],
   ],
-  requestsMax: [
+  maxRequests: [
     "count",
     "256",
     "concurrency limit for reads, and for writes; four times as many may queue",
     [1, 1_000_000],
   ],
-  heldBytesMax: [
+  maxInflightBytes: [
     "bytes",
     "",
     "most memory for request bodies and answers; if empty, by memory; more requests get 503",
     [1, 64 * GIBIBYTE],
   ],
-  connectionsMax: [
+  maxConnections: [
     "count",
     "",
     "most client connections; a new one then closes the longest idle one; if empty, by memory",
@@ -161,32 +161,32 @@ const ROWS: Readonly<Record<SettingName, Row>> = {
     "time in which the node checks every row on disk once",
     [100, 7 * DAY_MS],
   ],
-  sealIntervalMs: [
+  tombstoneGcIntervalMs: [
     "ms",
-    String(defaultSettings.sealIntervalMs),
+    String(defaultSettings.tombstoneGcIntervalMs),
     "time between two searches for tombstones to remove; 0: never",
     [0, 7 * DAY_MS],
   ],
-  sealPauseMs: [
+  tombstoneGcGraceMs: [
     "ms",
-    String(defaultSettings.sealPauseMs),
-    "time between the two questions before tombstones are removed; at least twice request-timeout-ms-max",
+    String(defaultSettings.tombstoneGcGraceMs),
+    "time between the two questions before tombstones are removed; at least twice max-request-timeout-ms",
     [1_000, DAY_MS],
   ],
-  departedAwayMsMax: [
+  departedNodeTimeoutMs: [
     "ms",
-    String(defaultSettings.departedAwayMsMax),
+    String(defaultSettings.departedNodeTimeoutMs),
     "how long the cluster waits for a node that left the ring with copies",
     [1_000, 365 * DAY_MS],
   ],
   readers: ["count", "2", "threads that read the database", [1, 64]],
-  readCacheBytesMax: [
+  readCacheBytes: [
     "bytes",
     "",
     "cache for recently read records; 0: none; if empty, by memory",
     [0, 64 * GIBIBYTE],
   ],
-  shutdownServeMs: [
+  shutdownDelayMs: [
     "ms",
     "5000",
     "how long the node still serves after SIGTERM, while it is not ready",

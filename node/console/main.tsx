@@ -1,6 +1,6 @@
 import { render } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import type { AdminCluster, ClusterVerdict } from "../../common/api/cluster.ts";
+import type { AdminCluster, ClusterHealth } from "../../common/api/cluster.ts";
 import { ask, keepSignIn } from "./ask.tsx";
 import { DataPage } from "./data-page.tsx";
 import { MetricsPage } from "./metrics-page.tsx";
@@ -72,7 +72,7 @@ function Console() {
         {seen !== undefined && (
           <p class="seen-from">
             {seen.cluster.clusterId !== "" && <strong>{seen.cluster.clusterId}</strong>} as{" "}
-            {seen.cluster.askedNode} sees it
+            {seen.cluster.reportedBy} sees it
           </p>
         )}
       </header>
@@ -138,7 +138,7 @@ render(<Console />, document.getElementById("console")!);
 const FINDINGS_SHOWN_MAX = 12;
 
 /** The first line of each page, and what to do next. A screen reader says it when it changes. */
-function VerdictBanner({ verdict }: { readonly verdict: ClusterVerdict }) {
+function VerdictBanner({ verdict }: { readonly verdict: ClusterHealth }) {
   const { level, headline, findings } = verdict;
   const [worst] = findings;
   const more = findings.length - FINDINGS_SHOWN_MAX;
@@ -166,7 +166,7 @@ function VerdictBanner({ verdict }: { readonly verdict: ClusterVerdict }) {
             )}
           </ul>
           <p class="note">
-            The page <code>docs/how-to/troubles.md</code> has a heading for each of these names.
+            The page <code>docs/how-to/troubleshooting.md</code> has a heading for each of these names.
           </p>
         </details>
       )}

@@ -23,7 +23,7 @@ const FACTS: readonly Fact[] = [
   { title: "Keys", isNumber: true, of: ({ report }) => report && report.keys.toLocaleString("en") },
   { title: "Data", isNumber: true, of: ({ report }) => report && shownBytes(report.bytes) },
   { title: "Disk free", isNumber: true, of: ({ report }) => report && shownBytes(report.freeBytes) },
-  { title: "Writes wait for it", isNumber: true, of: (node) => node.writesWaiting.toLocaleString("en") },
+  { title: "Writes wait for it", isNumber: true, of: (node) => node.pendingHints.toLocaleString("en") },
   {
     title: "Up for",
     isNumber: true,
@@ -137,7 +137,7 @@ const NAMED_MAX = 12;
 
 /** Which node believes which one up. It explains a netsplit at one look. */
 function ReachTable({
-  cluster: { askedNode, nodes },
+  cluster: { reportedBy, nodes },
   colours,
 }: {
   readonly cluster: AdminCluster;
@@ -166,7 +166,7 @@ function ReachTable({
               <tr key={from.id}>
                 <th scope="row">{chip(from.id, from.name)}</th>
                 {sorted.map((of) => {
-                  const belief = beliefOf(askedNode, from, of);
+                  const belief = beliefOf(reportedBy, from, of);
                   return (
                     <td key={of.id} class={belief}>
                       {belief}
@@ -178,7 +178,7 @@ function ReachTable({
           </tbody>
         </table>
       </div>
-      <p class="note">As {askedNode} has heard it. A node that is away can tell it nothing.</p>
+      <p class="note">As {reportedBy} has heard it. A node that is away can tell it nothing.</p>
     </section>
   );
 }

@@ -20,9 +20,9 @@ export function troubledFirst(nodes: readonly ClusterNode[]): ClusterNode[] {
 /** What a node believes of another one, as the asked node has heard it. Empty for a node itself. */
 export type Belief = ClusterNode["believed"] | "unknown" | "";
 
-export function beliefOf(askedNode: string, from: ClusterNode, of: ClusterNode): Belief {
+export function beliefOf(reportedBy: string, from: ClusterNode, of: ClusterNode): Belief {
   if (from.id === of.id) return "";
-  if (from.name === askedNode) return of.believed;
+  if (from.name === reportedBy) return of.believed;
   if (isAway(from)) return "unknown";
   return of.suspectedBy.includes(from.name) ? "down" : "up";
 }
@@ -35,12 +35,12 @@ export interface Unreached {
 
 /** The largest group first. */
 export function unreachedGroups({
-  askedNode,
+  reportedBy,
   nodes,
-}: Pick<AdminCluster, "askedNode" | "nodes">): Unreached[] {
+}: Pick<AdminCluster, "reportedBy" | "nodes">): Unreached[] {
   const groups = new Map<string, { nodes: string[]; by: string[] }>();
   for (const of of nodes) {
-    const by = nodes.filter((from) => beliefOf(askedNode, from, of) === "down").map(({ name }) => name);
+    const by = nodes.filter((from) => beliefOf(reportedBy, from, of) === "down").map(({ name }) => name);
     if (by.length === 0) continue;
     const group = groups.get(by.join()) ?? { nodes: [], by };
     group.nodes.push(of.name);

@@ -6,7 +6,7 @@ export interface PairComparison {
   readonly nodes: readonly [string, string];
   readonly last: AdminLastExchange;
   /** Time since they were found equal. Null if they never were since their start. */
-  readonly equalAgoMs: number | null;
+  readonly lastSyncAgeMs: number | null;
 }
 
 /**
@@ -23,8 +23,8 @@ export function pairComparisons(
       const before = pairs.get(nodes.join());
       pairs.set(nodes.join(), {
         nodes,
-        last: before !== undefined && before.last.agoMs < last.agoMs ? before.last : last,
-        equalAgoMs: earlier(before?.equalAgoMs ?? null, last.equalAgoMs),
+        last: before !== undefined && before.last.ageMs < last.ageMs ? before.last : last,
+        lastSyncAgeMs: earlier(before?.lastSyncAgeMs ?? null, last.lastSyncAgeMs),
       });
     }
   return [...pairs.values()].toSorted((a, b) => ageOf(b) - ageOf(a));
@@ -34,6 +34,6 @@ function earlier(a: number | null, b: number | null): number | null {
   return a === null || b === null ? (a ?? b) : Math.min(a, b);
 }
 
-function ageOf({ equalAgoMs }: PairComparison): number {
-  return equalAgoMs ?? Infinity;
+function ageOf({ lastSyncAgeMs }: PairComparison): number {
+  return lastSyncAgeMs ?? Infinity;
 }

@@ -60,8 +60,8 @@ export function RepairPage({ cluster }: { readonly cluster: AdminCluster }) {
 
 type Chip = (id: string) => preact.JSX.Element;
 
-function isEqual({ equalAgoMs }: PairComparison): boolean {
-  return equalAgoMs !== null && equalAgoMs < EQUAL_MS;
+function isEqual({ lastSyncAgeMs }: PairComparison): boolean {
+  return lastSyncAgeMs !== null && lastSyncAgeMs < EQUAL_MS;
 }
 
 /** When each node was last found equal with each other one. */
@@ -102,7 +102,7 @@ function PairMatrix({
                     key={other}
                     class={away.has(id) || away.has(other) ? "unknown" : isEqual(pair) ? "well" : "down"}
                   >
-                    {pair.equalAgoMs === null ? "not yet" : shownDuration(pair.equalAgoMs)}
+                    {pair.lastSyncAgeMs === null ? "not yet" : shownDuration(pair.lastSyncAgeMs)}
                   </td>
                 );
               })}
@@ -131,7 +131,7 @@ function PairTable({ pairs, chip }: { readonly pairs: readonly PairComparison[];
         </thead>
         <tbody>
           {pairs.map((pair) => {
-            const { nodes, last, equalAgoMs } = pair;
+            const { nodes, last, lastSyncAgeMs } = pair;
             return (
               <tr key={nodes.join()}>
                 <th scope="row">
@@ -139,10 +139,10 @@ function PairTable({ pairs, chip }: { readonly pairs: readonly PairComparison[];
                   {chip(nodes[1])}
                 </th>
                 <td class={isEqual(pair) ? "" : "trouble"}>
-                  {equalAgoMs === null ? "not since start" : `${shownDuration(equalAgoMs)} ago`}
+                  {lastSyncAgeMs === null ? "not since start" : `${shownDuration(lastSyncAgeMs)} ago`}
                 </td>
                 <td class={last.outcome === "failed" ? "trouble" : ""}>
-                  {last.outcome}, {shownDuration(last.agoMs)} ago{last.reason !== "" && `: ${last.reason}`}
+                  {last.outcome}, {shownDuration(last.ageMs)} ago{last.reason !== "" && `: ${last.reason}`}
                 </td>
                 <td class="number">{last.recordsMoved}</td>
               </tr>
@@ -158,25 +158,25 @@ function PairTable({ pairs, chip }: { readonly pairs: readonly PairComparison[];
 function Waiting({ cluster, chip }: { readonly cluster: AdminCluster; readonly chip: Chip }) {
   /** The most that has waited since the page was opened, so that one sees the rest fall. */
   const most = useRef(new Map<string, number>());
-  const rows = cluster.nodes.flatMap(({ id, writesWaiting, report }) => {
-    const peak = Math.max(writesWaiting, most.current.get(id) ?? 0);
+  const rows = cluster.nodes.flatMap(({ id, pendingHints, report }) => {
+    const peak = Math.max(pendingHints, most.current.get(id) ?? 0);
     most.current.set(id, peak);
-    const partitionsLeft = report?.partitionsLeft ?? 0;
-    return peak === 0 && partitionsLeft === 0 ? [] : [{ id, writesWaiting, peak, partitionsLeft }];
+    const partitionsRemaining = report?.partitionsRemaining ?? 0;
+    return peak === 0 && partitionsRemaining === 0 ? [] : [{ id, pendingHints, peak, partitionsRemaining }];
   });
   return (
     <section class="card">
       <h2>Writes that wait for a node</h2>
       {rows.length === 0 && <p>None. Every node has had all writes that were meant for it.</p>}
-      {rows.map(({ id, writesWaiting, peak, partitionsLeft }) => (
+      {rows.map(({ id, pendingHints, peak, partitionsRemaining }) => (
         <div key={id} class="waits">
           {chip(id)}
           {peak > 0 && (
-            <progress max={peak} value={peak - writesWaiting} aria-label="Writes that it has had" />
+            <progress max={peak} value={peak - pendingHints} aria-label="Writes that it has had" />
           )}
           <span class="number">
-            {writesWaiting === 0 ? "has all" : `${writesWaiting.toLocaleString("en")} left`}
-            {partitionsLeft > 0 && `, ${partitionsLeft} partitions to copy back`}
+            {pendingHints === 0 ? "has all" : `${pendingHints.toLocaleString("en")} left`}
+            {partitionsRemaining > 0 && `, ${partitionsRemaining} partitions to copy back`}
           </span>
         </div>
       ))}
@@ -186,7 +186,7 @@ function Waiting({ cluster, chip }: { readonly cluster: AdminCluster; readonly c
 
 /** All nodes must agree before they forget what was deleted. */
 function Forgetting({ statuses, chip }: { readonly statuses: readonly AdminStatus[]; readonly chip: Chip }) {
-  const rounds = statuses.flatMap(({ seals }) => seals.lastRound ?? []).toSorted((a, b) => a.agoMs - b.agoMs);
+  const rounds = statuses.flatMap(({ seals }) => seals.lastRound ?? []).toSorted((a, b) => a.ageMs - b.ageMs);
   const tombstones = statuses.reduce((sum, status) => sum + status.tombstones, 0);
   const [last] = rounds;
   return (
@@ -200,7 +200,7 @@ function Forgetting({ statuses, chip }: { readonly statuses: readonly AdminStatu
       {last === undefined && <p class="note">The nodes have not agreed on what to forget yet.</p>}
       {last?.outcome === "sealed" && (
         <p class="note">
-          {shownDuration(last.agoMs)} ago, the nodes agreed to forget {last.sealed}.
+          {shownDuration(last.ageMs)} ago, the nodes agreed to forget {last.sealed}.
         </p>
       )}
       {last !== undefined && last.outcome !== "sealed" && (
@@ -218,7 +218,7 @@ const ROUNDS: Readonly<Record<string, string>> = {
   silent: "did not answer",
   recovering: "is recovering",
   unsteady: "was blocked or has restarted",
-  other_ring: "has another ring",
+  ring_mismatch: "has another ring",
   declined: "could not take part",
   malformed: "gave an answer that nobody could read",
 };

@@ -47,7 +47,7 @@ export function RingChanges({ cluster, chosen }: RingChangesProps) {
           <progress max={change.total} value={change.moved} aria-label="Copies that are there" />
           <p>
             {change.moved} of {change.total} copies are there.{" "}
-            {change.waitsFor !== "" && `It waits: ${change.waitsFor}.`}
+            {change.waitingFor !== "" && `It waits: ${change.waitingFor}.`}
           </p>
         </>
       )}

@@ -101,10 +101,10 @@ export interface RingSeat {
 /** Empty if there are also too many zones. */
 export function seatsIn(nodes: readonly ClusterNode[]): RingSeat[] {
   if (nodes.length <= NODES_APART_MAX)
-    return nodes.map(({ name, writesWaiting }, i) => ({
+    return nodes.map(({ name, pendingHints }, i) => ({
       name,
-      about: writesWaiting === 0 ? "" : `${writesWaiting.toLocaleString("en")} wait`,
-      isTroubled: writesWaiting > 0,
+      about: pendingHints === 0 ? "" : `${pendingHints.toLocaleString("en")} wait`,
+      isTroubled: pendingHints > 0,
       nodes: [i],
     }));
   const zones = [...new Set(nodes.map(({ zone }) => zone))].toSorted();

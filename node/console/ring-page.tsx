@@ -86,7 +86,7 @@ function OwnerTable({ nodes, owners, chosen, choose }: OwnerTableProps) {
                   </button>
                 </th>
                 <td class={isWell(node) ? "" : "trouble"}>{stateShown(node)}</td>
-                <td class="number">{node.writesWaiting.toLocaleString("en")}</td>
+                <td class="number">{node.pendingHints.toLocaleString("en")}</td>
                 <td class="number">{node.report?.keys.toLocaleString("en") ?? "–"}</td>
                 <td class="number">{owners.filter((indexes) => indexes.includes(i)).length}</td>
               </tr>

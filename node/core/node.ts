@@ -115,8 +115,8 @@ export class DynamoNode {
     const compareSoon = (peer: NodeId): void => this.antiEntropy.compareSoon(peer);
 
     // Storage and peers
-    this.budget = new ByteBudget(settings.heldBytesMax);
-    this.cache = new RecordCache(store, settings.readCacheBytesMax);
+    this.budget = new ByteBudget(settings.maxInflightBytes);
+    this.cache = new RecordCache(store, settings.readCacheBytes);
     const throttle = new Throttle(world);
     this.#throttle = throttle;
     const pages = new PacedPages({ ...world, throttle, store });
@@ -169,13 +169,13 @@ export class DynamoNode {
       condition: () => this.#condition(),
       keepsCopies: () => this.#keepsCopies(),
     });
-    const { departedAwayMsMax, writeQuorum } = settings;
+    const { departedNodeTimeoutMs, writeQuorum } = settings;
     this.ringChanges = new RingChanges({
       ...world,
       rpc,
       ring,
       membership: this.membership,
-      departedAwayMsMax,
+      departedNodeTimeoutMs,
     });
     this.recovery = new Recovery({
       ...world,
@@ -393,7 +393,7 @@ export class DynamoNode {
   #isFencing(node: NodeId): boolean {
     const ring = this.ring.current();
     if (ring === undefined) return false;
-    return this.membership.serves(node, { generation: ring.generation, epoch: ring.acceptsFrom });
+    return this.membership.serves(node, { generation: ring.generation, epoch: ring.minAcceptedEpoch });
   }
 }
 

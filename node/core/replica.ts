@@ -119,7 +119,7 @@ export class Replica {
   }
 
   #refuse(from: NodeId): StaleRing {
-    this.#parts.observer.event({ kind: "stale_plan_refused", peerId: from });
+    this.#parts.observer.event({ kind: "stale_epoch_rejected", peerId: from });
     return { status: "stale", theirs: this.#parts.ring.current()! };
   }
 }

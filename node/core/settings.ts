@@ -8,13 +8,13 @@ export interface NodeSettings {
   readonly writeQuorum: number;
   readonly requestTimeoutMs: number;
   /** A longer `timeout_ms` is cut to this. */
-  readonly requestTimeoutMsMax: number;
+  readonly maxRequestTimeoutMs: number;
   /**
    * A write is refused if it would leave more siblings than this. Replication and repair are never refused.
    */
-  readonly siblingsMax: number;
+  readonly maxSiblings: number;
   /** The same limit for the bytes of the whole record. */
-  readonly recordBytesMax: number;
+  readonly maxRecordBytes: number;
   /** Bounds of the hedge delay: if a replica is silent for that long, another node is asked too. */
   readonly hedgeDelayMsMin: number;
   readonly hedgeDelayMsMax: number;
@@ -37,37 +37,37 @@ export interface NodeSettings {
   /** Each row on this node's disk is checked once in this time. */
   readonly scrubIntervalMs: number;
   /** Time between two searches for tombstones that can be removed. 0: this node begins none. */
-  readonly sealIntervalMs: number;
+  readonly tombstoneGcIntervalMs: number;
   /** Pause within a seal round (repair/gc-protocol.ts). The longest pause of all members applies. */
-  readonly sealPauseMs: number;
+  readonly tombstoneGcGraceMs: number;
   /** If a node has left the ring and is away for longer, its copies are given up (ring/ring.ts). */
-  readonly departedAwayMsMax: number;
+  readonly departedNodeTimeoutMs: number;
   /** Limit of hints.db. Above it the node refuses further hints. It never drops one for space. */
-  readonly hintBytesMax: number;
+  readonly maxHintBytes: number;
   /** If a write waits for longer than this in the store's queue, the node refuses to coordinate. */
   readonly storeQueueAgeMsMax: number;
   /**
    * Bytes held for clients at the same time: request bodies, records read for them, and answers not yet sent.
    */
-  readonly heldBytesMax: number;
+  readonly maxInflightBytes: number;
   /** Memory for recently read records; 0 for none. */
-  readonly readCacheBytesMax: number;
+  readonly readCacheBytes: number;
 }
 
 /**
- * With a shorter `sealPauseMs`, a deleted value could come back, because an old copy may be on its way for so
+ * With a shorter `tombstoneGcGraceMs`, a deleted value could come back, because an old copy may be on its way for so
  * long. A connection is closed after 5 s of silence, and a record is sent again for up to 22 s
  * (repair/anti-entropy/sync.ts). Tests may be quicker.
  */
-export const SAFE_SEAL_PAUSE_MS = 40_000;
+export const SAFE_TOMBSTONE_GC_GRACE_MS = 40_000;
 
 export const defaultSettings: NodeSettings = {
   readQuorum: 2,
   writeQuorum: 2,
   requestTimeoutMs: 2_000,
-  requestTimeoutMsMax: 60_000,
-  siblingsMax: 100,
-  recordBytesMax: 16 * 1024 * 1024,
+  maxRequestTimeoutMs: 60_000,
+  maxSiblings: 100,
+  maxRecordBytes: 16 * 1024 * 1024,
   hedgeDelayMsMin: 20,
   hedgeDelayMsMax: 250,
   handOnDelayMsMax: 75,
@@ -79,11 +79,11 @@ export const defaultSettings: NodeSettings = {
   antiEntropyIntervalMs: 60_000,
   antiEntropyRecheckMs: 1_000,
   scrubIntervalMs: 86_400_000,
-  sealIntervalMs: 600_000,
-  sealPauseMs: 120_000,
-  departedAwayMsMax: 86_400_000,
-  hintBytesMax: 4 * 1024 ** 3,
+  tombstoneGcIntervalMs: 600_000,
+  tombstoneGcGraceMs: 120_000,
+  departedNodeTimeoutMs: 86_400_000,
+  maxHintBytes: 4 * 1024 ** 3,
   storeQueueAgeMsMax: 1_000,
-  heldBytesMax: 64 * 1024 * 1024,
-  readCacheBytesMax: 32 * 1024 * 1024,
+  maxInflightBytes: 64 * 1024 * 1024,
+  readCacheBytes: 32 * 1024 * 1024,
 };

@@ -66,7 +66,7 @@ export function isBatchRequest({ method, url = "" }: KvRequest): boolean {
  */
 export async function handleBatch(exchange: Exchange, caller: Caller, deps: KvDeps): Promise<void> {
   try {
-    const { options, attempt } = parseHead(exchange, deps.requestTimeoutMsMax);
+    const { options, attempt } = parseHead(exchange, deps.maxRequestTimeoutMs);
     const deadlineMs = performance.now() + (options.timeoutMs ?? deps.requestTimeoutMs);
 
     // The operations are not known yet, so the head is admitted as a read.
@@ -76,10 +76,10 @@ export async function handleBatch(exchange: Exchange, caller: Caller, deps: KvDe
       declaredLength(exchange.request, BODY_BYTES_MAX, tooLarge),
     );
     const body = await exchange.readBody(BODY_BYTES_MAX, tooLarge);
-    const pending = parseBatch(body, deps.valueBytesMax).entries();
+    const pending = parseBatch(body, deps.maxValueBytes).entries();
     // The decoded values are copies, and the body stays in memory too.
     footprint.grow(body.length);
-    if (footprint.isOver) throw new OverloadedError("held_bytes");
+    if (footprint.isOver) throw new OverloadedError("inflight_bytes");
     if (exchange.isBlocked) await exchange.waitForTurn();
 
     const batch = { exchange, caller, options, attempt, deadlineMs, answer: new BatchAnswer(exchange) };
@@ -193,7 +193,7 @@ type BatchOperation = KeyOfBucket &
 const BATCH_OPERATIONS_MAX = 100;
 
 /** An invalid operation is returned as its error. Throws HttpError if nothing of the batch may run. */
-function parseBatch(body: Uint8Array, valueBytesMax: number): readonly (BatchOperation | HttpError)[] {
+function parseBatch(body: Uint8Array, maxValueBytes: number): readonly (BatchOperation | HttpError)[] {
   const list = listIn(body);
   if (list === undefined || list.length < 1 || list.length > BATCH_OPERATIONS_MAX) {
     const shape = `{"operations": […]} with 1 to ${BATCH_OPERATIONS_MAX} operations`;
@@ -201,7 +201,7 @@ function parseBatch(body: Uint8Array, valueBytesMax: number): readonly (BatchOpe
   }
   const operations = list.map((item) => {
     try {
-      return parseOperation(item, valueBytesMax);
+      return parseOperation(item, maxValueBytes);
     } catch (error) {
       if (error instanceof HttpError) return error;
       throw error;
@@ -244,7 +244,7 @@ const FIELDS = {
   renew: ["ttlSeconds"],
 } as const;
 
-function parseOperation(item: unknown, valueBytesMax: number): BatchOperation {
+function parseOperation(item: unknown, maxValueBytes: number): BatchOperation {
   if (!isFields(item)) throw invalid("an operation is a JSON object");
   const { op, bucket, key } = item;
   if (op !== "get" && op !== "put" && op !== "delete" && op !== "renew")
@@ -266,19 +266,19 @@ function parseOperation(item: unknown, valueBytesMax: number): BatchOperation {
     case "renew":
       return { op, ...names, ttlMs: lifeIn(item).ttlMs };
     case "put":
-      return putOf(item, { ...names, context: context ?? NO_CONTEXT }, valueBytesMax);
+      return putOf(item, { ...names, context: context ?? NO_CONTEXT }, maxValueBytes);
   }
 }
 
 function putOf(
   item: Fields,
   target: KeyOfBucket & { readonly context: Uint8Array },
-  valueBytesMax: number,
+  maxValueBytes: number,
 ): BatchOperation {
   const { value: text, contentType: type = "" } = item;
   const value = typeof text === "string" ? base64In(text) : undefined;
   if (value === undefined) throw invalid("value is not text in base64, with padding");
-  if (value.length > valueBytesMax) throw valueTooLarge(valueBytesMax);
+  if (value.length > maxValueBytes) throw valueTooLarge(maxValueBytes);
   checkNotSiblingsBody(value);
   if (typeof type !== "string") throw invalid("contentType is not text");
   const contentType = contentTypeOf({ headers: { "content-type": type }, rawHeaders: [] });
@@ -354,7 +354,7 @@ class BatchAnswer {
     // The first value always fits. So a client that asks again for the others comes to an end.
     if (this.#valueBytes > 0 && this.#valueBytes + bytes > VALUE_BYTES_MAX) {
       const message = "the values of this batch are too long together: get this key again";
-      return this.error(i, { status: 503, code: "answer_too_large", message, maybeApplied: false });
+      return this.error(i, { status: 503, code: "response_too_large", message, maybeApplied: false });
     }
     this.#valueBytes += bytes;
     const { accept = "" } = this.#exchange.request.headers;

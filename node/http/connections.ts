@@ -42,9 +42,9 @@ export class Connections {
   }
 
   #takeIn(socket: Socket): void {
-    if (this.#open.size >= this.#limits.connectionsMax) {
+    if (this.#open.size >= this.#limits.maxConnections) {
       const other = this.#nextIdle() ?? this.#longestAwaited();
-      this.#observer.connectionRefused("connections_max");
+      this.#observer.connectionRefused("max_connections");
       (other ?? socket).destroy();
       if (other === undefined) return;
       this.#open.delete(other);
@@ -73,7 +73,7 @@ export class Connections {
       // itself.
       socket.setTimeout(this.#limits.answerTimeoutMs);
     } else {
-      this.#refuse(socket, isHurried ? "too_slow" : "answer_unread");
+      this.#refuse(socket, isHurried ? "too_slow" : "response_unread");
     }
   }
 
@@ -91,11 +91,11 @@ export class Connections {
     }
   }
 
-  #refuse(socket: Socket, why: "too_slow" | "answer_unread"): void {
+  #refuse(socket: Socket, why: "too_slow" | "response_unread"): void {
     const { cutBody } = connectionState(socket);
     this.#observer.connectionRefused(why);
     if (cutBody === undefined) socket.destroy();
-    else cutBody("no_room");
+    else cutBody("insufficient_capacity");
   }
 
   #nextIdle(): Socket | undefined {
@@ -108,7 +108,7 @@ export class Connections {
     // A look at all connections takes some milliseconds, so one look serves many new clients.
     this.#idleLongest = idle
       .sort((a, b) => connectionState(a).heardMs - connectionState(b).heardMs)
-      .slice(0, Math.ceil(this.#limits.connectionsMax / 8))
+      .slice(0, Math.ceil(this.#limits.maxConnections / 8))
       .reverse();
     return this.#idleLongest.pop();
   }
@@ -188,7 +188,7 @@ export function answerConnectionErrors(server: Server, observer: HttpObserver): 
 const ANSWERS: ReadonlyMap<string, ErrorAnswer> = new Map([
   [
     "HPE_HEADER_OVERFLOW",
-    { status: 431, code: "head_too_large", message: "request line and headers are too long" },
+    { status: 431, code: "headers_too_large", message: "request line and headers are too long" },
   ],
   [
     "HPE_CHUNK_EXTENSIONS_OVERFLOW",

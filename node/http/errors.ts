@@ -55,14 +55,14 @@ export type BadRequestCode =
   | "precondition_unsupported"
   | "encoding_unsupported"
   | "expectation_failed"
-  | "head_too_large"
+  | "headers_too_large"
   | "length_required"
   | "value_too_large"
   | "batch_too_large"
   | "invalid_batch"
   | "invalid_operation"
   | "duplicate_key"
-  | "wrapper_as_value";
+  | "unmerged_siblings";
 
 type AdminRequestCode = "unauthorized" | "tls_required" | "body_too_large";
 

@@ -100,7 +100,7 @@ export class Exchange {
       return readBody(request, { bytesMax, tooLarge, footprint });
     }
     footprint.grow(request.body.length);
-    if (footprint.isOver) throw new OverloadedError("held_bytes");
+    if (footprint.isOver) throw new OverloadedError("inflight_bytes");
     return request.body;
   }
 
@@ -113,7 +113,7 @@ export class Exchange {
   async waitForTurn(): Promise<number> {
     const footprint = this.#footprints[0]!;
     footprint.grow(WAITING_REQUEST_BYTES);
-    if (footprint.isOver) throw new OverloadedError("held_bytes");
+    if (footprint.isOver) throw new OverloadedError("inflight_bytes");
     const startMs = performance.now();
     await new Promise<void>((resolve) => (this.#place.begin = resolve));
     return performance.now() - startMs;

@@ -31,11 +31,11 @@ import { answerPage, answerRead, answerWrite, checkNotSiblingsBody } from "./res
 export interface KvDeps {
   readonly service: KeyValueService;
   readonly admission: Admission;
-  readonly valueBytesMax: number;
+  readonly maxValueBytes: number;
   /** For requests that name no timeout. */
   readonly requestTimeoutMs: number;
   /** A longer timeout_ms is cut to this. */
-  readonly requestTimeoutMsMax: number;
+  readonly maxRequestTimeoutMs: number;
   /** Cluster time, in milliseconds since 1970. */
   readonly nowMs: () => number;
 }
@@ -76,7 +76,7 @@ export function isKvRequest(request: KvRequest): boolean {
  */
 export async function handleKv(exchange: Exchange, caller: Caller, deps: KvDeps): Promise<void> {
   const { request, requestId } = exchange;
-  const { admission, valueBytesMax } = deps;
+  const { admission, maxValueBytes } = deps;
   let slot: Slot | undefined;
   try {
     const operation = parseOperation(request, deps);
@@ -85,10 +85,10 @@ export async function handleKv(exchange: Exchange, caller: Caller, deps: KvDeps)
 
     const isPut = operation.type === "put";
     if (!isPut) checkNoBody(request);
-    const tooLarge = (): HttpError => valueTooLarge(valueBytesMax);
-    const bodyBytes = isPut ? declaredLength(request, valueBytesMax, tooLarge) : 0;
+    const tooLarge = (): HttpError => valueTooLarge(maxValueBytes);
+    const bodyBytes = isPut ? declaredLength(request, maxValueBytes, tooLarge) : 0;
     const footprint = exchange.admit(requestClass, caller.name, bodyBytes);
-    const value = isPut ? await exchange.readBody(valueBytesMax, tooLarge) : NO_BODY;
+    const value = isPut ? await exchange.readBody(maxValueBytes, tooLarge) : NO_BODY;
     checkNotSiblingsBody(value);
 
     // Waiting for earlier pipelined requests counts against the timeout that the client gave. If it gave
@@ -96,7 +96,7 @@ export async function handleKv(exchange: Exchange, caller: Caller, deps: KvDeps)
     let timeoutMs = operation.options.timeoutMs ?? deps.requestTimeoutMs;
     if (exchange.isBlocked) {
       const waitedMs = await exchange.waitForTurn();
-      timeoutMs = Math.min(timeoutMs, (operation.options.timeoutMs ?? deps.requestTimeoutMsMax) - waitedMs);
+      timeoutMs = Math.min(timeoutMs, (operation.options.timeoutMs ?? deps.maxRequestTimeoutMs) - waitedMs);
       if (timeoutMs < 1) throw new OverloadedError("pipeline");
     }
     slot = await admission.acquire(requestClass, caller.name, timeoutMs);
@@ -113,15 +113,15 @@ export async function handleKv(exchange: Exchange, caller: Caller, deps: KvDeps)
 }
 
 /** @throws HttpError */
-function parseOperation(request: KvRequest, { requestTimeoutMsMax, nowMs }: KvDeps): Operation {
+function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs }: KvDeps): Operation {
   const { method, url = "", headers } = request;
   checkSupported(request);
   if (isPageRequest(request)) {
-    const params = parsePageTarget(url, requestTimeoutMsMax);
+    const params = parsePageTarget(url, maxRequestTimeoutMs);
     return { type: "scan", options: params.options, params };
   }
   const { bucket, key, query } = parseKvTarget(url);
-  const { options, timeToLive, modifiedMs } = parseKvQuery(query, requestTimeoutMsMax);
+  const { options, timeToLive, modifiedMs } = parseKvQuery(query, maxRequestTimeoutMs);
   switch (method ?? "") {
     case "GET":
     case "HEAD":

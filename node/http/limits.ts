@@ -6,7 +6,7 @@ import type { ShedReason } from "../server/admission.ts";
  */
 export interface HttpLimits {
   /** When there are more, the connection that has been idle longest is closed. */
-  readonly connectionsMax: number;
+  readonly maxConnections: number;
   /** Unanswered requests of one connection. If more are pipelined, they are turned away. */
   readonly pipelinedRequestsMax: number;
   readonly headersTimeoutMs: number;
@@ -31,7 +31,7 @@ export const DRAINED_BYTES_MAX = 64 * 1024;
 export const HEADERS_MAX = 256;
 
 export const defaultHttpLimits: HttpLimits = {
-  connectionsMax: 8_192,
+  maxConnections: 8_192,
   pipelinedRequestsMax: 64,
   headersTimeoutMs: 10_000,
   requestTimeoutMs: 30_000,
@@ -46,7 +46,7 @@ export const defaultHttpLimits: HttpLimits = {
 /** Probes, scrapes and people: few connections, and all of them short. */
 export const adminHttpLimits: HttpLimits = {
   ...defaultHttpLimits,
-  connectionsMax: 512,
+  maxConnections: 512,
   keepAliveTimeoutMs: 5_000,
   headerBytesMax: 16 * 1024,
 };

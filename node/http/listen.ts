@@ -14,7 +14,7 @@ export interface HostPort {
 
 export interface PortOptions {
   /** See request.ts. */
-  readonly hostNames?: readonly string[];
+  readonly allowedHosts?: readonly string[];
   /** The port speaks TLS with it, and nothing else. Undefined: the port speaks plain HTTP. */
   readonly certificate?: Certificate | undefined;
   readonly sideDoors?: readonly SideDoor[];
@@ -120,10 +120,10 @@ export interface SideDoor {
 /** Call this when all listeners of the server for connections are there, and before it speaks TLS. */
 export async function openSideDoors(
   port: Listener<Server>,
-  { sideDoors = [], hostNames = [] }: Pick<PortOptions, "sideDoors" | "hostNames">,
+  { sideDoors = [], allowedHosts = [] }: Pick<PortOptions, "sideDoors" | "allowedHosts">,
 ): Promise<void> {
   for (const { address, serves } of sideDoors) {
-    const hosts = new ServedHosts(address.host, hostNames);
+    const hosts = new ServedHosts(address.host, allowedHosts);
     port.sides.push(await openSideDoor(port.server, address, { serves, hosts }));
   }
 }

@@ -46,7 +46,7 @@ export class ConnectionState {
   /** The last credentials that were good. */
   signIn: RememberedSignIn | undefined;
   /** Gives up the body that is being read. Node does not tell its reader if the request is answered early. */
-  cutBody: ((why: "cut_short" | "no_room") => void) | undefined;
+  cutBody: ((why: "cut_short" | "insufficient_capacity") => void) | undefined;
   /** The input is broken. The start of the next request is unknown, so the connection ends. */
   isBroken = false;
   /** Node's parser has not seen the last request, and its answer has not left (fast-path.ts). */
@@ -168,7 +168,7 @@ export class ServedHosts {
     if (this.#isOpen || OWN_NAME.test(name) || this.#names.has(name)) return;
     const message =
       `this node serves only this machine, and refuses the host name ${JSON.stringify(name.slice(0, 100))}. ` +
-      "Use localhost or an IP address, or allow the name with DYNAMOKV_HOST_NAMES.";
+      "Use localhost or an IP address, or allow the name with DYNAMOKV_ALLOWED_HOSTS.";
     throw new HttpError(421, "misdirected_request", message);
   }
 }
@@ -191,7 +191,7 @@ export function checkHead(
 ): void {
   if (request.rawHeaders.length > 2 * HEADERS_MAX) {
     // Node silently drops the headers beyond its own bound. They could be a context, a condition or a token.
-    throw new HttpError(431, "head_too_large", `the request has more than ${HEADERS_MAX} headers`);
+    throw new HttpError(431, "headers_too_large", `the request has more than ${HEADERS_MAX} headers`);
   }
   const { host } = request.headers;
   if (request.httpVersionMinor === 0 && request.headers["transfer-encoding"] !== undefined) {
@@ -300,8 +300,8 @@ export function declaredLength(
   return bytes;
 }
 
-export function valueTooLarge(valueBytesMax: number): HttpError {
-  return new HttpError(413, "value_too_large", `the value is longer than ${valueBytesMax} bytes`);
+export function valueTooLarge(maxValueBytes: number): HttpError {
+  return new HttpError(413, "value_too_large", `the value is longer than ${maxValueBytes} bytes`);
 }
 
 /** Whether the request has a body. It must be read before the next request on the connection. */
@@ -351,7 +351,7 @@ export function readBody(
       else resolve(result);
     };
     const cut: ConnectionState["cutBody"] = (why) => {
-      if (!isSettled) settle(why === "no_room" ? new OverloadedError("held_bytes") : new RequestAborted());
+      if (!isSettled) settle(why === "insufficient_capacity" ? new OverloadedError("inflight_bytes") : new RequestAborted());
     };
     connection.cutBody = cut;
     request.on("data", (chunk: Buffer) => {
@@ -361,7 +361,7 @@ export function readBody(
       footprint?.grow(chunk.length);
       if (chunks.length === PIECES_MAX) chunks.splice(0, PIECES_MAX, Buffer.concat(chunks));
       if (length > bytesMax) settle(tooLarge());
-      else if (footprint?.isOver === true) cut("no_room");
+      else if (footprint?.isOver === true) cut("insufficient_capacity");
     });
     request.on("end", () => {
       if (!isSettled) settle(chunks.length > 1 ? Buffer.concat(chunks, length) : (chunks[0] ?? EMPTY));

@@ -206,7 +206,7 @@ const OPENING_BYTES_MAX = 32;
 export function checkNotSiblingsBody(value: Uint8Array): void {
   if (value[0] !== 0x7b || !OPENING.test(asBuffer(value).toString("latin1", 0, OPENING_BYTES_MAX))) return;
   const message = "this is the answer of a GET, not a value: merge its siblings first, and put the result";
-  throw new HttpError(400, "wrapper_as_value", message);
+  throw new HttpError(400, "unmerged_siblings", message);
 }
 
 function* utf8Pieces(value: Uint8Array): Generator<string, void, void> {

@@ -78,7 +78,7 @@ export class ClientServer {
 
   /** Resolves with the real address. Rejects if the port is not free. */
   async start(address: HostPort, options: PortOptions = {}): Promise<HostPort> {
-    this.#hosts = new ServedHosts(address.host, options.hostNames);
+    this.#hosts = new ServedHosts(address.host, options.allowedHosts);
     await openSideDoors(this.listener, options);
     const bound = await listen(this.listener.server, address, options);
     this.#slowClientCheck = setInterval(() => {

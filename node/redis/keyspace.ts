@@ -26,7 +26,7 @@ export interface NodeBehind {
   readonly admission: Admission;
   /** How many owners of a key must answer a read, and have a write. */
   readonly ownersNeeded: () => Pick<RequestOptions, "pr" | "pw">;
-  readonly valueBytesMax: number;
+  readonly maxValueBytes: number;
   /** For commands that walk through a database. */
   readonly walkMsMax: number;
   /** Cluster time, in milliseconds since 1970. */
@@ -211,8 +211,8 @@ export class Keys {
   }
 
   #checkValue(bytes: number): void {
-    if (bytes > this.node.valueBytesMax)
-      throw new RedisError("TOOLARGE", `a value has at most ${this.node.valueBytesMax} bytes`);
+    if (bytes > this.node.maxValueBytes)
+      throw new RedisError("TOOLARGE", `a value has at most ${this.node.maxValueBytes} bytes`);
   }
 
   /** The next keys in the order of positions, perhaps none. `after`: undefined to begin. */

@@ -7,7 +7,7 @@ import { encodePush, type Reply } from "./resp.ts";
 interface RedisServerOptions extends Omit<ConnectionParts, "onLoading" | "turns"> {
   /** Whether this node reaches no majority of the members, or has left the ring. */
   readonly isCutOff: () => boolean;
-  readonly connectionsMax: number;
+  readonly maxConnections: number;
 }
 
 interface RedisPort {
@@ -176,7 +176,7 @@ export class RedisServer {
    * many strangers give way to each other: the pools of users are always idle for longer than they.
    */
   #makeRoom(): void {
-    if (this.#open.size < this.#options.connectionsMax) return;
+    if (this.#open.size < this.#options.maxConnections) return;
     let longest: Socket | undefined;
     let heardMs = Infinity;
     const strangers: Socket[] = [];
@@ -186,7 +186,7 @@ export class RedisServer {
       longest = socket;
       ({ heardMs } = connection);
     }
-    this.#options.observer.connectionRefused("connections_max");
+    this.#options.observer.connectionRefused("max_connections");
     const areMany = strangers.length > STRANGERS_SHARE * this.#open.size;
     const leaving = areMany ? strangers[0] : (longest ?? this.#open.keys().next().value);
     if (leaving === undefined) return;

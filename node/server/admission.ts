@@ -24,7 +24,7 @@ export type ShedReason = keyof typeof SHED_MESSAGES;
 const SHED_MESSAGES = {
   queue_full: "this node has too many queued requests: retry, or use another node",
   queue_timeout: "the request waited too long in this node's queue: retry, or use another node",
-  held_bytes: "this node's memory budget for requests is exhausted: retry, or use another node",
+  inflight_bytes: "this node's memory budget for requests is exhausted: retry, or use another node",
   pipeline: "this connection has too many pipelined requests: wait for responses, or open another connection",
 } as const;
 
@@ -78,7 +78,7 @@ export class Admission {
    */
   check(requestClass: RequestClass, user: string, bodyBytes = 0): void {
     if (this.#queues[requestClass].isFullFor(user)) throw new OverloadedError("queue_full");
-    if (!this.#budget.hasRoomFor(Math.max(1, bodyBytes))) throw new OverloadedError("held_bytes");
+    if (!this.#budget.hasRoomFor(Math.max(1, bodyBytes))) throw new OverloadedError("inflight_bytes");
   }
 
   /**

@@ -8,12 +8,12 @@ import type { EventTable } from "./event-table.ts";
 export const membershipEvents: EventTable<MembershipEvent, ReturnType<typeof membershipMetrics>> = {
   peer_up: {
     count: ({ beliefs }, { peerId, reason }) => beliefs.inc({ peer: peerId, reason }),
-    log: ({ peerId, reason, before, lastedMs }) => ({
+    log: ({ peerId, reason, before, previousStateMs }) => ({
       level: "info",
       message:
         before === "never_connected"
           ? `${nodeName(peerId)} is up`
-          : `${nodeName(peerId)} is up again after ${Math.round(lastedMs / 1_000)} s`,
+          : `${nodeName(peerId)} is up again after ${Math.round(previousStateMs / 1_000)} s`,
       throttleBy: `${peerId} ${reason}`,
     }),
   },
@@ -42,7 +42,7 @@ export const membershipEvents: EventTable<MembershipEvent, ReturnType<typeof mem
       throttleBy: "",
     }),
   },
-  clock_off: {
+  clock_skew_detected: {
     log: ({ offsetMs }) => ({
       level: "warn",
       message:
@@ -60,7 +60,7 @@ export const membershipEvents: EventTable<MembershipEvent, ReturnType<typeof mem
       throttleBy: peerId,
     }),
   },
-  peer_message_refused: {
+  peer_message_rejected: {
     count: ({ refused }, { peerId }) => refused.inc({ peer: peerId }),
     log: ({ peerId, reason }) => ({
       level: "warn",
@@ -75,7 +75,7 @@ export function membershipMetrics(registry: Registry) {
   const counter = countersIn(registry);
   return {
     beliefs: counter(
-      "dynamokv_peer_beliefs_total",
+      "dynamokv_peer_state_changes_total",
       "changes of what this node believes of a member",
       "peer",
       "reason",
@@ -86,7 +86,7 @@ export function membershipMetrics(registry: Registry) {
     ),
     timeouts: counter("dynamokv_peer_call_timeouts_total", "calls that were not answered in time", "peer"),
     refused: counter(
-      "dynamokv_peer_messages_refused_total",
+      "dynamokv_peer_messages_rejected_total",
       "messages that could not be read or were not allowed",
       "peer",
     ),
@@ -127,7 +127,7 @@ export const ringEvents: EventTable<RingEvent, ReturnType<typeof ringMetrics>> =
       message: `this node proposes epoch ${epoch}: ${changeName(step, changeId)}`,
     }),
   },
-  epoch_proposal_ended: {
+  epoch_proposal_finished: {
     count: ({ proposals, ballots }, { step, outcome, ballots: begun }) => {
       proposals.inc({ step, outcome });
       ballots.inc(begun);
@@ -144,7 +144,7 @@ export const ringEvents: EventTable<RingEvent, ReturnType<typeof ringMetrics>> =
       };
     },
   },
-  change_waited: {
+  ring_change_waiting: {
     log: ({ changeId, moved, total, partition, peerId, has, needs }) => ({
       level: "info",
       message:

@@ -32,7 +32,7 @@ type Readings<From> = Readonly<Record<string, readonly [help: string, read: (fro
 
 const GAUGES: Readings<GaugeParts> = {
   dynamokv_node_ready: ["1 while /readyz says ready", ({ status }) => Number(status.ready().ready)],
-  dynamokv_certificate_end_seconds: [
+  dynamokv_certificate_expiry_timestamp_seconds: [
     "when the certificate for clients ends, in seconds since 1970; 0 without one",
     ({ certificate }) => (certificate?.endsMs ?? 0) / 1_000,
   ],
@@ -57,17 +57,17 @@ const GAUGES: Readings<GaugeParts> = {
     "keys in partitions that this node does not own",
     ({ node }) => node.transfers.misplaced().keys ?? 0,
   ],
-  dynamokv_set_aside_bytes: [
-    "bytes in the set-aside-… directories when the process started",
+  dynamokv_quarantined_bytes: [
+    "bytes in the quarantine-… directories when the process started",
     ({ setAside }) => setAside.bytes,
   ],
   dynamokv_recovering: [
     "1 while this node does not have all data that its disk lost",
     ({ node }) => Number(node.recovery.isRecovering),
   ],
-  dynamokv_recovery_partitions_left: [
+  dynamokv_recovery_partitions_remaining: [
     "partitions that a recovering node has not yet compared with every co-owner",
-    ({ node }) => node.recovery.partitionsLeft() ?? 0,
+    ({ node }) => node.recovery.partitionsRemaining() ?? 0,
   ],
   dynamokv_handoff_hints_orphaned: [
     "hints for nodes that are not in the ring",
@@ -93,7 +93,7 @@ const GAUGES: Readings<GaugeParts> = {
     "bytes that wait to be sent to peers",
     ({ transport }) => transport.counters().peers.reduce((sum, { queuedBytes }) => sum + queuedBytes, 0),
   ],
-  dynamokv_peer_strangers: [
+  dynamokv_peer_unauthenticated_connections: [
     "connections to the peer port that are not authenticated yet",
     ({ transport }) => transport.counters().strangers,
   ],
@@ -109,19 +109,19 @@ const OF_STORAGE: Readings<ReturnType<Storage["stats"]>> = {
     ({ hintMarkers }) => hintMarkers,
   ],
   dynamokv_handoff_hints_bytes: [
-    "bytes in use in hints.db; at hint-bytes-max new hints are refused",
+    "bytes in use in hints.db; at max-hint-bytes new hints are refused",
     ({ hintBytesUsed }) => hintBytesUsed,
   ],
   dynamokv_storage_data_rows: ["keys in data.db, tombstones included", ({ dataRows }) => dataRows],
   dynamokv_storage_tombstones: ["deleted keys in data.db", ({ tombstones }) => tombstones],
   dynamokv_storage_hint_rows: ["keys in hints.db", ({ hintRows }) => hintRows],
   dynamokv_storage_data_bytes: ["size of data.db", ({ dataBytes }) => dataBytes],
-  dynamokv_storage_data_log_bytes: [
+  dynamokv_storage_data_wal_bytes: [
     "size of the write-ahead log of data.db",
     ({ dataLogBytes }) => dataLogBytes,
   ],
   dynamokv_storage_hint_bytes: ["size of hints.db", ({ hintBytes }) => hintBytes],
-  dynamokv_storage_hint_log_bytes: [
+  dynamokv_storage_hint_wal_bytes: [
     "size of the write-ahead log of hints.db",
     ({ hintLogBytes }) => hintLogBytes,
   ],
@@ -134,11 +134,11 @@ const OF_CLIENTS: Readings<ReturnType<Admission["load"]>> = {
     ({ requests }) => requests,
   ],
   dynamokv_http_requests_queued: [
-    "requests that wait because DYNAMOKV_REQUESTS_MAX are running",
+    "requests that wait because DYNAMOKV_MAX_REQUESTS are running",
     ({ queued }) => queued,
   ],
-  dynamokv_http_held_bytes: [
-    "bytes held for clients; at DYNAMOKV_HELD_BYTES_MAX more requests are refused",
+  dynamokv_http_inflight_bytes: [
+    "bytes held for clients; at DYNAMOKV_MAX_INFLIGHT_BYTES more requests are refused",
     ({ heldBytes }) => heldBytes,
   ],
 };
@@ -191,7 +191,7 @@ export function registerGauges(registry: Registry, parts: GaugeParts): void {
     { label: "code", read: () => transport.counters().handshakesFailed },
   );
   readings.gauges(
-    "dynamokv_antientropy_seconds_since_equal",
+    "dynamokv_anti_entropy_last_sync_age_seconds",
     "time since this node and the peer were last found equal",
     { label: "peer", read: () => sinceEqual(node) },
   );
@@ -202,7 +202,7 @@ export function registerGauges(registry: Registry, parts: GaugeParts): void {
 /** The verdict of `GET /admin/v1/cluster`, as far as this node can tell it. The alerts are made of it. */
 function registerFindings(registry: Registry, { cluster }: GaugeParts): void {
   new Gauge({
-    name: "dynamokv_finding",
+    name: "dynamokv_health_issue",
     help: "1 for each trouble that this node finds now, and each node that it is about",
     labelNames: ["code", "level", "node"],
     registers: [registry],
@@ -218,7 +218,7 @@ function registerFindings(registry: Registry, { cluster }: GaugeParts): void {
 function sinceEqual({ antiEntropy }: DynamoNode): (readonly [peer: string, seconds: number])[] {
   return antiEntropy
     .lastExchanges()
-    .flatMap(({ peer, equalAgoMs }) => (equalAgoMs === undefined ? [] : [[peer, equalAgoMs / 1_000]]));
+    .flatMap(({ peer, lastSyncAgeMs }) => (lastSyncAgeMs === undefined ? [] : [[peer, lastSyncAgeMs / 1_000]]));
 }
 
 const PEER_STATES = ["up", "slow", "down"] as const;

@@ -59,7 +59,7 @@ export class History {
       siblingsP99: list("siblingsP99"),
       waiting: list("waiting"),
       clockOffsetSeconds: list("clockOffsetSeconds"),
-      certificateDays: list("certificateDays"),
+      certificateDaysRemaining: list("certificateDaysRemaining"),
       freeBytes: list("freeBytes"),
     };
   }
@@ -75,7 +75,7 @@ export class History {
         "dynamokv_handoff_hints_pending",
         "dynamokv_storage_free_bytes",
         "dynamokv_clock_offset_seconds",
-        "dynamokv_certificate_end_seconds",
+        "dynamokv_certificate_expiry_timestamp_seconds",
       ].map((name) => this.#valuesOf(name)),
     );
     return {
@@ -138,7 +138,7 @@ function stepOf(before: readonly Reading[], to: Reading, wallMs: number): Step {
     waiting: to.waiting,
     freeBytes: to.freeBytes,
     clockOffsetSeconds: short(to.clockOffsetSeconds),
-    certificateDays: to.certificateEndMs === 0 ? null : short((to.certificateEndMs - wallMs) / DAY_MS),
+    certificateDaysRemaining: to.certificateEndMs === 0 ? null : short((to.certificateEndMs - wallMs) / DAY_MS),
   };
 }
 

@@ -13,7 +13,7 @@ import type { EventTable } from "./event-table.ts";
 
 /** The scrub, and exchanges on both sides: the node that began them and the one that served them. */
 export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof antiEntropyMetrics>> = {
-  antientropy_exchanged: {
+  anti_entropy_exchange_finished: {
     count: ({ exchanges, durations, records, bytes }, event) => {
       exchanges.inc({ outcome: event.outcome });
       durations.observe(event.durationMs / 1_000);
@@ -25,27 +25,27 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
     log: ({ outcome, peerId, reason, recordsPulled, recordsPushed }) => {
       if (outcome === "repaired")
         return {
-          event: "copies_repaired",
+          event: "replicas_repaired",
           level: "info",
           message: `copied ${counted(recordsPulled, "record")} from ${nodeName(peerId)} and ${recordsPushed} to it`,
           throttleBy: peerId,
         };
       if (outcome !== "failed") return undefined;
       return {
-        event: "copies_not_repaired",
+        event: "replica_repair_failed",
         level: "warn",
         message: `could not compare all copies with ${nodeName(peerId)}: ${reason}; will retry`,
         throttleBy: `${peerId} ${reason}`,
       };
     },
   },
-  antientropy_served: {
+  anti_entropy_request_served: {
     count: ({ questions, served }, { question, answer, bytes: length }) => {
       questions.inc({ question, answer });
       served.inc(length);
     },
   },
-  scrub_stepped: {
+  scrub_batch_finished: {
     count: ({ rows, corruptRows, leaves }, { rows: read, corrupt, leavesRebuilt }) => {
       rows.inc(read);
       corruptRows.inc({ result: "found" }, corrupt);
@@ -55,7 +55,7 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
       corrupt + leavesRebuilt === 0
         ? undefined
         : {
-            event: "scrub_found_damage",
+            event: "scrub_found_corruption",
             level: "error",
             message: `the scrub found ${counted(corrupt, "corrupt row")} and ${counted(leavesRebuilt, "wrong hash", "wrong hashes")}`,
             advice: "check the disk; the node repairs the rows from other owners",
@@ -88,8 +88,8 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
       throttleBy: peerId,
     }),
   },
-  corrupt_rows_not_repaired: {
-    count: ({ corruptRows }) => corruptRows.inc({ result: "not_answered" }),
+  corrupt_rows_repair_failed: {
+    count: ({ corruptRows }) => corruptRows.inc({ result: "no_response" }),
     log: ({ peerId, reason }) => ({
       level: "warn",
       message: `could not get good copies of corrupt rows from ${nodeName(peerId)}: ${reason}; will retry`,
@@ -117,43 +117,43 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
 export function antiEntropyMetrics(registry: Registry) {
   const counter = countersIn(registry);
   return {
-    exchanges: counter("dynamokv_antientropy_exchanges_total", "exchanges that this node began", "outcome"),
+    exchanges: counter("dynamokv_anti_entropy_exchanges_total", "exchanges that this node began", "outcome"),
     durations: histogram(registry, {
-      name: "dynamokv_antientropy_exchange_duration_seconds",
+      name: "dynamokv_anti_entropy_exchange_duration_seconds",
       help: "from the first question of an exchange to its end, with a pause of one second",
     }),
     records: counter(
-      "dynamokv_antientropy_records_total",
+      "dynamokv_anti_entropy_records_total",
       "records pulled and pushed by exchanges that this node began",
       "direction",
     ),
     bytes: counter(
-      "dynamokv_antientropy_bytes_total",
+      "dynamokv_anti_entropy_bytes_total",
       "bytes sent and received by exchanges that this node began",
       "direction",
     ),
     questions: counter(
-      "dynamokv_antientropy_served_total",
+      "dynamokv_anti_entropy_served_total",
       "questions in exchanges that peers began",
       "question",
       "answer",
     ),
-    served: counter("dynamokv_antientropy_served_bytes_total", "bytes of the answers to questions of peers"),
+    served: counter("dynamokv_anti_entropy_served_bytes_total", "bytes of the answers to questions of peers"),
     rows: counter(
-      "dynamokv_antientropy_scrub_rows_total",
+      "dynamokv_anti_entropy_scrub_rows_total",
       "rows that the scrub has read; it reads all in DYNAMOKV_SCRUB_INTERVAL_MS",
     ),
     failures: counter(
-      "dynamokv_antientropy_scrub_failures_total",
+      "dynamokv_anti_entropy_scrub_failures_total",
       "steps of the scrub that failed because of the disk",
     ),
     corruptRows: counter(
-      "dynamokv_antientropy_corrupt_rows_total",
+      "dynamokv_anti_entropy_corrupt_rows_total",
       "corrupt rows; above 0, suspect the disk",
       "result",
     ),
     leaves: counter(
-      "dynamokv_antientropy_leaves_rebuilt_total",
+      "dynamokv_anti_entropy_leaves_rebuilt_total",
       "wrong hashes in the tree that were computed again; above 0, suspect the disk",
     ),
   };
@@ -173,13 +173,13 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
       batches.observe(durationMs / 1_000);
     },
   },
-  orphans_sent: {
+  orphaned_hints_sent: {
     count: ({ orphans, batches }, { fates, durationMs }) => {
       for (const fate of fates) orphans.inc({ outcome: fate });
       batches.observe(durationMs / 1_000);
     },
   },
-  orphans_handed_over: {
+  orphaned_hints_delivered: {
     count: ({ rounds }) => rounds.inc({ outcome: "completed" }),
     log: ({ peerId, delivered }) => ({
       level: "info",
@@ -187,11 +187,11 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
       throttleBy: peerId,
     }),
   },
-  orphans_waiting: {
+  orphaned_hints_pending: {
     count: ({ rounds }) => rounds.inc({ outcome: "interrupted" }),
-    log: ({ peerId, waitsFor }) => ({
+    log: ({ peerId, waitingFor }) => ({
       level: "warn",
-      message: `hints for ${nodeName(peerId)} wait for ${waitsFor.map(nodeName).join(", ")}`,
+      message: `hints for ${nodeName(peerId)} wait for ${waitingFor.map(nodeName).join(", ")}`,
       advice:
         "all current owners must have these hints, and all that a ring change adds: start those nodes, or check their disks",
       throttleBy: peerId,
@@ -213,19 +213,19 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
       throttleBy: peerId,
     }),
   },
-  hints_refused: {
+  hints_rejected: {
     count: ({ refused }, { count }) => refused.inc(count),
     log: ({ count, hintBytes }) => ({
       level: "error",
       message: `refused ${counted(count, "hint")}: hints.db has reached its limit with ${hintBytes} bytes`,
       advice:
-        "start the absent nodes again; replace a node whose disk is lost (docs/how-to/operate-in-kubernetes.md, Hosts); or raise hint-bytes-max",
+        "start the absent nodes again; replace a node whose disk is lost (docs/how-to/operate-in-kubernetes.md, Hosts); or raise max-hint-bytes",
       throttleBy: "",
     }),
   },
   hint_received: { count: ({ received }, { peerId }) => received.inc({ peer: peerId }) },
   // Metrics have it as a hint whose outcome is "record_lost".
-  marker_dropped: {
+  hint_marker_dropped: {
     log: ({ peerId }) => ({
       level: "error",
       message: `lost a write that ${nodeName(peerId)} missed; anti-entropy will copy it from another owner`,
@@ -270,7 +270,7 @@ export function handoffMetrics(registry: Registry) {
       "deliveries to one owner: completed, or interrupted by the owner's silence or a disk",
       "outcome",
     ),
-    refused: counter("dynamokv_handoff_hints_refused_total", "hints refused because hints.db was full"),
+    refused: counter("dynamokv_handoff_hints_rejected_total", "hints refused because hints.db was full"),
     received: counter("dynamokv_handoff_received_total", "hints that this node received and stored", "peer"),
     lost: counter(
       "dynamokv_handoff_hints_lost_total",
@@ -286,25 +286,25 @@ export function handoffMetrics(registry: Registry) {
 
 /** The seal rounds that began here, and the rows that seal rounds removed or shortened here. */
 export const sealEvents: EventTable<SealEvent, ReturnType<typeof sealMetrics>> = {
-  seal_round_ended: {
+  tombstone_gc_round_finished: {
     count: ({ rounds }, { outcome }) => rounds.inc({ outcome }),
     log: ({ outcome, peerId, sealed }) => {
       if (outcome !== "sealed")
         return {
-          event: "deleted_keys_not_forgotten",
+          event: "tombstone_gc_skipped",
           level: "info",
           message: `tombstones are kept for now: ${WHY_NOT[outcome](peerId === "" ? "a node" : nodeName(peerId))}`,
           throttleBy: `${outcome} ${peerId}`,
         };
       if (sealed === 0) return undefined;
       return {
-        event: "deleted_keys_forgotten",
+        event: "tombstone_gc_completed",
         level: "info",
         message: `all nodes agreed to remove tombstones and idle vector entries of ${counted(sealed, "key")}`,
       };
     },
   },
-  rows_sealed: {
+  tombstones_purged: {
     count: ({ rows }, { dropped, pruned }) => {
       rows.inc({ result: "dropped" }, dropped);
       rows.inc({ result: "pruned" }, pruned);
@@ -315,8 +315,8 @@ export const sealEvents: EventTable<SealEvent, ReturnType<typeof sealMetrics>> =
 export function sealMetrics(registry: Registry) {
   const counter = countersIn(registry);
   return {
-    rounds: counter("dynamokv_seal_rounds_total", "seal rounds that this node began", "outcome"),
-    rows: counter("dynamokv_seal_rows_total", "rows of this node that seal rounds changed", "result"),
+    rounds: counter("dynamokv_tombstone_gc_rounds_total", "seal rounds that this node began", "outcome"),
+    rows: counter("dynamokv_tombstone_gc_rows_total", "rows of this node that seal rounds changed", "result"),
   };
 }
 
@@ -324,7 +324,7 @@ const WHY_NOT: Readonly<Record<Exclude<SealOutcome, "sealed">, (node: string) =>
   changing: () => "the ring is changing",
   silent: (node) => `${node} does not answer`,
   declined: (node) => `${node} cannot take part`,
-  other_ring: (node) => `${node} has another ring`,
+  ring_mismatch: (node) => `${node} has another ring`,
   recovering: (node) => `${node} is recovering lost data`,
   malformed: (node) => `the answer of ${node} cannot be read`,
   unsteady: (node) => `${node} was blocked or restarted`,
@@ -344,7 +344,7 @@ export const transferEvents: EventTable<TransferEvent, ReturnType<typeof transfe
     log: ({ peerId, outcome, reason, partitions, equal, recordsPulled }) =>
       outcome === "failed" || outcome === "postponed"
         ? {
-            event: "transfer_not_complete",
+            event: "transfer_incomplete",
             level: outcome === "failed" ? "warn" : "info",
             message: `could not get all copies from ${nodeName(peerId)}: ${reason}; will retry, also with others`,
             throttleBy: `${peerId} ${reason}`,
@@ -355,16 +355,16 @@ export const transferEvents: EventTable<TransferEvent, ReturnType<typeof transfe
             throttleBy: peerId,
           },
   },
-  misplaced_handed_over: {
+  misplaced_handoff_completed: {
     count: ({ dropped }, { rowsDropped }) => dropped.inc(rowsDropped),
-    log: ({ partitions, rowsDropped, waitsFor }) => {
-      if (waitsFor.length > 0)
+    log: ({ partitions, rowsDropped, waitingFor }) => {
+      if (waitingFor.length > 0)
         return {
-          event: "misplaced_waiting",
+          event: "misplaced_handoff_pending",
           level: "info",
-          message: `this node keeps copies of ${counted(partitions, "partition")} for ${waitsFor.map(nodeName).join(", ")}`,
+          message: `this node keeps copies of ${counted(partitions, "partition")} for ${waitingFor.map(nodeName).join(", ")}`,
           advice: "start these nodes: the copies stay here until all owners have them",
-          throttleBy: waitsFor.join(),
+          throttleBy: waitingFor.join(),
         };
       if (rowsDropped === 0) return undefined;
       return {
@@ -374,7 +374,7 @@ export const transferEvents: EventTable<TransferEvent, ReturnType<typeof transfe
       };
     },
   },
-  misplaced_not_taken: {
+  misplaced_handoff_failed: {
     count: ({ notTaken }) => notTaken.inc(),
     log: ({ peerId, reason }) => ({
       level: "warn",
@@ -383,7 +383,7 @@ export const transferEvents: EventTable<TransferEvent, ReturnType<typeof transfe
     }),
   },
   // A gauge shows the copies after the node's next start.
-  copies_given_up: {
+  data_abandoned: {
     log: ({ keys }) => ({
       level: "error",
       message: `this node left the ring and was away for too long; it moves its copies of ${counted(keys, "key")} aside`,
@@ -419,7 +419,7 @@ export function transferMetrics(registry: Registry) {
       "misplaced rows that were removed, because all owners have them",
     ),
     notTaken: counter(
-      "dynamokv_misplaced_not_taken_total",
+      "dynamokv_misplaced_handoff_failures_total",
       "times that an owner did not take misplaced rows; the log says why",
     ),
   };

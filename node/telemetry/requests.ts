@@ -22,16 +22,16 @@ export const requestEvents: EventTable<RequestEvent, ReturnType<typeof requestMe
       if (outcome === "ok") siblings.observe(found);
     },
   },
-  page_finished: {
+  scan_page_finished: {
     count: ({ requests, durations, listed }, { outcome, durationMs, records }) => {
       requests.inc({ operation: "scan", outcome });
       durations.observe({ operation: "scan" }, durationMs / 1_000);
       listed.inc({ result: "shown" }, records);
     },
   },
-  listed_record_read: { count: ({ listed }) => listed.inc({ result: "read_again" }) },
+  scan_record_reread: { count: ({ listed }) => listed.inc({ result: "reread" }) },
   request_forwarded: { count: ({ forwards }, { peerId }) => forwards.inc({ peer: peerId }) },
-  request_handed_on: {
+  request_failed_over: {
     count: ({ handOns }, { peerId }) => handOns.inc({ peer: peerId }),
     log: ({ peerId }) => ({
       level: "warn",
@@ -39,9 +39,9 @@ export const requestEvents: EventTable<RequestEvent, ReturnType<typeof requestMe
       throttleBy: peerId,
     }),
   },
-  stale_plan_refused: { count: ({ stalePlans }, { peerId }) => stalePlans.inc({ peer: peerId }) },
-  request_replanned: { count: ({ replans }) => replans.inc() },
-  owner_missed: {
+  stale_epoch_rejected: { count: ({ stalePlans }, { peerId }) => stalePlans.inc({ peer: peerId }) },
+  stale_ring_retried: { count: ({ replans }) => replans.inc() },
+  write_missed: {
     count: ({ missed }, { peerId, outcome }) => missed.inc({ owner: peerId, outcome }),
     log: ({ peerId, outcome }) =>
       outcome === "marked"
@@ -52,7 +52,7 @@ export const requestEvents: EventTable<RequestEvent, ReturnType<typeof requestMe
             throttleBy: `${peerId} ${outcome}`,
           },
   },
-  stand_in_used: {
+  fallback_used: {
     count: ({ standIns }, { peerId }) => standIns.inc({ owner: peerId }),
     log: ({ peerId, standInId }) => ({
       level: "warn",
@@ -72,7 +72,7 @@ export const requestEvents: EventTable<RequestEvent, ReturnType<typeof requestMe
   },
 };
 
-const LISTED = "records in pages of scans; read_again: the owners listed different ones";
+const LISTED = "records in pages of scans; reread: the owners listed different ones";
 
 export function requestMetrics(registry: Registry) {
   const counter = countersIn(registry);
@@ -100,27 +100,27 @@ export function requestMetrics(registry: Registry) {
       "peer",
     ),
     handOns: counter(
-      "dynamokv_coordinator_hand_ons_total",
+      "dynamokv_coordinator_failovers_total",
       "requests also passed to the next node, because this peer did not answer",
       "peer",
     ),
     stalePlans: counter(
-      "dynamokv_ring_stale_plans_total",
+      "dynamokv_ring_stale_epoch_requests_total",
       "requests of this peer that were refused, because its ring was too old",
       "peer",
     ),
     replans: counter(
-      "dynamokv_coordinator_replans_total",
+      "dynamokv_coordinator_stale_ring_retries_total",
       "requests that began again, because a replica had a later ring",
     ),
     missed: counter(
-      "dynamokv_coordinator_missed_owners_total",
+      "dynamokv_coordinator_missed_writes_total",
       "writes that this owner missed and no stand-in took",
       "owner",
       "outcome",
     ),
     standIns: counter(
-      "dynamokv_coordinator_stand_ins_total",
+      "dynamokv_coordinator_fallback_writes_total",
       "copies that a stand-in stored for this owner; the stand-in may be this node",
       "owner",
     ),
@@ -153,7 +153,7 @@ export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info
     "code",
   );
   const connections = counter(
-    "dynamokv_http_connections_refused_total",
+    "dynamokv_http_connections_rejected_total",
     "connections that the node closed, on both ports",
     "code",
   );
@@ -171,7 +171,7 @@ export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info
       if (level !== "debug" || !requestId) return;
       const end = status === 0 ? "was given up" : `got ${status}`;
       const message = `${method} ${requestId} ${end} after ${Math.round(durationMs)} ms`;
-      log({ level, event: "request_ended", message, requestId, method, status, durationMs });
+      log({ level, event: "request_finished", message, requestId, method, status, durationMs });
     },
     shed: (reason) => shed.inc({ reason }),
     letInAnonymously: () => anonymous.inc(),
@@ -224,7 +224,7 @@ export function redisEvents(registry: Registry, log: Log, asks: UnservedAsks): R
     "command",
   );
   const refused = counter(
-    "dynamokv_redis_connections_refused_total",
+    "dynamokv_redis_connections_rejected_total",
     "connections of Redis clients that the node closed",
     "code",
   );
@@ -254,7 +254,7 @@ export function redisEvents(registry: Registry, log: Log, asks: UnservedAsks): R
 
 /** What becomes of the access document on this node. The HTTP servers count the requests that it refuses. */
 export const accessEvents: EventTable<AccessEvent, undefined> = {
-  access_changed: {
+  acl_changed: {
     log: ({ version, anonymous, users }) => ({
       level: "info",
       message:
@@ -262,7 +262,7 @@ export const accessEvents: EventTable<AccessEvent, undefined> = {
         `and requests without credentials may ${MAY[anonymous] ?? anonymous}`,
     }),
   },
-  access_unusable: {
+  acl_invalid: {
     log: ({ reason }) => ({
       level: "error",
       message: `this node lets no client in, because its access document is unusable: ${reason}`,
@@ -270,7 +270,7 @@ export const accessEvents: EventTable<AccessEvent, undefined> = {
         "it takes the document from the other nodes; if none has one, write it again with `dynamokv user`",
     }),
   },
-  access_not_stored: {
+  acl_save_failed: {
     log: ({ reason }) => ({
       level: "error",
       message: `this node cannot store the access document. After a restart, an earlier one counts until it meets another node: ${reason}`,

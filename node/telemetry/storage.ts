@@ -9,7 +9,7 @@ const LOSSES: Readonly<Record<LossReason, string>> = {
   new_database: "data.db is new or has lost its identity, but this node was a member before",
   replaced_database: "data.db is not the file that acknowledged earlier writes",
   rolled_back: "data.db lost acknowledged writes",
-  lost_ring: "ring.json is missing, but this node is a member",
+  ring_state_lost: "ring.json is missing, but this node is a member",
   restarted: "this process continues the recovery of an earlier one",
 };
 
@@ -63,7 +63,7 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
   recovery_finished: {
     log: () => ({ level: "info", message: "this node has all its data again" }),
   },
-  copies_obsolete: {
+  stale_data_detected: {
     count: ({ recoveries }) => recoveries.inc({ reason: "obsolete" }),
     log: ({ databases, reached, passed }) => ({
       level: "error",
@@ -90,24 +90,24 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
         "check the disk; the node recovers from the other replicas, and dynamokv doctor reports if it cannot",
     }),
   },
-  obsolete_copies_kept: {
+  stale_data_accepted: {
     log: ({ databases }) => ({
       level: "warn",
       message: `${filesOf(databases)} count again, as asked; keys that were deleted since may be back`,
     }),
   },
-  acknowledgements_unreadable: {
+  ack_log_unreadable: {
     log: () => ({
       level: "warn",
-      message: "acknowledgements.json is corrupt and is ignored",
+      message: "ack-log.json is corrupt and is ignored",
       advice: "check the disk; the file is rebuilt as the other nodes respond",
     }),
   },
-  acknowledgements_not_saved: {
+  ack_log_save_failed: {
     count: ({ notSaved }) => notSaved.inc(),
     log: ({ message }) => ({
       level: "warn",
-      message: `could not write acknowledgements.json: ${message}; will retry every second`,
+      message: `could not write ack-log.json: ${message}; will retry every second`,
       throttleBy: "",
     }),
   },
@@ -148,7 +148,7 @@ export function storageMetrics(registry: Registry) {
     recoveries: counter("dynamokv_recoveries_total", "losses of data that were found", "reason"),
     notSaved: counter(
       "dynamokv_recovery_save_failures_total",
-      "failed writes of acknowledgements.json; see the log",
+      "failed writes of ack-log.json; see the log",
     ),
   };
 }

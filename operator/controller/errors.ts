@@ -42,13 +42,13 @@ export function clusterKey({ metadata }: DynamoCluster): string {
 
 /** Codes of node/core/reconfig, and of nodes that could not decide. */
 const PASSING: ReadonlySet<string> = new Set([
-  "change_under_way",
+  "change_in_progress",
   "already_member",
   "unknown_node",
   "no_change",
-  "other_change",
-  "wrong_phase",
-  "epoch_passed",
+  "change_id_mismatch",
+  "invalid_phase",
+  "stale_epoch",
   "overtaken",
   "not_joinable",
   "undecided",

@@ -57,7 +57,7 @@ export async function startHealthServer(port: number, sources: HealthSources): P
 export function metricsOf(sources: HealthSources): Registry {
   const registry = createRegistry(sources.logLinesDropped);
   const readings = new MetricReadings(registry);
-  readings.gauge("dynamokv_operator_leading", "1 while this operator leads", () => Number(sources.leading()));
+  readings.gauge("dynamokv_operator_is_leader", "1 while this operator leads", () => Number(sources.leading()));
   readings.gauge(
     "dynamokv_operator_clusters",
     "DynamoClusters that it looks after",

@@ -93,7 +93,7 @@ export function nameTaken({ kind, metadata }: KubernetesObject, cluster: DynamoC
   // say so.
   const isOurs = `kubectl -n ${namespace} label ${kind} ${metadata?.name} ${labels.join(" ")}`;
   return new ReconcileFailure(
-    "NameTaken",
+    "NameConflict",
     `${kind} ${metadata?.name} exists and belongs to ${whose}, but this cluster needs the name. Nothing is changed. ` +
       `Create the cluster under another name than ${name}. If the ${kind} was made for this cluster, run \`${isOurs}\``,
   );

@@ -158,7 +158,7 @@ export class Reconciler {
     const step = nextStep(observed);
     const failure = await this.#take(step, observed, access);
     if (failure === undefined) return { step, failure };
-    if (step.kind !== "grow_claim") return outcomeOf(failure, observed);
+    if (step.kind !== "expand_claim") return outcomeOf(failure, observed);
     // Some storage classes cannot grow volumes. That must not hold up the other steps.
     const { step: other, failure: another } = await this.#takeNext(
       { ...observed, isGrowthRefused: true },
@@ -176,7 +176,7 @@ export class Reconciler {
       const { kind, message } = step;
       if (kind !== "none" && kind !== "wait") {
         const cluster = clusterKey(observed.cluster);
-        this.#parts.log({ level: "info", event: "step_taken", message, cluster, step: kind });
+        this.#parts.log({ level: "info", event: "step_executed", message, cluster, step: kind });
       }
       return undefined;
     } catch (error) {
@@ -323,8 +323,8 @@ function againAfterMs(step: Step, { reports, users }: ObservedState): number {
     : AT_REST_MS;
 }
 
-function timestamp(agoMs: number): string {
-  return `${new Date(Date.now() - agoMs).toISOString().slice(0, 19)}Z`;
+function timestamp(ageMs: number): string {
+  return `${new Date(Date.now() - ageMs).toISOString().slice(0, 19)}Z`;
 }
 
 function asError(error: unknown): Error {

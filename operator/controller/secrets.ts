@@ -170,7 +170,7 @@ class KeptSecret<Value> {
     if (isOthers && !isOwn(known.secret, cluster))
       throw nameTaken({ ...known.secret, kind: "Secret" }, cluster);
     const message = `Secret ${this.#kind.nameOf(cluster)} cannot be used. Restore the old Secret. It needs ${needs}`;
-    throw new ReconcileFailure("SecretUnusable", message);
+    throw new ReconcileFailure("SecretInvalid", message);
   }
 
   /** What was read last. */
@@ -201,7 +201,7 @@ class KeptSecret<Value> {
       const owner = secret.metadata?.ownerReferences?.find(({ kind }) => kind === KIND);
       if (owner !== undefined && owner.uid !== cluster.metadata.uid) {
         throw new ReconcileFailure(
-          "SecretGoing",
+          "SecretTerminating",
           `Secret ${name.name} still belongs to a deleted cluster of the same name. A new one is created when it is gone`,
         );
       }
@@ -236,7 +236,7 @@ class KeptSecret<Value> {
     const staying = left.find((object) => !isGoing(object, cluster));
     if (staying === undefined) {
       throw new ReconcileFailure(
-        "SecretGoing",
+        "SecretTerminating",
         `a deleted cluster of the same name is not gone yet. Secret ${name} is created when ${left[0]!.metadata?.name} is gone`,
       );
     }

@@ -38,8 +38,8 @@ export class StepTaker {
       case "none":
       case "wait":
         return undefined;
-      case "form_ring":
-        return nodeAt(step.via).formRing({
+      case "bootstrap_ring":
+        return nodeAt(step.via).bootstrapRing({
           clusterId: step.clusterId,
           members: step.members,
           partitions: cluster.spec.partitions,
@@ -72,7 +72,7 @@ export class StepTaker {
         });
       case "scale_stateful_set":
         return this.#scale(step, cluster);
-      case "grow_claim": {
+      case "expand_claim": {
         const patch = { spec: { resources: { requests: { storage: step.size } } } };
         return this.#client.mergePatch(RESOURCES.claims, nameIn(cluster, step.claim), patch);
       }

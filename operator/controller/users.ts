@@ -1,6 +1,6 @@
 import { createHash, randomBytes } from "node:crypto";
 import type { KubernetesObject, V1Secret } from "@kubernetes/client-node";
-import type { AccessStamp } from "../../common/api/auth.ts";
+import type { AccessVersion } from "../../common/api/auth.ts";
 import { PASSWORD_LENGTH_MIN } from "../../common/api/credentials.ts";
 import { CA_FIELD } from "../../common/api/deployment.ts";
 import type { Log } from "../../common/log.ts";
@@ -70,7 +70,7 @@ export class ClusterAccess {
     this.#passwords.delete(key);
     this.#documents.forget(key);
     const message = `there is no DynamoCluster ${key}. Create it, or make another DynamoUser`;
-    for (const user of this.#askedFor(key)) await this.#report(user, { reason: "ClusterMissing", message });
+    for (const user of this.#askedFor(key)) await this.#report(user, { reason: "ClusterNotFound", message });
   }
 
   async #keep(observed: ObservedState, access: NodeAccess): Promise<UsersState> {
@@ -112,7 +112,7 @@ export class ClusterAccess {
     const reason = error instanceof Error ? error.message : String(error);
     this.#parts.log({
       level: "warn",
-      event: "user_status_not_written",
+      event: "user_status_update_failed",
       message: `the DynamoUser ${metadata?.namespace}/${metadata?.name} is refused, and its status cannot say so: ${reason}`,
       throttleBy: "",
     });
@@ -169,17 +169,17 @@ function formerAuthority({ secret: { namespace, name }, owner }: ClusterUser): U
   const remove = `kubectl -n ${namespace} delete secret ${name}`;
   const tell = `kubectl -n ${namespace} annotate ${owner.kind} ${owner.name} ${ROTATE_ANNOTATION}="$(date)" --overwrite`;
   const message = `the cluster has another authority than Secret ${name}, so applications do not trust it. Run \`${remove} && ${tell}\`. Then restart them`;
-  return { reason: "AuthorityChanged", message };
+  return { reason: "CAChanged", message };
 }
 
 function refusalOfRedis(key: string): UserOutcome {
   const message = `the cluster ${key} does not serve Redis clients. Its owner can set spec.redis.enabled`;
-  return { reason: "RedisClosed", message };
+  return { reason: "RedisDisabled", message };
 }
 
 function refusalOfNamespace(key: string): UserOutcome {
   const message = `the cluster ${key} takes no users of this namespace. Its owner can add the namespace to spec.access.namespaces`;
-  return { reason: "NamespaceRefused", message };
+  return { reason: "NamespaceNotAllowed", message };
 }
 
 const DAY_MS = 24 * 60 * 60 * 1_000;
@@ -191,7 +191,7 @@ const DAY_MS = 24 * 60 * 60 * 1_000;
 class AccessDocuments {
   readonly #nodes: NodeInquiry;
   /** By cluster: what was wanted when the document was last looked at, and what the nodes call it. */
-  readonly #kept = new Map<string, { readonly wanted: string; readonly stamp: AccessStamp }>();
+  readonly #kept = new Map<string, { readonly wanted: string; readonly stamp: AccessVersion }>();
   /** By cluster. After each failure the next node is asked: one full disk must not keep a removed user in. */
   readonly #failures = new Map<string, number>();
 
@@ -247,7 +247,7 @@ function laterFirst(a: AnsweredReport, b: AnsweredReport): number {
   return other.version - one.version || (one.hash < other.hash ? 1 : -1);
 }
 
-function isSame(one: AccessStamp, other: AccessStamp): boolean {
+function isSame(one: AccessVersion, other: AccessVersion): boolean {
   return one.version === other.version && one.hash === other.hash;
 }
 
@@ -261,7 +261,7 @@ export type HeldPassword =
   /** There is no Secret yet. It will have this password. */
   | { readonly kind: "drawn"; readonly sha256: string; readonly password: string }
   /** The Secret cannot be used. `message` says why, and what to do. */
-  | { readonly kind: "refused"; readonly reason: "NameTaken" | "Failed"; readonly message: string };
+  | { readonly kind: "refused"; readonly reason: "NameConflict" | "Failed"; readonly message: string };
 
 interface Seen {
   readonly held: HeldPassword;
@@ -344,7 +344,7 @@ class UserPasswords {
     if (labels?.[USER_LABEL] !== user.label) {
       const isOurs = `kubectl -n ${namespace} label secret ${name} ${USER_LABEL}=${user.label}`;
       const message = `Secret ${name} exists and belongs to something else. Use another name. If it has a password for this user, run \`${isOurs}\``;
-      return { kind: "refused", reason: "NameTaken", message };
+      return { kind: "refused", reason: "NameConflict", message };
     }
     // It belongs to a deleted object of the same name, and is deleted with it soon.
     if (ownerReferences.some(({ kind, uid }) => kind === user.owner.kind && uid !== user.owner.uid))

@@ -117,14 +117,14 @@ export function latestRing(nodes: readonly NodeView[]): AdminRing | undefined {
   return rings.toSorted((a, b) => compareRings(b, a))[0];
 }
 
-/** Whether this DynamoCluster has ever had a ring. The condition `RingFormed` never returns to False. */
+/** Whether this DynamoCluster has ever had a ring. The condition `Bootstrapped` never returns to False. */
 export function wasFormed(observed: ObservedState): boolean {
   return formedSince(observed) !== undefined;
 }
 
 /** When the operator first saw a ring, in the time format of conditions. Undefined if it never has. */
 export function formedSince({ cluster }: ObservedState): string | undefined {
-  return cluster.status?.conditions?.find(({ type, status }) => type === "RingFormed" && status === "True")
+  return cluster.status?.conditions?.find(({ type, status }) => type === "Bootstrapped" && status === "True")
     ?.lastTransitionTime;
 }
 

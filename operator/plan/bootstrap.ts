@@ -98,14 +98,14 @@ function formFirstRing(cluster: DynamoCluster, nodes: readonly NodeView[]): Step
     return { kind: "wait", reason: "WaitingForNodes", message, afterMs: 500 };
   }
   return {
-    kind: "form_ring",
+    kind: "bootstrap_ring",
     via: proposer.pod,
     members: ids,
     clusterId: clusterIdOf(cluster),
-    reason: "FormingRing",
+    reason: "BootstrappingRing",
     message: `${ids.length} nodes form the first ring`,
     operation: { type: "Formation", node: proposer.pod },
-    event: { type: "Normal", reason: "RingFormed" },
+    event: { type: "Normal", reason: "Bootstrapped" },
   };
 }
 
@@ -216,9 +216,9 @@ export function bucketStep({ cluster }: ObservedState, nodes: readonly NodeView[
     via: able[0]!.pod,
     epoch: ring.epoch,
     buckets,
-    reason: "SettingBuckets",
+    reason: "ConfiguringBuckets",
     message: "the ring gets the bucket settings of the spec",
-    event: { type: "Normal", reason: "BucketsSet" },
+    event: { type: "Normal", reason: "BucketsConfigured" },
   };
 }
 

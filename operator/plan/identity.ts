@@ -48,10 +48,10 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
         kind: "adopt_identity",
         pod,
         id: lost,
-        reason: "NodeReturning",
+        reason: "NodeRejoining",
         message: `${pod} came back with an empty volume. It becomes member ${lost} again, and the others fill it`,
         operation: { type: "Return", node: pod },
-        event: { type: "Warning", reason: "NodeReturned" },
+        event: { type: "Warning", reason: "NodeRejoined" },
       };
     }
     const silentToo = silent.filter((id) => id !== lost);

@@ -59,7 +59,7 @@ export function nextStep(observed: ObservedState): Step {
  */
 function changingStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const resizing = sizeStep(observed, nodes);
-  if (resizing !== undefined && resizing.reason !== "WaitingForHandover") return resizing;
+  if (resizing !== undefined && resizing.reason !== "Decommissioning") return resizing;
   const rollout = rolloutStep(observed, nodes);
   return rollout?.kind === "restart_pod" ? rollout : (resizing ?? rollout);
 }

@@ -95,7 +95,7 @@ export function scaled({ metadata }: V1StatefulSet, from: number, to: number): S
     uid: uid!,
     resourceVersion: resourceVersion ?? "",
     to,
-    reason: "SizeChanging",
+    reason: "ScalingInProgress",
     message: `StatefulSet ${name} goes from ${from} to ${to} pods`,
     operation: { type, phase: "pods", message: `${name}: ${to} pods` },
     event: { type: "Normal", reason: "PodsScaled" },
@@ -110,7 +110,7 @@ export function marked({ metadata }: V1PersistentVolumeClaim, node: string): Ste
     claim: name!,
     uid: uid!,
     node,
-    reason: "SizeChanging",
+    reason: "ScalingInProgress",
     message: `claim ${name} is no longer needed: its node has no data that others lack`,
     operation: { type: "ScaleDown", phase: "volume", message: name! },
   };

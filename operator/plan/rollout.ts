@@ -148,7 +148,7 @@ function unequalTo(leaving: NodeView, nodes: readonly NodeView[]): string | unde
 function isComparedSince(node: NodeView, older: NodeView): boolean {
   if (node.report!.status.antiEntropy.lastExchange[idOf(older)]?.outcome === "equal") return true;
   const exchange = older.report!.status.antiEntropy.lastExchange[idOf(node)];
-  return exchange !== undefined && exchange.outcome !== "failed" && exchange.agoMs < uptimeOf(node) * 1_000;
+  return exchange !== undefined && exchange.outcome !== "failed" && exchange.ageMs < uptimeOf(node) * 1_000;
 }
 
 function uptimeOf({ report }: NodeView): number {

@@ -68,7 +68,7 @@ export function restoringStep(observed: ObservedState, nodes: readonly NodeView[
 
 /** Why the size cannot be reached until a person does something. */
 export interface SizeObstacle {
-  readonly reason: "NoRoom" | "ClaimRetained" | "NodeLeft";
+  readonly reason: "InsufficientCapacity" | "ClaimRetained" | "NodeLeft";
   readonly message: string;
 }
 
@@ -117,10 +117,10 @@ function cancelled(observed: ObservedState, placed: readonly Placed[], ring: Adm
     kind: "cancel_change",
     changeId,
     via: via.node.pod,
-    reason: "SizeChanging",
+    reason: "ScalingInProgress",
     message: `ring change ${changeId} is cancelled: ${why}`,
     operation: { type: "Cancel", message: why, phase: "cancel" },
-    event: { type: "Normal", reason: "SizeChangeCancelled" },
+    event: { type: "Normal", reason: "ScalingCanceled" },
   };
 }
 
@@ -149,7 +149,7 @@ function changeUnderWay(placed: readonly Placed[], { change, members }: AdminRin
     .flatMap(({ node }) => node.report?.progress ?? [])
     .find((each) => each.changeId === changeId);
   const far = progress === undefined ? "" : `: ${progress.moved} of ${progress.total} copies are complete`;
-  const waits = progress === undefined || progress.waitsFor === "" ? "" : `; ${progress.waitsFor}`;
+  const waits = progress === undefined || progress.waitingFor === "" ? "" : `; ${progress.waitingFor}`;
   const message = `ring change ${changeId} is in phase ${phase}${far}${waits}`;
   const changing = members.find(({ state }) => state !== "active")?.id;
   const pod = placed.find(({ id }) => id === changing)?.node.pod;
@@ -227,7 +227,7 @@ function handover(placed: readonly Placed[], { departed }: AdminRing): Step | un
 
 function handingOver(message: string): Step {
   const operation = { type: "ScaleDown", phase: "handover", message };
-  return { kind: "wait", afterMs: 1_000, reason: "WaitingForHandover", message, operation };
+  return { kind: "wait", afterMs: 1_000, reason: "Decommissioning", message, operation };
 }
 
 /** Removes the pods with the highest ordinals, as long as each has handed everything over. */
@@ -280,7 +280,7 @@ function unusedClaims(
       claim: name!,
       uid: uid!,
       resourceVersion: resourceVersion!,
-      reason: "SizeChanging",
+      reason: "ScalingInProgress",
       message: `claim ${name} is deleted, because ${why}`,
       operation: { type: "ScaleDown", phase: "volume", message: name! },
       event: { type: "Normal", reason: "VolumeDeleted" },
@@ -303,10 +303,10 @@ function beginning(observed: ObservedState, placed: readonly Placed[], ring: Adm
     kind: "begin_change",
     changeId,
     ...change,
-    reason: "SizeChanging",
+    reason: "ScalingInProgress",
     message: `${type === "join" ? "joining" : "leaving"} the ring: ${pods.join(", ")} (${changeId})`,
     operation: { type: operationOf(type), node: pods[0]!, phase: "begin" },
-    event: { type: "Normal", reason: "SizeChangeStarted" },
+    event: { type: "Normal", reason: "ScalingStarted" },
   };
 }
 
@@ -358,7 +358,7 @@ function noRoom(
 ): SizeObstacle | undefined {
   if (preview === undefined || sizeChange(placed, ring)?.type !== "leave") return undefined;
   const message = roomObstacle(placed, preview);
-  return message === undefined ? undefined : { reason: "NoRoom", message };
+  return message === undefined ? undefined : { reason: "InsufficientCapacity", message };
 }
 
 /**

@@ -29,14 +29,14 @@ export type StepReason =
   | "WaitingForNodes"
   | "WaitingForConvergence"
   | "WaitingForRingChange"
-  | "WaitingForHandover"
-  | "FormingRing"
-  | "NodeReturning"
+  | "Decommissioning"
+  | "BootstrappingRing"
+  | "NodeRejoining"
   | "RollingUpdate"
   | "VolumeResizing"
   | "VolumeReplacing"
-  | "SizeChanging"
-  | "SettingBuckets"
+  | "ScalingInProgress"
+  | "ConfiguringBuckets"
   | "Restoring"
   | "RestoreFailed";
 
@@ -48,16 +48,16 @@ export interface StepEvent {
 }
 
 export type StepEventReason =
-  | "RingFormed"
-  | "NodeReturned"
+  | "Bootstrapped"
+  | "NodeRejoined"
   | "NodeRestarted"
   | "VolumeResizing"
   | "VolumeReplaced"
   | "VolumeDeleted"
-  | "SizeChangeStarted"
-  | "SizeChangeCancelled"
+  | "ScalingStarted"
+  | "ScalingCanceled"
   | "PodsScaled"
-  | "BucketsSet"
+  | "BucketsConfigured"
   | "RestoreStarted"
   | "ClientsAdmitted";
 
@@ -69,7 +69,7 @@ export type StepAction =
   | { readonly kind: "wait"; readonly afterMs: number }
   /** Asks one node to propose the first ring. */
   | {
-      readonly kind: "form_ring";
+      readonly kind: "bootstrap_ring";
       readonly via: string;
       readonly members: readonly string[];
       readonly clusterId: string;
@@ -85,7 +85,7 @@ export type StepAction =
       readonly how: "evict" | "delete";
     }
   /** Asks for a larger volume. */
-  | { readonly kind: "grow_claim"; readonly claim: string; readonly size: string }
+  | { readonly kind: "expand_claim"; readonly claim: string; readonly size: string }
   /** Deletes a StatefulSet but not its pods, because its claim template cannot be changed in place. */
   | { readonly kind: "replace_stateful_set"; readonly name: string; readonly uid: string }
   /** Asks a member for a ring change, on exactly the ring that was observed. */

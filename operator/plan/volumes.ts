@@ -36,7 +36,7 @@ export function volumeStep(observed: ObservedState): Step | undefined {
     const isTooLittle = bytesOf(asked) < bytesOf(wanted);
     if (!isTooLittle && !isTakenBack(claim, wanted)) continue;
     return {
-      kind: "grow_claim",
+      kind: "expand_claim",
       claim: name,
       size: wanted,
       ...RESIZING,

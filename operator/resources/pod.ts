@@ -194,7 +194,7 @@ function environment(cluster: DynamoCluster, zone: string): V1EnvVar[] {
     { name: ENV.dataDir, value: CONTAINER_DATA_DIRECTORY },
     { name: ENV.clusterSecretFile, value: CONTAINER_SECRET_FILE },
     { name: ENV.clientListen, value: `[::]:${TLS_CLIENT_PORT}` },
-    ...(spec.access.plaintext ? [{ name: ENV.plainClientListen, value: `[::]:${CLIENT_PORT}` }] : []),
+    ...(spec.access.plaintext ? [{ name: ENV.plaintextClientListen, value: `[::]:${CLIENT_PORT}` }] : []),
     ...redisDoor(cluster),
     { name: ENV.adminListen, value: `[::]:${TLS_ADMIN_PORT}` },
     { name: ENV.probeListen, value: `[::]:${ADMIN_PORT}` },
@@ -240,7 +240,7 @@ function certificates(cluster: DynamoCluster): V1EnvVar[] {
   const own = services.flatMap((service) => domains.map((domain) => service + domain));
   const file = (name: string): string => `${CONTAINER_SECRET_DIRECTORY}/${name}`;
   return [
-    { name: ENV.tlsAuthorityFile, value: file(AUTHORITY_FIELD) },
+    { name: ENV.tlsIssuerFile, value: file(AUTHORITY_FIELD) },
     { name: ENV.tlsNames, value: [...own, ...names].join(",") },
     ...(tlsSecret === undefined
       ? []

@@ -1,5 +1,5 @@
 import type { V1OwnerReference, V1Secret } from "@kubernetes/client-node";
-import type { AccessRules, AccessUser, BucketRights } from "../../common/api/auth.ts";
+import type { AccessRules, AccessUser, BucketPermissions } from "../../common/api/auth.ts";
 import { CA_FIELD, REDIS_PORT, TLS_CLIENT_PORT } from "../../common/api/deployment.ts";
 import { BUCKET_BYTES_MAX } from "../../common/api/http.ts";
 import { CLUSTER_LABEL, ROTATE_ANNOTATION, USER_LABEL } from "../api/v1alpha1/annotations.ts";
@@ -11,7 +11,7 @@ import { appSecretName, clientEndpoint, clientHost, ownerOf } from "./metadata.t
 export interface ClusterUser {
   /** With which clients sign in. */
   readonly name: string;
-  readonly buckets: readonly BucketRights[];
+  readonly buckets: readonly BucketPermissions[];
   readonly secret: { readonly namespace: string; readonly name: string };
   /** The Secret has it. Another Secret of that name belongs to somebody else. */
   readonly label: string;
@@ -49,7 +49,7 @@ export function isAdmitted({ metadata, spec }: DynamoCluster, user: DynamoUser):
 
 function userOf(user: DynamoUser): ClusterUser {
   const { metadata, spec, apiVersion, kind } = user;
-  const buckets: readonly BucketRights[] =
+  const buckets: readonly BucketPermissions[] =
     spec.redis === undefined
       ? (spec.buckets ?? [])
       : [{ name: `redis.${spec.redis.database}`, can: ["read", "write"] }];

@@ -10,19 +10,19 @@ export type EventReason =
   | "ClusterCreated"
   | "RolloutStarted"
   | "RolloutCompleted"
-  | "SizeChangeBlocked"
-  | "SizeReached"
-  | "VolumesGoing"
+  | "ScalingBlocked"
+  | "ScalingCompleted"
+  | "VolumesTerminating"
   | "SecretOwned"
   | "QuorumLost"
   | "QuorumRestored"
   | "RingConflict"
   | "DecisionRequired"
   | "ReconcileFailed"
-  | "NameTaken"
+  | "NameConflict"
   | "SecretMissing"
-  | "SecretUnusable"
-  | "SecretGoing"
+  | "SecretInvalid"
+  | "SecretTerminating"
   | "SecretRestored"
   | "RestoreCompleted"
   | "RestoreFailed"
@@ -46,8 +46,8 @@ export function eventsOf(
     ...availability(before, after),
     ...newDegradation("RingConflict", before, after),
     ...newDegradation("DecisionRequired", before, after),
-    ...newRisk({ type: "VolumesKept", reason: "VolumesGoing" }, before, after),
-    ...newRisk({ type: "SecretKept", reason: "SecretOwned" }, before, after),
+    ...newRisk({ type: "VolumesRetained", reason: "VolumesTerminating" }, before, after),
+    ...newRisk({ type: "SecretRetained", reason: "SecretOwned" }, before, after),
     ...pause(before, after),
     ...rollout(before, after),
     ...size(before, after),
@@ -104,14 +104,14 @@ function isHeld(status: DynamoClusterStatus): boolean {
   return ["Paused", "Blocked"].includes(conditionOf(status, "Progressing")?.reason ?? "");
 }
 
-const BLOCKED = ["NoRoom", "ClaimRetained", "NodeLeft"];
+const BLOCKED = ["InsufficientCapacity", "ClaimRetained", "NodeLeft"];
 
 function size(before: DynamoClusterStatus, after: DynamoClusterStatus): readonly ClusterEvent[] {
-  const was = conditionOf(before, "SizeAsAsked");
-  const is = conditionOf(after, "SizeAsAsked");
+  const was = conditionOf(before, "Scaled");
+  const is = conditionOf(after, "Scaled");
   if (is === undefined || was === undefined || is.reason === was.reason) return [];
-  if (BLOCKED.includes(is.reason)) return [warning("SizeChangeBlocked", is.message)];
-  return is.status === "True" ? [normal("SizeReached", is.message)] : [];
+  if (BLOCKED.includes(is.reason)) return [warning("ScalingBlocked", is.message)];
+  return is.status === "True" ? [normal("ScalingCompleted", is.message)] : [];
 }
 
 function outdated({ nodes = [] }: DynamoClusterStatus): number {

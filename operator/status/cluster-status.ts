@@ -9,7 +9,7 @@ import { type Facts, isJustFormed, isServing, isTold } from "./facts.ts";
 
 /**
  * The whole status, built from the facts. The old status supplies the times of unchanged conditions and, while
- * no member responds, `clusterId` and `RingFormed`.
+ * no member responds, `clusterId` and `Bootstrapped`.
  */
 export function clusterStatus(facts: Facts): DynamoClusterStatus {
   const { cluster } = facts.observed;
@@ -73,13 +73,13 @@ function phaseOf(facts: Facts, judgements: readonly Judgement[]): Phase {
   if (facts.observed.isHeld) return "Restoring";
   if (facts.outdated.length > 0 || facts.nodes.some(({ isTerminating }) => isTerminating)) return "Updating";
   if (holds("Ready")) return "Ready";
-  if (!holds("SizeAsAsked")) return "Scaling";
+  if (!holds("Scaled")) return "Scaling";
   return facts.nodes.some((node) => !node.isReady || !isServing(node)) ? "Starting" : "Updating";
 }
 
 /** Nothing is lost yet, but the next restart or deletion takes it. */
 function isAtRisk({ type, status }: Judgement): boolean {
-  return (type === "VolumesKept" || type === "SecretKept") && status === "False";
+  return (type === "VolumesRetained" || type === "SecretRetained") && status === "False";
 }
 
 function messageFor({ outdated, sizeObstacle, failure }: Facts, judgements: readonly Judgement[]): string {

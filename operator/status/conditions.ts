@@ -16,11 +16,11 @@ export type ConditionType =
   | "Available"
   | "Progressing"
   | "Degraded"
-  | "RingFormed"
-  | "VolumesKept"
-  | "SecretKept"
+  | "Bootstrapped"
+  | "VolumesRetained"
+  | "SecretRetained"
   | "VolumesResized"
-  | "SizeAsAsked"
+  | "Scaled"
   | "ZonesUnbalanced"
   | "QuorumsOverlap"
   | "RequiresUpdate"
@@ -61,7 +61,7 @@ export function judge(facts: Facts): readonly Judgement[] {
 }
 
 /** What only the nodes can say. */
-const SAID_BY_NODES: readonly ConditionType[] = ["Available", "Degraded", "SizeAsAsked"];
+const SAID_BY_NODES: readonly ConditionType[] = ["Available", "Degraded", "Scaled"];
 
 /** A cluster that served before may well go on. So what is not seen is no alarm. */
 function isUnknown({ type }: Judgement, { observed }: Facts): boolean {
@@ -73,7 +73,7 @@ function unseen({ type }: Judgement): Judgement {
   return { type, status: "Unknown", reason: NOT_ASKED, message };
 }
 
-const NOT_ASKED = "NodesNotAsked";
+const NOT_ASKED = "NodesNotQueried";
 
 function isFailure({ type, status }: Judgement): boolean {
   return type === "Reconciled" && status === "False";
@@ -81,10 +81,10 @@ function isFailure({ type, status }: Judgement): boolean {
 
 const MUST_HOLD: readonly ConditionType[] = [
   "Available",
-  "SizeAsAsked",
+  "Scaled",
   "Reconciled",
-  "VolumesKept",
-  "SecretKept",
+  "VolumesRetained",
+  "SecretRetained",
   "VolumesResized",
   "Restored",
 ];
@@ -93,7 +93,7 @@ const MUST_HOLD: readonly ConditionType[] = [
 function ready(facts: Facts, others: readonly Judgement[]): Judgement {
   const unready = facts.serving.find((node) => !node.isReady || !isServing(node));
   if (facts.ring === undefined && !wasFormed(facts.observed))
-    return no("Ready", "NoRing", messageOf(others, "RingFormed"));
+    return no("Ready", "NoRing", messageOf(others, "Bootstrapped"));
   const unknown = others.find(({ reason }) => reason === NOT_ASKED);
   if (unknown !== undefined) {
     const { reason, message } = others.find(isFailure) ?? unknown;
@@ -116,7 +116,7 @@ function ready(facts: Facts, others: readonly Judgement[]): Judgement {
     const message = `${outdated.length} of ${nodes.length} pods must be replaced, ${how}`;
     return no("Ready", facts.paused ? "Paused" : "RollingUpdate", message);
   }
-  return yes("Ready", "AllNodesServe", `all ${facts.nodes.length} nodes serve`);
+  return yes("Ready", "AllNodesReady", `all ${facts.nodes.length} nodes serve`);
 }
 
 function wasReady({ cluster: { status, metadata } }: Facts["observed"]): boolean {
@@ -133,7 +133,7 @@ function available(facts: Facts): Judgement {
   }
   const { held, partitionsWithout, serving } = quorumState(facts);
   const servingNow = `${serving} of ${ring.members.length} nodes can serve`;
-  if (held) return yes("Available", "QuorumHeld", `every key can be read and written: ${servingNow}`);
+  if (held) return yes("Available", "QuorumAvailable", `every key can be read and written: ${servingNow}`);
   if (isJustFormed(observed)) return no("Available", "NodesStarting", `the first ring is new: ${servingNow}`);
   const lost =
     partitionsWithout === 0
@@ -157,14 +157,14 @@ function degraded(facts: Facts): Judgement {
   if (facts.step.reason === "DecisionRequired")
     return yes("Degraded", "DecisionRequired", facts.step.message);
   if (facts.ring === undefined && !wasFormed(facts.observed))
-    return no("Degraded", "NotFormed", "the cluster has no ring yet");
+    return no("Degraded", "NotBootstrapped", "the cluster has no ring yet");
   const absent = facts.serving.filter((node) => !isServing(node));
   const impaired = absent.filter((node) => !isStarting(node, facts.observed));
   const missing = membersMissing(facts);
   if (impaired.length === 0 && missing !== undefined) return yes("Degraded", "MembersMissing", missing);
   if (absent.length > 0 && impaired.length === 0)
     return no("Degraded", "NodesStarting", `starting: ${absent.map(({ pod }) => pod).join(", ")}`);
-  if (impaired.length === 0) return no("Degraded", "AllNodesServe", "all nodes serve");
+  if (impaired.length === 0) return no("Degraded", "AllNodesReady", "all nodes serve");
   const message = `${impaired.length} of ${facts.serving.length} nodes cannot serve${firstOf(impaired)}`;
   return yes("Degraded", "NodesDown", message);
 }
@@ -177,7 +177,7 @@ function membersMissing({ ring, memberPods, step }: Facts): string | undefined {
   if (ring === undefined || ring.change !== null) return undefined;
   const missing = ring.members.length - memberPods.size;
   if (missing <= 0) return undefined;
-  const remedy = ["NodeReturning", "WaitingForNodes"].includes(step.reason)
+  const remedy = ["NodeRejoining", "WaitingForNodes"].includes(step.reason)
     ? step.message
     : "start them again. If a volume is lost for good, give the place to a new node with `dynamokv ring replace`";
   return `${missing} of ${ring.members.length} members cannot be found: ${remedy}`;
@@ -185,14 +185,14 @@ function membersMissing({ ring, memberPods, step }: Facts): string | undefined {
 
 function ringFormed({ ring, step, observed }: Facts): Judgement {
   if (ring !== undefined) {
-    return yes("RingFormed", "Formed", `the ring has ${ring.members.length} members (epoch ${ring.epoch})`);
+    return yes("Bootstrapped", "Formed", `the ring has ${ring.members.length} members (epoch ${ring.epoch})`);
   }
-  if (wasFormed(observed)) return yes("RingFormed", "Formed", "no node that has the ring answers");
-  return no("RingFormed", "Waiting", step.message);
+  if (wasFormed(observed)) return yes("Bootstrapped", "Formed", "no node that has the ring answers");
+  return no("Bootstrapped", "Waiting", step.message);
 }
 
 function volumesKept({ doomed, observed, ring }: Facts): Judgement {
-  if (doomed.length === 0) return yes("VolumesKept", "Kept", "no volume will be deleted with its pod");
+  if (doomed.length === 0) return yes("VolumesRetained", "Kept", "no volume will be deleted with its pod");
   const sets = observed.statefulSets.map(({ metadata }) => metadata!.name).join(" ");
   const isReplicated =
     ring === undefined ? observed.cluster.spec.replication.factor > 1 : !hasSingleReplica(ring);
@@ -200,18 +200,18 @@ function volumesKept({ doomed, observed, ring }: Facts): Judgement {
     ? `Run \`kubectl rollout restart statefulset ${sets}\`. It gives one node after the other a new volume, and the others fill it`
     : "There is no other copy, so copy the data to another cluster first";
   const message = `the claims of ${doomed.join(", ")} were deleted, and each volume goes when its pod ends. Restart no pod by hand. ${remedy}`;
-  return no("VolumesKept", "ClaimsDeleted", message);
+  return no("VolumesRetained", "ClaimsDeleted", message);
 }
 
 function secretKept({ observed: { cluster, ownedSecret } }: Facts): Judgement {
   if (ownedSecret === undefined)
-    return yes("SecretKept", "AsAsked", "the Secret lives as long as the volumes");
+    return yes("SecretRetained", "AsExpected", "the Secret lives as long as the volumes");
   const { namespace, uid } = cluster.metadata;
   const place = `/metadata/ownerReferences/${ownedSecret.owners.findIndex((owner) => owner.uid === uid)}`;
   const patch = JSON.stringify([{ op: "remove", path: place }]);
   const remedy = `kubectl -n ${namespace} patch secret ${ownedSecret.name} --type=json -p '${patch}'`;
   const message = `the volumes are retained, but their Secret would be deleted with the cluster, because the policy was Delete before. Run \`${remedy}\``;
-  return no("SecretKept", "OwnedByCluster", message);
+  return no("SecretRetained", "OwnedByCluster", message);
 }
 
 function volumesResized({ growing, replaced, observed }: Facts): Judgement {
@@ -224,17 +224,17 @@ function volumesResized({ growing, replaced, observed }: Facts): Judgement {
     const message = `StatefulSet ${replaced.join(", ")} is replaced, so that new pods get ${size}, too`;
     return no("VolumesResized", "Resizing", message);
   }
-  return yes("VolumesResized", "AsAsked", "all volumes have the size that you asked for");
+  return yes("VolumesResized", "AsExpected", "all volumes have the size that you asked for");
 }
 
 function sizeAsAsked({ observed, ring, nodes, sizeObstacle, step }: Facts): Judgement {
   const { size } = observed.cluster.spec;
-  if (sizeObstacle !== undefined) return no("SizeAsAsked", sizeObstacle.reason, sizeObstacle.message);
+  if (sizeObstacle !== undefined) return no("Scaled", sizeObstacle.reason, sizeObstacle.message);
   const members = ring?.members.length ?? nodes.length;
   const isSettled = ring === undefined || (ring.change === null && nodes.length === size);
-  if (members === 0 || (members === size && isSettled)) return yes("SizeAsAsked", "AsAsked", `${size} nodes`);
+  if (members === 0 || (members === size && isSettled)) return yes("Scaled", "AsExpected", `${size} nodes`);
   const gap = members === size ? [] : [`the ring has ${members} members, and size asks for ${size}`];
-  return no("SizeAsAsked", "Changing", [...gap, step.message].join(": "));
+  return no("Scaled", "Changing", [...gap, step.message].join(": "));
 }
 
 /** A choice, not a fault: a cluster can be Ready with it. */
@@ -273,7 +273,7 @@ function requiresUpdate({ observed }: Facts): Judgement {
 
 function paused({ paused: isPaused, step }: Facts): Judgement {
   if (isPaused) return yes("Paused", "Asked", step.message);
-  return no("Paused", "NotAsked", "the operator is not paused");
+  return no("Paused", "NotRequested", "the operator is not paused");
 }
 
 function reconciled({ failure }: Facts): Judgement {
@@ -289,7 +289,7 @@ function secured({ observed }: Facts): Judgement {
   if (anonymous !== "none") {
     const what = anonymous === "write" ? "read and write" : "read";
     const remedy = "To close it, give the applications their Secrets, then set access.anonymous: none";
-    return no("Secured", "OpenToAll", `everyone who reaches the cluster can ${what} all keys. ${remedy}`);
+    return no("Secured", "AnonymousAccess", `everyone who reaches the cluster can ${what} all keys. ${remedy}`);
   }
   if (plaintext) {
     const message =
@@ -304,7 +304,7 @@ function secured({ observed }: Facts): Judgement {
 
 function usersUnset({ users }: Facts["observed"]): Judgement | undefined {
   if (users?.kind === "refused")
-    return no("Secured", "UsersRefused", `the users are not as you asked: ${users.message}`);
+    return no("Secured", "UserSyncFailed", `the users are not as you asked: ${users.message}`);
   return users?.kind === "pending"
     ? no("Secured", "UsersPending", "the nodes learn of the users")
     : undefined;
@@ -333,7 +333,7 @@ function backedUp({ observed }: Facts): Judgement {
   if (latest === undefined) {
     const now = `kubectl -n ${cluster.metadata.namespace} create job backup-now --from=cronjob/${backupJobName(cluster)}`;
     const message = `no backup has ended yet. To make one now, run \`${now}\``;
-    return { type: "BackedUp", status: "Unknown", reason: "NoneYet", message };
+    return { type: "BackedUp", status: "Unknown", reason: "NoBackupYet", message };
   }
   const { ended, pod, summary } = latest;
   if (summary === undefined)

@@ -174,7 +174,7 @@ export function isJustFormed(observed: ObservedState): boolean {
  * `Retrying` may be over with the next pass, so it is no trouble yet.
  */
 export type FailureReason =
-  "Retrying" | "Failed" | "NameTaken" | "SecretMissing" | "SecretUnusable" | "SecretGoing";
+  "Retrying" | "Failed" | "NameConflict" | "SecretMissing" | "SecretInvalid" | "SecretTerminating";
 
 export interface Failure {
   readonly reason: FailureReason;

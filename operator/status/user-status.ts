@@ -7,11 +7,11 @@ export interface UserOutcome {
   readonly reason:
     | "Applied"
     | "Pending"
-    | "NameTaken"
-    | "NamespaceRefused"
-    | "ClusterMissing"
-    | "RedisClosed"
-    | "AuthorityChanged"
+    | "NameConflict"
+    | "NamespaceNotAllowed"
+    | "ClusterNotFound"
+    | "RedisDisabled"
+    | "CAChanged"
     | "Failed";
   readonly message: string;
 }

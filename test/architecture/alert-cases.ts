@@ -9,7 +9,7 @@ export interface AlertCase {
 }
 
 function finding(code: string, instance: string, node = ""): string {
-  return `dynamokv_finding{code="${code}",cluster="c",instance="${instance}",node="${node}"}`;
+  return `dynamokv_health_issue{code="${code}",cluster="c",instance="${instance}",node="${node}"}`;
 }
 
 const epoch = (instance: string): string => `dynamokv_ring_epoch{cluster="c",instance="${instance}"}`;
@@ -55,7 +55,7 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
     // A spare node.
     quiet: [{ 'dynamokv_ring_epoch{instance="a"}': "0x200", 'dynamokv_ring_epoch{instance="b"}': "4x200" }],
   },
-  two_rings: {
+  split_brain: {
     fires: [{ dynamokv_ring_conflicts_total: "0x140 1x60" }],
     quiet: [{ dynamokv_ring_conflicts_total: "0x10 5x190" }],
   },
@@ -63,15 +63,15 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
     fires: [
       ...foundByMost("quorum_lost").fires,
       // Only the operator is left to say so.
-      { [condition("Available")]: "0x200", [condition("RingFormed")]: "1x200" },
+      { [condition("Available")]: "0x200", [condition("Bootstrapped")]: "1x200" },
     ],
     quiet: [
       ...foundByMost("quorum_lost").quiet,
-      { [condition("Available")]: "0x200", [condition("RingFormed")]: "0x200" },
-      { [condition("Available")]: "1x200", [condition("RingFormed")]: "1x200" },
+      { [condition("Available")]: "0x200", [condition("Bootstrapped")]: "0x200" },
+      { [condition("Available")]: "1x200", [condition("Bootstrapped")]: "1x200" },
     ],
   },
-  writes_refused: foundByMost("writes_refused"),
+  write_quorum_lost: foundByMost("write_quorum_lost"),
   request_errors: {
     fires: [
       {
@@ -88,53 +88,53 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
       { [REQUESTS]: "0+998x200", 'dynamokv_http_requests_total{cluster="c",status="503"}': "0+2x200" },
     ],
   },
-  data_lost: counted('dynamokv_antientropy_corrupt_rows_total{instance="a",result="lost"}'),
-  hints_refused: {
-    fires: [{ 'dynamokv_handoff_hints_refused_total{instance="a"}': "0x140 7x60" }],
-    quiet: [{ 'dynamokv_handoff_hints_refused_total{instance="a"}': "0x10 7x190" }],
+  data_lost: counted('dynamokv_anti_entropy_corrupt_rows_total{instance="a",result="lost"}'),
+  hints_rejected: {
+    fires: [{ 'dynamokv_handoff_hints_rejected_total{instance="a"}': "0x140 7x60" }],
+    quiet: [{ 'dynamokv_handoff_hints_rejected_total{instance="a"}': "0x10 7x190" }],
   },
-  node_away: {
+  node_down: {
     // Two of three nodes miss c; or a has lost its own network.
     fires: [
       {
         ...THREE_MEMBERS,
-        [finding("node_away", "a", "c")]: "1x200",
-        [finding("node_away", "b", "c")]: "1x200",
+        [finding("node_down", "a", "c")]: "1x200",
+        [finding("node_down", "b", "c")]: "1x200",
       },
     ],
     quiet: [
       {
         ...THREE_MEMBERS,
-        [finding("node_away", "a", "b")]: "1x200",
-        [finding("node_away", "a", "c")]: "1x200",
+        [finding("node_down", "a", "b")]: "1x200",
+        [finding("node_down", "a", "c")]: "1x200",
       },
     ],
   },
   disk_full: lasting("disk_full"),
-  certificate_ends: {
-    fires: [{ dynamokv_certificate_end_seconds: "1000000x200" }],
+  certificate_expiring: {
+    fires: [{ dynamokv_certificate_expiry_timestamp_seconds: "1000000x200" }],
     // A fresh one, and a node without TLS.
     quiet: [
-      { dynamokv_certificate_end_seconds: "2000000x200" },
-      { dynamokv_certificate_end_seconds: "0x200" },
+      { dynamokv_certificate_expiry_timestamp_seconds: "2000000x200" },
+      { dynamokv_certificate_expiry_timestamp_seconds: "0x200" },
     ],
   },
-  disk_fills: {
+  disk_filling: {
     minutes: 480,
     fires: [{ 'dynamokv_storage_free_bytes{instance="a"}': "1000-1x500" }],
     quiet: [{ 'dynamokv_storage_free_bytes{instance="a"}': "9000-1x500" }],
   },
-  disk_rots: counted('dynamokv_storage_corrupt_rows_total{instance="a",database="data"}'),
+  data_corruption: counted('dynamokv_storage_corrupt_rows_total{instance="a",database="data"}'),
   data_recovering: lasting("data_recovering"),
   gc_clock_conflict: {
     fires: lasting("gc_clock_conflict").fires,
     quiet: [{ [finding("gc_clock_conflict", "a", "b")]: "1x2 _x198" }],
   },
-  old_copies: lasting("old_copies"),
-  clients_refused: lasting("clients_refused"),
-  few_copies: lasting("few_copies"),
-  copies_differ: lasting("copies_differ"),
-  ring_changes: {
+  stale_data: lasting("stale_data"),
+  acl_unavailable: lasting("acl_unavailable"),
+  under_replicated: lasting("under_replicated"),
+  replicas_out_of_sync: lasting("replicas_out_of_sync"),
+  rebalancing: {
     fires: [{ dynamokv_ring_change_blockers: "9x200" }],
     quiet: [{ dynamokv_ring_change_blockers: "900-1x200" }],
   },
@@ -152,7 +152,7 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
       },
     ],
   },
-  siblings_pile_up: {
+  sibling_explosion: {
     fires: [
       {
         'dynamokv_coordinator_get_siblings_bucket{le="10"}': "0+90x200",
@@ -176,16 +176,16 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
     fires: [{ [condition("Reconciled")]: "0x200" }],
     quiet: [{ [condition("Reconciled")]: "1x200" }],
   },
-  not_backed_up: {
+  backup_failing: {
     fires: [{ [condition("BackedUp")]: "0x200" }],
     quiet: [{ [condition("BackedUp")]: "1x200" }],
   },
-  no_operator: {
-    fires: [{ 'dynamokv_operator_leading{namespace="o",pod="a"}': "1x100 _x100" }],
+  operator_down: {
+    fires: [{ 'dynamokv_operator_is_leader{namespace="o",pod="a"}': "1x100 _x100" }],
     quiet: [
       {
-        'dynamokv_operator_leading{namespace="o",pod="a"}': "1x100 _x100",
-        'dynamokv_operator_leading{namespace="o",pod="b"}': "0x100 1x100",
+        'dynamokv_operator_is_leader{namespace="o",pod="a"}': "1x100 _x100",
+        'dynamokv_operator_is_leader{namespace="o",pod="b"}': "0x100 1x100",
       },
     ],
   },

@@ -23,7 +23,7 @@ describe("architecture: alerts", () => {
   });
 
   it("the runbook has a section for each finding and each alert, and no other", () => {
-    const runbook = readFileSync(join(projectRoot(), "docs/how-to/troubles.md"), "utf8");
+    const runbook = readFileSync(join(projectRoot(), "docs/how-to/troubleshooting.md"), "utf8");
     const codes = new Set([...Object.keys(FINDING_LEVELS), ...names]);
     expect(runbook.match(/(?<=^### ).*/gm)).to.have.members([...codes]);
   });
@@ -31,9 +31,9 @@ describe("architecture: alerts", () => {
   it("rules and dashboard use only metrics and labels that exist", () => {
     const texts = [...ALERTS.map(({ expr }) => expr), ...dashboardQueries()];
     expect(texts.flatMap(unknownNames)).to.deep.equal([]);
-    expect(unknownNames('dynamokv_node_redy{x="1"} + dynamokv_finding{kode="a", level=~"b"}')).to.deep.equal([
+    expect(unknownNames('dynamokv_node_redy{x="1"} + dynamokv_health_issue{kode="a", level=~"b"}')).to.deep.equal([
       "dynamokv_node_redy",
-      "dynamokv_finding{kode}",
+      "dynamokv_health_issue{kode}",
     ]);
     expect(unknownNames("sum by (peer, kode) (dynamokv_peer_state)")).to.deep.equal(["by (kode)"]);
   });

@@ -19,7 +19,7 @@ describe("the chart's alerts and dashboard in promtool", () => {
     );
     const found = (level: string, ...by: readonly string[]): Series =>
       Object.fromEntries(
-        by.map((node) => [`dynamokv_finding{cluster="c",level="${level}",instance="${node}"}`, "1x9"]),
+        by.map((node) => [`dynamokv_health_issue{cluster="c",level="${level}",instance="${node}"}`, "1x9"]),
       );
     const cases: readonly (readonly [Series, number])[] = [
       [members, 0],

@@ -67,7 +67,7 @@ async function ofRealNodes(page: Page): Promise<void> {
     );
   }
   await until(
-    async () => (await rig.command(nodes.length, ["ring", "form", "--cluster-id", "shop"])).code === 0,
+    async () => (await rig.command(nodes.length, ["ring", "bootstrap", "--cluster-id", "shop"])).code === 0,
   );
   await page.goto(expectCode(await rig.command(1, ["console"]), 0).out.trim());
   await page.locator(".verdict.ok").waitFor();

@@ -80,7 +80,7 @@ describe("cluster: the web console", function () {
       expect(expectCode(await rig.command(4, [command]), 1).out, command).to.match(AWAY);
     // The alert is made of this.
     const metrics = await (await fetch(`${address}/metrics`)).text();
-    expect(metrics).to.include('dynamokv_finding{code="node_away",level="degraded",node="node-3"} 1');
+    expect(metrics).to.include('dynamokv_health_issue{code="node_down",level="degraded",node="node-3"} 1');
   });
 
   it("shows how a node catches up with a thousand writes that it missed", async () => {

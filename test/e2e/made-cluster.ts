@@ -73,11 +73,11 @@ function answersOf({ nodes: count, isInTrouble }: MadeCluster) {
       tombstones: 12,
       bytes: (2.1 + i / 40) * GIB,
       freeBytes: isFull(i) ? 0 : (41 - i / 3) * GIB,
-      keptFor: {},
-      partitionsLeft: 0,
+      hintFor: {},
+      partitionsRemaining: 0,
       unequal: [],
       peersAhead: [],
-      accessProblem: "",
+      aclError: "",
       uptimeSeconds: 93_000,
     };
     return {
@@ -96,7 +96,7 @@ function answersOf({ nodes: count, isInTrouble }: MadeCluster) {
       suspectedBy: isDead(i)
         ? members.flatMap((_, other) => (isDead(other) ? [] : [`node-${other + 1}`]))
         : [],
-      writesWaiting: waiting(i),
+      pendingHints: waiting(i),
       report: isDead(i) ? null : report,
     };
   });
@@ -110,11 +110,11 @@ function answersOf({ nodes: count, isInTrouble }: MadeCluster) {
     readQuorum: 2,
     writeQuorum: 2,
   };
-  const askedNode = nodes[0]!.name;
+  const reportedBy = nodes[0]!.name;
   const writes = { w: 2, failingPartitions: 0, failingConditionalPartitions: 0 };
   const cluster: AdminCluster = {
-    askedNode,
-    verdict: verdictOf({ askedNode, ring, owners, writes, change: null, nodes, nowMs }),
+    reportedBy,
+    verdict: verdictOf({ reportedBy, ring, owners, writes, change: null, nodes, nowMs }),
     clusterId: "carts",
     ring: { ...ring, owners },
     change: null,
@@ -124,11 +124,11 @@ function answersOf({ nodes: count, isInTrouble }: MadeCluster) {
     const coOwners = new Set(owners.filter((indexes) => indexes.includes(i)).flat());
     coOwners.delete(i);
     const exchange = (other: number) => ({
-      agoMs: 20_000 + 900 * other,
+      ageMs: 20_000 + 900 * other,
       outcome: isDead(other) ? ("failed" as const) : ("equal" as const),
       reason: isDead(other) ? "it does not answer" : "",
       recordsMoved: 0,
-      equalAgoMs: 20_000 + 900 * other + (isDead(other) ? 12 * 60_000 : 0),
+      lastSyncAgeMs: 20_000 + 900 * other + (isDead(other) ? 12 * 60_000 : 0),
     });
     const { id, name, zone, version, clientAddress } = nodes[i]!;
     return {
@@ -136,7 +136,7 @@ function answersOf({ nodes: count, isInTrouble }: MadeCluster) {
       antiEntropy: {
         lastExchange: Object.fromEntries([...coOwners].map((other) => [nodes[other]!.id, exchange(other)])),
       },
-      seals: { lastRound: { agoMs: 40_000, outcome: "sealed", node: "", asked: 12, sealed: 12 } },
+      seals: { lastRound: { ageMs: 40_000, outcome: "sealed", node: "", asked: 12, sealed: 12 } },
       tombstones: 12,
     };
   };
@@ -169,7 +169,7 @@ function historyOf(i: number): AdminHistory {
     commitP99Ms: wave(3, 1.5),
     siblingsP99: steps.map(() => 1),
     clockOffsetSeconds: steps.map(() => 0),
-    certificateDays: steps.map(() => null),
+    certificateDaysRemaining: steps.map(() => null),
     waiting: steps.map(() => 0),
     freeBytes: steps.map((step) => (41 - i / 3) * GIB - step * 2 ** 20),
   };

@@ -37,7 +37,7 @@ describe("cluster: amnesia: N=3 R=2 W=2 on three nodes", function () {
     for (const node of nodes) {
       expect(await status(node)).to.deep.include({
         state: "serving",
-        recovery: { recovering: false, partitionsLeft: 0, waitsFor: [], peersAhead: [] },
+        recovery: { recovering: false, partitionsRemaining: 0, waitingFor: [], peersAhead: [] },
       });
       expect(logOf(node)).not.to.include("recovery_started");
     }
@@ -52,7 +52,7 @@ describe("cluster: amnesia: N=3 R=2 W=2 on three nodes", function () {
     await until("third is recovering", async () => (await status(third)).state === "recovering");
     expect(await ready(third)).to.equal(200);
     const { recovery, stateReason } = await status(third);
-    expect(recovery.partitionsLeft).to.be.greaterThan(0);
+    expect(recovery.partitionsRemaining).to.be.greaterThan(0);
     expect(stateReason).to.include("lost acknowledged data");
     expect(await metric(third, "dynamokv_recovering")).to.equal(1);
     const read = await fetch(`http://${third.client}/v1/kv/carts/key-0?timeout_ms=1000`);
@@ -77,7 +77,7 @@ describe("cluster: amnesia: N=3 R=2 W=2 on three nodes", function () {
     await until("all serve", async () => (await statuses()).every(({ state }) => state === "serving"));
     const backup = mkdtempSync(path.join(rig.directory, "backup-"));
     await endAtOnce([third], "SIGKILL");
-    for (const name of [...databasesOf(third), "acknowledgements.json"])
+    for (const name of [...databasesOf(third), "ack-log.json"])
       cpSync(path.join(third.dataDir, name), path.join(backup, name));
     expectCode(await rig.up(), 0);
     await putAll(nodes, "newest");

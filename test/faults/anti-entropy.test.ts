@@ -63,7 +63,7 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
     expect(partitions.reduce((sum, { keys }) => sum + keys, 0)).to.equal(801);
 
     expect(await movedRecords(nodes, 801)).to.be.within(801, 2 * 801);
-    expect(await sumOf(nodes, "dynamokv_antientropy_bytes_total")).to.be.within(801 * 100, 2 * 801 * 1_000);
+    expect(await sumOf(nodes, "dynamokv_anti_entropy_bytes_total")).to.be.within(801 * 100, 2 * 801 * 1_000);
     expect(await dotsOf(third, "twice")).to.deep.equal(before);
     expect((await replica(third, "key-0")).tombstone).to.equal(true);
   });
@@ -109,7 +109,7 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
     for (let i = 0; i < 10; i++) expect((await replica(third, `late-${i}`)).dots.length).to.equal(1);
     // Both other nodes may begin at the same time and send the same ten records.
     expect(await movedRecords(nodes, 10)).to.be.within(10, 30);
-    expect(await sumOf(nodes, "dynamokv_antientropy_bytes_total")).to.be.lessThan(400_000);
+    expect(await sumOf(nodes, "dynamokv_anti_entropy_bytes_total")).to.be.lessThan(400_000);
   });
 
   it("refuses to repair for whoever lacks the cluster's secret", async () => {
@@ -143,10 +143,10 @@ async function untilEqual(nodes: readonly LocalNode[]): Promise<AdminPartitions[
  */
 async function movedRecords(nodes: readonly LocalNode[], expected: number): Promise<number> {
   const deadlineMs = performance.now() + EQUAL_MS_MAX;
-  let moved = await sumOf(nodes, "dynamokv_antientropy_records_total");
+  let moved = await sumOf(nodes, "dynamokv_anti_entropy_records_total");
   while (moved < expected && performance.now() < deadlineMs) {
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-    moved = await sumOf(nodes, "dynamokv_antientropy_records_total");
+    moved = await sumOf(nodes, "dynamokv_anti_entropy_records_total");
   }
   return moved;
 }

@@ -32,9 +32,9 @@ const MOMENT_POLL_MS = 20;
 const MOVING_MS_MAX = 500;
 /**
  * Refusals that end by themselves. `not_joinable`: the joining node has not yet reported its ring store.
- * `epoch_passed`: the ring has a new epoch, because it has just dropped a node that left.
+ * `stale_epoch`: the ring has a new epoch, because it has just dropped a node that left.
  */
-const EARLY = ["not_joinable", "epoch_passed"];
+const EARLY = ["not_joinable", "stale_epoch"];
 
 /**
  * Moments of a change:

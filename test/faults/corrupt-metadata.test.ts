@@ -27,10 +27,10 @@ class Fixture {
     this.nodes = this.rig.nodes(size);
     this.#env = {
       DYNAMOKV_WRITE_QUORUM: String(writeQuorum),
-      DYNAMOKV_SEAL_INTERVAL_MS: "1000",
-      DYNAMOKV_SEAL_PAUSE_MS: "1000",
-      DYNAMOKV_REQUEST_TIMEOUT_MS_MAX: "2000",
-      DYNAMOKV_SHUTDOWN_SERVE_MS: "0",
+      DYNAMOKV_TOMBSTONE_GC_INTERVAL_MS: "1000",
+      DYNAMOKV_TOMBSTONE_GC_GRACE_MS: "1000",
+      DYNAMOKV_MAX_REQUEST_TIMEOUT_MS: "2000",
+      DYNAMOKV_SHUTDOWN_DELAY_MS: "0",
     };
     before(async () => {
       expectCode(await this.rig.upWith(this.#env, "--nodes", String(size)), 0);
@@ -63,7 +63,7 @@ for (const writeQuorum of [2, 3]) {
 
     function expectUnaffected(): void {
       for (const node of healthy) {
-        expect(countEvents(node, "copies_obsolete"), `${node.name} stopped serving`).to.equal(0);
+        expect(countEvents(node, "stale_data_detected"), `${node.name} stopped serving`).to.equal(0);
         expect(countEvents(node, "recovery_started"), `${node.name} began a recovery`).to.equal(0);
         expect(quarantines(node)).to.deep.equal([]);
       }
@@ -74,16 +74,16 @@ for (const writeQuorum of [2, 3]) {
       await until(what, condition, expectUnaffected);
     }
 
-    it("ignores acknowledgements.json with a flipped bit in each store id", async () => {
+    it("ignores ack-log.json with a flipped bit in each store id", async () => {
       // A node ignores claims about its current process, so the healthy nodes must restart too.
       await cluster.restart(cluster.nodes, () => {
-        const file = path.join(faulty.dataDir, "acknowledgements.json");
+        const file = path.join(faulty.dataDir, "ack-log.json");
         const flip = (digit: string): string => String.fromCharCode(digit.charCodeAt(0) ^ 1);
         const text = readFileSync(file, "utf8");
         writeFileSync(file, text.replaceAll(/(?<="storeId":"[a-f]*)\d/g, flip));
       });
       await untilUnharmed("all nodes to serve", () => allServe(cluster.nodes));
-      expect(countEvents(faulty, "acknowledgements_unreadable")).to.equal(1);
+      expect(countEvents(faulty, "ack_log_unreadable")).to.equal(1);
       await expectAllKeys(cluster.nodes);
       expectUnaffected();
     });
@@ -105,7 +105,7 @@ for (const writeQuorum of [2, 3]) {
       expectUnaffected();
     });
 
-    it("isolates a node whose GC clock is false but has a valid checksum, until keep-copies", async () => {
+    it("isolates a node whose GC clock is false but has a valid checksum, until accept-stale-data", async () => {
       const { length } = quarantines(faulty);
       await cluster.restart([faulty], () =>
         editIdentity(faulty, (row) => {
@@ -123,7 +123,7 @@ for (const writeQuorum of [2, 3]) {
           .includes("node-3 serves nobody: its tombstone GC clock is ahead of");
       });
 
-      expectCode(await cluster.rig.command(3, ["keep-copies", "--yes"]), 0);
+      expectCode(await cluster.rig.command(3, ["accept-stale-data", "--yes"]), 0);
       await untilUnharmed("all nodes to serve", () => allServe(cluster.nodes));
       await expectAllKeys(cluster.nodes);
       await withClient(first, (client) => client.putBlind("carts", "later", "v"));
@@ -139,11 +139,11 @@ describe("cluster: the only node has a corrupt identity row", function () {
   const cluster = new Fixture(1, 1);
   const node = cluster.nodes[0]!;
 
-  it("keeps its data, fails reads instead of returning 404, and serves after keep-copies", async () => {
+  it("keeps its data, fails reads instead of returning 404, and serves after accept-stale-data", async () => {
     await cluster.restart([node], () => editIdentity(node, (row) => row.fill(0, 20, 21)));
     await until("it to stop serving", async () => (await status(node)).state === "obsolete");
     expect((await fetch(`http://${node.client}/v1/kv/carts/${KEYS[0]}`)).status).to.equal(503);
-    expectCode(await cluster.rig.command(1, ["keep-copies", "--yes"]), 0);
+    expectCode(await cluster.rig.command(1, ["accept-stale-data", "--yes"]), 0);
     await expectAllKeys([node]);
     expect(quarantines(node)).to.deep.equal([]);
   });
@@ -184,7 +184,7 @@ function status(node: LocalNode): Promise<AdminStatus> {
 }
 
 function quarantines(node: LocalNode): string[] {
-  return readdirSync(node.dataDir).filter((name) => name.startsWith("set-aside-"));
+  return readdirSync(node.dataDir).filter((name) => name.startsWith("quarantine-"));
 }
 
 function countEvents(node: LocalNode, event: string): number {

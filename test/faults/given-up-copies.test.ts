@@ -17,12 +17,12 @@ import { countTombstones } from "./tombstones.ts";
  * defaults.
  */
 const ENV = {
-  DYNAMOKV_SEAL_INTERVAL_MS: "1000",
-  DYNAMOKV_SEAL_PAUSE_MS: "6000",
-  DYNAMOKV_REQUEST_TIMEOUT_MS_MAX: "3000",
+  DYNAMOKV_TOMBSTONE_GC_INTERVAL_MS: "1000",
+  DYNAMOKV_TOMBSTONE_GC_GRACE_MS: "6000",
+  DYNAMOKV_MAX_REQUEST_TIMEOUT_MS: "3000",
   DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "2000",
   // Longer than killing and removing the node takes. So the test still sees it listed as departed.
-  DYNAMOKV_DEPARTED_AWAY_MS_MAX: "40000",
+  DYNAMOKV_DEPARTED_NODE_TIMEOUT_MS: "40000",
 };
 const KEYS = Array.from({ length: 200 }, (_, i) => `key-${i}`);
 const WAIT_MS_MAX = 240_000;
@@ -70,7 +70,7 @@ describe("cluster: a node that left dead and comes back for good", function () {
     expect(setAside()).to.have.length(1);
   });
 
-  const setAside = (): string[] => readdirSync(old.dataDir).filter((name) => name.startsWith("set-aside-"));
+  const setAside = (): string[] => readdirSync(old.dataDir).filter((name) => name.startsWith("quarantine-"));
 
   const ring = (): Promise<AdminRing> => adminAnswer<AdminRing>(nodes[0]!, "ring");
 });

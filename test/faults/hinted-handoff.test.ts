@@ -54,8 +54,8 @@ describe("cluster: hinted handoff: N=3 W=2 on five nodes", function () {
     for (const node of nodes) {
       const answer = await fetch(`http://${node.admin}/admin/v1/replica/carts/${key}`);
       if (answer.status === 404) continue;
-      const { keptFor } = (await answer.json()) as AdminReplica;
-      copies[node.index] = keptFor.length === 0 ? "own" : "for others";
+      const { hintFor } = (await answer.json()) as AdminReplica;
+      copies[node.index] = hintFor.length === 0 ? "own" : "for others";
     }
     return copies;
   }

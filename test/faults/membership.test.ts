@@ -142,7 +142,7 @@ describe("cluster: membership", function () {
       await pause(1_000);
       metrics = await (await fetch(`http://${third.admin}/metrics`)).text();
     }
-    expect(metrics).to.not.match(/dynamokv_peer_beliefs_total\{.*reason="silent"/);
+    expect(metrics).to.not.match(/dynamokv_peer_state_changes_total\{.*reason="silent"/);
   });
 });
 

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { chromium } from "playwright-core";
 import { DynamoClient } from "../../client/client.ts";
-import type { ClusterVerdict, Finding } from "../../common/api/cluster.ts";
+import type { ClusterHealth, Finding } from "../../common/api/cluster.ts";
 import { dynamokv } from "../integration/local-cluster-rig.ts";
 import { FaultCluster } from "./rig/fault-cluster.ts";
 import { assertAdvised, assertFiring } from "./rig/firing-alerts.ts";
@@ -23,12 +23,12 @@ describe("cluster: a netsplit that doctor and alerts tell from a dead node: four
   it("says that every key is served, and that node-4 runs but is cut off", async () => {
     const cut = between([first!.host, second!.host, third!.host], [fourth!.host]);
     await cluster.network.cut(cut, "drop");
-    const { level, headline, findings } = await untilSaid((said) => has(said, "links_broken"));
+    const { level, headline, findings } = await untilSaid((said) => has(said, "network_partition"));
     expect(level).to.equal("degraded");
     expect(headline).to.match(/^Every key is served\. node-4 has been away for/);
-    assertAdvised(find(findings, "node_away"), /mend the network if it runs/);
-    assertAdvised(find(findings, "links_broken"), /mend the network between them/i);
-    expect(find(findings, "links_broken").text).to.match(/^node-4 runs, but node-[123] cannot reach it\.$/);
+    assertAdvised(find(findings, "node_down"), /mend the network if it runs/);
+    assertAdvised(find(findings, "network_partition"), /mend the network between them/i);
+    expect(find(findings, "network_partition").text).to.match(/^node-4 runs, but node-[123] cannot reach it\.$/);
   });
 
   it("says on the other side that reads are not served there", async () => {
@@ -51,8 +51,8 @@ describe("cluster: a netsplit that doctor and alerts tell from a dead node: four
     );
   });
 
-  it("wakes nobody: Prometheus fires the alert `node_away` for node-4 alone", () =>
-    assertFiring(cluster.nodes, [{ alertname: "node_away", node: "node-4" }]));
+  it("wakes nobody: Prometheus fires the alert `node_down` for node-4 alone", () =>
+    assertFiring(cluster.nodes, [{ alertname: "node_down", node: "node-4" }]));
 
   it("shows two blocks to somebody who looks at the console while two and two are apart", async () => {
     const cut = between([first!.host, third!.host], [second!.host, fourth!.host]);
@@ -95,14 +95,14 @@ describe("cluster: a netsplit that doctor and alerts tell from a dead node: four
   });
 
   /** Like a person who names these nodes. */
-  async function doctor(...admins: readonly string[]): Promise<ClusterVerdict> {
+  async function doctor(...admins: readonly string[]): Promise<ClusterHealth> {
     const named = admins.map((admin) => `http://${admin}`).join();
     const { out, err } = await dynamokv(["doctor", "--output", "json", "--admin", named]);
     if (out === "") throw new Error(err);
-    return JSON.parse(out) as ClusterVerdict;
+    return JSON.parse(out) as ClusterHealth;
   }
 
-  async function untilSaid(isIt: (said: ClusterVerdict) => boolean): Promise<ClusterVerdict> {
+  async function untilSaid(isIt: (said: ClusterHealth) => boolean): Promise<ClusterHealth> {
     const deadlineMs = performance.now() + WAIT_MS_MAX;
     for (;;) {
       const said = await doctor(...cluster.nodes.map(({ admin }) => admin));
@@ -114,7 +114,7 @@ describe("cluster: a netsplit that doctor and alerts tell from a dead node: four
   }
 });
 
-function has({ findings }: ClusterVerdict, code: Finding["code"]): boolean {
+function has({ findings }: ClusterHealth, code: Finding["code"]): boolean {
   return findings.some((finding) => finding.code === code);
 }
 

@@ -62,7 +62,7 @@ describe("cluster: netsplit that drops: N=3 W=2 R=2, two of a key's three owners
       for (const node of cluster.nodes) {
         const copy = await cluster.replica(node, BUCKET, key);
         const expected = owners.includes(node) ? "own" : "none";
-        const found = copy === undefined || copy === "rotten" ? (copy ?? "none") : copy.keptFor.join(", ");
+        const found = copy === undefined || copy === "rotten" ? (copy ?? "none") : copy.hintFor.join(", ");
         expect(found || "own", `${key} at node ${node.index}`).to.equal(expected);
       }
     }

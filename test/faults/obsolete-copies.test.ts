@@ -17,11 +17,11 @@ import { countTombstones } from "./tombstones.ts";
  * below the defaults.
  */
 const ENV = {
-  DYNAMOKV_SEAL_INTERVAL_MS: "1000",
-  DYNAMOKV_SEAL_PAUSE_MS: "1000",
-  DYNAMOKV_REQUEST_TIMEOUT_MS_MAX: "2000",
+  DYNAMOKV_TOMBSTONE_GC_INTERVAL_MS: "1000",
+  DYNAMOKV_TOMBSTONE_GC_GRACE_MS: "1000",
+  DYNAMOKV_MAX_REQUEST_TIMEOUT_MS: "2000",
   DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "1000",
-  DYNAMOKV_SHUTDOWN_SERVE_MS: "0",
+  DYNAMOKV_SHUTDOWN_DELAY_MS: "0",
 };
 const WAIT_MS_MAX = 120_000;
 const POLL_MS = 100;
@@ -60,7 +60,7 @@ describe("cluster: copies of before the last seal round are put back, N=3 R=2 W=
       for (const key of [...overwritten, ...anew])
         expect(textsOf(await each.get("carts", key)), key).to.deep.equal(["new"]);
     }
-    expect(logOf(first)).to.include("copies_obsolete").and.include(asideOf(first)[0]);
+    expect(logOf(first)).to.include("stale_data_detected").and.include(asideOf(first)[0]);
   });
 
   it("hints.db alone: what it kept for an owner that has deleted it since is not handed over", async () => {
@@ -159,7 +159,7 @@ function textsOf({ siblings }: Awaited<ReturnType<DynamoClient["get"]>>): string
 
 function asideOf(node: LocalNode): string[] {
   return readdirSync(node.dataDir)
-    .filter((name) => name.startsWith("set-aside-"))
+    .filter((name) => name.startsWith("quarantine-"))
     .sort();
 }
 

@@ -106,7 +106,7 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
         await new Promise((resolve) => setTimeout(resolve, STOP_MS));
         await others.moreAcknowledged(STEP);
         const { verdict, nodes: seen } = await adminAnswer<AdminCluster>(nodes[0]!, "cluster");
-        expect([verdict.level, verdict.findings[0]?.code]).to.deep.equal(["degraded", "node_away"]);
+        expect([verdict.level, verdict.findings[0]?.code]).to.deep.equal(["degraded", "node_down"]);
         expect(seen.map(({ answered }) => answered)).to.deep.equal([true, true, false]);
       } finally {
         await signalAtOnce([victim], "SIGCONT");

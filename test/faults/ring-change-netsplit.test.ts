@@ -78,7 +78,7 @@ describe("cluster: one ring, through netsplits, rivals and losses: N=3 W=2 R=2",
     expect(more).to.deep.equal([]);
     expect(refusal?.status).to.equal(409);
     // On a busy machine, the fifth node has not yet told all others that it knows the ring.
-    expect(["overtaken", "change_under_way", "epoch_passed", "not_joinable"]).to.include(refusal?.code);
+    expect(["overtaken", "change_in_progress", "stale_epoch", "not_joinable"]).to.include(refusal?.code);
     const stays = members.filter((node) => node !== fourth);
     await expectOneRing(refusals[0] === undefined ? [...members, fifth] : stays);
     if (refusals[0] === undefined) {

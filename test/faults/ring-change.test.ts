@@ -107,7 +107,7 @@ describe("a local cluster of three that grows and shrinks", function () {
     const json = expectCode(await run("ring", "plan", "leave", nodes[4]!.client, "--output", "json"), 0);
     const plan = JSON.parse(json.out) as RingPlan;
     expect(plan.bytesMoved).to.be.greaterThan(10_000);
-    expect(plan.transfers.length).to.be.at.most(1.1 * plan.copiesMovedMin);
+    expect(plan.transfers.length).to.be.at.most(1.1 * plan.minReplicasMoved);
     expect((await adminAnswer<AdminRing>(nodes[0]!, "ring")).epoch).to.equal(epoch);
   });
 

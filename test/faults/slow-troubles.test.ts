@@ -5,7 +5,7 @@ import { expect } from "chai";
 import { untilAnswered } from "../../bench/servers.ts";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
-import type { AdminCluster, ClusterVerdict, Finding, FindingCode } from "../../common/api/cluster.ts";
+import type { AdminCluster, ClusterHealth, Finding, HealthIssueCode } from "../../common/api/cluster.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
 import { dynamokv, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { assertAdvised, assertFiring } from "./rig/firing-alerts.ts";
@@ -14,15 +14,15 @@ import { endAtOnce, signalAtOnce } from "./rig/node-signals.ts";
 
 /** Like troubles.test.ts, for troubles that take their time. */
 const ENV = {
-  DYNAMOKV_SEAL_INTERVAL_MS: "2000",
-  DYNAMOKV_SEAL_PAUSE_MS: "1000",
-  DYNAMOKV_REQUEST_TIMEOUT_MS_MAX: "2000",
+  DYNAMOKV_TOMBSTONE_GC_INTERVAL_MS: "2000",
+  DYNAMOKV_TOMBSTONE_GC_GRACE_MS: "1000",
+  DYNAMOKV_MAX_REQUEST_TIMEOUT_MS: "2000",
   DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "3000",
-  DYNAMOKV_SHUTDOWN_SERVE_MS: "0",
+  DYNAMOKV_SHUTDOWN_DELAY_MS: "0",
 };
 const WAIT_MS_MAX = 90_000;
 const POLL_MS = 1_000;
-/** Longer than the alert `ring_changes` waits. */
+/** Longer than the alert `rebalancing` waits. */
 const STUCK_MINUTES = 70;
 const LEAPING_CLOCK = new URL("rig/leaping-clock.ts", import.meta.url).href;
 const MINUTE_AHEAD = "--import=data:text/javascript,const{now}=Date;Date.now=()=>now()+60000";
@@ -57,11 +57,11 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
       appendFileSync(filler, Buffer.alloc(1_000_000));
       // A node notes its free space every ten seconds.
       if ([15, 25].includes(++looks)) await signalAtOnce(nodes, "SIGWINCH");
-      return verdict.findings.some(({ code }) => code === "disk_fills");
+      return verdict.findings.some(({ code }) => code === "disk_filling");
     });
     const found = await doctor();
-    assertAdvised(found("disk_fills"), /enlarge the volume/i);
-    assertAdvised(found("copies_differ"), /`dynamokv repair`/);
+    assertAdvised(found("disk_filling"), /enlarge the volume/i);
+    assertAdvised(found("replicas_out_of_sync"), /`dynamokv repair`/);
     rmSync(filler);
     expectCode(await rig.command(3, ["repair"]), 0);
     await until(({ verdict }) => verdict.findings.length === 0);
@@ -84,7 +84,7 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     rmSync(third.dataDir, { recursive: true });
     cpSync(copy, third.dataDir, { recursive: true });
     rig.startAlone(third, nodes, ENV);
-    assertAdvised(await untilFound("old_copies"), /start the(?:se)? nodes/i);
+    assertAdvised(await untilFound("stale_data"), /start the(?:se)? nodes/i);
     await mend();
   });
 
@@ -101,7 +101,7 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
   it("too much load, another R, a wrong clock and piles of siblings", async () => {
     await endAtOnce([second, third], "SIGTERM");
     rig.startAlone(second, nodes, { ...ENV, DYNAMOKV_READ_QUORUM: "3" });
-    await up({ DYNAMOKV_REQUESTS_MAX: "1", NODE_OPTIONS: MINUTE_AHEAD });
+    await up({ DYNAMOKV_MAX_REQUESTS: "1", NODE_OPTIONS: MINUTE_AHEAD });
     for (let i = 0; i < 20; i++) await send(first, "PUT", "pile");
     await until(async ({ verdict }) => {
       await Promise.all(Array.from({ length: 10 }, () => send(third, "GET", "pile")));
@@ -109,9 +109,9 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     });
     const found = await doctor();
     assertAdvised(found("overloaded"), /add nodes, or give them more CPU/i);
-    assertAdvised(found("siblings_pile_up"), /read, merge and write back/);
-    expect(found("settings_differ").text).to.include("node-2 has R=3 W=2");
-    expect(found("clock_wrong").text).to.match(/^The clock of node-3 is .* ahead\.$/);
+    assertAdvised(found("sibling_explosion"), /read, merge and write back/);
+    expect(found("config_mismatch").text).to.include("node-2 has R=3 W=2");
+    expect(found("clock_skew").text).to.match(/^The clock of node-3 is .* ahead\.$/);
     await endAtOnce([second, third], "SIGTERM");
     await mend();
   });
@@ -125,13 +125,13 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     const join = rig.command(3, ["ring", "join", "node-4", "--yes"]);
     await until(async () => "phase" in (await adminAnswer<object>(first, "ring/changes/current")), 20);
     await endAtOnce([fourth], "SIGKILL");
-    await untilFound("node_away");
-    const change = await untilFound("ring_changes");
+    await untilFound("node_down");
+    const change = await untilFound("rebalancing");
     expect(change.text).to.match(/It waits: .*node-4/);
     assertAdvised(change, /`dynamokv ring cancel`/);
     await assertFiring(
       nodes,
-      [{ alertname: "ring_changes" }, { alertname: "node_away", node: "node-4" }],
+      [{ alertname: "rebalancing" }, { alertname: "node_down", node: "node-4" }],
       STUCK_MINUTES,
     );
     expectCode(await rig.command(3, ["ring", "cancel"]), 0);
@@ -144,7 +144,7 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     await endAtOnce([second, third], "SIGKILL");
     await untilFound("quorum_lost");
     expectCode(await rig.command(1, ["ring", "recover", "--survivors", "node-1", "--yes"]), 0);
-    assertAdvised(await untilFound("few_copies"), /`dynamokv ring join`/);
+    assertAdvised(await untilFound("under_replicated"), /`dynamokv ring join`/);
   });
 
   it("a second side that was recovered too: its nodes join again with empty disks", async () => {
@@ -164,7 +164,7 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     expectCode(await dynamokv([...recover, ...secret]), 0);
     rig.startAlone(first, nodes, ENV);
     await untilUp(first);
-    assertAdvised(await untilFound("two_rings"), /let clients write to one side only/);
+    assertAdvised(await untilFound("split_brain"), /let clients write to one side only/);
     await endAtOnce([second], "SIGKILL");
     for (const node of [second, third]) {
       rmSync(node.dataDir, { recursive: true });
@@ -184,13 +184,13 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     await until(({ verdict }) => verdict.findings.length === 0);
   }
 
-  async function doctor(): Promise<(code: FindingCode) => Finding> {
-    const { findings } = JSON.parse((await rig.command(3, ["doctor", "-o", "json"])).out) as ClusterVerdict;
+  async function doctor(): Promise<(code: HealthIssueCode) => Finding> {
+    const { findings } = JSON.parse((await rig.command(3, ["doctor", "-o", "json"])).out) as ClusterHealth;
     return (code) =>
       findings.find((each) => each.code === code) ?? expect.fail(`no ${code} in ${JSON.stringify(findings)}`);
   }
 
-  async function untilFound(code: FindingCode): Promise<Finding> {
+  async function untilFound(code: HealthIssueCode): Promise<Finding> {
     await until(({ verdict }) => verdict.findings.some((finding) => finding.code === code));
     return (await doctor())(code);
   }

@@ -148,7 +148,7 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
     const status = () => adminAnswer<AdminStatus>(fourth, "status");
     await until("it waits for the silent owner", async () => {
       const { misplaced } = await status();
-      return misplaced.waitsFor.length > 0;
+      return misplaced.waitingFor.length > 0;
     });
     const { storage } = await status();
     expect(storage.keys).to.be.above(0);
@@ -173,7 +173,7 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
     });
     await until("the verdict says for whom the change waits", async () => {
       const { verdict } = await adminAnswer<AdminCluster>(first, "cluster");
-      const change = verdict.findings.find(({ code }) => code === "ring_changes");
+      const change = verdict.findings.find(({ code }) => code === "rebalancing");
       return change?.text.includes("It waits") === true && change.text.includes(third.name);
     });
     expectCode(await rig.command(2, ["ring", "cancel"]), 0);

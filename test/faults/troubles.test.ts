@@ -4,7 +4,7 @@ import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { ensureClusterSecret } from "../../cli/secrets.ts";
 import { DynamoClient } from "../../client/client.ts";
-import type { ClusterVerdict, Finding, FindingCode } from "../../common/api/cluster.ts";
+import type { ClusterHealth, Finding, HealthIssueCode } from "../../common/api/cluster.ts";
 import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
 import { assertAdvised, assertFiring } from "./rig/firing-alerts.ts";
 import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "./rig/node-disks.ts";
@@ -36,10 +36,10 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
     await rig.remove();
   });
 
-  it("nodes without a ring: `ring form`", async () => {
+  it("nodes without a ring: `ring bootstrap`", async () => {
     const { next } = await untilFound("no_ring");
-    expect(next).to.include("`dynamokv ring form`");
-    expectCode(await rig.command(3, ["ring", "form"]), 0);
+    expect(next).to.include("`dynamokv ring bootstrap`");
+    expectCode(await rig.command(3, ["ring", "bootstrap"]), 0);
     await untilWell();
     // From now on the local cluster's own commands know these nodes.
     expectCode(await rig.up(), 0);
@@ -47,12 +47,12 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
 
   it("a node that is away, and the writes that wait for it: `local start`", async () => {
     expectCode(await rig.local("stop", "node-3"), 0);
-    const away = await untilFound("node_away");
+    const away = await untilFound("node_down");
     expect(away.nodes).to.deep.equal(["node-3"]);
     assertAdvised(away, /start (?:node-3|it) again/i);
-    await assertFiring([first, second], [{ alertname: "node_away", node: "node-3" }]);
+    await assertFiring([first, second], [{ alertname: "node_down", node: "node-3" }]);
     await putSome();
-    expect((await untilFound("writes_wait")).text).to.match(/writes? waits? for node-3/);
+    expect((await untilFound("hints_pending")).text).to.match(/writes? waits? for node-3/);
     expectCode(await rig.local("start", "node-3"), 0);
     await untilWell();
   });
@@ -60,15 +60,15 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
   it("no majority: exit code 6, until the nodes are back", async () => {
     await endAtOnce([second, third], "SIGKILL");
     expect((await untilFound("quorum_lost")).nodes).to.have.members(["node-2", "node-3"]);
-    expect((await untilFound("writes_refused")).next).to.include("Bring nodes back");
+    expect((await untilFound("write_quorum_lost")).next).to.include("Bring nodes back");
     expect((await rig.command(3, ["status"])).code).to.equal(6);
     await assertFiring(
       [first],
       [
-        { alertname: "node_away", node: "node-2" },
-        { alertname: "node_away", node: "node-3" },
+        { alertname: "node_down", node: "node-2" },
+        { alertname: "node_down", node: "node-3" },
         { alertname: "quorum_lost" },
-        { alertname: "writes_refused" },
+        { alertname: "write_quorum_lost" },
       ],
     );
     expectCode(await rig.up(), 0);
@@ -90,16 +90,16 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
   });
 
   /** What `doctor` says to somebody who names all nodes, whichever of them run. */
-  async function verdict(): Promise<ClusterVerdict | undefined> {
+  async function verdict(): Promise<ClusterHealth | undefined> {
     const { out } = await rig.command(3, ["doctor", "--output", "json"]);
-    return out === "" ? undefined : (JSON.parse(out) as ClusterVerdict);
+    return out === "" ? undefined : (JSON.parse(out) as ClusterHealth);
   }
 
   async function findings(): Promise<readonly Finding[]> {
     return (await verdict())?.findings ?? [];
   }
 
-  async function untilFound(code: FindingCode): Promise<Finding> {
+  async function untilFound(code: HealthIssueCode): Promise<Finding> {
     let found: Finding | undefined;
     await until(`doctor says ${code}`, async () => {
       found = (await findings()).find((finding) => finding.code === code);

@@ -63,7 +63,7 @@ describe("faults: the clock of one of three nodes is wrong", () => {
       }
       const said = readFileSync(wrong.logFile, "utf8")
         .split("\n")
-        .findLast((line) => line.includes("clock_off"));
+        .findLast((line) => line.includes("clock_skew_detected"));
       expect(said)
         .to.include(wrong.name)
         .and.include(days > 0 ? "ahead of" : "behind");

@@ -91,10 +91,10 @@ describe("dynamokv on a real cluster", () => {
 
   it("forming the ring that is there answers the same; another one is refused", async () => {
     const { clusterId } = JSON.parse((await run("ring", "-o", "json")).out) as { clusterId: string };
-    expectCode(await run("ring", "form", "--cluster-id", clusterId), 0);
-    expect(expectCode(await run("ring", "form", "--cluster-id", "other"), 1).err).to.match(/ring_exists/);
+    expectCode(await run("ring", "bootstrap", "--cluster-id", clusterId), 0);
+    expect(expectCode(await run("ring", "bootstrap", "--cluster-id", "other"), 1).err).to.match(/ring_exists/);
     const [first] = rig.nodes(1);
-    const wrong = ["ring", "form", "--cluster-id", clusterId, "--admin", `http://${first!.admin}`];
+    const wrong = ["ring", "bootstrap", "--cluster-id", clusterId, "--admin", `http://${first!.admin}`];
     expectCode(await dynamokv([...wrong, "--secret-file", "/dev/null"]), 2);
   });
 

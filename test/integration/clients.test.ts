@@ -54,7 +54,7 @@ describe("cluster: clients: N=3 W=2 R=2, three real nodes", () => {
     for (const item of ["milk", "bread"]) await fetch(url, { method: "PUT", body: JSON.stringify([item]) });
     const mistaken = { ...((await (await fetch(url)).json()) as Shown), butter: 1 };
     const refused = await fetch(url, { method: "PUT", body: JSON.stringify(mistaken) });
-    expect([refused.status, await refused.text()].join()).to.match(/^400,.*wrapper_as_value/);
+    expect([refused.status, await refused.text()].join()).to.match(/^400,.*unmerged_siblings/);
   });
 
   it(`${POLLS} polls of an unchanged key get no value; a write on another node changes the tag`, async () => {

@@ -19,18 +19,18 @@ describe("cluster: closed ports", () => {
   before(async () => {
     const authority = await newAuthority("lone");
     ca = authority.certificate;
-    const file = path.join(node.directory, "authority.pem");
+    const file = path.join(node.directory, "issuer.pem");
     writeFileSync(file, authority.certificate + authority.key);
     const own = certificate("first");
     await node.spawn({
       settings: {
         "client-listen": at(3),
-        "plain-client-listen": at(0),
+        "plaintext-client-listen": at(0),
         "admin-listen": at(4),
         "console-listen": at(1),
         "redis-listen": at(6),
         "probe-listen": at(5),
-        "tls-authority-file": file,
+        "tls-issuer-file": file,
         "tls-names": "kv.test",
         "tls-certificate-file": own.certFile,
         "tls-key-file": own.keyFile,

@@ -80,7 +80,7 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
     let isBegun = false;
     const looking = (async () => {
       // A page with values would rest for the other client, until the import is over.
-      while (!isBegun) isBegun = (await clients.to.scanNames({ limit: 1 })).items.length > 0;
+      while (!isBegun) isBegun = (await clients.to.scanKeys({ limit: 1 })).items.length > 0;
     })();
     const killed = await run("to", ["import", file], { killWhen: () => isBegun });
     await looking;

@@ -73,10 +73,10 @@ export async function askAdminPort(port: DocumentedAnswers): Promise<void> {
   await post("/admin/v1/anti-entropy", 200);
   const all = "/admin/v1/anti-entropy?all=true";
   await port.ask(["post", "/admin/v1/anti-entropy"], { target: all, status: 202 });
-  await post("/admin/v1/copies/keep", 200);
+  await post("/admin/v1/stale-data/accept", 200);
   const { id } = members.find(({ self }) => !self)!;
   await post("/admin/v1/identity", 409, { id });
-  await post("/admin/v1/ring/form", 409, {
+  await post("/admin/v1/ring/bootstrap", 409, {
     clusterId: "another",
     members: members.map((member) => member.id),
   });

@@ -63,7 +63,7 @@ describe("cluster: a node that logs at the level debug", () => {
     });
     await node.serves();
     expect(await node.holds("confidential")).to.equal(true);
-    const line = await lineWith(stdout!, "request_ended");
+    const line = await lineWith(stdout!, "request_finished");
     expect(line["message"]).to.match(/^PUT [0-9a-f-]{36} got 204 after \d+ ms$/);
     expect(JSON.stringify(line)).to.not.include("confidential");
   });

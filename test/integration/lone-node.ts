@@ -70,7 +70,7 @@ export class LoneNode {
     const command = [process.execPath, NODE_MAIN, ...args, ...flags];
     this.child = spawn("sh", ["-c", `${shell} exec "$@"`, "sh", ...command], {
       stdio,
-      env: { ...process.env, [ENV.shutdownServeMs]: "0", ...env },
+      env: { ...process.env, [ENV.shutdownDelayMs]: "0", ...env },
     });
     await once(this.child, "spawn");
     return this.child;
@@ -93,7 +93,7 @@ export class LoneNode {
         await admin.status().then(
           ({ node, ring }) =>
             ring.epoch === 0
-              ? admin.formRing({ clusterId: "lone", members: [node.id], replicas: 1, partitions: 8 })
+              ? admin.bootstrapRing({ clusterId: "lone", members: [node.id], replicas: 1, partitions: 8 })
               : undefined,
           () => undefined,
         );

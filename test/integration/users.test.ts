@@ -99,7 +99,7 @@ describe("cluster: users on three nodes", () => {
     expect(said).to.include("access.json");
     expect(await statusAt(third)).to.equal(401);
     expect(readFileSync(path.join(rig.directory, "node-3", "log"), "utf8")).to.include(
-      '"event":"access_unusable"',
+      '"event":"acl_invalid"',
     );
     expectCode(await rig.up(), 0);
     do said = await doctor();

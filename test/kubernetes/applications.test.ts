@@ -128,7 +128,7 @@ describe("kubernetes: applications in another namespace", function () {
       ${shellBlocksOf(OPERATIONS_PAGE).join("").replace("sudo ", "").replace("/usr/local/bin/", '"$own"')}`;
     await run("bash", ["-euo", "pipefail", "-c", commands], { directory: projectFile("") });
     await until("the node is back", 120_000, async () => {
-      const events = await data.list("events", "--field-selector", "reason=NodeReturned");
+      const events = await data.list("events", "--field-selector", "reason=NodeRejoined");
       return events[0];
     });
     await data.untilSettled("demo", 120_000);

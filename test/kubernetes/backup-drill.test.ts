@@ -103,7 +103,7 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
     const isRestoring = (line: string): boolean => line === "Restoring";
     await namespace.firstSeen({ kind: "dyn", name: NAME }, "{.status.phase}", isRestoring, 180_000);
     const service = await namespace.get<V1Service>("service", NAME);
-    expect(service?.spec?.selector).to.have.property("dynamokv.io/held");
+    expect(service?.spec?.selector).to.have.property("dynamokv.io/restoring");
 
     await namespace.untilSettled(NAME, COPY_MS_MAX);
     // The new cluster has another authority and other passwords.

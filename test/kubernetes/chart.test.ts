@@ -87,7 +87,7 @@ describe("kubernetes: the chart", function () {
     expect(objects.map(({ kind }) => kind)).to.include.members(["PodMonitor", "PrometheusRule", "ConfigMap"]);
     const rules = JSON.stringify(objects.find(({ kind }) => kind === "PrometheusRule")?.spec);
     expect(rules)
-      .to.contain(`"runbook_url":"${url}#node_away"`)
+      .to.contain(`"runbook_url":"${url}#node_down"`)
       .and.to.contain("{{ $labels.node }} is away.");
   });
 

@@ -114,8 +114,8 @@ const REFUSED: readonly (readonly [string, object, string])[] = [
   ],
   [
     "values that are too long for the memory",
-    { size: 3, resources: { limits: { memory: "384Mi" } }, settings: { valueBytesMax: 16_777_216 } },
-    "settings.valueBytesMax is too large for resources.limits.memory, so no node would start. The limit must be at least 256Mi, plus 12 times valueBytesMax",
+    { size: 3, resources: { limits: { memory: "384Mi" } }, settings: { maxValueBytes: 16_777_216 } },
+    "settings.maxValueBytes is too large for resources.limits.memory, so no node would start. The limit must be at least 256Mi, plus 12 times maxValueBytes",
   ],
   [
     "an amount that is none",
@@ -227,7 +227,7 @@ const ACCEPTED: readonly (readonly [string, object])[] = [
   ],
   [
     "values for which the memory is just enough",
-    { resources: { limits: { memory: "448Mi" } }, settings: { valueBytesMax: 16_777_216 } },
+    { resources: { limits: { memory: "448Mi" } }, settings: { maxValueBytes: 16_777_216 } },
   ],
   ["requests that equal the limits", { resources: { requests: { cpu: 1 }, limits: { cpu: "1000m" } } }],
 ];
@@ -351,7 +351,7 @@ describe("kubernetes: the CRD", function () {
     await namespace.applyCluster("taken", { size: 3, storage: { size: "1Gi" } });
     const { status } = await namespace.untilCondition("taken", "Reconciled", "False", 30_000);
     const reconciled = status?.conditions?.find(({ type }) => type === "Reconciled");
-    expect(reconciled).to.include({ reason: "NameTaken" });
+    expect(reconciled).to.include({ reason: "NameConflict" });
     expect(reconciled?.message).to.contain("Service taken exists and belongs to another application");
     expect(await namespace.get("service", "taken")).to.deep.equal(before);
     const ours = [

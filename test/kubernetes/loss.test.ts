@@ -56,16 +56,16 @@ describe("kubernetes: losses", function () {
     const before = await Promise.all(pods.map(idOf));
     const gone = await Promise.all(pods.map(uidOf));
     await namespace.kubectl(["delete", "pvc", ...pods.map((pod) => `data-${pod}`), "--wait=false"]);
-    const { status } = await namespace.untilCondition(NAME, "VolumesKept", "False", 30_000);
+    const { status } = await namespace.untilCondition(NAME, "VolumesRetained", "False", 30_000);
     expect(status?.phase).to.equal("Degraded");
     const command = `kubectl rollout restart statefulset ${NAME}`;
     expect(status?.message).to.contain(command);
     await namespace.kubectl(command.split(" ").slice(1));
-    await namespace.untilCondition(NAME, "VolumesKept", "True", 240_000);
+    await namespace.untilCondition(NAME, "VolumesRetained", "True", 240_000);
     for (const [index, pod] of pods.entries())
       await untilMemberServes(pod, { id: before[index]!, gone: gone[index]! });
     for (const pod of pods) expect(await keysHeldBy(pod)).to.equal(KEYS);
-    const events = await namespace.kubectl(["get", "events", "--field-selector", "reason=NodeReturned"]);
+    const events = await namespace.kubectl(["get", "events", "--field-selector", "reason=NodeRejoined"]);
     expect(events).to.contain("came back with an empty volume");
   });
 

@@ -6,7 +6,7 @@ import { specSchema } from "../../operator/api/v1alpha1/cluster.ts";
 import type { Schema } from "../../operator/api/v1alpha1/schema-type.ts";
 
 export interface BeyondLimit {
-  /** For example "spec.settings.siblingsMax: below its minimum". */
+  /** For example "spec.settings.maxSiblings: below its minimum". */
   readonly what: string;
   readonly spec: object;
   /** What the API server must say. */

@@ -86,7 +86,7 @@ describe("kubernetes: watching a cluster", function () {
     expect(missing).to.deep.equal(["dynamokv_planted"]);
     for (const condition of queries.match(/(?<=condition=")\w+/g)!)
       expect(scraped).to.contain(series(condition));
-    expect(scraped).to.match(/^dynamokv_operator_leading 1$/m);
+    expect(scraped).to.match(/^dynamokv_operator_is_leader 1$/m);
   });
 
   it("closes the port of the console to other pods", async () => {
@@ -101,7 +101,7 @@ describe("kubernetes: watching a cluster", function () {
     await namespace.kubectl(["delete", "pod", `${NAME}-2`]);
     await untilAllSay({
       level: "degraded",
-      code: "node_away",
+      code: "node_down",
       words: `${NAME}-2`,
       phase: "Degraded",
       available: 1,

@@ -63,7 +63,7 @@ describe("redis: bad input", () => {
       await browser.close();
     }
     const metrics = await (await fetch(`http://${node.admin}/metrics`)).text();
-    expect(metrics).to.match(/redis_connections_refused_total\{code="not_redis"\} [2-9]/);
+    expect(metrics).to.match(/redis_connections_rejected_total\{code="not_redis"\} [2-9]/);
     expect(await client.get("kept")).to.equal("tea");
   });
 

@@ -328,7 +328,7 @@ export class Cluster {
       random,
       settings: {
         ...defaultSettings,
-        sealIntervalMs: 0,
+        tombstoneGcIntervalMs: 0,
         readQuorum: scenario.readQuorum,
         writeQuorum: scenario.writeQuorum,
         requestTimeoutMs: scenario.requestTimeoutMs,
@@ -397,14 +397,14 @@ export class Cluster {
     this.trace.line(this.loop.nowMs, `${id.slice(-2)} ${event.kind}`);
     this.ends.look();
     markEvent(event, this.marks, this.scenario);
-    if (event.kind === "stand_in_used" && event.standInId === id) this.marks.hit("stand-in coordinated");
+    if (event.kind === "fallback_used" && event.standInId === id) this.marks.hit("stand-in coordinated");
     if (event.kind === "peer_down") this.#believedDown(id, event.peerId as NodeId, event.reason);
     // The ring no longer lists the node, so it starts again on empty databases. All its copies are gone.
-    if (event.kind === "copies_given_up") this.destroyed(this.host(id));
+    if (event.kind === "data_abandoned") this.destroyed(this.host(id));
     this.claims.check(this.host(id), this.rings.everLost(id));
-    if (event.kind === "recovery_started" || event.kind === "copies_obsolete") lossFound(this, id, event);
+    if (event.kind === "recovery_started" || event.kind === "stale_data_detected") lossFound(this, id, event);
     if (event.kind === "recovery_finished") this.losses.recovered(id);
-    if (event.kind === "antientropy_exchanged") this.#comparisons.exchanged(id, event, this.loop.nowMs);
+    if (event.kind === "anti_entropy_exchange_finished") this.#comparisons.exchanged(id, event, this.loop.nowMs);
     if (event.kind === "ring_installed" && this.rings.hasLost(id)) this.marks.hit("ring learnt from a peer");
     if (event.kind === "ring_installed" && this.changesRing) this.#ringWatch.installed(this.host(id));
     const wrong =
@@ -421,7 +421,7 @@ function ringOf({ node }: SimulatedHost): RingNumber {
   return node?.ring.current() ?? FORMED;
 }
 
-type Found = Extract<CoreEvent, { kind: "recovery_started" | "copies_obsolete" }>;
+type Found = Extract<CoreEvent, { kind: "recovery_started" | "stale_data_detected" }>;
 
 /**
  * I13, first half: only a node that lost copies may find a loss. Otherwise every restart would cost votes. A
@@ -429,7 +429,7 @@ type Found = Extract<CoreEvent, { kind: "recovery_started" | "copies_obsolete" }
  * without its ring store.
  */
 function lossFound(cluster: Cluster, id: NodeId, event: Found): void {
-  if (event.kind === "copies_obsolete") {
+  if (event.kind === "stale_data_detected") {
     // checkers/false-claims.ts decides whether the node may do this.
     cluster.destroyed(cluster.host(id));
     if (event.databases.includes("data")) cluster.rings.lost(id);

@@ -25,25 +25,25 @@ type Situations = {
 };
 
 const SITUATIONS: Situations = {
-  stand_in_used: () => "stand-in used",
+  fallback_used: () => "stand-in used",
   hedge_sent: ({ operation }) => (operation === "put" ? "hedged put" : "hedged get"),
   request_forwarded: () => "request forwarded",
-  request_handed_on: () => "silent node's request handed on",
-  owner_missed: ({ outcome }) =>
+  request_failed_over: () => "silent node's request handed on",
+  write_missed: ({ outcome }) =>
     outcome === "marked"
       ? "owner remembered that missed a put"
       : outcome === "failed" && "owner missed a put and was not remembered",
-  listed_record_read: () => "listed record read again",
+  scan_record_reread: () => "listed record read again",
   read_repaired: ({ ok }) => ok && "read repaired",
   hints_sent: ({ fates }) => [
     fates.includes("delivered") && "hint delivered",
     fates.includes("failed") && "hint not acknowledged",
   ],
-  hints_refused: () => "hint refused by limit",
+  hints_rejected: () => "hint refused by limit",
   handoff_interrupted: () => "handoff interrupted",
   handoff_completed: ({ delivered }, { settings }) =>
     delivered > settings.handoffBatchRows && "handoff in several batches",
-  marker_dropped: () => "marker without its record dropped",
+  hint_marker_dropped: () => "marker without its record dropped",
   peer_down: ({ reason }) => {
     if (reason === "disconnected") return "peer disconnected";
     return reason === "silent"
@@ -57,37 +57,37 @@ const SITUATIONS: Situations = {
   peer_slow: () => "peer believed slow",
   node_stalled: () => "node noticed its own stall",
   gossip_finished: ({ outcome }) => outcome === "exchanged" && "gossip exchanged",
-  copies_obsolete: () => "obsolete copies found",
+  stale_data_detected: () => "obsolete copies found",
   gc_clock_conflict: () => "GC clocks in conflict",
   recovery_finished: () => "loss recovered from",
   row_corrupt: () => "rotten row found",
   rows_expired: () => "expired rows removed",
   batch_committed: ({ writes }) => writes > 1 && "two writes in one commit",
-  antientropy_exchanged: ({ outcome, recordsPulled, recordsPushed }) => [
+  anti_entropy_exchange_finished: ({ outcome, recordsPulled, recordsPushed }) => [
     recordsPulled > 0 && "anti-entropy pulled a record",
     recordsPushed > 0 && "anti-entropy pushed a record",
     outcome === "equal" && "anti-entropy found all equal",
     outcome === "failed" && "anti-entropy failed",
     outcome === "postponed" && "anti-entropy postponed",
   ],
-  scrub_stepped: ({ corrupt, leavesRebuilt }) => [
+  scrub_batch_finished: ({ corrupt, leavesRebuilt }) => [
     corrupt > 0 && "scrub found a rotten row",
     leavesRebuilt > 0 && "scrub rebuilt a leaf",
   ],
   hints_database_lost: () => "loss of hints found",
   tree_roots_rebuilt: () => "wrong root found by an exchange",
   corrupt_rows_repaired: () => "rotten row fetched from a co-owner",
-  corrupt_rows_not_repaired: () => "rotten row that a co-owner could not give",
+  corrupt_rows_repair_failed: () => "rotten row that a co-owner could not give",
   corrupt_row_lost: () => "rotten row lost for good",
   scrub_failed: () => "scrub read failed",
   hint_lost: () => "rotten hint struck off",
-  seal_round_ended: ({ outcome, sealed }) => [
+  tombstone_gc_round_finished: ({ outcome, sealed }) => [
     outcome === "sealed" && sealed > 0 && "tombstones sealed",
     outcome !== "sealed" && "seal round given up",
   ],
-  stale_plan_refused: () => "plan refused by the fence",
-  request_replanned: () => "request planned anew",
-  misplaced_handed_over: ({ rowsDropped }) => rowsDropped > 0 && "misplaced copies handed over and removed",
+  stale_epoch_rejected: () => "plan refused by the fence",
+  stale_ring_retried: () => "request planned anew",
+  misplaced_handoff_completed: ({ rowsDropped }) => rowsDropped > 0 && "misplaced copies handed over and removed",
   peer_call_timed_out: () => "peer call timed out",
 };
 

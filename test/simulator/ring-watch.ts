@@ -15,7 +15,7 @@ interface WatchedCluster {
   readonly moves: MoveLedger;
   readonly rings: RingLedger;
   routesAt(host: SimulatedHost, key: string): PartitionRoutes;
-  violated(kind: "settings_differ", detail: string): void;
+  violated(kind: "config_mismatch", detail: string): void;
 }
 
 /** Watches rings as nodes begin to serve them, and remembers what checkers need. */
@@ -51,7 +51,7 @@ export class RingWatch {
     if (settings !== settingsBefore) {
       marks.hit("bucket settings set");
       if (phase !== "settled" || before !== "settled")
-        this.#cluster.violated("settings_differ", `epoch ${ring.epoch} sets buckets while members change`);
+        this.#cluster.violated("config_mismatch", `epoch ${ring.epoch} sets buckets while members change`);
     }
     if (phase === "transfer") marks.hit("ring change begun");
     if (phase === "flipped") marks.hit("ring change flipped");

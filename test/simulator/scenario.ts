@@ -29,7 +29,7 @@ export const FAULT_KINDS = [
   "rotten_root",
   "lost_database",
   "old_snapshot",
-  "lost_ring",
+  "ring_state_lost",
   "wall_jump",
 ] as const;
 
@@ -54,7 +54,7 @@ export const DESTRUCTIVE_FAULTS: ReadonlySet<FaultKind> = new Set([
   "lost_database",
   "old_snapshot",
   "old_copy",
-  "lost_ring",
+  "ring_state_lost",
 ]);
 
 /**
@@ -88,16 +88,16 @@ export type ScenarioSettings = Pick<
   NodeSettings,
   | "handoffIntervalMs"
   | "handoffBatchRows"
-  | "hintBytesMax"
+  | "maxHintBytes"
   | "gossipIntervalMs"
   | "antiEntropyIntervalMs"
   | "antiEntropyRecheckMs"
   | "scrubIntervalMs"
-  | "siblingsMax"
-  | "readCacheBytesMax"
+  | "maxSiblings"
+  | "readCacheBytes"
 > &
   /** Only with seal rounds. */
-  Partial<Pick<NodeSettings, "sealIntervalMs" | "sealPauseMs" | "requestTimeoutMsMax">>;
+  Partial<Pick<NodeSettings, "tombstoneGcIntervalMs" | "tombstoneGcGraceMs" | "maxRequestTimeoutMs">>;
 
 export interface Scenario {
   readonly seed: number;
@@ -285,18 +285,18 @@ function changesOf(random: SeededRandom, hasSeals: boolean) {
 /** In one of five seeds. Undefined in the others. */
 function sealsOf(random: SeededRandom) {
   if (!random.chance(0.2)) return undefined;
-  const sealIntervalMs = random.pick([1_000, 5_000]);
+  const tombstoneGcIntervalMs = random.pick([1_000, 5_000]);
   const settings = {
-    sealIntervalMs,
-    sealPauseMs: SEAL_PAUSE_MS,
-    requestTimeoutMsMax: SEAL_PAUSE_MS / 4,
+    tombstoneGcIntervalMs,
+    tombstoneGcGraceMs: TOMBSTONE_GC_GRACE_MS,
+    maxRequestTimeoutMs: TOMBSTONE_GC_GRACE_MS / 4,
     // So late that hints outlive rounds. Otherwise no hint is left when all members are up.
     handoffIntervalMs: random.pick([2_000, 150_000, 300_000]),
   };
   return {
     settings,
     // The last choice ends while a round is forgetting deletes, so that deleted keys are written then.
-    restMs: random.pick([70_000, 110_000, random.fork("rest").between(SEAL_PAUSE_MS, SEAL_PAUSE_MS + 6_000)]),
+    restMs: random.pick([70_000, 110_000, random.fork("rest").between(TOMBSTONE_GC_GRACE_MS, TOMBSTONE_GC_GRACE_MS + 6_000)]),
     faultEveryMs: random.pick([400, 5_000, 20_000]),
   };
 }
@@ -319,13 +319,13 @@ function settingsOf(random: SeededRandom): ScenarioSettings {
   return {
     handoffIntervalMs: random.fork("handoff").pick([300, 2_000, 10_000]),
     handoffBatchRows: random.fork("batch").pick([1, 2, 128]),
-    hintBytesMax: random.fork("hint bytes").pick([2 ** 30, 2 ** 30, 2_000, 500]),
+    maxHintBytes: random.fork("hint bytes").pick([2 ** 30, 2 ** 30, 2_000, 500]),
     gossipIntervalMs: random.fork("gossip").pick([500, 1_000]),
     antiEntropyIntervalMs: random.fork("anti-entropy").pick([2_000, 5_000, 15_000]),
     antiEntropyRecheckMs: random.fork("recheck").pick([10, 200, 1_000]),
     scrubIntervalMs: random.fork("scrub").pick([2_000, 5_000, 15_000]),
-    siblingsMax: random.fork("siblings").pick([100, 100, 100, 4]),
-    readCacheBytesMax: random.fork("cache").pick([0, 10_000, 2 ** 20]),
+    maxSiblings: random.fork("siblings").pick([100, 100, 100, 4]),
+    readCacheBytes: random.fork("cache").pick([0, 10_000, 2 ** 20]),
   };
 }
 
@@ -464,7 +464,7 @@ function forgettingOf(random: SeededRandom): Focus | undefined {
     weather: { kind: "connections", latencyMsMax: random.pick([1, 10, 60]) },
     seals: isAbsence
       ? { restMs: 70_000, absentFromMs: random.between(300, 1_500) }
-      : { restMs: random.between(SEAL_PAUSE_MS, SEAL_PAUSE_MS + 9_000), lateSealsMsMax: 3_000 },
+      : { restMs: random.between(TOMBSTONE_GC_GRACE_MS, TOMBSTONE_GC_GRACE_MS + 9_000), lateSealsMsMax: 3_000 },
   };
 }
 
@@ -502,7 +502,7 @@ function plainNodes(count: number): Scenario["nodes"] {
 const PATIENCE_MS = 8_000;
 
 /** Longer than the content of a row can be on its way, even if an exchange pushes it in its last attempt. */
-export const SEAL_PAUSE_MS = 40_000;
+export const TOMBSTONE_GC_GRACE_MS = 40_000;
 
 export function nodeIdOf(index: number): NodeId {
   return parseNodeId(`00000000-0000-4000-8000-${String(index + 1).padStart(12, "0")}`);

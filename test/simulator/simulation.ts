@@ -5,7 +5,7 @@ import { Nemesis } from "./faults/nemesis.ts";
 import { checkAvailability } from "./phases/availability.ts";
 import { converge } from "./phases/converge.ts";
 import { decide } from "./phases/decide.ts";
-import { formRing } from "./phases/form-ring.ts";
+import { bootstrapRing } from "./phases/form-ring.ts";
 import { storm } from "./phases/latest.ts";
 import { checkLwwKeys, longOutage } from "./phases/long-outage.ts";
 import { checkServes } from "./phases/serve.ts";
@@ -94,7 +94,7 @@ async function run(
   const { loop, hosts, scenario } = cluster;
   for (const host of hosts)
     loop.after(cluster.random.fork("boot", host.id).between(0, 100), () => host.start());
-  if (!(await formRing(cluster))) {
+  if (!(await bootstrapRing(cluster))) {
     cluster.violated("wrongly_refused", "the ring could not be formed");
     return undefined;
   }

@@ -75,7 +75,7 @@ export type ViolationKind =
   | "ring_forked"
   | "ring_regressed"
   /** The settings of buckets changed while nodes joined or left. */
-  | "settings_differ"
+  | "config_mismatch"
   /** In a last-write-wins bucket, a coordinated write left more than four siblings. */
   | "latest_piled_up"
   /** A write started after another was acknowledged, carried no older context, and is hidden by it. */

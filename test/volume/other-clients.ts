@@ -22,7 +22,7 @@ async function p99Of({ baseUrls, seconds, keys }: Turn): Promise<number> {
       ? `GET /v1/kv/all/${randomInt(keys)} HTTP/1.1\r\nHost: localhost\r\n\r\n`
       : `PUT /v1/kv/others/${randomUUID()} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nv`;
   const { steps } = await runOpenLoop(
-    { baseUrls, connectionsMax: 256, deadlineMs: 5_000, nextRequest },
+    { baseUrls, maxConnections: 256, deadlineMs: 5_000, nextRequest },
     { steps: [{ ratePerSecond: PER_SECOND, seconds }], arrivals: "poisson", random: Math.random },
   );
   const { due, good, goodMs } = steps[0]!;

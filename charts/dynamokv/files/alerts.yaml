@@ -1,7 +1,7 @@
-# Alerts for Prometheus. Each has the name of its trouble, and docs/how-to/troubles.md says what to do about it.
+# Alerts for Prometheus. Each has the name of its trouble, and docs/how-to/troubleshooting.md says what to do about it.
 # The chart installs them with `monitoring.enabled`. Without Kubernetes, name this file in `rule_files`.
 #
-# `dynamokv_finding` is what `dynamokv doctor` and the console say, too. The other alerts need a look at the past.
+# `dynamokv_health_issue` is what `dynamokv doctor` and the console say, too. The other alerts need a look at the past.
 # A counter with labels begins at its first event, so `increase` misses that one. `unless … offset` finds it.
 groups:
   - name: dynamokv
@@ -13,13 +13,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The nodes have not formed a ring, so nothing is served.
-      - alert: two_rings
+      - alert: split_brain
         expr: sum by (namespace, cluster) (increase(dynamokv_ring_conflicts_total[15m])) > 0
         labels: { severity: critical }
         annotations:
           summary: Nodes have different rings of one number.
       - alert: gc_clock_conflict
-        expr: max by (namespace, cluster) (dynamokv_finding{code="gc_clock_conflict"})
+        expr: max by (namespace, cluster) (dynamokv_health_issue{code="gc_clock_conflict"})
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -29,19 +29,19 @@ groups:
         # Spare nodes have no ring, and do not count.
         # If no node answers, the operator still says so.
         expr: >-
-          count by (namespace, cluster) (count by (namespace, cluster, instance) (dynamokv_finding{code="quorum_lost"}))
+          count by (namespace, cluster) (count by (namespace, cluster, instance) (dynamokv_health_issue{code="quorum_lost"}))
           > 0.5 * count by (namespace, cluster) (dynamokv_ring_epoch > 0)
           or max by (namespace, cluster) (
             dynamokv_cluster_condition{condition="Available"} == 0
-            and on (namespace, cluster) dynamokv_cluster_condition{condition="RingFormed"} == 1
+            and on (namespace, cluster) dynamokv_cluster_condition{condition="Bootstrapped"} == 1
           ) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: Some keys cannot be read, or reads may be out of date.
-      - alert: writes_refused
+      - alert: write_quorum_lost
         expr: >-
-          count by (namespace, cluster) (count by (namespace, cluster, instance) (dynamokv_finding{code="writes_refused"}))
+          count by (namespace, cluster) (count by (namespace, cluster, instance) (dynamokv_health_issue{code="write_quorum_lost"}))
           > 0.5 * count by (namespace, cluster) (dynamokv_ring_epoch > 0)
         for: 1m
         labels: { severity: critical }
@@ -59,47 +59,47 @@ groups:
           summary: More than 1 % of the requests fail.
       - alert: data_lost
         expr: >-
-          increase(dynamokv_antientropy_corrupt_rows_total{result="lost"}[1h]) > 0
-          or (dynamokv_antientropy_corrupt_rows_total{result="lost"}
-            unless dynamokv_antientropy_corrupt_rows_total{result="lost"} offset 1h) > 0
+          increase(dynamokv_anti_entropy_corrupt_rows_total{result="lost"}[1h]) > 0
+          or (dynamokv_anti_entropy_corrupt_rows_total{result="lost"}
+            unless dynamokv_anti_entropy_corrupt_rows_total{result="lost"} offset 1h) > 0
         labels: { severity: critical }
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} has damaged keys, and no other node has a good copy."
-      - alert: hints_refused
-        expr: increase(dynamokv_handoff_hints_refused_total[15m]) > 0
+      - alert: hints_rejected
+        expr: increase(dynamokv_handoff_hints_rejected_total[15m]) > 0
         labels: { severity: critical }
         annotations:
           summary: "{{ or $labels.pod $labels.instance }} has no room for more writes that absent nodes miss."
 
       # Can wait for the morning.
-      - alert: node_away
+      - alert: node_down
         # A node that is cut off believes all others away. So half of the nodes must miss the same one.
         expr: >-
-          count by (namespace, cluster, node) (dynamokv_finding{code="node_away"})
+          count by (namespace, cluster, node) (dynamokv_health_issue{code="node_down"})
           >= on (namespace, cluster) group_left 0.5 * count by (namespace, cluster) (dynamokv_ring_epoch > 0)
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.node }} is away."
       - alert: disk_full
-        expr: max by (namespace, cluster, node) (dynamokv_finding{code="disk_full"})
+        expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="disk_full"})
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.node }} refuses writes, because its disk is full."
-      - alert: disk_fills
+      - alert: disk_filling
         expr: predict_linear(dynamokv_storage_free_bytes[6h], 86400) < 0
         for: 1h
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ or $labels.pod $labels.instance }} will be full within a day."
-      - alert: certificate_ends
-        expr: dynamokv_certificate_end_seconds > 0 and dynamokv_certificate_end_seconds - time() < 14 * 86400
+      - alert: certificate_expiring
+        expr: dynamokv_certificate_expiry_timestamp_seconds > 0 and dynamokv_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1h
         labels: { severity: warning }
         annotations:
           summary: "The certificate that {{ or $labels.pod $labels.instance }} shows to clients ends within 14 days."
-      - alert: disk_rots
+      - alert: data_corruption
         expr: >-
           increase(dynamokv_storage_corrupt_rows_total[1h]) > 0
           or (dynamokv_storage_corrupt_rows_total unless dynamokv_storage_corrupt_rows_total offset 1h) > 0
@@ -107,36 +107,36 @@ groups:
         annotations:
           summary: "The disk of {{ or $labels.pod $labels.instance }} has damaged keys."
       - alert: data_recovering
-        expr: max by (namespace, cluster, node) (dynamokv_finding{code="data_recovering"})
+        expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="data_recovering"})
         for: 1h
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.node }} lost data, and has not copied all of it back."
-      - alert: old_copies
-        expr: max by (namespace, cluster, node) (dynamokv_finding{code="old_copies"})
+      - alert: stale_data
+        expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="stale_data"})
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.node }} serves nobody, because its databases are an old copy."
-      - alert: clients_refused
-        expr: max by (namespace, cluster, node) (dynamokv_finding{code="clients_refused"})
+      - alert: acl_unavailable
+        expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="acl_unavailable"})
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.node }} lets no client in, because its file with the users is broken."
-      - alert: few_copies
-        expr: max by (namespace, cluster) (dynamokv_finding{code="few_copies"})
+      - alert: under_replicated
+        expr: max by (namespace, cluster) (dynamokv_health_issue{code="under_replicated"})
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: The cluster has fewer nodes than copies of each key were promised.
-      - alert: copies_differ
-        expr: max by (namespace, cluster, node) (dynamokv_finding{code="copies_differ"})
+      - alert: replicas_out_of_sync
+        expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="replicas_out_of_sync"})
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.node }} and another node were not found equal for an hour."
-      - alert: ring_changes
+      - alert: rebalancing
         expr: >-
           max by (namespace, cluster) (dynamokv_ring_change_blockers) > 0
           and max by (namespace, cluster) (changes(dynamokv_ring_change_blockers[1h])) == 0
@@ -152,7 +152,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The nodes refuse more than 1 % of the requests, because there are too many.
-      - alert: siblings_pile_up
+      - alert: sibling_explosion
         expr: >-
           histogram_quantile(0.99,
             sum by (namespace, cluster, le) (rate(dynamokv_coordinator_get_siblings_bucket[15m]))) > 10
@@ -174,16 +174,16 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The operator cannot apply the spec of {{ $labels.cluster }}."
-      - alert: not_backed_up
+      - alert: backup_failing
         expr: dynamokv_cluster_condition{condition="BackedUp"} == 0
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "The last backup of {{ $labels.cluster }} failed, or may lack writes."
-      - alert: no_operator
+      - alert: operator_down
         expr: >-
-          sum by (namespace) (max_over_time(dynamokv_operator_leading[1d])) > 0
-          unless sum by (namespace) (dynamokv_operator_leading) > 0
+          sum by (namespace) (max_over_time(dynamokv_operator_is_leader[1d])) > 0
+          unless sum by (namespace) (dynamokv_operator_is_leader) > 0
         for: 10m
         labels: { severity: warning }
         annotations:

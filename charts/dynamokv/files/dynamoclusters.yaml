@@ -311,22 +311,22 @@ spec:
                       description: Timeout in milliseconds of requests that set none.
                       minimum: 10
                       maximum: 60000
-                    valueBytesMax:
+                    maxValueBytes:
                       type: integer
                       description: Length of the longest value, in bytes.
                       minimum: 1024
                       maximum: 16777216
-                    siblingsMax:
+                    maxSiblings:
                       type: integer
                       description: If a put would leave more siblings, it is refused.
                       minimum: 2
                       maximum: 10000
-                    readCacheBytesMax:
+                    readCacheBytes:
                       type: integer
                       description: Memory for recently read records, in bytes. 0 turns it off.
                       minimum: 0
                       maximum: 68719476736
-                    requestsMax:
+                    maxRequests:
                       type: integer
                       description: Concurrency limit for client reads, and for writes.
                       minimum: 1
@@ -825,12 +825,12 @@ spec:
                         'DYNAMOKV_CLIENT_LISTEN', 'DYNAMOKV_ADMIN_LISTEN', 'DYNAMOKV_PEER_LISTEN',
                         'DYNAMOKV_ADVERTISE_ADDRESS', 'DYNAMOKV_ADVERTISE_CLIENT_ADDRESS', 'DYNAMOKV_SEEDS',
                         'DYNAMOKV_ZONE', 'DYNAMOKV_CLUSTER_SECRET_FILE', 'DYNAMOKV_TLS_CERTIFICATE_FILE',
-                        'DYNAMOKV_TLS_KEY_FILE', 'DYNAMOKV_TLS_AUTHORITY_FILE', 'DYNAMOKV_TLS_NAMES',
-                        'DYNAMOKV_PLAIN_CLIENT_LISTEN', 'DYNAMOKV_REDIS_LISTEN', 'DYNAMOKV_PROBE_LISTEN',
+                        'DYNAMOKV_TLS_KEY_FILE', 'DYNAMOKV_TLS_ISSUER_FILE', 'DYNAMOKV_TLS_NAMES',
+                        'DYNAMOKV_PLAINTEXT_CLIENT_LISTEN', 'DYNAMOKV_REDIS_LISTEN', 'DYNAMOKV_PROBE_LISTEN',
                         'DYNAMOKV_CONSOLE_LISTEN', 'DYNAMOKV_ANONYMOUS', 'DYNAMOKV_READ_QUORUM',
                         'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL', 'DYNAMOKV_REQUEST_TIMEOUT_MS',
-                        'DYNAMOKV_VALUE_BYTES_MAX', 'DYNAMOKV_SIBLINGS_MAX', 'DYNAMOKV_READ_CACHE_BYTES_MAX',
-                        'DYNAMOKV_REQUESTS_MAX']))
+                        'DYNAMOKV_MAX_VALUE_BYTES', 'DYNAMOKV_MAX_SIBLINGS', 'DYNAMOKV_READ_CACHE_BYTES',
+                        'DYNAMOKV_MAX_REQUESTS']))
                       message: >-
                         pod.env has a variable that the operator sets. If spec.settings or spec.replication has a field
                         for it, use that. Else it cannot be changed
@@ -848,13 +848,13 @@ spec:
                         /etc/dynamokv, /tmp). Choose another path
               x-kubernetes-validations:
                 - rule: >-
-                    !has(self.settings.valueBytesMax) || !(has(self.resources.limits) && 'memory' in
+                    !has(self.settings.maxValueBytes) || !(has(self.resources.limits) && 'memory' in
                     self.resources.limits && isQuantity(string(self.resources.limits['memory']))) ||
                     quantity(string(self.resources.limits['memory'])).asApproximateFloat() >=
-                    double(self.settings.valueBytesMax * 12 + 256 * 1024 * 1024)
+                    double(self.settings.maxValueBytes * 12 + 256 * 1024 * 1024)
                   message: >-
-                    settings.valueBytesMax is too large for resources.limits.memory, so no node would start. The limit
-                    must be at least 256Mi, plus 12 times valueBytesMax
+                    settings.maxValueBytes is too large for resources.limits.memory, so no node would start. The limit
+                    must be at least 256Mi, plus 12 times maxValueBytes
                 - rule: self.size >= self.replication.factor
                   message: >-
                     size is less than replication.factor, the number of copies. Raise size, or create the cluster with

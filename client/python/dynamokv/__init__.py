@@ -133,7 +133,7 @@ class DynamoClient:
             siblings = tuple(_sibling(shown) for shown in body["siblings"])
             return Entry(bucket, key, siblings, str(body["context"]), owners)
         except (ValueError, LookupError, TypeError) as error:
-            raise DynamoError(f"not the answer of a DynamoKV node: {error!r}", "bad_answer") from error
+            raise DynamoError(f"not the answer of a DynamoKV node: {error!r}", "invalid_response") from error
 
     def put(self, entry: Entry, value: Value, *, content_type: str | None = None,
             ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
@@ -224,7 +224,7 @@ class DynamoClient:
                 keys = [name_of(key) for key in page["keys"]]
                 asked["after"] = page.get("next")
             except (ValueError, LookupError, TypeError, AttributeError) as error:
-                raise DynamoError(f"not the answer of a DynamoKV node: {error!r}", "bad_answer") from error
+                raise DynamoError(f"not the answer of a DynamoKV node: {error!r}", "invalid_response") from error
             yield from keys
             if asked["after"] is None:
                 return
@@ -243,7 +243,7 @@ class DynamoClient:
             results = json.loads(answer.body)["results"]
             return [_result(*pair) for pair in zip(operations, results, strict=True)]
         except (ValueError, LookupError, TypeError, AttributeError) as error:
-            raise DynamoError(f"not the answer of a DynamoKV node: {error!r}", "bad_answer") from error
+            raise DynamoError(f"not the answer of a DynamoKV node: {error!r}", "invalid_response") from error
 
     def close(self) -> None:
         """Closes the connections that nobody uses. The client can still be used."""

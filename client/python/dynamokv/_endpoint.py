@@ -116,7 +116,7 @@ class Endpoint:
             maybe_applied = bool(fields.get("maybeApplied", False))
         except (ValueError, LookupError, TypeError):
             message = f"{self._address} answered {status} without an explanation: is it a DynamoKV node?"
-            code = "server_error" if status >= 500 else "bad_answer"
+            code = "server_error" if status >= 500 else "invalid_response"
             # A proxy may have sent it after the node took the write.
             maybe_applied = status >= 500
         wait = headers.get("Retry-After", "")

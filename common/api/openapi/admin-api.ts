@@ -8,12 +8,12 @@ import {
   BucketList,
   BucketListResult,
   ErrorBody,
-  FormRingRequest,
-  FormRingResult,
-  KeptCopies,
+  BootstrapRingRequest,
+  BootstrapRingResult,
+  AcceptStaleDataResult,
   Readiness,
 } from "../admin.ts";
-import { AccessRules, AccessStamp } from "../auth.ts";
+import { AccessRules, AccessVersion } from "../auth.ts";
 import { AdminCluster } from "../cluster.ts";
 import { SIBLINGS_TYPE } from "../http.ts";
 import { AdminHistory, AdminPartitions, AdminRepair, AdminReplica } from "../replicas.ts";
@@ -158,8 +158,8 @@ const adminApi: Api = {
         },
       },
     },
-    "/admin/v1/copies/keep": {
-      post: changes("keepCopies", "Make the restored copies of this node count", { answer: KeptCopies }),
+    "/admin/v1/stale-data/accept": {
+      post: changes("acceptStaleData", "Make the restored copies of this node count", { answer: AcceptStaleDataResult }),
     },
     "/admin/v1/identity": {
       post: changes("adoptIdentity", "Give an empty node the id of a member whose volume is lost", {
@@ -167,8 +167,8 @@ const adminApi: Api = {
         answer: AdoptedIdentity,
       }),
     },
-    "/admin/v1/ring/form": {
-      post: changes("formRing", "Form the ring", { body: FormRingRequest, answer: FormRingResult }),
+    "/admin/v1/ring/bootstrap": {
+      post: changes("bootstrapRing", "Form the ring", { body: BootstrapRingRequest, answer: BootstrapRingResult }),
     },
     "/admin/v1/ring/plan": {
       post: changes("planRingChange", "Say what a change of members would move; change nothing", {
@@ -217,7 +217,7 @@ const adminApi: Api = {
         needsToken: true,
       },
       put: {
-        ...changes("setAccess", "Set all users and their rights", { body: AccessRules, answer: AccessStamp }),
+        ...changes("setAccess", "Set all users and their rights", { body: AccessRules, answer: AccessVersion }),
         parameters: [
           {
             name: "If-Match",

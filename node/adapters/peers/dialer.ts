@@ -211,7 +211,7 @@ export class PeerDialer {
       const seed = formatHostAndPort(name);
       this.#options.log({
         level: "warn",
-        event: "peer_seed_not_resolved",
+        event: "peer_seed_resolution_failed",
         message: `found no address for the seed ${seed}: ${(error as Error).message}; will retry`,
         throttleBy: name.host,
         seed,

@@ -193,7 +193,7 @@ export class PeerDoor {
     const alarm = code === "duplicate_identity" && (by === "them" || theirs?.nodeId === this.#options.self);
     this.#options.log({
       level: QUIET.has(code) ? "debug" : alarm ? "error" : "warn",
-      event: isRefused ? "peer_refused" : "peer_unreachable",
+      event: isRefused ? "peer_rejected" : "peer_unreachable",
       message: `${what}: ${reason}`,
       throttleBy: `${remote} ${code}`,
       remote,

@@ -133,7 +133,7 @@ export class PeerRegistry {
     live.challenge(() => {
       this.#log({
         level: "error",
-        event: "peer_identity_duplicated",
+        event: "peer_duplicate_identity",
         message: `two processes are ${nodeName(theirs.nodeId)}: ${liveRemote} and ${remote}, which was refused`,
         advice: "they run on copies of one data directory: stop one and give it an empty directory",
         throttleBy: theirs.nodeId,

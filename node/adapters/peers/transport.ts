@@ -396,7 +396,7 @@ export class PeerTransport implements Transport, PeerDirectory {
     if (!clustersDiffer(mine, clusterId)) return;
     this.#log({
       level: "error",
-      event: "peer_cluster_differed",
+      event: "peer_cluster_mismatch",
       message: `${nodeName(peer.id)} belongs to cluster ${clusterId}, and this node to ${mine}`,
       peerId: peer.id,
       ours: mine,

@@ -124,7 +124,7 @@ export interface SetAside {
 export const SET_ASIDE_ADVICE =
   "nothing reads these copies, because other nodes have replaced them: check that no data is missing, then remove them";
 
-const PREFIX = "set-aside-";
+const PREFIX = "quarantine-";
 
 /**
  * The databases must be closed. Returns the directory. `now` is ISO 8601. Throws the file system's errors.

@@ -79,7 +79,7 @@ export class SqliteDatabase implements Database {
     // A reader has nothing to commit. And a transaction that met a damaged page cannot be committed.
     this.#commit = connection.prepare(options.role === "write" ? "COMMIT" : "ROLLBACK");
     this.#rollback = connection.prepare("ROLLBACK");
-    const columns = "position, digest, mine, kept_for, record";
+    const columns = "position, digest, mine, hint_for, record";
     this.#read = connection.prepare(`SELECT ${columns} FROM record WHERE position = ?`).raw(true);
     // Reads the row by its id. SQLite would answer a query by position from the index, not from the row.
     this.#positionInRow = connection
@@ -88,7 +88,7 @@ export class SqliteDatabase implements Database {
     this.#write = connection.prepare(
       `INSERT INTO record (${columns}, tombstone) VALUES (?, ?, ?, ?, ?, ?)
        ON CONFLICT (position) DO UPDATE SET digest = excluded.digest, mine = excluded.mine,
-       kept_for = excluded.kept_for, record = excluded.record, tombstone = excluded.tombstone`,
+       hint_for = excluded.hint_for, record = excluded.record, tombstone = excluded.tombstone`,
     );
     this.#remove = connection.prepare("DELETE FROM record WHERE position = ?");
     this.#scan = connection
@@ -104,15 +104,15 @@ export class SqliteDatabase implements Database {
       .prepare("SELECT position FROM record WHERE position > ? AND position < ? ORDER BY position LIMIT ?")
       .pluck();
     // Reads in the order of the file. In the order of positions, each row would cost a random page.
-    const hints = "record INDEXED BY record_kept_for WHERE kept_for <> ''";
+    const hints = "record INDEXED BY record_hint_for WHERE hint_for <> ''";
     this.#countKeptFor = connection
-      .prepare(`SELECT kept_for, count(*) FROM ${hints} GROUP BY kept_for`)
+      .prepare(`SELECT hint_for, count(*) FROM ${hints} GROUP BY hint_for`)
       .raw(true);
     this.#nextKeptFor = connection
-      .prepare(`SELECT kept_for FROM ${hints} AND kept_for > ? ORDER BY kept_for LIMIT 1`)
+      .prepare(`SELECT hint_for FROM ${hints} AND hint_for > ? ORDER BY hint_for LIMIT 1`)
       .pluck();
     this.#positionsKeptFor = connection
-      .prepare(`SELECT position FROM ${hints} AND kept_for = ? AND position > ? ORDER BY position LIMIT ?`)
+      .prepare(`SELECT position FROM ${hints} AND hint_for = ? AND position > ? ORDER BY position LIMIT ?`)
       .pluck();
     this.#identity = new SqliteIdentity(connection, options.path);
     this.#usedBytes = connection
@@ -189,9 +189,9 @@ export class SqliteDatabase implements Database {
     }
   }
 
-  write({ position, digest, mine, keptFor, record }: StoredRow): void {
+  write({ position, digest, mine, hintFor, record }: StoredRow): void {
     const tombstone = Number(isTombstoneRecord(record));
-    this.#change(this.#write, position, digest, mine, textOf(keptFor, record), record, tombstone);
+    this.#change(this.#write, position, digest, mine, textOf(hintFor, record), record, tombstone);
   }
 
   remove(position: Uint8Array): void {
@@ -302,10 +302,10 @@ export class SqliteDatabase implements Database {
     const hintsByOwner = new Map<string, number>();
     let markers = 0;
     try {
-      for (const [keptFor, count] of this.#countKeptFor.all() as [unknown, number][]) {
-        if (typeof keptFor !== "string") continue;
-        if (keptFor.startsWith(MARKER)) markers += count;
-        for (const owner of ownersOf(keptFor) ?? []) addTo(hintsByOwner, owner, count);
+      for (const [hintFor, count] of this.#countKeptFor.all() as [unknown, number][]) {
+        if (typeof hintFor !== "string") continue;
+        if (hintFor.startsWith(MARKER)) markers += count;
+        for (const owner of ownersOf(hintFor) ?? []) addTo(hintsByOwner, owner, count);
       }
     } catch (error) {
       throw this.#failureOf(error);

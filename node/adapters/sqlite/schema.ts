@@ -19,15 +19,15 @@ const APPLICATION_ID = 0x444b5631;
  */
 const INDEXES = `
   CREATE UNIQUE INDEX record_position ON record (position);
-  CREATE INDEX record_kept_for ON record (kept_for, position) WHERE kept_for <> '';
+  CREATE INDEX record_hint_for ON record (hint_for, position) WHERE hint_for <> '';
   CREATE INDEX record_tombstone ON record (tombstone) WHERE tombstone = 1;
 `;
 
 /** Run these in this order. REINDEX would fail if a row that its index had lost was written again. */
 export const DROP_INDEXES =
-  "DROP INDEX record_position; DROP INDEX record_kept_for; DROP INDEX record_tombstone;";
+  "DROP INDEX record_position; DROP INDEX record_hint_for; DROP INDEX record_tombstone;";
 export const READ_DISPLACED = `
-  SELECT position, digest, mine, kept_for, record FROM record
+  SELECT position, digest, mine, hint_for, record FROM record
   WHERE id NOT IN (SELECT max(id) FROM record GROUP BY position) ORDER BY id`;
 export const REBUILD_INDEXES = `
   DELETE FROM record WHERE id NOT IN (SELECT max(id) FROM record GROUP BY position);
@@ -69,7 +69,7 @@ const CREATE = `
     digest BLOB NOT NULL,
     mine BLOB NOT NULL,
     tombstone INTEGER NOT NULL,
-    kept_for TEXT NOT NULL,
+    hint_for TEXT NOT NULL,
     record BLOB NOT NULL
   ) STRICT;
   ${INDEXES}

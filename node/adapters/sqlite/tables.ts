@@ -30,18 +30,18 @@ const nothing = new Uint8Array(0);
 const noDigest = new Uint8Array(DIGEST_BYTES);
 const nobody: readonly string[] = [];
 
-/** @param columns position, digest, mine, kept_for, record */
+/** @param columns position, digest, mine, hint_for, record */
 export function toRow(columns: readonly unknown[], position: Uint8Array): StoredRow {
   const [, digest, mine, owners, record] = columns;
-  const keptFor = typeof owners === "string" ? ownersOf(owners) : undefined;
-  const isWhole = isBytes(digest, DIGEST_BYTES) && isBytes(mine) && isBytes(record) && keptFor !== undefined;
-  if (isWhole) return { position, digest, mine, keptFor, record };
-  return { ...unreadableRow(position), keptFor: keptFor ?? nobody };
+  const hintFor = typeof owners === "string" ? ownersOf(owners) : undefined;
+  const isWhole = isBytes(digest, DIGEST_BYTES) && isBytes(mine) && isBytes(record) && hintFor !== undefined;
+  if (isWhole) return { position, digest, mine, hintFor, record };
+  return { ...unreadableRow(position), hintFor: hintFor ?? nobody };
 }
 
 /** There is, or was, a row at this position. It fails its check. */
 export function unreadableRow(position: Uint8Array): StoredRow {
-  return { position, digest: noDigest, mine: nothing, keptFor: nobody, record: UNREADABLE_RECORD };
+  return { position, digest: noDigest, mine: nothing, hintFor: nobody, record: UNREADABLE_RECORD };
 }
 
 /** Skips rows without a valid position, because no request can ask for them. */
@@ -62,10 +62,10 @@ export const MARKER = "marker ";
 const SEAL = " #";
 const SEAL_HEX = 8;
 
-/** The column kept_for: "marker "? · owners · " #" · checksum. The row's digest does not cover it. */
-export function textOf(keptFor: readonly string[], record: Uint8Array): string {
-  if (keptFor.length === 0) return "";
-  const owners = keptFor.join(" ");
+/** The column hint_for: "marker "? · owners · " #" · checksum. The row's digest does not cover it. */
+export function textOf(hintFor: readonly string[], record: Uint8Array): string {
+  if (hintFor.length === 0) return "";
+  const owners = hintFor.join(" ");
   return sealed(record.length === 0 ? MARKER + owners : owners);
 }
 
@@ -75,10 +75,10 @@ export function sealed(owners: string): string {
 }
 
 /** Undefined if a bit rotted. Then the owners of the row are unknown. */
-export function ownersOf(keptFor: string): readonly string[] | undefined {
-  if (keptFor === "") return nobody;
-  const owners = keptFor.slice(0, -(SEAL.length + SEAL_HEX));
-  if (sealed(owners) !== keptFor) return undefined;
+export function ownersOf(hintFor: string): readonly string[] | undefined {
+  if (hintFor === "") return nobody;
+  const owners = hintFor.slice(0, -(SEAL.length + SEAL_HEX));
+  if (sealed(owners) !== hintFor) return undefined;
   return (owners.startsWith(MARKER) ? owners.slice(MARKER.length) : owners).split(" ");
 }
 

@@ -11,7 +11,7 @@ import {
   type AccessDocument,
   AccessInvalid,
   type AccessRules,
-  type AccessStamp,
+  type AccessVersion,
   type Anonymous,
   checkAccess,
   compareAccess,
@@ -41,15 +41,15 @@ interface AccessKeeperParts extends World {
 
 interface HeldAccess {
   readonly node: NodeId;
-  readonly stamp: AccessStamp;
+  readonly stamp: AccessVersion;
 }
 
 /** Why a change was refused. */
-type AccessRefusal = CoreError<"version_passed" | "invalid_request" | "storage_failed" | "busy">;
+type AccessRefusal = CoreError<"version_conflict" | "invalid_request" | "storage_failed" | "busy">;
 
 interface Kept {
   readonly document: AccessDocument;
-  readonly stamp: AccessStamp;
+  readonly stamp: AccessVersion;
 }
 
 /** The caller validates the document itself, so that it can stop fetching one that it cannot read. */
@@ -69,7 +69,7 @@ export class AccessKeeper {
   #current: Access;
   #problem = "";
   /** The last document that could not be read. It is not fetched again. */
-  #refused: AccessStamp | undefined;
+  #refused: AccessVersion | undefined;
   #isFetching = false;
   #lastChange: Promise<unknown> = Promise.resolve();
   #waiting = 0;
@@ -89,7 +89,7 @@ export class AccessKeeper {
       this.#use(this.#stored);
     } catch (error) {
       this.#close(error instanceof Error ? error.message : "its file cannot be read");
-      this.#parts.observer.event({ kind: "access_unusable", reason: this.#problem });
+      this.#parts.observer.event({ kind: "acl_invalid", reason: this.#problem });
     }
   }
 
@@ -105,7 +105,7 @@ export class AccessKeeper {
   }
 
   /** Undefined without a document. */
-  stamp(): AccessStamp | undefined {
+  stamp(): AccessVersion | undefined {
     return this.#kept?.stamp;
   }
 
@@ -119,7 +119,7 @@ export class AccessKeeper {
    * there was none. If the rules are those that count already, nothing changes. So a change can be sent
    * again.
    */
-  async replace(rules: AccessRules, seen: number): Promise<AccessStamp | AccessRefusal> {
+  async replace(rules: AccessRules, seen: number): Promise<AccessVersion | AccessRefusal> {
     await this.#fetchLater();
     if (this.#waiting >= WAITING_MAX)
       return refuse("busy", `this node still has to store ${WAITING_MAX} changes: retry in a second`);
@@ -128,13 +128,13 @@ export class AccessKeeper {
       // A change of an earlier document would be lost, or would undo one that its author never saw.
       if (this.#isBehind())
         return refuse(
-          "version_passed",
+          "version_conflict",
           `another node has a later access document than ${version}, and this node has not got it yet: read it again`,
         );
       if (this.#kept !== undefined && sameRules(this.#kept.document, rules)) return this.#kept.stamp;
       if (seen !== version)
         return refuse(
-          "version_passed",
+          "version_conflict",
           `the access document has version ${version}, not ${seen}: read it again`,
         );
       const document = { version: version + 1, ...rules };
@@ -146,7 +146,7 @@ export class AccessKeeper {
       return this.#isLater(document)
         ? this.#use(document)
         : refuse(
-            "version_passed",
+            "version_conflict",
             "another node has taken another change meanwhile: read the document again",
           );
     });
@@ -192,7 +192,7 @@ export class AccessKeeper {
     return later.filter(({ stamp }) => later.every((other) => compareAccess(other.stamp, stamp) <= 0));
   }
 
-  #take(fetched: unknown, from: NodeId, said: AccessStamp): void {
+  #take(fetched: unknown, from: NodeId, said: AccessVersion): void {
     try {
       const document = checkAccess(fetched);
       if (this.#isLater(document)) this.#use(document);
@@ -201,7 +201,7 @@ export class AccessKeeper {
       if (!(error instanceof AccessInvalid)) throw error;
       this.#refused = said;
       const reason = `access document: ${error.message}`;
-      this.#parts.observer.event({ kind: "peer_message_refused", peerId: from, reason });
+      this.#parts.observer.event({ kind: "peer_message_rejected", peerId: from, reason });
     }
   }
 
@@ -226,19 +226,19 @@ export class AccessKeeper {
       return undefined;
     } catch (error) {
       const reason = error instanceof Error ? error.message : "unknown error";
-      this.#parts.observer.event({ kind: "access_not_stored", reason });
+      this.#parts.observer.event({ kind: "acl_save_failed", reason });
       return refuse("storage_failed", `this node could not store the access document: ${reason}`);
     }
   }
 
-  #use(document: AccessDocument): AccessStamp {
+  #use(document: AccessDocument): AccessVersion {
     const stamp = stampOfAccess(document, this.#parts.hash);
     this.#kept = { document, stamp };
     this.#problem = "";
     this.#current = new Access(document);
     const { anonymous, users } = document;
     const count = Object.keys(users).length;
-    this.#parts.observer.event({ kind: "access_changed", version: stamp.version, anonymous, users: count });
+    this.#parts.observer.event({ kind: "acl_changed", version: stamp.version, anonymous, users: count });
     return stamp;
   }
 

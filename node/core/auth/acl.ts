@@ -35,7 +35,7 @@ export type Right = "read" | "write";
 export interface AccessUser {
   /** Each of them is good. So a password is replaced without a gap. */
   readonly passwords: readonly AccessPassword[];
-  readonly buckets: readonly BucketRights[];
+  readonly buckets: readonly BucketPermissions[];
 }
 
 export interface AccessPassword {
@@ -45,20 +45,20 @@ export interface AccessPassword {
   readonly until?: string;
 }
 
-export interface BucketRights {
+export interface BucketPermissions {
   /** The name of a bucket, or the beginning of names before one final `*`. */
   readonly name: string;
   readonly can: readonly Right[];
 }
 
 /** Names one state of the document. Nodes gossip it. */
-export interface AccessStamp {
+export interface AccessVersion {
   readonly version: number;
   readonly hash: string;
 }
 
 /** Positive if `a` is the later state. Two nodes may give out one version. Then the greater hash wins. */
-export function compareAccess(a: AccessStamp, b: AccessStamp): number {
+export function compareAccess(a: AccessVersion, b: AccessVersion): number {
   return a.version - b.version || (a.hash < b.hash ? -1 : a.hash === b.hash ? 0 : 1);
 }
 
@@ -67,7 +67,7 @@ export function accessBytes(document: AccessDocument): Uint8Array {
   return utf8.encode(JSON.stringify(document));
 }
 
-export function stampOfAccess(document: AccessDocument, hash: Digester): AccessStamp {
+export function stampOfAccess(document: AccessDocument, hash: Digester): AccessVersion {
   return { version: document.version, hash: toHex(hash.md5(accessBytes(document))) };
 }
 
@@ -77,7 +77,7 @@ export class Caller {
   readonly name: string;
   readonly #grants: readonly Grant[];
 
-  constructor(name: string, buckets: readonly BucketRights[]) {
+  constructor(name: string, buckets: readonly BucketPermissions[]) {
     this.name = name;
     this.#grants = buckets.map(grantOf);
   }
@@ -125,7 +125,7 @@ export class Access {
   }
 }
 
-function everywhere(right: Exclude<Anonymous, "none">): readonly BucketRights[] {
+function everywhere(right: Exclude<Anonymous, "none">): readonly BucketPermissions[] {
   return [{ name: "*", can: right === "write" ? ["read", "write"] : ["read"] }];
 }
 
@@ -137,7 +137,7 @@ interface Grant {
   readonly isPrefix: boolean;
 }
 
-function grantOf({ name, can }: BucketRights): Grant {
+function grantOf({ name, can }: BucketPermissions): Grant {
   const isPrefix = name.endsWith("*");
   const bytes = utf8.encode(isPrefix ? name.slice(0, -1) : name);
   return { read: can.includes("read"), write: can.includes("write"), bytes, isPrefix };

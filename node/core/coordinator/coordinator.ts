@@ -72,7 +72,7 @@ export class Coordinator {
 
   /** One page of a scan. It spans partitions, so it is never forwarded. */
   page(request: PageRequest): Promise<PageOutcome> {
-    return this.#timed("page_finished", () => readPage(request, this.#parts));
+    return this.#timed("scan_page_finished", () => readPage(request, this.#parts));
   }
 
   /** A conditional write. It is not idempotent, so it goes to a single owner and never fails over. */
@@ -169,7 +169,7 @@ type Operation =
   | Exclude<ForwardedRequest, { operation: "write" }>
   | { readonly operation: "write"; readonly request: Write };
 
-type FinishedEvent = Extract<CoreEvent, { kind: "put_finished" | "get_finished" | "page_finished" }>;
+type FinishedEvent = Extract<CoreEvent, { kind: "put_finished" | "get_finished" | "scan_page_finished" }>;
 
 function finishedEvent(
   kind: FinishedEvent["kind"],
@@ -182,7 +182,7 @@ function finishedEvent(
       return { kind, outcome, durationMs };
     case "get_finished":
       return { kind, outcome, durationMs, siblings: result.kind === "read" ? result.siblings.length : 0 };
-    case "page_finished":
+    case "scan_page_finished":
       return { kind, outcome, durationMs, records: result.kind === "page" ? result.records.length : 0 };
   }
 }

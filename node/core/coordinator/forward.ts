@@ -289,7 +289,7 @@ class RequestRoute {
         return this.#handOnLater(node, attempt, waited);
       this.#silent.add(node);
       if (this.#candidates.length === 0) return;
-      this.#parts.observer.event({ kind: "request_handed_on", peerId: node });
+      this.#parts.observer.event({ kind: "request_failed_over", peerId: node });
       this.#next();
     };
     const quietMs = waited.delayMs * PROBE_AFTER;

@@ -40,7 +40,7 @@ export async function coordinateGet(
 interface Holder {
   readonly node: NodeId;
   /** The owners for which it keeps the copy; empty if the copy is its own. */
-  readonly keptFor: readonly NodeId[];
+  readonly hintFor: readonly NodeId[];
 }
 
 export type MergedRead =
@@ -87,7 +87,7 @@ export async function readMerged(
  */
 export function isKept(holders: readonly Holder[], { quorum, routes }: RequestPlan): boolean {
   const tally = new WriteTally(quorum, routes.writeSets);
-  for (const { node, keptFor } of holders) if (keptFor.length === 0) tally.acked(node);
+  for (const { node, hintFor } of holders) if (hintFor.length === 0) tally.acked(node);
   return tally.reached;
 }
 
@@ -95,7 +95,7 @@ function holdersOf({ votes, merged }: ReadRoundResult): Holder[] {
   const holders: Holder[] = [];
   for (const [node, vote] of votes) {
     if (vote.kind === "found" && merged !== undefined && compareBytes(vote.digest, merged.digest) === 0)
-      holders.push({ node, keptFor: vote.keptFor });
+      holders.push({ node, hintFor: vote.hintFor });
   }
   return holders;
 }

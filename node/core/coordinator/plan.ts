@@ -79,7 +79,7 @@ export function planRequest(
   const ring = parts.ring.current();
   if (ring === undefined) {
     const message =
-      "this node is not in a ring yet: form one with `dynamokv ring form`, or wait for the operator";
+      "this node is not in a ring yet: form one with `dynamokv ring bootstrap`, or wait for the operator";
     return failure("no_ring", message);
   }
   if (!parts.ring.isMember()) {
@@ -95,7 +95,7 @@ export function planRequest(
   if (!resolved.ok) return failure("invalid_quorum", resolved.message);
   const timeoutMs = Math.min(
     options.timeoutMs ?? parts.settings.requestTimeoutMs,
-    parts.settings.requestTimeoutMsMax,
+    parts.settings.maxRequestTimeoutMs,
   );
   return {
     clusterId: ring.clusterId,
@@ -131,7 +131,7 @@ export function replan(plan: RequestPlan, parts: CoordinatorParts): RequestPlan 
   const routes = parts.ring.routes(partitionOf(position, ring.parameters.partitions));
   const resolved = resolveQuorumFor(routes, options, parts.settings);
   if (!resolved.ok) return undefined;
-  parts.observer.event({ kind: "request_replanned" });
+  parts.observer.event({ kind: "stale_ring_retried" });
   return {
     ...plan,
     ring,

@@ -178,7 +178,7 @@ export async function coordinatePut(
 ): Promise<WriteOutcome> {
   if (parts.store.oldestWriteAgeMs() > storeQueueAgeMsMax(plan, parts)) return diskBehind;
   const members = healthyOf(plan, parts);
-  const keptFor = ownerStoodInFor(parts.self, members, plan);
+  const hintFor = ownerStoodInFor(parts.self, members, plan);
   const { bucket, key, tombstone, value, contentType, requestId, seenUntilMs, timeToLive, handed, stampMs } =
     write;
   const modifiedMs = stampMs ?? handed?.modifiedMs ?? parts.clusterTimeMs();
@@ -199,19 +199,19 @@ export async function coordinatePut(
       expiresAtMs: modifiedMs + timeToLive.ttlMs,
       renewableUntilMs: modifiedMs + timeToLive.maxAgeMs,
     },
-    keptFor: keptFor === undefined ? [] : [keptFor],
+    hintFor: hintFor === undefined ? [] : [hintFor],
     ...(handed === undefined ? {} : { dot: handed.dot }),
     ...(plan.mintBeforeMs === undefined ? {} : { mintBeforeMs: plan.mintBeforeMs }),
   });
   const local = await beforeDeadline(merged, plan, parts);
   if (local === undefined) {
-    void rememberOthers({ merged, durable, keptFor }, plan, parts);
+    void rememberOthers({ merged, durable, hintFor }, plan, parts);
     return diskTooSlow;
   }
   if (!local.ok) return refused(local);
   // The write is merged, so it is not refused for its size. But later requests must see these bytes.
   plan.footprint?.grow(local.record.length);
-  const replicated = replicate({ record: local.record, durable, members, keptFor }, plan, parts);
+  const replicated = replicate({ record: local.record, durable, members, hintFor }, plan, parts);
   const { expiresAtMs, untilMs } = lifeOf(write, local);
   const shown = {
     coverage: withDot(write.seen, local.dot),
@@ -274,10 +274,10 @@ export async function storeAndReplicate(
 ): Promise<WriteTally> {
   for (let plan = first; ;) {
     const members = healthyOf(plan, parts);
-    const keptFor = ownerStoodInFor(parts.self, members, plan);
+    const hintFor = ownerStoodInFor(parts.self, members, plan);
     const { position } = plan;
-    const durable = parts.store.store({ position, record, keptFor: keptFor === undefined ? [] : [keptFor] });
-    const ended = await replicate({ record, durable, members, keptFor }, plan, parts);
+    const durable = parts.store.store({ position, record, hintFor: hintFor === undefined ? [] : [hintFor] });
+    const ended = await replicate({ record, durable, members, hintFor }, plan, parts);
     if (ended instanceof WriteTally) return ended;
     plan = ended;
   }
@@ -317,21 +317,21 @@ function ownerStoodInFor(
 
 /** The disk may still write the record after the request gave up. Then all other owners missed it. */
 async function rememberOthers(
-  late: { merged: Promise<Merged>; durable: Promise<Stored>; keptFor: NodeId | undefined },
+  late: { merged: Promise<Merged>; durable: Promise<Stored>; hintFor: NodeId | undefined },
   { position, routes }: RequestPlan,
   { self, ownerMarks }: ReplicationParts,
 ): Promise<void> {
   const local = await late.merged;
   if (!local.ok || !(await late.durable).ok) return;
-  const others = routes.writeOwners.filter((owner) => owner !== self && owner !== late.keptFor);
-  const kept = { position, record: local.record, isHint: late.keptFor !== undefined };
+  const others = routes.writeOwners.filter((owner) => owner !== self && owner !== late.hintFor);
+  const kept = { position, record: local.record, isHint: late.hintFor !== undefined };
   if (others.length > 0) ownerMarks.remember(others, kept);
 }
 
 function refused(merged: StoreError): Failure {
   if (merged.code === "storage_lost")
     return { ...failure("storage_failed", merged.message), maybeApplied: true };
-  if (merged.code === "hints_full" || merged.code === "too_late")
+  if (merged.code === "hints_full" || merged.code === "deadline_exceeded")
     return failure("overloaded", merged.message);
   if (merged.code === "invalid_record" || merged.code === "hint_lost")
     return failure("storage_failed", merged.message);

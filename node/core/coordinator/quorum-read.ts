@@ -140,8 +140,8 @@ class ReadRound {
   #count(node: NodeId, read: ReplicaRead): void {
     const isVote = !("recovering" in read && read.recovering) && this.#parts.isVoter(node);
     if (read.status === "found") {
-      const { digest, record, known, keptFor } = read;
-      const found = { kind: "found", digest, record, known, keptFor: keptFor as NodeId[] } as const;
+      const { digest, record, known, hintFor } = read;
+      const found = { kind: "found", digest, record, known, hintFor: hintFor as NodeId[] } as const;
       if (isVote) this.#tally.voted(node, found);
       else this.#tally.shown(node, found);
     } else if (read.status === "not_found") {
@@ -178,7 +178,7 @@ class ReadRound {
       return { status: "failed", message: "malformed" };
     if (read.record === undefined || compareBytes(hash.md5(read.record), read.digest) === 0) return read;
     observer.event({
-      kind: "peer_message_refused",
+      kind: "peer_message_rejected",
       peerId: node,
       reason: "record does not match its digest",
     });

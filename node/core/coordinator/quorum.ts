@@ -206,7 +206,7 @@ export class ReadTally {
 }
 
 function isHint(vote: Vote): boolean {
-  return vote.kind === "found" && vote.keptFor.length > 0;
+  return vote.kind === "found" && vote.hintFor.length > 0;
 }
 
 export interface FoundVote {
@@ -217,7 +217,7 @@ export interface FoundVote {
   /** See ReplicaRead. */
   readonly known?: KnownRecord | undefined;
   /** The owners for which a stand-in keeps this copy. Empty for an owner and for a previous owner. */
-  readonly keptFor: readonly NodeId[];
+  readonly hintFor: readonly NodeId[];
 }
 
 export type Vote = FoundVote | { readonly kind: "not_found" };

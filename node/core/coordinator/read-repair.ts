@@ -24,12 +24,12 @@ export class ReadRepair {
     for (const [node, vote] of round.votes) {
       if (vote.kind === "found" && compareBytes(vote.digest, merged.digest) === 0) continue;
       // An owner must always have the record. A stand-in must have it only if it keeps a hint for the key.
-      if (owners.includes(node)) this.#begin(node, { bytes: merged.known.bytes, keptFor: [] }, plan);
-      else if (vote.kind === "found" && vote.keptFor.length > 0)
-        this.#begin(node, { bytes: merged.known.bytes, keptFor: vote.keptFor }, plan);
+      if (owners.includes(node)) this.#begin(node, { bytes: merged.known.bytes, hintFor: [] }, plan);
+      else if (vote.kind === "found" && vote.hintFor.length > 0)
+        this.#begin(node, { bytes: merged.known.bytes, hintFor: vote.hintFor }, plan);
     }
     for (const node of round.corrupt) {
-      if (owners.includes(node)) this.#begin(node, { bytes: merged.known.bytes, keptFor: [] }, plan);
+      if (owners.includes(node)) this.#begin(node, { bytes: merged.known.bytes, hintFor: [] }, plan);
     }
   }
 
@@ -45,8 +45,8 @@ export class ReadRepair {
     });
   }
 
-  async #repair(node: NodeId, { bytes, keptFor }: Copy, { position, ring }: RequestPlan): Promise<boolean> {
-    const body = { position, record: bytes, keptFor };
+  async #repair(node: NodeId, { bytes, hintFor }: Copy, { position, ring }: RequestPlan): Promise<boolean> {
+    const body = { position, record: bytes, hintFor };
     if (node === this.#parts.self) return (await this.#parts.store.store(body)).ok;
     const options = { timeoutMs: REPAIR_TIMEOUT_MS, lane: "bulk" } as const;
     const { response } = await this.#parts.rpc.call(node, REPLICATE, { planned: ring, body }, options);
@@ -59,5 +59,5 @@ const REPAIR_TIMEOUT_MS = 5_000;
 interface Copy {
   readonly bytes: Uint8Array;
   /** The owners of a stand-in's hint; empty for an owner's copy. */
-  readonly keptFor: readonly NodeId[];
+  readonly hintFor: readonly NodeId[];
 }

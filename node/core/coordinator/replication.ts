@@ -22,7 +22,7 @@ interface ReplicatedWrite {
   /** The first N healthy nodes. While a ring change moves copies, those of both sets of owners. */
   readonly members: readonly QuorumMember[];
   /** The owner for which this node keeps the record; undefined if this node is an owner itself. */
-  readonly keptFor: NodeId | undefined;
+  readonly hintFor: NodeId | undefined;
 }
 
 /**
@@ -86,7 +86,7 @@ class Replication {
     this.#plan = plan;
     this.#parts = parts;
     this.#tally = new WriteTally(plan.quorum, plan.routes.writeSets);
-    this.#own = { node: parts.self, owner: write.keptFor ?? parts.self, state: "pending" };
+    this.#own = { node: parts.self, owner: write.hintFor ?? parts.self, state: "pending" };
     this.#attempts = [this.#own];
   }
 
@@ -116,8 +116,8 @@ class Replication {
   #send(attempt: Attempt): void {
     const [plan, parts] = [this.#plan, this.#parts];
     const { node, owner } = attempt;
-    const keptFor = owner === node ? [] : [owner];
-    const body = { position: plan.position, record: this.#write.record, keptFor };
+    const hintFor = owner === node ? [] : [owner];
+    const body = { position: plan.position, record: this.#write.record, hintFor };
     attempt.state = "pending";
     if (node === parts.self) {
       // A node that has left the ring may have reported already that it holds no hints.
@@ -165,7 +165,7 @@ class Replication {
     if (state === "stored") {
       this.#tally.acked(node, owner);
       if (node !== owner)
-        this.#parts.observer.event({ kind: "stand_in_used", peerId: owner, standInId: node });
+        this.#parts.observer.event({ kind: "fallback_used", peerId: owner, standInId: node });
     }
     if (this.#finish === undefined) {
       if (!this.#attempts.some(isInFlight)) this.#markMissed();
@@ -243,8 +243,8 @@ class Replication {
     if (missed.length === 0) return;
     this.#marked ??= new Set();
     for (const owner of missed) this.#marked.add(owner);
-    const { record, keptFor } = this.#write;
-    const kept = { position: this.#plan.position, record, isHint: keptFor !== undefined };
+    const { record, hintFor } = this.#write;
+    const kept = { position: this.#plan.position, record, isHint: hintFor !== undefined };
     this.#parts.ownerMarks.remember(missed, this.#own.state === "stored" ? kept : undefined);
   }
 }
@@ -276,7 +276,7 @@ export class OwnerMarks {
     const { store } = this.#parts;
     const { position, record } = kept;
     const marked = kept.isHint
-      ? store.store({ position, record, keptFor: owners })
+      ? store.store({ position, record, hintFor: owners })
       : store.mark({ position, owners });
     void marked.then(({ ok }) => {
       this.#underWay -= 1;
@@ -285,7 +285,7 @@ export class OwnerMarks {
   }
 
   #tell(owners: readonly NodeId[], outcome: "marked" | "failed" | "dropped"): void {
-    for (const peerId of owners) this.#parts.observer.event({ kind: "owner_missed", peerId, outcome });
+    for (const peerId of owners) this.#parts.observer.event({ kind: "write_missed", peerId, outcome });
   }
 }
 

@@ -64,7 +64,7 @@ class PageReading {
     const { clock, ring, settings } = this.#parts;
     const timeoutMs = Math.min(
       this.#request.options.timeoutMs ?? settings.requestTimeoutMs,
-      settings.requestTimeoutMsMax,
+      settings.maxRequestTimeoutMs,
     );
     const startedMs = clock.monotonicMs();
     let failed: Failure | undefined;
@@ -133,7 +133,7 @@ class PageReading {
   /** Undefined if nothing is known about the key. */
   async #recordOf({ bucket, key, record }: MergedRow, plan: RequestPlan) {
     if (record !== undefined) return new KnownRecord(record);
-    this.#parts.observer.event({ kind: "listed_record_read" });
+    this.#parts.observer.event({ kind: "scan_record_reread" });
     const leftMs = plan.deadlineMs - this.#parts.clock.monotonicMs();
     // Stand-ins do not count here either.
     const keyPlan = this.#plan({ bucket, key }, leftMs, plan.quorum.r);

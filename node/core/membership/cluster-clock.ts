@@ -114,7 +114,7 @@ export class ClusterClock {
     const isTie = own === differences[differences.length >> 1];
     this.#ttlMarginMs = isTie && offsetMs > MOVED_MS_MAX ? Math.ceil(offsetMs) : 0;
     const isOff = Math.abs(offsetMs) > OFF_MS;
-    if (isOff && !this.#isOff) this.#parts.observer.event({ kind: "clock_off", offsetMs });
+    if (isOff && !this.#isOff) this.#parts.observer.event({ kind: "clock_skew_detected", offsetMs });
     this.#isOff = isOff;
     const lastMs = this.#hour.at(-1)?.atMs ?? Number.NEGATIVE_INFINITY;
     if (monotonicMs - lastMs < MINUTE_MS || !this.#isBacked(monotonicMs)) return;

@@ -152,7 +152,7 @@ export class Gossip {
       });
     const difference = ringsDiffer(this.#ringSummary(), delta.ring);
     if (difference !== undefined) {
-      observer.event({ kind: "peer_message_refused", peerId: peer, reason: difference });
+      observer.event({ kind: "peer_message_rejected", peerId: peer, reason: difference });
       return observer.event({ kind: "gossip_finished", outcome: "refused" });
     }
     this.#compareRings(peer, delta.ring);

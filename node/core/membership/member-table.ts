@@ -1,5 +1,5 @@
 import * as Type from "typebox/type";
-import type { AccessStamp } from "../auth/acl.ts";
+import type { AccessVersion } from "../auth/acl.ts";
 import { integer, nodeIdSchema, stringWhere } from "../codec/schema.ts";
 import { isNodeName, type NodeId } from "../node-id.ts";
 import type { World } from "../ports/runtime.ts";
@@ -40,7 +40,7 @@ export interface MemberEntry {
   /** If not a member: whether it keeps copies or hints, or does not know yet. Undefined for members. */
   readonly keepsCopies?: boolean | undefined;
   /** The access document that counts there; undefined without one. */
-  readonly access?: AccessStamp | undefined;
+  readonly access?: AccessVersion | undefined;
 }
 
 /** `no_ring`: not a member yet. `recovering`: it lost data, and has no vote in reads until it is repaired. */

@@ -1,4 +1,4 @@
-import type { AccessStamp } from "../auth/acl.ts";
+import type { AccessVersion } from "../auth/acl.ts";
 import type { NodeId } from "../node-id.ts";
 import type { World } from "../ports/runtime.ts";
 import type { PeerDirectory } from "../ports/transport.ts";
@@ -40,7 +40,7 @@ interface MembershipParts extends World {
   readonly keepsCopies: () => boolean;
   readonly ring: RingState & { peerConnected(id: NodeId): void; ringStore(): string | undefined };
   /** The access document of this node. */
-  readonly access: { stamp(): AccessStamp | undefined; heard(): void };
+  readonly access: { stamp(): AccessVersion | undefined; heard(): void };
   readonly rpc: Rpc;
   readonly health: HealthWatch;
   readonly directory: PeerDirectory;
@@ -158,7 +158,7 @@ export class Membership {
   }
 
   /** The access documents of the other nodes that answer, as they say. */
-  accessElsewhere(): { readonly node: NodeId; readonly stamp: AccessStamp }[] {
+  accessElsewhere(): { readonly node: NodeId; readonly stamp: AccessVersion }[] {
     const { self } = this.#parts;
     return this.#table
       .entries()
@@ -276,8 +276,8 @@ export class HealthWatch {
   #changed({ peer, before, belief, reason, sinceMs }: BeliefChange): void {
     const { clock, observer } = this.#parts;
     this.#sinceWallMs.set(peer, clock.wallMs());
-    const lastedMs = before.reason === "never_connected" ? 0 : sinceMs - before.sinceMs;
-    observer.event({ kind: EVENT[belief], peerId: peer, reason, before: before.reason, lastedMs });
+    const previousStateMs = before.reason === "never_connected" ? 0 : sinceMs - before.sinceMs;
+    observer.event({ kind: EVENT[belief], peerId: peer, reason, before: before.reason, previousStateMs });
     const isBack = before.belief === "down" && belief !== "down";
     // A new connection has its own event.
     if (!isBack || before.reason === "disconnected" || before.reason === "never_connected") return;

@@ -185,7 +185,7 @@ export interface StoredRow {
    */
   readonly mine: Uint8Array;
   /** The owners that a stand-in keeps this row for, sorted; empty in data.db. */
-  readonly keptFor: readonly string[];
+  readonly hintFor: readonly string[];
 }
 
 /** "damaged": the content of the disk cannot be right. Other places of the same file may be sound. */

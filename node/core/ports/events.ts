@@ -33,28 +33,28 @@ export type RequestEvent =
     }
   /** One page of a scan. */
   | {
-      readonly kind: "page_finished";
+      readonly kind: "scan_page_finished";
       readonly outcome: string;
       readonly records: number;
       readonly durationMs: number;
     }
   /** The owners of a key listed different records. So the page reads it by a get. */
-  | { readonly kind: "listed_record_read" }
+  | { readonly kind: "scan_record_reread" }
   | { readonly kind: "request_forwarded"; readonly peerId: string }
   /** The peer was silent for too long, so the next node was asked too. */
-  | { readonly kind: "request_handed_on"; readonly peerId: string }
+  | { readonly kind: "request_failed_over"; readonly peerId: string }
   /** This replica refused a request that a peer planned by too old a ring (ring/ring.ts). */
-  | { readonly kind: "stale_plan_refused"; readonly peerId: string }
+  | { readonly kind: "stale_epoch_rejected"; readonly peerId: string }
   /** A request met a replica with a later ring. It is planned again by that ring. */
-  | { readonly kind: "request_replanned" }
+  | { readonly kind: "stale_ring_retried" }
   /** This owner missed a write. A hint remembers it, or anti-entropy finds it. */
   | {
-      readonly kind: "owner_missed";
+      readonly kind: "write_missed";
       readonly peerId: string;
       readonly outcome: "marked" | "failed" | "dropped";
     }
   /** A stand-in has a copy for this owner on stable storage. The stand-in may be this node. */
-  | { readonly kind: "stand_in_used"; readonly peerId: string; readonly standInId: string }
+  | { readonly kind: "fallback_used"; readonly peerId: string; readonly standInId: string }
   | { readonly kind: "hedge_sent"; readonly operation: "put" | "get" }
   | { readonly kind: "read_repaired"; readonly peerId: string; readonly ok: boolean }
   | { readonly kind: "read_repair_dropped" };
@@ -69,32 +69,32 @@ export type HandoffEvent =
     }
   /** The same for a former member. Its hints go to the current owners of their partitions. */
   | {
-      readonly kind: "orphans_sent";
+      readonly kind: "orphaned_hints_sent";
       readonly peerId: string;
       readonly fates: readonly string[];
       readonly durationMs: number;
     }
   /** All hints for this former member are with the current owners of their partitions. */
-  | { readonly kind: "orphans_handed_over"; readonly peerId: string; readonly delivered: number }
-  /** Hints for this node wait until others acknowledge them. `waitsFor` names some of those. */
+  | { readonly kind: "orphaned_hints_delivered"; readonly peerId: string; readonly delivered: number }
+  /** Hints for this node wait until others acknowledge them. `waitingFor` names some of those. */
   | {
-      readonly kind: "orphans_waiting";
+      readonly kind: "orphaned_hints_pending";
       readonly peerId: string;
       readonly delivered: number;
-      readonly waitsFor: readonly string[];
+      readonly waitingFor: readonly string[];
     }
   /** All hints for this owner that could be delivered were delivered. Only reported if there were any. */
   | { readonly kind: "handoff_completed"; readonly peerId: string; readonly delivered: number }
   | { readonly kind: "handoff_interrupted"; readonly peerId: string; readonly delivered: number }
   /**
    * `count` copies and markers for other owners were refused: hints.db is at its limit
-   * (NodeSettings.hintBytesMax).
+   * (NodeSettings.maxHintBytes).
    */
-  | { readonly kind: "hints_refused"; readonly count: number; readonly hintBytes: number }
+  | { readonly kind: "hints_rejected"; readonly count: number; readonly hintBytes: number }
   /** Another node delivered a hint for this node. It is on stable storage here. */
   | { readonly kind: "hint_received"; readonly peerId: string }
   /** A marker was removed because its record is lost here. The owner must get it from another node. */
-  | { readonly kind: "marker_dropped"; readonly peerId: string }
+  | { readonly kind: "hint_marker_dropped"; readonly peerId: string }
   /** A hint for this owner failed its check and was removed. "unknown": the owner cannot be read either. */
   | { readonly kind: "hint_lost"; readonly partition: number; readonly peerId: string }
   /** hints.db was lost, replaced or rolled back, with its hints for other nodes (storage/writer/identity.ts). */
@@ -115,13 +115,13 @@ export interface ExchangeEnd {
 
 export type AntiEntropyEvent =
   | (ExchangeEnd & {
-      readonly kind: "antientropy_exchanged";
+      readonly kind: "anti_entropy_exchange_finished";
       readonly partitionsDiffering: number;
       readonly rowsDiffering: number;
     })
   /** This node answered a question of an exchange that a peer began. */
   | {
-      readonly kind: "antientropy_served";
+      readonly kind: "anti_entropy_request_served";
       readonly peerId: string;
       readonly question: string;
       /** "ok", or why it was declined. */
@@ -131,7 +131,7 @@ export type AntiEntropyEvent =
     }
   /** A few rows of this node's data were read and checked against their digests and the tree. */
   | {
-      readonly kind: "scrub_stepped";
+      readonly kind: "scrub_batch_finished";
       readonly rows: number;
       readonly corrupt: number;
       readonly leavesRebuilt: number;
@@ -140,7 +140,7 @@ export type AntiEntropyEvent =
   | { readonly kind: "tree_roots_rebuilt"; readonly blocks: number }
   | { readonly kind: "scrub_failed"; readonly message: string }
   | { readonly kind: "corrupt_rows_repaired"; readonly peerId: string; readonly rows: number }
-  | { readonly kind: "corrupt_rows_not_repaired"; readonly peerId: string; readonly reason: string }
+  | { readonly kind: "corrupt_rows_repair_failed"; readonly peerId: string; readonly reason: string }
   /** A corrupt row could not be repaired: no co-owner has it. */
   | { readonly kind: "corrupt_row_lost"; readonly partition: number; readonly isOwner: boolean };
 
@@ -156,20 +156,20 @@ export type TransferEvent =
     })
   /** Misplaced rows were sent to the owners of their partitions. Those that all owners have were removed. */
   | {
-      readonly kind: "misplaced_handed_over";
+      readonly kind: "misplaced_handoff_completed";
       readonly partitions: number;
       readonly rowsDropped: number;
       /** Owners that are away. */
-      readonly waitsFor: readonly string[];
+      readonly waitingFor: readonly string[];
     }
   /** An owner could not be given misplaced rows now. */
-  | { readonly kind: "misplaced_not_taken"; readonly peerId: string; readonly reason: string }
+  | { readonly kind: "misplaced_handoff_failed"; readonly peerId: string; readonly reason: string }
   /** This node's copies are given up (ring/ring.ts): moved aside, and sent to no node. */
-  | { readonly kind: "copies_given_up"; readonly keys: number; readonly hasHints: boolean };
+  | { readonly kind: "data_abandoned"; readonly keys: number; readonly hasHints: boolean };
 
 /** "sealed": the round succeeded, though maybe for no row. The others say why there was no round. */
 export type SealOutcome =
-  "sealed" | "changing" | "silent" | "declined" | "other_ring" | "recovering" | "malformed" | "unsteady";
+  "sealed" | "changing" | "silent" | "declined" | "ring_mismatch" | "recovering" | "malformed" | "unsteady";
 
 export type SealEvent =
   /**
@@ -177,14 +177,14 @@ export type SealEvent =
    * outcome; it is empty if there was none.
    */
   | {
-      readonly kind: "seal_round_ended";
+      readonly kind: "tombstone_gc_round_finished";
       readonly outcome: SealOutcome;
       readonly peerId: string;
       readonly asked: number;
       readonly sealed: number;
     }
   /** This node removed what a round has sealed: `dropped` whole rows, and entries of `pruned` rows. */
-  | { readonly kind: "rows_sealed"; readonly dropped: number; readonly pruned: number };
+  | { readonly kind: "tombstones_purged"; readonly dropped: number; readonly pruned: number };
 
 export type RingEvent =
   | {
@@ -210,7 +210,7 @@ export type RingEvent =
       readonly epoch: number;
     }
   | {
-      readonly kind: "epoch_proposal_ended";
+      readonly kind: "epoch_proposal_finished";
       readonly step: string;
       readonly changeId: string;
       readonly epoch: number;
@@ -222,7 +222,7 @@ export type RingEvent =
     }
   /** This node checked the change under way. Its next step is not due yet (repair/rebalance/driver.ts). */
   | {
-      readonly kind: "change_waited";
+      readonly kind: "ring_change_waiting";
       readonly changeId: string;
       readonly phase: string;
       readonly moved: number;
@@ -246,7 +246,7 @@ export interface BeliefChange<Kind> {
   readonly reason: string;
   readonly before: string;
   /** How long the previous belief lasted; 0 for a new peer. */
-  readonly lastedMs: number;
+  readonly previousStateMs: number;
 }
 
 export type MembershipEvent =
@@ -256,25 +256,25 @@ export type MembershipEvent =
   /** This node's event loop was blocked for `durationMs`. The silence of peers in that time is ignored. */
   | { readonly kind: "node_stalled"; readonly durationMs: number }
   /** This node's wall clock differs from cluster time; `offsetMs` is positive if it is ahead. */
-  | { readonly kind: "clock_off"; readonly offsetMs: number }
+  | { readonly kind: "clock_skew_detected"; readonly offsetMs: number }
   | { readonly kind: "peer_call_timed_out"; readonly peerId: string }
-  | { readonly kind: "peer_message_refused"; readonly peerId: string; readonly reason: string }
+  | { readonly kind: "peer_message_rejected"; readonly peerId: string; readonly reason: string }
   | { readonly kind: "gossip_finished"; readonly outcome: "exchanged" | "unanswered" | "refused" };
 
 export type AccessEvent =
   /** This version of the access document counts here from now on. */
   | {
-      readonly kind: "access_changed";
+      readonly kind: "acl_changed";
       readonly version: number;
       readonly anonymous: string;
       readonly users: number;
     }
   /** The stored document is broken, so this node lets no client in. */
-  | { readonly kind: "access_unusable"; readonly reason: string }
-  | { readonly kind: "access_not_stored"; readonly reason: string };
+  | { readonly kind: "acl_invalid"; readonly reason: string }
+  | { readonly kind: "acl_save_failed"; readonly reason: string };
 
 /** How a node learned of its loss. "restarted": from an earlier process that ended before it was whole. */
-export type LossReason = "new_database" | "replaced_database" | "rolled_back" | "lost_ring" | "restarted";
+export type LossReason = "new_database" | "replaced_database" | "rolled_back" | "ring_state_lost" | "restarted";
 
 export type StorageEvent =
   /** Writes came again after a client had replaced their first attempts (version/superseded.ts). */
@@ -302,7 +302,7 @@ export type StorageEvent =
    * and `passed` are times (repair/tombstone-gc.ts).
    */
   | {
-      readonly kind: "copies_obsolete";
+      readonly kind: "stale_data_detected";
       readonly databases: readonly string[];
       readonly reached: number;
       readonly passed: number;
@@ -317,7 +317,7 @@ export type StorageEvent =
   /** data.db has rows, but its identity row is corrupt. The node proceeds as after a restore of unknown age. */
   | { readonly kind: "identity_corrupt" }
   /** A person decided that they count all the same. */
-  | { readonly kind: "obsolete_copies_kept"; readonly databases: readonly string[] }
+  | { readonly kind: "stale_data_accepted"; readonly databases: readonly string[] }
   /** The file with the acknowledgements of peers cannot be read. Without it a loss may go unnoticed. */
-  | { readonly kind: "acknowledgements_unreadable" }
-  | { readonly kind: "acknowledgements_not_saved"; readonly message: string };
+  | { readonly kind: "ack_log_unreadable" }
+  | { readonly kind: "ack_log_save_failed"; readonly message: string };

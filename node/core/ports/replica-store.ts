@@ -59,9 +59,9 @@ export interface CoordinatedWrite {
   /** The write's dot, if another node may carry out the same write. If absent, the store makes one. */
   readonly dot?: Dot;
   /** Non-empty if this node coordinates as a stand-in: the write is kept in hints.db for these owners. */
-  readonly keptFor: readonly NodeId[];
+  readonly hintFor: readonly NodeId[];
   /**
-   * On this node's monotonic clock, in whole milliseconds. After it the write is refused as `too_late`,
+   * On this node's monotonic clock, in whole milliseconds. After it the write is refused as `deadline_exceeded`,
    * because another node may have been given the same write. Undefined if no other node has it.
    */
   readonly mintBeforeMs?: number;
@@ -71,7 +71,7 @@ export interface IncomingRecord {
   readonly position: Uint8Array;
   readonly record: Uint8Array;
   /** Non-empty if this node is a stand-in for these owners. */
-  readonly keptFor: readonly NodeId[];
+  readonly hintFor: readonly NodeId[];
   /**
    * A reader found the row corrupt on the disk. The row is written again even if the writer sees a sound one,
    * which may be an older page in its memory.
@@ -103,7 +103,7 @@ export type StoreFailureCode =
   | "key_collision"
   | "overloaded"
   /** The disk let the write in after its `mintBeforeMs`: it was certainly not done. */
-  | "too_late"
+  | "deadline_exceeded"
   /** hints.db is at its limit: another stand-in must keep the copy. */
   | "hints_full"
   /** The hint was damaged, and its owner was removed from it (HintStore.mendHint). */
@@ -143,7 +143,7 @@ export type ReplicaRead =
       readonly known?: KnownRecord;
       readonly digest: Uint8Array;
       /** Non-empty if this copy is kept for other owners. */
-      readonly keptFor: readonly string[];
+      readonly hintFor: readonly string[];
       /** True if the node is recovering from a loss. Its record is merged, but does not count towards R. */
       readonly recovering?: true;
     }

@@ -65,7 +65,7 @@ interface Proposer extends World {
 }
 
 /** Takes at most `timeoutMs`. If it stops halfway, the same request completes it. */
-export function formRing(proposer: Proposer, request: Formation, timeoutMs: number): Promise<FormOutcome> {
+export function bootstrapRing(proposer: Proposer, request: Formation, timeoutMs: number): Promise<FormOutcome> {
   return new FormationRound(proposer, request, Math.floor(timeoutMs / 4)).form();
 }
 

@@ -63,7 +63,7 @@ export type ChangeOutcome =
 export const noRing = refuse(
   "no_ring",
   "this node is not in a ring, or has left it. Ask a member (`dynamokv members` names them), or form a first ring " +
-    "with `dynamokv ring form`.",
+    "with `dynamokv ring bootstrap`.",
 );
 
 export type SubmissionRefusalCode =
@@ -71,7 +71,7 @@ export type SubmissionRefusalCode =
   | ChangeRefusal["code"]
   | StepRefusalCode
   /** The ring is at another epoch than the one that was asked for. */
-  | "epoch_passed"
+  | "stale_epoch"
   /** Another proposal was decided for this epoch. */
   | "overtaken"
   /** A joining node does not answer, is still starting, or may have old copies. */
@@ -82,7 +82,7 @@ export type RecoveryRefusalCode =
   | "majority_survives"
   | "unknown_node"
   | "invalid_document"
-  | "epoch_passed"
+  | "stale_epoch"
   /** Some survivor could not be asked. None has accepted anything. */
   | "members_unreachable";
 
@@ -117,7 +117,7 @@ export class ChangeSubmissions {
     const answer = answerSubmission(ring, change);
     if (answer.kind === "under_way") return { kind: "decided", decided: decidedOf(served) };
     if (answer.kind === "conflict")
-      return refuse(ring.change === null ? "epoch_passed" : "change_under_way", answer.message);
+      return refuse(ring.change === null ? "stale_epoch" : "change_in_progress", answer.message);
     const joining = this.#joining(change.joining, ring);
     if ("kind" in joining) return joining;
     const plan = planChange(ring, { ...change, joining });
@@ -147,7 +147,7 @@ export class ChangeSubmissions {
     if (isKnown && taken.kind === "failed") return taken;
     if (served.ring.epoch !== epoch)
       return refuse(
-        "epoch_passed",
+        "stale_epoch",
         `the settings were made for epoch ${epoch}, but the ring is at epoch ${served.ring.epoch}. Read them again, then retry.`,
       );
     return outcomeOf(await this.#parts.proposer.propose(step), "the list of bucket settings");
@@ -204,7 +204,7 @@ function mayBringBack(ring: Ring, id: NodeId, node: ReportedNode): string | unde
       `hints.db* out of its data directory, and start it again.`
     );
   return isKnown
-    ? `${nodeName(id)} still has data from an earlier membership and is moving it aside. Retry when its log says copies_set_aside.`
+    ? `${nodeName(id)} still has data from an earlier membership and is moving it aside. Retry when its log says data_quarantined.`
     : `${nodeName(id)} has not said yet whether it has data from an earlier membership. Retry in a few seconds.`;
 }
 
@@ -346,7 +346,7 @@ interface RingUpkeepParts extends World {
   readonly ring: RingState;
   readonly reported: Reports;
   /** A departed node that is away for longer is released (ring/ring.ts). */
-  readonly departedAwayMsMax: number;
+  readonly departedNodeTimeoutMs: number;
   /** Resolves once the step is decided, or cannot be decided now. Never rejects. */
   readonly propose: (step: Step) => Promise<unknown>;
 }
@@ -371,9 +371,9 @@ export class RingUpkeep {
   }
 
   async look(): Promise<void> {
-    const { self, ring, reported, propose, departedAwayMsMax } = this.#parts;
+    const { self, ring, reported, propose, departedNodeTimeoutMs } = this.#parts;
     const current = ring.current();
-    const step = current && upkeepDue(current, reported, departedAwayMsMax);
+    const step = current && upkeepDue(current, reported, departedNodeTimeoutMs);
     if (current === undefined || step === undefined) {
       this.#due = undefined;
       return;

@@ -46,7 +46,7 @@ export class RecoveryAgreement {
     if (ring.generation !== generation || ring.epoch !== epoch) {
       const now = `epoch ${ring.epoch} of generation ${ring.generation}`;
       const message = `the recovery was planned for epoch ${epoch} of generation ${generation}, but the ring is at ${now}. Look at it, then retry.`;
-      return refuse("epoch_passed", message);
+      return refuse("stale_epoch", message);
     }
     const stores = this.#storesOf(survivors);
     if ("kind" in stores) return stores;

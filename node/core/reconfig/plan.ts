@@ -74,11 +74,11 @@ export interface ChangeRequest {
 }
 
 export type ChangeRefusal = CoreError<
-  | "change_under_way"
+  | "change_in_progress"
   | "nothing_to_change"
-  | "wrong_type"
-  | "unequal_replacement"
-  | "named_twice"
+  | "invalid_change_type"
+  | "replacement_count_mismatch"
+  | "duplicate_node"
   | "unknown_node"
   | "already_member"
   | "too_few_members"
@@ -102,7 +102,7 @@ export function refusalOf(
 function refusedByRing({ change }: Pick<Ring, "change">): ChangeRefusal | undefined {
   if (change === null) return undefined;
   return refuse(
-    "change_under_way",
+    "change_in_progress",
     `change ${change.changeId} (${change.type}) is under way. Wait for its end or cancel it, then retry.`,
   );
 }
@@ -110,20 +110,20 @@ function refusedByRing({ change }: Pick<Ring, "change">): ChangeRefusal | undefi
 function refusedByShape({ type, joining, leaving }: ChangeRequest): ChangeRefusal | undefined {
   if (joining.length + leaving.length === 0) return refuse("nothing_to_change", `the ${type} names no node`);
   if (type === "join" && leaving.length > 0)
-    return refuse("wrong_type", `a join cannot remove nodes (${namesOf(leaving)}): use replace`);
+    return refuse("invalid_change_type", `a join cannot remove nodes (${namesOf(leaving)}): use replace`);
   if (type === "leave" && joining.length > 0) {
     const names = namesOf(joining.map(({ id }) => id));
-    return refuse("wrong_type", `a leave cannot add nodes (${names}): use replace`);
+    return refuse("invalid_change_type", `a leave cannot add nodes (${names}): use replace`);
   }
   if (type === "replace" && joining.length !== leaving.length) {
     const counts = `${leaving.length} leaving and ${joining.length} joining nodes`;
     return refuse(
-      "unequal_replacement",
+      "replacement_count_mismatch",
       `a replace needs as many joining nodes as leaving ones, not ${counts}. Use join or leave for the rest.`,
     );
   }
   const twice = repeated([...joining.map(({ id }) => id), ...leaving]);
-  if (twice !== undefined) return refuse("named_twice", `${nodeName(twice)} is named twice`);
+  if (twice !== undefined) return refuse("duplicate_node", `${nodeName(twice)} is named twice`);
   const changed = Math.max(joining.length, leaving.length);
   if (changed > CHANGED_NODES_MAX) {
     return refuse(
@@ -167,16 +167,16 @@ function repeated(ids: readonly NodeId[]): NodeId | undefined {
  * What a planned change would move, to be seen before it begins. It counts copies, not only owners. A
  * partition is on the N nodes of its preference list, so a new owner of one partition changes N lists.
  *
- * `copiesMovedMin` is the minimum for any plan that gives each node this number of copies: what a node has
+ * `minReplicasMoved` is the minimum for any plan that gives each node this number of copies: what a node has
  * gained must come from other nodes.
  */
 export interface ChangePreview {
   /** One entry for each copy that is made, in the order of partitions. */
   readonly transfers: readonly Transfer[];
-  readonly copiesMovedMin: number;
+  readonly minReplicasMoved: number;
   /** Partitions that change their owner, and the minimum for any plan with these loads. */
   readonly ownersMoved: number;
-  readonly ownersMovedMin: number;
+  readonly minOwnersMoved: number;
   /** Every member before or after the change, ascending by id. */
   readonly nodes: readonly NodeShare[];
   /** Undefined if the sizes of the partitions are not known. */
@@ -221,9 +221,9 @@ export function previewChange(
   const transfers = before.flatMap((list, partition) => transfersOf(list, after[partition]!));
   return {
     transfers,
-    copiesMovedMin: gainsOf(ids, copies),
+    minReplicasMoved: gainsOf(ids, copies),
     ownersMoved: ownersBefore.filter((id, partition) => id !== nextOwners[partition]).length,
-    ownersMovedMin: gainsOf(ids, owned),
+    minOwnersMoved: gainsOf(ids, owned),
     nodes: ids.map((id) => ({ id, owned: shareOf(id, owned), copies: shareOf(id, copies) })),
     bytesMoved:
       partitionBytes === undefined

@@ -75,7 +75,7 @@ export class EpochProposer {
     const message = "message" in decision ? decision.message : "";
     const durationMs = clock.monotonicMs() - startedMs;
     const ended = { outcome: decision.kind, ballots, message, durationMs };
-    observer.event({ kind: "epoch_proposal_ended", ...told, ...ended });
+    observer.event({ kind: "epoch_proposal_finished", ...told, ...ended });
     return decision;
   }
 

@@ -32,7 +32,7 @@ interface RingChangesParts extends World {
   };
   readonly rpc: Rpc;
   /** See changes.ts. */
-  readonly departedAwayMsMax: number;
+  readonly departedNodeTimeoutMs: number;
 }
 
 export class RingChanges {

@@ -18,7 +18,7 @@ import {
 } from "../ring/ring.ts";
 import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
 import type { Rpc } from "../rpc/rpc.ts";
-import { type FormOutcome, formRing } from "./bootstrap.ts";
+import { type FormOutcome, bootstrapRing } from "./bootstrap.ts";
 import {
   type Answer,
   fromReport,
@@ -228,7 +228,7 @@ export class RingKeeper implements PlanningRing {
       accept: (proposal: NumberedRing) => this.accept(proposal),
       commit: (ring: NumberedRing) => this.serve(ring, this.#options.self),
     };
-    return formRing(proposer, request, timeoutMs);
+    return bootstrapRing(proposer, request, timeoutMs);
   }
 
   /** Compares rings with a connected peer. Call it again from time to time while the peer stays connected. */
@@ -273,7 +273,7 @@ export class RingKeeper implements PlanningRing {
     const { self, observer } = this.#options;
     const refusal = refusalToServe(decision, theirs.ring, { self, from });
     if (refusal !== undefined && decision.kind === "other_cluster")
-      observer.event({ kind: "peer_message_refused", peerId: from, reason: refusal.message });
+      observer.event({ kind: "peer_message_rejected", peerId: from, reason: refusal.message });
     if (decision.kind === "conflict") this.#exchange.reportConflict(from, decision.ours, theirs.digest);
     return refusal ?? { kind: "done" };
   }

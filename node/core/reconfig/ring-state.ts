@@ -262,7 +262,7 @@ export function recoveredRing(ring: Ring, survivors: readonly Survivor[]): Recov
   try {
     const generation = ring.generation + 1;
     const owners = members.length === 0 ? [] : survivorsOwn(ring, members);
-    const recovered = { ...ring, generation, epoch, members, owners, change: null, acceptsFrom: epoch };
+    const recovered = { ...ring, generation, epoch, members, owners, change: null, minAcceptedEpoch: epoch };
     const lost = ring.members.map(({ id }) => id);
     return { kind: "recovered", ring: checkRing(departing(recovered, lost)) };
   } catch (error) {

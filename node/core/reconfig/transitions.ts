@@ -56,8 +56,8 @@ type StepOutcome = { readonly kind: "stepped"; readonly ring: Ring } | CoreError
 export type StepRefusalCode =
   | NonNullable<ReturnType<typeof refusalOf>>["code"]
   | "no_change"
-  | "other_change"
-  | "wrong_phase"
+  | "change_id_mismatch"
+  | "invalid_phase"
   | "nothing_to_admit"
   | "nothing_to_release"
   | "nothing_to_configure"
@@ -108,7 +108,7 @@ function begin(ring: Ring, { changeId, type, joining, leaving, nextOwners }: Beg
     owners: ring.owners.map((owner) => indexOf.get(ring.members[owner]!.id)!),
     // A node that is not a member gets −1. The check refuses that, and names the field.
     change: { changeId, type, phase: "transfer", nextOwners: nextOwners.map((id) => indexOf.get(id) ?? -1) },
-    acceptsFrom: epoch,
+    minAcceptedEpoch: epoch,
   };
   return checked(departing(next, []));
 }
@@ -123,21 +123,21 @@ function proceed(
     return refuse("no_change", `cannot ${kind} change ${changeId}: no change is under way`);
   if (change.changeId !== changeId)
     return refuse(
-      "other_change",
+      "change_id_mismatch",
       `cannot ${kind} change ${changeId}: change ${change.changeId} is under way`,
     );
   switch (kind) {
     case "flip":
-      if (change.phase !== "transfer") return refuse("wrong_phase", `change ${changeId} has already flipped`);
-      return checked({ ...ring, epoch, change: { ...change, phase: "flipped" }, acceptsFrom: epoch });
+      if (change.phase !== "transfer") return refuse("invalid_phase", `change ${changeId} has already flipped`);
+      return checked({ ...ring, epoch, change: { ...change, phase: "flipped" }, minAcceptedEpoch: epoch });
     case "end":
       if (change.phase !== "flipped")
-        return refuse("wrong_phase", `change ${changeId} cannot end before it has flipped`);
+        return refuse("invalid_phase", `change ${changeId} cannot end before it has flipped`);
       return checked(departing({ ...ringAt(ring, "after"), epoch }, idsOf(ring, "leaving")));
     case "cancel":
       if (change.phase !== "transfer") {
         return refuse(
-          "wrong_phase",
+          "invalid_phase",
           `change ${changeId} has flipped and can only go forward. Wait for its end, then ask for the reverse change.`,
         );
       }
@@ -166,14 +166,14 @@ function release(ring: Ring, node: NodeId): StepOutcome {
   const { departed = [], ...rest } = ring;
   if (ring.change !== null)
     return refuse(
-      "change_under_way",
+      "change_in_progress",
       `change ${ring.change.changeId} is under way: ${nodeName(node)} is released after it`,
     );
   if (!departed.includes(node))
     return refuse("nothing_to_release", `${nodeName(node)} is not listed as departed`);
   const epoch = ring.epoch + 1;
   const left = departed.filter((id) => id !== node);
-  return checked(departing({ ...rest, epoch, acceptsFrom: epoch }, left));
+  return checked(departing({ ...rest, epoch, minAcceptedEpoch: epoch }, left));
 }
 
 /** Requests by earlier epochs go on: what they write has the settings of the moment when they began. */
@@ -182,7 +182,7 @@ function configure(ring: Ring, asked: readonly BucketSettings[]): StepOutcome {
   const { buckets: _, ...rest } = ring;
   if (ring.change !== null)
     return refuse(
-      "change_under_way",
+      "change_in_progress",
       `change ${ring.change.changeId} is under way: set buckets after its end, or cancel it`,
     );
   const next = buckets.length === 0 ? rest : { ...rest, buckets };

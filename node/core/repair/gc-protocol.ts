@@ -35,7 +35,7 @@ export interface SealAnswer {
   readonly isRecovering: boolean;
   /** How long the member's process has run without a stall. After a stall, it may have read old messages. */
   readonly steadyMs: number;
-  /** How long data from its rows can be on its way. The pause must not be shorter (sealPauseMs). */
+  /** How long data from its rows can be on its way. The pause must not be shorter (tombstoneGcGraceMs). */
   readonly pauseMs: number;
   /** For each record, in order: true if no copy, hint or write under way holds anything else of it. */
   readonly covered: readonly boolean[];
@@ -64,8 +64,8 @@ export const SEALED_AT_ONCE_MAX = 1_024;
  * question of the second. It is longer than the life of a request, plus the time of its last message on a
  * link that is not yet believed dead.
  */
-export function sealPauseMs(settings: Pick<NodeSettings, "requestTimeoutMsMax" | "sealPauseMs">): number {
-  return Math.max(settings.sealPauseMs, 2 * settings.requestTimeoutMsMax);
+export function tombstoneGcGraceMs(settings: Pick<NodeSettings, "maxRequestTimeoutMs" | "tombstoneGcGraceMs">): number {
+  return Math.max(settings.tombstoneGcGraceMs, 2 * settings.maxRequestTimeoutMs);
 }
 
 /** The pause that a round with these answers needs. */
@@ -83,7 +83,7 @@ export function firstPass(question: PassQuestion, answers: ReadonlyMap<NodeId, S
   for (const { id } of ring.members) {
     const answer = answers.get(id);
     if (answer === undefined) return noRound("silent", id);
-    if (answer.ring !== digest) return noRound("other_ring", id);
+    if (answer.ring !== digest) return noRound("ring_mismatch", id);
     if (answer.isRecovering) return noRound("recovering", id);
     if (answer.covered.length !== records) return noRound("malformed", id);
     covered = covered.filter((index) => answer.covered[index]);

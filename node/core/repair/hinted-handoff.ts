@@ -87,7 +87,7 @@ interface OwnerState {
 /** The result of a round so far. */
 interface Round {
   delivered: number;
-  readonly waitsFor: Set<NodeId>;
+  readonly waitingFor: Set<NodeId>;
 }
 
 type HintsRead = Extract<HintBatch, { status: "read" }>;
@@ -162,7 +162,7 @@ export class HintedHandoff {
 
   async #deliverAll(owner: NodeId, state: OwnerState): Promise<void> {
     const { store, settings } = this.#parts;
-    const round: Round = { delivered: 0, waitsFor: new Set() };
+    const round: Round = { delivered: 0, waitingFor: new Set() };
     const ring = this.#parts.ring.current();
     const toSome = state.offeredUnder !== ring;
     if (state.ring !== ring) Object.assign(state, { ring, after: undefined });
@@ -179,11 +179,11 @@ export class HintedHandoff {
       );
       const fates = deliveries.map(({ fate }) => fate);
       const durationMs = this.#parts.clock.monotonicMs() - startMs;
-      const kind = this.#isOrphaning(owner) ? "orphans_sent" : "hints_sent";
+      const kind = this.#isOrphaning(owner) ? "orphaned_hints_sent" : "hints_sent";
       if (fates.length > 0) this.#parts.observer.event({ kind, peerId: owner, fates, durationMs });
       state.after = batch.next;
       if (recordDeliveries(deliveries, round) > 0) state.failures = 0;
-      if (round.waitsFor.size > 0) state.displacedSoFar = true;
+      if (round.waitingFor.size > 0) state.displacedSoFar = true;
       if (!mayGoOn(fates)) return this.#interrupted(owner, state, round);
       if (batch.next === undefined) {
         state.offeredUnder = ring;
@@ -225,28 +225,28 @@ export class HintedHandoff {
   }
 
   #completed(owner: NodeId, state: OwnerState, round: Round): void {
-    const { delivered, waitsFor } = round;
-    if (waitsFor.size > 0) return this.#interrupted(owner, state, round);
+    const { delivered, waitingFor } = round;
+    if (waitingFor.size > 0) return this.#interrupted(owner, state, round);
     state.failures = 0;
     if (delivered === 0) return;
     if (this.#isOrphaning(owner) || !this.#parts.isReachable(owner))
-      return this.#parts.observer.event({ kind: "orphans_handed_over", peerId: owner, delivered });
+      return this.#parts.observer.event({ kind: "orphaned_hints_delivered", peerId: owner, delivered });
     this.#parts.observer.event({ kind: "handoff_completed", peerId: owner, delivered });
     this.#parts.onCompleted(owner);
     // A hint that changed while it was delivered is still there. It need not wait for the next scan.
     if (this.#parts.store.hintsCounted(owner) > 0) this.deliverSoon(owner);
   }
 
-  #interrupted(owner: NodeId, state: OwnerState, { delivered, waitsFor }: Round): void {
+  #interrupted(owner: NodeId, state: OwnerState, { delivered, waitingFor }: Round): void {
     state.failures += 1;
     // The wait for the next scan is already one interval of the backoff.
     const intervalMs = this.#parts.settings.handoffIntervalMs;
     const waitMs = backoffMs(state.failures, intervalMs, intervalMs + HANDOFF.maxBackoffMs) - intervalMs;
     state.notBeforeMs = this.#parts.clock.monotonicMs() + waitMs;
-    if (!this.#isOrphaning(owner) && waitsFor.size === 0)
+    if (!this.#isOrphaning(owner) && waitingFor.size === 0)
       return this.#parts.observer.event({ kind: "handoff_interrupted", peerId: owner, delivered });
-    const told = [...waitsFor].slice(0, TOLD_MAX);
-    this.#parts.observer.event({ kind: "orphans_waiting", peerId: owner, delivered, waitsFor: told });
+    const told = [...waitingFor].slice(0, TOLD_MAX);
+    this.#parts.observer.event({ kind: "orphaned_hints_pending", peerId: owner, delivered, waitingFor: told });
   }
 
   /** True if a round can begin. For an orphan it always can: each hint checks the current owners itself. */
@@ -282,7 +282,7 @@ const TOLD_MAX = 8;
 function recordDeliveries(deliveries: readonly Delivery[], round: Round): number {
   const delivered = deliveries.filter(({ fate }) => fate === "delivered").length;
   round.delivered += delivered;
-  for (const { waitsFor } of deliveries) for (const node of waitsFor) round.waitsFor.add(node);
+  for (const { waitingFor } of deliveries) for (const node of waitingFor) round.waitingFor.add(node);
   return delivered;
 }
 
@@ -308,13 +308,13 @@ export interface HintDeliveryParts extends World {
  *
  * - "refused": its owner will never take it. It must not hold up other hints.
  * - "failed": the owner did not answer, or could not store it now.
- * - "not_forgotten": the owner has it, but this node could not remove its hint. Its own disk failed or took
+ * - "delete_failed": the owner has it, but this node could not remove its hint. Its own disk failed or took
  *   too long.
  * - "record_lost": a marker whose record is gone was removed.
  * - "waiting": not all nodes that must have it are connected. Or its owner has it, but the node that gains
  *   the partition does not.
  */
-export type HintFate = AnswerFate | "not_forgotten" | "record_lost" | "waiting";
+export type HintFate = AnswerFate | "delete_failed" | "record_lost" | "waiting";
 
 /** What one node's answer says about the hint. */
 type AnswerFate = "delivered" | "refused" | "failed";
@@ -334,13 +334,13 @@ function fateOfAnswers(fates: readonly AnswerFate[]): AnswerFate {
 
 /** True if the next batch can follow now. */
 function mayGoOn(fates: readonly HintFate[]): boolean {
-  return !fates.includes("failed") && !fates.includes("not_forgotten");
+  return !fates.includes("failed") && !fates.includes("delete_failed");
 }
 
 export interface Delivery {
   readonly fate: HintFate;
   /** Nodes that have not acknowledged it yet. Empty if the hint waits only for its own owner. */
-  readonly waitsFor: readonly NodeId[];
+  readonly waitingFor: readonly NodeId[];
 }
 
 export class HintDelivery {
@@ -353,25 +353,25 @@ export class HintDelivery {
   /** @param toSome true: if some current owners are away, the hint goes to the connected ones all the same */
   async deliver(hint: KeptHint, owner: NodeId, toSome: boolean): Promise<Delivery> {
     const { position, record } = hint;
-    if (record === undefined) return { fate: await this.#dropMarker(hint, owner), waitsFor: [] };
+    if (record === undefined) return { fate: await this.#dropMarker(hint, owner), waitingFor: [] };
     const { ring } = this.#parts;
     const recipients = recipientsOf(owner, position, ring);
     const isForOwner = recipients[0] === owner;
-    if (isForOwner && this.#isAway(owner)) return { fate: "waiting", waitsFor: [] };
+    if (isForOwner && this.#isAway(owner)) return { fate: "waiting", waitingFor: [] };
     const away = recipients.filter((recipient) => this.#isAway(recipient));
     // Reads ask its owner, so the owner does not wait for the node that gains the partition.
-    if (away.length > 0 && !toSome && !isForOwner) return { fate: "waiting", waitsFor: away };
+    if (away.length > 0 && !toSome && !isForOwner) return { fate: "waiting", waitingFor: away };
     const asked = recipients.filter((recipient) => !away.includes(recipient));
     const fates = await Promise.all(asked.map((recipient) => this.#give(recipient, position, record)));
     const unserved = [...away, ...asked.filter((_, i) => fates[i] !== "delivered")];
-    const waitsFor = unserved.filter((recipient) => recipient !== owner);
+    const waitingFor = unserved.filter((recipient) => recipient !== owner);
     const fate = isForOwner ? fates[0]! : fateOfAnswers(fates);
     // Its owner has it. So the node that gains the partition holds up only this hint, and none behind it.
-    if (fate === "delivered" && waitsFor.length > 0) return { fate: "waiting", waitsFor };
-    if (fate !== "delivered") return { fate, waitsFor };
+    if (fate === "delivered" && waitingFor.length > 0) return { fate: "waiting", waitingFor };
+    if (fate !== "delivered") return { fate, waitingFor };
     const others = recipientsOf(owner, position, ring).filter((recipient) => !recipients.includes(recipient));
-    if (others.length > 0) return { fate: "failed", waitsFor: others };
-    return { fate: (await this.#isForgotten(hint, owner)) ? "delivered" : "not_forgotten", waitsFor };
+    if (others.length > 0) return { fate: "failed", waitingFor: others };
+    return { fate: (await this.#isForgotten(hint, owner)) ? "delivered" : "delete_failed", waitingFor };
   }
 
   /** If the connection is full with other hints, it waits for room. The next round may be minutes away. */
@@ -380,9 +380,9 @@ export class HintDelivery {
     const current = ring.current();
     // Checked in the same turn as the send. Members may have forgotten by now that this value was deleted.
     if (current === undefined || isGivenUp(current, self)) return "failed";
-    if (recipient === self) return fateOfAnswer(await keepOwn({ position, record, keptFor: [] }));
+    if (recipient === self) return fateOfAnswer(await keepOwn({ position, record, hintFor: [] }));
     const options = { timeoutMs: HANDOFF.acknowledgeTimeoutMs, lane: "bulk" } as const;
-    const body = { position, record, keptFor: [], handedOver: true } as const;
+    const body = { position, record, hintFor: [], handedOver: true } as const;
     const { status, response } = await rpc.call(recipient, REPLICATE, { planned: current, body }, options);
     if (status === "not_sent") {
       if (tries === HANDOFF.triesToSend || this.#isAway(recipient)) return "failed";
@@ -394,8 +394,8 @@ export class HintDelivery {
 
   /** Removes a marker whose record is lost. Other owners may have it, and anti-entropy finds that. */
   async #dropMarker(hint: KeptHint, owner: NodeId): Promise<HintFate> {
-    if (!(await this.#isForgotten(hint, owner))) return "not_forgotten";
-    this.#parts.observer.event({ kind: "marker_dropped", peerId: owner });
+    if (!(await this.#isForgotten(hint, owner))) return "delete_failed";
+    this.#parts.observer.event({ kind: "hint_marker_dropped", peerId: owner });
     return "record_lost";
   }
 

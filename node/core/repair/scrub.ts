@@ -100,7 +100,7 @@ export class Scrub {
       if (!rebuilt.ok) return rebuilt.message;
     }
     const counts = { rows: rowsChecked, corrupt: corrupt.length, leavesRebuilt: leavesWrong.length };
-    this.#parts.observer.event({ kind: "scrub_stepped", ...counts });
+    this.#parts.observer.event({ kind: "scrub_batch_finished", ...counts });
     return undefined;
   }
 
@@ -219,7 +219,7 @@ export class CorruptRows {
         observer.event({ kind: "corrupt_rows_repaired", peerId: peer, rows: pulled.stored.length });
     } catch (error) {
       if (!(error instanceof ExchangeStopped)) throw error;
-      observer.event({ kind: "corrupt_rows_not_repaired", peerId: peer, reason: error.message });
+      observer.event({ kind: "corrupt_rows_repair_failed", peerId: peer, reason: error.message });
     }
   }
 

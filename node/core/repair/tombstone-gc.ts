@@ -19,7 +19,7 @@ import {
   SEAL,
   type SealAnswer,
   SEALED_AT_ONCE_MAX,
-  sealPauseMs,
+  tombstoneGcGraceMs,
   type SealReply,
   type SealRequest,
   secondPass,
@@ -48,7 +48,7 @@ export interface SealsParts extends Omit<SealServerParts, "store"> {
 
 /** How the last round that this node began has ended. */
 export interface LastRound {
-  readonly agoMs: number;
+  readonly ageMs: number;
   readonly outcome: SealOutcome;
   /** The node that was the reason; undefined if there was no reason, or no single node. */
   readonly node: NodeId | undefined;
@@ -62,7 +62,7 @@ const GROUPS_MAX = 8;
 /** Clocks drift, so the pause is longer by this factor. */
 const PAUSE_MARGIN = 1.01;
 
-type Ended = Omit<LastRound, "agoMs">;
+type Ended = Omit<LastRound, "ageMs">;
 
 interface Group {
   readonly rows: readonly SealedRow[];
@@ -83,22 +83,22 @@ export class Seals {
 
   /** Runs until the process ends. */
   start(): void {
-    if (this.#parts.settings.sealIntervalMs > 0) void this.#run();
+    if (this.#parts.settings.tombstoneGcIntervalMs > 0) void this.#run();
   }
 
   lastRound(): LastRound | undefined {
     if (this.#last === undefined) return undefined;
     const { endedMs, ...ended } = this.#last;
-    return { ...ended, agoMs: this.#nowMs() - endedMs };
+    return { ...ended, ageMs: this.#nowMs() - endedMs };
   }
 
   /** The intervals are random so that nodes that started together do not stay in step. */
   async #run(): Promise<never> {
     const { timers, random, settings } = this.#parts;
-    await sleep(random.below(settings.sealIntervalMs), timers);
+    await sleep(random.below(settings.tombstoneGcIntervalMs), timers);
     for (;;) {
       await this.#sweep();
-      await sleep(settings.sealIntervalMs / 2 + random.below(settings.sealIntervalMs), timers);
+      await sleep(settings.tombstoneGcIntervalMs / 2 + random.below(settings.tombstoneGcIntervalMs), timers);
     }
   }
 
@@ -243,7 +243,7 @@ export class Seals {
   #ended(ended: Ended): void {
     this.#last = { ...ended, endedMs: this.#nowMs() };
     const { outcome, node, asked, sealed } = ended;
-    this.#parts.observer.event({ kind: "seal_round_ended", outcome, peerId: node ?? "", asked, sealed });
+    this.#parts.observer.event({ kind: "tombstone_gc_round_finished", outcome, peerId: node ?? "", asked, sealed });
   }
 
   #nowMs(): number {
@@ -324,7 +324,7 @@ export class SealServer {
       // Asked after the store, so that a loss that was found meanwhile counts too.
       isRecovering: this.#parts.isRecovering(),
       steadyMs: Math.floor(this.#parts.steadyMs()),
-      pauseMs: Math.ceil(sealPauseMs(settings)),
+      pauseMs: Math.ceil(tombstoneGcGraceMs(settings)),
       mark: answered.mark,
       covered: answered.covered,
     };
@@ -341,7 +341,7 @@ export class SealServer {
     const sealing = await withTimeout(this.#parts.seal(rows), WRITE_TIMEOUT_MS, this.#parts.timers, noAnswer);
     if (sealing.status === "failed") return { status: "declined", message: sealing.message };
     const { dropped, pruned } = sealing;
-    this.#parts.observer.event({ kind: "rows_sealed", dropped, pruned });
+    this.#parts.observer.event({ kind: "tombstones_purged", dropped, pruned });
     return { status: "sealed", dropped, pruned };
   }
 }

@@ -41,7 +41,7 @@ const FIELDS = [
   "members",
   "owners",
   "change",
-  "acceptsFrom",
+  "minAcceptedEpoch",
   "departed",
   "buckets",
 ] as const satisfies readonly (keyof Ring)[];
@@ -115,7 +115,7 @@ export function formedRing(
       .sort((a, b) => (a.id < b.id ? -1 : 1)),
     owners: new Array<number>(partitions).fill(0),
     change: null,
-    acceptsFrom: FORMED.epoch,
+    minAcceptedEpoch: FORMED.epoch,
   });
   return { ...unclaimed, owners: claim({ partitions, replicas, members }) };
 }
@@ -213,7 +213,7 @@ const checkRingFields = validator(
     parameters: parametersSchema,
     members: Type.Array(memberSchema, { minItems: 1, maxItems: MEMBERS_MAX }),
     owners: Type.Array(integer(0)),
-    acceptsFrom: integer(1),
+    minAcceptedEpoch: integer(1),
     change: Type.Union([changeSchema, Type.Null()]),
     departed: Type.Optional(Type.Array(nodeIdSchema, { minItems: 1 })),
     buckets: Type.Optional(bucketsSchema),
@@ -239,7 +239,7 @@ export function checkRing(value: unknown): Ring {
     (i) => `members[${i}].id`,
   );
   checkOwners(ring, ring.owners, "owners");
-  if (ring.acceptsFrom > ring.epoch) throw new RingInvalid("acceptsFrom", `must be <= epoch ${ring.epoch}`);
+  if (ring.minAcceptedEpoch > ring.epoch) throw new RingInvalid("minAcceptedEpoch", `must be <= epoch ${ring.epoch}`);
   if (ring.change !== null) checkOwners(ring, ring.change.nextOwners, "change.nextOwners");
   checkStates(ring);
   checkDeparted(ring);

@@ -25,7 +25,7 @@ export interface Ring {
   /** The change under way, null in a settled ring. */
   readonly change: RingChange | null;
   /** The oldest epoch of this generation whose reads and writes replicas still serve (`fence`). */
-  readonly acceptsFrom: number;
+  readonly minAcceptedEpoch: number;
   /**
    * Nodes that are no longer members, but may still send copies and hints to members. So seal rounds ask them
    * too. Ascending; left out if empty.
@@ -262,7 +262,7 @@ export function endOfShare(share: number, shares: number): Uint8Array {
  */
 export function fence(ring: Ring, planned: RingNumber): "serve" | "stale" | "fetch" {
   if (compareRings(planned, ring) > 0) return "fetch";
-  if (planned.generation < ring.generation || planned.epoch < ring.acceptsFrom) return "stale";
+  if (planned.generation < ring.generation || planned.epoch < ring.minAcceptedEpoch) return "stale";
   return "serve";
 }
 

@@ -28,7 +28,7 @@ export interface ReplicateRequest {
   readonly position: Uint8Array;
   readonly record: Uint8Array;
   /** The owners for which the receiver holds a hint; empty if it is an owner. */
-  readonly keptFor: readonly NodeId[];
+  readonly hintFor: readonly NodeId[];
   /** True for a hint that is being handed off. It is stored like any record, and counted. */
   readonly handedOver?: true;
 }
@@ -55,22 +55,22 @@ const READ_STATUS = { not_found: 0, found: 1, corrupt: 2, failed: 3 } as const;
 const ringNumber: Shape<RingNumber> = struct({ generation: varint, epoch: varint });
 
 const replicateRequest: Shape<ReplicateRequest> = {
-  write: (writer, { position, keptFor, handedOver, record }) => {
-    writer.raw(position).u8(keptFor.length | (handedOver === true ? HANDED_OVER : 0));
-    for (const owner of keptFor) writer.text(owner);
+  write: (writer, { position, hintFor, handedOver, record }) => {
+    writer.raw(position).u8(hintFor.length | (handedOver === true ? HANDED_OVER : 0));
+    for (const owner of hintFor) writer.text(owner);
     writer.raw(record);
   },
   read: (reader) => {
     const position = reader.raw(MD5_BYTES);
     const flags = reader.u8();
-    const keptFor = readOwners(reader, flags & ~HANDED_OVER);
+    const hintFor = readOwners(reader, flags & ~HANDED_OVER);
     if (reader.remaining > MAX_RECORD_BYTES) throw new MalformedBytes("record too large");
     const record = reader.raw(reader.remaining);
     return flags & HANDED_OVER
-      ? { position, keptFor, record, handedOver: true }
-      : { position, keptFor, record };
+      ? { position, hintFor, record, handedOver: true }
+      : { position, hintFor, record };
   },
-  bytesMax: ({ keptFor, record }) => MD5_BYTES + 1 + (1 + NODE_ID_BYTES) * keptFor.length + record.length,
+  bytesMax: ({ hintFor, record }) => MD5_BYTES + 1 + (1 + NODE_ID_BYTES) * hintFor.length + record.length,
 };
 
 const replicateResponse: Shape<Stored> = {
@@ -113,8 +113,8 @@ const readResponse: Shape<ReplicaRead> = {
     writer.u8(READ_STATUS[read.status] | ("recovering" in read && read.recovering ? RECOVERING : 0));
     if (read.status === "failed") writer.text(read.message);
     if (read.status !== "found") return;
-    writer.raw(read.digest).u8(read.keptFor.length);
-    for (const owner of read.keptFor) writer.text(owner);
+    writer.raw(read.digest).u8(read.hintFor.length);
+    for (const owner of read.hintFor) writer.text(owner);
     if (read.record !== undefined) writer.raw(read.record);
   },
   read: (reader) => {
@@ -131,11 +131,11 @@ const readResponse: Shape<ReplicaRead> = {
         const digest = reader.raw(MD5_BYTES);
         const count = reader.u8();
         if (count > MAX_OWNERS) throw new MalformedBytes(`a hint for ${count} owners`);
-        const keptFor: NodeId[] = [];
-        for (let i = 0; i < count; i++) keptFor.push(reader.text(MAX_TEXT_BYTES) as NodeId);
+        const hintFor: NodeId[] = [];
+        for (let i = 0; i < count; i++) hintFor.push(reader.text(MAX_TEXT_BYTES) as NodeId);
         // The response to a digest read ends here.
         const record = reader.remaining > 0 ? reader.raw(reader.remaining) : undefined;
-        return { status: "found", digest, keptFor, record, ...recovering };
+        return { status: "found", digest, hintFor, record, ...recovering };
       }
       default:
         throw new MalformedBytes(`unknown read status ${flags & ~RECOVERING}`);
@@ -143,7 +143,7 @@ const readResponse: Shape<ReplicaRead> = {
   },
   bytesMax: (read) => {
     if (read.status !== "found") return read.status === "failed" ? 9 + 3 * read.message.length : 1;
-    return 2 + MD5_BYTES + (1 + NODE_ID_BYTES) * read.keptFor.length + (read.record?.length ?? 0);
+    return 2 + MD5_BYTES + (1 + NODE_ID_BYTES) * read.hintFor.length + (read.record?.length ?? 0);
   },
 };
 

@@ -364,7 +364,7 @@ export class Rpc {
   /** Reports MalformedBytes, which is the peer's fault, and returns its message. Rethrows any other error. */
   #reportMalformed(peerId: NodeId, error: unknown): string {
     if (!(error instanceof MalformedBytes)) throw error;
-    this.#parts.observer.event({ kind: "peer_message_refused", peerId, reason: error.message });
+    this.#parts.observer.event({ kind: "peer_message_rejected", peerId, reason: error.message });
     return error.message;
   }
 }

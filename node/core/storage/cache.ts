@@ -157,7 +157,7 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
   }
 
   #keep(place: string, query: ReplicaQuery, found: ReplicaRead): void {
-    if (found.status !== "found" || found.keptFor.length > 0) return;
+    if (found.status !== "found" || found.hintFor.length > 0) return;
     if ((found.record?.length ?? 0) > RECORD_BYTES_MAX) return;
     this.#drop(place);
     const entry = entryOf(query, found);
@@ -239,7 +239,7 @@ type Found = Extract<ReplicaRead, { status: "found" }>;
 /** Memory besides the bytes: the entry's objects, and those of a record with its context. */
 const ENTRY_BYTES = 240;
 const KNOWN_BYTES = 480;
-const NO_OWNERS: Found["keptFor"] = [];
+const NO_OWNERS: Found["hintFor"] = [];
 
 export function entryOf({ bucket, key }: ReplicaQuery, { digest, record }: Found): CacheEntry {
   return {
@@ -263,6 +263,6 @@ export function answerOf(entry: CacheEntry, query: ReplicaQuery): Found | undefi
   if (query.want === "record" && known === undefined) return undefined;
   if (!isLatin1Of(entry.key, query.key) || !isLatin1Of(entry.bucket, query.bucket)) return undefined;
   const digest = bytesOfLatin1(entry.digest);
-  if (known === undefined) return { status: "found", digest, record: undefined, keptFor: NO_OWNERS };
-  return { status: "found", digest, record: known.bytes, known, keptFor: NO_OWNERS };
+  if (known === undefined) return { status: "found", digest, record: undefined, hintFor: NO_OWNERS };
+  return { status: "found", digest, record: known.bytes, known, hintFor: NO_OWNERS };
 }

@@ -377,7 +377,7 @@ export class StoreClient implements NodeStore {
 /** What a batch of the writer means for the log and the metrics. `hintBytes`: in use after it. */
 function batchEvents(batch: BatchFacts, hintBytes: number): CoreEvent[] {
   const events: CoreEvent[] = [];
-  if (batch.hintsRefused > 0) events.push({ kind: "hints_refused", count: batch.hintsRefused, hintBytes });
+  if (batch.hintsRefused > 0) events.push({ kind: "hints_rejected", count: batch.hintsRefused, hintBytes });
   events.push(...corruptRows(batch));
   for (const database of ["data", "hints"] as const) {
     const rowsDisplaced = batch.rowsDisplaced[database];

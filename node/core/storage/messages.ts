@@ -58,7 +58,7 @@ const originShape = optional(varint);
 /** Every put is one on its coordinator, and one of the next kind on other nodes. Both are written by hand. */
 const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: CoordinatedWrite }> = {
   write: (writer, { write }) => {
-    writeOwners(writer.raw(write.position), write.keptFor);
+    writeOwners(writer.raw(write.position), write.hintFor);
     writer.bytes(write.bucket).bytes(write.key).bytes(write.seen);
     const kind = write.tombstone ? TOMBSTONE : write.expiry === undefined ? 0 : EXPIRES;
     writer.u8(write.isLatest === true ? kind | LATEST : kind).bytes(write.value);
@@ -71,7 +71,7 @@ const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: Coor
   },
   read: (reader) => {
     const position = reader.raw(16);
-    const keptFor = readOwners(reader);
+    const hintFor = readOwners(reader);
     const bucket = reader.bytes(TEXT_BYTES_MAX);
     const key = reader.bytes(TEXT_BYTES_MAX);
     const seen = reader.bytes(RECORD_BYTES_MAX);
@@ -79,7 +79,7 @@ const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: Coor
     const kind = flags & ~LATEST;
     const write: CoordinatedWrite & { mintBeforeMs?: number; dot?: Dot } = {
       position,
-      keptFor,
+      hintFor,
       bucket,
       key,
       seen,
@@ -98,26 +98,26 @@ const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: Coor
     if (reader.u8() === 1) write.dot = readDot(reader);
     return { kind: "coordinate", write };
   },
-  bytesMax: ({ write: { bucket, key, seen, value, contentType, requestId, keptFor } }) => {
+  bytesMax: ({ write: { bucket, key, seen, value, contentType, requestId, hintFor } }) => {
     const texts = 3 * (contentType.length + requestId.length);
     const names = bucket.length + key.length;
-    return FIXED_BYTES + keptFor.length * OWNER_BYTES + names + seen.length + value.length + texts;
+    return FIXED_BYTES + hintFor.length * OWNER_BYTES + names + seen.length + value.length + texts;
   },
 };
 
 const storeShape: Shape<{ readonly kind: "store"; readonly incoming: IncomingRecord }> = {
-  write: (writer, { incoming: { position, keptFor, rewrite, record } }) => {
-    writeOwners(writer.raw(position), keptFor);
+  write: (writer, { incoming: { position, hintFor, rewrite, record } }) => {
+    writeOwners(writer.raw(position), hintFor);
     writer.u8(rewrite === true ? 1 : 0).bytes(record);
   },
   read: (reader) => {
     const position = reader.raw(16);
-    const keptFor = readOwners(reader);
+    const hintFor = readOwners(reader);
     const rewrite = reader.u8() === 1;
-    const incoming = { position, keptFor, record: reader.bytes(RECORD_BYTES_MAX) };
+    const incoming = { position, hintFor, record: reader.bytes(RECORD_BYTES_MAX) };
     return { kind: "store", incoming: rewrite ? { ...incoming, rewrite } : incoming };
   },
-  bytesMax: ({ incoming: { keptFor, record } }) => FIXED_BYTES + keptFor.length * OWNER_BYTES + record.length,
+  bytesMax: ({ incoming: { hintFor, record } }) => FIXED_BYTES + hintFor.length * OWNER_BYTES + record.length,
 };
 
 const TOMBSTONE = 1;
@@ -355,7 +355,7 @@ function writeRead(writer: ByteWriter, read: ReplicaRead): void {
       return;
     case "found":
       writer.u8(read.record === undefined ? STATUS.digest : STATUS.found).raw(read.digest);
-      writeOwners(writer, read.keptFor);
+      writeOwners(writer, read.hintFor);
       if (read.record !== undefined) writer.bytes(read.record);
   }
 }
@@ -386,9 +386,9 @@ function readRead(reader: ByteReader): ReplicaRead {
     case STATUS.found:
     case STATUS.digest: {
       const digest = reader.raw(16);
-      const keptFor = readOwners(reader);
+      const hintFor = readOwners(reader);
       const record = status === STATUS.found ? reader.bytes(RECORD_BYTES_MAX) : undefined;
-      return { status: "found", record, digest, keptFor };
+      return { status: "found", record, digest, hintFor };
     }
     default:
       throw new MalformedBytes(`unknown status of a read ${status}`);

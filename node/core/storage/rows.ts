@@ -23,12 +23,12 @@ export type CheckedRow =
 
 export function checkRow(row: StoredRow | undefined, hash: Digester): CheckedRow {
   if (row === undefined) return { state: "absent" };
-  if (!hasSoundDigest(row, hash)) return { state: "corrupt", owners: row.keptFor };
+  if (!hasSoundDigest(row, hash)) return { state: "corrupt", owners: row.hintFor };
   if (isMarker(row)) return { state: "marker", row };
   try {
     return { state: "sound", row, record: decodeRecord(row.record) };
   } catch (error) {
-    if (error instanceof MalformedBytes) return { state: "corrupt", owners: row.keptFor };
+    if (error instanceof MalformedBytes) return { state: "corrupt", owners: row.hintFor };
     throw error;
   }
 }
@@ -43,8 +43,8 @@ export function isTombstoneRecord(record: Uint8Array): boolean {
 }
 
 /** True if a column of this row of hints.db cannot be read. Then it does not show how it was counted. */
-export function isUnreadableHint({ record, keptFor }: StoredRow): boolean {
-  return keptFor.length === 0 || record.length === UNREADABLE_RECORD.length;
+export function isUnreadableHint({ record, hintFor }: StoredRow): boolean {
+  return hintFor.length === 0 || record.length === UNREADABLE_RECORD.length;
 }
 
 /** True if the key has another position: the disk has changed it in the row or in the index. */
@@ -104,11 +104,11 @@ export function withOwners(
       record: nothing,
       digest: hash.md5(nothing),
       mine: nothing,
-      keptFor: union([], owners),
+      hintFor: union([], owners),
     };
   }
-  if (owners.every((owner) => before.keptFor.includes(owner))) return before;
-  return { ...before, keptFor: union(before.keptFor, owners) };
+  if (owners.every((owner) => before.hintFor.includes(owner))) return before;
+  return { ...before, hintFor: union(before.hintFor, owners) };
 }
 
 const nothing = new Uint8Array(0);

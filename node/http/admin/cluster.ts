@@ -133,11 +133,11 @@ export class ClusterView {
     const owners = routes.map(({ read }) => read.owners.map((id) => indexes.get(id)!));
     const writable = new Set(nodes.filter(canWrite).map(({ id }) => id));
     const writes = predictWrites(routes, this.#parts.settings, (id) => writable.has(id));
-    const askedNode = names.of(members.find(({ self }) => self)!.id);
+    const reportedBy = names.of(members.find(({ self }) => self)!.id);
     const change = this.#parts.change() ?? null;
-    const picture = { askedNode, ring, owners, writes, change, nodes, nowMs: Date.now() };
+    const picture = { reportedBy, ring, owners, writes, change, nodes, nowMs: Date.now() };
     const cluster = {
-      askedNode,
+      reportedBy,
       verdict: verdictOf(picture),
       clusterId: current?.clusterId ?? "",
       ring,
@@ -201,7 +201,7 @@ function describeNode(
   },
 ): ClusterNode {
   const { id, zone, clientAddress, version, state, believed, reason, downSince, suspectedBy } = member;
-  const writesWaiting = sum(reports.map((each) => each?.report.keptFor[id] ?? 0));
+  const pendingHints = sum(reports.map((each) => each?.report.hintFor[id] ?? 0));
   return {
     name: names.of(id),
     id,
@@ -216,7 +216,7 @@ function describeNode(
     reason,
     downSince,
     suspectedBy: suspectedBy.map((other) => names.of(other)),
-    writesWaiting,
+    pendingHints,
     report: own?.report ?? null,
   };
 }
@@ -250,9 +250,9 @@ export function ownReport(status: AdminStatus, history: AdminHistory): OwnReport
   } = status;
   const kept = Object.entries(hints.pending).toSorted(([, a], [, b]) => b - a);
   const unequal = Object.entries(antiEntropy.lastExchange)
-    .map(([other, { equalAgoMs }]) => ({ with: other, agoMs: equalAgoMs ?? uptimeSeconds * 1_000 }))
-    .filter(({ agoMs }) => agoMs > EQUAL_AGO_MS_MAX)
-    .toSorted((a, b) => b.agoMs - a.agoMs);
+    .map(([other, { lastSyncAgeMs }]) => ({ with: other, ageMs: lastSyncAgeMs ?? uptimeSeconds * 1_000 }))
+    .filter(({ ageMs }) => ageMs > EQUAL_AGO_MS_MAX)
+    .toSorted((a, b) => b.ageMs - a.ageMs);
   return {
     state,
     stateReason,
@@ -264,11 +264,11 @@ export function ownReport(status: AdminStatus, history: AdminHistory): OwnReport
       tombstones,
       bytes: storage.bytes,
       freeBytes: storage.volumeFreeBytes,
-      keptFor: Object.fromEntries(kept.slice(0, OWNERS_MAX)),
-      partitionsLeft: recovery.recovering ? recovery.partitionsLeft : 0,
+      hintFor: Object.fromEntries(kept.slice(0, OWNERS_MAX)),
+      partitionsRemaining: recovery.recovering ? recovery.partitionsRemaining : 0,
       unequal: unequal.slice(0, UNEQUAL_MAX),
       peersAhead: recovery.peersAhead.slice(0, MAX_PEERS_AHEAD),
-      accessProblem: access.problem,
+      aclError: access.problem,
       trends: trendsOf(history),
       uptimeSeconds,
     },
@@ -285,16 +285,16 @@ export function trendsOf(history: AdminHistory): NodeTrends {
   const refused = lastMinute(history.refused);
   const lasts = refused.filter((count) => count > 0).length >= REFUSING_STEPS_MIN;
   return {
-    refusedShare: lasts ? Math.min(1, sum(refused) / sum(lastMinute(history.requests))) : 0,
-    fullInMs: fullInMs(history),
+    shedRatio: lasts ? Math.min(1, sum(refused) / sum(lastMinute(history.requests))) : 0,
+    timeToFullMs: timeToFullMs(history),
     siblings: Math.max(0, ...lastMinute(history.siblingsP99)),
     clockOffsetSeconds: history.clockOffsetSeconds.at(-1) ?? 0,
-    certificateDays: history.certificateDays.at(-1) ?? null,
+    certificateDaysRemaining: history.certificateDaysRemaining.at(-1) ?? null,
   };
 }
 
 /** The slower half of the history counts, so that one large import says nothing. */
-function fullInMs({ atMs, freeBytes }: AdminHistory): number | null {
+function timeToFullMs({ atMs, freeBytes }: AdminHistory): number | null {
   const last = atMs.length - 1;
   if (last < 2 || atMs[last]! - atMs[0]! < DISK_WATCHED_MS_MIN) return null;
   const middle = Math.floor(last / 2);

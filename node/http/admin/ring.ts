@@ -1,6 +1,6 @@
 import type { Express, Request, Response } from "express";
 import type { TSchema } from "typebox";
-import { type AdminRing, FormRingRequest } from "../../../common/api/admin.ts";
+import { type AdminRing, BootstrapRingRequest } from "../../../common/api/admin.ts";
 import {
   CancelRingChangeRequest,
   PlanRingChangeRequest,
@@ -99,7 +99,7 @@ export class RingAdmin {
     const ring = this.#parts.ring.current();
     if (ring === undefined || ring.change === null) return undefined;
     const progress = describeProgress(ring, this.#parts.blockers());
-    return { ...progress, waitsFor: knownNames(this.#parts).inText(progress.waitsFor) };
+    return { ...progress, waitingFor: knownNames(this.#parts).inText(progress.waitingFor) };
   }
 
   async #partitionBytes(partitions: number): Promise<number[] | undefined> {
@@ -143,12 +143,12 @@ function describePlan({
       zone: zones.get(id) ?? "",
       owned,
       copies,
-      bytesGained: gained(id, preview.transfers),
+      incomingBytes: gained(id, preview.transfers),
     })),
     transfers: preview.transfers.map(({ partition, from, to }) => ({ partition, from: from ?? null, to })),
-    copiesMovedMin: preview.copiesMovedMin,
+    minReplicasMoved: preview.minReplicasMoved,
     ownersMoved: preview.ownersMoved,
-    ownersMovedMin: preview.ownersMovedMin,
+    minOwnersMoved: preview.minOwnersMoved,
     bytesMoved: preview.bytesMoved ?? null,
   };
 }
@@ -167,11 +167,11 @@ function describeProgress(ring: Ring, blockers: readonly Blocker[]): RingChangeP
     joining,
     leaving,
     ...copiesMoved(ring, blockers),
-    waitsFor: waitsFor(phase, blockers),
+    waitingFor: waitingFor(phase, blockers),
   };
 }
 
-function waitsFor(phase: "transfer" | "flipped", blockers: readonly Blocker[]): string {
+function waitingFor(phase: "transfer" | "flipped", blockers: readonly Blocker[]): string {
   const [first] = blockers;
   if (first === undefined) return "";
   const { partition, node, has, needs } = first;
@@ -205,7 +205,7 @@ function plannedChangeOf({ type, joining = [], leaving = [] }: PlanRingChangeReq
 const PARTITIONS_DEFAULT = 256;
 const REPLICAS_DEFAULT = 3;
 
-/** A FormRingRequest with its defaults. */
+/** A BootstrapRingRequest with its defaults. */
 export interface RingFormation {
   readonly clusterId: string;
   readonly members: readonly NodeId[];
@@ -219,7 +219,7 @@ export function parseRingFormation(body: unknown): RingFormation {
     members,
     partitions = PARTITIONS_DEFAULT,
     replicas = REPLICAS_DEFAULT,
-  } = checkBody(FormRingRequest, body);
+  } = checkBody(BootstrapRingRequest, body);
   if (members.length >= replicas)
     return { clusterId, members: members.map(parseNodeId), partitions, replicas };
   const message = `${members.length} members cannot keep ${replicas} copies: name more members, or fewer replicas`;

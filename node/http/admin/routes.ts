@@ -3,10 +3,10 @@ import {
   type AdminRing,
   BucketList,
   type BucketListResult,
-  type FormRingResult,
-  type KeptCopies,
+  type BootstrapRingResult,
+  type AcceptStaleDataResult,
 } from "../../../common/api/admin.ts";
-import type { AccessRules, AccessStamp } from "../../../common/api/auth.ts";
+import type { AccessRules, AccessVersion } from "../../../common/api/auth.ts";
 import type { AdminRepair } from "../../../common/api/replicas.ts";
 import type { AccessKeeper } from "../../core/auth/acl-replicator.ts";
 import { ACCESS_BYTES_MAX, AccessInvalid, checkAccessRules } from "../../core/auth/acl.ts";
@@ -60,16 +60,16 @@ export class NodeAdmin {
     return refuse("busy", "this node is already comparing its copies: retry when it has finished");
   }
 
-  async formRing(formation: RingFormation): Promise<FormRingResult | FormRingRefusal> {
-    return withNames(await this.#formRing(formation), this.#parts);
+  async bootstrapRing(formation: RingFormation): Promise<BootstrapRingResult | FormRingRefusal> {
+    return withNames(await this.#bootstrapRing(formation), this.#parts);
   }
 
-  async #formRing({
+  async #bootstrapRing({
     clusterId,
     members,
     partitions,
     replicas,
-  }: RingFormation): Promise<FormRingResult | FormRingRefusal> {
+  }: RingFormation): Promise<BootstrapRingResult | FormRingRefusal> {
     const known = knownPeers(this.#parts);
     const unknown = members.filter((id) => !known.has(id));
     if (unknown.length > 0) {
@@ -100,7 +100,7 @@ export class NodeAdmin {
   }
 
   /** An operator says that obsolete copies count (node/core/repair/recovery/stale-data.ts). */
-  async keepCopies(): Promise<KeptCopies | AdminRefusal<"storage_failed">> {
+  async acceptStaleData(): Promise<AcceptStaleDataResult | AdminRefusal<"storage_failed">> {
     if (await this.#parts.copies.keep()) return { kept: true };
     return refuse("storage_failed", "could not write the GC clock: check the disk, then retry");
   }
@@ -109,10 +109,10 @@ export class NodeAdmin {
    * Takes over the id of a member whose volume was lost. The node starts again by itself, and then serves
    * under this id.
    */
-  adoptIdentity(id: NodeId): { readonly id: NodeId } | AdminRefusal<"identity_refused"> {
+  adoptIdentity(id: NodeId): { readonly id: NodeId } | AdminRefusal<"identity_rejected"> {
     const { self, ring, directory, rows, adopt } = this.#parts;
     const objection = objectionTo(id, { self: self.id, ring, directory, rows: rows() });
-    if (objection !== undefined) return withNames(refuse("identity_refused", objection), this.#parts);
+    if (objection !== undefined) return withNames(refuse("identity_rejected", objection), this.#parts);
     if (id !== self.id) adopt(id);
     return { id };
   }
@@ -173,7 +173,7 @@ export function addAccessRoutes(app: Express, { access, signedIn }: AccessRoutes
     }
     const outcome = await access.replace(parseRules(request.body), seen);
     if (!("kind" in outcome)) response.set("ETag", tagOf(outcome.version));
-    answer(response, outcome satisfies AccessStamp | object);
+    answer(response, outcome satisfies AccessVersion | object);
   });
   app.all(ACCESS_PATH, methodNotAllowed("GET", "HEAD", "PUT"));
 }

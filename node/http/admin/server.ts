@@ -95,7 +95,7 @@ export class AdminServer {
   }
 
   async start(address: HostPort, options: PortOptions = {}): Promise<HostPort> {
-    this.#hosts = new ServedHosts(address.host, options.hostNames);
+    this.#hosts = new ServedHosts(address.host, options.allowedHosts);
     await openSideDoors(this.listener, options);
     return listen(this.listener.server, address, options);
   }
@@ -200,17 +200,17 @@ function adminApp(options: AdminServerOptions): Express {
   });
   app.all("/admin/v1/anti-entropy", methodNotAllowed("POST"));
   app.post(
-    "/admin/v1/ring/form",
+    "/admin/v1/ring/bootstrap",
     jsonBody(FORM_BODY_BYTES_MAX),
     async (request: Request, response: Response) => {
-      answer(response, await admin.formRing(parseRingFormation(request.body)));
+      answer(response, await admin.bootstrapRing(parseRingFormation(request.body)));
     },
   );
-  app.all("/admin/v1/ring/form", methodNotAllowed("POST"));
-  app.post("/admin/v1/copies/keep", refuseBody, async (_request, response) => {
-    answer(response, await admin.keepCopies());
+  app.all("/admin/v1/ring/bootstrap", methodNotAllowed("POST"));
+  app.post("/admin/v1/stale-data/accept", refuseBody, async (_request, response) => {
+    answer(response, await admin.acceptStaleData());
   });
-  app.all("/admin/v1/copies/keep", methodNotAllowed("POST"));
+  app.all("/admin/v1/stale-data/accept", methodNotAllowed("POST"));
   addIdentity(app, admin);
   const signedIn = requireToken(keys, { ofReads: true });
   const ring = (): AdminRing | undefined => status.ring();

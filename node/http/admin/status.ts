@@ -4,11 +4,11 @@ import type {
   AdminMembers,
   AdminPreferenceList,
   AdminRing,
-  AdminSealRound,
+  AdminTombstoneGcRound,
   AdminStatus,
   NodeAddress,
   NodeState,
-  PeerBelief,
+  PeerStatus,
   Readiness,
 } from "../../../common/api/admin.ts";
 import type { RoutingMember, RoutingTable } from "../../../common/api/http.ts";
@@ -54,10 +54,10 @@ export interface StatusParts extends PeerSources {
   readonly isDraining: () => boolean;
   readonly history: () => AdminHistory;
   readonly unserved: { recent(nowMs: number): string[] };
-  readonly recovery: Pick<Recovery, "isRecovering" | "partitionsLeft"> & {
+  readonly recovery: Pick<Recovery, "isRecovering" | "partitionsRemaining"> & {
     readonly copies: Pick<
       Recovery["copies"],
-      "isObsolete" | "isExcluded" | "waitsFor" | "peersAhead" | "peersBehind"
+      "isObsolete" | "isExcluded" | "waitingFor" | "peersAhead" | "peersBehind"
     >;
   };
   readonly misplaced: () => MisplacedState;
@@ -83,7 +83,7 @@ const UNREADY = {
 /** For requests that a node can answer once it has a ring. */
 export const noRingYet = refuse(
   "no_ring",
-  "this node is not in a ring yet: form one with `dynamokv ring form` or POST /admin/v1/ring/form",
+  "this node is not in a ring yet: form one with `dynamokv ring bootstrap` or POST /admin/v1/ring/bootstrap",
 );
 
 export class NodeStatus {
@@ -149,7 +149,7 @@ export class NodeStatus {
     const ring = this.#parts.ring.current();
     if (ring === undefined) return undefined;
     const { format, clusterId, generation, epoch, parameters, featureLevel } = ring;
-    const { members, owners, change, acceptsFrom, departed = [], buckets = [] } = ring;
+    const { members, owners, change, minAcceptedEpoch, departed = [], buckets = [] } = ring;
     const known = knownPeers(this.#parts);
     return {
       format,
@@ -162,7 +162,7 @@ export class NodeStatus {
       members: members.map(({ id, ...member }) => ({ id, name: known.get(id)?.name ?? "", ...member })),
       owners,
       change,
-      acceptsFrom,
+      minAcceptedEpoch,
       departed,
       buckets,
     };
@@ -200,7 +200,7 @@ export class NodeStatus {
       return refuse("storage_failed", message);
     }
     const partition = this.#locate(key)?.partition ?? 0;
-    return describeReplica(read.record, { position, partition, keptFor: read.keptFor });
+    return describeReplica(read.record, { position, partition, hintFor: read.hintFor });
   }
 
   async partitions(): Promise<AdminPartitions | AdminRefusal<"no_ring" | "storage_failed">> {
@@ -213,7 +213,7 @@ export class NodeStatus {
   }
 
   #stateReason(): string {
-    const { recovering, partitionsLeft, waitsFor } = this.#recovery();
+    const { recovering, partitionsRemaining, waitingFor } = this.#recovery();
     const { isObsolete, peersBehind } = this.#parts.recovery.copies;
     if (this.#state() === "obsolete" && !isObsolete)
       return (
@@ -223,16 +223,16 @@ export class NodeStatus {
     if (this.#state() === "obsolete")
       return (
         "its data is older than the last tombstone GC round or of unknown age, and may contain deleted keys. " +
-        (waitsFor.length > 0
-          ? `It quarantines the data when these nodes confirm that they can refill it: ${waitsFor.map(nodeName).join(", ")}. `
+        (waitingFor.length > 0
+          ? `It quarantines the data when these nodes confirm that they can refill it: ${waitingFor.map(nodeName).join(", ")}. `
           : "It quarantines the data, unless no other replica exists. ") +
-        "If no node has newer data, use `dynamokv keep-copies`."
+        "If no node has newer data, use `dynamokv accept-stale-data`."
       );
     if (this.#state() !== "recovering") return this.#parts.readOnlyReason();
     if (!recovering)
       return "it lost its ring store, and counts for no quorum until a majority of the other members has admitted it again";
     return (
-      `its disk lost acknowledged data, and ${partitionsLeft} partitions are not yet compared with every co-owner. ` +
+      `its disk lost acknowledged data, and ${partitionsRemaining} partitions are not yet compared with every co-owner. ` +
       "Check that all of these run."
     );
   }
@@ -243,16 +243,16 @@ export class NodeStatus {
   }
 
   #misplaced(): AdminStatus["misplaced"] {
-    const { keys, waitsFor } = this.#parts.misplaced();
-    return { keys: keys ?? null, waitsFor };
+    const { keys, waitingFor } = this.#parts.misplaced();
+    return { keys: keys ?? null, waitingFor };
   }
 
   #recovery(): AdminStatus["recovery"] {
     const { isRecovering: recovering } = this.#parts.recovery;
     // Without a ring the number is unknown, but at least 1.
-    const partitionsLeft = this.#parts.recovery.partitionsLeft() ?? 1;
-    const { waitsFor, peersAhead } = this.#parts.recovery.copies;
-    return { recovering, partitionsLeft, waitsFor, peersAhead };
+    const partitionsRemaining = this.#parts.recovery.partitionsRemaining() ?? 1;
+    const { waitingFor, peersAhead } = this.#parts.recovery.copies;
+    return { recovering, partitionsRemaining, waitingFor, peersAhead };
   }
 
   #state(): NodeState {
@@ -266,7 +266,7 @@ export class NodeStatus {
     return this.#parts.recovery.isRecovering || !this.#parts.ring.mayAcknowledge() ? "recovering" : "serving";
   }
 
-  #peerCounts(): Record<PeerBelief, number> {
+  #peerCounts(): Record<PeerStatus, number> {
     const { self, ring, membership } = this.#parts;
     const counts = { up: 0, slow: 0, down: 0 };
     for (const { id } of ring.current()?.members ?? [])
@@ -320,20 +320,20 @@ export class NodeStatus {
   }
 }
 
-function describeRound(round: LastRound | undefined): AdminSealRound | null {
-  return round === undefined ? null : { ...round, agoMs: Math.round(round.agoMs), node: round.node ?? "" };
+function describeRound(round: LastRound | undefined): AdminTombstoneGcRound | null {
+  return round === undefined ? null : { ...round, ageMs: Math.round(round.ageMs), node: round.node ?? "" };
 }
 
 function describeReplica(
   bytes: Uint8Array,
-  { position, partition, keptFor }: { position: Uint8Array; partition: number; keptFor: readonly string[] },
+  { position, partition, hintFor }: { position: Uint8Array; partition: number; hintFor: readonly string[] },
 ): AdminReplica {
   const record = decodeRecord(bytes);
   return {
     position: hex(position),
     partition,
     versionVector: Object.fromEntries(record.coverage.vector),
-    looseDots: Object.fromEntries(record.coverage.loose),
+    dotCloud: Object.fromEntries(record.coverage.loose),
     dots: record.siblings.map((sibling) => ({
       actor: sibling.dot.actor,
       n: sibling.dot.n,
@@ -344,7 +344,7 @@ function describeReplica(
       requestId: sibling.requestId,
     })),
     tombstone: isTombstone(record),
-    keptFor,
+    hintFor,
   };
 }
 
@@ -403,14 +403,14 @@ function describeLastExchanges(
   names: NodeNames,
 ): Readonly<Record<string, AdminLastExchange>> {
   return Object.fromEntries(
-    exchanges.map(({ peer, agoMs, outcome, reason, recordsMoved, equalAgoMs }) => [
+    exchanges.map(({ peer, ageMs, outcome, reason, recordsMoved, lastSyncAgeMs }) => [
       peer,
       {
-        agoMs: Math.round(agoMs),
+        ageMs: Math.round(ageMs),
         outcome,
         reason: names.inText(reason),
         recordsMoved,
-        equalAgoMs: equalAgoMs === undefined ? null : Math.round(equalAgoMs),
+        lastSyncAgeMs: lastSyncAgeMs === undefined ? null : Math.round(lastSyncAgeMs),
       },
     ]),
   );

@@ -13,7 +13,7 @@ export const PAUSED_ANNOTATION = "dynamokv.io/paused";
 /** On pods and StatefulSets of a cluster with zones. */
 export const ZONE_LABEL = "dynamokv.io/zone";
 /** On the claim of a pod whose node has left the ring and handed over all its data: the id of that node. */
-export const LEFT_CLAIM = "dynamokv.io/left";
+export const LEFT_CLAIM = "dynamokv.io/decommissioned";
 /** On a claim, by a person: "true" says that its volume is lost for good. The operator then replaces it. */
 export const LOST_CLAIM = "dynamokv.io/lost";
 /**
@@ -26,4 +26,4 @@ export const USER_LABEL = "dynamokv.io/user";
 /** On a pod template, by `kubectl rollout restart`: the time of the restart. */
 export const RESTARTED_AT = "kubectl.kubernetes.io/restartedAt";
 /** In the selector of the clients' Service while a new cluster is restored. No pod has it. */
-export const HELD_LABEL = "dynamokv.io/held";
+export const HELD_LABEL = "dynamokv.io/restoring";

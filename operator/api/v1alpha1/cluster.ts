@@ -255,15 +255,15 @@ const service = {
  * A node does not start if its longest value exceeds what it may hold for requests. With little memory, that
  * is a twelfth of what exceeds 256 MiB (node/config/memory.ts).
  */
-const MEMORY_FOR_VALUES = "double(self.settings.valueBytesMax * 12 + 256 * 1024 * 1024)";
+const MEMORY_FOR_VALUES = "double(self.settings.maxValueBytes * 12 + 256 * 1024 * 1024)";
 const MEMORY = "string(self.resources.limits['memory'])";
 const IS_MEMORY_LIMITED = `has(self.resources.limits) && 'memory' in self.resources.limits && isQuantity(${MEMORY})`;
 
 const rules: readonly ValidationRule[] = [
   {
-    rule: `!has(self.settings.valueBytesMax) || !(${IS_MEMORY_LIMITED}) || quantity(${MEMORY}).asApproximateFloat() >= ${MEMORY_FOR_VALUES}`,
+    rule: `!has(self.settings.maxValueBytes) || !(${IS_MEMORY_LIMITED}) || quantity(${MEMORY}).asApproximateFloat() >= ${MEMORY_FOR_VALUES}`,
     message:
-      "settings.valueBytesMax is too large for resources.limits.memory, so no node would start. The limit must be at least 256Mi, plus 12 times valueBytesMax",
+      "settings.maxValueBytes is too large for resources.limits.memory, so no node would start. The limit must be at least 256Mi, plus 12 times maxValueBytes",
   },
   {
     rule: "self.size >= self.replication.factor",

@@ -35,25 +35,25 @@ export const settingsSchema = {
       minimum: 10,
       maximum: 60_000,
     },
-    valueBytesMax: {
+    maxValueBytes: {
       type: "integer",
       description: "Length of the longest value, in bytes.",
       minimum: 1_024,
       maximum: 16_777_216,
     },
-    siblingsMax: {
+    maxSiblings: {
       type: "integer",
       description: "If a put would leave more siblings, it is refused.",
       minimum: 2,
       maximum: 10_000,
     },
-    readCacheBytesMax: {
+    readCacheBytes: {
       type: "integer",
       description: "Memory for recently read records, in bytes. 0 turns it off.",
       minimum: 0,
       maximum: 68_719_476_736,
     },
-    requestsMax: {
+    maxRequests: {
       type: "integer",
       description: "Concurrency limit for client reads, and for writes.",
       minimum: 1,
@@ -88,9 +88,9 @@ const SET_BY_OPERATOR: readonly SettingName[] = [
   "clusterSecretFile",
   "tlsCertificateFile",
   "tlsKeyFile",
-  "tlsAuthorityFile",
+  "tlsIssuerFile",
   "tlsNames",
-  "plainClientListen",
+  "plaintextClientListen",
   "redisListen",
   "probeListen",
   "consoleListen",

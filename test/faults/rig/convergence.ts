@@ -171,9 +171,9 @@ const REPLICAS_PARALLEL = 8;
 
 function versionOf(replica: AdminReplica | undefined): string {
   if (replica === undefined) return NOTHING;
-  const { versionVector, looseDots, dots } = replica;
+  const { versionVector, dotCloud, dots } = replica;
   const sorted = (entries: Readonly<Record<string, unknown>>): unknown[] =>
     Object.entries(entries).toSorted(([left], [right]) => (left < right ? -1 : 1));
   const shown = dots.map(({ actor, n, tombstone, requestId }) => ({ actor, n, tombstone, requestId }));
-  return JSON.stringify({ vector: sorted(versionVector), loose: sorted(looseDots), dots: shown });
+  return JSON.stringify({ vector: sorted(versionVector), loose: sorted(dotCloud), dots: shown });
 }

@@ -136,7 +136,7 @@ export class FaultCluster {
       await wait.until("for the ring to form", async () => {
         const statuses = await Promise.all(admins.map((admin) => admin.status()));
         const members = statuses.map(({ node }) => node.id);
-        await admins[0]!.formRing({ clusterId: CLUSTER_ID, members, partitions });
+        await admins[0]!.bootstrapRing({ clusterId: CLUSTER_ID, members, partitions });
       });
     } finally {
       for (const admin of admins) admin.close();

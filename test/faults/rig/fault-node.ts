@@ -85,7 +85,7 @@ export class FaultNode implements LocalNode {
     const log = openSync(this.logFile, "a");
     try {
       this.#child = spawn(process.execPath, [NODE_MAIN, ...this.#flags], {
-        env: { ...process.env, [ENV.shutdownServeMs]: "0", ...this.env },
+        env: { ...process.env, [ENV.shutdownDelayMs]: "0", ...this.env },
         stdio: ["ignore", log, log],
       });
     } finally {

@@ -179,7 +179,7 @@ function resultOf(
     unknown: ended("unknown"),
     reads: watch.reads,
     staleReads: watch.staleReads,
-    siblingsMax: watch.siblingsMax,
+    maxSiblings: watch.maxSiblings,
     lost,
     resurrected,
     corrupt,
@@ -237,7 +237,7 @@ export interface WorkloadResult {
   readonly unknown: number;
   readonly reads: number;
   readonly staleReads: number;
-  readonly siblingsMax: number;
+  readonly maxSiblings: number;
   readonly lost: number;
   readonly resurrected: number;
   readonly corrupt: number;

@@ -12,7 +12,7 @@ import type { Finding } from "../../../common/api/cluster.ts";
  * chart. The values come from the metrics of real nodes.
  */
 const RULES = fileURLToPath(new URL("../../../charts/dynamokv/files/alerts.yaml", import.meta.url));
-/** Longer than `node_away` and `disk_full` wait. */
+/** Longer than `node_down` and `disk_full` wait. */
 const LASTS_MINUTES = 15;
 
 interface Rules {
@@ -73,7 +73,7 @@ async function seriesOf(
   });
 }
 
-const RUNBOOK = new URL("../../../docs/how-to/troubles.md", import.meta.url);
+const RUNBOOK = new URL("../../../docs/how-to/troubleshooting.md", import.meta.url);
 
 /** The finding and the runbook both advise this remedy. The runbook also has each command of the finding. */
 export function assertAdvised({ code, next }: Finding, remedy: RegExp): void {

@@ -87,7 +87,7 @@ describe("cluster: the checks of the fault workloads", () => {
     await read({ saw: ["a", "nobody"] });
     await read({ saw: ["a", "a"] });
     expect(kinds(watch.violations)).to.deep.equal(["corrupt", "unknown", "duplicate"]);
-    expect(watch.siblingsMax).to.equal(2);
+    expect(watch.maxSiblings).to.equal(2);
   });
 
   it("hot keys give way to new ones when their histories are long", () => {

@@ -26,7 +26,7 @@ export class BalancedCluster {
   }
 
   async start(env: Command["env"] = {}): Promise<void> {
-    await this.faults.form({ [ENV.redisAddress]: BALANCER, [ENV.shutdownServeMs]: "5000", ...env });
+    await this.faults.form({ [ENV.redisAddress]: BALANCER, [ENV.shutdownDelayMs]: "5000", ...env });
     const file = `${this.faults.directory}/haproxy.cfg`;
     const lines = [
       "global\n maxconn 2000",

@@ -18,7 +18,7 @@ export interface ComparisonFacts {
   concurrent(): void;
 }
 
-type Exchanged = Extract<CoreEvent, { kind: "antientropy_exchanged" }>;
+type Exchanged = Extract<CoreEvent, { kind: "anti_entropy_exchange_finished" }>;
 
 /**
  * Checks exchanges that report no remaining difference (the invariant of anti-entropy/exchange.ts). The node

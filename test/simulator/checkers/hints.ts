@@ -60,8 +60,8 @@ export class HintLedger {
       if (before === undefined) continue;
       if (row === undefined && !isMarker(before)) this.#removedMs.set(place, nowMs);
       const owed = isMarker(before) ? this.#ownCopy(keeper, place) : soundRecord(before);
-      for (const owner of before.keptFor) {
-        if (owed === undefined || row?.keptFor.includes(owner) === true) continue;
+      for (const owner of before.hintFor) {
+        if (owed === undefined || row?.hintFor.includes(owner) === true) continue;
         this.#struckOff(owed, { keeper, owner: this.#facts.host(owner as NodeId), place });
       }
     }
@@ -128,7 +128,7 @@ export function hintsLeft(host: SimulatedHost): number {
 /** The owners of the deliverable hints: the ends of their ids, each once. */
 export function hintOwners(host: SimulatedHost): readonly string[] {
   return [
-    ...new Set(deliverableHints(host).flatMap(({ keptFor }) => keptFor.map((id) => id.slice(-2)))),
+    ...new Set(deliverableHints(host).flatMap(({ hintFor }) => hintFor.map((id) => id.slice(-2)))),
   ].sort();
 }
 

@@ -33,7 +33,7 @@ export type FaultAction =
       readonly database: Database;
       readonly reads: number;
     }
-  | { readonly kind: "lost_ring"; readonly node: NodeId; readonly downMs: number }
+  | { readonly kind: "ring_state_lost"; readonly node: NodeId; readonly downMs: number }
   | { readonly kind: "wall_jump"; readonly node: NodeId; readonly byMs: number }
   /**
    * A ring change is requested at this node. If `second` names a node, another one is requested there too.
@@ -169,7 +169,7 @@ export function drawFault(scenario: Scenario, luck: SeededRandom): FaultAction {
       return { kind, node, commits: 1 + luck.below(3) };
     case "failing_read":
       return { kind, node, database: luck.chance(0.8) ? "data" : "hints", reads: 1 + luck.below(5) };
-    case "lost_ring":
+    case "ring_state_lost":
       return { kind, node, downMs: luck.skewed(20, 2_000) };
     case "wall_jump":
       return { kind, node, byMs: luck.between(-30 * DAY_MS, 30 * DAY_MS) };

@@ -85,7 +85,7 @@ export class FaultExecutor {
         return this.#changeRing(fault);
       case "lost_majority":
         return this.#loseMajority(fault);
-      case "lost_ring":
+      case "ring_state_lost":
         return this.#loseRing(fault);
       case "rotten_row":
       case "lost_row":
@@ -291,7 +291,7 @@ export class FaultExecutor {
     });
   }
 
-  #loseRing({ node, downMs }: Extract<FaultAction, { kind: "lost_ring" }>): void {
+  #loseRing({ node, downMs }: Extract<FaultAction, { kind: "ring_state_lost" }>): void {
     const host = this.#host(node);
     if (this.#cluster.changesRing && !this.#mayForget(host)) return;
     this.#fell(host, "kill");
@@ -341,7 +341,7 @@ const MARKS: Partial<Record<FaultAction["kind"], Mark>> = {
   pause: "process paused",
   disk_full: "disk full",
   failing_read: "read failed",
-  lost_ring: "ring lost",
+  ring_state_lost: "ring lost",
   wall_jump: "wall clock jumped",
 };
 

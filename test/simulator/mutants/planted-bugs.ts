@@ -111,7 +111,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/coordinator/quorum.ts",
-        search: " && vote.keptFor.length > 0",
+        search: " && vote.hintFor.length > 0",
         replace: "",
       },
     ],
@@ -297,8 +297,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/storage/writer/hints.ts",
-        search: "return keptFor.length === 0 ? undefined : { ...row, keptFor };",
-        replace: "return keptFor.length >= 0 ? undefined : { ...row, keptFor };",
+        search: "return hintFor.length === 0 ? undefined : { ...row, hintFor };",
+        replace: "return hintFor.length >= 0 ? undefined : { ...row, hintFor };",
       },
     ],
   },
@@ -309,7 +309,7 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       {
         file: "node/core/coordinator/replication.ts",
         search: "store.mark({ position, owners })",
-        replace: "store.store({ position, record, keptFor: [] })",
+        replace: "store.store({ position, record, hintFor: [] })",
       },
     ],
   },

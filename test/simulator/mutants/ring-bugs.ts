@@ -19,7 +19,7 @@ export const RING_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/ring/ring.ts",
-        search: "planned.generation < ring.generation || planned.epoch < ring.acceptsFrom",
+        search: "planned.generation < ring.generation || planned.epoch < ring.minAcceptedEpoch",
         replace: "planned.generation < ring.generation",
       },
     ],

@@ -80,13 +80,13 @@ export async function checkAvailability(cluster: Cluster): Promise<void> {
 
 /** The invariant holds within the documented limits, but some seeds have tiny hint limits or long delays. */
 async function removeLimits(cluster: Cluster): Promise<void> {
-  const { hintBytesMax } = defaultSettings;
+  const { maxHintBytes } = defaultSettings;
   cluster.network.limitLatency(MAX_LATENCY_MS);
-  if (cluster.scenario.settings.hintBytesMax >= 2 ** 20) return;
+  if (cluster.scenario.settings.maxHintBytes >= 2 ** 20) return;
   for (const host of cluster.hosts) {
     cluster.disturbed("crash", [host.id]);
     host.crash("kill");
-    host.settings = { ...host.settings, hintBytesMax };
+    host.settings = { ...host.settings, maxHintBytes };
     host.start();
   }
   await cluster.loop.runUntil(cluster.loop.nowMs + DETECTION_MS);

@@ -84,7 +84,7 @@ function mustConvergeByHints({ faults, settings, lateSealsMsMax }: Scenario): bo
     // A node that forgets a tombstone after a new write keeps more of the old vector until it compares.
     lateSealsMsMax === undefined &&
     !faults.has("ring_change") &&
-    settings.hintBytesMax >= ROOM_FOR_ALL_HINTS &&
+    settings.maxHintBytes >= ROOM_FOR_ALL_HINTS &&
     [...faults].every((kind) => HARMLESS_FAULTS.has(kind))
   );
 }
@@ -98,8 +98,8 @@ function checkNobodyLeftBehind(cluster: Cluster): void {
 /** I4: no node is away now. So a few seal rounds must forget every deleted key on every node. */
 async function collect(cluster: Cluster): Promise<void> {
   const { loop, hosts, scenario } = cluster;
-  const { sealIntervalMs = 0, sealPauseMs = 0 } = scenario.settings;
-  const untilMs = loop.nowMs + ROUNDS_TO_COLLECT * (2 * sealIntervalMs + 1.1 * sealPauseMs + ROUND_MS_MAX);
+  const { tombstoneGcIntervalMs = 0, tombstoneGcGraceMs = 0 } = scenario.settings;
+  const untilMs = loop.nowMs + ROUNDS_TO_COLLECT * (2 * tombstoneGcIntervalMs + 1.1 * tombstoneGcGraceMs + ROUND_MS_MAX);
   const isCollected = (): boolean => tombstonesLeft(hosts) === undefined && divergence(cluster) === undefined;
   while (!isCollected() && loop.nowMs < untilMs) await loop.runUntil(loop.nowMs + COLLECT_LOOK_MS);
   const left = tombstonesLeft(hosts) ?? divergence(cluster);

@@ -10,7 +10,7 @@ const PAUSE_MS = 200;
  * Forms the first ring, in calm weather. In some seeds a member falls meanwhile. Then the same request goes
  * to one member after another. Returns false if this fails.
  */
-export async function formRing(cluster: Cluster): Promise<boolean> {
+export async function bootstrapRing(cluster: Cluster): Promise<boolean> {
   const { loop, scenario } = cluster;
   const { spares = [], fallWhileForming } = scenario;
   const hosts = cluster.hosts.filter(({ id }) => !spares.includes(id));

@@ -34,7 +34,7 @@ describe("simulator: dot registry", () => {
     registry.stored(recordOf("w1"));
     registry.stored(recordOf("w1"));
     expect(reported).to.deep.equal([]);
-    const body = { position: new Uint8Array(16), keptFor: [], record: encodeRecord(recordOf("w2")) };
+    const body = { position: new Uint8Array(16), hintFor: [], record: encodeRecord(recordOf("w2")) };
     registry.sent(encodeRequest(REPLICATE, { call: 1, remainingMs: 100 }, { body, planned: FORMED }));
     expect(reported).to.deep.equal(["dot_reused"]);
   });

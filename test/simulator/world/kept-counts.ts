@@ -9,8 +9,8 @@ export function countKeptIn(rows: Iterable<StoredRow>): {
   const hintsByOwner = new Map<string, number>();
   let markers = 0;
   for (const row of rows) {
-    if (row.keptFor.length > 0 && isMarker(row)) markers += 1;
-    for (const owner of row.keptFor) addTo(hintsByOwner, owner, 1);
+    if (row.hintFor.length > 0 && isMarker(row)) markers += 1;
+    for (const owner of row.hintFor) addTo(hintsByOwner, owner, 1);
   }
   return { markers, hintsByOwner };
 }

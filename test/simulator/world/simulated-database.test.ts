@@ -12,7 +12,7 @@ const place = new Uint8Array(16).fill(7);
 
 function row(text: string): StoredRow {
   const record = new TextEncoder().encode(text);
-  return { position: place, record, digest: new Uint8Array(16), mine: new Uint8Array(0), keptFor: [] };
+  return { position: place, record, digest: new Uint8Array(16), mine: new Uint8Array(0), hintFor: [] };
 }
 
 function setUp(seed = 1) {

@@ -352,8 +352,8 @@ function positionsOf(
   owner: string,
   after: Uint8Array | undefined,
 ): Uint8Array[] {
-  const kept = scanOf(rows, after, rows.size).filter(({ keptFor }) =>
-    owner === "" ? keptFor.length === 0 : keptFor.includes(owner),
+  const kept = scanOf(rows, after, rows.size).filter(({ hintFor }) =>
+    owner === "" ? hintFor.length === 0 : hintFor.includes(owner),
   );
   return kept.map(({ position }) => position);
 }
@@ -379,6 +379,6 @@ function copyOf(row: StoredRow): StoredRow {
     record: row.record.slice(),
     digest: row.digest.slice(),
     mine: row.mine.slice(),
-    keptFor: [...row.keptFor],
+    hintFor: [...row.hintFor],
   };
 }

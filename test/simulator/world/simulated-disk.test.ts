@@ -8,7 +8,7 @@ const row = {
   record: Uint8Array.of(1),
   digest: new Uint8Array(16),
   mine: new Uint8Array(0),
-  keptFor: [],
+  hintFor: [],
 };
 const changes: TreePart = { kind: "changes", changes: { seq: 1, changes: new Uint8Array(24) } };
 const block: TreePart = {

@@ -51,7 +51,7 @@ describe("dynamokv", () => {
         "members",
         "ring",
         "repair",
-        "keep-copies",
+        "accept-stale-data",
         "node",
         "operator",
         "local",
@@ -274,7 +274,7 @@ describe("dynamokv", () => {
       const admins = [first, second, gone].map(({ endpoint }) => endpoint).join(",");
       const run = await cli(["members", "--all", "--admin", admins]);
       expect(run.code).to.equal(1);
-      expect(run.out).to.match(/NODE +node-1 +node-2 +ABOUT ITSELF\nnode-1 +self +DOWN +serving\n/);
+      expect(run.out).to.match(/NODE +node-1 +node-2 +SELF-REPORTED\nnode-1 +self +DOWN +serving\n/);
       expect(run.out).to.match(/node-2 +up +self +serving\n/);
       expect(run.out).to.match(/\? +\? +.*cannot connect/);
       const asJson = await cli(["members", "--all", "--admin", first.endpoint, "-o", "json"]);
@@ -305,7 +305,7 @@ describe("dynamokv", () => {
 
     it("a secret that is missing or malformed is named, before anything is sent", async () => {
       const server = await serve(() => json({}));
-      const form = ["ring", "form", "--cluster-id", "shop", "--admin", server.endpoint, "--secret-file"];
+      const form = ["ring", "bootstrap", "--cluster-id", "shop", "--admin", server.endpoint, "--secret-file"];
       const missing = await cli([...form, path.join(scratch, "none")]);
       expect([missing.code, missing.err.includes("--secret-file")]).to.deep.equal([2, true]);
       const bad = path.join(scratch, "bad");

@@ -24,7 +24,7 @@ describe("progress of a ring change", () => {
     moved: 0,
     total: 100,
     nodes: [],
-    waitsFor: "",
+    waitingFor: "",
     ...change,
   });
 
@@ -151,20 +151,20 @@ describe("a ring change from outside", () => {
   it("has begun where the ring shows it, though the first that was asked went silent", async () => {
     const admins = [
       admin({ beginRingChange: silent, ring: silent }),
-      admin({ beginRingChange: refused(409, "epoch_passed"), ring: () => joined }),
+      admin({ beginRingChange: refused(409, "stale_epoch"), ring: () => joined }),
     ];
     expect(await beginPlanned(admins, plan, "c1")).to.deep.include({ changeId: "c1", epoch: 8 });
   });
 
   it("has not where somebody else was first, or nobody may have begun it", async () => {
-    const refusing = { beginRingChange: refused(409, "epoch_passed") };
+    const refusing = { beginRingChange: refused(409, "stale_epoch") };
     const elsewhere = [
       admin({ beginRingChange: silent, ring: silent }),
       admin({ ...refusing, ring: () => ringOf(6) }),
     ];
-    expect(await codeOf(beginPlanned(elsewhere, plan, "c1"))).to.equal("epoch_passed");
+    expect(await codeOf(beginPlanned(elsewhere, plan, "c1"))).to.equal("stale_epoch");
     const atOnce = [admin({ ...refusing, ring: () => joined })];
-    expect(await codeOf(beginPlanned(atOnce, plan, "c1"))).to.equal("epoch_passed");
+    expect(await codeOf(beginPlanned(atOnce, plan, "c1"))).to.equal("stale_epoch");
   });
 
   it("is watched by the latest ring, not by the first that answers", async () => {

@@ -4,14 +4,14 @@ import { roomLacks, roomLackText } from "../../../client/admin.ts";
 const MIB = 2 ** 20;
 
 describe("room for what a plan moves", () => {
-  const node = (id: string, bytesGained: number | null) => ({
+  const node = (id: string, incomingBytes: number | null) => ({
     id,
     name: id,
     address: "",
     zone: "",
     owned: { before: 0, after: 1 },
     copies: { before: 0, after: 1 },
-    bytesGained,
+    incomingBytes,
   });
 
   it("is a fifth more than the estimate, beside what a node keeps free in any case", () => {

@@ -65,7 +65,7 @@ describe("a batch of the client", () => {
     const failure = await client
       .batch([{ op: "delete", bucket: "b", key: "k" }])
       .catch((error: unknown) => error);
-    expect(failure).to.include({ code: "bad_answer" });
+    expect(failure).to.include({ code: "invalid_response" });
     const sent = server.seen.map(({ headers }) => [
       headers["x-dynamo-request-id"],
       headers["x-dynamo-attempt"],

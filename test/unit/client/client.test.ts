@@ -125,7 +125,7 @@ describe("DynamoClient", () => {
 
     it("never takes a stranger's 404 for a missing key", async () => {
       const plain = connect({}, await serve(() => ({ status: 404, body: "nothing here" })));
-      expect((await failureOf(plain.get("carts", "alice"))).code).to.equal("bad_answer");
+      expect((await failureOf(plain.get("carts", "alice"))).code).to.equal("invalid_response");
       const adminPort = connect({}, await serve(() => errorAnswer(404, { code: "not_found" })));
       expect((await failureOf(adminPort.get("carts", "alice"))).code).to.equal("not_found");
     });

@@ -67,7 +67,7 @@ describe("walks through the store", () => {
       after = page.next;
     } while (after !== undefined);
     expect(seen.sort()).to.deep.equal(["k0:2", "k2:1", "k4:1", "k6:1"]);
-    const { items } = await client.scanNames({ bucket: "b0" });
+    const { items } = await client.scanKeys({ bucket: "b0" });
     for (const item of items) expect(Object.keys(item)).to.deep.equal(["bucket", "key"]);
   });
 
@@ -84,7 +84,7 @@ describe("walks through the store", () => {
         .keys("b")
         .next()
         .catch((failure: unknown) => failure);
-      expect(error, body).to.be.instanceOf(DynamoError).and.include({ code: "bad_answer" });
+      expect(error, body).to.be.instanceOf(DynamoError).and.include({ code: "invalid_response" });
       other.close();
       await proxy.stop();
     }

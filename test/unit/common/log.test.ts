@@ -42,7 +42,7 @@ describe("log", () => {
   it("holds nothing that a terminal obeys, and reads as it was said", () => {
     const reason = "\u001B[2J\u009B2J\u202E";
     const log = createLog({ level: "info", base: {}, stream });
-    log({ level: "info", event: "peer_refused", message: "refused", reason });
+    log({ level: "info", event: "peer_rejected", message: "refused", reason });
     expect(text).not.to.match(/(?!\n)[\p{Control}\p{Bidi_Control}]/u);
     expect(JSON.parse(text)).to.include({ reason });
   });

@@ -66,7 +66,7 @@ export interface SketchedNode {
 }
 
 /** Every two co-owners were compared five seconds ago. */
-export const EQUAL = { outcome: "equal", agoMs: 5_000 } as const;
+export const EQUAL = { outcome: "equal", ageMs: 5_000 } as const;
 
 /** The pod exists, but does not answer. */
 export const SILENT: SketchedNode = { missing: "answer", ready: false };
@@ -205,7 +205,7 @@ function reportOf({
     })),
     owners: Array.from({ length: 8 }, (_, partition) => partition % members.length),
     change: null,
-    acceptsFrom: 1,
+    minAcceptedEpoch: 1,
     departed: [],
     buckets: [],
   };

@@ -142,7 +142,7 @@ function ringOf(given: Resizing, zones: readonly string[]): AdminRing {
       state: joining.includes(index) ? "joining" : leaving.includes(index) ? "leaving" : "active",
     })),
     owners: ownersWithout(joining),
-    acceptsFrom: epoch,
+    minAcceptedEpoch: epoch,
     departed: departed.map(nodeIdOf),
     buckets: [],
     change: isChanging ? { ...change, nextOwners: ownersWithout(leaving) } : null,
@@ -166,19 +166,19 @@ export function leavePlan(gains: Readonly<Record<number, number>>): RingPlan {
     type: "leave",
     joining: [],
     leaving: [],
-    nodes: Object.entries(gains).map(([index, bytesGained]) => ({
+    nodes: Object.entries(gains).map(([index, incomingBytes]) => ({
       id: nodeIdOf(Number(index)),
       name: `demo-${index}`,
       address: "",
       zone: "",
       owned: { before: 1, after: 2 },
       copies: { before: 1, after: 2 },
-      bytesGained,
+      incomingBytes,
     })),
     transfers: [],
-    copiesMovedMin: 0,
+    minReplicasMoved: 0,
     ownersMoved: 0,
-    ownersMovedMin: 0,
+    minOwnersMoved: 0,
     bytesMoved: 1,
   };
 }

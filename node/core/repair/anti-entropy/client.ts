@@ -179,7 +179,7 @@ export class PeerQuestions {
     this.tally.bytesReceived += result.responseBytes;
     const reason = findMismatch(question, result.response);
     if (reason === undefined) return result.response;
-    observer.event({ kind: "peer_message_refused", peerId: this.peer, reason });
+    observer.event({ kind: "peer_message_rejected", peerId: this.peer, reason });
     throw unreadable(reason);
   }
 }
@@ -204,7 +204,7 @@ interface Silence {
 
 /** If the peer is busy at the first question, the exchange has not begun. It is postponed and ends here. */
 function stopUnlessWorthwhile({ status, message }: Declined | Silence, asked: AnswerKind): void {
-  if (status === "other_ring" || (status === "busy" && asked === "roots"))
+  if (status === "ring_mismatch" || (status === "busy" && asked === "roots"))
     throw new ExchangeStopped("postponed", message);
   if (status === "refused" || status === "failed") throw new ExchangeStopped("failed", message);
 }

@@ -109,9 +109,9 @@ const bodies = {
 export type AnswerKind = keyof typeof bodies;
 export type Answers = { readonly [K in AnswerKind]: TypeOf<(typeof bodies)[K]> };
 
-/** Why there is no answer. "other_ring", "busy": ask later. "refused": never ask. "failed": its disk. */
+/** Why there is no answer. "ring_mismatch", "busy": ask later. "refused": never ask. "failed": its disk. */
 export interface Declined {
-  readonly status: "other_ring" | "busy" | "refused" | "failed";
+  readonly status: "ring_mismatch" | "busy" | "refused" | "failed";
   readonly message: string;
 }
 
@@ -142,7 +142,7 @@ function orDeclined<T>(body: Shape<T>): Shape<{ readonly status: "ok"; readonly 
   return oneOf(
     {
       ok: struct({ status: literal("ok"), body }),
-      other_ring: struct({ status: literal("other_ring"), message: sentence }),
+      ring_mismatch: struct({ status: literal("ring_mismatch"), message: sentence }),
       busy: struct({ status: literal("busy"), message: sentence }),
       refused: struct({ status: literal("refused"), message: sentence }),
       failed: struct({ status: literal("failed"), message: sentence }),

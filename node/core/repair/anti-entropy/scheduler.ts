@@ -29,13 +29,13 @@ export interface AntiEntropyParts extends Omit<ExchangeParts, "ring" | "onCorrup
  */
 export interface LastExchange {
   readonly peer: NodeId;
-  readonly agoMs: number;
+  readonly ageMs: number;
   readonly outcome: "equal" | "repaired" | "failed";
   /** For people; empty if nothing went wrong. */
   readonly reason: string;
   readonly recordsMoved: number;
   /** Time since all that both own was found equal; undefined if that never happened since the start. */
-  readonly equalAgoMs: number | undefined;
+  readonly lastSyncAgeMs: number | undefined;
 }
 
 export type ComparedNow =
@@ -130,11 +130,11 @@ export class AntiEntropy {
       .sort(([a], [b]) => (a < b ? -1 : 1))
       .map(([peer, { endedMs, outcome, reason, recordsMoved, equalMs }]) => ({
         peer,
-        agoMs: nowMs - endedMs,
+        ageMs: nowMs - endedMs,
         outcome,
         reason,
         recordsMoved,
-        equalAgoMs: equalMs === undefined ? undefined : nowMs - equalMs,
+        lastSyncAgeMs: equalMs === undefined ? undefined : nowMs - equalMs,
       }));
   }
 
@@ -262,7 +262,7 @@ export class AntiEntropy {
         equalMs: outcome === "equal" ? nowMs : this.#last.get(peer)?.equalMs,
       });
     }
-    observer.event({ kind: "antientropy_exchanged", ...report, peerId: peer });
+    observer.event({ kind: "anti_entropy_exchange_finished", ...report, peerId: peer });
     this.#compared(peer, partitionsCovered);
     return report;
   }

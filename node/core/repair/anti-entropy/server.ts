@@ -64,7 +64,7 @@ export class ExchangeServer {
         endpoint,
         (question, from) => this.#admitted(from, question),
         ({ kind: question }, { status: answer }, peerId, bytes) =>
-          parts.observer.event({ kind: "antientropy_served", peerId, question, answer, bytes }),
+          parts.observer.event({ kind: "anti_entropy_request_served", peerId, question, answer, bytes }),
       );
     }
   }
@@ -85,7 +85,7 @@ export class ExchangeServer {
     const current = ring.current();
     if (current === undefined || ring.hash() !== question.ring.digest) {
       const message = `${nodeName(self)} is at epoch ${current?.epoch ?? 0} of the ring, and ${nodeName(from)} at epoch ${question.ring.epoch}`;
-      return { status: "other_ring", message };
+      return { status: "ring_mismatch", message };
     }
     if (!this.#mayAsk(from, question, current.parameters.partitions))
       return {

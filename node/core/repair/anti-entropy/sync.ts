@@ -76,7 +76,7 @@ export async function pullRecords(
         if (compareBytes(parts.hash.md5(record), digest) !== 0)
           throw new ExchangeStopped("failed", "a record of the peer does not match its digest");
         const position = looked[index]!;
-        const storing = parts.store.store({ position, record, keptFor: [], ...how });
+        const storing = parts.store.store({ position, record, hintFor: [], ...how });
         return { position, answer: await storedWithin(storing, parts.timers) };
       }),
     );
@@ -131,7 +131,7 @@ async function pushRecord(
     const planned = parts.ring.current()!;
     const options = { timeoutMs: questions.timeoutMs(attempt), lane: "bulk" } as const;
     questions.tally.bytesSent += REPLICATE_HEADER_BYTES + record.length;
-    const body = { position, record, keptFor: [] };
+    const body = { position, record, hintFor: [] };
     const { status, response } = await parts.rpc.call(questions.peer, REPLICATE, { planned, body }, options);
     const answer: Stored =
       response === undefined || isStale(response)

@@ -51,7 +51,7 @@ export interface MisplacedState {
   /** Keys in partitions that this node does not own; undefined until it has looked under the current ring. */
   readonly keys: number | undefined;
   /** Absent owners that some of these keys wait for; ascending. */
-  readonly waitsFor: readonly NodeId[];
+  readonly waitingFor: readonly NodeId[];
 }
 
 /** Pause after a new ring. Hints and transfers can go first. */
@@ -68,7 +68,7 @@ export class MisplacedCopies {
   readonly #offered = new Set<number>();
   #ring: Ring | undefined;
   #keys: number | undefined;
-  #waitsFor = new Set<NodeId>();
+  #waitingFor = new Set<NodeId>();
   #disarm: () => void = () => undefined;
   #isWalking = false;
 
@@ -85,11 +85,11 @@ export class MisplacedCopies {
   }
 
   peerConnected(peer: NodeId): void {
-    if (this.#waitsFor.has(peer)) this.#arm(SETTLE_MS);
+    if (this.#waitingFor.has(peer)) this.#arm(SETTLE_MS);
   }
 
   state(): MisplacedState {
-    return { keys: this.#keys, waitsFor: [...this.#waitsFor].sort() };
+    return { keys: this.#keys, waitingFor: [...this.#waitingFor].sort() };
   }
 
   /** Resolves when no row is being removed. */
@@ -120,12 +120,12 @@ export class MisplacedCopies {
     if (left === undefined) return false;
     if (isGivenUp(ring, this.#parts.self)) return this.#giveUp(left.length > 0);
     if (left.length === 0) return true;
-    const waitsFor = new Set<NodeId>();
+    const waitingFor = new Set<NodeId>();
     for (const partitions of this.#byOwners(left)) {
       if (!this.#isCurrent(ring)) return false;
-      await this.#handOver(partitions, ring, waitsFor);
+      await this.#handOver(partitions, ring, waitingFor);
     }
-    this.#waitsFor = waitsFor;
+    this.#waitingFor = waitingFor;
     const after = await this.#misplaced(ring.parameters.partitions);
     return after?.length === 0;
   }
@@ -133,7 +133,7 @@ export class MisplacedCopies {
   #giveUp(hasRows: boolean): boolean {
     const hasHints = this.#parts.hasHints();
     if (!hasRows && !hasHints) return true;
-    this.#parts.observer.event({ kind: "copies_given_up", keys: this.#keys ?? 0, hasHints });
+    this.#parts.observer.event({ kind: "data_abandoned", keys: this.#keys ?? 0, hasHints });
     this.#parts.setCopiesAside();
     return false;
   }
@@ -150,7 +150,7 @@ export class MisplacedCopies {
     );
     // A node that says 0 can be released. So a partition with rows counts as one key at least.
     this.#keys = left.reduce((sum, partition) => sum + Math.max(1, read.partitions[partition]!.keys), 0);
-    if (left.length === 0) this.#waitsFor = new Set();
+    if (left.length === 0) this.#waitingFor = new Set();
     return left;
   }
 
@@ -166,11 +166,11 @@ export class MisplacedCopies {
     return [...groups.values()];
   }
 
-  async #handOver(partitions: readonly number[], ring: Ring, waitsFor: Set<NodeId>): Promise<void> {
+  async #handOver(partitions: readonly number[], ring: Ring, waitingFor: Set<NodeId>): Promise<void> {
     const { isReachable, observer } = this.#parts;
     const owners = keepersOf(this.#parts.ring, partitions[0]!);
     const away = owners.filter((owner) => !isReachable(owner));
-    for (const owner of away) waitsFor.add(owner);
+    for (const owner of away) waitingFor.add(owner);
     if (away.length > 0 && partitions.every((partition) => this.#offered.has(partition))) return;
     const occupied = await this.#occupiedLeaves(partitions, ring);
     if (occupied === undefined) return;
@@ -185,10 +185,10 @@ export class MisplacedCopies {
     }
     if (isOffered) for (const partition of partitions) this.#offered.add(partition);
     observer.event({
-      kind: "misplaced_handed_over",
+      kind: "misplaced_handoff_completed",
       partitions: partitions.length,
       rowsDropped,
-      waitsFor: away,
+      waitingFor: away,
     });
   }
 
@@ -247,7 +247,7 @@ export class MisplacedCopies {
       } catch (error) {
         if (!(error instanceof ExchangeStopped)) throw error;
         this.#parts.observer.event({
-          kind: "misplaced_not_taken",
+          kind: "misplaced_handoff_failed",
           peerId: owner,
           reason: error.message,
         });

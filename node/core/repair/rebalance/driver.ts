@@ -38,7 +38,7 @@ export interface ChangeDriverParts extends World {
   readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
   readonly isHealthy: (node: NodeId) => boolean;
-  /** True if the node durably serves the epoch `acceptsFrom` of the change's ring, or a later one. */
+  /** True if the node durably serves the epoch `minAcceptedEpoch` of the change's ring, or a later one. */
   readonly isFencing: (node: NodeId) => boolean;
   /** From transfer.ts of this node. */
   readonly equalWith: (partition: number) => ReadonlySet<NodeId>;
@@ -156,7 +156,7 @@ export class ChangeDriver {
     const { partition, node = "", has, needs } = first;
     const durationMs = this.#parts.clock.monotonicMs() - this.#sinceMs;
     const far = { changeId, phase, ...copiesMoved(ring, blockers), durationMs };
-    this.#parts.observer.event({ kind: "change_waited", ...far, partition, peerId: node, has, needs });
+    this.#parts.observer.event({ kind: "ring_change_waiting", ...far, partition, peerId: node, has, needs });
   }
 
   /** Asks the nodes that gain copies, and those that decide after the flip. */

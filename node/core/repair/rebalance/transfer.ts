@@ -210,8 +210,8 @@ class TransferLedger {
 
   /** Returns the change's name. Forgets what was noted for another change. */
   open(ring: Ring): string {
-    // In the transfer phase, `acceptsFrom` is the epoch of its begin.
-    const change = `${ring.generation} ${ring.acceptsFrom} ${ring.change?.changeId ?? ""}`;
+    // In the transfer phase, `minAcceptedEpoch` is the epoch of its begin.
+    const change = `${ring.generation} ${ring.minAcceptedEpoch} ${ring.change?.changeId ?? ""}`;
     if (change !== this.#change) this.#equalWith.clear();
     this.#change = change;
     return change;

@@ -91,7 +91,7 @@ function indexOfLeast(points: readonly RememberedPoint[]): number {
   return saysLess === -1 || saysLess === points.length - 1 ? 0 : saysLess;
 }
 
-/** The content of acknowledgements.json. It has a checksum because other nodes act on what it contains. */
+/** The content of ack-log.json. It has a checksum because other nodes act on what it contains. */
 export function encodeAcknowledgements(memory: Acknowledgements, hash: Digester): Uint8Array {
   const nodes = Object.fromEntries(memory.nodes().map((node) => [node, memory.pointsOf(node)]));
   return encodeChecksummedJson(nodes, hash);

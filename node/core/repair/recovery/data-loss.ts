@@ -79,7 +79,7 @@ export class OwnRecovery {
   }
 
   /** 0 if this node is not recovering; undefined without a ring. */
-  partitionsLeft(): number | undefined {
+  partitionsRemaining(): number | undefined {
     return this.isRecovering ? this.#left.count(this.#parts.ring) : 0;
   }
 
@@ -120,7 +120,7 @@ export class OwnRecovery {
    * node remembers what was acknowledged.
    */
   lostRing(): void {
-    if (!this.isRecovering) this.#lost({ stores: [], isRolledBack: false }, "lost_ring", "own_files");
+    if (!this.isRecovering) this.#lost({ stores: [], isRolledBack: false }, "ring_state_lost", "own_files");
   }
 
   /** This node holds all that the peer held in these partitions. */

@@ -86,7 +86,7 @@ export class Recovery {
     const bytes = acknowledgements.load();
     const remembered = bytes === undefined ? undefined : decodeAcknowledgements(bytes, hash);
     if (bytes !== undefined && remembered === undefined)
-      observer.event({ kind: "acknowledgements_unreadable" });
+      observer.event({ kind: "ack_log_unreadable" });
     this.#memory = remembered ?? this.#memory;
     const ofSelf = this.#memory.pointsOf(this.#parts.self);
     this.#own.start(ofSelf);
@@ -153,8 +153,8 @@ export class Recovery {
   }
 
   /** 0 if this node is not recovering; undefined without a ring. While recovering, checks every partition. */
-  partitionsLeft(): number | undefined {
-    return this.#own.partitionsLeft();
+  partitionsRemaining(): number | undefined {
+    return this.#own.partitionsRemaining();
   }
 
   #handleSeen(request: Infer<typeof seenRequestSchema>, from: NodeId): Infer<typeof seenResponseSchema> {
@@ -175,7 +175,7 @@ export class Recovery {
     const report = parseClockReport(gc);
     this.copies.heard(peer, report);
     if (report === undefined)
-      this.#parts.observer.event({ kind: "peer_message_refused", peerId: peer, reason: "invalid GC clock" });
+      this.#parts.observer.event({ kind: "peer_message_rejected", peerId: peer, reason: "invalid GC clock" });
     // An obsolete peer gives no row to any node. So this node does not wait for it.
     const partitions = this.#parts.ring.current()?.parameters.partitions ?? 0;
     if (report?.role === "obsolete") this.compared(peer, [...Array(partitions).keys()]);
@@ -207,7 +207,7 @@ export class Recovery {
         () => void (this.#saved = changes),
         (error: unknown) => {
           const message = error instanceof Error ? error.message : "unknown error";
-          observer.event({ kind: "acknowledgements_not_saved", message });
+          observer.event({ kind: "ack_log_save_failed", message });
         },
       );
   }

@@ -108,7 +108,7 @@ export class ObsoleteCopies {
   #missedRound = 0;
   #isQuarantining = false;
   #isOutvoted = false;
-  #waitsFor: readonly NodeId[] = [];
+  #waitingFor: readonly NodeId[] = [];
   #onHeard: (peer: NodeId) => void = () => undefined;
 
   constructor(parts: ObsoleteCopiesParts) {
@@ -133,8 +133,8 @@ export class ObsoleteCopies {
   }
 
   /** Replicas that have yet to confirm the quarantine. Empty if only an administrator can decide. */
-  get waitsFor(): readonly NodeId[] {
-    return this.isObsolete ? this.#waitsFor : [];
+  get waitingFor(): readonly NodeId[] {
+    return this.isObsolete ? this.#waitingFor : [];
   }
 
   /** Members that have passed a round which this node has not reached. */
@@ -218,7 +218,7 @@ export class ObsoleteCopies {
     const databases = DATABASES.filter((name) => this.#clocks[name].reached < reached);
     if (databases.length === 0) return true;
     if (!(await this.#reach({ reached, passed: 0 }))) return false;
-    this.#parts.observer.event({ kind: "obsolete_copies_kept", databases });
+    this.#parts.observer.event({ kind: "stale_data_accepted", databases });
     this.evaluate();
     return true;
   }
@@ -336,7 +336,7 @@ export class ObsoleteCopies {
     this.#missedRound = passed;
     if (wasObsolete || !this.isObsolete) return;
     const reached = Math.min(...this.#obsolete.map((name) => this.#clocks[name].reached));
-    this.#parts.observer.event({ kind: "copies_obsolete", databases: this.#obsolete, reached, passed });
+    this.#parts.observer.event({ kind: "stale_data_detected", databases: this.#obsolete, reached, passed });
     if (!this.#isQuarantining) void this.#quarantine();
   }
 
@@ -360,7 +360,7 @@ export class ObsoleteCopies {
       .filter((owners) => owners.includes(self))
       .map((owners) => owners.filter((owner) => owner !== self));
     if (partitions.length === 0 || replicaSets.some((others) => others.length === 0)) {
-      this.#waitsFor = [];
+      this.#waitingFor = [];
       return false;
     }
     const request = { round: this.#missedRound, ring: ring.hash() };
@@ -376,7 +376,7 @@ export class ObsoleteCopies {
       const needed = Math.min(others.length, Math.max(1, others.length + 2 - writeQuorum));
       return others.length - unconfirmed.length < needed ? unconfirmed : [];
     });
-    this.#waitsFor = [...new Set(missing)].sort();
+    this.#waitingFor = [...new Set(missing)].sort();
     return missing.length === 0 && ring.hash() === request.ring;
   }
 }

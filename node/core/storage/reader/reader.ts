@@ -173,8 +173,8 @@ function mayHoldRows(database: Database): boolean {
   }
 }
 
-function found({ record, digest, keptFor }: StoredRow, { want }: ReplicaQuery): ReplicaRead {
-  return { status: "found", record: want === "record" ? record : undefined, digest, keptFor };
+function found({ record, digest, hintFor }: StoredRow, { want }: ReplicaQuery): ReplicaRead {
+  return { status: "found", record: want === "record" ? record : undefined, digest, hintFor };
 }
 
 /**
@@ -201,7 +201,7 @@ export function readHints({ owner, after, limits }: HintQuery, tables: Tables, h
   for (const [i, position] of positions.entries()) {
     const row = tables.hints.read(position);
     // The index says that this hint is for the owner. If the row does not, one of the two is damaged.
-    const owed = row?.keptFor.includes(owner)
+    const owed = row?.hintFor.includes(owner)
       ? owedRecord(row, tables.data.read(position), hash)
       : ({ state: "corrupt", database: "hints" } as const);
     if (owed.state === "corrupt") {

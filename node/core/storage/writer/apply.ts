@@ -50,15 +50,15 @@ import type { LoggedAttempt } from "./superseded-log.ts";
  */
 interface WriteLimits {
   /** A coordinated write that leaves more siblings than this is refused. */
-  readonly siblingsMax: number;
+  readonly maxSiblings: number;
   /** The same for the bytes of the encoded record. */
-  readonly recordBytesMax: number;
+  readonly maxRecordBytes: number;
 }
 
 /** All limits of a node's storage. */
 export interface StorageLimits extends WriteLimits {
   /** Bytes of hints.db; beyond it copies for other owners are refused (hints.ts). */
-  readonly hintBytesMax: number;
+  readonly maxHintBytes: number;
 }
 
 interface Accepted {
@@ -78,7 +78,7 @@ export type MergedRow = Accepted | StoreError;
 /** The answer to a write that comes after its `mintBeforeMs`. */
 export const tooLate: StoreError = {
   ok: false,
-  code: "too_late",
+  code: "deadline_exceeded",
   message: "the write waited too long for this node's disk, and another node may have it",
 };
 
@@ -112,7 +112,7 @@ export function applyCoordinated(
   const record = before.state === "sound" ? before.record : emptyRecord(write);
   const known = knownDot(record, seen, write);
   if (known !== undefined && before.state === "sound") {
-    const row = withKeptFor(before.row, write.keptFor);
+    const row = withKeptFor(before.row, write.hintFor);
     return { ok: true, row, after: record, record: before.row.record, dot: known };
   }
   const mine = before.state === "sound" ? latin1Of(before.row.mine) : "";
@@ -122,16 +122,16 @@ export function applyCoordinated(
   const written = put(record, { seen, seenUntilMs, dot, value: write, overMs, isLatest });
   const { after, retries } = settleRetries(written, { row: write, before: record, dot }, tools);
   const siblings = after.siblings.length;
-  if (siblings > tools.limits.siblingsMax) return tooManySiblings(siblings, tools.limits);
+  if (siblings > tools.limits.maxSiblings) return tooManySiblings(siblings, tools.limits);
   // What a hint carries goes to its owners once, with its delivery.
   const bytes = encodeRecord(withoutCarried(after));
-  if (bytes.length > tools.limits.recordBytesMax) return tooLarge(bytes.length, tools.limits);
-  const keptFor = union(ownersBefore(before), write.keptFor);
+  if (bytes.length > tools.limits.maxRecordBytes) return tooLarge(bytes.length, tools.limits);
+  const hintFor = union(ownersBefore(before), write.hintFor);
   const kept = after.replaced === undefined ? bytes : encodeRecord(after);
   const minted = encodeUtf8(write.dot === undefined ? dot.actor : mine);
   return {
     ok: true,
-    row: { position: write.position, record: kept, digest: tools.hash.md5(kept), mine: minted, keptFor },
+    row: { position: write.position, record: kept, digest: tools.hash.md5(kept), mine: minted, hintFor },
     after,
     retries,
     record: bytes,
@@ -172,7 +172,7 @@ function supersedesNothingElse({ siblings }: KeyRecord, seen: Coverage, earlier:
  */
 export function applyIncoming(
   before: CheckedRow,
-  incoming: Pick<IncomingRecord, "position" | "record" | "rewrite"> & Pick<StoredRow, "keptFor">,
+  incoming: Pick<IncomingRecord, "position" | "record" | "rewrite"> & Pick<StoredRow, "hintFor">,
   tools: MergeTools,
 ): MergedRow {
   const { hash, due } = tools;
@@ -184,13 +184,13 @@ export function applyIncoming(
   if (before.state !== "sound") {
     const { after, retries } = settleRetries(arrived, { row: incoming, arrived }, tools);
     const record = after === arrived ? incoming.record : encodeRecord(after);
-    const keptFor = union(ownersBefore(before), incoming.keptFor);
-    const row = { position, record, digest: hash.md5(record), mine: nobody, keptFor };
+    const hintFor = union(ownersBefore(before), incoming.hintFor);
+    const row = { position, record, digest: hash.md5(record), mine: nobody, hintFor };
     return { ok: true, row, after, retries };
   }
   if (!sameKey(before.record, arrived)) return collision();
   const unchanged = incoming.rewrite === true ? before.row : undefined;
-  const kept = withKeptFor(before.row, incoming.keptFor) ?? unchanged;
+  const kept = withKeptFor(before.row, incoming.hintFor) ?? unchanged;
   if (compareBytes(incoming.record, before.row.record) === 0) return unmerged(kept, before.record);
   const merged = merge(before.record, arrived);
   const { after, retries } = settleRetries(merged, { row: incoming, before: before.record, arrived }, tools);
@@ -198,8 +198,8 @@ export function applyIncoming(
   const digest = hash.md5(record);
   if (compareBytes(digest, before.row.digest) === 0) return { ...unmerged(kept, before.record), retries };
   const mine = isBehind(before, arrived) ? nobody : before.row.mine;
-  const keptFor = kept?.keptFor ?? before.row.keptFor;
-  return { ok: true, row: { position, record, digest, mine, keptFor }, after, retries };
+  const hintFor = kept?.hintFor ?? before.row.hintFor;
+  return { ok: true, row: { position, record, digest, mine, hintFor }, after, retries };
 }
 
 /** The row at this position belongs to another key. */
@@ -219,14 +219,14 @@ function isBehind(before: { row: StoredRow; record: KeyRecord }, arrived: KeyRec
 
 /** The row with these owners added; undefined if it already names all of them. */
 function withKeptFor(row: StoredRow, owners: readonly string[]): StoredRow | undefined {
-  if (owners.every((owner) => row.keptFor.includes(owner))) return undefined;
-  return { ...row, keptFor: union(row.keptFor, owners) };
+  if (owners.every((owner) => row.hintFor.includes(owner))) return undefined;
+  return { ...row, hintFor: union(row.hintFor, owners) };
 }
 
 /** The owners that wait for the row. They still wait if the row is damaged. */
 function ownersBefore(before: CheckedRow): readonly string[] {
   if (before.state === "corrupt") return before.owners;
-  return before.state === "absent" ? [] : before.row.keptFor;
+  return before.state === "absent" ? [] : before.row.hintFor;
 }
 
 function decodeSeen(bytes: Uint8Array): Coverage | undefined {
@@ -239,19 +239,19 @@ function decodeSeen(bytes: Uint8Array): Coverage | undefined {
   });
 }
 
-function tooManySiblings(siblings: number, { siblingsMax }: WriteLimits): StoreError {
+function tooManySiblings(siblings: number, { maxSiblings }: WriteLimits): StoreError {
   const advice = "Get the key, merge its siblings, and put the result with the context of that get.";
   return refused(
     "too_many_siblings",
-    `the key would have ${siblings} siblings, more than ${siblingsMax}. ${advice}`,
+    `the key would have ${siblings} siblings, more than ${maxSiblings}. ${advice}`,
   );
 }
 
-function tooLarge(bytes: number, { recordBytesMax }: WriteLimits): StoreError {
+function tooLarge(bytes: number, { maxRecordBytes }: WriteLimits): StoreError {
   const advice = "Put a smaller value, or merge the siblings and put the result with the context of a get.";
   return refused(
     "record_too_large",
-    `all siblings of the key would have ${bytes} bytes, more than ${recordBytesMax}. ${advice}`,
+    `all siblings of the key would have ${bytes} bytes, more than ${maxRecordBytes}. ${advice}`,
   );
 }
 
@@ -284,7 +284,7 @@ interface SettledRetries {
 /** What a changed record was made of. */
 interface Change {
   /** It is a hint if it is kept for others. */
-  readonly row: Pick<StoredRow, "position" | "keptFor">;
+  readonly row: Pick<StoredRow, "position" | "hintFor">;
   readonly before?: KeyRecord;
   /** The record of another node. */
   readonly arrived?: KeyRecord;
@@ -307,7 +307,7 @@ function settleRetries(
     for (const attempt of copy === undefined ? [] : replacedOf(copy, changed, due.overMs))
       if (attempt.retry !== dot?.actor) attempts.push(attempt);
   }
-  const isHint = row.keptFor.length > 0;
+  const isHint = row.hintFor.length > 0;
   // A search of a full log takes some 50 ms. So a retry is looked for once, when it comes to a row. A row
   // that is new here has replaced nothing here. If the first attempt is back, its replacement was lost.
   const isLogged = (retry: Sibling): boolean =>

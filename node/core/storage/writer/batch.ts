@@ -269,8 +269,8 @@ export class BatchTable {
     else if (before !== undefined) this.database.remove(before.position);
     this.rowsAdded += Number(after !== undefined) - Number(before !== undefined);
     this.markersAdded += countOfMarkers(after) - countOfMarkers(before);
-    for (const owner of after?.keptFor ?? []) addTo(this.hintsAdded, owner, 1);
-    for (const owner of before?.keptFor ?? []) addTo(this.hintsAdded, owner, -1);
+    for (const owner of after?.hintFor ?? []) addTo(this.hintsAdded, owner, 1);
+    for (const owner of before?.hintFor ?? []) addTo(this.hintsAdded, owner, -1);
     const position = (after ?? before)?.position;
     if (position === undefined) return;
     this.#tree?.replaced(position, before?.digest, after?.digest);
@@ -361,14 +361,14 @@ function withDisplaced(
   displaced: StoredRow,
   hash: Digester,
 ): StoredRow | undefined {
-  const { position, record, keptFor } = displaced;
+  const { position, record, hintFor } = displaced;
   if (!hasSoundDigest(displaced, hash)) return undefined;
   if (isMarker(displaced)) {
-    return before === undefined ? displaced : { ...before, keptFor: union(before.keptFor, keptFor) };
+    return before === undefined ? displaced : { ...before, hintFor: union(before.hintFor, hintFor) };
   }
   // Nothing is over here: the next sweep decides what can go.
   const tools = { hash, due: { overMs: 0 }, wasReplaced: () => false };
-  const merged = applyIncoming(checkRow(before, hash), { position, record, keptFor }, tools);
+  const merged = applyIncoming(checkRow(before, hash), { position, record, hintFor }, tools);
   return merged.ok ? merged.row : undefined;
 }
 

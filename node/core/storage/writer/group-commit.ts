@@ -102,7 +102,7 @@ export class GroupCommit {
     this.#tools = { ...parts, mint: this.#mint, due: this.#due, wasReplaced };
     this.#life = new StoreLife(parts.data, parts.random, parts.hints);
     this.#watch = new RowWatch(() => drawId(parts.random));
-    this.#hintBudget = new HintBudget(parts.hints, parts.limits.hintBytesMax);
+    this.#hintBudget = new HintBudget(parts.hints, parts.limits.maxHintBytes);
     this.#commandParts = {
       life: this.#life,
       hintChanges: new HintChanges(parts, this.#hintBudget),
@@ -209,8 +209,8 @@ export class GroupCommit {
         batch.results.push(applyCommand({ call, command }, batch, this.#commandParts));
         continue;
       }
-      const { keptFor, position } = command.kind === "coordinate" ? command.write : command.incoming;
-      const table = keptFor.length > 0 ? batch.hints : batch.data;
+      const { hintFor, position } = command.kind === "coordinate" ? command.write : command.incoming;
+      const table = hintFor.length > 0 ? batch.hints : batch.data;
       let { row, checked } = this.#before(table, position);
       if (command.kind === "store") {
         let arrived = applyIncoming(checked, command.incoming, this.#tools);

@@ -76,11 +76,11 @@ export function forgetOwner(
   { digest, owner }: DeliveredHint,
   hash: Digester,
 ): StoredRow | undefined {
-  if (row === undefined || !row.keptFor.includes(owner)) return row;
+  if (row === undefined || !row.hintFor.includes(owner)) return row;
   const owed = own === undefined ? row.digest : owedDigest(row, own, hash);
   if (owed === undefined || compareBytes(owed, digest) !== 0) return row;
-  const keptFor = row.keptFor.filter((other) => other !== owner);
-  return keptFor.length === 0 ? undefined : { ...row, keptFor };
+  const hintFor = row.hintFor.filter((other) => other !== owner);
+  return hintFor.length === 0 ? undefined : { ...row, hintFor };
 }
 
 function owedDigest(row: StoredRow, own: StoredRow, hash: Digester): Uint8Array | undefined {
@@ -107,10 +107,10 @@ export function mendedHint(
   { owner }: HintPlace,
   hash: Digester,
 ): MendedHint {
-  const isRotten = row.keptFor.length === 0 || owedRecord(row, own, hash).state === "corrupt";
+  const isRotten = row.hintFor.length === 0 || owedRecord(row, own, hash).state === "corrupt";
   if (!isRotten) return { after: row, isLost: false };
-  const keptFor = owner === NO_OWNER ? [] : row.keptFor.filter((other) => other !== owner);
-  return { after: keptFor.length === 0 ? undefined : { ...row, keptFor }, isLost: true };
+  const hintFor = owner === NO_OWNER ? [] : row.hintFor.filter((other) => other !== owner);
+  return { after: hintFor.length === 0 ? undefined : { ...row, hintFor }, isLost: true };
 }
 
 /**
@@ -156,7 +156,7 @@ export class HintBudget {
   #full(): StoreError {
     const message =
       `this node keeps ${this.#usedBytes ?? 0} of at most ${this.#bytesMax} bytes for absent owners. ` +
-      "Start those nodes again, or raise hint-bytes-max.";
+      "Start those nodes again, or raise max-hint-bytes.";
     this.#refusal ??= { ok: false, code: "hints_full", message };
     return this.#refusal;
   }
@@ -168,6 +168,6 @@ const ROW_BYTES = 160;
 /** A UUID and a space, in the row and in its index. */
 const OWNER_BYTES = 74;
 
-function bytesOf({ record, mine, keptFor }: StoredRow): number {
-  return ROW_BYTES + record.length + mine.length + OWNER_BYTES * keptFor.length;
+function bytesOf({ record, mine, hintFor }: StoredRow): number {
+  return ROW_BYTES + record.length + mine.length + OWNER_BYTES * hintFor.length;
 }

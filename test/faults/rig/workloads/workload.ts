@@ -33,7 +33,7 @@ export class ReadWatch {
   readonly violations: Violation[] = [];
   reads = 0;
   staleReads = 0;
-  siblingsMax = 0;
+  maxSiblings = 0;
 
   constructor(history: History, { mayBeStale = true } = {}) {
     this.#history = history;
@@ -66,7 +66,7 @@ export class ReadWatch {
 
   #check(shown: Shown, promised: ReturnType<typeof acknowledged> | undefined): Violation[] {
     const { key, saw, corrupt } = shown;
-    this.siblingsMax = Math.max(this.siblingsMax, saw.length);
+    this.maxSiblings = Math.max(this.maxSiblings, saw.length);
     return checkShown({ key, ids: saw, corrupt }, this.#history.writesOf(key), promised);
   }
 }

@@ -22,7 +22,7 @@ describe("load generator", () => {
     const { port } = server.address() as AddressInfo;
     return {
       baseUrls: [`http://127.0.0.1:${port}`],
-      connectionsMax: 100,
+      maxConnections: 100,
       deadlineMs: 60_000,
       nextRequest: () => "GET / HTTP/1.1\r\nHost: node\r\n\r\n",
     };
@@ -44,9 +44,9 @@ describe("load generator", () => {
     const target = await serve((_request, response) => {
       if (held.push(response) === 49) for (const each of held) each.end("ok");
     });
-    const { steps, connectionsMax } = await runOpenLoop(target, open(100, 0.5));
+    const { steps, maxConnections } = await runOpenLoop(target, open(100, 0.5));
     expect(steps[0]).to.include({ due: 49, good: 49 });
-    expect(connectionsMax).to.equal(49);
+    expect(maxConnections).to.equal(49);
   });
 
   it("gives up at the deadline", async () => {
@@ -57,7 +57,7 @@ describe("load generator", () => {
 
   it("counts the time for which a request waited to be sent", async () => {
     const target = await serve((_request, response) => void setTimeout(() => response.end("ok"), 40));
-    const { steps } = await runOpenLoop({ ...target, connectionsMax: 1 }, open(100, 0.2));
+    const { steps } = await runOpenLoop({ ...target, maxConnections: 1 }, open(100, 0.2));
     // Nineteen requests, one after the other, take at least 760 ms. The last of them was due after 190 ms.
     expect(steps[0]!.good).to.equal(19);
     expect(steps[0]!.goodMs!.max).to.be.above(500);

@@ -58,9 +58,9 @@ describe("pages of a backup", () => {
 
 /** By node: how many writes it keeps, by the id of their owner. Null: it does not answer. */
 function clusterOf(kept: Readonly<Record<string, Readonly<Record<string, number>> | null>>): AdminCluster {
-  const nodes = Object.entries(kept).map(([name, keptFor]) => {
-    const report = keptFor === null ? null : { keptFor };
-    return { name, id: `id-${name}`, answered: keptFor !== null, report };
+  const nodes = Object.entries(kept).map(([name, hintFor]) => {
+    const report = hintFor === null ? null : { hintFor };
+    return { name, id: `id-${name}`, answered: hintFor !== null, report };
   });
   return { nodes } as unknown as AdminCluster;
 }

@@ -30,7 +30,7 @@ class BucketsDouble {
     if (this.overtakenBy !== undefined) this.#set(this.overtakenBy);
     this.overtakenBy = undefined;
     const list = JSON.parse(body.toString()) as BucketList;
-    if (list.epoch !== this.epoch) return errorAnswer(409, { code: "epoch_passed" });
+    if (list.epoch !== this.epoch) return errorAnswer(409, { code: "stale_epoch" });
     this.#set(list.buckets);
     return json({ generation: 0, epoch: this.epoch, hash: "ab" });
   }

@@ -111,7 +111,7 @@ class RingDouble {
       })),
       owners: [0, 1, 2, 0, 1, 2, 0, 1],
       change,
-      acceptsFrom: 1,
+      minAcceptedEpoch: 1,
       departed: [],
       buckets: [],
     };
@@ -130,7 +130,7 @@ class RingDouble {
       moved: this.looks * 4,
       total: 10,
       nodes: [],
-      waitsFor: "2 copies are not complete",
+      waitingFor: "2 copies are not complete",
     };
   }
 
@@ -157,12 +157,12 @@ class RingDouble {
         zone: "",
         owned: { before: index < 3 ? 3 : 0, after: 2 },
         copies: { before: index < 3 ? 8 : 0, after: 5 },
-        bytesGained: index < 3 ? 0 : 1_572_864,
+        incomingBytes: index < 3 ? 0 : 1_572_864,
       })),
       transfers: Array.from({ length: 10 }, (_, partition) => ({ partition, from: IDS[0]!, to: IDS[3]! })),
-      copiesMovedMin: 10,
+      minReplicasMoved: 10,
       ownersMoved: 4,
-      ownersMovedMin: 4,
+      minOwnersMoved: 4,
       bytesMoved: 3_145_728,
     };
   }
@@ -253,7 +253,7 @@ describe("dynamokv ring plan, join, leave, replace, cancel and recover", () => {
     expect(refused.code).to.equal(1);
     expect(refused.err).to.include(lack).and.include("nothing was changed").and.include("--force");
     const told = await ring("join", IDS[3]!, "--yes", "--output", "json");
-    expect([told.code, JSON.parse(told.out).outcome]).to.deep.equal([1, "no_room"]);
+    expect([told.code, JSON.parse(told.out).outcome]).to.deep.equal([1, "insufficient_capacity"]);
     expect(posted("/admin/v1/ring/changes")).to.deep.equal([]);
     expect((await ring("join", IDS[3]!, IDS[4]!, "--yes", "--force")).code).to.equal(0);
     const asJson = JSON.parse((await ring("plan", "join", IDS[3]!, "--output", "json")).out) as object;
@@ -272,7 +272,7 @@ describe("dynamokv ring plan, join, leave, replace, cancel and recover", () => {
     double = new RingDouble();
     double.first.push(
       errorAnswer(503, { code: "undecided", maybeApplied: true }),
-      errorAnswer(409, { code: "epoch_passed" }),
+      errorAnswer(409, { code: "stale_epoch" }),
     );
     double.plannedEpoch = double.epoch;
     double.epoch += 3;
@@ -281,10 +281,10 @@ describe("dynamokv ring plan, join, leave, replace, cancel and recover", () => {
   });
 
   it("says what to do where the ring refuses it", async () => {
-    double.first.push(errorAnswer(409, { code: "change_under_way" }));
+    double.first.push(errorAnswer(409, { code: "change_in_progress" }));
     const run = await ring("join", IDS[3]!, "--yes");
     expect(run.code).to.equal(1);
-    expect(run.err).to.include("said change_under_way").and.include("ring cancel");
+    expect(run.err).to.include("said change_in_progress").and.include("ring cancel");
     const twice = await ring("join", "10.0.0.9:8080", "--yes");
     expect(twice.code).to.equal(2);
     expect(twice.err).to.include("no node is called 10.0.0.9:8080").and.include(IDS[4]);

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import type { AdminCluster, ClusterNode, ClusterVerdict } from "../../../../common/api/cluster.ts";
+import type { AdminCluster, ClusterNode, ClusterHealth } from "../../../../common/api/cluster.ts";
 import { ScriptedServer } from "../../client/scripted-server.ts";
 import { SERVING_NODE } from "../../common/api/serving-node.ts";
 import { cli } from "../run-cli.ts";
@@ -12,15 +12,15 @@ const AWAY: ClusterNode = {
   believed: "down",
   state: "",
   suspectedBy: ["node-1"],
-  writesWaiting: 61,
+  pendingHints: 61,
   report: null,
 };
-const WELL: ClusterVerdict = { level: "ok", headline: "Every key is served.", findings: [] };
-const HURT: ClusterVerdict = {
+const WELL: ClusterHealth = { level: "ok", headline: "Every key is served.", findings: [] };
+const HURT: ClusterHealth = {
   level: "down",
   headline: "Nothing can be written.",
   findings: [
-    { code: "writes_refused", level: "down", nodes: [], text: "Nothing can be written.", next: "Do this." },
+    { code: "write_quorum_lost", level: "down", nodes: [], text: "Nothing can be written.", next: "Do this." },
   ],
 };
 
@@ -34,7 +34,7 @@ describe("dynamokv status and doctor", () => {
     secretOf = (_id: string) => ({ signs: 1, accepts: [1] }),
   ): Promise<ScriptedServer> {
     const cluster: AdminCluster = {
-      askedNode: "node-1",
+      reportedBy: "node-1",
       verdict: WELL,
       clusterId: "c",
       ring: {
@@ -52,7 +52,7 @@ describe("dynamokv status and doctor", () => {
       ...change,
     };
     const lastExchange = {
-      [AWAY.id]: { agoMs: 61_000, outcome: "failed", reason: "silent", recordsMoved: 4, equalAgoMs: null },
+      [AWAY.id]: { ageMs: 61_000, outcome: "failed", reason: "silent", recordsMoved: 4, lastSyncAgeMs: null },
     };
     const statusOf = (target: string) => ({
       node: SERVING_NODE,
@@ -94,10 +94,10 @@ describe("dynamokv status and doctor", () => {
     const { endpoint } = await nodeWith({ verdict: HURT });
     const run = await cli(["doctor", "--admin", endpoint]);
     expect(run.code).to.equal(6);
-    expect(run.out).to.include("- writes_refused: Nothing can be written.\n  Next: Do this.\n");
+    expect(run.out).to.include("- write_quorum_lost: Nothing can be written.\n  Next: Do this.\n");
     expect(run.out).to.match(/node-1 +node-2 +61\n/);
     expect(run.out).to.match(/node-1 +node-2 +1 min +FAILED +4 +not since start +silent/);
-    const json = JSON.parse((await cli(["doctor", "--admin", endpoint, "-o", "json"])).out) as ClusterVerdict;
+    const json = JSON.parse((await cli(["doctor", "--admin", endpoint, "-o", "json"])).out) as ClusterHealth;
     expect(json.findings).to.deep.equal(HURT.findings);
   });
 
@@ -129,7 +129,7 @@ describe("dynamokv status and doctor", () => {
       id === AWAY.id ? { signs: 1, accepts: [1] } : { signs: 2, accepts: [2, 1] },
     );
     const { out } = await cli(["doctor", "--admin", differing.endpoint]);
-    expect(out).to.match(/different cluster secrets.*\n\n?NODE +SIGNS WITH KEY +ACCEPTS KEYS\n/);
+    expect(out).to.match(/different cluster secrets.*\n\n?NODE +SIGNING KEY +ACCEPTED KEYS\n/);
     expect(out).to.match(/ +2 +2, 1\n.* +1 +1\n/);
   });
 });

@@ -26,7 +26,7 @@ class AccessDouble {
     if (method === "GET") return this.#json(this.rules);
     if (this.overtakenBy !== undefined) this.#set(this.overtakenBy);
     this.overtakenBy = undefined;
-    if (headers["if-match"] !== `"${this.version}"`) return errorAnswer(412, { code: "version_passed" });
+    if (headers["if-match"] !== `"${this.version}"`) return errorAnswer(412, { code: "version_conflict" });
     this.#set(JSON.parse(body.toString()) as AccessRules);
     return this.#json({ version: this.version, hash: "ab" });
   }

@@ -36,7 +36,7 @@ function pictureOf(changes: Readonly<Record<number, Partial<ClusterNode>>>, more
     [2, 3, 0],
     [3, 0, 1],
   ];
-  return { askedNode: "node-1", ring, owners, writes, change: null, nodes, nowMs: NOW_MS, ...more };
+  return { reportedBy: "node-1", ring, owners, writes, change: null, nodes, nowMs: NOW_MS, ...more };
 }
 
 function codes(picture: ClusterPicture): string[] {
@@ -85,11 +85,11 @@ describe("the verdict on a cluster", () => {
   it("warns of a disk that is full within a day", () => {
     const filling = (hours: number): ClusterPicture => {
       const trends = {
-        refusedShare: 0,
-        fullInMs: hours * 3_600_000,
+        shedRatio: 0,
+        timeToFullMs: hours * 3_600_000,
         siblings: 1,
         clockOffsetSeconds: 0,
-        certificateDays: null,
+        certificateDaysRemaining: null,
       };
       return pictureOf({ 2: { report: { ...report, trends } } });
     };
@@ -99,7 +99,7 @@ describe("the verdict on a cluster", () => {
 
   it("needs no more owners than the ring has members", () => {
     const alone = { nodes: [nodeNamed(1)], owners: [[0]], ring: { ...ring, members: 1 } };
-    expect(codes(pictureOf({}, alone))).to.deep.equal(["few_copies"]);
+    expect(codes(pictureOf({}, alone))).to.deep.equal(["under_replicated"]);
   });
 
   it("needs no more owners than a partition has while nodes join a cluster of one", () => {
@@ -111,7 +111,7 @@ describe("the verdict on a cluster", () => {
     const verdict = verdictOf(pictureOf({ 1: full, 2: full, 3: full }, unwritable));
     expect(verdict.headline).to.equal("Nothing can be written: 1 node takes writes, and a write needs 2.");
     expect(verdict.findings.map(({ code }) => code)).to.deep.equal([
-      "writes_refused",
+      "write_quorum_lost",
       "disk_full",
       "disk_full",
       "disk_full",
@@ -143,17 +143,17 @@ describe("the verdict on a cluster", () => {
   });
 
   it("names a node that lets no client in, and why", () => {
-    const closed = { 2: { report: { ...report, accessProblem: "access.json is damaged" } } };
+    const closed = { 2: { report: { ...report, aclError: "access.json is damaged" } } };
     expect(verdictOf(pictureOf(closed)).headline).to.include(
       "node-2 lets no client in: access.json is damaged.",
     );
   });
 
   it("tells of copies that were not equal for long, unless one of the two nodes is away", () => {
-    const unequal = [{ with: "id-3", agoMs: 70 * 60_000 }];
+    const unequal = [{ with: "id-3", ageMs: 70 * 60_000 }];
     const differing = { 1: { report: { ...report, unequal } } };
     expect(verdictOf(pictureOf(differing)).headline).to.include("node-1 and node-3 were last equal 1 h ago.");
-    expect(codes(pictureOf({ ...differing, 3: away }))).to.deep.equal(["node_away"]);
+    expect(codes(pictureOf({ ...differing, 3: away }))).to.deep.equal(["node_down"]);
   });
 
   it("does not alarm for what is normal: writes that wait, a node that starts, a ring that changes", () => {
@@ -168,10 +168,10 @@ describe("the verdict on a cluster", () => {
       moved: 120,
       total: 307,
       nodes: [],
-      waitsFor: "",
+      waitingFor: "",
     } as const;
     const starting = { state: "recovering", report: { ...report, uptimeSeconds: 5 } } as const;
-    const verdict = verdictOf(pictureOf({ 2: { writesWaiting: 1 }, 3: starting }, { change }));
+    const verdict = verdictOf(pictureOf({ 2: { pendingHints: 1 }, 3: starting }, { change }));
     expect(verdict.level).to.equal("ok");
     expect(verdict.findings.map(({ text }) => text)).to.deep.equal([
       "1 write waits for node-2.",
@@ -181,8 +181,8 @@ describe("the verdict on a cluster", () => {
   });
 
   it("names a node that copies lost data back, and one that has an old copy", () => {
-    const recovering = { state: "recovering", report: { ...report, partitionsLeft: 3 } } as const;
+    const recovering = { state: "recovering", report: { ...report, partitionsRemaining: 3 } } as const;
     expect(verdictOf(pictureOf({ 2: recovering })).headline).to.include("3 of 4 partitions are left");
-    expect(codes(pictureOf({ 2: { state: "obsolete", stateReason: "old." } }))).to.deep.equal(["old_copies"]);
+    expect(codes(pictureOf({ 2: { state: "obsolete", stateReason: "old." } }))).to.deep.equal(["stale_data"]);
   });
 });

@@ -15,7 +15,7 @@ export const SERVING_NODE = {
   reason: "heard",
   downSince: null,
   suspectedBy: [],
-  writesWaiting: 0,
+  pendingHints: 0,
   report: {
     ringHash: "ab",
     ringGeneration: 0,
@@ -24,11 +24,11 @@ export const SERVING_NODE = {
     tombstones: 0,
     bytes: 1,
     freeBytes: 44_023_414_784,
-    keptFor: {},
-    partitionsLeft: 0,
+    hintFor: {},
+    partitionsRemaining: 0,
     unequal: [],
     peersAhead: [],
-    accessProblem: "",
+    aclError: "",
     uptimeSeconds: 1_260,
   },
 } as const satisfies ClusterNode;

@@ -27,7 +27,7 @@ describe("issued certificate", () => {
   });
   beforeEach(() => {
     directory = mkdtempSync(join(tmpdir(), "dynamokv-authority-"));
-    authorityFile = join(directory, "authority.pem");
+    authorityFile = join(directory, "issuer.pem");
     put(authority);
   });
   afterEach(() => rmSync(directory, { recursive: true }));
@@ -80,7 +80,7 @@ describe("issued certificate", () => {
     const lines: LogLine[] = [];
     watchIssued({ certificate: issued, timers, log: (line) => lines.push(line), everyMs: 5 });
     writeFileSync(authorityFile, authority.certificate);
-    await until("the log says it", () => lines.some(({ event }) => event === "certificate_refused"));
+    await until("the log says it", () => lines.some(({ event }) => event === "certificate_rejected"));
     expect(issued.context).to.equal(before);
     put(await newAuthority("another"));
     await until("another certificate is served", () => issued.context !== before);
@@ -93,12 +93,12 @@ describe("issued certificate", () => {
       return error instanceof UnusableFile ? error.message : "taken";
     };
     put({ ...authority, key: (await newAuthority("another")).key });
-    expect(await refusal()).to.match(/authority\.pem is no .*: the key belongs to another certificate/);
+    expect(await refusal()).to.match(/issuer\.pem is no .*: the key belongs to another certificate/);
     const { cert, key } = certificate("first");
     put({ certificate: cert.toString(), key: key.toString() });
     expect(await refusal()).to.contain("the certificate is not that of an authority");
     rmSync(authorityFile);
-    expect(await refusal()).to.match(/authority\.pem cannot be read: ENOENT/);
+    expect(await refusal()).to.match(/issuer\.pem cannot be read: ENOENT/);
   });
 
   it("says that it ends with its authority, so that the alert fires in time", async () => {

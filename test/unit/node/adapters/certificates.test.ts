@@ -40,7 +40,7 @@ describe("served certificate", () => {
     const lines: LogLine[] = [];
     watchCertificate({ files, certificate: served, timers, log: (line) => lines.push(line), everyMs: 5 });
     writeFileSync(files.keyFile, "nonsense");
-    await until("the log says it", () => lines.some(({ event }) => event === "certificate_refused"));
+    await until("the log says it", () => lines.some(({ event }) => event === "certificate_rejected"));
     expect(served.context).to.equal(before);
     put("second");
     await until("the new one is served", () => served.context !== before);
@@ -54,7 +54,7 @@ describe("served certificate", () => {
     const lines: LogLine[] = [];
     watchCertificate({ files, certificate: served, timers, log: (line) => lines.push(line), everyMs: 5 });
     expect(lines).to.have.length(1);
-    expect(lines[0]).to.include({ level: "error", event: "certificate_not_renewed" });
+    expect(lines[0]).to.include({ level: "error", event: "certificate_renewal_overdue" });
     expect(lines[0]?.message).to.contain("ended at 2020-02-01");
   });
 

@@ -117,7 +117,7 @@ describe("cluster secret", () => {
       put("3 nonsense\n");
       await until("the log says it", () => lines.length > 0);
       await new Promise((resolve) => setTimeout(resolve, 50));
-      expect(lines.map(({ event }) => event)).to.deep.equal(["secret_file_refused"]);
+      expect(lines.map(({ event }) => event)).to.deep.equal(["secret_file_rejected"]);
       expect(secret.current.id).to.equal(2);
       put(`1 ${KEY_A}\n`);
       await until("a good file counts again", () => secret.current.id === 1);

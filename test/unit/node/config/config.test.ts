@@ -29,7 +29,7 @@ describe("node config", () => {
     expect(config.advertise).to.deep.equal({ host: "127.0.0.1", port: 7080 });
     expect(config.advertiseClient).to.deep.equal({ host: "127.0.0.1", port: 8080 });
     expect(config.settings).to.include({ readQuorum: 2, writeQuorum: 2, requestTimeoutMs: 2_000 });
-    expect(config.valueBytesMax).to.equal(1024 * 1024);
+    expect(config.maxValueBytes).to.equal(1024 * 1024);
   });
 
   it("reports all problems at once, each under the name it was given by", () => {
@@ -66,14 +66,14 @@ describe("node config", () => {
   });
 
   it("makes a certificate for the names that it has, and those that it is told", () => {
-    const authority = { DYNAMOKV_TLS_AUTHORITY_FILE: "/authority.pem" };
+    const authority = { DYNAMOKV_TLS_ISSUER_FILE: "/issuer.pem" };
     const env = {
       ...authority,
       DYNAMOKV_ADVERTISE_CLIENT_ADDRESS: "demo-0.demo-nodes:8443",
       DYNAMOKV_TLS_NAMES: "*.demo-nodes, 10.0.0.7",
     };
     expect(parse(env).authority).to.deep.equal({
-      authorityFile: "/authority.pem",
+      authorityFile: "/issuer.pem",
       names: ["localhost", "127.0.0.1", "::1", "demo-0.demo-nodes", "*.demo-nodes", "10.0.0.7"],
     });
     expect(problems({ ...REQUIRED, ...authority, DYNAMOKV_TLS_NAMES: "a.*" })).to.deep.equal([
@@ -83,7 +83,7 @@ describe("node config", () => {
 
   it("has addresses without TLS only beside ports that speak it, and the open one on the loopback", () => {
     const sides = { DYNAMOKV_PROBE_LISTEN: "[::]:9080", DYNAMOKV_CONSOLE_LISTEN: "127.0.0.1:9079" };
-    const authority = { DYNAMOKV_TLS_AUTHORITY_FILE: "/authority.pem" };
+    const authority = { DYNAMOKV_TLS_ISSUER_FILE: "/issuer.pem" };
     expect(parse({ ...sides, ...authority }).probeListen).to.deep.equal({ host: "::", port: 9080 });
     expect(parse({}).probeListen).to.equal(undefined);
     expect(problems({ ...REQUIRED, ...sides })).to.deep.equal([
@@ -137,8 +137,8 @@ describe("node config", () => {
   });
 
   it("lets nobody in without a password if any other port for clients is not on the loopback", () => {
-    const tls = { DYNAMOKV_CLIENT_LISTEN: "127.0.0.1:0", DYNAMOKV_TLS_AUTHORITY_FILE: "authority.pem" };
-    for (const name of ["DYNAMOKV_REDIS_LISTEN", "DYNAMOKV_PLAIN_CLIENT_LISTEN"]) {
+    const tls = { DYNAMOKV_CLIENT_LISTEN: "127.0.0.1:0", DYNAMOKV_TLS_ISSUER_FILE: "issuer.pem" };
+    for (const name of ["DYNAMOKV_REDIS_LISTEN", "DYNAMOKV_PLAINTEXT_CLIENT_LISTEN"]) {
       expect(parse({ ...tls, [name]: "0.0.0.0:6379" }).anonymous, name).to.equal("none");
       expect(parse({ ...tls, [name]: "127.0.0.1:6379" }).anonymous, name).to.equal("write");
     }
@@ -171,15 +171,15 @@ describe("node config", () => {
     const found = problems({
       ...REQUIRED,
       DYNAMOKV_REQUEST_TIMEOUT_MS: "5000",
-      DYNAMOKV_REQUEST_TIMEOUT_MS_MAX: "1000",
-      DYNAMOKV_VALUE_BYTES_MAX: "4000",
-      DYNAMOKV_HELD_BYTES_MAX: "3000",
-      DYNAMOKV_RECORD_BYTES_MAX: "2000",
+      DYNAMOKV_MAX_REQUEST_TIMEOUT_MS: "1000",
+      DYNAMOKV_MAX_VALUE_BYTES: "4000",
+      DYNAMOKV_MAX_INFLIGHT_BYTES: "3000",
+      DYNAMOKV_MAX_RECORD_BYTES: "2000",
     });
     expect(found).to.deep.equal([
-      "DYNAMOKV_REQUEST_TIMEOUT_MS=5000 exceeds DYNAMOKV_REQUEST_TIMEOUT_MS_MAX=1000",
-      "DYNAMOKV_VALUE_BYTES_MAX=4000 exceeds DYNAMOKV_HELD_BYTES_MAX=3000",
-      "DYNAMOKV_VALUE_BYTES_MAX=4000 exceeds DYNAMOKV_RECORD_BYTES_MAX=2000",
+      "DYNAMOKV_REQUEST_TIMEOUT_MS=5000 exceeds DYNAMOKV_MAX_REQUEST_TIMEOUT_MS=1000",
+      "DYNAMOKV_MAX_VALUE_BYTES=4000 exceeds DYNAMOKV_MAX_INFLIGHT_BYTES=3000",
+      "DYNAMOKV_MAX_VALUE_BYTES=4000 exceeds DYNAMOKV_MAX_RECORD_BYTES=2000",
     ]);
   });
 
@@ -195,9 +195,9 @@ describe("node config", () => {
       return outcome.ok ? outcome.config.settings : outcome.problems;
     };
     // Every node needs 256 MiB. 640 MiB is half of the way from there to 1 GiB, so each setting is at half.
-    expect(settingsAt(640)).to.include({ heldBytesMax: 32 * 1024 ** 2, readCacheBytesMax: 16 * 1024 ** 2 });
-    expect(settingsAt(4_096)).to.include({ heldBytesMax: 64 * 1024 ** 2, readCacheBytesMax: 32 * 1024 ** 2 });
-    expect(settingsAt(512, { DYNAMOKV_HELD_BYTES_MAX: "5000000" })).to.include({ heldBytesMax: 5_000_000 });
+    expect(settingsAt(640)).to.include({ maxInflightBytes: 32 * 1024 ** 2, readCacheBytes: 16 * 1024 ** 2 });
+    expect(settingsAt(4_096)).to.include({ maxInflightBytes: 64 * 1024 ** 2, readCacheBytes: 32 * 1024 ** 2 });
+    expect(settingsAt(512, { DYNAMOKV_MAX_INFLIGHT_BYTES: "5000000" })).to.include({ maxInflightBytes: 5_000_000 });
     expect(settingsAt(128)).to.deep.equal([
       "this process may use 128 MiB of memory, and a node needs 384 MiB: raise the container's memory limit",
     ]);
@@ -225,12 +225,12 @@ describe("node config", () => {
         hostName: "box",
         memoryBytes,
       });
-      return outcome.ok && outcome.config.connectionsMax;
+      return outcome.ok && outcome.config.maxConnections;
     };
     expect([connectionsAt(640), connectionsAt(65_536)]).to.deep.equal([4_096, 8_192]);
     const tls = { DYNAMOKV_TLS_CERTIFICATE_FILE: "/tls.crt", DYNAMOKV_TLS_KEY_FILE: "/tls.key" };
     expect([connectionsAt(640, tls), connectionsAt(65_536, tls)]).to.deep.equal([1_024, 2_048]);
-    expect(connectionsAt(384, { DYNAMOKV_CONNECTIONS_MAX: "5000" })).to.equal(5_000);
+    expect(connectionsAt(384, { DYNAMOKV_MAX_CONNECTIONS: "5000" })).to.equal(5_000);
   });
 
   it("warns of a variable that is no setting, as Kubernetes sets some, and does not stop", () => {
@@ -245,10 +245,10 @@ describe("node config", () => {
   });
 
   it("warns of a seal pause that is safe only in tests", () => {
-    const env = { ...REQUIRED, DYNAMOKV_SEAL_PAUSE_MS: "39999" };
+    const env = { ...REQUIRED, DYNAMOKV_TOMBSTONE_GC_GRACE_MS: "39999" };
     const outcome = parseNodeConfig({ env, flags: {}, hostName: "box" });
     expect(outcome.ok && outcome.warnings).to.deep.equal([
-      "seal-pause-ms 39999 is for tests: below 40000, deleted values can come back",
+      "tombstone-gc-grace-ms 39999 is for tests: below 40000, deleted values can come back",
     ]);
   });
 
@@ -260,9 +260,9 @@ describe("node config", () => {
   });
 
   it("leaves the room for hints to what the volume has, unless somebody says it", () => {
-    expect(parse({}).hintBytesMax).to.equal(undefined);
-    expect(parse({ DYNAMOKV_HINT_BYTES_MAX: "2097152" }).hintBytesMax).to.equal(2_097_152);
-    expect(problems({ ...REQUIRED, DYNAMOKV_HINT_BYTES_MAX: "7" })).to.have.length(1);
+    expect(parse({}).maxHintBytes).to.equal(undefined);
+    expect(parse({ DYNAMOKV_MAX_HINT_BYTES: "2097152" }).maxHintBytes).to.equal(2_097_152);
+    expect(problems({ ...REQUIRED, DYNAMOKV_MAX_HINT_BYTES: "7" })).to.have.length(1);
   });
 
   it("names every setting once, as variable and as flag, and its defaults parse", () => {

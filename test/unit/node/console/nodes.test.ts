@@ -50,7 +50,7 @@ describe("the console with many nodes", () => {
 
   it("tells a netsplit in one line: who is not reached, and by whom", () => {
     const side = [3, 4, 9];
-    const groups = unreachedGroups({ askedNode: "node-1", nodes: nodesWith(13, side) });
+    const groups = unreachedGroups({ reportedBy: "node-1", nodes: nodesWith(13, side) });
     expect(groups).to.have.length(1);
     expect(groups[0]!.nodes).to.deep.equal(["node-3", "node-4", "node-9"]);
     expect(groups[0]!.by).to.have.length(10);

@@ -3,12 +3,12 @@ import type { AdminLastExchange, AdminStatus } from "../../../../common/api/admi
 import { pairComparisons } from "../../../../node/console/pair-comparisons.ts";
 
 describe("what pairs of nodes found when they compared their copies", () => {
-  const found = (agoMs: number, equalAgoMs: number | null): AdminLastExchange => ({
-    agoMs,
-    outcome: equalAgoMs === agoMs ? "equal" : "failed",
+  const found = (ageMs: number, lastSyncAgeMs: number | null): AdminLastExchange => ({
+    ageMs,
+    outcome: lastSyncAgeMs === ageMs ? "equal" : "failed",
     reason: "",
     recordsMoved: 0,
-    equalAgoMs,
+    lastSyncAgeMs,
   });
   const status = (id: string, lastExchange: Readonly<Record<string, AdminLastExchange>>) =>
     ({ node: { id }, antiEntropy: { lastExchange } }) as unknown as AdminStatus;
@@ -20,9 +20,9 @@ describe("what pairs of nodes found when they compared their copies", () => {
       status("c", { a: found(30, null) }),
     ]);
     expect(pairs).to.deep.equal([
-      { nodes: ["a", "c"], last: found(9, null), equalAgoMs: null },
-      { nodes: ["a", "b"], last: found(20, 70), equalAgoMs: 50 },
-      { nodes: ["b", "c"], last: found(5, 5), equalAgoMs: 5 },
+      { nodes: ["a", "c"], last: found(9, null), lastSyncAgeMs: null },
+      { nodes: ["a", "b"], last: found(20, 70), lastSyncAgeMs: 50 },
+      { nodes: ["b", "c"], last: found(5, 5), lastSyncAgeMs: 5 },
     ]);
   });
 });

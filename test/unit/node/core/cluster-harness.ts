@@ -358,7 +358,7 @@ export class TestNode {
     const stored = [nodes]
       .flat()
       .flatMap(({ store }) =>
-        rows.map(({ position, record }) => store.store({ position, record, keptFor: [] })),
+        rows.map(({ position, record }) => store.store({ position, record, hintFor: [] })),
       );
     await this.#cluster.run(Promise.all(stored));
   }

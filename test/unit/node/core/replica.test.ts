@@ -15,7 +15,7 @@ const settled = ringOf({ members: membersOf(4), partitions: 64 });
 const { transfer, flipped, ended } = changed(settled, join(member(4)));
 
 const FROM = nodeId(1);
-const write = { position: new Uint8Array(16), record: new Uint8Array(1), keptFor: [] };
+const write = { position: new Uint8Array(16), record: new Uint8Array(1), hintFor: [] };
 const query = {
   position: new Uint8Array(16),
   bucket: new Uint8Array(1),
@@ -103,7 +103,7 @@ describe("replica", () => {
     const rig = new ReplicaRig(transfer);
     expect(await rig.answers(settled)).to.deep.equal(stale(transfer));
     expect(rig.stored).to.deep.equal([]);
-    expect(rig.events).to.deep.include({ kind: "stale_plan_refused", peerId: FROM });
+    expect(rig.events).to.deep.include({ kind: "stale_epoch_rejected", peerId: FROM });
     expect(await new ReplicaRig(flipped).answers(transfer)).to.deep.equal(stale(flipped));
   });
 
@@ -149,7 +149,7 @@ describe("replica", () => {
 
   it("gives no record for which it has no room until the reply has left", async () => {
     const rig = new ReplicaRig(settled);
-    rig.found = { status: "found", record: new Uint8Array(300), digest: new Uint8Array(16), keptFor: [] };
+    rig.found = { status: "found", record: new Uint8Array(300), digest: new Uint8Array(16), hintFor: [] };
     const read = async () => (await rig.toRead(FORMED))?.status;
     const answers = await Promise.all(Array.from({ length: 5 }, read));
     expect(answers).to.deep.equal(["found", "found", "found", "failed", "failed"]);

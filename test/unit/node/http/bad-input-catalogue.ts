@@ -129,7 +129,7 @@ function describeTargets(send: Send, refuses: Refuses): void {
       await refuses(request("GET", path), 404, "not_found");
     }
     await refuses(
-      request("POST", "/admin/v1/ring/form", ["Content-Type: application/json"], "{}"),
+      request("POST", "/admin/v1/ring/bootstrap", ["Content-Type: application/json"], "{}"),
       404,
       "not_found",
     );
@@ -589,7 +589,7 @@ function describeHeads(send: Send, refuses: Refuses): void {
     const seen = [`X-Dynamo-Context: ${stale}`];
     expect((await send(request("PUT", name, seen, "newer"))).status).to.equal(204);
     for (const count of [255, 256, 1_000, 2_000, 5_000]) {
-      await refuses(request("DELETE", name, contextAfter(many(count), stale)), 431, "head_too_large");
+      await refuses(request("DELETE", name, contextAfter(many(count), stale)), 431, "headers_too_large");
     }
     expect((await send(request("GET", `${name}?r=3`))).body.toString()).to.equal("newer");
     // With Host these are 256 headers, which is the maximum. The delete removes only what its sender saw.

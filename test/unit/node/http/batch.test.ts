@@ -13,7 +13,7 @@ interface Result {
 describe("a batch", () => {
   let rig: HttpRig;
   beforeEach(async () => {
-    rig = new HttpRig({ valueBytesMax: 6 * 1024 * 1024 });
+    rig = new HttpRig({ maxValueBytes: 6 * 1024 * 1024 });
     await rig.start();
   });
   afterEach(() => rig.stop());
@@ -107,7 +107,7 @@ describe("a batch", () => {
       "invalid_operation",
       "invalid_operation",
       "invalid_operation",
-      "wrapper_as_value",
+      "unmerged_siblings",
       "invalid_context",
       "invalid_operation",
       "invalid_ttl",
@@ -174,7 +174,7 @@ describe("a batch", () => {
     };
     const [first, second] = await get("one", "two");
     expect([first!.status, first!.siblings![0]!.value === value]).to.deep.equal([200, true]);
-    expect(second!.error!.code).to.equal("answer_too_large");
+    expect(second!.error!.code).to.equal("response_too_large");
     expect((await get("two"))[0]!.siblings![0]!.value === value).to.equal(true);
   });
 });

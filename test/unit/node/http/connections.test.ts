@@ -39,7 +39,7 @@ describe("connections of a port", () => {
   }
 
   it("row 20: at their limit the one that is idle longest gives way to a new one, and is counted", async () => {
-    const served = await start({ connectionsMax: 3 });
+    const served = await start({ maxConnections: 3 });
     const served404 = async (connection: RawConnection): Promise<void> => {
       connection.write(GET);
       expect((await connection.answer()).status).to.equal(404);
@@ -57,14 +57,14 @@ describe("connections of a port", () => {
     await third.closed();
     await served404(first);
     expect(served.observed.filter((line) => line.startsWith("refused"))).to.deep.equal([
-      "refused connections_max",
-      "refused connections_max",
+      "refused max_connections",
+      "refused max_connections",
     ]);
     for (const connection of [first, ...newcomers]) connection.destroy();
   });
 
   it("are never closed for another while the node works on their request", async () => {
-    const served = await start({ connectionsMax: 2 });
+    const served = await start({ maxConnections: 2 });
     let open = (): void => {};
     served.service.gate = new Promise((resolve) => (open = resolve));
     const waiting = [new RawConnection(served), new RawConnection(served)];
@@ -79,7 +79,7 @@ describe("connections of a port", () => {
   });
 
   it("are not closed for another while one request is worked on and the body of the next arrives", async () => {
-    const served = await start({ connectionsMax: 1 });
+    const served = await start({ maxConnections: 1 });
     let open = (): void => {};
     served.service.gate = new Promise((resolve) => (open = resolve));
     const client = new RawConnection(served);
@@ -99,13 +99,13 @@ describe("connections of a port", () => {
     // Shortened only now, so that the requests above cannot run into them.
     Object.assign(served.server.listener.server, { requestTimeout: 300, headersTimeout: 300 });
     deaf.write(`${request("PUT", "/v1/kv/b/k", ["Content-Length: 2"])}v`);
-    await until(() => served.observed.includes("refused answer_unread"));
+    await until(() => served.observed.includes("refused response_unread"));
     await until(() => served.admission.load().heldBytes === 0);
     deaf.destroy();
   });
 
   it("give way where their client does not read its answer and nobody is idle", async () => {
-    const served = await start({ connectionsMax: 2 });
+    const served = await start({ maxConnections: 2 });
     await storeLongValue(served);
     const deaf = [await deafClient(served), await deafClient(served)];
     expect((await exchange(served, request("HEAD", "/v1/kv/b/k"))).status).to.equal(200);
@@ -113,7 +113,7 @@ describe("connections of a port", () => {
   });
 
   it("give way where the client does not send the rest of its body and nobody is idle", async () => {
-    const served = await start({ connectionsMax: 2 });
+    const served = await start({ maxConnections: 2 });
     const unfinished = [1, 2].map(() => new RawConnection(served));
     for (const client of unfinished) client.write(`${request("PUT", "/v1/kv/b/k", ["Content-Length: 2"])}v`);
     await until(() => served.admission.load().heldBytes === 2);
@@ -125,7 +125,7 @@ describe("connections of a port", () => {
     const served = await start({ answerTimeoutMs: 300 });
     await storeLongValue(served);
     const deaf = await deafClient(served);
-    await until(() => served.observed.includes("refused answer_unread"));
+    await until(() => served.observed.includes("refused response_unread"));
     deaf.destroy();
   });
 

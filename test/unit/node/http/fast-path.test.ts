@@ -190,7 +190,7 @@ describe("plain connection", () => {
   });
 
   it("refuses what the parser's path refuses", async () => {
-    await start({ valueBytesMax: 10 });
+    await start({ maxValueBytes: 10 });
     expect(await send(request("PUT", "/v1/kv/b/k", [], "v".repeat(11)))).to.deep.equal([413, "plain"]);
     expect(await send(request("GET", "/v1/kv/b/k?r=x"))).to.deep.equal([400, "plain"]);
     expect(await send(request("GET", "/v1/kv/b/k", ["If-Match: *"]))).to.deep.equal([400, "plain"]);
@@ -199,7 +199,7 @@ describe("plain connection", () => {
   });
 
   it("sheds requests while as many as the limit are under way", async () => {
-    await start({ requestsMax: 1 });
+    await start({ maxRequests: 1 });
     const open = holdStore();
     const other = new RawConnection(rig);
     other.write(get);
@@ -304,7 +304,7 @@ describe("plain connection", () => {
 
   it("cuts a client that does not take its answer, whoever has read the request", async () => {
     const valueBytes = 8 * 1024 * 1024;
-    await start({ valueBytesMax: valueBytes, answerTimeoutMs: 200 });
+    await start({ maxValueBytes: valueBytes, answerTimeoutMs: 200 });
     await send(request("PUT", "/v1/kv/b/k", [], "v".repeat(valueBytes)));
     for (const text of [get, get + get, get + request("CONNECT", "elsewhere:443")]) {
       rig.observed.length = 0;
@@ -313,7 +313,7 @@ describe("plain connection", () => {
       expect((await deaf.answer()).status).to.equal(404);
       deaf.socket.pause();
       deaf.write(text);
-      await until(() => rig.observed.includes("refused answer_unread"));
+      await until(() => rig.observed.includes("refused response_unread"));
       await until(() => rig.admission.load().heldBytes === 0);
       deaf.destroy();
     }
@@ -518,7 +518,7 @@ describe("plain answer", () => {
 
   /** The first request of a connection is the parser's, so this sends one. */
   async function start(limits: ConstructorParameters<typeof HttpRig>[0] = {}): Promise<void> {
-    rig = new HttpRig({ valueBytesMax: VALUE_BYTES, ...limits });
+    rig = new HttpRig({ maxValueBytes: VALUE_BYTES, ...limits });
     await rig.start();
     rig.server.listener.server.once("connection", (socket) => (serverSide = socket));
     connection = new RawConnection(rig);
@@ -616,7 +616,7 @@ describe("plain answer", () => {
     await storeLongValues();
     connection.socket.pause();
     connection.write(get);
-    await until(() => rig.observed.includes("refused answer_unread"));
+    await until(() => rig.observed.includes("refused response_unread"));
   });
 
   it("touches no parser that a later connection has got since", async () => {
@@ -645,11 +645,11 @@ describe("plain answer", () => {
     // As if the kernel had no room left for this client.
     serverSide.cork();
     connection.write(request("GET", "/v1/kv/b/k?r=x"));
-    await until(() => rig.observed.includes("refused answer_unread"));
+    await until(() => rig.observed.includes("refused response_unread"));
   });
 
   it("makes room for a new client if nobody takes it", async () => {
-    await start({ connectionsMax: 1 });
+    await start({ maxConnections: 1 });
     serverSide.cork();
     connection.write(request("GET", "/v1/kv/b/k?r=x"));
     await until(() => rig.observed.includes("GET 400"));

@@ -22,7 +22,7 @@ export const PATIENT_LIMITS = {
   keepAliveTimeoutMs: 60_000,
 } as const;
 
-export type RigLimits = Partial<HttpLimits & { valueBytesMax: number; requestsMax: number }>;
+export type RigLimits = Partial<HttpLimits & { maxValueBytes: number; maxRequests: number }>;
 
 /** A client server on a free loopback port, with a store in memory. */
 export class HttpRig {
@@ -45,8 +45,8 @@ export class HttpRig {
   port = 0;
 
   constructor(
-    { valueBytesMax = 1024 * 1024, requestsMax = 256, ...limits }: RigLimits = {},
-    { heldBytesMax = 64 * 1024 * 1024 }: { heldBytesMax?: number | undefined } = {},
+    { maxValueBytes = 1024 * 1024, maxRequests = 256, ...limits }: RigLimits = {},
+    { maxInflightBytes = 64 * 1024 * 1024 }: { maxInflightBytes?: number | undefined } = {},
   ) {
     const observer: HttpObserver = {
       answered: (method, status) => this.observed.push(`${method} ${status}`),
@@ -64,14 +64,14 @@ export class HttpRig {
       observer,
     });
     this.limits = { ...defaultHttpLimits, ...PATIENT_LIMITS, ...limits };
-    this.admission = new Admission(requestsMax, new ByteBudget(heldBytesMax));
+    this.admission = new Admission(maxRequests, new ByteBudget(maxInflightBytes));
     this.server = new ClientServer({
       kv: {
         service: this.service,
         admission: this.admission,
-        valueBytesMax,
+        maxValueBytes,
         requestTimeoutMs: 2_000,
-        requestTimeoutMsMax: 60_000,
+        maxRequestTimeoutMs: 60_000,
         nowMs: () => this.nowMs,
       },
       signIns: this.signIns,

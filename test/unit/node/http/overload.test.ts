@@ -12,8 +12,8 @@ describe("client port: overload and slow clients", () => {
   const clock = new FakeClock();
   let rig: HttpRig | undefined;
 
-  async function start(limits: RigLimits, heldBytesMax?: number): Promise<HttpRig> {
-    rig = new HttpRig(limits, { heldBytesMax });
+  async function start(limits: RigLimits, maxInflightBytes?: number): Promise<HttpRig> {
+    rig = new HttpRig(limits, { maxInflightBytes });
     await rig.start();
     return rig;
   }
@@ -52,7 +52,7 @@ describe("client port: overload and slow clients", () => {
   });
 
   it("serves reads while a slow disk holds every write slot, and recovers afterwards", async () => {
-    const served = await start({ requestsMax: 2 });
+    const served = await start({ maxRequests: 2 });
     const open = hold(served);
     const statuses = burst(served, 6, "PUT");
     await until(() => served.admission.load().requests === 6);
@@ -83,7 +83,7 @@ describe("client port: overload and slow clients", () => {
   });
 
   it("serves other users while one holds every slot and its half of the queue", async () => {
-    const served = await start({ requestsMax: 16 });
+    const served = await start({ maxRequests: 16 });
     served.access = new Access({ ...rulesFor([{ name: "b", can: ["read"] }]), anonymous: "read" });
     const greedy = [`Authorization: Basic ${btoa(`shop:${PASSWORD}`)}`];
     clock.freeze();
@@ -101,7 +101,7 @@ describe("client port: overload and slow clients", () => {
   });
 
   it("turns a body away before it is read while as many bytes as the limit are under way", async () => {
-    const served = await start({ valueBytesMax: 100 }, 100);
+    const served = await start({ maxValueBytes: 100 }, 100);
     const slow = new RawConnection(served);
     slow.write(request("PUT", "/v1/kv/b/slow", ["Content-Length: 61"]) + "v".repeat(60));
     await until(() => served.admission.load().heldBytes === 60);
@@ -119,7 +119,7 @@ describe("client port: overload and slow clients", () => {
 
   it("counts answers until they have left, and cuts clients that do not take theirs", async () => {
     const valueBytes = 8 * 1024 * 1024;
-    const served = await start({ valueBytesMax: valueBytes }, 2 * valueBytes);
+    const served = await start({ maxValueBytes: valueBytes }, 2 * valueBytes);
     const value = "v".repeat(valueBytes);
     for (let i = 0; i < 2; i++)
       expect((await exchange(served, request("PUT", "/v1/kv/b/long", [], value))).status).to.equal(204);
@@ -132,14 +132,14 @@ describe("client port: overload and slow clients", () => {
     await until(() => served.admission.load().heldBytes === 2 * valueBytes);
     expect(served.admission.load().requests).to.equal(0);
     expect(errorCode(await exchange(served, request("GET", "/v1/kv/b/none")))).to.equal("overloaded");
-    expect(served.observed).to.include("shed held_bytes");
+    expect(served.observed).to.include("shed inflight_bytes");
     await clock.advance(500);
     await until(() => served.admission.load().heldBytes === 0);
     idle.destroy();
   });
 
   it("serves others while many clients declare bodies and send nothing", async () => {
-    const served = await start({ valueBytesMax: 100, requestsMax: 3 }, 100);
+    const served = await start({ maxValueBytes: 100, maxRequests: 3 }, 100);
     const silent = Array.from({ length: 20 }, () => new RawConnection(served));
     for (const client of silent) client.write(request("PUT", "/v1/kv/b/k", ["Content-Length: 100"]));
     for (let i = 0; i < 20; i++) {
@@ -151,7 +151,7 @@ describe("client port: overload and slow clients", () => {
 
   it("serves small requests while large bodies do not end, and soon makes room for others", async () => {
     const valueBytes = 100_000;
-    const served = await start({ valueBytesMax: valueBytes }, 8 * valueBytes);
+    const served = await start({ maxValueBytes: valueBytes }, 8 * valueBytes);
     const head = request("PUT", "/v1/kv/b/slow", [`Content-Length: ${valueBytes}`]);
     const slow = Array.from({ length: 7 }, () => new RawConnection(served));
     for (const client of slow) client.write(head + "v".repeat(valueBytes - 1));
@@ -170,7 +170,7 @@ describe("client port: overload and slow clients", () => {
 
   it("holds nothing for reads that it refused, however long their client does not read that", async () => {
     const valueBytes = 4 * 1024 * 1024;
-    const served = await start({ valueBytesMax: valueBytes }, 2 * valueBytes);
+    const served = await start({ maxValueBytes: valueBytes }, 2 * valueBytes);
     for (let i = 0; i < 2; i++)
       await exchange(served, request("PUT", "/v1/kv/b/long", [], "v".repeat(valueBytes)));
     const deaf = new RawConnection(served);
@@ -184,7 +184,7 @@ describe("client port: overload and slow clients", () => {
 
   it("cuts clients that take nothing while memory is short, and not one that reads", async () => {
     const valueBytes = 8 * 1024 * 1024;
-    const served = await start({ valueBytesMax: valueBytes }, valueBytes);
+    const served = await start({ maxValueBytes: valueBytes }, valueBytes);
     expect(
       (await exchange(served, request("PUT", "/v1/kv/b/long", [], "v".repeat(valueBytes)))).status,
     ).to.equal(204);
@@ -223,13 +223,13 @@ describe("client port: overload and slow clients", () => {
   });
 
   it("takes a body as long as the whole budget while it is idle", async () => {
-    const served = await start({ valueBytesMax: 200_000 }, 200_000);
+    const served = await start({ maxValueBytes: 200_000 }, 200_000);
     const whole = request("PUT", "/v1/kv/b/k", [], "v".repeat(200_000));
     expect((await exchange(served, whole)).status).to.equal(204);
   });
 
   it("refuses bodies that no longer fit when they arrive", async () => {
-    const served = await start({ valueBytesMax: 100 }, 100);
+    const served = await start({ maxValueBytes: 100 }, 100);
     const clients = [1, 2].map(() => new RawConnection(served));
     for (const client of clients) client.write(request("PUT", "/v1/kv/b/k", ["Content-Length: 100"]));
     clients[0]!.write("v".repeat(60));
@@ -254,7 +254,7 @@ describe("client port: overload and slow clients", () => {
   });
 
   it("does not apply a write that has waited in the queue for too long", async () => {
-    const served = await start({ requestsMax: 1 });
+    const served = await start({ maxRequests: 1 });
     const open = hold(served);
     const running = burst(served, 1, "PUT");
     await until(() => served.service.puts.length === 1);
@@ -267,7 +267,7 @@ describe("client port: overload and slow clients", () => {
   });
 
   it("sends a refused request's own id back, and no other text of it", async () => {
-    const served = await start({ requestsMax: 0 });
+    const served = await start({ maxRequests: 0 });
     const id = 'a"\\b';
     const shed = await exchange(served, request("PUT", "/v1/kv/b/k", [`X-Dynamo-Request-Id: ${id}`], "v"));
     expect(shed.headers.get("x-dynamo-request-id")).to.equal(id);
@@ -279,7 +279,7 @@ describe("client port: overload and slow clients", () => {
   });
 
   it("keeps the connection of a small body that was turned away, and drops that body", async () => {
-    const served = await start({ requestsMax: 0 });
+    const served = await start({ maxRequests: 0 });
     const connection = new RawConnection(served);
     connection.write(request("PUT", "/v1/kv/b/k", [], "v".repeat(1000)));
     expect((await connection.answer()).status).to.equal(503);
@@ -289,7 +289,7 @@ describe("client port: overload and slow clients", () => {
   });
 
   it("answers 100-continue only after admission", async () => {
-    const served = await start({ requestsMax: 0 });
+    const served = await start({ maxRequests: 0 });
     const head = request("PUT", "/v1/kv/b/k", ["Content-Length: 1", "Expect: 100-continue"]);
     expect((await exchange(served, head)).status).to.equal(503);
   });

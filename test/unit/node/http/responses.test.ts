@@ -95,7 +95,7 @@ describe("answers to a read", () => {
         text,
         `X-Dynamo-Context: ${conflict.headers.get("x-dynamo-context")}`,
       );
-      expect([refused.status, errorCode(refused)]).to.deep.equal([400, "wrapper_as_value"]);
+      expect([refused.status, errorCode(refused)]).to.deep.equal([400, "unmerged_siblings"]);
     }
     expect(rig.admission.load()).to.include({ requests: 0, heldBytes: 0 });
     for (const text of ["{", '{"dynamokv":"sibling"}', '{"dynamokv":1}', ' {"dynamokv":"siblings"}'])

@@ -7,7 +7,7 @@ import { HttpRig } from "./http-rig.ts";
 import { exchange, RawConnection, request } from "./raw-http.ts";
 
 describe("a port with a certificate", () => {
-  const rig = new HttpRig({ connectionsMax: 3 });
+  const rig = new HttpRig({ maxConnections: 3 });
   rig.certificate = certificate("first");
   before(() => rig.start());
   after(() => rig.stop());

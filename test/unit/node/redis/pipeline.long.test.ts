@@ -14,7 +14,7 @@ describe("commands that wait at the port for Redis clients", () => {
   let open: () => void;
 
   beforeEach(async () => {
-    rig = new RedisRig({ heldBytesMax: 8 * MIB });
+    rig = new RedisRig({ maxInflightBytes: 8 * MIB });
     await rig.start();
     client = await rig.connect();
   });

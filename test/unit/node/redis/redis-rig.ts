@@ -19,7 +19,7 @@ export class RedisRig {
   isCutOff = false;
   onAnswer = (): void => undefined;
 
-  constructor(options: { heldBytesMax?: number; connectionsMax?: number; address?: string } = {}) {
+  constructor(options: { maxInflightBytes?: number; maxConnections?: number; address?: string } = {}) {
     this.http = new HttpRig({}, options);
     const nowMs = (): number => this.http.nowMs;
     this.server = new RedisServer({
@@ -31,7 +31,7 @@ export class RedisRig {
         },
         admission: this.http.admission,
         ownersNeeded: () => ({ pr: 2, pw: 2 }),
-        valueBytesMax: 1024 * 1024,
+        maxValueBytes: 1024 * 1024,
         walkMsMax: 10_000,
         nowMs,
       },
@@ -49,7 +49,7 @@ export class RedisRig {
         connectionRefused: (code) => this.observed.push(`refused ${code}`),
         commandFailed: (error) => this.observed.push(`failed ${String(error)}`),
       },
-      connectionsMax: options.connectionsMax ?? 100,
+      maxConnections: options.maxConnections ?? 100,
     });
   }
 

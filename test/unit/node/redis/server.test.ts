@@ -243,7 +243,7 @@ describe("the port for Redis clients", () => {
   });
 
   it("lets no crowd of strangers close the idle connection of a user", async () => {
-    await start({ connectionsMax: 8 });
+    await start({ maxConnections: 8 });
     rig.http.access = new Access({ anonymous: "none", users: {} });
     const user = await rig.connect();
     user.send(["AUTH", "cluster", clusterPassword(CLUSTER_KEY)]);
@@ -316,7 +316,7 @@ describe("the port for Redis clients", () => {
   });
 
   it("awaits the rest of long commands only while it has room", async () => {
-    await start({ heldBytesMax: 1024 * 1024 });
+    await start({ maxInflightBytes: 1024 * 1024 });
     const command = encoded(["SET", "a", Buffer.alloc(900_000, "v")]);
     const clients = await Promise.all(Array.from({ length: 10 }, () => rig.connect()));
     for (const { socket } of clients) socket.write(command.subarray(0, 800_000));
@@ -383,7 +383,7 @@ describe("the port for Redis clients", () => {
 
   for (const command of ["PING", "COMMAND"])
     it(`counts the answers to ${command} that a client does not take, and then reads no more`, async () => {
-      await start({ heldBytesMax: 1024 * 1024 });
+      await start({ maxInflightBytes: 1024 * 1024 });
       // As if the buffers of the kernel were full.
       const connected = once(rig.server.listener.server, "connection") as Promise<[Socket]>;
       const client = await rig.connect();

@@ -34,8 +34,8 @@ async function takenInATurn(listeners: number): Promise<number> {
 describe("copies of a listener", () => {
   let rig: HttpRig | undefined;
 
-  async function start(listeners: number, connectionsMax = 1_000): Promise<HttpRig> {
-    rig = new HttpRig({ connectionsMax });
+  async function start(listeners: number, maxConnections = 1_000): Promise<HttpRig> {
+    rig = new HttpRig({ maxConnections });
     await rig.start();
     await copyListeners([rig.server.listener], listeners - 1);
     return rig;
@@ -78,7 +78,7 @@ describe("copies of a listener", () => {
   it("share one bound on connections", async () => {
     const served = await start(4, 10);
     const opened = Array.from({ length: 30 }, () => new RawConnection(served));
-    await until(() => served.observed.filter((line) => line === "refused connections_max").length === 20);
+    await until(() => served.observed.filter((line) => line === "refused max_connections").length === 20);
     expect((await exchange(served, request("GET", "/v1/kv/b/none"))).status).to.equal(404);
     for (const connection of opened) connection.destroy();
   });

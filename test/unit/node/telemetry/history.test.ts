@@ -40,7 +40,7 @@ describe("the last hour of a node", () => {
       siblingsP99: [null, null],
       freeBytes: [7, 7],
       clockOffsetSeconds: [0, 0],
-      certificateDays: [null, null],
+      certificateDaysRemaining: [null, null],
     });
     for (let i = 0; i < 5; i++) await history.step();
     expect(history.read().p99Ms.slice(-2), "after a minute").to.deep.equal([19.8, null]);

@@ -28,21 +28,21 @@ describe("telemetry of the core's events", () => {
     observer.event({ kind: "get_finished", outcome: "overloaded", siblings: 0, durationMs: 3 });
     observer.event({ kind: "batch_committed", writes: 7, bytes: 1, durationMs: 3 });
     observer.event({ kind: "read_repair_dropped" });
-    observer.event({ kind: "orphans_sent", peerId: "p", fates: ["delivered", "waiting"], durationMs: 3 });
-    observer.event({ kind: "orphans_waiting", peerId: "p", delivered: 1, waitsFor: ["q"] });
+    observer.event({ kind: "orphaned_hints_sent", peerId: "p", fates: ["delivered", "waiting"], durationMs: 3 });
+    observer.event({ kind: "orphaned_hints_pending", peerId: "p", delivered: 1, waitingFor: ["q"] });
     observer.event({ kind: "indexes_rebuilt", database: "hints", rowsDisplaced: 2 });
-    observer.event({ kind: "seal_round_ended", outcome: "sealed", peerId: "", asked: 5, sealed: 4 });
-    observer.event({ kind: "rows_sealed", dropped: 3, pruned: 1 });
+    observer.event({ kind: "tombstone_gc_round_finished", outcome: "sealed", peerId: "", asked: 5, sealed: 4 });
+    observer.event({ kind: "tombstones_purged", dropped: 3, pruned: 1 });
     const proposed = { step: "flip", changeId: "grow-1", epoch: 4 };
     observer.event({ kind: "epoch_proposed", ...proposed });
     const ended = { outcome: "overtaken", ballots: 3, message: "", durationMs: 12 } as const;
-    observer.event({ kind: "epoch_proposal_ended", ...proposed, ...ended });
+    observer.event({ kind: "epoch_proposal_finished", ...proposed, ...ended });
     expect((await registry.metrics()).split("\n")).to.include.members([
       'dynamokv_ring_proposals_total{step="flip",outcome="overtaken"} 1',
       "dynamokv_ring_ballots_total 3",
-      'dynamokv_seal_rounds_total{outcome="sealed"} 1',
-      'dynamokv_seal_rows_total{result="dropped"} 3',
-      'dynamokv_seal_rows_total{result="pruned"} 1',
+      'dynamokv_tombstone_gc_rounds_total{outcome="sealed"} 1',
+      'dynamokv_tombstone_gc_rows_total{result="dropped"} 3',
+      'dynamokv_tombstone_gc_rows_total{result="pruned"} 1',
       'dynamokv_coordinator_requests_total{operation="put",outcome="ok"} 1',
       'dynamokv_coordinator_requests_total{operation="get",outcome="overloaded"} 1',
       'dynamokv_coordinator_request_duration_seconds_count{operation="get"} 2',
@@ -77,7 +77,7 @@ describe("telemetry of the core's events", () => {
 
   it("logs what came of a proposal for the ring, and which node a change waits for", () => {
     const proposed = { step: "begin", changeId: "grow-1", epoch: 4, ballots: 2, durationMs: 12 };
-    const ended = { kind: "epoch_proposal_ended", ...proposed } as const;
+    const ended = { kind: "epoch_proposal_finished", ...proposed } as const;
     expect(logged({ ...ended, outcome: "undecided", message: "2 of 3 voters must answer" })).to.include({
       level: "warn",
       message: "begin of ring change grow-1: 2 of 3 voters must answer",
@@ -87,7 +87,7 @@ describe("telemetry of the core's events", () => {
       message: "epoch 4 is decided: begin of ring change grow-1",
     });
     const far = { changeId: "grow-1", phase: "transfer", moved: 3, total: 9, has: 1, needs: 2 };
-    const waited = { kind: "change_waited", ...far, partition: 7, durationMs: 65_000 } as const;
+    const waited = { kind: "ring_change_waiting", ...far, partition: 7, durationMs: 65_000 } as const;
     expect(logged({ ...waited, peerId: "p" })?.message).to.equal(
       "ring change grow-1 waits for node p: 3 of 9 copies moved",
     );
@@ -98,12 +98,12 @@ describe("telemetry of the core's events", () => {
 
   it("logs which nodes orphaned hints wait for, and why tombstones are kept", () => {
     expect(
-      logged({ kind: "orphans_waiting", peerId: "p", delivered: 1, waitsFor: ["q", "r"] })?.message,
+      logged({ kind: "orphaned_hints_pending", peerId: "p", delivered: 1, waitingFor: ["q", "r"] })?.message,
     ).to.equal("hints for node p wait for node q, node r");
     expect(
-      logged({ kind: "seal_round_ended", outcome: "silent", peerId: "p", asked: 0, sealed: 0 }),
+      logged({ kind: "tombstone_gc_round_finished", outcome: "silent", peerId: "p", asked: 0, sealed: 0 }),
     ).to.include({
-      event: "deleted_keys_not_forgotten",
+      event: "tombstone_gc_skipped",
       message: "tombstones are kept for now: node p does not answer",
     });
   });
@@ -130,12 +130,12 @@ describe("the log of a node", () => {
 
   it("names the node that writes and the one that it is about, and keeps their ids beside the names", () => {
     const own = { node: "node-1", nodeId: nodeId(1) };
-    const waits = { level: "warn", event: "orphans_waiting", changeId: nodeId(3) } as const;
+    const waits = { level: "warn", event: "orphaned_hints_pending", changeId: nodeId(3) } as const;
     const message = `hints for node ${nodeId(2)} wait for node ${nodeId(4)}`;
-    log({ ...waits, message, peerId: nodeId(2), waitsFor: [nodeId(3), nodeId(4)] });
+    log({ ...waits, message, peerId: nodeId(2), waitingFor: [nodeId(3), nodeId(4)] });
     const sealed = {
       level: "info",
-      event: "deleted_keys_forgotten",
+      event: "tombstone_gc_completed",
       message: "forgot 2 deleted keys",
     } as const;
     log({ ...sealed, peerId: "" });
@@ -146,7 +146,7 @@ describe("the log of a node", () => {
         message: `hints for node-2 wait for node ${nodeId(4)}`,
         peer: "node-2",
         peerId: nodeId(2),
-        waitsFor: ["node-3", nodeId(4)],
+        waitingFor: ["node-3", nodeId(4)],
       },
       { ...own, ...sealed },
     ]);

@@ -30,10 +30,10 @@ describe("the settings of a DynamoCluster", () => {
   }
 
   it("need as much memory for long values as the rule of the schema says", () => {
-    for (const valueBytesMax of [11 * MEBIBYTE, 12_000_001, 16 * MEBIBYTE]) {
-      const enough = valueBytesMax * 12 + 256 * MEBIBYTE;
-      expect(problemsOf({ valueBytesMax }, enough)).to.deep.equal([]);
-      expect(problemsOf({ valueBytesMax }, enough - 1).join()).to.contain("exceeds");
+    for (const maxValueBytes of [11 * MEBIBYTE, 12_000_001, 16 * MEBIBYTE]) {
+      const enough = maxValueBytes * 12 + 256 * MEBIBYTE;
+      expect(problemsOf({ maxValueBytes }, enough)).to.deep.equal([]);
+      expect(problemsOf({ maxValueBytes }, enough - 1).join()).to.contain("exceeds");
     }
   });
 });

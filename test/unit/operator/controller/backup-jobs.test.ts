@@ -43,7 +43,7 @@ describe("operator: backups of a cluster", () => {
     rig.create({ backup: BACKUP });
     await rig.startOperator();
     await rig.untilReady();
-    expect(rig.condition("BackedUp")).to.include({ status: "Unknown", reason: "NoneYet" });
+    expect(rig.condition("BackedUp")).to.include({ status: "Unknown", reason: "NoBackupYet" });
 
     const summary = { id: "one", complete: true, doubts: [], keys: 20, bytes: 800 };
     endJob(1, { exitCode: 0, message: `${JSON.stringify(summary)}\n` });
@@ -141,6 +141,6 @@ describe("operator: backups of a cluster", () => {
 
     rig.api.beforeWrite = () => undefined;
     rig.change({ backup: BACKUP });
-    await rig.until("the CronJob is there", () => rig.condition("BackedUp")?.reason === "NoneYet");
+    await rig.until("the CronJob is there", () => rig.condition("BackedUp")?.reason === "NoBackupYet");
   });
 });

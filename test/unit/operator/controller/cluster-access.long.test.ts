@@ -139,7 +139,7 @@ describe("operator: users of a cluster", () => {
     const spec = { cluster: { name: "demo", namespace: "shop" }, redis: { database: 3 } };
     const metadata = { name: "sessions", namespace: "till" };
     rig.api.objects.create({ apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata, spec });
-    await rig.until("it is told", () => reasonOf("till", "sessions") === "RedisClosed");
+    await rig.until("it is told", () => reasonOf("till", "sessions") === "RedisDisabled");
     rig.change({ redis: { enabled: true } });
     await rig.until("it has a Secret", () => reasonOf("till", "sessions") === "Applied");
     const { uri, type, password } = fieldsOf("till", "sessions")!;
@@ -204,7 +204,7 @@ describe("operator: users of a cluster", () => {
     await rig.stopOperator();
     rig.api.objects.mergePatch("Secret", "till", "checkout", { data: { "ca.crt": btoa("earlier") } });
     await rig.startOperator();
-    await rig.until("it is told", () => reasonOf("till", "checkout") === "AuthorityChanged");
+    await rig.until("it is told", () => reasonOf("till", "checkout") === "CAChanged");
     rig.api.objects.delete("Secret", "till", "checkout");
     const metadata = { annotations: { "dynamokv.io/rotate": "1" } };
     rig.api.objects.mergePatch("DynamoUser", "till", "checkout", { metadata });
@@ -249,9 +249,9 @@ describe("operator: users of a cluster", () => {
     await rig.until("all are told", () =>
       [reasonOf("till", "taken"), reasonOf("office", "stranger"), reasonOf("till", "lost")].every(Boolean),
     );
-    expect(reasonOf("till", "taken")).to.equal("NameTaken");
-    expect(reasonOf("office", "stranger")).to.equal("NamespaceRefused");
-    expect(reasonOf("till", "lost")).to.equal("ClusterMissing");
+    expect(reasonOf("till", "taken")).to.equal("NameConflict");
+    expect(reasonOf("office", "stranger")).to.equal("NamespaceNotAllowed");
+    expect(reasonOf("till", "lost")).to.equal("ClusterNotFound");
     expect(rules().users).to.have.all.keys("app");
     // A person says that the Secret has a password for this user.
     rig.api.objects.mergePatch("Secret", "till", "taken", {
@@ -264,7 +264,7 @@ describe("operator: users of a cluster", () => {
   it("are not needed where the spec opens the cluster, which a condition tells", async () => {
     rig.change({ access: { anonymous: "write", app: false } });
     await rig.until("it is open", () => rules().anonymous === "write");
-    await rig.until("it is told", () => rig.condition("Secured")?.reason === "OpenToAll");
+    await rig.until("it is told", () => rig.condition("Secured")?.reason === "AnonymousAccess");
     expect(rules().users).to.deep.equal({});
   });
 });

@@ -89,7 +89,7 @@ describe("operator: the cluster secret", () => {
       data: { "cluster-secret": "bm9uc2Vuc2U=" },
     });
     await rig.startOperator();
-    await rig.until("it is told", () => rig.condition("Reconciled")?.reason === "SecretUnusable");
+    await rig.until("it is told", () => rig.condition("Reconciled")?.reason === "SecretInvalid");
   });
 
   it("would go with a cluster that now retains its volumes: a person is told, and mends it with one command", async () => {
@@ -106,10 +106,10 @@ describe("operator: the cluster secret", () => {
     await rig.startOperator();
     await rig.untilReady();
     rig.change({ storage: { reclaimPolicy: "Retain" } });
-    await rig.until("it is told", () => rig.condition("SecretKept")?.status === "False");
+    await rig.until("it is told", () => rig.condition("SecretRetained")?.status === "False");
     await rig.until("the event", () => rig.events.includes("SecretOwned"));
     expect(rig.status).to.include({ phase: "Degraded" });
-    const { message } = rig.condition("SecretKept")!;
+    const { message } = rig.condition("SecretRetained")!;
     expect(message).to.contain(
       `kubectl -n shop patch secret demo-secret --type=json -p '[{"op":"remove","path":"/metadata/ownerReferences/1"}]'`,
     );
@@ -117,7 +117,7 @@ describe("operator: the cluster secret", () => {
       metadata: { ownerReferences: ownerReferences.slice(0, 1) },
     });
     await rig.until("the authority is next", () =>
-      rig.condition("SecretKept")!.message.includes("secret demo-ca"),
+      rig.condition("SecretRetained")!.message.includes("secret demo-ca"),
     );
     rig.api.objects.mergePatch("Secret", "shop", "demo-ca", { metadata: { ownerReferences: [] } });
     await rig.later(31_000);

@@ -39,7 +39,7 @@ describe("operator: names that are somebody else's", () => {
       const before = structuredClone(rig.api.objects.create(object));
       rig.create();
       await rig.startOperator();
-      await rig.until("it is told", () => rig.condition("Reconciled")?.reason === "NameTaken");
+      await rig.until("it is told", () => rig.condition("Reconciled")?.reason === "NameConflict");
       const { kind, metadata } = object;
       expect(rig.condition("Reconciled")?.message).to.contain(`${kind} ${metadata.name} exists`);
       expect(rig.api.objects.get(kind, "shop", metadata.name)).to.deep.equal(before);
@@ -74,7 +74,7 @@ describe("operator: names that are somebody else's", () => {
     await rig.untilReady();
     rig.api.objects.create(foreign("PersistentVolumeClaim", "data-demo-3"));
     rig.change({ size: 4 });
-    await rig.until("it is told", () => rig.condition("Reconciled")?.reason === "NameTaken");
+    await rig.until("it is told", () => rig.condition("Reconciled")?.reason === "NameConflict");
     const [, labels = ""] =
       /label PersistentVolumeClaim data-demo-3 ([^`]+)`/.exec(rig.condition("Reconciled")!.message) ?? [];
     const said = Object.fromEntries(labels.split(" ").map((label) => label.split("=")));

@@ -56,7 +56,7 @@ describe("operator: reconcile", () => {
     await rig.until("all nodes have them", all([{ name: "sessions", ttlSeconds: 1_800 }]));
     rig.change({ buckets: [] });
     await rig.until("they are gone", all([]));
-    expect(rig.events).to.include("BucketsSet").and.not.include("NodeRestarted");
+    expect(rig.events).to.include("BucketsConfigured").and.not.include("NodeRestarted");
   });
 
   it("replaces pods one at a time when the spec changes, and none when only the operator does", async () => {
@@ -208,9 +208,9 @@ describe("operator: reconcile", () => {
     rig.change({ storage: { size: "20Gi", reclaimPolicy: "Retain", whenScaled: "Delete" } });
     await rig.until("new pods get it", () => template()?.includes("20Gi"));
     await rig.untilReady();
-    expect([...seen]).to.include("QuorumHeld 3 3 3 Ready done");
-    const others = ["QuorumHeld 3 3 3 Updating growing", "QuorumHeld 3 3 3 Updating done"];
-    expect([...seen].filter((each) => !others.includes(each))).to.deep.equal(["QuorumHeld 3 3 3 Ready done"]);
+    expect([...seen]).to.include("QuorumAvailable 3 3 3 Ready done");
+    const others = ["QuorumAvailable 3 3 3 Updating growing", "QuorumAvailable 3 3 3 Updating done"];
+    expect([...seen].filter((each) => !others.includes(each))).to.deep.equal(["QuorumAvailable 3 3 3 Ready done"]);
     expect(rig.api.objects.list("Event").filter(({ type }) => type === "Warning")).to.deep.equal([]);
   });
 
@@ -290,13 +290,13 @@ describe("operator: reconcile", () => {
     rig.change({ size: 4 });
     await rig.until(
       "it says why it waits",
-      () => rig.condition("SizeAsAsked")?.message.includes("look again") === true,
+      () => rig.condition("Scaled")?.message.includes("look again") === true,
     );
     isShown = true;
     await rig.until("four members", () => rig.status?.ring?.members === 4 && rig.status.phase === "Ready");
     expect(budget, "drains count the node before it joins").to.include({ minAvailable: 3 });
     const reasons = rig.api.objects.list("Event").map((event) => event["reason"]);
-    expect(reasons).to.include("SizeChangeStarted").and.not.include("ReconcileFailed");
+    expect(reasons).to.include("ScalingStarted").and.not.include("ReconcileFailed");
   });
 
   it("grows and shrinks, deletes the claims of the nodes that left, and grows over the same names", async () => {
@@ -310,7 +310,7 @@ describe("operator: reconcile", () => {
       rig.status?.ring?.members === size && claims().length === size && rig.status.phase === "Ready";
     rig.change({ size: 5 });
     await rig.until("five members", isOf(5));
-    expect(rig.condition("SizeAsAsked")?.status).to.equal("True");
+    expect(rig.condition("Scaled")?.status).to.equal("True");
     const grown = claims();
     rig.change({ size: 3 });
     await rig.until("three members", isOf(3));
@@ -323,10 +323,10 @@ describe("operator: reconcile", () => {
     ).to.deep.equal(before);
     expect(rig.pods.changes).to.deep.equal(["join 2", "leave 2", "join 2"]);
     expect(rig.events).to.include.members([
-      "SizeChangeStarted",
+      "ScalingStarted",
       "PodsScaled",
       "VolumeDeleted",
-      "SizeReached",
+      "ScalingCompleted",
     ]);
   });
 
@@ -341,6 +341,6 @@ describe("operator: reconcile", () => {
     await rig.until("it is taken back", () => rig.pods.changes.includes("cancel leave"));
     await rig.untilReady();
     expect(rig.status).to.include({ size: 5, readyNodes: 5 });
-    expect(rig.events).to.include("SizeChangeCancelled");
+    expect(rig.events).to.include("ScalingCanceled");
   });
 });

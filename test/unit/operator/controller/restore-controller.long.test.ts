@@ -68,13 +68,13 @@ describe("operator: restores", () => {
       () => rig.api.objects.find("Job", "shop", "demo-restore") !== undefined,
     );
     await rig.until("the phase", () => rig.status?.phase === "Restoring");
-    expect(selectorOfClients()).to.include({ "dynamokv.io/held": "true" });
+    expect(selectorOfClients()).to.include({ "dynamokv.io/restoring": "true" });
     expect(rig.api.objects.get("CronJob", "shop", "demo-backup").spec).to.include({ suspend: true });
     expect(rig.condition("Ready")).to.include({ status: "False", reason: "Restoring" });
 
     endJob("demo-restore", { exitCode: 0, message: JSON.stringify(SUMMARY) });
     await rig.untilReady();
-    expect(selectorOfClients()).not.to.have.property("dynamokv.io/held");
+    expect(selectorOfClients()).not.to.have.property("dynamokv.io/restoring");
     expect(rig.api.objects.get("CronJob", "shop", "demo-backup").spec).not.to.have.property("suspend");
     expect(rig.condition("Restored")?.status).to.equal("True");
     expect(statusOf("demo-restore")).to.include({
@@ -102,11 +102,11 @@ describe("operator: restores", () => {
     endJob("demo-restore", { exitCode: 2, message: "dynamokv: wrong key" });
     await rig.until("the failure is told", () => rig.condition("Restored")?.reason === "RestoreFailed");
     expect(rig.condition("Restored")?.message).to.include("wrong key").and.include("delete dynamorestore");
-    expect(selectorOfClients()).to.include({ "dynamokv.io/held": "true" });
+    expect(selectorOfClients()).to.include({ "dynamokv.io/restoring": "true" });
 
     rig.change({ restoreFrom: null });
     await rig.untilReady();
-    expect(selectorOfClients()).not.to.have.property("dynamokv.io/held");
+    expect(selectorOfClients()).not.to.have.property("dynamokv.io/restoring");
   });
 
   it("of a new cluster mix no two backups: if keys are there, a corrected spec waits for a person", async () => {
@@ -119,7 +119,7 @@ describe("operator: restores", () => {
     expect(rig.api.objects.find("DynamoRestore", "shop", "demo-restore")?.spec).to.include({
       volumeClaim: "wrong",
     });
-    expect(selectorOfClients()).to.include({ "dynamokv.io/held": "true" });
+    expect(selectorOfClients()).to.include({ "dynamokv.io/restoring": "true" });
   });
 
   it("of a new cluster begin again when the spec is corrected", async () => {
@@ -131,7 +131,7 @@ describe("operator: restores", () => {
     rig.change({ restoreFrom: NAS });
     const restore = () => rig.api.objects.find("DynamoRestore", "shop", "demo-restore");
     await rig.until("it reads the other place", () => restore()?.spec?.["volumeClaim"] === "nas");
-    expect(selectorOfClients()).to.include({ "dynamokv.io/held": "true" });
+    expect(selectorOfClients()).to.include({ "dynamokv.io/restoring": "true" });
   });
 
   it("go on where they were when the operator restarts, with one Job", async () => {

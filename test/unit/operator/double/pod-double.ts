@@ -5,7 +5,7 @@ import type { AddressInfo, Server as NetServer } from "node:net";
 import type { SecureContext } from "node:tls";
 import type { V1Pod, V1StatefulSet } from "@kubernetes/client-node";
 import type { BucketList } from "../../../../common/api/admin.ts";
-import type { AccessRules, AccessStamp } from "../../../../common/api/auth.ts";
+import type { AccessRules, AccessVersion } from "../../../../common/api/auth.ts";
 import { AUTHORITY_FIELD } from "../../../../common/api/deployment.ts";
 import type { RingChangeRequest } from "../../../../common/api/ring.ts";
 import { issueCertificate } from "../../../../node/adapters/certificate-issuer.ts";
@@ -226,7 +226,7 @@ export class PodsDouble {
     return (await issueCertificate(Buffer.from(authority, "base64"), names, Date.now())).context;
   }
 
-  get #stamp(): AccessStamp {
+  get #stamp(): AccessVersion {
     const { version } = this.access;
     return { version, hash: version === 0 ? "" : `hash-${version}` };
   }
@@ -250,7 +250,7 @@ export class PodsDouble {
         return volume.ring === undefined
           ? { status: 404, body: { error: { code: "no_ring", message: "none", requestId: "1" } } }
           : { status: 200, body: ringOf(volume.ring) };
-      case "/admin/v1/ring/form": {
+      case "/admin/v1/ring/bootstrap": {
         const { clusterId, members } = JSON.parse(body) as { clusterId: string; members: string[] };
         this.formations.push(members);
         for (const each of this.volumes.values())
@@ -312,7 +312,7 @@ export class PodsDouble {
     const ring = this.#ring()!;
     if (ring.change?.changeId === changeId) return this.#decide(ring);
     const isPassed = ring.change !== undefined || ring.epoch !== epoch;
-    const code = isPassed ? "epoch_passed" : this.refusal();
+    const code = isPassed ? "stale_epoch" : this.refusal();
     if (code !== undefined)
       return { status: 409, body: { error: { code, message: "look again", requestId: "1" } } };
     this.changes.push(`${type} ${joining.length + leaving.length}`);
@@ -363,7 +363,7 @@ export class PodsDouble {
       storage: { keys: ring === undefined ? 0 : this.keysOfMember, bytes: 10_000, volumeFreeBytes: 2 ** 33 },
       access: { ...this.#stamp, problem: "" },
       antiEntropy: {
-        lastExchange: Object.fromEntries(others.map((other) => [other.id, { agoMs: 0, outcome: "equal" }])),
+        lastExchange: Object.fromEntries(others.map((other) => [other.id, { ageMs: 0, outcome: "equal" }])),
       },
       uptimeSeconds: 100,
     };

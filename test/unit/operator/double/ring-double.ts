@@ -35,7 +35,7 @@ export function ringOf(ring: RingDouble): AdminRing {
       change === undefined
         ? null
         : { changeId: change.changeId, type: change.type, phase: "transfer", nextOwners },
-    acceptsFrom: epoch,
+    minAcceptedEpoch: epoch,
     departed: [],
     buckets,
   };

@@ -208,7 +208,7 @@ describe("operator: data safety", function () {
   it("forms a ring only if the cluster never had one and no volume holds data", () => {
     let formations = 0;
     const property = fc.property(anyScenario, (scenario) => {
-      if (nextStep(observe(scenario)).kind !== "form_ring") return;
+      if (nextStep(observe(scenario)).kind !== "bootstrap_ring") return;
       formations += 1;
       expect(scenario.members === 0 || scenario.isAdopted, "is its first ring").to.equal(true);
       expect([...scenario.slots.keys()].filter((index) => holdsData(scenario, index))).to.deep.equal([]);
@@ -276,7 +276,7 @@ describe("operator: data safety", function () {
         ? { ...report, status: { ...report.status, storage: { ...report.status.storage, keys: 1 } } }
         : report,
     );
-    expect(nextStep(observed).kind).to.equal("form_ring");
+    expect(nextStep(observed).kind).to.equal("bootstrap_ring");
     expect(nextStep({ ...observed, reports }).reason).to.equal("DecisionRequired");
   });
 

@@ -6,7 +6,7 @@ import { clusterOf, EQUAL, nodeIdOf, observedOf, SILENT, type SketchedNode } fro
 import { type Resizing, resizing } from "../resizing-cluster.ts";
 
 const GROWN = {
-  kind: "grow_claim",
+  kind: "expand_claim",
   claim: "data-demo-0",
   size: "10Gi",
   reason: "VolumeResizing",
@@ -35,14 +35,14 @@ describe("operator: next step", () => {
   it("forms the ring of all nodes when none has one", () => {
     const fresh = { hasRing: false };
     expect(nextStep(observedOf(clusterOf(), [fresh, fresh, fresh]))).to.deep.equal({
-      kind: "form_ring",
+      kind: "bootstrap_ring",
       via: "demo-0",
       members: [nodeIdOf(0), nodeIdOf(1), nodeIdOf(2)],
       clusterId: "demo-11111111",
-      reason: "FormingRing",
+      reason: "BootstrappingRing",
       message: "3 nodes form the first ring",
       operation: { type: "Formation", node: "demo-0" },
-      event: { type: "Normal", reason: "RingFormed" },
+      event: { type: "Normal", reason: "Bootstrapped" },
     });
   });
 
@@ -72,7 +72,7 @@ describe("operator: next step", () => {
         : claim,
     );
     expect(nextStep({ ...observed, claims: unbound })).to.include({ kind: "wait", reason: "WaitingForPods" });
-    expect(nextStep(observed)).to.include({ kind: "grow_claim", claim: "data-demo-2" });
+    expect(nextStep(observed)).to.include({ kind: "expand_claim", claim: "data-demo-2" });
   });
 
   it("finds a size again that the API server writes in other words", () => {
@@ -97,7 +97,7 @@ describe("operator: next step", () => {
       ["0.7Ti", "769658139443200m"],
     ] as const)
       expect(nextStep(sized(size, kept)).kind, size).to.equal("none");
-    expect(nextStep(sized("1.4Gi", "1503238553m")).kind).to.equal("grow_claim");
+    expect(nextStep(sized("1.4Gi", "1503238553m")).kind).to.equal("expand_claim");
   });
 
   it("takes back a size that no volume was given, where Kubernetes allows that", () => {
@@ -271,7 +271,7 @@ describe("operator: a StatefulSet that is being made anew", () => {
     const statefulSets = observed.statefulSets.filter(({ metadata }) => metadata?.name === "demo-a");
     expect(nextStep({ ...observed, statefulSets })).to.include({ kind: "wait", reason: "WaitingForPods" });
     const unformed = observedOf(clusterOf(spec), [{ hasRing: false }, { hasRing: false }]);
-    expect(nextStep(unformed).kind).to.equal("form_ring");
+    expect(nextStep(unformed).kind).to.equal("bootstrap_ring");
     expect(nextStep({ ...unformed, statefulSets })).to.include({ kind: "wait", reason: "WaitingForPods" });
   });
 });
@@ -283,10 +283,10 @@ describe("operator: a lost volume", () => {
     kind: "adopt_identity",
     pod: "demo-1",
     id: nodeIdOf(1),
-    reason: "NodeReturning",
+    reason: "NodeRejoining",
     message: `demo-1 came back with an empty volume. It becomes member ${nodeIdOf(1)} again, and the others fill it`,
     operation: { type: "Return", node: "demo-1" },
-    event: { type: "Warning", reason: "NodeReturned" },
+    event: { type: "Warning", reason: "NodeRejoined" },
   };
 
   it("is healed by giving the empty node the id of the member that was at its address", () => {

@@ -85,7 +85,7 @@ describe("operator: what a step waits for can come without it", () => {
     const full = { 0: { state: "read_only" }, 1: { state: "read_only" }, 2: { state: "read_only" } } as const;
     const given = { pods: 5, members: [0, 1, 2], left: { 3: 500, 4: 500 }, sketches: full };
     const waits = nextStep(resizing({ ...given, size: 3 }));
-    expect(waits).to.include({ reason: "WaitingForHandover" });
+    expect(waits).to.include({ reason: "Decommissioning" });
     expect(waits.message).to.include("storage.size").and.include("more than 5");
     expect(nextStep(resizing({ ...given, size: 7 }))).to.include({ kind: "scale_stateful_set", to: 7 });
     const names = resizing({ ...given, size: 7, pods: 4, left: { 3: 500 }, claimsMax: 5, marked: [4] });
@@ -96,7 +96,7 @@ describe("operator: what a step waits for can come without it", () => {
       joining,
     });
     const roomy = resizing({ ...given, size: 7, sketches: {} });
-    expect(nextStep(roomy), "they go first if they can").to.include({ reason: "WaitingForHandover" });
+    expect(nextStep(roomy), "they go first if they can").to.include({ reason: "Decommissioning" });
   });
 
   it("replaces pods while nodes hand over, which may need the new settings", () => {
@@ -104,7 +104,7 @@ describe("operator: what a step waits for can come without it", () => {
     const step = nextStep(resizing({ ...given, sketches: { 0: outdated, 1: outdated, 2: outdated } }));
     expect(step).to.include({ kind: "restart_pod", pod: "demo-0", how: "evict" });
     const one = resizing({ ...given, sketches: { 0: outdated, 1: { terminating: true } } });
-    expect(nextStep(one), "one at a time").to.include({ reason: "WaitingForHandover" });
+    expect(nextStep(one), "one at a time").to.include({ reason: "Decommissioning" });
     // What it keeps for others may be the second copy of a write.
     const hints = { pending: { [nodeIdOf(1)]: 7 }, count: 7 };
     const keeping = resizing({ ...given, sketches: { 0: outdated } });
@@ -113,7 +113,7 @@ describe("operator: what a step waits for can come without it", () => {
         ? { ...report, status: { ...report.status, hints: { ...report.status.hints, ...hints } } }
         : report,
     );
-    expect(nextStep({ ...keeping, reports })).to.include({ reason: "WaitingForHandover" });
+    expect(nextStep({ ...keeping, reports })).to.include({ reason: "Decommissioning" });
   });
 
   it("lets a member leave that does not answer any more, where another copy of all that it had is left", () => {

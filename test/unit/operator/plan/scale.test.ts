@@ -26,7 +26,7 @@ describe("operator: a larger size", () => {
       uid: "uid-of-demo",
       resourceVersion: "9",
       to: 5,
-      reason: "SizeChanging",
+      reason: "ScalingInProgress",
       message: "StatefulSet demo goes from 3 to 5 pods",
       operation: { type: "ScaleUp", phase: "pods", message: "demo: 5 pods" },
       event: { type: "Normal", reason: "PodsScaled" },
@@ -52,10 +52,10 @@ describe("operator: a larger size", () => {
       joining: [nodeIdOf(3), nodeIdOf(4)],
       leaving: [],
       pods: ["demo-3", "demo-4"],
-      reason: "SizeChanging",
+      reason: "ScalingInProgress",
       message: "joining the ring: demo-3, demo-4 (operator-join-0.7)",
       operation: { type: "ScaleUp", node: "demo-3", phase: "begin" },
-      event: { type: "Normal", reason: "SizeChangeStarted" },
+      event: { type: "Normal", reason: "ScalingStarted" },
     });
   });
 
@@ -186,7 +186,7 @@ describe("operator: a smaller size", () => {
     const short = { ...full, preview: { kind: "planned", plan: leavePlan({ 1: 61 * 2 ** 20 }) } as const };
     expect(nextStep(short).kind).to.equal("none");
     const obstacle = sizeObstacle(short, views(short));
-    expect(obstacle?.reason).to.equal("NoRoom");
+    expect(obstacle?.reason).to.equal("InsufficientCapacity");
     expect(obstacle?.message).to.include("demo-1").and.include("61 MiB").and.include("storage.size");
     const refused = { ...full, preview: { kind: "refused", message: "2 members would be left" } as const };
     expect(nextStep(refused).kind).to.equal("none");
@@ -195,14 +195,14 @@ describe("operator: a smaller size", () => {
 
   it("waits until a node that has left has handed everything over, notes that, and only then takes its pod", () => {
     const keeping = resizing({ size: 3, pods: 4, members: [0, 1, 2], left: { 3: 12 } });
-    expect(nextStep(keeping)).to.include({ kind: "wait", reason: "WaitingForHandover" });
+    expect(nextStep(keeping)).to.include({ kind: "wait", reason: "Decommissioning" });
     const done = { size: 3, pods: 4, members: [0, 1, 2], left: { 3: 0 } };
     expect(nextStep(resizing(done))).to.deep.equal({
       kind: "mark_claim",
       claim: "data-demo-3",
       uid: "uid-of-data-demo-3",
       node: nodeIdOf(3),
-      reason: "SizeChanging",
+      reason: "ScalingInProgress",
       message: "claim data-demo-3 is no longer needed: its node has no data that others lack",
       operation: { type: "ScaleDown", phase: "volume", message: "data-demo-3" },
     });

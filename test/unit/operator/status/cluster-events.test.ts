@@ -58,12 +58,12 @@ describe("operator: events read off the status", () => {
       clusterStatus(factsOf({ observed, step: nextStep(observed), failure: undefined }));
     const moving = of(resizing({ size: 4, pods: 4, members: [0, 1, 2, 3], joining: [3] }));
     expect(told(moving, of(resizing({ size: 4, pods: 4, members: [0, 1, 2, 3] })))).to.deep.equal([
-      "SizeReached",
+      "ScalingCompleted",
     ]);
     const full = resizing({ size: 3, pods: 4, members: [0, 1, 2, 3], freeBytes: 1_000 });
     const preview = { kind: "planned", plan: leavePlan({ 2: 5_000_000 }) } as const;
     const blocked = of({ ...full, preview });
-    expect(told(of(full), blocked)).to.deep.equal(["SizeChangeBlocked"]);
+    expect(told(of(full), blocked)).to.deep.equal(["ScalingBlocked"]);
     expect(told(blocked, blocked)).to.deep.equal([]);
   });
 });

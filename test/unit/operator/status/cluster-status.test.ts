@@ -27,7 +27,7 @@ describe("operator: status", () => {
 
   it("is Available but Degraded with one of three nodes down, Unavailable with two", () => {
     const one = observedOf(clusterOf(), [{}, SILENT, {}]);
-    expect(condition(one, "Available")).to.include({ status: "True", reason: "QuorumHeld" });
+    expect(condition(one, "Available")).to.include({ status: "True", reason: "QuorumAvailable" });
     expect(condition(one, "Degraded")).to.include({ status: "True", reason: "NodesDown" });
     expect(statusOf(one).phase).to.equal("Degraded");
     const two = observedOf(clusterOf(), [SILENT, SILENT, {}]);
@@ -110,7 +110,7 @@ describe("operator: status", () => {
       ...observed,
       cluster: { ...observed.cluster, spec: { ...observed.cluster.spec, size: 5 } },
     };
-    const { status, reason, message } = condition(resized, "SizeAsAsked");
+    const { status, reason, message } = condition(resized, "Scaled");
     expect({ status, reason }).to.deep.equal({ status: "False", reason: "Changing" });
     expect(message).to.include("the ring has 3 members, and size asks for 5");
     expect(statusOf(resized)).to.deep.include({
@@ -128,7 +128,7 @@ describe("operator: status", () => {
       changeId: "operator-join-0.6",
       moved: 3,
       total: 8,
-      waitsFor: "5 copies are not complete",
+      waitingFor: "5 copies are not complete",
     };
     const reports = moving.reports.map((report) => ({ ...report, progress }) as never);
     const status = statusOf({ ...moving, reports });
@@ -212,10 +212,10 @@ describe("operator: status", () => {
   it("says who has no room for a smaller size", () => {
     const full = resizing({ size: 3, pods: 4, members: [0, 1, 2, 3], freeBytes: 1_000 });
     const preview = { kind: "planned", plan: leavePlan({ 2: 5_000_000 }) } as const;
-    const { reason, message } = condition({ ...full, preview }, "SizeAsAsked");
-    expect(reason).to.equal("NoRoom");
+    const { reason, message } = condition({ ...full, preview }, "Scaled");
+    expect(reason).to.equal("InsufficientCapacity");
     expect(message).to.include("demo-2");
-    expect(condition({ ...full, preview }, "Ready")).to.include({ status: "False", reason: "NoRoom" });
+    expect(condition({ ...full, preview }, "Ready")).to.include({ status: "False", reason: "InsufficientCapacity" });
     expect(statusOf({ ...full, preview }).message).to.include("demo-2");
   });
 

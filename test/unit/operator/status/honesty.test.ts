@@ -140,6 +140,6 @@ describe("operator: trouble", () => {
       .to.include("demo-1, demo-2")
       .and.include("kubectl rollout restart statefulset demo");
     expect(condition(status, "Ready").reason).to.equal("ClaimsDeleted");
-    expect(eventsOf(statusOf(observed), status).map(({ reason }) => reason)).to.deep.equal(["VolumesGoing"]);
+    expect(eventsOf(statusOf(observed), status).map(({ reason }) => reason)).to.deep.equal(["VolumesTerminating"]);
   });
 });

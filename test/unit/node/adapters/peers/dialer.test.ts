@@ -124,7 +124,7 @@ describe("peer dialer", () => {
   it("says once that a name leads nowhere", async () => {
     start([{ host: "no..host", port: 1 }], { resolveIntervalMs: 20 });
     await until("the warning", () => events.length > 0);
-    expect(events).to.deep.equal(["peer_seed_not_resolved"]);
+    expect(events).to.deep.equal(["peer_seed_resolution_failed"]);
     expect(dials).to.deep.equal([]);
   });
 

@@ -38,7 +38,7 @@ describe("peer handshake", () => {
     await until("both noticed", () => refusals(a, "secret") > 0 && refusals(b, "secret") > 0);
     for (const node of [a, b]) {
       const line = node.lines.find((each) => each["code"] === "secret");
-      expect(line).to.include({ event: "peer_refused", level: "warn" });
+      expect(line).to.include({ event: "peer_rejected", level: "warn" });
       expect(line?.["reason"]).to.match(/^cluster secret differs/);
       expect(node.events).to.deep.equal([]);
     }
@@ -74,7 +74,7 @@ describe("peer handshake", () => {
     await until("they met", () => a.transport.isConnected(b.id));
     cluster = "cluster-two";
     await until("they parted", () => !a.transport.isConnected(b.id) && !b.transport.isConnected(a.id));
-    expect([...a.lines, ...b.lines].map((line) => line.event)).to.include("peer_cluster_differed");
+    expect([...a.lines, ...b.lines].map((line) => line.event)).to.include("peer_cluster_mismatch");
   });
 
   it("refuses a protocol that it does not speak, saying which it does", async () => {
@@ -96,9 +96,9 @@ describe("peer handshake", () => {
   it("refuses a second live process with a known identity and raises an alarm", async () => {
     const [a, b] = await startPair();
     const twin = await startNode({ self: b.id, seeds: [a.address] });
-    await until("the alarm", () => a.lines.some((line) => line.event === "peer_identity_duplicated"));
+    await until("the alarm", () => a.lines.some((line) => line.event === "peer_duplicate_identity"));
     await until("the twin was told", () => refusals(twin, "duplicate_identity") > 0);
-    expect(a.lines.find((line) => line.event === "peer_identity_duplicated")?.level).to.equal("error");
+    expect(a.lines.find((line) => line.event === "peer_duplicate_identity")?.level).to.equal("error");
     expect(twin.lines.find((line) => line["code"] === "duplicate_identity")?.level).to.equal("error");
     expect(twin.events).to.deep.equal([]);
     expect(a.transport.send(b.id, Uint8Array.of(5), "foreground")).to.equal(true);
@@ -113,7 +113,7 @@ describe("peer handshake", () => {
     dead.pause();
     const b = await startNode({ self: id, seeds: [a.address] });
     await until("the second life is in", () => b.transport.isConnected(a.id));
-    expect(a.lines.map((line) => line.event)).not.to.include("peer_identity_duplicated");
+    expect(a.lines.map((line) => line.event)).not.to.include("peer_duplicate_identity");
   });
 
   it("closes at the first byte that is not TLS, and answers nothing", async () => {

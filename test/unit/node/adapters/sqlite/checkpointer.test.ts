@@ -48,7 +48,7 @@ describe("Checkpointer", () => {
       position: randomBytes(16),
       digest: randomBytes(16),
       mine: randomBytes(4),
-      keptFor: [],
+      hintFor: [],
       record: randomBytes(1_000),
     }));
     database.begin();

@@ -60,18 +60,18 @@ describe("copies that are set aside", () => {
   };
 
   beforeEach(() => {
-    directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-set-aside-"));
+    directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-quarantine-"));
   });
   afterEach(() => rmSync(directory, { recursive: true }));
 
   it("are both databases with their logs, each time in a directory of its own; all else stays", () => {
     lay("data.db", "data.db-wal", "hints.db", "hints.db-shm", "ring.json", "node.json");
     const first = setCopiesAside(directory, ["data", "hints"], "2026-01-02T03:04:05.678Z");
-    expect(first).to.equal(path.join(directory, "set-aside-2026-01-02T03-04-05.678Z"));
+    expect(first).to.equal(path.join(directory, "quarantine-2026-01-02T03-04-05.678Z"));
     expect(readdirSync(first).sort()).to.deep.equal(["data.db", "data.db-wal", "hints.db", "hints.db-shm"]);
     lay("data.db");
     setCopiesAside(directory, ["data", "hints"], "2026-01-03T00:00:00.000Z");
-    expect(readdirSync(directory).filter((name) => !name.startsWith("set-aside-"))).to.deep.equal([
+    expect(readdirSync(directory).filter((name) => !name.startsWith("quarantine-"))).to.deep.equal([
       "node.json",
       "ring.json",
     ]);
@@ -89,10 +89,10 @@ describe("copies that are set aside", () => {
   });
 
   it("may have been packed by a person: a node starts beside such a file", () => {
-    lay("data.db", "set-aside-2026-01-01T00-00-00.000Z.tar.gz");
+    lay("data.db", "quarantine-2026-01-01T00-00-00.000Z.tar.gz");
     setCopiesAside(directory, ["data", "hints"], "2026-01-02T03:04:05.678Z");
     expect(setAsideIn(directory)).to.deep.equal({
-      directories: ["set-aside-2026-01-02T03-04-05.678Z"],
+      directories: ["quarantine-2026-01-02T03-04-05.678Z"],
       bytes: "data.db".length,
     });
   });

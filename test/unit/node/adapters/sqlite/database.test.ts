@@ -28,13 +28,13 @@ function rowAt(first: number, more: Partial<StoredRow> = {}): StoredRow {
     record,
     digest: md5Digester.md5(record),
     mine: new Uint8Array([65]),
-    keptFor: [],
+    hintFor: [],
     ...more,
   };
 }
 
 function rowNumbered(n: number, owner: string): StoredRow {
-  const row = rowAt(0, { keptFor: [owner] });
+  const row = rowAt(0, { hintFor: [owner] });
   new DataView(row.position.buffer).setUint32(0, n);
   return row;
 }
@@ -79,7 +79,7 @@ describe("SqliteDatabase", () => {
 
   it("gives back rows as they were written, replaces them, and removes them", () => {
     const database = openDatabase();
-    const row = rowAt(1, { keptFor: ["a", "b"] });
+    const row = rowAt(1, { hintFor: ["a", "b"] });
     inside(database, () => database.write(row));
     expect(plain(database.read(row.position)!)).to.deep.equal(row);
     const next = rowAt(1, { record: new Uint8Array(5_000).fill(9), mine: new Uint8Array(0) });
@@ -101,7 +101,7 @@ describe("SqliteDatabase", () => {
   it("finds one owner's rows by position, whoever else they are kept for", () => {
     const database = openDatabase();
     const sets = [["a"], ["a", "b"], ["b"], [], ["aa"], ["b", "c"], ["a"]];
-    inside(database, () => sets.forEach((keptFor, i) => database.write(rowAt(i + 1, { keptFor }))));
+    inside(database, () => sets.forEach((hintFor, i) => database.write(rowAt(i + 1, { hintFor }))));
     const found = (owner: string, after: number | undefined, limit: number): (number | undefined)[] =>
       database
         .positionsKeptFor(owner, after === undefined ? undefined : rowAt(after).position, limit)
@@ -112,7 +112,7 @@ describe("SqliteDatabase", () => {
     expect(found("b", undefined, 10)).to.deep.equal([2, 3, 6]);
     expect(found("none", undefined, 10)).to.deep.equal([]);
     inside(database, () => {
-      database.write(rowAt(2, { keptFor: ["b"] }));
+      database.write(rowAt(2, { hintFor: ["b"] }));
       database.remove(rowAt(1).position);
     });
     expect(found("a", undefined, 10)).to.deep.equal([7]);
@@ -122,16 +122,16 @@ describe("SqliteDatabase", () => {
 
   it("finds and counts markers among an owner's hints", () => {
     const database = openDatabase();
-    const marker = { ...rowAt(2, { keptFor: ["a", "b"] }), record: new Uint8Array(0) };
+    const marker = { ...rowAt(2, { hintFor: ["a", "b"] }), record: new Uint8Array(0) };
     inside(database, () => {
-      database.write(rowAt(1, { keptFor: ["a"] }));
+      database.write(rowAt(1, { hintFor: ["a"] }));
       database.write(marker);
     });
-    expect(database.read(marker.position)).to.deep.include({ keptFor: ["a", "b"], record: Buffer.alloc(0) });
+    expect(database.read(marker.position)).to.deep.include({ hintFor: ["a", "b"], record: Buffer.alloc(0) });
     expect(database.positionsKeptFor("a", undefined, 9).map(([first]) => first)).to.deep.equal([1, 2]);
     const { markers, hintsByOwner } = database.countKept();
     expect([markers, Object.fromEntries(hintsByOwner)]).to.deep.equal([1, { a: 2, b: 1 }]);
-    inside(database, () => database.write(rowAt(2, { keptFor: ["a", "b"] })));
+    inside(database, () => database.write(rowAt(2, { hintFor: ["a", "b"] })));
     expect(database.countKept().markers).to.equal(0);
   });
 
@@ -250,7 +250,7 @@ describe("SqliteDatabase", () => {
     const pipe = new PipePair();
     pipe.near.onMessage((message) => replies.push(decode(writerReplyShape, message)));
     const clock = { monotonicMs: () => 0, wallMs: () => 0 };
-    const limits = { siblingsMax: 9, recordBytesMax: 1 << 20, hintBytesMax: 1 << 30 };
+    const limits = { maxSiblings: 9, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };
     const engine = new GroupCommit({
       data,
       hints: data,
@@ -311,13 +311,13 @@ describe("SqliteDatabase", () => {
 });
 
 function plain(row: StoredRow): StoredRow {
-  const { position, record, digest, mine, keptFor } = row;
+  const { position, record, digest, mine, hintFor } = row;
   const bytes = (view: Uint8Array): Uint8Array => new Uint8Array(view);
   return {
     position: bytes(position),
     record: bytes(record),
     digest: bytes(digest),
     mine: bytes(mine),
-    keptFor,
+    hintFor,
   };
 }

@@ -16,7 +16,7 @@ const row = {
   record,
   digest: md5Digester.md5(record),
   mine: new Uint8Array(0),
-  keptFor: [OWNER_A, OWNER_B],
+  hintFor: [OWNER_A, OWNER_B],
 };
 
 /** A bit of an owner's id flips in the file: in the row, in the index, or in both. */
@@ -97,9 +97,9 @@ describe("SqliteDatabase: owners of a hint that rot", () => {
     it(`do not keep the row from being written where copy ${which} of the two rotted`, () => {
       rot(which);
       database.begin();
-      database.write({ ...row, keptFor: [OWNER_B] });
+      database.write({ ...row, hintFor: [OWNER_B] });
       database.commit();
-      expect(database.read(position)?.keptFor).to.deep.equal([OWNER_B]);
+      expect(database.read(position)?.hintFor).to.deep.equal([OWNER_B]);
       expect(database.positionsKeptFor(OWNER_B, undefined, 10)).to.have.length(1);
       expect(database.positionsKeptFor(NO_OWNER, undefined, 10)).to.deep.equal([]);
     });

@@ -45,8 +45,8 @@ describe("SqliteDatabase: an index that rots", () => {
     for (const database of databases.splice(0)) database.close();
   }
 
-  async function put(name: string, value: string, ...keptFor: (typeof OWNER_A)[]): Promise<string> {
-    const durable = await rig.until(rig.store.coordinate(writeOf(name, value, { keptFor })).durable);
+  async function put(name: string, value: string, ...hintFor: (typeof OWNER_A)[]): Promise<string> {
+    const durable = await rig.until(rig.store.coordinate(writeOf(name, value, { hintFor })).durable);
     return durable.ok ? "ok" : durable.code;
   }
 
@@ -183,12 +183,12 @@ describe("SqliteDatabase: an index that rots", () => {
   });
 
   for (const file of ["data.db", "hints.db"]) {
-    const keptFor = file === "hints.db" ? [OWNER_A] : [];
+    const hintFor = file === "hints.db" ? [OWNER_A] : [];
     for (const mask of [1, 64]) {
       it(`does not refuse a key's puts where it leads to another row: ${file}, bit ${mask}`, async () => {
-        await keepThree(...keptFor);
+        await keepThree(...hintFor);
         rot(file, "places", 16, mask);
-        expect(await put("cart", "newer", ...keptFor)).to.equal("ok");
+        expect(await put("cart", "newer", ...hintFor)).to.equal("ok");
         for (const name of NAMES) {
           const read = await rig.until(rig.store.read({ ...keyNamed(name), want: "record" }));
           if (read.status !== "found") throw new Error(`${name}: ${read.status}`);
@@ -214,7 +214,7 @@ describe("SqliteDatabase: an index that rots", () => {
       const { position } = keyNamed("cart");
       if (rewrite === undefined) expect(await put("cart", "newer")).to.equal("ok");
       else {
-        const stored = await rig.until(rig.store.store({ position, record, keptFor: [], rewrite }));
+        const stored = await rig.until(rig.store.store({ position, record, hintFor: [], rewrite }));
         expect(stored.ok).to.equal(true);
       }
       expect([await statusOf("cart"), await statusOf("third")]).to.deep.equal(["found", "corrupt"]);

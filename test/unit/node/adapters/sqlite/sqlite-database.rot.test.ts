@@ -76,7 +76,7 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
 
   async function store(how: { rewrite?: true }): Promise<boolean> {
     const { position } = keyNamed("cart");
-    return (await rig.until(rig.store.store({ position, record, keptFor: [], ...how }))).ok;
+    return (await rig.until(rig.store.store({ position, record, hintFor: [], ...how }))).ok;
   }
 
   it("stays rotten where its record only arrives again: the writer has it already", async () => {
@@ -98,7 +98,7 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
   it("is kept where what should be written in its place is refused", async () => {
     const { position } = keyNamed("cart");
     const refused = await rig.until(
-      rig.store.store({ position, record: record.subarray(1), keptFor: [], rewrite: true }),
+      rig.store.store({ position, record: record.subarray(1), hintFor: [], rewrite: true }),
     );
     expect(refused).to.include({ ok: false, code: "invalid_record" });
     expect(databases[0]!.count()).to.equal(1);
@@ -129,7 +129,7 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
     await expectRepaired();
   });
 
-  for (const column of ["digest", "mine", "kept_for", "record"]) {
+  for (const column of ["digest", "mine", "hint_for", "record"]) {
     it(`counts as corrupt where its ${column} is nothing, and is written anew`, async () => {
       closeAll();
       const damaging = new Sqlite(path).unsafeMode();

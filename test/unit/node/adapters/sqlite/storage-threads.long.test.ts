@@ -32,7 +32,7 @@ describe("startStorage, under load and across restarts", () => {
     await put(storage, "a", "", { tombstone: true, seen: seenDots(dot) });
     await put(storage, "b", "", { tombstone: true });
     await put(storage, "c", "value");
-    await put(storage, "d", "", { tombstone: true, keptFor: [OWNER_A] });
+    await put(storage, "d", "", { tombstone: true, hintFor: [OWNER_A] });
     const deleted = await put(storage, "e", "", { tombstone: true });
     await put(storage, "e", "again", { seen: seenDots(deleted.dot) });
     await until(() => storage.stats().tombstones === 2);
@@ -42,8 +42,8 @@ describe("startStorage, under load and across restarts", () => {
 
   it("lists what it keeps for an owner, forgets it when told, and counts both, also after a restart", async () => {
     const storage = await start();
-    for (const name of ["x", "y", "z"]) await put(storage, name, "a", { keptFor: [OWNER_A] });
-    await put(storage, "y", "b", { keptFor: [OWNER_B] });
+    for (const name of ["x", "y", "z"]) await put(storage, name, "a", { hintFor: [OWNER_A] });
+    await put(storage, "y", "b", { hintFor: [OWNER_B] });
     await stop(storage);
     const again = await start();
     const counts = (): unknown => [again.stats().hintRows, Object.fromEntries(again.stats().hintsByOwner)];
@@ -114,7 +114,7 @@ describe("startStorage, under load and across restarts", () => {
     await put(storage, "own", "a");
     const value = new Uint8Array(64 * 1024);
     for (let i = 0; storage.mode() === "read_write"; i++) {
-      await storage.store.coordinate(writeOf(`hint-${i}`, "", { value, keptFor: [OWNER_A] })).durable;
+      await storage.store.coordinate(writeOf(`hint-${i}`, "", { value, hintFor: [OWNER_A] })).durable;
       await new Promise((resolve) => setTimeout(resolve, 5));
     }
     expect(storage.stats().hintRows).to.be.greaterThan(50);

@@ -205,7 +205,7 @@ describe("SqliteDatabase with a Merkle tree", () => {
       void other.rig.store.store({
         position: new Uint8Array(position),
         record: new Uint8Array(record),
-        keptFor: [],
+        hintFor: [],
       });
       if (position[15]! % 8 === 0) await other.rig.run();
     }
@@ -262,7 +262,7 @@ describe("SqliteDatabase with a Merkle tree", () => {
     for (const first of firsts) {
       const position = new Uint8Array(16);
       position.set(first);
-      data.write({ position, record: position, digest: position, mine: new Uint8Array(0), keptFor: [] });
+      data.write({ position, record: position, digest: position, mine: new Uint8Array(0), hintFor: [] });
     }
     data.commit();
     const found = (after: number[], before: number[], limit = 9) => {

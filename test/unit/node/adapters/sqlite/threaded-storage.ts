@@ -35,7 +35,7 @@ export function threadedStorage() {
       dataDir,
       // Each thread takes a tenth of a second of processor time to start.
       readers: 1,
-      limits: { siblingsMax: 100, recordBytesMax: 16 * MEBIBYTE, hintBytesMax: 64 * MEBIBYTE },
+      limits: { maxSiblings: 100, maxRecordBytes: 16 * MEBIBYTE, maxHintBytes: 64 * MEBIBYTE },
       clock: wallClock,
       timers: nodeTimers,
       observer: { event: (event) => void events.push(event) },

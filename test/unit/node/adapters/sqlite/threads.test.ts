@@ -24,10 +24,10 @@ describe("startStorage", () => {
 
   it("keeps what it holds for others apart, and still serves it", async () => {
     const storage = await start();
-    await put(storage, "cart", "a", { keptFor: [OWNER_A] });
+    await put(storage, "cart", "a", { hintFor: [OWNER_A] });
     const read = await storage.store.read({ ...keyNamed("cart"), want: "digest" });
     expect(read).to.include({ status: "found", record: undefined });
-    expect(read).to.deep.include({ keptFor: [OWNER_A] });
+    expect(read).to.deep.include({ hintFor: [OWNER_A] });
     expect(storage.stats()).to.include({ dataRows: 0, hintRows: 1 });
   });
 
@@ -42,7 +42,7 @@ describe("startStorage", () => {
     raw.close();
     expect(await valuesOf(storage, "cart")).to.equal("corrupt");
     expect(events()).to.deep.include({ kind: "row_corrupt", database: "data" });
-    expect(await storage.store.store({ ...keyNamed("cart"), record: sound, keptFor: [] })).to.include({
+    expect(await storage.store.store({ ...keyNamed("cart"), record: sound, hintFor: [] })).to.include({
       ok: true,
     });
     expect(await valuesOf(storage, "cart")).to.deep.equal(["precious"]);
@@ -80,7 +80,7 @@ describe("startStorage", () => {
     const broken = storage.store.store({
       position: new Uint8Array(3),
       record: new Uint8Array(0),
-      keptFor: [],
+      hintFor: [],
     });
     expect((await death).message).to.match(/storage thread writer crashed/);
     expect(await broken).to.include({ ok: false, code: "storage_lost" });

@@ -63,7 +63,7 @@ describe("access keeper", () => {
   it("refuses a change whose author has not read the last one, but takes the same change again", async () => {
     const [node] = await start(1);
     const first = await replace(node, carts, 0);
-    expect(await replace(node, prices, 0)).to.include({ code: "version_passed" });
+    expect(await replace(node, prices, 0)).to.include({ code: "version_conflict" });
     expect(await replace(node, carts, 0)).to.deep.equal(first);
     expect(await replace(node, prices, 1)).to.include({ version: 2 });
     const both = await cluster.run(
@@ -80,7 +80,7 @@ describe("access keeper", () => {
     await replace(one, rulesFor([]), 1);
     const restoreFetches = dropFetches();
     await cluster.heal();
-    expect(await replace(other, prices, 1)).to.include({ code: "version_passed" });
+    expect(await replace(other, prices, 1)).to.include({ code: "version_conflict" });
     restoreFetches();
     await gossip();
     expect([one, other].map(letsShopRead)).to.deep.equal([false, false]);
@@ -126,7 +126,7 @@ describe("access keeper", () => {
     await broken.restart();
     expect([letsShopRead(broken), broken.core.access.current.anonymous]).to.deep.equal([false, undefined]);
     expect(broken.core.access.problem).to.include("JSON");
-    expect(broken.events).to.deep.include({ kind: "access_unusable", reason: broken.core.access.problem });
+    expect(broken.events).to.deep.include({ kind: "acl_invalid", reason: broken.core.access.problem });
     await cluster.heal();
     await gossip();
     expect([letsShopRead(broken), broken.core.access.problem]).to.deep.equal([true, ""]);
@@ -177,7 +177,7 @@ describe("access keeper", () => {
     await replace(one, rulesFor([]), 1);
     await gossip();
     mend();
-    expect(await cluster.run(overtaken)).to.include({ code: "version_passed" });
+    expect(await cluster.run(overtaken)).to.include({ code: "version_conflict" });
     expect(letsShopRead(slow)).to.equal(false);
     await gossip();
     await slow.restart();
@@ -189,7 +189,7 @@ describe("access keeper", () => {
     const mend = breakDisk(node, "full");
     expect(await replace(node, carts, 0)).to.include({ code: "storage_failed" });
     expect(node.core.access.stamp()).to.equal(undefined);
-    expect(node.events.at(-1)).to.deep.equal({ kind: "access_not_stored", reason: "no space left" });
+    expect(node.events.at(-1)).to.deep.equal({ kind: "acl_save_failed", reason: "no space left" });
     mend();
     expect(await replace(node, carts, 0)).to.include({ version: 1 });
   });

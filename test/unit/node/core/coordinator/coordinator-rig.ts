@@ -323,7 +323,7 @@ export function forwardedPut(text: string, options: Partial<RequestOptions> = {}
 
 /** The result of a write on a sound disk that does not have the key. */
 function mergedCopy(write: CoordinatedWrite, databaseActor: string): Merged & { ok: true } {
-  const limits = { siblingsMax: 100, recordBytesMax: 1_000_000 };
+  const limits = { maxSiblings: 100, maxRecordBytes: 1_000_000 };
   const mint = new ActorMint(databaseActor);
   const applied = applyCoordinated({ state: "absent" }, write, {
     mint,
@@ -362,12 +362,12 @@ export function shownCopy(
 ): ReplicaRead {
   const value = utf8.encode(text);
   const write = { ...CART, position, tombstone, value, requestId, contentType, modifiedMs, expiry };
-  const { record } = mergedCopy({ ...write, seen: new Uint8Array(0), keptFor: [] }, actor);
+  const { record } = mergedCopy({ ...write, seen: new Uint8Array(0), hintFor: [] }, actor);
   return {
     status: "found",
     record: want === "record" ? record : undefined,
     digest: hash.md5(record),
-    keptFor: [],
+    hintFor: [],
   };
 }
 

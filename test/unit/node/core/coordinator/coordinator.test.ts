@@ -135,7 +135,7 @@ describe("coordinator", () => {
 
   it("hands a write on that the disk let in too late: it is certainly not begun", async () => {
     const owner = new CoordinatorRig({ at: 0, members: membersOf(5) });
-    const late = { ok: false, code: "too_late", message: "too late" } as const;
+    const late = { ok: false, code: "deadline_exceeded", message: "too late" } as const;
     owner.ownWrite = () => ({ merged: Promise.resolve(late), durable: Promise.resolve(late) });
     const asked = new CoordinatorRig({ at: 4, members: membersOf(5) });
     const put = asked.put("v");

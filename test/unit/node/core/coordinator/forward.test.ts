@@ -138,11 +138,11 @@ describe("request route", () => {
     await rig.sent();
     await rig.advance(1);
     const replicated = (await rig.sent()).filter(({ request }) => request.kind === "replicate");
-    const keptFor = replicated.map(({ to, request }) =>
-      request.kind === "replicate" ? [to, ...request.body.keptFor] : [],
+    const hintFor = replicated.map(({ to, request }) =>
+      request.kind === "replicate" ? [to, ...request.body.hintFor] : [],
     );
     // This node keeps the copy of the first silent owner itself.
-    expect(keptFor).to.deep.equal([[rig.node(0)], [rig.node(1)], [rig.node(2)], [rig.node(3), rig.node(1)]]);
+    expect(hintFor).to.deep.equal([[rig.node(0)], [rig.node(1)], [rig.node(2)], [rig.node(3), rig.node(1)]]);
     await rig.ack(replicated[3]!);
     expect((await put).kind, "without any owner").to.equal("written");
     expect(rig.nowMs).to.be.below(100);
@@ -153,7 +153,7 @@ describe("request route", () => {
     // Recent answers were slow, so all delays are at their maximum.
     const bytes = new Uint8Array(16);
     const limits = { timeoutMs: 60_000, lane: "foreground" } as const;
-    const body = { position: bytes, record: bytes, keptFor: [] };
+    const body = { position: bytes, record: bytes, hintFor: [] };
     void rig.rpc.call(rig.node(0), REPLICATE, { body, planned: FORMED }, limits);
     void rig.rpc.call(rig.node(0), FORWARD, { body: forwardedPut("v"), planned: FORMED }, limits);
     const slow = await rig.sent();
@@ -198,7 +198,7 @@ describe("request route", () => {
     await rig.advance(25);
     expect(rig.probed).to.deep.equal([rig.node(0)]);
     for (let ms = 25; ms < 885; ms += 20) {
-      const body = { position: bytes, record: bytes, keptFor: [] };
+      const body = { position: bytes, record: bytes, hintFor: [] };
       void rig.rpc.call(
         rig.node(0),
         REPLICATE,

@@ -152,7 +152,7 @@ describe("in a bucket that shows the latest value", () => {
     });
     const second = { ...first, requestId: "x", modifiedMs: 2 };
     const record = encodeRecord(put(row, { seen: row.coverage, dot: dots[1]!, value: second }));
-    const copy = { status: "found", record, digest: hash.md5(record), keptFor: [] } as const;
+    const copy = { status: "found", record, digest: hash.md5(record), hintFor: [] } as const;
     const scope = { clusterId: ring.clusterId, position: positionOf(CART, hash) };
     const failedContext = sealContext(shownBy(row, true), scope, hash, first);
     rig.ownRead = async () => copy;
@@ -183,7 +183,7 @@ describe("in a bucket that shows the latest value", () => {
     const login = { tombstone: false, value: utf8.encode("in"), contentType: "", requestId: "in" };
     const after = put(row, { seen: row.coverage, dot: dots[1]!, value: { ...login, modifiedMs: 2 } });
     const record = encodeRecord(after);
-    const copy = { status: "found", record, digest: hash.md5(record), keptFor: [] } as const;
+    const copy = { status: "found", record, digest: hash.md5(record), hintFor: [] } as const;
     const scope = { clusterId: ring.clusterId, position: positionOf(CART, hash) };
     const failedContext = sealContext(shownBy(row, true), scope, hash, logout);
     rig.ownRead = async () => copy;
@@ -210,7 +210,7 @@ describe("in a bucket that shows the latest value", () => {
     const dot = { actor: parseActorId("00000000000000dd#1"), n: 1 };
     const later = put(row, { seen: row.coverage, dot, value: { ...value, requestId: "x", modifiedMs: 2 } });
     const record = encodeRecord(later);
-    const copy = { status: "found", record, digest: hash.md5(record), keptFor: [] } as const;
+    const copy = { status: "found", record, digest: hash.md5(record), hintFor: [] } as const;
     void rig.put("w", {}, { attempt: 3 });
     await rig.show((await rig.sent())[0]!, { ...copy, record: undefined });
     await rig.show((await rig.sent())[0]!, copy);
@@ -279,7 +279,7 @@ describe("delete without a context", () => {
         value: { ...tombstone, tombstone: false, requestId: "later", modifiedMs: 2 },
       }),
     );
-    const copy = { status: "found", record, digest: hash.md5(record), keptFor: [] } as const;
+    const copy = { status: "found", record, digest: hash.md5(record), hintFor: [] } as const;
     rig.ownRead = async () => copy;
     const result = rig.delete("mine");
     await rig.show((await rig.sent())[0]!, { ...copy, record: undefined });

@@ -46,8 +46,8 @@ describe("quorum", () => {
 
 const node = (i: number) => parseNodeId(`00000000-0000-4000-8000-00000000000${i}`);
 const [a, b, c, standIn, other] = [node(1), node(2), node(3), node(4), node(5)];
-const found: FoundVote = { kind: "found", digest: new Uint8Array(16), record: undefined, keptFor: [] };
-const hint: FoundVote = { ...found, keptFor: [c] };
+const found: FoundVote = { kind: "found", digest: new Uint8Array(16), record: undefined, hintFor: [] };
+const hint: FoundVote = { ...found, hintFor: [c] };
 const notFound: Vote = { kind: "not_found" };
 
 describe("read tally", () => {

@@ -4,15 +4,15 @@ import { membersOf } from "../reconfig/made-ring.ts";
 import { CoordinatorRig, type SentRequest, shownCopy } from "./coordinator-rig.ts";
 
 /** The repairs of a get if the second owner answers `read`: where they go, and for which owners. */
-async function repairsAfter(read: ReplicaRead): Promise<{ to: string; keptFor: readonly string[] }[]> {
+async function repairsAfter(read: ReplicaRead): Promise<{ to: string; hintFor: readonly string[] }[]> {
   const rig = new CoordinatorRig({ at: 0, members: membersOf(5) });
   rig.ownRead = async ({ want }) => shownCopy({ text: "v" }, want);
   const get = rig.get();
-  const repairs: { to: string; keptFor: readonly string[] }[] = [];
+  const repairs: { to: string; hintFor: readonly string[] }[] = [];
   const look = async (): Promise<void> => {
     for (const sent of await rig.sent()) {
       const { to, request } = sent;
-      if (request.kind === "replicate") repairs.push({ to, keptFor: request.body.keptFor });
+      if (request.kind === "replicate") repairs.push({ to, hintFor: request.body.hintFor });
       if (request.kind === "read") await answerRead(rig, sent, to === rig.node(1) ? read : undefined);
     }
   };
@@ -34,11 +34,11 @@ describe("read repair", () => {
   const second = new CoordinatorRig({ at: 0, members: membersOf(5) }).node(1);
 
   it("sends the record to an owner that lacks it, and to none that has it", async () => {
-    expect(await repairsAfter({ status: "not_found" })).to.deep.equal([{ to: second, keptFor: [] }]);
+    expect(await repairsAfter({ status: "not_found" })).to.deep.equal([{ to: second, hintFor: [] }]);
     expect(await repairsAfter(shownCopy({ text: "v" }, "digest"))).to.deep.equal([]);
   });
 
   it("replaces an owner's copy that failed its check", async () => {
-    expect(await repairsAfter({ status: "corrupt" })).to.deep.equal([{ to: second, keptFor: [] }]);
+    expect(await repairsAfter({ status: "corrupt" })).to.deep.equal([{ to: second, hintFor: [] }]);
   });
 });

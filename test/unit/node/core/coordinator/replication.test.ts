@@ -4,9 +4,9 @@ import { positionOf } from "../../../../../node/core/ring/ring.ts";
 import { membersOf } from "../reconfig/made-ring.ts";
 import { CART, CoordinatorRig, forwardedPut, hash, type SentRequest } from "./coordinator-rig.ts";
 
-function keptFor({ request }: SentRequest): readonly NodeId[] {
+function hintFor({ request }: SentRequest): readonly NodeId[] {
   if (request.kind !== "replicate") throw new Error(`a ${request.kind} request`);
-  return request.body.keptFor;
+  return request.body.hintFor;
 }
 
 describe("replication", () => {
@@ -27,11 +27,11 @@ describe("replication", () => {
     await rig.advance(25);
     const [standIn] = await rig.sent();
     expect(standIn).to.include({ to: rig.node(3) });
-    expect(keptFor(standIn!)).to.deep.equal([silent!.to]);
+    expect(hintFor(standIn!)).to.deep.equal([silent!.to]);
     await rig.advance(25);
     const [second] = await rig.sent();
     expect(second).to.include({ to: rig.node(4) });
-    expect(keptFor(second!), "the owner, not the stand-in that was tried before").to.deep.equal([silent!.to]);
+    expect(hintFor(second!), "the owner, not the stand-in that was tried before").to.deep.equal([silent!.to]);
     await rig.ack(second!);
     expect((await put).kind).to.equal("written");
   });
@@ -55,7 +55,7 @@ describe("replication", () => {
     rig.full.add(rig.node(1)).add(rig.node(2));
     const put = rig.put("v");
     const sent = await rig.sent();
-    expect(sent.map((request) => [request.to, ...keptFor(request)])).to.deep.equal([
+    expect(sent.map((request) => [request.to, ...hintFor(request)])).to.deep.equal([
       [rig.node(3), rig.node(1)],
       [rig.node(4), rig.node(2)],
     ]);
@@ -68,7 +68,7 @@ describe("replication", () => {
     rig.unreachable.add(rig.node(0)).add(rig.node(1)).add(rig.node(2));
     const told = () =>
       rig.events.flatMap((event) =>
-        event.kind === "stand_in_used" ? [[event.standInId, event.peerId]] : [],
+        event.kind === "fallback_used" ? [[event.standInId, event.peerId]] : [],
       );
     let sync: (stored: { ok: true }) => void = () => undefined;
     const { ownWrite } = rig;
@@ -77,7 +77,7 @@ describe("replication", () => {
     const [other] = await rig.sent();
     expect(other).to.include({ to: rig.node(4) });
     expect(told(), "nobody has a copy yet").to.deep.equal([]);
-    const ofOther = [rig.node(4), keptFor(other!)[0]];
+    const ofOther = [rig.node(4), hintFor(other!)[0]];
     await rig.ack(other!);
     expect(told()).to.deep.equal([ofOther]);
     sync({ ok: true });
@@ -93,9 +93,9 @@ describe("replication", () => {
     const put = rig.accept(rig.node(3), forwardedPut("v"));
     await rig.sent();
     await rig.advance(25);
-    const [standIn] = (await rig.sent()).filter((request) => keptFor(request).length > 0);
+    const [standIn] = (await rig.sent()).filter((request) => hintFor(request).length > 0);
     // All three owners are silent; this node keeps the copy of the first one.
-    expect([standIn!.to, ...keptFor(standIn!)]).to.deep.equal([rig.node(3), rig.node(1)]);
+    expect([standIn!.to, ...hintFor(standIn!)]).to.deep.equal([rig.node(3), rig.node(1)]);
     await rig.ack(standIn!);
     expect((await put).kind).to.equal("written");
   });
@@ -105,7 +105,7 @@ describe("replication", () => {
     const put = rig.accept(rig.node(3), forwardedPut("v"));
     const [owner] = await rig.sent();
     await rig.ack(owner!);
-    expect(rig.ownStored.map((stored) => stored.keptFor)).to.deep.equal([[rig.node(1)]]);
+    expect(rig.ownStored.map((stored) => stored.hintFor)).to.deep.equal([[rig.node(1)]]);
     expect((await put).kind).to.equal("written");
   });
 
@@ -115,7 +115,7 @@ describe("replication", () => {
     const put = rig.accept(rig.node(3), forwardedPut("v"));
     await rig.ack((await rig.sent()).find(({ to }) => to === rig.node(3))!);
     const again = await rig.sent();
-    expect(again.map((request) => [request.to, ...keptFor(request)])).to.deep.equal([
+    expect(again.map((request) => [request.to, ...hintFor(request)])).to.deep.equal([
       [rig.node(3), rig.node(1)],
     ]);
     await rig.ack(again[0]!);
@@ -210,7 +210,7 @@ describe("replication, owners that missed a put", () => {
     expect((await put).kind).to.equal("written");
     await rig.sent();
     expect(rig.ownMarks).to.deep.equal([]);
-    expect(rig.ownStored.flatMap((record) => record.keptFor)).to.deep.equal([rig.node(1)]);
+    expect(rig.ownStored.flatMap((record) => record.hintFor)).to.deep.equal([rig.node(1)]);
   });
 
   it("waits for its own disk, and leaves the owner to anti-entropy where that failed", async () => {
@@ -244,7 +244,7 @@ describe("replication, owners that missed a put", () => {
       const put = rig.accept(rig.node(4), forwardedPut("v", { w: 3 }));
       const sent = await rig.sent();
       const standIn = sent.find(({ to }) => to === rig.node(at === 0 ? 3 : 4));
-      expect(keptFor(standIn!), `at ${at}`).to.deep.equal([rig.node(0)]);
+      expect(hintFor(standIn!), `at ${at}`).to.deep.equal([rig.node(0)]);
       for (const request of sent) await rig.ack(request);
       expect((await put).kind).to.equal("written");
     }
@@ -285,7 +285,7 @@ function ownersMarkedAt({ ownMarks }: CoordinatorRig): NodeId[] {
 }
 
 function missedAs(rig: CoordinatorRig): string[] {
-  return rig.events.flatMap((event) => (event.kind === "owner_missed" ? [event.outcome] : []));
+  return rig.events.flatMap((event) => (event.kind === "write_missed" ? [event.outcome] : []));
 }
 
 const positionOfCart = positionOf(CART, hash);

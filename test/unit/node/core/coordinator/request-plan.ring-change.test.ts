@@ -50,7 +50,7 @@ describe("a put while the ring changes", () => {
       const owners = [FIRST, STAYS, LEAVES, JOINS].filter((node) => node !== rig.self);
       expect(to(sent)).to.have.members(owners);
       expect(sent.map(epochOf)).to.deep.equal(owners.map(() => ring.epoch));
-      expect(sent.flatMap((request) => bodyOf(request).keptFor)).to.deep.equal([]);
+      expect(sent.flatMap((request) => bodyOf(request).hintFor)).to.deep.equal([]);
     }
     const rig = at(transfer);
     const put = rig.put("v");
@@ -67,8 +67,8 @@ describe("a put while the ring changes", () => {
       rig.unreachable.add(missing);
       const put = rig.put("v");
       const sent = await rig.sent();
-      const standIns = sent.filter((request) => bodyOf(request).keptFor.length > 0);
-      expect(standIns.map((request) => [request.to, ...bodyOf(request).keptFor])).to.deep.equal([
+      const standIns = sent.filter((request) => bodyOf(request).hintFor.length > 0);
+      expect(standIns.map((request) => [request.to, ...bodyOf(request).hintFor])).to.deep.equal([
         [SPARE, missing],
       ]);
       await rig.ack(standIns[0]!);
@@ -117,7 +117,7 @@ describe("a put while the ring changes", () => {
     await rig.ack(sentTo(late, STAYS));
     expect((await put).kind).to.equal("written");
     expect(minted).to.equal(1);
-    expect(rig.events).to.deep.include({ kind: "request_replanned" });
+    expect(rig.events).to.deep.include({ kind: "stale_ring_retried" });
   });
 
   it("leaves no marks of the plan that it gave up", async () => {
@@ -152,7 +152,7 @@ describe("a put while the ring changes", () => {
     const sent = await rig.sent();
     await rig.refuse(sentTo(sent, STAYS), transfer);
     const [standIn] = await rig.sent();
-    expect([standIn!.to, ...bodyOf(standIn!).keptFor]).to.deep.equal([SPARE, STAYS]);
+    expect([standIn!.to, ...bodyOf(standIn!).hintFor]).to.deep.equal([SPARE, STAYS]);
     await rig.ack(standIn!);
     expect((await put).kind).to.equal("written");
   });
@@ -193,7 +193,7 @@ describe("a put while the ring changes", () => {
     await rig.refuse(sentTo(await rig.sent(), STAYS), ended);
     const late = await rig.sent();
     expect(
-      rig.ownStored.map(({ keptFor }) => keptFor),
+      rig.ownStored.map(({ hintFor }) => hintFor),
       "it has left: a hint for an owner",
     ).to.deep.equal([[ringOwnerFirst(rig)]]);
     for (const request of late) await rig.ack(request);
@@ -230,9 +230,9 @@ describe("a put while the ring changes", () => {
       await rig.refuse(sentTo(sent, STAYS), ring);
     }
     const last = await rig.sent();
-    expect(rig.events.filter(({ kind }) => kind === "request_replanned")).to.have.length(2);
+    expect(rig.events.filter(({ kind }) => kind === "stale_ring_retried")).to.have.length(2);
     expect(last.map(epochOf)).to.deep.equal([flipped.epoch]);
-    expect(last.map((request) => bodyOf(request).keptFor)).to.deep.equal([[STAYS]]);
+    expect(last.map((request) => bodyOf(request).hintFor)).to.deep.equal([[STAYS]]);
     await rig.advance(2_000);
     expect(await put).to.include({ code: "quorum_unreachable", maybeApplied: true });
   });
@@ -309,7 +309,7 @@ describe("a get while the ring changes", () => {
     };
     const get = rig.get({ r: 1 });
     expect(await get).to.include({ kind: "read" });
-    expect(rig.events.filter(({ kind }) => kind === "request_replanned")).to.have.length(1);
+    expect(rig.events.filter(({ kind }) => kind === "stale_ring_retried")).to.have.length(1);
   });
 
   it("begins again where a replica refuses the record after it had shown the digest", async () => {

@@ -25,7 +25,7 @@ const NAMES = ["a", "b", "c", "d", "e", "f", "g", "h"];
 let actors = 0;
 
 function rowOf(name: string, value: string, more: Partial<CoordinatedWrite> = {}): StoredRow {
-  const limits = { siblingsMax: 9, recordBytesMax: 9_999_999 };
+  const limits = { maxSiblings: 9, maxRecordBytes: 9_999_999 };
   const actor = (++actors).toString(16).padStart(16, "0");
   const tools = { mint: new ActorMint(actor), limits, hash, due: { overMs: 0 }, wasReplaced: () => false };
   const write = writeOf(name, value, { requestId: value, ...more });
@@ -82,7 +82,7 @@ class PageRig extends CoordinatorRig {
   #found(node: NodeId, position: Uint8Array) {
     const row = this.disks.get(node)!.read(position);
     if (row === undefined) return { status: "not_found" } as const;
-    return { status: "found", record: row.record, digest: row.digest, keptFor: [] } as const;
+    return { status: "found", record: row.record, digest: row.digest, hintFor: [] } as const;
   }
 }
 
@@ -163,7 +163,7 @@ describe("a page of a scan", () => {
       const page = await rig.page({ shows: "records" });
       const got = rig.get();
       for (const sent of await rig.sent())
-        await rig.show(sent, { status: "found", record: undefined, digest: hash.md5(record), keptFor: [] });
+        await rig.show(sent, { status: "found", record: undefined, digest: hash.md5(record), hintFor: [] });
       const { siblings, context } = (await got) as Extract<ReadOutcome, { kind: "read" }>;
       expect(siblings.map(({ value }) => new TextDecoder().decode(value))).to.deep.equal(expected);
       const shown = expected.length === 0 ? [] : [{ ...CART, siblings, context }];

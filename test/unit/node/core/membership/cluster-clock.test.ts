@@ -80,7 +80,7 @@ describe("cluster clock", () => {
       clock.nowMs();
       pass(1_000);
     }
-    expect(events).to.deep.equal([{ kind: "clock_off", offsetMs: 3_000 }]);
+    expect(events).to.deep.equal([{ kind: "clock_skew_detected", offsetMs: 3_000 }]);
   });
 
   it("is sure only with the clocks of a majority from the last minutes", () => {

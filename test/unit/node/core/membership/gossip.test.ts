@@ -114,7 +114,7 @@ describe("gossip", () => {
       for (const { core, events } of [a, b]) {
         expect(core.membership.known()).to.have.lengthOf(1);
         expect(events).to.deep.include({ kind: "gossip_finished", outcome: "refused" });
-        const reasons = events.map((event) => (event.kind === "peer_message_refused" ? event.reason : ""));
+        const reasons = events.map((event) => (event.kind === "peer_message_rejected" ? event.reason : ""));
         expect(reasons.join("\n")).to.match(/^other (cluster|parameters)/m);
       }
     }
@@ -149,7 +149,7 @@ describe("gossip", () => {
       const { status } = await peer.call(node, endpoint as typeof GOSSIP_PUSH, message as never);
       expect(status, JSON.stringify(message).slice(0, 80)).to.equal("invalid");
     }
-    expect(node.eventsOf("peer_message_refused")).to.have.lengthOf(broken.length);
+    expect(node.eventsOf("peer_message_rejected")).to.have.lengthOf(broken.length);
     expect(node.core.membership.known()).to.have.members([node.id, peer.id]);
   });
 

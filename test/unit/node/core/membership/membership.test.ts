@@ -195,9 +195,9 @@ describe("health watch", () => {
     pass(200);
     watch.detector.heard(peer);
     expect(events).to.deep.equal([
-      { kind: "peer_up", peerId: peer, reason: "heard", before: "never_connected", lastedMs: 0 },
-      { kind: "peer_down", peerId: peer, reason: "silent", before: "heard", lastedMs: 800 },
-      { kind: "peer_up", peerId: peer, reason: "heard", before: "silent", lastedMs: 200 },
+      { kind: "peer_up", peerId: peer, reason: "heard", before: "never_connected", previousStateMs: 0 },
+      { kind: "peer_down", peerId: peer, reason: "silent", before: "heard", previousStateMs: 800 },
+      { kind: "peer_up", peerId: peer, reason: "heard", before: "silent", previousStateMs: 200 },
     ]);
     expect(recovered).to.deep.equal([peer]);
   });

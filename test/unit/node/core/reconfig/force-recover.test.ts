@@ -53,7 +53,7 @@ describe("recovery agreement", () => {
     const outcomes = [];
     for (const request of refusals) outcomes.push(await recover(cluster, 0, request));
     const codes = outcomes.map((outcome) => (outcome?.kind === "failed" ? outcome.code : outcome?.kind));
-    expect(codes).to.deep.equal(["majority_survives", "epoch_passed", "unknown_node"]);
+    expect(codes).to.deep.equal(["majority_survives", "stale_epoch", "unknown_node"]);
     expect(await recover(cluster, 5)).to.include({ kind: "failed", code: "no_ring" });
     cluster.crash(cluster.ids[1]!);
     expect(await recover(cluster, 0)).to.include({ kind: "failed", code: "members_unreachable" });

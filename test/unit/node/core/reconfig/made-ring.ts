@@ -40,7 +40,7 @@ export function ringOf(given: {
     members,
     owners: given.owners ?? claim({ partitions, replicas, members }),
     change: null,
-    acceptsFrom: 1,
+    minAcceptedEpoch: 1,
   };
 }
 

@@ -105,7 +105,7 @@ describe("change preview", () => {
     fc.assert(
       fc.property(scenes, ({ ring, request }) => {
         const plan = planned(ring, request);
-        const { transfers, copiesMovedMin, nodes } = previewChange(ring, plan);
+        const { transfers, minReplicasMoved, nodes } = previewChange(ring, plan);
         const held = preferenceLists(ring).map(({ owners }) => new Set(owners));
         for (const { partition, from, to } of transfers) {
           expect(held[partition]!.has(to)).to.equal(false);
@@ -114,7 +114,7 @@ describe("change preview", () => {
         }
         const after = preferenceLists(ringAfter(ring, plan)).map(({ owners }) => new Set(owners));
         held.forEach((owners, partition) => expect([...owners]).to.include.members([...after[partition]!]));
-        expect(transfers.length).to.be.at.least(copiesMovedMin);
+        expect(transfers.length).to.be.at.least(minReplicasMoved);
         const sum = (counts: readonly number[]): number => counts.reduce((a, b) => a + b, 0);
         expect(sum(nodes.map(({ owned }) => owned.after))).to.equal(ring.parameters.partitions);
         expect(sum(nodes.map(({ copies }) => copies.after))).to.equal(sum(after.map(({ size }) => size)));
@@ -133,9 +133,9 @@ describe("change preview", () => {
           const grow = previewOf(small, join(...all.slice(count)));
           const grown = ringAfter(small, planned(small, join(...all.slice(count))));
           const shrink = previewOf(grown, leave(...all.slice(count)));
-          for (const [step, { transfers, copiesMovedMin }] of Object.entries({ grow, shrink }))
+          for (const [step, { transfers, minReplicasMoved }] of Object.entries({ grow, shrink }))
             expect(
-              transfers.length / copiesMovedMin,
+              transfers.length / minReplicasMoved,
               `${step}, ${zones} zones, ${count} and ${more}`,
             ).to.be.at.most(1.1);
         }
@@ -148,22 +148,22 @@ describe("change preview", () => {
     const three = ringOf({ members: all.slice(0, 3) });
     const grow = planned(three, join(...all.slice(3)));
     const there = previewChange(three, grow);
-    expect(there.transfers).to.have.length(there.copiesMovedMin);
-    expect(there.copiesMovedMin).to.equal(306);
+    expect(there.transfers).to.have.length(there.minReplicasMoved);
+    expect(there.minReplicasMoved).to.equal(306);
     const five = ringAfter(three, grow);
     const back = previewOf(five, leave(...all.slice(3)));
     expect(back.transfers).to.have.length(306);
-    expect(back.copiesMovedMin).to.equal(306);
+    expect(back.minReplicasMoved).to.equal(306);
   });
 
   it("moves for a replace what the leaving node had, to the one in its place", () => {
     const members = membersOf(6);
     const ring = ringOf({ members });
-    const { transfers, nodes, copiesMovedMin } = previewOf(ring, replace([members[1]!], [member(90)]));
+    const { transfers, nodes, minReplicasMoved } = previewOf(ring, replace([members[1]!], [member(90)]));
     const gone = nodes.find(({ id }) => id === members[1]!.id)!;
     expect(gone.copies.after).to.equal(0);
     expect(transfers).to.have.length(gone.copies.before);
-    expect(copiesMovedMin).to.equal(gone.copies.before);
+    expect(minReplicasMoved).to.equal(gone.copies.before);
     for (const { from, to } of transfers) expect([from, to]).to.deep.equal([members[1]!.id, member(90).id]);
   });
 

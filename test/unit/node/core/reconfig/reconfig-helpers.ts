@@ -40,7 +40,7 @@ export class ReconfigHarness extends ClusterHarness {
   /** Nodes whose next ring showed that they had lost their ring store. */
   readonly losses: NodeId[] = [];
   /** Nodes that report that they have data while they are not members. */
-  readonly keepCopies = new Set<NodeId>();
+  readonly acceptStaleData = new Set<NodeId>();
   /** How long every node that is down has been down. */
   awayMs = 0;
   readonly #lostResponses = new Set<string>();
@@ -165,7 +165,7 @@ export class ReconfigHarness extends ClusterHarness {
       const node = this.node(id);
       if (!node.isUp) return undefined;
       const entry = Membership.prototype.entry.call(node.core.membership, id)!;
-      return entry.keepsCopies === undefined ? entry : { ...entry, keepsCopies: this.keepCopies.has(id) };
+      return entry.keepsCopies === undefined ? entry : { ...entry, keepsCopies: this.acceptStaleData.has(id) };
     };
   }
 

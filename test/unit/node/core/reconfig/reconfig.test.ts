@@ -59,7 +59,7 @@ describe("ring changes", () => {
       const join = change(cluster, { join: [3] });
       const first = await settled(cluster, cluster.ringChanges(0).submit(join));
       expect(await settled(cluster, cluster.ringChanges(2).submit(join))).to.deep.equal(first);
-      expect(codeOf(await settled(cluster, cluster.ringChanges(1).cancel("other")))).to.equal("other_change");
+      expect(codeOf(await settled(cluster, cluster.ringChanges(1).cancel("other")))).to.equal("change_id_mismatch");
       expect(codeOf(await settled(cluster, cluster.ringChanges(1).cancel("c1")))).to.equal("decided");
       expect(epochs(cluster), "who is no member by it is told too").to.deep.equal([3, 3, 3, 3]);
       expect([cluster.keeper(3).standing(), cluster.keeper(3).isMember()]).to.deep.equal(["left", false]);
@@ -67,7 +67,7 @@ describe("ring changes", () => {
         cluster.keeper(3).mayAcknowledge(),
         "nor does a write that it coordinates count its copy",
       ).to.equal(false);
-      expect(codeOf(await settled(cluster, cluster.ringChanges(0).submit(join)))).to.equal("epoch_passed");
+      expect(codeOf(await settled(cluster, cluster.ringChanges(0).submit(join)))).to.equal("stale_epoch");
       expect(codeOf(await settled(cluster, cluster.ringChanges(1).cancel("c1")))).to.equal("no_change");
       const again = change(cluster, { join: [3], changeId: "c2", epoch: 3 });
       expect(codeOf(await settled(cluster, cluster.ringChanges(0).submit(again)))).to.equal("decided");
@@ -86,15 +86,15 @@ describe("ring changes", () => {
         buckets,
       ]);
       expect(await configure(1, 1)).to.equal("decided");
-      expect(await configure(1, 1, [])).to.equal("epoch_passed");
-      expect(await configure(1, 3), "a node that is behind does not know").to.equal("epoch_passed");
+      expect(await configure(1, 1, [])).to.equal("stale_epoch");
+      expect(await configure(1, 3), "a node that is behind does not know").to.equal("stale_epoch");
       expect(await configure(3, 2, []), "a spare does not decide").to.equal("no_ring");
       expect(
         codeOf(
           await settled(cluster, cluster.ringChanges(0).submit(change(cluster, { join: [3], epoch: 2 }))),
         ),
       ).to.equal("decided");
-      expect(await configure(1, 3, [])).to.equal("change_under_way");
+      expect(await configure(1, 3, [])).to.equal("change_in_progress");
       expect(cluster.keeper(3).current()?.buckets, "who joins gets them too").to.deep.equal(buckets);
     });
 
@@ -102,14 +102,14 @@ describe("ring changes", () => {
       const cluster = await formedCluster(5, 3);
       const submit = async (asked: SubmittedChange): Promise<string> =>
         codeOf(await settled(cluster, cluster.ringChanges(0).submit(asked)));
-      expect(await submit(change(cluster, { join: [3], epoch: 2 }))).to.equal("epoch_passed");
+      expect(await submit(change(cluster, { join: [3], epoch: 2 }))).to.equal("stale_epoch");
       expect(await submit(change(cluster, { leave: [1] }))).to.equal("too_few_members");
       cluster.crash(cluster.ids[3]!);
       expect(await submit(change(cluster, { join: [3] }))).to.equal("not_joinable");
       await cluster.restartAll();
       expect(await submit(change(cluster, { join: [3] }))).to.equal("decided");
       expect(await submit(change(cluster, { join: [4], changeId: "c2", epoch: 2 }))).to.equal(
-        "change_under_way",
+        "change_in_progress",
       );
       expect(
         codeOf(await cluster.run(cluster.ringChanges(4).submit(change(cluster, { join: [4] })))),
@@ -137,23 +137,23 @@ describe("ring changes", () => {
       const { ids } = cluster;
       const submit = async (asked: SubmittedChange): Promise<string> =>
         codeOf(await settled(cluster, cluster.ringChanges(0).submit(asked)));
-      cluster.keepCopies.add(ids[4]!);
+      cluster.acceptStaleData.add(ids[4]!);
       const refused = await settled(cluster, cluster.ringChanges(0).submit(change(cluster, { join: [4] })));
       expect(codeOf(refused), "a spare on an old volume").to.equal("not_joinable");
       expect(refused, "which sets nothing aside by itself")
         .to.have.property("message")
         .that.contains("move data.db");
-      cluster.keepCopies.clear();
+      cluster.acceptStaleData.clear();
       // Node 3 is removed while it is down. Then it stays away for too long.
       const dead = ids[3]!;
-      cluster.keepCopies.add(dead);
+      cluster.acceptStaleData.add(dead);
       cluster.crash(dead);
       expect(await submit(change(cluster, { leave: [3] }))).to.equal("decided");
       for (const kind of ["flip", "end"] as const)
         await settled(cluster, cluster.ringChanges(0).propose({ kind, changeId: "c1" }));
       await cluster.keepUp();
       expect(departedOf(cluster.keeper(0).current())).to.deep.equal([dead]);
-      cluster.awayMs = defaultSettings.departedAwayMsMax;
+      cluster.awayMs = defaultSettings.departedNodeTimeoutMs;
       await cluster.keepUp();
       expect(departedOf(cluster.keeper(0).current())).to.deep.equal([]);
       const { epoch } = cluster.keeper(0).current()!;
@@ -162,7 +162,7 @@ describe("ring changes", () => {
       expect(await submit(again), "it serves the ring of before").to.equal("not_joinable");
       await cluster.meetAll();
       expect(await submit(again), "it has copies").to.equal("not_joinable");
-      cluster.keepCopies.delete(dead);
+      cluster.acceptStaleData.delete(dead);
       expect(await submit(again)).to.equal("decided");
     });
 
@@ -170,7 +170,7 @@ describe("ring changes", () => {
       const cluster = await formedCluster(4);
       const submit = async (asked: SubmittedChange): Promise<string> =>
         codeOf(await settled(cluster, cluster.ringChanges(0).submit(asked)));
-      cluster.keepCopies.add(cluster.ids[3]!);
+      cluster.acceptStaleData.add(cluster.ids[3]!);
       expect(await submit(change(cluster, { leave: [3] }))).to.equal("decided");
       for (const kind of ["flip", "end"] as const)
         await settled(cluster, cluster.ringChanges(0).propose({ kind, changeId: "c1" }));
@@ -241,7 +241,7 @@ describe("ring changes", () => {
         const outcome = codeOf(await settled(cluster, cluster.ringChanges(1).submit(other)));
         await cluster.meetAll();
         const decided = cluster.keeper(1).current()!;
-        expect(outcome, `step ${fatal}`).to.be.oneOf(["decided", "overtaken", "change_under_way"]);
+        expect(outcome, `step ${fatal}`).to.be.oneOf(["decided", "overtaken", "change_in_progress"]);
         expect(decided.epoch).to.equal(2);
         expect(new Set([0, 1, 2].map((n) => cluster.hashes()[n])).size).to.equal(1);
         expect(cluster.conflicts).to.deep.equal([]);

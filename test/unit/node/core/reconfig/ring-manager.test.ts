@@ -298,14 +298,14 @@ describe("RingKeeper", () => {
   describe("catches up with a replica that rejects a request as stale,", () => {
     async function oneEpochBehind() {
       const { cluster, ring } = await formed(2);
-      await serve(cluster, 1, { ...ring, epoch: 2, acceptsFrom: 2 });
+      await serve(cluster, 1, { ...ring, epoch: 2, minAcceptedEpoch: 2 });
       expect(cluster.keeper(0).current()).to.include({ epoch: 1 });
       return { cluster, node: cluster.nodes[0]! };
     }
 
     it("also if the request delivered a hint", async () => {
       const { cluster, node } = await oneEpochBehind();
-      await node.put("cart", "v", { keptFor: [cluster.ids[1]!] });
+      await node.put("cart", "v", { hintFor: [cluster.ids[1]!] });
       await cluster.advance(1_000);
       expect(node.core.ring.current()).to.include({ epoch: 2 });
     });

@@ -42,14 +42,14 @@ describe("change steps", () => {
 
   it("stop older requests at begin and flip, and at no other step", () => {
     expect(
-      [settled, transfer, flipped, ended, cancelled].map(({ acceptsFrom }) => acceptsFrom),
+      [settled, transfer, flipped, ended, cancelled].map(({ minAcceptedEpoch }) => minAcceptedEpoch),
     ).to.deep.equal([1, 2, 3, 3, 2]);
     const admitted = stepped(transfer, {
       kind: "admit",
       node: member(1).id,
       ringStore: storeOf(member(1).id, 1),
     });
-    expect(admitted).to.include({ epoch: 3, acceptsFrom: 2 });
+    expect(admitted).to.include({ epoch: 3, minAcceptedEpoch: 2 });
   });
 
   it("undo a cancelled change: members, owners and states are those of before", () => {
@@ -86,15 +86,15 @@ describe("change steps", () => {
   const cancel: Step = { kind: "cancel", changeId };
   const begin = beginningOf(settled, join(member(4)));
   const illegal: readonly (readonly [string, Ring, Step, string])[] = [
-    ["begin while a change is under way", transfer, begin, "change_under_way"],
-    ["begin after the flip", flipped, begin, "change_under_way"],
+    ["begin while a change is under way", transfer, begin, "change_in_progress"],
+    ["begin after the flip", flipped, begin, "change_in_progress"],
     ["flip of a settled ring", settled, flip, "no_change"],
     ["end of a settled ring", ended, end, "no_change"],
     ["cancel of a settled ring", cancelled, cancel, "no_change"],
-    ["a second flip", flipped, flip, "wrong_phase"],
-    ["end before the flip", transfer, end, "wrong_phase"],
-    ["cancel after the flip", flipped, cancel, "wrong_phase"],
-    ["flip of another change", transfer, { kind: "flip", changeId: "change-2" }, "other_change"],
+    ["a second flip", flipped, flip, "invalid_phase"],
+    ["end before the flip", transfer, end, "invalid_phase"],
+    ["cancel after the flip", flipped, cancel, "invalid_phase"],
+    ["flip of another change", transfer, { kind: "flip", changeId: "change-2" }, "change_id_mismatch"],
     [
       "admission of a stranger",
       settled,
@@ -119,7 +119,7 @@ describe("change steps", () => {
       "settings while members change",
       transfer,
       { kind: "configure", buckets: [{ name: "b" }] },
-      "change_under_way",
+      "change_in_progress",
     ],
     ["the settings that are there", settled, { kind: "configure", buckets: [] }, "nothing_to_configure"],
     [
@@ -173,7 +173,7 @@ describe("change steps", () => {
       { generation: 1 },
       { clusterId: "other" },
       { featureLevel: 2 },
-      { acceptsFrom: 1 },
+      { minAcceptedEpoch: 1 },
       { future: 7 },
       { buckets: [{ name: "b" }] },
       { owners: [...transfer.owners].reverse() },

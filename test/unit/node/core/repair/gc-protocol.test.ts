@@ -10,7 +10,7 @@ import {
   pauseOf,
   type SealAnswer,
   SEALED_AT_ONCE_MAX,
-  sealPauseMs,
+  tombstoneGcGraceMs,
   type SealReply,
   sealReplyShape,
   type SealRequest,
@@ -23,15 +23,15 @@ import { changed } from "../reconfig/changed-rings.ts";
 import { member, membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
 import { sealedRow } from "../version/arbitrary-sealed-row.ts";
 
-const SEAL_PAUSE_MS = defaultSettings.sealPauseMs;
+const TOMBSTONE_GC_GRACE_MS = defaultSettings.tombstoneGcGraceMs;
 
 const ring = ringOf({ members: membersOf(4), partitions: 8 });
 const question: PassQuestion = { ring, digest: "d1", records: 3 };
 const good: SealAnswer = {
   ring: "d1",
   isRecovering: false,
-  steadyMs: 10 * SEAL_PAUSE_MS,
-  pauseMs: SEAL_PAUSE_MS,
+  steadyMs: 10 * TOMBSTONE_GC_GRACE_MS,
+  pauseMs: TOMBSTONE_GC_GRACE_MS,
   covered: [true, true, true],
 };
 
@@ -44,7 +44,7 @@ function answersWith(node: NodeId, answer: Partial<SealAnswer> | undefined): Map
 }
 
 const all = answersWith(nodeId(0), {});
-const second = (asked: PassQuestion, answers: ReadonlyMap<NodeId, SealAnswer>, pausedMs = SEAL_PAUSE_MS) =>
+const second = (asked: PassQuestion, answers: ReadonlyMap<NodeId, SealAnswer>, pausedMs = TOMBSTONE_GC_GRACE_MS) =>
   secondPass(asked, answers, { firstDigest: "d1", pausedMs, sinceFirstMs: pausedMs + 100 });
 
 describe("seal round", () => {
@@ -63,7 +63,7 @@ describe("seal round", () => {
 
   const faults: readonly (readonly [string, Partial<SealAnswer> | undefined, NoRoundReason])[] = [
     ["does not answer", undefined, "silent"],
-    ["serves another ring", { ring: "d2" }, "other_ring"],
+    ["serves another ring", { ring: "d2" }, "ring_mismatch"],
     ["has lost data", { isRecovering: true }, "recovering"],
     ["answers about other records", { covered: [true, true] }, "malformed"],
   ];
@@ -93,8 +93,8 @@ describe("seal round", () => {
   });
 
   it("is none where the second pass comes too early, or a member stood still or was started since the first", () => {
-    expect(second(question, all, SEAL_PAUSE_MS - 1)).to.include({ kind: "no_round", reason: "unsteady" });
-    const answers = answersWith(nodeId(3), { steadyMs: SEAL_PAUSE_MS + 99 });
+    expect(second(question, all, TOMBSTONE_GC_GRACE_MS - 1)).to.include({ kind: "no_round", reason: "unsteady" });
+    const answers = answersWith(nodeId(3), { steadyMs: TOMBSTONE_GC_GRACE_MS + 99 });
     expect(second(question, answers)).to.deep.equal({
       kind: "no_round",
       node: nodeId(3),
@@ -103,12 +103,12 @@ describe("seal round", () => {
   });
 
   it("pauses as long as the member whose requests live longest wants", () => {
-    const answers = answersWith(nodeId(2), { pauseMs: 2 * SEAL_PAUSE_MS });
-    expect(pauseOf(answers.values())).to.equal(2 * SEAL_PAUSE_MS);
+    const answers = answersWith(nodeId(2), { pauseMs: 2 * TOMBSTONE_GC_GRACE_MS });
+    expect(pauseOf(answers.values())).to.equal(2 * TOMBSTONE_GC_GRACE_MS);
     expect(second(question, answers)).to.include({ kind: "no_round", reason: "unsteady" });
-    expect(second(question, answers, 2 * SEAL_PAUSE_MS)).to.include({ kind: "passed" });
-    expect(sealPauseMs({ requestTimeoutMsMax: 90_000, sealPauseMs: 120_000 })).to.equal(180_000);
-    expect(sealPauseMs(defaultSettings)).to.equal(SEAL_PAUSE_MS);
+    expect(second(question, answers, 2 * TOMBSTONE_GC_GRACE_MS)).to.include({ kind: "passed" });
+    expect(tombstoneGcGraceMs({ maxRequestTimeoutMs: 90_000, tombstoneGcGraceMs: 120_000 })).to.equal(180_000);
+    expect(tombstoneGcGraceMs(defaultSettings)).to.equal(TOMBSTONE_GC_GRACE_MS);
   });
 
   it("asks members alone: what others answer is not looked at", () => {

@@ -42,7 +42,7 @@ export async function startHandoff(ring: Ring, handoffBatchRows = 128) {
 
     /** Writes a key as a hint for `owners`. */
     keep: (name: string, text: string, ...owners: readonly NodeId[]) =>
-      node.put(name, text, { keptFor: owners }),
+      node.put(name, text, { hintFor: owners }),
 
     /** Writes a key to the node's own data, with a hint marker for `owners`. */
     async mark(name: string, text: string, ...owners: readonly NodeId[]): Promise<void> {

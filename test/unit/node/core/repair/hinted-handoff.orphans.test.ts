@@ -50,7 +50,7 @@ describe("HintedHandoff of orphans", () => {
       lane,
     } of sent) {
       expect(body).to.include({ handedOver: true });
-      expect(body).to.deep.include({ keptFor: [], position: keyNamed(others).position });
+      expect(body).to.deep.include({ hintFor: [], position: keyNamed(others).position });
       expect([lane, ...valuesOf(body.record)]).to.deep.equal(["bulk", "a"]);
     }
     for (const hint of sent) {
@@ -58,10 +58,10 @@ describe("HintedHandoff of orphans", () => {
       await handoff.respond(hint);
     }
     expect([handoff.pending(), handoff.node.disk.hints.rows.size]).to.deep.equal([{}, 0]);
-    expect(handoff.node.eventsOf("orphans_handed_over")).to.deep.equal([
-      { kind: "orphans_handed_over", peerId: GONE, delivered: 1 },
+    expect(handoff.node.eventsOf("orphaned_hints_delivered")).to.deep.equal([
+      { kind: "orphaned_hints_delivered", peerId: GONE, delivered: 1 },
     ]);
-    expect(handoff.node.eventsOf("orphans_sent")[0]).to.deep.include({ peerId: GONE, fates: ["delivered"] });
+    expect(handoff.node.eventsOf("orphaned_hints_sent")[0]).to.deep.include({ peerId: GONE, fates: ["delivered"] });
     expect(handoff.node.eventsOf("handoff_completed")).to.deep.equal([]);
   });
 
@@ -72,8 +72,8 @@ describe("HintedHandoff of orphans", () => {
     await handoff.respond(first!, { ok: false, code: "read_only", message: "the disk is full" });
     for (const hint of more) await handoff.respond(hint);
     expect(handoff.pending()).to.deep.equal({ [GONE]: 1 });
-    expect(handoff.node.eventsOf("orphans_waiting")).to.deep.equal([
-      { kind: "orphans_waiting", peerId: GONE, delivered: 0, waitsFor: [first!.to.id] },
+    expect(handoff.node.eventsOf("orphaned_hints_pending")).to.deep.equal([
+      { kind: "orphaned_hints_pending", peerId: GONE, delivered: 0, waitingFor: [first!.to.id] },
     ]);
     const again = await handoff.sent(INTERVAL_MS);
     expect(again).to.have.length(3);
@@ -90,7 +90,7 @@ describe("HintedHandoff of orphans", () => {
     for (const hint of sent) await handoff.respond(hint);
     expect(handoff.pending()).to.deep.equal({ [GONE]: 1 });
     expect(await handoff.sent(LONG_MS)).to.deep.equal([]);
-    expect(handoff.node.eventsOf("orphans_waiting").at(-1)).to.deep.include({ waitsFor: [away] });
+    expect(handoff.node.eventsOf("orphaned_hints_pending").at(-1)).to.deep.include({ waitingFor: [away] });
     await handoff.connect(away!);
     const again = await handoff.sent(LONG_MS);
     expect(again).to.have.length(3);
@@ -127,7 +127,7 @@ describe("HintedHandoff of orphans", () => {
     handoff.node.store.refuseWrites({ ok: false, code: "read_only", message: "the disk is full" });
     for (const hint of await handoff.sent(INTERVAL_MS)) await handoff.respond(hint);
     expect(handoff.pending()).to.deep.equal({ [GONE]: 1 });
-    expect(handoff.node.eventsOf("orphans_waiting")[0]).to.deep.include({ waitsFor: [SELF] });
+    expect(handoff.node.eventsOf("orphaned_hints_pending")[0]).to.deep.include({ waitingFor: [SELF] });
   });
 
   it("stay where they changed while they were delivered", async () => {

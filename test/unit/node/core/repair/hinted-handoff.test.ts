@@ -54,7 +54,7 @@ describe("HintedHandoff", () => {
     const [hint, ...more] = await handoff.sent();
     expect(more).to.deep.equal([]);
     expect([hint!.to.id, hint!.lane]).to.deep.equal([OWNER, "bulk"]);
-    expect(hint!.request.body).to.deep.include({ keptFor: [], position: keyNamed("cart").position });
+    expect(hint!.request.body).to.deep.include({ hintFor: [], position: keyNamed("cart").position });
     expect(valuesOf(hint!.request.body.record)).to.deep.equal(["a"]);
   });
 
@@ -130,8 +130,8 @@ describe("HintedHandoff", () => {
     await handoff.cluster.advance(1_000);
     expect(await handoff.sent()).to.deep.equal([]);
     expect(handoff.pending()).to.deep.equal({});
-    expect(handoff.node.eventsOf("marker_dropped")).to.deep.equal([
-      { kind: "marker_dropped", peerId: OWNER },
+    expect(handoff.node.eventsOf("hint_marker_dropped")).to.deep.equal([
+      { kind: "hint_marker_dropped", peerId: OWNER },
     ]);
     expect(handoff.node.eventsOf("handoff_interrupted")).to.deep.equal([]);
   });
@@ -251,7 +251,7 @@ describe("HintedHandoff", () => {
 
   it("strikes off a row of which nobody can say whom it is kept for", async () => {
     await handoff.keep("x", "v", OWNER);
-    handoff.node.disk.hints.putRow({ ...handoff.node.row("x", "hints")!, keptFor: [] });
+    handoff.node.disk.hints.putRow({ ...handoff.node.row("x", "hints")!, hintFor: [] });
     await handoff.cluster.advance(INTERVAL_MS);
     expect(handoff.node.disk.hints.rows.size).to.equal(0);
     expect(handoff.node.eventsOf("hint_lost").map(({ peerId }) => peerId)).to.deep.equal(["unknown"]);
@@ -291,7 +291,7 @@ describe("HintedHandoff", () => {
     const resumeWriter = handoff.node.stallWriter();
     await handoff.respond(first!);
     await handoff.cluster.advance(WRITE_TIMEOUT_MS);
-    expect(handoff.node.eventsOf("hints_sent")[0]).to.deep.include({ fates: ["not_forgotten"] });
+    expect(handoff.node.eventsOf("hints_sent")[0]).to.deep.include({ fates: ["delete_failed"] });
     resumeWriter();
     await handoff.cluster.advance(INTERVAL_MS - 500);
     expect(handoff.node.disk.hints.rows.size).to.equal(0);

@@ -108,7 +108,7 @@ describe("the scrub", () => {
     expect(rig.corrupt).to.deep.equal([position]);
     expect(rig.rebuilt).to.deep.equal([[5, 9]]);
     expect(rig.relisted).to.deep.equal(mislisted);
-    expect(rig.events).to.deep.equal([{ kind: "scrub_stepped", rows: 7, corrupt: 1, leavesRebuilt: 2 }]);
+    expect(rig.events).to.deep.equal([{ kind: "scrub_batch_finished", rows: 7, corrupt: 1, leavesRebuilt: 2 }]);
   });
 
   it("says that the disk refused, and tries the same rows again", async () => {

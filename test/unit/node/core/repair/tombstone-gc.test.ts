@@ -28,9 +28,9 @@ const ROUND_MS = 3 * INTERVAL_MS + 1.1 * PAUSE_MS;
 const TIMEOUT_MS = 32_000;
 const ring = ringOf({ members: membersOf(4), partitions: 8 });
 const settings = {
-  sealIntervalMs: INTERVAL_MS,
-  sealPauseMs: PAUSE_MS,
-  requestTimeoutMsMax: PAUSE_MS / 2,
+  tombstoneGcIntervalMs: INTERVAL_MS,
+  tombstoneGcGraceMs: PAUSE_MS,
+  maxRequestTimeoutMs: PAUSE_MS / 2,
   // Only the failure detector is needed, which notices pauses.
   gossipIntervalMs: 3_600_000,
   // Hints must stay where the tests put them.
@@ -69,7 +69,7 @@ describe("seals", () => {
 
   async function keepHint({ store }: TestNode): Promise<void> {
     await cluster.run(
-      store.store({ position: keyNamed("key-0").position, record: value, keptFor: [OWNER_A] }),
+      store.store({ position: keyNamed("key-0").position, record: value, hintFor: [OWNER_A] }),
     );
   }
 

@@ -264,7 +264,7 @@ class ChangeRun {
   }
 
   #isFencing(id: NodeId, ring: Ring): boolean {
-    return this.#copies.get(id)!.epoch >= ring.acceptsFrom;
+    return this.#copies.get(id)!.epoch >= ring.minAcceptedEpoch;
   }
 
   get #latest(): Ring {

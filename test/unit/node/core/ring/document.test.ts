@@ -39,7 +39,7 @@ describe("ring document", () => {
         '"ringStore":"0000000000000000"},' +
         '{"id":"00000000-0000-4000-8000-000000000001","zone":"zone-1","state":"active",' +
         '"ringStore":"0000000000010000"}],' +
-        '"owners":[0,1,0,1,0,1,0,1],"change":null,"acceptsFrom":1}',
+        '"owners":[0,1,0,1,0,1,0,1],"change":null,"minAcceptedEpoch":1}',
     );
     expect(ringDigest(small, md5Digester)).to.equal("eb19cf9ca10772db8ba41828ef6e9767");
   });
@@ -94,7 +94,7 @@ describe("ring document", () => {
       epoch: 1,
       featureLevel: 1,
       change: null,
-      acceptsFrom: 1,
+      minAcceptedEpoch: 1,
     });
     expect(ring.members).to.deep.equal(members);
     const reordered = { clusterId: "cart", members: [...members].reverse(), parameters };

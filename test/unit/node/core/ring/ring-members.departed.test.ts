@@ -35,7 +35,7 @@ describe("departed nodes", () => {
   });
 
   it("are released one at a time, in a settled ring, which from then on takes nothing planned before", () => {
-    expect(released).to.include({ epoch: left.epoch + 1, acceptsFrom: left.epoch + 1 });
+    expect(released).to.include({ epoch: left.epoch + 1, minAcceptedEpoch: left.epoch + 1 });
     expect([fence(left, settled), fence(released, left)]).to.deep.equal(["stale", "stale"]);
     const codeOf = (ring: Ring, n: number): string => {
       const outcome = takeStep(ring, { kind: "release", node: nodeId(n) });
@@ -46,9 +46,9 @@ describe("departed nodes", () => {
       "nothing_to_release",
       "ok",
     ]);
-    expect(codeOf(changed(left, join(member(4))).transfer, 3)).to.equal("change_under_way");
+    expect(codeOf(changed(left, join(member(4))).transfer, 3)).to.equal("change_in_progress");
     expect(stepBetween(left, released)).to.deep.equal({ kind: "release", node: nodeId(3) });
-    expect(stepBetween(left, { ...released, acceptsFrom: left.acceptsFrom })).to.equal(undefined);
+    expect(stepBetween(left, { ...released, minAcceptedEpoch: left.minAcceptedEpoch })).to.equal(undefined);
   });
 
   it("give their copies away; what a node has that is neither a member nor departed is given up", () => {
@@ -63,7 +63,7 @@ describe("departed nodes", () => {
   it("are part of the document, which names what is wrong with them", () => {
     expect(parseRing(ringBytes(left))).to.deep.equal(left);
     expect(new TextDecoder().decode(ringBytes(left))).to.match(
-      new RegExp(`"acceptsFrom":\\d+,"departed":\\["${nodeId(3)}"\\]}$`),
+      new RegExp(`"minAcceptedEpoch":\\d+,"departed":\\["${nodeId(3)}"\\]}$`),
     );
     const wrong: readonly unknown[] = [
       [],

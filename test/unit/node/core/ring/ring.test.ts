@@ -31,7 +31,7 @@ describe("a ring that changes", () => {
         `"members":[${listed(0, "active")},${listed(1, "active")},${listed(2, "joining")}],` +
         '"owners":[0,1,0,1,0,1,0,1],' +
         `"change":{"changeId":"change-1","type":"join","phase":"transfer","nextOwners":${nextOwners}},` +
-        '"acceptsFrom":2}',
+        '"minAcceptedEpoch":2}',
     );
   });
 
@@ -135,8 +135,8 @@ describe("a ring that changes", () => {
         "members[0].ringStore",
         { members: [{ ...first, ringStore: "x" }, ...others] },
       ],
-      ["it accepts from an epoch to come", "acceptsFrom", { acceptsFrom: 4 }],
-      ["it accepts from no epoch", "acceptsFrom", { acceptsFrom: undefined }],
+      ["it accepts from an epoch to come", "minAcceptedEpoch", { minAcceptedEpoch: 4 }],
+      ["it accepts from no epoch", "minAcceptedEpoch", { minAcceptedEpoch: undefined }],
       ["a member joins and there is no change", "members[2].state", { change: null }],
       ["its change has no name", "change.changeId", { change: { ...transfer.change, changeId: "" } }],
       ["its phase is unknown", "change.phase", { change: { ...transfer.change, phase: "moving" } }],

@@ -66,11 +66,11 @@ describe("peer requests", () => {
   });
 
   it("keep the handoff flag with any number of owners", () => {
-    const keptFor = new Array<NodeId>(16).fill(nodeId(10));
+    const hintFor = new Array<NodeId>(16).fill(nodeId(10));
     for (const body of [
-      { position, record, keptFor, handedOver: true },
-      { position, record, keptFor: [], handedOver: true },
-      { position, record, keptFor },
+      { position, record, hintFor, handedOver: true },
+      { position, record, hintFor: [], handedOver: true },
+      { position, record, hintFor },
     ] as const) {
       const request = { planned: FORMED, body };
       expect(requestOf(REPLICATE, encodeRequest(REPLICATE, header, request))).to.deep.equal(request);
@@ -78,7 +78,7 @@ describe("peer requests", () => {
   });
 
   it("reject a hint for an invalid node ID", () => {
-    const body = { position, record, keptFor: ["nobody" as NodeId] };
+    const body = { position, record, hintFor: ["nobody" as NodeId] };
     const message = encodeRequest(REPLICATE, header, { planned: FORMED, body });
     expect(() => requestOf(REPLICATE, message)).to.throw(MalformedBytes, "not a node ID");
   });
@@ -103,9 +103,9 @@ describe("replica responses", () => {
   it("round-trip every result of a read", () => {
     const digest = new Uint8Array(16).fill(7);
     for (const read of [
-      { status: "found", digest, record: new Uint8Array([1, 2, 3]), keptFor: [] },
-      { status: "found", digest, record: undefined, keptFor: [nodeId(1)] },
-      { status: "found", digest, record: undefined, keptFor: [nodeId(1)], recovering: true },
+      { status: "found", digest, record: new Uint8Array([1, 2, 3]), hintFor: [] },
+      { status: "found", digest, record: undefined, hintFor: [nodeId(1)] },
+      { status: "found", digest, record: undefined, hintFor: [nodeId(1)], recovering: true },
       { status: "not_found" },
       { status: "not_found", recovering: true },
       { status: "corrupt" },

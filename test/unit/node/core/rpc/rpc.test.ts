@@ -116,7 +116,7 @@ describe("rpc calls", () => {
     await node.receive(encodeResponse(varint, node.callNumber(1), 1).subarray(0, -1));
     expect(await rejected).to.include({ status: "invalid", reason: "unknown endpoint" });
     expect(await garbled).to.include({ status: "invalid" });
-    expect(node.events.map(({ kind }) => kind)).to.deep.equal(["peer_message_refused"]);
+    expect(node.events.map(({ kind }) => kind)).to.deep.equal(["peer_message_rejected"]);
   });
 
   it("are not sent into a full window, without time left, or through a closed gate", async () => {
@@ -240,6 +240,6 @@ describe("rpc handlers", () => {
     await node.receive(Uint8Array.of(1));
     expect(handled).to.equal(0);
     expect(node.sent.map(([kind]) => kind)).to.deep.equal([KIND.error, KIND.error, KIND.error]);
-    expect(node.events.map(({ kind }) => kind)).to.deep.equal(new Array(4).fill("peer_message_refused"));
+    expect(node.events.map(({ kind }) => kind)).to.deep.equal(new Array(4).fill("peer_message_rejected"));
   });
 });

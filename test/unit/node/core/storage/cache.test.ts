@@ -69,11 +69,11 @@ class ManualStore implements CacheableStore, MisplacedStore, SweepStore {
   }
 }
 
-const incoming = (key: string) => ({ position: positionOf(key), record: bytes("r"), keptFor: [] });
+const incoming = (key: string) => ({ position: positionOf(key), record: bytes("r"), hintFor: [] });
 
 function found(value: string, want: "record" | "digest" = "record"): ReplicaRead {
   const record = want === "record" ? bytes(value) : undefined;
-  return { status: "found", record, digest: positionOf(value), keptFor: [] };
+  return { status: "found", record, digest: positionOf(value), hintFor: [] };
 }
 
 /** What is worked out from the record is tested by itself (known-record.test.ts). */
@@ -203,7 +203,7 @@ describe("record cache", () => {
     const unkept: ReplicaRead[] = [
       { status: "not_found" },
       { status: "corrupt" },
-      { status: "found", record: bytes("v"), digest: positionOf("v"), keptFor: ["owner"] },
+      { status: "found", record: bytes("v"), digest: positionOf("v"), hintFor: ["owner"] },
     ];
     for (const answer of unkept) {
       const read = cache.read(query("k"));

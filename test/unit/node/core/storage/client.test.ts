@@ -183,14 +183,14 @@ describe("StoreClient", () => {
 
   it("refuses writes with the given reason until it is taken back, and goes on reading", async () => {
     rig.client.refuseWrites({ ok: false, code: "read_only", message: "the disk is full" });
-    const refused = await rig.client.store({ ...keyNamed("a"), record: new Uint8Array(1), keptFor: [] });
+    const refused = await rig.client.store({ ...keyNamed("a"), record: new Uint8Array(1), hintFor: [] });
     expect(refused).to.deep.equal({ ok: false, code: "read_only", message: "the disk is full" });
     const read = rig.read();
     rig.tick();
     rig.answer(0, 1);
     expect(await read).to.deep.equal({ status: "not_found" });
     rig.client.refuseWrites(undefined);
-    const stored = rig.client.store({ ...keyNamed("a"), record: new Uint8Array(1), keptFor: [] });
+    const stored = rig.client.store({ ...keyNamed("a"), record: new Uint8Array(1), hintFor: [] });
     rig.tick();
     rig.settle(0, 1);
     expect(await stored).to.deep.equal(kept);

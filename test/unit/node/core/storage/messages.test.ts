@@ -186,7 +186,7 @@ const coordinate: fc.Arbitrary<WriteCommand> = fc
     modifiedMs: fc.maxSafeNat(),
     originMs: fc.option(fc.maxSafeNat(), { nil: undefined }),
     requestId: anyText(10),
-    keptFor: owners,
+    hintFor: owners,
   })
   .map((write) => (write.tombstone ? { ...write, expiry: undefined } : write))
   .chain((write) =>
@@ -197,7 +197,7 @@ const coordinate: fc.Arbitrary<WriteCommand> = fc
   )
   .map((write) => ({ kind: "coordinate", write }));
 const store: fc.Arbitrary<WriteCommand> = fc
-  .record({ position, record: bytes, keptFor: owners })
+  .record({ position, record: bytes, hintFor: owners })
   .chain((copy) => sometimes(fc.constant({ rewrite: true })).map((more) => ({ ...copy, ...more })))
   .map((incoming) => ({ kind: "store", incoming }));
 
@@ -249,7 +249,7 @@ describe("writes", () => {
   });
 
   it("are refused if they are cut short", () => {
-    const incoming = { ...keyNamed("cart"), record: new Uint8Array(9), keptFor: [] };
+    const incoming = { ...keyNamed("cart"), record: new Uint8Array(9), hintFor: [] };
     const message = encode(writesShape, { firstCall: 0, commands: [{ kind: "store", incoming }] });
     expect(() => decode(writesShape, message.subarray(0, -1))).to.throw(MalformedBytes);
   });

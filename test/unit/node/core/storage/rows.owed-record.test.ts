@@ -10,7 +10,7 @@ import { keyNamed, OWNER_A } from "./sample-writes.ts";
 const { bucket, key, position } = keyNamed("cart");
 const nobody = new Uint8Array(0);
 
-function rowOf(actor: string, keptFor: readonly string[]): StoredRow {
+function rowOf(actor: string, hintFor: readonly string[]): StoredRow {
   const value = {
     tombstone: false,
     value: new Uint8Array([1]),
@@ -20,7 +20,7 @@ function rowOf(actor: string, keptFor: readonly string[]): StoredRow {
   };
   const dot = { actor: parseActorId(`${actor.padStart(16, "0")}#1`), n: 1 };
   const record = encodeRecord(put(emptyRecord({ bucket, key }), { seen: emptyCoverage, dot, value }));
-  return { position, record, digest: hash.md5(record), mine: nobody, keptFor };
+  return { position, record, digest: hash.md5(record), mine: nobody, hintFor };
 }
 
 function rotten(row: StoredRow): StoredRow {

@@ -30,7 +30,7 @@ export function writeOf(name: string, text: string, more: Partial<CoordinatedWri
     contentType: "text/plain",
     modifiedMs: 1_700_000_000_000,
     requestId: `request-${requests}`,
-    keptFor: [],
+    hintFor: [],
     ...more,
   };
 }

@@ -12,7 +12,7 @@ import { type ActorId, emptyCoverage } from "../../../../../node/core/version/ve
 import { membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
 import { mulberry } from "../ring/seeded.ts";
 
-const SEAL_PAUSE_MS = defaultSettings.sealPauseMs;
+const TOMBSTONE_GC_GRACE_MS = defaultSettings.tombstoneGcGraceMs;
 
 /**
  * Runs one key on owners and stand-ins twice: with seal rounds and without. Both runs see the same writes and
@@ -186,7 +186,7 @@ class SealRun {
       ring: "d",
       isRecovering: false,
       steadyMs: Infinity,
-      pauseMs: SEAL_PAUSE_MS,
+      pauseMs: TOMBSTONE_GC_GRACE_MS,
       covered: [covered],
     });
     if (round.answers.size === NODES) this.#judge(round);
@@ -200,7 +200,7 @@ class SealRun {
 
   #judge(round: Round): void {
     const question = { ring, digest: "d", records: 1 };
-    const pausedMs = (this.#tick - round.passedAt) * (SEAL_PAUSE_MS / (this.#lifeTicks + 1));
+    const pausedMs = (this.#tick - round.passedAt) * (TOMBSTONE_GC_GRACE_MS / (this.#lifeTicks + 1));
     const pass =
       round.pass === 1
         ? firstPass(question, round.answers)

@@ -154,7 +154,7 @@ describe("coverage", () => {
     ];
     for (const vector of vectors)
       expect(() => readCoverage(written(vector, []))).to.throw(MalformedBytes, "ascending");
-    const looseDots: Dot[][] = [
+    const dotCloud: Dot[][] = [
       [
         { actor: nine, n: 5 },
         { actor: ten, n: 5 },
@@ -168,7 +168,7 @@ describe("coverage", () => {
         { actor: nine, n: 4 },
       ],
     ];
-    for (const loose of looseDots)
+    for (const loose of dotCloud)
       expect(() => readCoverage(written([], loose))).to.throw(MalformedBytes, "ascending");
     for (const n of [1, 2, 3]) {
       const coverage = () => readCoverage(written([{ actor: nine, n: 2 }], [{ actor: nine, n }]));

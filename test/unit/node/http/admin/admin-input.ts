@@ -5,7 +5,7 @@ import { errorCode, exchange, RawConnection, type RawTarget, request } from "../
  * Bad input to an admin port, row by row, like bad-input-catalogue.ts. It runs against a server in this
  * process and against a real node. No row changes the cluster.
  */
-const FORM = "/admin/v1/ring/form";
+const FORM = "/admin/v1/ring/bootstrap";
 const WITH_BODY = [
   FORM,
   "/admin/v1/ring/plan",
@@ -43,7 +43,7 @@ export function describeBadAdminInput(target: () => RawTarget, token: () => stri
       await refuses(request("POST", path, [length]), 401, "unauthorized");
       await refuses(request("PUT", path, headers(length)), 405, "method_not_allowed");
     }
-    for (const path of ["/admin/v1/anti-entropy", "/admin/v1/copies/keep"])
+    for (const path of ["/admin/v1/anti-entropy", "/admin/v1/stale-data/accept"])
       await refuses(request("POST", path, headers(length)), 400, "invalid_request");
     await refuses(request("POST", "/nothing", headers(length)), 404, "not_found");
     await refuses(request("GET", "/livez", [length]), 400, "invalid_request");
@@ -90,7 +90,7 @@ export function describeBadAdminInput(target: () => RawTarget, token: () => stri
 
   it("heads are as strict as on the client port", async () => {
     const many = Array.from({ length: 1_100 }, (_, i) => `X-Other-${i}: ${i}`);
-    await refuses(request("POST", FORM, [...many, ...headers()], "{}"), 431, "head_too_large");
+    await refuses(request("POST", FORM, [...many, ...headers()], "{}"), 431, "headers_too_large");
     await refuses(request("GET", "/readyz", ["Host: localhost"]), 400, "invalid_request");
     await refuses(
       request("POST", FORM, headers(`Authorization: Bearer ${token()}`), "{}"),

@@ -67,7 +67,7 @@ describe("one node's view of the whole cluster", () => {
     const view = viewOf([member(0), member(1), member(2, away)], {});
     const found = await view.ownFindings();
     expect(found.map(({ code, nodes }) => ({ code, nodes }))).to.deep.equal([
-      { code: "node_away", nodes: ["node-2"] },
+      { code: "node_down", nodes: ["node-2"] },
     ]);
     expect(asked).to.deep.equal([]);
   });
@@ -85,18 +85,18 @@ describe("one node's view of the whole cluster", () => {
     const seen = await Promise.all(Array.from({ length: 100 }, () => view.read({ owners: false })));
     expect(asked).to.deep.equal([nodeId(1)]);
     expect(seen[0]!.nodes.map(({ answered }) => answered)).to.deep.equal([true, true, false]);
-    expect(seen[0]!.verdict.findings[0]).to.include({ code: "node_away" });
+    expect(seen[0]!.verdict.findings[0]).to.include({ code: "node_down" });
     nowMs += 1_000;
     await view.read({ owners: false });
     expect(asked).to.have.length(2);
   });
 
   it("adds up the writes that wait for a node, and leaves out strangers that are gone", async () => {
-    const keeping = { ...report, report: { ...report.report, keptFor: { [nodeId(2)]: 5 } } };
+    const keeping = { ...report, report: { ...report.report, hintFor: { [nodeId(2)]: 5 } } };
     const members = [member(0), member(1), member(2), member(3, { state: "none", reachable: false })];
     const view = viewOf(members, { [nodeId(1)]: keeping, [nodeId(2)]: report });
     const { nodes } = await view.read({ owners: false });
-    expect(nodes.map(({ writesWaiting }) => writesWaiting)).to.deep.equal([0, 0, 5]);
+    expect(nodes.map(({ pendingHints }) => pendingHints)).to.deep.equal([0, 0, 5]);
   });
 
   it("has the owners of each partition only for who asks for them", async () => {
@@ -135,14 +135,14 @@ const HOUR_MS = 3_600_000;
 describe("what the past of a node shows", () => {
   it("is an overload only if it lasts", () => {
     const requests = [100, 100, 100, 100, 100, 100];
-    expect(trends({ requests, refused: [0, 0, 15, 15, 15, 15] }).refusedShare).to.equal(0.1);
-    expect(trends({ requests, refused: [0, 0, 0, 0, 90, 90] }).refusedShare).to.equal(0);
+    expect(trends({ requests, refused: [0, 0, 15, 15, 15, 15] }).shedRatio).to.equal(0.1);
+    expect(trends({ requests, refused: [0, 0, 0, 0, 90, 90] }).shedRatio).to.equal(0);
   });
 
   it("is a disk that fills only if it did so throughout an hour", () => {
     const atMs = [0, HOUR_MS / 2, HOUR_MS];
-    expect(trends({ atMs, freeBytes: [120, 110, 100] }).fullInMs).to.equal(5 * HOUR_MS);
-    expect(trends({ atMs, freeBytes: [900, 100, 100] }).fullInMs).to.equal(null);
-    expect(trends({ atMs: [0, 1, 2], freeBytes: [120, 110, 100] }).fullInMs).to.equal(null);
+    expect(trends({ atMs, freeBytes: [120, 110, 100] }).timeToFullMs).to.equal(5 * HOUR_MS);
+    expect(trends({ atMs, freeBytes: [900, 100, 100] }).timeToFullMs).to.equal(null);
+    expect(trends({ atMs: [0, 1, 2], freeBytes: [120, 110, 100] }).timeToFullMs).to.equal(null);
   });
 });

@@ -78,14 +78,14 @@ describe("a plan on the admin port", () => {
     expect([joined.owned.before, joined.copies.before]).to.deep.equal([0, 0]);
     const received = plan.transfers.filter(({ to }) => to === nodeId(3)).length;
     expect(received).to.equal(joined.copies.after);
-    expect(joined.bytesGained).to.equal(received * 10 * 100);
+    expect(joined.incomingBytes).to.equal(received * 10 * 100);
     expect(plan.bytesMoved).to.equal(plan.transfers.length * 10 * 100);
     expect(plan.transfers.every(({ from }) => from !== null)).to.equal(true);
   });
 
   it("has no bytes where the disk gives no answer, and moves nothing of an empty store", async () => {
     const blind = await planned(adminOf(settled, { disk: false }));
-    expect([blind.bytesMoved, blind.nodes[0]!.bytesGained]).to.deep.equal([null, null]);
+    expect([blind.bytesMoved, blind.nodes[0]!.incomingBytes]).to.deep.equal([null, null]);
     expect((await planned(adminOf(settled, { keys: 0 }))).bytesMoved).to.equal(0);
   });
 
@@ -116,13 +116,13 @@ describe("the progress of a change on the admin port", () => {
     expect(progress).to.include({ phase: "transfer", type: "join", node: nodeId(3), epoch: transfer.epoch });
     expect(progress.joining).to.deep.equal([nodeId(3), nodeId(4)]);
     expect(progress.total - progress.moved).to.equal(1);
-    expect(progress.waitsFor).to.include("partition 2").and.include("1 of 2");
-    expect(adminOf(transfer).progress()!.waitsFor).to.equal("");
+    expect(progress.waitingFor).to.include("partition 2").and.include("1 of 2");
+    expect(adminOf(transfer).progress()!.waitingFor).to.equal("");
     const ending = adminOf(flipped, {
       blockers: [{ partition: 0, node: undefined, has: 1, needs: 2 }],
     }).progress()!;
     expect([ending.phase, ending.moved]).to.deep.equal(["flipped", ending.total]);
-    expect(ending.waitsFor).to.include("take over");
+    expect(ending.waitingFor).to.include("take over");
   });
 });
 
@@ -139,9 +139,9 @@ const PLAN: RingPlan = {
   leaving: [],
   nodes: [],
   transfers: [{ partition: 0, from: null, to: A }],
-  copiesMovedMin: 1,
+  minReplicasMoved: 1,
   ownersMoved: 1,
-  ownersMovedMin: 1,
+  minOwnersMoved: 1,
   bytesMoved: 12,
 };
 
@@ -156,7 +156,7 @@ const RING = {
   members: [],
   owners: [],
   change: null,
-  acceptsFrom: 7,
+  minAcceptedEpoch: 7,
   departed: [],
   buckets: [],
 };
@@ -273,7 +273,7 @@ describe("ring changes on the admin port", () => {
       moved: 3,
       total: 9,
       nodes: [{ id: A, moved: 3, total: 9 }],
-      waitsFor: "6 copies",
+      waitingFor: "6 copies",
     };
     const look = await exchange(target, request("GET", "/admin/v1/ring/changes/current"));
     expect(json(look)).to.deep.equal(changes.current);
@@ -287,14 +287,14 @@ describe("ring changes on the admin port", () => {
       changes.change = { kind: "failed", code, message: "said" };
       return post("changes", body);
     };
-    for (const code of ["nothing_to_change", "wrong_type", "unequal_replacement", "named_twice"] as const) {
+    for (const code of ["nothing_to_change", "invalid_change_type", "replacement_count_mismatch", "duplicate_node"] as const) {
       const answer = await refusedAs(code);
       expect([answer.status, errorCode(answer)]).to.deep.equal([400, code]);
     }
     for (const code of [
-      "epoch_passed",
+      "stale_epoch",
       "overtaken",
-      "change_under_way",
+      "change_in_progress",
       "too_few_members",
       "not_joinable",
     ] as const) {
@@ -329,9 +329,9 @@ describe("ring changes on the admin port", () => {
     expect([set.status, json(set)]).to.deep.equal([200, { generation: 0, epoch: 5, hash: "ef" }]);
     expect((await put({ epoch: 7, buckets: [] })).status).to.equal(200);
     expect(changes.asked).to.deep.equal([list, { epoch: 7, buckets: [] }]);
-    changes.change = refuse("change_under_way", "said");
+    changes.change = refuse("change_in_progress", "said");
     const refused = await put(list);
-    expect([refused.status, errorCode(refused)]).to.deep.equal([409, "change_under_way"]);
+    expect([refused.status, errorCode(refused)]).to.deep.equal([409, "change_in_progress"]);
     expect(json(refused)).to.have.property("ring").that.deep.equals(RING);
     changes.change = { kind: "undecided", message: "no majority", mayFollow: true };
     expect((await put(list)).status).to.equal(503);

@@ -53,7 +53,7 @@ describe("users on the admin port", () => {
     expect([stored.status, stored.headers.get("etag")]).to.deep.equal([200, '"1"']);
     expect(JSON.parse(stored.body.toString())).to.include({ version: 1 });
     const late = await put({ ...rules, anonymous: "none", users: {} }, 'If-Match: "0"');
-    expect([late.status, errorCode(late)]).to.deep.equal([412, "version_passed"]);
+    expect([late.status, errorCode(late)]).to.deep.equal([412, "version_conflict"]);
     const read = await exchange(target, request("GET", path, [token]));
     expect(JSON.parse(read.body.toString())).to.deep.equal(rules);
   });

@@ -14,10 +14,10 @@ const REPLICA: AdminReplica = {
   position: "00".repeat(16),
   partition: 0,
   versionVector: { "00000000000000aa#1": 1 },
-  looseDots: {},
+  dotCloud: {},
   dots: [],
   tombstone: false,
-  keptFor: [],
+  hintFor: [],
 };
 
 const EMPTY_HISTORY = {
@@ -32,7 +32,7 @@ const EMPTY_HISTORY = {
   waiting: [],
   freeBytes: [],
   clockOffsetSeconds: [],
-  certificateDays: [],
+  certificateDaysRemaining: [],
 };
 
 type Answer<Method extends keyof NodeAdmin | keyof NodeStatus> = Awaited<
@@ -52,7 +52,7 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
   repairOutcome: Answer<"repair"> = { exchanges: [], recordsMoved: 0, bytesMoved: 0 };
   readonly adopted: NodeId[] = [];
   adoptionOutcome: Answer<"adoptIdentity"> | undefined;
-  formOutcome: Answer<"formRing"> = { clusterId: "c", epoch: 1, hash: "ab" };
+  formOutcome: Answer<"bootstrapRing"> = { clusterId: "c", epoch: 1, hash: "ab" };
 
   ready(): Answer<"ready"> {
     return this.isReady ? { ready: true, reason: "serving" } : { ready: false, reason: "draining" };
@@ -80,8 +80,8 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
       antiEntropy: { lastExchange: {} },
       secret: { signs: 1, accepts: [1] },
       storage: { keys: 12, bytes: 81_920, volumeFreeBytes: 1_073_741_824 },
-      misplaced: { keys: 0, waitsFor: [] },
-      recovery: { recovering: false, partitionsLeft: 0, waitsFor: [], peersAhead: [] },
+      misplaced: { keys: 0, waitingFor: [] },
+      recovery: { recovering: false, partitionsRemaining: 0, waitingFor: [], peersAhead: [] },
       uptimeSeconds: 1,
     };
   }
@@ -107,7 +107,7 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
       members: [],
       owners: [],
       change: null,
-      acceptsFrom: 1,
+      minAcceptedEpoch: 1,
       departed: [],
       buckets: [],
     };
@@ -138,7 +138,7 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
     return this.repairOutcome;
   }
 
-  async keepCopies(): Promise<Answer<"keepCopies">> {
+  async acceptStaleData(): Promise<Answer<"acceptStaleData">> {
     return { kept: true };
   }
 
@@ -147,7 +147,7 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
     return this.adoptionOutcome ?? { id };
   }
 
-  async formRing(formation: RingFormation): Promise<Answer<"formRing">> {
+  async bootstrapRing(formation: RingFormation): Promise<Answer<"bootstrapRing">> {
     this.formations.push(formation);
     return Promise.resolve(this.formOutcome);
   }

@@ -33,7 +33,7 @@ describe("admin port", () => {
     ringChanges: { progress: () => undefined } as unknown as RingAdmin,
     // cluster.test.ts tests its answers.
     cluster: {
-      read: ({ owners }) => Promise.resolve({ askedNode: "node-1", owners } as unknown as AdminCluster),
+      read: ({ owners }) => Promise.resolve({ reportedBy: "node-1", owners } as unknown as AdminCluster),
       ask: (node, question) => Promise.resolve({ node, question }),
       compareAll: () => Promise.resolve(["node-1"]),
     },
@@ -42,9 +42,9 @@ describe("admin port", () => {
     kv: {
       service,
       admission: new Admission(256, new ByteBudget(1_000_000)),
-      valueBytesMax: 1024,
+      maxValueBytes: 1024,
       requestTimeoutMs: 2_000,
-      requestTimeoutMsMax: 60_000,
+      maxRequestTimeoutMs: 60_000,
       nowMs: () => Date.now(),
     },
     metrics: () =>
@@ -75,7 +75,7 @@ describe("admin port", () => {
     const text = typeof body === "string" ? body : JSON.stringify(body);
     return exchange(
       target,
-      request("POST", "/admin/v1/ring/form", ["Content-Type: application/json", ...headers], text),
+      request("POST", "/admin/v1/ring/bootstrap", ["Content-Type: application/json", ...headers], text),
     );
   }
 
@@ -100,7 +100,7 @@ describe("admin port", () => {
     expect(errorCode(await get("/v1/kv/carts/alice"))).to.equal("unauthorized");
     const shown = await exchange(target, request("GET", "/v1/kv/carts/a%2Fb", [signedIn]));
     expect(json(shown)).to.deep.include({ dynamokv: "siblings", siblings: [] });
-    const keep = request("POST", "/admin/v1/copies/keep", [signedIn]);
+    const keep = request("POST", "/admin/v1/stale-data/accept", [signedIn]);
     expect(errorCode(await exchange(target, keep))).to.equal("unauthorized");
   });
 
@@ -114,7 +114,7 @@ describe("admin port", () => {
   });
 
   it("answers a probe while strangers hold as many connections as the port takes", async () => {
-    const strangers = Array.from({ length: adminHttpLimits.connectionsMax }, () => new RawConnection(target));
+    const strangers = Array.from({ length: adminHttpLimits.maxConnections }, () => new RawConnection(target));
     for (const stranger of strangers) {
       stranger.write(request("GET", "/livez"));
       expect((await stranger.answer()).status).to.equal(200);
@@ -141,7 +141,7 @@ describe("admin port", () => {
   });
 
   it("tells of the whole cluster, and passes questions on to other nodes", async () => {
-    expect(json(await get("/admin/v1/cluster"))).to.deep.equal({ askedNode: "node-1", owners: false });
+    expect(json(await get("/admin/v1/cluster"))).to.deep.equal({ reportedBy: "node-1", owners: false });
     expect(json(await get("/admin/v1/cluster?owners=true"))).to.deep.include({ owners: true });
     expect(errorCode(await get("/admin/v1/cluster?owner=true"))).to.equal("invalid_query");
     expect(json(await get("/admin/v1/status?node=node-2"))).to.deep.equal({
@@ -319,7 +319,7 @@ describe("admin port", () => {
     }
     const typed = await exchange(
       target,
-      request("POST", "/admin/v1/ring/form", [bearer(SECRET)], JSON.stringify(good)),
+      request("POST", "/admin/v1/ring/bootstrap", [bearer(SECRET)], JSON.stringify(good)),
     );
     expect(typed.status, "without its Content-Type").to.equal(400);
     expect((await form({ ...good, clusterId: "x".repeat(100_000) })).status).to.equal(413);
@@ -351,14 +351,14 @@ describe("admin port", () => {
     expect(admin.adopted).to.deep.equal([]);
     expect(json(await adopt({ id: OTHER }, bearer(SECRET)))).to.deep.equal({ id: OTHER });
     expect(admin.adopted).to.deep.equal([OTHER]);
-    admin.adoptionOutcome = refuse("identity_refused", "not empty");
+    admin.adoptionOutcome = refuse("identity_rejected", "not empty");
     const refused = await adopt({ id: OTHER }, bearer(SECRET));
-    expect([refused.status, errorCode(refused)]).to.deep.equal([409, "identity_refused"]);
+    expect([refused.status, errorCode(refused)]).to.deep.equal([409, "identity_rejected"]);
   });
 
   it("accepts stale data only on a request with the secret", async () => {
     const keep = (...headers: string[]): Promise<RawAnswer> =>
-      exchange(target, request("POST", "/admin/v1/copies/keep", headers));
+      exchange(target, request("POST", "/admin/v1/stale-data/accept", headers));
     expect((await keep()).status, "without a token").to.equal(401);
     expect(json(await keep(bearer(SECRET)))).to.deep.equal({ kept: true });
   });
@@ -368,7 +368,7 @@ describe("admin port", () => {
     expect(errorCode(await get("/admin/v1/%zz"))).to.equal("not_found");
     expect(errorCode(await get("/console/constructor")), "a name of every object").to.equal("not_found");
     expect(errorCode(await get("/console/node/console/nothing.js"))).to.equal("not_found");
-    const form405 = await get("/admin/v1/ring/form");
+    const form405 = await get("/admin/v1/ring/bootstrap");
     expect([form405.status, form405.headers.get("allow")]).to.deep.equal([405, "POST"]);
     const remove = (...headers: string[]): Promise<RawAnswer> =>
       exchange(target, request("DELETE", "/admin/v1/replica/b/k", headers));

@@ -23,7 +23,7 @@ describe("an exchange", () => {
     const [report] = await compareNow(cluster, a);
     expect(report).to.include({ outcome: "equal", partitionsCompared: 256, partitionsDiffering: 0 });
     expect(report!.partitionsCovered.length).to.equal(256);
-    expect(b.eventsOf("antientropy_served").length).to.equal(1);
+    expect(b.eventsOf("anti_entropy_request_served").length).to.equal(1);
     expect(bytes(report!)).to.be.lessThan(5_000);
   });
 
@@ -127,7 +127,7 @@ describe("an exchange", () => {
     if (result.status !== "compared") throw new Error(result.status);
     expect(result.exchanges[0]).to.include({ outcome: "repaired", recordsPushed: 1 });
     const asked = b.events.filter(
-      (event) => event.kind === "antientropy_served" && event.question === "leaves",
+      (event) => event.kind === "anti_entropy_request_served" && event.question === "leaves",
     );
     expect(asked.length, "two looks at the partition of the missed write").to.equal(2);
     expect(await roots(cluster, b)).to.deep.equal(await roots(cluster, a));
@@ -141,7 +141,7 @@ describe("an exchange", () => {
     const [report] = await compareNow(cluster, a);
     expect(report).to.include({ outcome: "repaired", recordsPulled: 600, recordsPushed: 300 });
     expect(await roots(cluster, a)).to.deep.equal(await roots(cluster, b));
-    const answers = b.events.flatMap((event) => (event.kind === "antientropy_served" ? [event] : []));
+    const answers = b.events.flatMap((event) => (event.kind === "anti_entropy_request_served" ? [event] : []));
     expect(Math.max(...answers.map((answer) => answer.bytes))).to.be.within(1_000_000, 1_060_000);
   });
 

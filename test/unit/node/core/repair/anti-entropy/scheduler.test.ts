@@ -16,7 +16,7 @@ import {
   startReplicas,
 } from "./exchange-helpers.ts";
 
-const exchanges = (node: TestNode) => node.eventsOf("antientropy_exchanged");
+const exchanges = (node: TestNode) => node.eventsOf("anti_entropy_exchange_finished");
 
 describe("anti-entropy in the background", () => {
   it("compares within two seconds of the start, then once an interval for each pair", async () => {
@@ -54,7 +54,7 @@ describe("anti-entropy in the background", () => {
     await cluster.advance(120_000);
     const failures = exchanges(a).filter(({ outcome }) => outcome === "failed").length;
     expect(failures).to.be.within(3, 5);
-    expect(a.core.antiEntropy.lastExchanges()[0]).to.include({ outcome: "failed", equalAgoMs: undefined });
+    expect(a.core.antiEntropy.lastExchanges()[0]).to.include({ outcome: "failed", lastSyncAgeMs: undefined });
     restore();
     await cluster.advance(60_000);
     expect(a.core.antiEntropy.lastExchanges()[0]).to.include({ outcome: "equal", recordsMoved: 0 });
@@ -217,7 +217,7 @@ describe("anti-entropy in the background", () => {
     await cluster.advance(2 * SCRUB_INTERVAL_MS);
     expect(a.record("x")).not.to.equal(undefined);
     expect(await roots(cluster, a)).to.deep.equal(await roots(cluster, b));
-    const rebuilt = a.events.flatMap((event) => (event.kind === "scrub_stepped" ? event.leavesRebuilt : []));
+    const rebuilt = a.events.flatMap((event) => (event.kind === "scrub_batch_finished" ? event.leavesRebuilt : []));
     expect(rebuilt.reduce((sum, count) => sum + count, 0)).to.equal(1);
   });
 });

@@ -136,7 +136,7 @@ describe("a node that is asked in an exchange", () => {
   it("answers nobody with another ring", async () => {
     const rig = new ServerRig();
     const other = { epoch: 2, digest: "other" };
-    expect(await rig.ask(nodeId(1), { ...roots(2), ring: other })).to.equal("other_ring");
+    expect(await rig.ask(nodeId(1), { ...roots(2), ring: other })).to.equal("ring_mismatch");
   });
 
   it("begins no exchange while it repairs its own copies, but goes on with those under way", async () => {

@@ -33,7 +33,7 @@ describe("misplaced copies", () => {
     await cluster.advance(60_000);
     for (const owner of cluster.nodes.slice(0, 3)) expect(missing(owner)).to.deep.equal([]);
     expect(missing(left)).to.deep.equal(KEYS);
-    expect(left.core.transfers.misplaced()).to.deep.equal({ keys: 0, waitsFor: [] });
+    expect(left.core.transfers.misplaced()).to.deep.equal({ keys: 0, waitingFor: [] });
   });
 
   it("of a node that the ring lists no more are given to nobody, but put aside, and hints too", async () => {
@@ -45,7 +45,7 @@ describe("misplaced copies", () => {
     for (const owner of cluster.nodes.slice(0, 3)) expect(missing(owner)).to.deep.equal(KEYS);
     expect(missing(left)).to.deep.equal([]);
     expect(left.quarantined.length).to.be.greaterThan(0);
-    expect(left.eventsOf("copies_given_up")[0]).to.deep.include({ keys: KEYS.length, hasHints: false });
+    expect(left.eventsOf("data_abandoned")[0]).to.deep.include({ keys: KEYS.length, hasHints: false });
     expect(given.quarantined.length, "a member").to.equal(0);
   });
 
@@ -53,7 +53,7 @@ describe("misplaced copies", () => {
     await cluster.install(stepped(rings.ended, { kind: "release", node: nodeId(3) }));
     await cluster.advance(120_000);
     expect(left.quarantined.length).to.equal(0);
-    expect(left.core.transfers.misplaced()).to.deep.equal({ keys: 0, waitsFor: [] });
+    expect(left.core.transfers.misplaced()).to.deep.equal({ keys: 0, waitingFor: [] });
   });
 
   it("stay while one owner is away, though the others get them at once", async () => {
@@ -65,7 +65,7 @@ describe("misplaced copies", () => {
     expect(missing(left)).to.deep.equal([]);
     expect(left.core.transfers.misplaced()).to.deep.equal({
       keys: KEYS.length,
-      waitsFor: [cluster.nodes[1]!.id],
+      waitingFor: [cluster.nodes[1]!.id],
     });
     await cluster.heal();
     await cluster.advance(60_000);

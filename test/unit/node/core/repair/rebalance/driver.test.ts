@@ -20,7 +20,7 @@ describe("who leads a change to its end", () => {
     expect(proposed[0]).to.deep.equal([]);
     const copies = movesOf(transfer).length;
     expect(leader!.core.transfers.blockers().length).to.equal(copies);
-    const waited = leader!.eventsOf("change_waited");
+    const waited = leader!.eventsOf("ring_change_waiting");
     expect(waited[0]).to.include({ changeId: "change-1", phase: "transfer", moved: 0, peerId: nodeId(3) });
     expect(waited.at(-1)!.durationMs).to.be.within(8_000, 10_000);
     setFencing(joining!, cluster.nodes.slice(1));

@@ -175,7 +175,7 @@ describe("the transfer of copies to a node that joins", () => {
     cluster.drop(({ lane, isResponse }) => lane === "bulk" && isResponse);
     await cluster.install(rings.transfer);
     await cluster.advance(900);
-    const asked = cluster.nodes.filter((source) => source.eventsOf("antientropy_served").length > 0);
+    const asked = cluster.nodes.filter((source) => source.eventsOf("anti_entropy_request_served").length > 0);
     expect(asked.length).to.equal(2);
   });
 

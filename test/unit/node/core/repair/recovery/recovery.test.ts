@@ -46,7 +46,7 @@ describe("Recovery", () => {
       await cluster.advance(5_000);
       for (const node of cluster.nodes) {
         expect(recoveryEvents(node), `round ${rounds}`).to.deep.equal([]);
-        expect(node.core.recovery.partitionsLeft()).to.equal(0);
+        expect(node.core.recovery.partitionsRemaining()).to.equal(0);
         for (const other of cluster.nodes) expect(node.core.recovery.isVoter(other.id)).to.equal(true);
       }
       await write();
@@ -125,7 +125,7 @@ describe("Recovery", () => {
     expect(x.core.recovery.isRecovering).to.equal(false);
     let isKept = false;
     void x.core.recovery.beforeFirstRing(true).then(() => (isKept = true));
-    expect(recoveryEvents(x)).to.deep.equal(["lost_ring"]);
+    expect(recoveryEvents(x)).to.deep.equal(["ring_state_lost"]);
     await Promise.resolve();
     expect(isKept).to.equal(false);
     await cluster.settle();
@@ -275,9 +275,9 @@ describe("Recovery", () => {
     await cluster.connected();
     markCompared(x, y.id);
     markCompared(x, z.id, [0, 1, 2]);
-    expect([x.core.recovery.isRecovering, x.core.recovery.partitionsLeft()]).to.deep.equal([true, 5]);
+    expect([x.core.recovery.isRecovering, x.core.recovery.partitionsRemaining()]).to.deep.equal([true, 5]);
     markCompared(x, z.id, [3, 4, 5, 6, 7]);
-    expect([x.core.recovery.isRecovering, x.core.recovery.partitionsLeft()]).to.deep.equal([false, 0]);
+    expect([x.core.recovery.isRecovering, x.core.recovery.partitionsRemaining()]).to.deep.equal([false, 0]);
     expect(recoveryEvents(x).at(-1)).to.equal("recovery_finished");
     await cluster.advance(2_000);
     expect(y.core.recovery.isVoter(x.id), "its peers hear of it").to.equal(true);
@@ -310,7 +310,7 @@ describe("Recovery", () => {
     markCompared(x, y.id);
     await x.restart();
     expect(recoveryEvents(x).at(-1)).to.equal("restarted");
-    expect(x.core.recovery.partitionsLeft()).to.equal(8);
+    expect(x.core.recovery.partitionsRemaining()).to.equal(8);
     markCompared(x, y.id);
     markCompared(x, z.id);
     await cluster.advance(2_000);
@@ -394,7 +394,7 @@ describe("Recovery", () => {
     await cluster.install(transfer);
     const scheduled = recordScheduledExchanges(x);
     await x.restart(() => x.disk.data.restore(emptyFile));
-    expect([x.core.recovery.isRecovering, x.core.recovery.partitionsLeft()]).to.deep.equal([true, 8]);
+    expect([x.core.recovery.isRecovering, x.core.recovery.partitionsRemaining()]).to.deep.equal([true, 8]);
     markCompared(x, y.id);
     await cluster.install(flipped);
     expect([x.core.recovery.isVoter(x.id), scheduled.at(-1)]).to.deep.equal([false, z.id]);
@@ -405,7 +405,7 @@ describe("Recovery", () => {
   it("goes on without its file, and says that it could not read it", async () => {
     await write();
     await x.restart(() => (x.disk.acknowledgements = new Uint8Array([1, 2, 3])));
-    expect(recoveryEvents(x)).to.deep.equal(["acknowledgements_unreadable"]);
+    expect(recoveryEvents(x)).to.deep.equal(["ack_log_unreadable"]);
     expect(x.core.recovery.isRecovering).to.equal(false);
   });
 

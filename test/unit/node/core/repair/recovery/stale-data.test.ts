@@ -75,7 +75,7 @@ describe("ObsoleteCopies", () => {
     await seal(100);
     await restore(x, copy);
     expect(x.events).to.deep.include({
-      kind: "copies_obsolete",
+      kind: "stale_data_detected",
       databases: ["data"],
       reached: 0,
       passed: 100,
@@ -98,7 +98,7 @@ describe("ObsoleteCopies", () => {
     for (const peer of [z.id, nodeId(3)]) markCompared(y, peer);
     await cluster.advance(5_000);
     expect(y.core.recovery.isRecovering).to.equal(true);
-    expect(x.core.recovery.copies.waitsFor).to.deep.equal([nodeId(3)]);
+    expect(x.core.recovery.copies.waitingFor).to.deep.equal([nodeId(3)]);
   });
 
   it("keeps a copy of after the last round, and one of before a round that nobody passed", async () => {
@@ -170,8 +170,8 @@ describe("ObsoleteCopies", () => {
     z.crash();
     await cluster.heal();
     await cluster.advance(2_000);
-    const { isObsolete, waitsFor } = x.core.recovery.copies;
-    expect([x.quarantined, isObsolete, waitsFor]).to.deep.equal([[], true, [z.id]]);
+    const { isObsolete, waitingFor } = x.core.recovery.copies;
+    expect([x.quarantined, isObsolete, waitingFor]).to.deep.equal([[], true, [z.id]]);
   });
 
   it("catches up if a round was passed by only some members, because nothing was purged", async () => {
@@ -241,7 +241,7 @@ describe("ObsoleteCopies", () => {
     for (const node of [y, z]) await node.restart();
     await restore(x, copy);
     await cluster.advance(2_000);
-    expect([x.quarantined, x.core.recovery.copies.waitsFor]).to.deep.equal([[], []]);
+    expect([x.quarantined, x.core.recovery.copies.waitingFor]).to.deep.equal([[], []]);
     const kept = x.core.recovery.copies.keep();
     await cluster.settle();
     expect(await kept).to.equal(true);

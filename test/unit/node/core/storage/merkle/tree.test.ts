@@ -30,7 +30,7 @@ function rowNumbered(n: number, digestFrom: number): StoredRow {
     record: new Uint8Array(0),
     digest,
     mine: new Uint8Array(0),
-    keptFor: [],
+    hintFor: [],
   };
 }
 

@@ -18,7 +18,7 @@ function rowOf(
   value: string,
   { bucket = "carts", actor = "00000000000000aa" } = {},
 ): StoredRow {
-  const limits = { siblingsMax: 9, recordBytesMax: 9_999_999 };
+  const limits = { maxSiblings: 9, maxRecordBytes: 9_999_999 };
   const tools = { mint: new ActorMint(actor), limits, hash, due: { overMs: 0 }, wasReplaced: () => false };
   const named = { bucket: utf8.encode(bucket), key: utf8.encode(name) };
   const write = { ...writeOf(name, value), ...named, position: positionOf(named, hash) };
@@ -56,7 +56,7 @@ describe("a part of a scan", () => {
   it("has the rows of both databases in the order of positions, merged where both have one", () => {
     for (const name of ["a", "b", "c"]) data.plant(rowOf(name, name));
     for (const name of ["c", "d"])
-      hints.plant({ ...rowOf(name, "hint", { actor: "00000000000000bb" }), keptFor: [OWNER_A] });
+      hints.plant({ ...rowOf(name, "hint", { actor: "00000000000000bb" }), hintFor: [OWNER_A] });
     const { keys, rows, through } = read();
     expect([keys, through]).to.deep.equal([inOrder("a", "b", "c", "d"), undefined]);
     const both = rows.find(({ key }) => text(key) === "c")!;

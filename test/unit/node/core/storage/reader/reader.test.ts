@@ -23,11 +23,11 @@ import { countingRandom, keyNamed, OWNER_A, OWNER_B, writeOf } from "../sample-w
 
 const random = countingRandom(500);
 
-function rowOf(name: string, text: string, keptFor: (typeof OWNER_A)[] = []): StoredRow {
+function rowOf(name: string, text: string, hintFor: (typeof OWNER_A)[] = []): StoredRow {
   const actor = Buffer.from(random.bytes(8)).toString("hex");
-  const limits = { siblingsMax: 9, recordBytesMax: 9_999_999 };
+  const limits = { maxSiblings: 9, maxRecordBytes: 9_999_999 };
   const tools = { mint: new ActorMint(actor), limits, hash, due: { overMs: 0 }, wasReplaced: () => false };
-  const result = applyCoordinated({ state: "absent" }, writeOf(name, text, { keptFor }), tools);
+  const result = applyCoordinated({ state: "absent" }, writeOf(name, text, { hintFor }), tools);
   if (!result.ok) throw new Error(result.message);
   return result.row!;
 }
@@ -69,9 +69,9 @@ describe("ReplicaReader", () => {
     data.plant(row);
     const { record, digest } = row;
     expect(ask(query("cart"), query("none"), query("cart", "digest")).reads).to.deep.equal([
-      { status: "found", record, digest, keptFor: [] },
+      { status: "found", record, digest, hintFor: [] },
       { status: "not_found" },
-      { status: "found", record: undefined, digest, keptFor: [] },
+      { status: "found", record: undefined, digest, hintFor: [] },
     ]);
   });
 
@@ -87,7 +87,7 @@ describe("ReplicaReader", () => {
     const { record, digest } = rowOf("cart", "a");
     hints.plant(rowOf("cart", "a", [OWNER_A]));
     const [read] = ask(query("cart")).reads;
-    expect(read).to.deep.include({ status: "found", keptFor: [OWNER_A] });
+    expect(read).to.deep.include({ status: "found", hintFor: [OWNER_A] });
     expect(read).to.not.deep.include({ record, digest });
   });
 
@@ -151,7 +151,7 @@ function plant(database: MemoryDatabase, n: number, owners: readonly string[], b
     record,
     digest: hash.md5(record),
     mine: new Uint8Array(0),
-    keptFor: owners,
+    hintFor: owners,
   });
 }
 

@@ -18,7 +18,7 @@ function rowOf(leaf: number, n: number, bytes = 8): StoredRow {
   const record = new Uint8Array(bytes).fill(n + 1);
   // No valid record begins with these bytes. So the check cannot say that the row belongs somewhere else.
   record.set([0xff, ...position.subarray(0, 3)]);
-  return { position, record, digest: md5Digester.md5(record), mine: new Uint8Array(0), keptFor: [] };
+  return { position, record, digest: md5Digester.md5(record), mine: new Uint8Array(0), hintFor: [] };
 }
 
 function databaseOf(rows: readonly StoredRow[]): MemoryDatabase {

@@ -38,7 +38,7 @@ import { keyNamed, OWNER_A, OWNER_B, seenBytes, writeOf } from "../sample-writes
 import { StoreRig } from "../store-rig.ts";
 
 const DB = "00000000000000aa";
-const limits = { siblingsMax: 3, recordBytesMax: 4_096 };
+const limits = { maxSiblings: 3, maxRecordBytes: 4_096 };
 /** No sweep has run yet. */
 const due = { overMs: 0 };
 const wasReplaced = (): boolean => false;
@@ -58,10 +58,10 @@ function values(record: Uint8Array): string[] {
   return decodeRecord(record).siblings.map((sibling) => new TextDecoder().decode(sibling.value));
 }
 
-function incoming(row: StoredRow | undefined, record: Uint8Array, keptFor: CoordinatedWrite["keptFor"] = []) {
+function incoming(row: StoredRow | undefined, record: Uint8Array, hintFor: CoordinatedWrite["hintFor"] = []) {
   const result = applyIncoming(
     checkRow(row, hash),
-    { position: keyNamed("cart").position, record, keptFor },
+    { position: keyNamed("cart").position, record, hintFor },
     { hash, due, wasReplaced },
   );
   if (!result.ok) throw new Error(`${result.code}: ${result.message}`);
@@ -185,9 +185,9 @@ describe("applyCoordinated", () => {
 
   it("keeps a stand-in's row for the union of the owners", () => {
     const coordinate = coordinator();
-    const first = accept(coordinate(undefined, writeOf("cart", "a", { keptFor: [OWNER_B] })));
-    const second = accept(coordinate(first.row, writeOf("cart", "b", { keptFor: [OWNER_A] })));
-    expect(second.row!.keptFor).to.deep.equal([OWNER_A, OWNER_B]);
+    const first = accept(coordinate(undefined, writeOf("cart", "a", { hintFor: [OWNER_B] })));
+    const second = accept(coordinate(first.row, writeOf("cart", "b", { hintFor: [OWNER_A] })));
+    expect(second.row!.hintFor).to.deep.equal([OWNER_A, OWNER_B]);
   });
 });
 
@@ -195,7 +195,7 @@ describe("applyIncoming", () => {
   it("keeps the bytes as they are where there is no row", () => {
     const { record } = accept(coordinator()(undefined, writeOf("cart", "a")));
     const row = incoming(undefined, record);
-    expect(row).to.deep.include({ record, keptFor: [], mine: new Uint8Array(0) });
+    expect(row).to.deep.include({ record, hintFor: [], mine: new Uint8Array(0) });
     expect(row!.digest).to.deep.equal(hash.md5(record));
   });
 
@@ -211,7 +211,7 @@ describe("applyIncoming", () => {
     const { record } = accept(coordinator()(undefined, writeOf("cart", "a")));
     const row = incoming(undefined, record, [OWNER_B]);
     expect(incoming(row, record, [OWNER_B])).to.equal(undefined);
-    expect(incoming(row, record, [OWNER_A])!.keptFor).to.deep.equal([OWNER_A, OWNER_B]);
+    expect(incoming(row, record, [OWNER_A])!.hintFor).to.deep.equal([OWNER_A, OWNER_B]);
   });
 
   it("merges what both sides have and goes on counting", () => {
@@ -244,7 +244,7 @@ describe("applyIncoming", () => {
       row = incoming(row, record);
     }
     expect(decodeRecord(row!.record).siblings).to.have.length(8);
-    expect(row!.record.length).to.be.greaterThan(limits.recordBytesMax);
+    expect(row!.record.length).to.be.greaterThan(limits.maxRecordBytes);
   });
 
   it("replaces a corrupt row", () => {
@@ -261,18 +261,18 @@ describe("applyIncoming", () => {
     const absent = checkRow(undefined, hash);
     const cut = record.subarray(0, record.length - 1);
     expect(
-      applyIncoming(absent, { position: cart, record: cut, keptFor: [] }, { hash, due, wasReplaced }),
+      applyIncoming(absent, { position: cart, record: cut, hintFor: [] }, { hash, due, wasReplaced }),
     ).to.include({
       code: "invalid_record",
     });
-    const elsewhere = { position: keyNamed("other").position, record, keptFor: [] };
+    const elsewhere = { position: keyNamed("other").position, record, hintFor: [] };
     expect(applyIncoming(absent, elsewhere, { hash, due, wasReplaced })).to.include({
       code: "invalid_record",
     });
     const other = accept(coordinator()(undefined, writeOf("other", "a"))).row!;
     const planted = checkRow({ ...other, position: cart }, hash);
     expect(
-      applyIncoming(planted, { position: cart, record, keptFor: [] }, { hash, due, wasReplaced }),
+      applyIncoming(planted, { position: cart, record, hintFor: [] }, { hash, due, wasReplaced }),
     ).to.include({
       code: "key_collision",
     });
@@ -308,12 +308,12 @@ const retry = written("old", 200, dotOfRetry(value("old", 200)));
 const later = written("new", 300, dotOf(2), attempt.coverage);
 
 /** A new process stores each record in a batch of its own. Returns what the database has then. */
-async function after(database: Database, records: KeyRecord[], keptFor: NodeId[] = []): Promise<KeyRecord> {
+async function after(database: Database, records: KeyRecord[], hintFor: NodeId[] = []): Promise<KeyRecord> {
   const rig = new StoreRig(
-    keptFor.length > 0 ? { data: new MemoryDatabase(), hints: database } : { data: database },
+    hintFor.length > 0 ? { data: new MemoryDatabase(), hints: database } : { data: database },
   );
   for (const record of records) {
-    const stored = await rig.until(rig.store.store({ position, record: encodeRecord(record), keptFor }));
+    const stored = await rig.until(rig.store.store({ position, record: encodeRecord(record), hintFor }));
     expect(stored.ok).to.equal(true);
   }
   return decodeRecord(database.read(position)!.record);
@@ -358,7 +358,7 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
   it("is dropped if it comes in the batch that replaces the attempt", async () => {
     const rig = new StoreRig({ data });
     const all = [attempt, later, retry].map(encodeRecord);
-    await rig.until(Promise.all(all.map((record) => rig.store.store({ position, record, keptFor: [] }))));
+    await rig.until(Promise.all(all.map((record) => rig.store.store({ position, record, hintFor: [] }))));
     expect(shown(await after(data, []))).to.deep.equal(["new"]);
   });
 
@@ -366,7 +366,7 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
     const rig = new StoreRig({ data });
     const counts = [];
     for (const record of [attempt, later, retry].map(encodeRecord)) {
-      await rig.until(rig.store.store({ position, record, keptFor: [] }));
+      await rig.until(rig.store.store({ position, record, hintFor: [] }));
       counts.push(rig.events.filter(({ kind }) => kind === "retries_dropped").length);
     }
     expect(counts).to.deep.equal([0, 0, 1]);
@@ -408,7 +408,7 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
     const [own, hints] = [new MemoryDatabase(), new MemoryDatabase()];
     await after(hints, [attempt], [OWNER_A]);
     const rig = new StoreRig({ data: own, hints });
-    const write = writeOf("eve", "new", { seen: seenBytes(attempt.coverage), keptFor: [OWNER_A] });
+    const write = writeOf("eve", "new", { seen: seenBytes(attempt.coverage), hintFor: [OWNER_A] });
     const { merged, durable } = rig.store.coordinate(write);
     const [handedOut] = await rig.until(Promise.all([merged, durable]));
     const read = await rig.until(rig.store.read({ ...names, position, want: "record" }));
@@ -453,7 +453,7 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
     await after(failing, [attempt, written("other", 300, dotOf(3))]);
     const rig = new StoreRig({ data: failing });
     failing.failNext = { at: "commit", failure: new DatabaseFailure("io_error", "disk I/O error") };
-    const stored = await rig.until(rig.store.store({ position, record: encodeRecord(later), keptFor: [] }));
+    const stored = await rig.until(rig.store.store({ position, record: encodeRecord(later), hintFor: [] }));
     expect(stored.ok).to.equal(false);
     expect(shown(await after(failing, [retry]))).to.have.members(["old", "old", "other"]);
   });

@@ -57,7 +57,7 @@ class Life {
         this.rig.store.coordinate(writeOf(`key-${action.key}`, `value-${this.#puts++}`));
         return;
       case "put_for_another":
-        this.rig.store.coordinate(writeOf(`key-${action.key}`, "kept", { keptFor: [OWNER_A] }));
+        this.rig.store.coordinate(writeOf(`key-${action.key}`, "kept", { hintFor: [OWNER_A] }));
         return;
       case "store":
         return this.#store(`key-${action.key}`);
@@ -83,7 +83,7 @@ class Life {
     this.#otherRig.store.coordinate(writeOf(name, `theirs-${this.#puts++}`));
     await this.#otherRig.run();
     const { position, record } = this.#other.read(keyNamed(name).position)!;
-    void this.rig.store.store({ position, record, keptFor: [] });
+    void this.rig.store.store({ position, record, hintFor: [] });
   }
 
   #rot(name: string, of: "record" | "digest"): void {
@@ -175,7 +175,7 @@ describe("BatchTable, within a batch, and the Merkle tree", () => {
   it("count the rows of hints.db in no leaf", async () => {
     const data = new MemoryDatabase();
     const rig = new StoreRig({ data });
-    rig.store.coordinate(writeOf("theirs", "a", { keptFor: [OWNER_A] }));
+    rig.store.coordinate(writeOf("theirs", "a", { hintFor: [OWNER_A] }));
     await rig.run();
     expect(treeAsStored(data, 1).roots).to.deep.equal([{ root: "00".repeat(16), keys: 0 }]);
   });

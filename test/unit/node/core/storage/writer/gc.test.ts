@@ -38,7 +38,7 @@ describe("sealing rows", () => {
   }
 
   async function keepHint(name: string, record: Uint8Array): Promise<void> {
-    void rig.store.store({ position: keyNamed(name).position, record, keptFor: [OWNER_A] });
+    void rig.store.store({ position: keyNamed(name).position, record, hintFor: [OWNER_A] });
     await rig.run();
   }
 
@@ -133,7 +133,7 @@ describe("sealing rows", () => {
   it("answers only once what it has seen is on stable storage", async () => {
     const { row, value, record } = await deleted("a");
     await keepHint("a", value);
-    const merging = rig.store.store({ position: row.position, record, keptFor: [OWNER_A] });
+    const merging = rig.store.store({ position: row.position, record, hintFor: [OWNER_A] });
     const asked = rig.store.askSealed({ rows: [row], since: undefined });
     hints.failNext = { at: "commit", failure: new DatabaseFailure("io_error", "bad sector") };
     await rig.run();
@@ -270,7 +270,7 @@ describe("due rows", () => {
     await put("session", MINUTE_MS, { expiry });
     const longer = renewed(recordOf("session"), NOW_MS, NOW_MS + 5 * MINUTE_MS);
     const listed = data.due.through(Infinity, 9);
-    void rig.store.store({ ...keyNamed("session"), record: encodeRecord(longer), keptFor: [] });
+    void rig.store.store({ ...keyNamed("session"), record: encodeRecord(longer), hintFor: [] });
     await rig.run();
     expect(data.due.through(Infinity, 9)).to.deep.equal(listed);
     expect((await sweep(2 * MINUTE_MS)).removed).to.deep.equal([]);
@@ -300,8 +300,8 @@ describe("due rows", () => {
   });
 
   it("of other owners go too: no due hint is delivered", async () => {
-    await put("session", MINUTE_MS, { keptFor: [OWNER_A] });
-    await put("eternal", undefined, { keptFor: [OWNER_A] });
+    await put("session", MINUTE_MS, { hintFor: [OWNER_A] });
+    await put("eternal", undefined, { hintFor: [OWNER_A] });
     expect(await sweep(MINUTE_MS)).to.deep.include({ removed: [], isDone: true });
     expect(hints.count()).to.equal(1);
     expect(rig.store.hintsCounted(OWNER_A)).to.equal(1);
@@ -311,7 +311,7 @@ describe("due rows", () => {
     await put("session", MINUTE_MS);
     const { record } = data.read(keyNamed("session").position)!;
     await sweep(MINUTE_MS);
-    const incoming = { ...keyNamed("session"), record, keptFor: [] };
+    const incoming = { ...keyNamed("session"), record, hintFor: [] };
     expect(await rig.until(rig.store.store(incoming))).to.include({ ok: true });
     expect(data.count()).to.equal(0);
     await put("session");
@@ -324,7 +324,7 @@ describe("due rows", () => {
     const { record } = data.read(keyNamed("session").position)!;
     await sweep(DAY_MS);
     await sweep(0);
-    void rig.store.store({ ...keyNamed("session"), record, keptFor: [] });
+    void rig.store.store({ ...keyNamed("session"), record, hintFor: [] });
     await rig.run();
     expect(data.count()).to.equal(1);
   });

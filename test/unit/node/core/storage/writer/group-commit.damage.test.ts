@@ -32,7 +32,7 @@ describe("GroupCommit: a write that meets a damaged page", () => {
   async function putAll(data: DamagedDatabase, names: readonly string[]) {
     const rig = new StoreRig({ data });
     const written = names.map((name, i) =>
-      rig.store.coordinate(writeOf(name, "a", { keptFor: i % 4 === 3 ? [OWNER_A] : [] })),
+      rig.store.coordinate(writeOf(name, "a", { hintFor: i % 4 === 3 ? [OWNER_A] : [] })),
     );
     const stored = await rig.until(Promise.all(written.map(({ durable }) => durable)));
     const merged = await Promise.all(written.map((each) => each.merged));

@@ -24,7 +24,7 @@ describe("GroupCommit: writes with a time to be begun by", () => {
       hash: md5Digester,
       random: countingRandom(),
       clock: { monotonicMs: () => nowMs, wallMs: () => 0 },
-      limits: { siblingsMax: 100, recordBytesMax: 1 << 20, hintBytesMax: 1 << 30 },
+      limits: { maxSiblings: 100, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 },
     });
     const codes: string[] = [];
     pipe.near.onMessage((message) => {
@@ -43,7 +43,7 @@ describe("GroupCommit: writes with a time to be begun by", () => {
     engine.apply();
     engine.commit();
     pipe.near.deliver();
-    expect(codes).to.deep.equal(["too_late", "ok", "ok"]);
+    expect(codes).to.deep.equal(["deadline_exceeded", "ok", "ok"]);
     expect(data.count()).to.equal(2);
   });
 });

@@ -21,7 +21,7 @@ describe("GroupCommit: short puts to keys with long siblings", () => {
       hash: md5Digester,
       random: countingRandom(),
       clock: { monotonicMs: () => 0, wallMs: () => 0 },
-      limits: { siblingsMax: 100, recordBytesMax: 1 << 20, hintBytesMax: 1 << 30 },
+      limits: { maxSiblings: 100, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 },
     });
     const replies: WriterReply[] = [];
     pipe.near.onMessage((message) => replies.push(decode(writerReplyShape, message)));

@@ -17,7 +17,7 @@ import { PipePair } from "../pipe-pair.ts";
 import { countingRandom, keyNamed, OWNER_A, OWNER_B, writeOf } from "../sample-writes.ts";
 import { StoreRig } from "../store-rig.ts";
 
-const limits = { siblingsMax: 100, recordBytesMax: 1 << 20 };
+const limits = { maxSiblings: 100, maxRecordBytes: 1 << 20 };
 const random = countingRandom();
 
 class Writer {
@@ -28,7 +28,7 @@ class Writer {
   readonly hints: MemoryDatabase;
   #calls = 0;
 
-  constructor(data = new MemoryDatabase(), hints = new MemoryDatabase(), hintBytesMax = 1 << 30) {
+  constructor(data = new MemoryDatabase(), hints = new MemoryDatabase(), maxHintBytes = 1 << 30) {
     this.data = data;
     this.hints = hints;
     const clock = { monotonicMs: () => 0, wallMs: () => 0 };
@@ -39,7 +39,7 @@ class Writer {
       hash: md5Digester,
       random,
       clock,
-      limits: { ...limits, hintBytesMax },
+      limits: { ...limits, maxHintBytes },
     });
     // The commits of the start do not count.
     data.commits = 0;
@@ -129,10 +129,10 @@ describe("GroupCommit", () => {
     writer.put("mine", "a");
     writer.run();
     expect([writer.data.commits, writer.hints.commits - before]).to.deep.equal([1, 0]);
-    writer.put("theirs", "b", { keptFor: [OWNER_A] });
+    writer.put("theirs", "b", { hintFor: [OWNER_A] });
     writer.run();
     expect([writer.data.commits, writer.hints.commits - before]).to.deep.equal([1, 1]);
-    expect(writer.hints.read(keyNamed("theirs").position)!.keptFor).to.deep.equal([OWNER_A]);
+    expect(writer.hints.read(keyNamed("theirs").position)!.hintFor).to.deep.equal([OWNER_A]);
   });
 
   for (const at of ["begin", "read", "write", "commit"] as const) {
@@ -158,7 +158,7 @@ describe("GroupCommit", () => {
   it("reports a batch of both databases as failed where the second commit fails", () => {
     const writer = new Writer();
     writer.put("mine", "", { tombstone: true });
-    writer.put("theirs", "b", { keptFor: [OWNER_A] });
+    writer.put("theirs", "b", { hintFor: [OWNER_A] });
     writer.hints.failNext = { at: "commit", failure: new DatabaseFailure("io_error", "bad sector") };
     const replies = writer.run();
     expect(runsOf(replies)[0]).to.deep.include({
@@ -172,7 +172,7 @@ describe("GroupCommit", () => {
   it("refuses one write of a batch without harm to its neighbours", () => {
     const writer = new Writer();
     writer.put("a", "1");
-    writer.send({ kind: "store", incoming: { ...keyNamed("b"), record: new Uint8Array([1]), keptFor: [] } });
+    writer.send({ kind: "store", incoming: { ...keyNamed("b"), record: new Uint8Array([1]), hintFor: [] } });
     writer.put("c", "3");
     expect(runsOf(writer.run()).map(({ result }) => (result.ok ? "ok" : result.code))).to.deep.equal([
       "ok",
@@ -184,9 +184,9 @@ describe("GroupCommit", () => {
 
   it("counts the owners that rows are newly kept for, each row once an owner", () => {
     const writer = new Writer();
-    writer.put("a", "1", { keptFor: [OWNER_A] });
-    writer.put("b", "1", { keptFor: [OWNER_A] });
-    writer.put("a", "2", { keptFor: [OWNER_A] });
+    writer.put("a", "1", { hintFor: [OWNER_A] });
+    writer.put("b", "1", { hintFor: [OWNER_A] });
+    writer.put("a", "2", { hintFor: [OWNER_A] });
     const settled = writer.run().find((reply) => reply.kind === "settled");
     expect(settled?.kind === "settled" && settled.batch.rowsAdded.hintsByOwner).to.deep.equal(
       new Map([[OWNER_A, 2]]),
@@ -195,7 +195,7 @@ describe("GroupCommit", () => {
 
   it("forgets a hint in the order of its batch, and counts down what it counted up", () => {
     const writer = new Writer();
-    writer.put("a", "1", { keptFor: [OWNER_A, OWNER_B] });
+    writer.put("a", "1", { hintFor: [OWNER_A, OWNER_B] });
     writer.run();
     const { position, digest } = writer.hints.read(keyNamed("a").position)!;
     const forgetFor = (owner: typeof OWNER_A) =>
@@ -204,8 +204,8 @@ describe("GroupCommit", () => {
     expect(rowsAdded(writer.run())).to.deep.equal([
       { data: 0, hints: 0, markers: 0, hintsByOwner: new Map([[OWNER_A, -1]]) },
     ]);
-    expect(writer.hints.read(position)!.keptFor).to.deep.equal([OWNER_B]);
-    writer.put("a", "2", { keptFor: [OWNER_B] });
+    expect(writer.hints.read(position)!.hintFor).to.deep.equal([OWNER_B]);
+    writer.put("a", "2", { hintFor: [OWNER_B] });
     forgetFor(OWNER_B);
     expect(rowsAdded(writer.run())).to.deep.equal([
       { data: 0, hints: 0, markers: 0, hintsByOwner: new Map() },
@@ -235,7 +235,7 @@ describe("GroupCommit", () => {
     expect(writer.hints.commits).to.equal(commits + 2);
     expect(writer.hints.read(position)).to.deep.include({
       record: new Uint8Array(0),
-      keptFor: [OWNER_A, OWNER_B],
+      hintFor: [OWNER_A, OWNER_B],
     });
   });
 
@@ -243,7 +243,7 @@ describe("GroupCommit", () => {
     const writer = new Writer();
     const { position } = keyNamed("a");
     writer.send({ kind: "mark", missed: { position, owners: [OWNER_B] } });
-    writer.put("a", "1", { keptFor: [OWNER_A] });
+    writer.put("a", "1", { hintFor: [OWNER_A] });
     expect(rowsAdded(writer.run())).to.deep.equal([
       {
         data: 0,
@@ -255,12 +255,12 @@ describe("GroupCommit", () => {
         ]),
       },
     ]);
-    writer.put("b", "1", { keptFor: [OWNER_A] });
+    writer.put("b", "1", { hintFor: [OWNER_A] });
     writer.send({ kind: "mark", missed: { position: keyNamed("b").position, owners: [OWNER_B] } });
     writer.run();
     for (const name of ["a", "b"]) {
       const row = writer.hints.read(keyNamed(name).position)!;
-      expect(row.keptFor).to.deep.equal([OWNER_A, OWNER_B]);
+      expect(row.hintFor).to.deep.equal([OWNER_A, OWNER_B]);
       expect(decodeRecord(row.record).siblings).to.have.length(1);
     }
     expect(writer.hints.read(position)!.record.length).to.be.greaterThan(0);
@@ -269,12 +269,12 @@ describe("GroupCommit", () => {
   it("refuses new hints at the limit, drops none, and goes on once there is room", () => {
     const writer = new Writer(undefined, undefined, 4_000);
     const codes = () => runsOf(writer.run()).map(({ result }) => (result.ok ? "ok" : result.code));
-    writer.put("a", "x".repeat(1_500), { keptFor: [OWNER_A] });
-    writer.put("b", "x".repeat(1_500), { keptFor: [OWNER_A] });
+    writer.put("a", "x".repeat(1_500), { hintFor: [OWNER_A] });
+    writer.put("b", "x".repeat(1_500), { hintFor: [OWNER_A] });
     expect(codes(), "room for one more byte than it has").to.deep.equal(["ok"]);
-    writer.put("c", "x".repeat(1_500), { keptFor: [OWNER_A] });
+    writer.put("c", "x".repeat(1_500), { hintFor: [OWNER_A] });
     writer.put("own", "x".repeat(5_000));
-    writer.put("a", "y".repeat(1_500), { keptFor: [OWNER_A] });
+    writer.put("a", "y".repeat(1_500), { hintFor: [OWNER_A] });
     writer.send({ kind: "mark", missed: { position: keyNamed("m").position, owners: [OWNER_B] } });
     expect(codes(), "no room to merge either; what is its own is no matter").to.deep.equal([
       "hints_full",
@@ -285,23 +285,23 @@ describe("GroupCommit", () => {
     expect(writer.hints.count()).to.equal(3);
     const { position, digest } = writer.hints.read(keyNamed("a").position)!;
     writer.send({ kind: "forget", hint: { position, digest, owner: OWNER_A } });
-    writer.put("c", "x".repeat(1_500), { keptFor: [OWNER_A] });
+    writer.put("c", "x".repeat(1_500), { hintFor: [OWNER_A] });
     expect(codes()).to.deep.equal(["ok"]);
   });
 
   it("takes again what it keeps already, also at the limit: a retry must be acknowledged", () => {
     const writer = new Writer(undefined, undefined, 2_500);
-    writer.put("a", "x".repeat(2_000), { keptFor: [OWNER_A] });
+    writer.put("a", "x".repeat(2_000), { hintFor: [OWNER_A] });
     writer.run();
     const { position, record } = writer.hints.read(keyNamed("a").position)!;
-    writer.send({ kind: "store", incoming: { position, record, keptFor: [OWNER_A] } });
+    writer.send({ kind: "store", incoming: { position, record, hintFor: [OWNER_A] } });
     expect(runsOf(writer.run())[0]!.result.ok).to.equal(true);
   });
 
   it("reports what it refused and what is in use", () => {
     const writer = new Writer(undefined, undefined, 1_000);
-    writer.put("a", "x".repeat(500), { keptFor: [OWNER_A] });
-    writer.put("b", "x".repeat(500), { keptFor: [OWNER_A] });
+    writer.put("a", "x".repeat(500), { hintFor: [OWNER_A] });
+    writer.put("b", "x".repeat(500), { hintFor: [OWNER_A] });
     const [settled] = writer.run().filter((reply) => reply.kind === "settled");
     expect(settled).to.have.property("batch").that.includes({ hintsRefused: 1 });
     expect(settled).to.have.nested.property("batch.hintBytes").that.is.greaterThan(500);
@@ -330,10 +330,10 @@ describe("GroupCommit", () => {
 
   it("counts the owners of a row that rotted once, however it is replaced", () => {
     const writer = new Writer();
-    writer.put("a", "1", { keptFor: [OWNER_A] });
+    writer.put("a", "1", { hintFor: [OWNER_A] });
     writer.run();
     writer.hints.plant({ ...writer.hints.read(keyNamed("a").position)!, digest: new Uint8Array(16) });
-    writer.put("a", "2", { keptFor: [OWNER_A] });
+    writer.put("a", "2", { hintFor: [OWNER_A] });
     expect(rowsAdded(writer.run())).to.deep.equal([
       { data: 0, hints: 0, markers: 0, hintsByOwner: new Map() },
     ]);
@@ -365,9 +365,9 @@ describe("GroupCommit", () => {
       return settled!.kind === "settled" ? settled!.batch.at.sequence : -1;
     };
     expect(sequenceAfter(() => writer.put("a", "1"))).to.equal(1);
-    expect(sequenceAfter(() => writer.put("a", "2", { keptFor: [OWNER_A] }))).to.equal(1);
+    expect(sequenceAfter(() => writer.put("a", "2", { hintFor: [OWNER_A] }))).to.equal(1);
     const { position, record } = writer.data.read(keyNamed("a").position)!;
-    const known = { position, record, keptFor: [] };
+    const known = { position, record, hintFor: [] };
     expect(sequenceAfter(() => writer.send({ kind: "store", incoming: known }))).to.equal(1);
     writer.data.failNext = { at: "commit", failure: full() };
     expect(sequenceAfter(() => writer.put("b", "3"))).to.equal(1);
@@ -443,7 +443,7 @@ describe("dropping rows", () => {
   it("does not take what is stored after it, be it the same record", async () => {
     const { position, record, digest } = await put("cart");
     const dropped = rig.store.dropRows([{ position, digest }]);
-    const kept = rig.store.store({ position, record, keptFor: [] });
+    const kept = rig.store.store({ position, record, hintFor: [] });
     expect((await rig.until(Promise.all([dropped, kept]))).every(({ ok }) => ok)).to.equal(true);
     expect(rowOf("cart")!.record).to.deep.equal(record);
   });
@@ -452,12 +452,12 @@ describe("dropping rows", () => {
     const cart = await put("cart");
     void rig.store.mark({ position: cart.position, owners: [OWNER_A] });
     const order = await put("order");
-    rig.store.coordinate(writeOf("order", "kept", { keptFor: [OWNER_A] }));
+    rig.store.coordinate(writeOf("order", "kept", { hintFor: [OWNER_A] }));
     await rig.run();
     expect(rig.store.rows()).to.include({ hints: 2, markers: 1 });
     await rig.until(rig.store.dropRows([cart, order]));
     expect(rig.store.rows()).to.include({ data: 0, hints: 1, markers: 0 });
-    expect(hints.read(order.position)?.keptFor).to.deep.equal([OWNER_A]);
+    expect(hints.read(order.position)?.hintFor).to.deep.equal([OWNER_A]);
   });
 
   it("takes a rotten row too, and lets its leaf be computed anew", async () => {

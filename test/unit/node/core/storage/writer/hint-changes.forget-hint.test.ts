@@ -9,8 +9,8 @@ const digest = new Uint8Array(16).fill(7);
 const position = new Uint8Array(16);
 const bytes = new Uint8Array(3);
 
-function rowFor(...keptFor: string[]): StoredRow {
-  return { position, record: bytes, digest, mine: bytes, keptFor };
+function rowFor(...hintFor: string[]): StoredRow {
+  return { position, record: bytes, digest, mine: bytes, hintFor };
 }
 
 describe("forgetOwner", () => {
@@ -40,7 +40,7 @@ describe("forgetOwner", () => {
   });
 
   it("strikes an owner off a marker only while this node's own record is the one that was delivered", () => {
-    const own = { position, record: bytes, digest: hash.md5(bytes), mine: bytes, keptFor: [] };
+    const own = { position, record: bytes, digest: hash.md5(bytes), mine: bytes, hintFor: [] };
     const marker = withOwners(undefined, { position, owners: [OWNER_A] }, hash);
     const delivered = { position, digest: own.digest, owner: OWNER_A };
     expect(forgetOwner(marker, own, delivered, hash)).to.equal(undefined);
@@ -54,7 +54,7 @@ describe("forgetOwner", () => {
     const marker = withOwners(undefined, { position, owners: [OWNER_A] }, hash);
     const lost = { position, digest: marker.digest, owner: OWNER_A };
     expect(forgetOwner(marker, undefined, lost, hash)).to.equal(undefined);
-    const own = { position, record: bytes, digest: hash.md5(bytes), mine: bytes, keptFor: [] };
+    const own = { position, record: bytes, digest: hash.md5(bytes), mine: bytes, hintFor: [] };
     expect(forgetOwner(marker, own, lost, hash)).to.equal(marker);
   });
 });

@@ -12,7 +12,7 @@ function rowOf(bytes: number): StoredRow {
     record: new Uint8Array(bytes),
     digest: position,
     mine: new Uint8Array(0),
-    keptFor: [OWNER_A],
+    hintFor: [OWNER_A],
   };
 }
 
@@ -42,6 +42,6 @@ describe("HintBudget", () => {
     const budget = new HintBudget(new MemoryDatabase(), 100);
     budget.startBatch();
     const refusal = budget.refusalOf(undefined, rowOf(0), "copy");
-    expect(refusal?.message).to.match(/keeps 0 of at most 100 bytes.*hint-bytes-max/s);
+    expect(refusal?.message).to.match(/keeps 0 of at most 100 bytes.*max-hint-bytes/s);
   });
 });

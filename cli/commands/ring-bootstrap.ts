@@ -3,7 +3,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { type Command, Option } from "commander";
 import type { AdminClient } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
-import type { AdminRing, FormRingRequest, FormRingResult } from "../../common/api/admin.ts";
+import type { AdminRing, BootstrapRingRequest, BootstrapRingResult } from "../../common/api/admin.ts";
 import { NodeNames } from "../../common/format.ts";
 import {
   globalOptions,
@@ -15,7 +15,7 @@ import {
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { nodeByName } from "../ring.ts";
 
-/** `dynamokv ring form` makes the first ring, once in a cluster's life. */
+/** `dynamokv ring bootstrap` makes the first ring, once in a cluster's life. */
 interface FormOptions {
   readonly clusterId?: string;
   readonly members?: readonly string[];
@@ -29,7 +29,7 @@ const LOOK_MS = 200;
 
 export function addRingFormCommand(ring: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   ring
-    .command("form")
+    .command("bootstrap")
     .description("form the first ring of a new cluster out of running nodes without one")
     .option(
       "--cluster-id <name>",
@@ -53,12 +53,12 @@ export function addRingFormCommand(ring: Command, io: CliIo, exit: (code: ExitCo
         `Q: a power of two, fixed for the cluster's life (default: ${PARTITIONS_DEFAULT})`,
       ).argParser((text) => parseCount(text, { min: 8, max: 65_536 })),
     )
-    .addHelpText("after", "\nExample:\n  dynamokv ring form --cluster-id shop --admin http://10.0.0.1:9080")
+    .addHelpText("after", "\nExample:\n  dynamokv ring bootstrap --cluster-id shop --admin http://10.0.0.1:9080")
     .action(async (_: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<FormOptions>() };
       const admins = await openAdmins(options, await readAdminToken(options));
       try {
-        const { request, formed } = await formRing(admins, options);
+        const { request, formed } = await bootstrapRing(admins, options);
         const nodes = counted(request.members.length, "node", "nodes");
         const copies = counted(request.replicas, "copy", "copies");
         const text = `formed ring ${formed.clusterId}: ${nodes}, ${copies} of each key\n`;
@@ -75,16 +75,16 @@ function counted(count: number, one: string, more: string): string {
 }
 
 /** Tries again until its time is up. The nodes may still be starting, or looking for each other. */
-async function formRing(
+async function bootstrapRing(
   admins: readonly AdminClient[],
   options: GlobalOptions & FormOptions,
-): Promise<{ readonly request: Required<FormRingRequest>; readonly formed: FormRingResult }> {
+): Promise<{ readonly request: Required<BootstrapRingRequest>; readonly formed: BootstrapRingResult }> {
   const deadlineMs = performance.now() + options.timeoutMs;
   const newId = `dynamokv-${randomBytes(4).toString("hex")}`;
   for (;;) {
     try {
       const request = await requestOf(admins, options, newId);
-      return { request, formed: await admins[0]!.formRing(request) };
+      return { request, formed: await admins[0]!.bootstrapRing(request) };
     } catch (error) {
       // A node that is named may not have been met yet.
       const isUnknown = error instanceof DynamoError && error.code === "invalid_argument";
@@ -100,7 +100,7 @@ async function requestOf(
   admins: readonly AdminClient[],
   options: GlobalOptions & FormOptions,
   newId: string,
-): Promise<Required<FormRingRequest>> {
+): Promise<Required<BootstrapRingRequest>> {
   const { clusterId = newId, replicas = REPLICAS_DEFAULT, partitions = PARTITIONS_DEFAULT } = options;
   const served = await ringOf(admins[0]!);
   const { members: known } = await admins[0]!.members();

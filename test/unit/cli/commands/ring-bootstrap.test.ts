@@ -21,7 +21,7 @@ describe("forming a ring", () => {
     scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-cli-"));
     const secret = path.join(scratch, "secret");
     writeFileSync(secret, `${KEY.toString("base64")}\n`);
-    args = ["ring", "form", "--cluster-id", "shop", "--secret-file", secret];
+    args = ["ring", "bootstrap", "--cluster-id", "shop", "--secret-file", secret];
   });
 
   afterEach(async () => {
@@ -62,7 +62,7 @@ describe("forming a ring", () => {
     const run = await cli([...args, "--admin", server.endpoint]);
     expect(run).to.deep.equal({ code: 0, out: "formed ring shop: 3 nodes, 3 copies of each key\n", err: "" });
     const form = server.seen.at(-1)!;
-    expect(form.target).to.equal("/admin/v1/ring/form");
+    expect(form.target).to.equal("/admin/v1/ring/bootstrap");
     expect(form.headers.authorization).to.equal(`Bearer ${adminToken(KEY)}`);
     const asked = { clusterId: "shop", members: IDS, partitions: 256, replicas: 3 };
     expect(JSON.parse(form.body.toString())).to.deep.equal(asked);

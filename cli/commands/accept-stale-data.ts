@@ -4,12 +4,12 @@ import { globalOptions, openAdmins, readAdminToken } from "../global-options.ts"
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 
 /**
- * `dynamokv keep-copies`: a person confirms that obsolete copies count, because the whole cluster was
+ * `dynamokv accept-stale-data`: a person confirms that obsolete copies count, because the whole cluster was
  * restored from copies.
  */
-export function addKeepCopiesCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
+export function addAcceptStaleDataCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
-    .command("keep-copies")
+    .command("accept-stale-data")
     .description(
       "after all nodes were restored from copies: let the copies of the obsolete nodes of --admin count",
     )
@@ -34,7 +34,7 @@ export function addKeepCopiesCommand(program: Command, io: CliIo, exit: (code: E
           throw new UsageError(
             `nothing was changed. With --yes the copies of these nodes count:\n  ${names.join("\n  ")}`,
           );
-        for (const { admin } of obsolete) await admin.keepCopies();
+        for (const { admin } of obsolete) await admin.acceptStaleData();
         io.out(
           options.output === "json"
             ? `${JSON.stringify({ kept: names })}\n`

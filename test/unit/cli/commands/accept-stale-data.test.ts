@@ -5,7 +5,7 @@ import { expect } from "chai";
 import { ScriptedServer } from "../../client/scripted-server.ts";
 import { cli } from "../run-cli.ts";
 
-describe("dynamokv keep-copies", () => {
+describe("dynamokv accept-stale-data", () => {
   const servers: ScriptedServer[] = [];
   const asked: string[] = [];
   let scratch = "";
@@ -38,7 +38,7 @@ describe("dynamokv keep-copies", () => {
 
   const run = (endpoints: readonly string[], ...more: string[]) =>
     cli([
-      "keep-copies",
+      "accept-stale-data",
       "--admin",
       endpoints.join(","),
       "--secret-file",
@@ -60,7 +60,7 @@ describe("dynamokv keep-copies", () => {
       "json",
     );
     expect([code, JSON.parse(out)]).to.deep.equal([0, { kept: ["node-0", "node-2"] }]);
-    expect(asked).to.deep.equal(Array(2).fill("obsolete /admin/v1/copies/keep"));
+    expect(asked).to.deep.equal(Array(2).fill("obsolete /admin/v1/stale-data/accept"));
   });
 
   it("has nothing to do where none is", async () => {
