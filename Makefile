@@ -25,7 +25,7 @@ UNIT := test/unit test/paper test/architecture test/simulator
 # The test files of a directory, unless FILE names others.
 files = $(or $(FILE),$(shell find test/$(1) -name '*.test.ts' | sort))
 IN_NAMESPACES = test/in-lanes.sh $(JOBS) 'node test/private-network.ts'
-WITH_KUBERNETES := test/kubernetes/rig/with-cluster.sh
+WITH_KUBERNETES := test/kubernetes/harness/with-cluster.sh
 export MOCHA_ARGS = $(ARGS)
 
 # npm looks for its machine-wide settings, such as a proxy, beside the Node.js that runs it. Keep the installed one's.
@@ -104,7 +104,7 @@ test-volume: build ## Test expiry, scans and exports with a million keys (needs:
 AT_REST := test/kubernetes/at-rest.test.ts
 test-kubernetes: build ## Test the operator and the chart (needs: root, micromamba, sudo ./install.sh kubernetes)
 	@TEST_LANES=$${TEST_LANES:-$(if $(FILE),1,2)} $(WITH_KUBERNETES) \
-	  bash -c 'test/in-lanes.sh $$TEST_LANES test/kubernetes/rig/in-lane.sh "$$@"' bash \
+	  bash -c 'test/in-lanes.sh $$TEST_LANES test/kubernetes/harness/in-lane.sh "$$@"' bash \
 	  $(or $(FILE),$(AT_REST) $(filter-out $(AT_REST),$(call files,kubernetes)))
 
 test-kubernetes-smoke: build ## Install, put and get, scale, restart (needs the same)
@@ -126,10 +126,10 @@ image: ## Build the image and push it to a registry: make image IMAGE=registry.e
 	@deploy/image.sh "$(IMAGE)" $(ARGS)
 
 demo: build ## Start a throwaway Kubernetes with the operator and a cluster on this machine, and leave it running
-	@test/kubernetes/rig/demo.sh
+	@test/kubernetes/harness/demo.sh
 
 demo-down: ## Stop and remove what `make demo` started
-	@test/kubernetes/rig/down.sh
+	@test/kubernetes/harness/down.sh
 
 sim: $(PACKAGES) ## Run the simulator, e.g. make sim ARGS="--seed 7"
 	@npm run sim -- $(ARGS)

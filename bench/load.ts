@@ -101,7 +101,7 @@ export type PhaseName = (typeof PHASES)[number];
 /** Connections of each load generator. One generator runs for each node. */
 export const CONNECTIONS = 22;
 /** Gets read at most this many keys of each generator. */
-const READ_KEYS_MAX = 5_000;
+const MAX_READ_KEYS = 5_000;
 
 export function parsePhases(list: string): readonly PhaseName[] {
   return list.split(",").map((text) => {
@@ -122,7 +122,7 @@ export function loadOf(
   const common = { seconds, prefix, connections: CONNECTIONS, valueBytes: 1_024 };
   switch (phase) {
     case "get":
-      return { ...common, mode: "get", keys: Math.min(keysWritten, READ_KEYS_MAX) };
+      return { ...common, mode: "get", keys: Math.min(keysWritten, MAX_READ_KEYS) };
     case "overwrite":
       return { ...common, mode: "overwrite", keys: 1_000 };
     case "blind":

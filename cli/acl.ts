@@ -9,7 +9,7 @@ export interface ChangedAccess {
   readonly late: readonly string[];
 }
 
-const ATTEMPTS_MAX = 5;
+const MAX_ATTEMPTS = 5;
 const AGAIN_MS = 200;
 /** Members get a change within a moment. Only those that are away take longer. */
 const SPREADS_MS = 5_000;
@@ -32,7 +32,7 @@ export function changeAccess(
         return { rules: changed, late: await membersWithout(stamp, admin) };
       } catch (error) {
         const isPassed = error instanceof DynamoError && error.code === "version_conflict";
-        if (!isPassed || attempt === ATTEMPTS_MAX) throw error;
+        if (!isPassed || attempt === MAX_ATTEMPTS) throw error;
         await delay(AGAIN_MS);
       }
     }

@@ -1,6 +1,6 @@
 import type { DynamoClient } from "../client/client.ts";
 import { DynamoError } from "../client/errors.ts";
-import { shownBytes } from "../common/format.ts";
+import { formatBytes } from "../common/format.ts";
 import { type Counts, importLines, type LineImport } from "./export/import.ts";
 import type { GlobalOptions } from "./global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "./io.ts";
@@ -26,7 +26,7 @@ export async function runImport(
 ): Promise<ExitCode> {
   const partOf = (): number => progress.bytes / Math.max(1, progress.size);
   const bar = new WalkProgress(io, WORDS[verb].doing);
-  const note = (): string => `${progress.keys} keys, ${shownBytes(progress.bytes)}`;
+  const note = (): string => `${progress.keys} keys, ${formatBytes(progress.bytes)}`;
   const onLine = (): void => bar.show(partOf(), note);
   try {
     await importLines(client, { ...what, progress, replace, onLine, onRefused: refusalPrinter(io) });
@@ -70,9 +70,9 @@ function refusalPrinter(io: CliIo): (name: string, error: DynamoError) => void {
   let printed = 0;
   return (name, { message, code }) => {
     printed += 1;
-    if (printed <= REFUSALS_PRINTED_MAX) io.err(`refused: ${name}: ${message} (${code})\n`);
-    if (printed === REFUSALS_PRINTED_MAX) io.err("Further refusals are only counted.\n");
+    if (printed <= MAX_REFUSALS_PRINTED) io.err(`refused: ${name}: ${message} (${code})\n`);
+    if (printed === MAX_REFUSALS_PRINTED) io.err("Further refusals are only counted.\n");
   };
 }
 
-const REFUSALS_PRINTED_MAX = 20;
+const MAX_REFUSALS_PRINTED = 20;

@@ -25,7 +25,7 @@ const KEYS_OF_CALLER = 10;
 const BUCKET = "bench";
 const TTL_SECONDS = 600;
 /** For the first write of a key. It is not measured, and a cluster that was just started is slow. */
-const FIRST_MS_MAX = 30_000;
+const MAX_FIRST_MS = 30_000;
 
 /**
  * Loads a cluster through the client, as a service does. Each caller has keys of its own and waits for each
@@ -38,7 +38,7 @@ export async function runLoad(client: DynamoClient, order: LoadOrder): Promise<L
   const errors = new Map<string, number>();
   const run = randomUUID();
   const write = { ttlSeconds: TTL_SECONDS };
-  const first = { ...write, timeoutMs: FIRST_MS_MAX };
+  const first = { ...write, timeoutMs: MAX_FIRST_MS };
   const names = Array.from({ length: CALLERS }, (_, caller) =>
     Array.from({ length: KEYS_OF_CALLER }, (_key, key) => `${run}/${caller}/${key}`),
   );

@@ -2,7 +2,7 @@ import { type AdminClient, askAny } from "../client/admin.ts";
 import { DynamoError } from "../client/errors.ts";
 import type { AdminMember, NodeAddress } from "../common/api/admin.ts";
 import type { RingPlan, RingPlanNode } from "../common/api/ring.ts";
-import { type NodeNames, shownBytes, sortedByName } from "../common/format.ts";
+import { type NodeNames, formatBytes, sortedByName } from "../common/format.ts";
 
 /** Columns for people: padded with spaces, the last one left as it is. */
 export function formatTable(header: readonly string[], rows: readonly (readonly string[])[]): string {
@@ -66,7 +66,7 @@ export function ringPlanText(
       standing(plan, node),
       arrow(node.owned),
       arrow(node.copies),
-      node.incomingBytes === null ? "?" : node.incomingBytes === 0 ? "-" : shownBytes(node.incomingBytes),
+      node.incomingBytes === null ? "?" : node.incomingBytes === 0 ? "-" : formatBytes(node.incomingBytes),
     ],
   }));
   const columns = ["ZONE", "THEN", "PRIMARY PARTITIONS", "COPIES", "RECEIVES"];
@@ -99,6 +99,6 @@ function movesText({ transfers, minReplicasMoved, bytesMoved }: RingPlan): strin
     minReplicasMoved === transfers.length
       ? "the least that is possible"
       : `${minReplicasMoved} is the least for any plan with these loads`;
-  const size = bytesMoved === null ? "their size is not known" : `about ${shownBytes(bytesMoved)}`;
+  const size = bytesMoved === null ? "their size is not known" : `about ${formatBytes(bytesMoved)}`;
   return `Moves ${transfers.length} copies of partitions (${least}), ${size}. Reads and writes go on meanwhile.`;
 }

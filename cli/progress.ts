@@ -28,7 +28,7 @@ export class ProgressBar {
     const filled = Math.round(part * WIDTH);
     const bar = `[${"#".repeat(filled)}${"-".repeat(WIDTH - filled)}]`;
     const counted = total === undefined ? "" : ` ${done}/${total}`;
-    const line = `${what} ${bar} ${percent(part)}${counted}  ${note}`.slice(0, LINE_MAX);
+    const line = `${what} ${bar} ${percent(part)}${counted}  ${note}`.slice(0, MAX_LINE);
     this.#io.redraw(line);
     this.#isOpen = true;
   }
@@ -45,7 +45,7 @@ function percent(part: number): string {
 }
 
 const WIDTH = 30;
-const LINE_MAX = 119;
+const MAX_LINE = 119;
 
 /**
  * The progress of a command that may take seconds or hours. It shows nothing if the command is done at

@@ -13,7 +13,7 @@ import type {
 import { NodeNames, sortedByName } from "../common/format.ts";
 import { patiently } from "./export/export.ts";
 
-const ATTEMPTS_MAX = 5;
+const MAX_ATTEMPTS = 5;
 const BUCKET_RETRY_MS = 200;
 
 /**
@@ -33,7 +33,7 @@ export async function changeBuckets(
       return buckets;
     } catch (error) {
       const isPassed = error instanceof DynamoError && PASSED.includes(error.code);
-      if (!isPassed || attempt === ATTEMPTS_MAX) throw error;
+      if (!isPassed || attempt === MAX_ATTEMPTS) throw error;
       await delay(BUCKET_RETRY_MS);
     }
   }
@@ -66,18 +66,18 @@ export interface ServedRing {
 }
 
 /** Enough for a caller that looks again, or whose request the nodes check. */
-const OTHERS_MS_MAX = 2_000;
+const MAX_OTHERS_MS = 2_000;
 
 /**
  * The latest ring that any of these nodes serves. If a node is cut off, or cannot store what was decided, it
  * serves an earlier one.
  *
- * Once a node has answered, the others get `othersMsMax` ms from the time when all were asked. Rejects with
+ * Once a node has answered, the others get `maxOthersMs` ms from the time when all were asked. Rejects with
  * DynamoError if no node has a ring.
  */
 export async function latestRing(
   admins: readonly AdminClient[],
-  othersMsMax = OTHERS_MS_MAX,
+  maxOthersMs = MAX_OTHERS_MS,
 ): Promise<ServedRing> {
   const found: ServedRing[] = [];
   const errors: DynamoError[] = [];
@@ -94,7 +94,7 @@ export async function latestRing(
   });
   const all = Promise.all(asked);
   const enough = new AbortController();
-  const patience = delay(othersMsMax, undefined, { signal: enough.signal }).catch(() => undefined);
+  const patience = delay(maxOthersMs, undefined, { signal: enough.signal }).catch(() => undefined);
   await Promise.race([all, patience]);
   enough.abort();
   if (found.length === 0) await Promise.race([all, first]);
@@ -143,7 +143,7 @@ export function drawChangeId(type: RingChangeRequest["type"]): string {
   return `${type}-${randomBytes(6).toString("hex")}`;
 }
 
-const DECIDE_MS_MAX = 60_000;
+const MAX_DECIDE_MS = 60_000;
 const AGAIN_MS = 500;
 
 /**
@@ -208,7 +208,7 @@ async function decided(
   admins: readonly AdminClient[],
   { ask, isPast, isOpenIn, isMadeIn, changeId, on }: Decision,
 ): Promise<RingChangeResult> {
-  const deadlineMs = performance.now() + DECIDE_MS_MAX;
+  const deadlineMs = performance.now() + MAX_DECIDE_MS;
   let mayBeMade = false;
   const noting = async (admin: AdminClient): Promise<RingChangeResult> => {
     try {

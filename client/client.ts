@@ -252,7 +252,7 @@ export class DynamoClient {
       try {
         return await this.put(entry, value, options);
       } catch (error) {
-        if (merges === MERGES_MAX || !isCrowded(error)) throw error;
+        if (merges === MAX_MERGES || !isCrowded(error)) throw error;
         await pause(backoffMs(merges, defaultRetryLimits, Math.random), options.signal);
       }
     }
@@ -440,7 +440,7 @@ const TIMEOUT_MS_DEFAULT = 5_000;
 const WAIT_MS_DEFAULT = 30_000;
 const PARALLEL_DEFAULT = 64;
 /** How often an update reads and merges at most. */
-const MERGES_MAX = 10;
+const MAX_MERGES = 10;
 
 /**
  * The key has no room for one more sibling, so merging them helps. If the write may have been applied, the

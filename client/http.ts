@@ -60,16 +60,16 @@ export interface Trust {
 }
 
 export class HttpConnections {
-  readonly #perEndpointMax: number;
+  readonly #maxPerEndpoint: number;
   readonly #trust: Trust;
   readonly #lines = new Map<string, Line>();
   readonly #life = new AbortController();
 
   /**
-   * @param perEndpointMax connections to one endpoint; more requests wait for a free one.
+   * @param maxPerEndpoint connections to one endpoint; more requests wait for a free one.
    */
-  constructor(perEndpointMax: number, { ca, servername }: Trust = {}) {
-    this.#perEndpointMax = perEndpointMax;
+  constructor(maxPerEndpoint: number, { ca, servername }: Trust = {}) {
+    this.#maxPerEndpoint = maxPerEndpoint;
     this.#trust = {
       ...(ca === undefined ? {} : { ca }),
       ...(servername === undefined ? {} : { servername }),
@@ -106,9 +106,9 @@ export class HttpConnections {
   #open(endpoint: string): Line {
     const { origin, pathname } = new URL(endpoint);
     const pool = new Pool(origin, {
-      connections: this.#perEndpointMax,
-      maxHeaderSize: HEADER_BYTES_MAX,
-      maxResponseSize: ANSWER_BYTES_MAX,
+      connections: this.#maxPerEndpoint,
+      maxHeaderSize: MAX_HEADER_BYTES,
+      maxResponseSize: MAX_ANSWER_BYTES,
       // Each attempt has its own timer.
       headersTimeout: 0,
       bodyTimeout: 0,
@@ -118,7 +118,7 @@ export class HttpConnections {
     const line = { pool, path: pathname === "/" ? "" : pathname };
     this.#lines.set(endpoint, line);
     const [oldest] = this.#lines.entries();
-    if (this.#lines.size > LINES_MAX) this.#replace(...oldest!);
+    if (this.#lines.size > MAX_LINES) this.#replace(...oldest!);
     return line;
   }
 
@@ -231,10 +231,10 @@ function codeOf(error: Error): string {
 /** Not HTTP, or larger than any answer of a node. */
 const NO_ANSWER_OF_OURS = /^HPE_|^UND_ERR_(?:HEADERS_OVERFLOW|RES_EXCEEDED_MAX_SIZE)$/;
 /** Several siblings of 16 MiB together, in base64, with room to spare. */
-const ANSWER_BYTES_MAX = 64 * 1024 * 1024;
-const HEADER_BYTES_MAX = 256 * 1024;
+const MAX_ANSWER_BYTES = 64 * 1024 * 1024;
+const MAX_HEADER_BYTES = 256 * 1024;
 /** Addresses of the routing table come and go. This bounds the memory for them. */
-const LINES_MAX = 1_024;
+const MAX_LINES = 1_024;
 
 /**
  * Buckets and keys are opaque bytes. In a path, each byte that is not unreserved (RFC 3986) is

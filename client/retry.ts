@@ -1,7 +1,7 @@
 import {
   ATTEMPT_HEADER,
   CONTEXT_HEADER,
-  CONTEXT_HEADER_LENGTH_MAX,
+  MAX_CONTEXT_HEADER_LENGTH,
   FAILED_CONTEXT_HEADER,
 } from "../common/api/http.ts";
 import { DynamoError } from "./errors.ts";
@@ -180,7 +180,7 @@ function headersOfRetry(
   if (context === undefined) return again;
   // Both contexts must fit into one head. Without this one, the nodes look for the first attempt themselves.
   const bothLength = context.length + (headers[CONTEXT_HEADER]?.length ?? 0);
-  return bothLength > CONTEXT_HEADER_LENGTH_MAX ? again : { ...again, [FAILED_CONTEXT_HEADER]: context };
+  return bothLength > MAX_CONTEXT_HEADER_LENGTH ? again : { ...again, [FAILED_CONTEXT_HEADER]: context };
 }
 
 /**
@@ -228,19 +228,19 @@ function finalError(
 export interface RetryLimits {
   /** Attempts after the first. */
   readonly retries: number;
-  readonly backoffMsMin: number;
-  readonly backoffMsMax: number;
+  readonly minBackoffMs: number;
+  readonly maxBackoffMs: number;
   /** Largest number of retries in a burst. */
-  readonly budgetTokensMax: number;
+  readonly maxBudgetTokens: number;
   /** Tokens that a call pays in: 0.1 means one retry for every ten calls in the long run. */
   readonly budgetTokensPerCall: number;
 }
 
 export const defaultRetryLimits: RetryLimits = {
   retries: 4,
-  backoffMsMin: 20,
-  backoffMsMax: 1_000,
-  budgetTokensMax: 200,
+  minBackoffMs: 20,
+  maxBackoffMs: 1_000,
+  maxBudgetTokens: 200,
   budgetTokensPerCall: 0.1,
 };
 
@@ -250,11 +250,11 @@ export class RetryBudget {
 
   constructor(limits: RetryLimits) {
     this.#limits = limits;
-    this.#tokens = limits.budgetTokensMax;
+    this.#tokens = limits.maxBudgetTokens;
   }
 
   callStarted(): void {
-    this.#tokens = Math.min(this.#limits.budgetTokensMax, this.#tokens + this.#limits.budgetTokensPerCall);
+    this.#tokens = Math.min(this.#limits.maxBudgetTokens, this.#tokens + this.#limits.budgetTokensPerCall);
   }
 
   /** Takes one token. False if no token is left. */
@@ -267,7 +267,7 @@ export class RetryBudget {
 
 /** Full jitter: a random time between 0 and the doubled backoff, so that clients do not return in step. */
 export function backoffMs(retry: number, limits: RetryLimits, random: () => number): number {
-  return random() * Math.min(limits.backoffMsMax, limits.backoffMsMin * 2 ** retry);
+  return random() * Math.min(limits.maxBackoffMs, limits.minBackoffMs * 2 ** retry);
 }
 
 /** Ends early when the caller aborts. What comes next then fails as aborted. */
@@ -295,10 +295,10 @@ function attemptTimeoutMs({
   remainingMs: number;
   retriesLeft: number;
 }): number {
-  return retriesLeft > 0 ? Math.max(Math.min(remainingMs, ATTEMPT_MS_MIN), remainingMs / 2) : remainingMs;
+  return retriesLeft > 0 ? Math.max(Math.min(remainingMs, MIN_ATTEMPT_MS), remainingMs / 2) : remainingMs;
 }
 
-const ATTEMPT_MS_MIN = 50;
+const MIN_ATTEMPT_MS = 50;
 
 /**
  * Lets a number of calls run at once. The others wait in order. Without it, thousands of calls at once would

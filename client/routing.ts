@@ -55,9 +55,9 @@ export class EndpointPool {
     const failures = (this.#rests.get(endpoint)?.failures ?? 0) + 1;
     this.#rests.set(endpoint, {
       failures,
-      untilMs: nowMs + Math.min(REST_MS_MAX, REST_MS_MIN * 2 ** (failures - 1)),
+      untilMs: nowMs + Math.min(MAX_REST_MS, MIN_REST_MS * 2 ** (failures - 1)),
     });
-    if (this.#rests.size > RESTS_MAX) this.#rests.delete(this.#rests.keys().next().value!);
+    if (this.#rests.size > MAX_RESTS) this.#rests.delete(this.#rests.keys().next().value!);
   }
 
   #isAwake(endpoint: string, nowMs: number): boolean {
@@ -71,11 +71,11 @@ export class EndpointPool {
   }
 }
 
-const REST_MS_MIN = 200;
-const REST_MS_MAX = 10_000;
+const MIN_REST_MS = 200;
+const MAX_REST_MS = 10_000;
 const PROBE_MS = 500;
 /** Addresses of the routing table come and go. This bounds the memory for them. */
-const RESTS_MAX = 1_024;
+const MAX_RESTS = 1_024;
 
 /**
  * `http://host:port`, perhaps with a path, and without a trailing slash. A bare `host:port` means http.
@@ -129,26 +129,26 @@ export class RoutingTableCache {
 
   /** The table may be out of date. The next call fetches it again, at most once a second. */
   doubt(nowMs: number): void {
-    this.#loadAtMs = Math.min(this.#loadAtMs, nowMs + REFRESH_MS_MIN);
+    this.#loadAtMs = Math.min(this.#loadAtMs, nowMs + MIN_REFRESH_MS);
   }
 
   async #refresh(nowMs: number): Promise<void> {
     this.#loading = true;
     try {
       this.#table = await this.#load();
-      this.#loadAtMs = nowMs + REFRESH_MS_MAX;
+      this.#loadAtMs = nowMs + MAX_REFRESH_MS;
     } catch {
       // Without a newer table, the old one or any endpoint still serves. The call itself reports what is
       // wrong.
-      this.#loadAtMs = nowMs + REFRESH_MS_MIN;
+      this.#loadAtMs = nowMs + MIN_REFRESH_MS;
     } finally {
       this.#loading = false;
     }
   }
 }
 
-const REFRESH_MS_MIN = 1_000;
-const REFRESH_MS_MAX = 30_000;
+const MIN_REFRESH_MS = 1_000;
+const MAX_REFRESH_MS = 30_000;
 
 /**
  * Where a key lies on the ring: MD5 over the bucket's length (LEB128 varint), the bucket and the key (Dynamo

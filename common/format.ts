@@ -3,7 +3,7 @@ import type { AdminMember } from "./api/admin.ts";
 const UNITS = ["KiB", "MiB", "GiB", "TiB"] as const;
 
 /** A number of bytes for people: "812 B", "1.4 MiB", "37 GiB". */
-export function shownBytes(bytes: number): string {
+export function formatBytes(bytes: number): string {
   if (bytes < 1_024) return `${Math.round(bytes)} B`;
   let amount = bytes / 1_024;
   let unit = 0;
@@ -79,7 +79,7 @@ export class NodeNames {
 }
 
 const UNKNOWN_DIGITS = 8;
-const NAMESAKE_DIGITS_MIN = 4;
+const MIN_NAMESAKE_DIGITS = 4;
 const NODE_ID = /\b(?:node )?([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})\b/g;
 
 function isGone({ state, reachable }: NamedNode): boolean {
@@ -87,7 +87,7 @@ function isGone({ state, reachable }: NamedNode): boolean {
 }
 
 function digitsThatDiffer(ids: readonly string[]): number {
-  let digits = NAMESAKE_DIGITS_MIN;
+  let digits = MIN_NAMESAKE_DIGITS;
   while (new Set(ids.map((id) => id.slice(0, digits))).size < ids.length) digits++;
   return digits;
 }

@@ -76,13 +76,13 @@ export class Throttle {
     const nowMs = performance.now();
     const lastMs = this.#lastMs.get(key);
     if (lastMs !== undefined && nowMs - lastMs < REPEAT_MS) return true;
-    if (this.#lastMs.size >= KEYS_MAX) this.#lastMs.clear();
+    if (this.#lastMs.size >= MAX_KEYS) this.#lastMs.clear();
     this.#lastMs.set(key, nowMs);
     return false;
   }
 }
 
-const KEYS_MAX = 1_000;
+const MAX_KEYS = 1_000;
 const REPEAT_MS = 30_000;
 
 /** `1 record`, `2 records`. */
@@ -121,7 +121,7 @@ class LogOutput extends Writable {
 
   override _write(line: string, _encoding: BufferEncoding, done: () => void): void {
     done();
-    if (this.#target.writableLength > WAITING_BYTES_MAX) return this.#drop();
+    if (this.#target.writableLength > MAX_WAITING_BYTES) return this.#drop();
     const untold = this.#untold;
     this.#untold = 0;
     this.#target.write(noticeOf(untold) + line, (error) => {
@@ -154,7 +154,7 @@ function noticeOf(lines: number): string {
 }
 
 /** Some thousand lines. */
-const WAITING_BYTES_MAX = 1024 * 1024;
+const MAX_WAITING_BYTES = 1024 * 1024;
 
 /** The log of a process on its standard output: the program's lines, Node.js warnings and last words. */
 export interface ProcessLog {

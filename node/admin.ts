@@ -12,7 +12,7 @@ import type { NodeSettings } from "./core/settings.ts";
 import { ClusterView } from "./http/admin/cluster.ts";
 import { RingAdmin } from "./http/admin/ring.ts";
 import { NodeAdmin } from "./http/admin/routes.ts";
-import { NodeStatus, type StatusParts } from "./http/admin/status.ts";
+import { NodeStatus, type StatusDeps } from "./http/admin/status.ts";
 
 /** What the admin API shows and changes, put together from the parts of a running node. */
 export interface AdministeredNode {
@@ -54,7 +54,7 @@ function keptIn(storage: Storage): { keys: number; bytes: number; volumeFreeByte
 
 export function nodeStatus(
   { self, settings, node, transport, storage, timers, secret, hash }: AdministeredNode,
-  { isDraining, history, unserved }: Pick<StatusParts, "isDraining" | "history" | "unserved">,
+  { isDraining, history, unserved }: Pick<StatusDeps, "isDraining" | "history" | "unserved">,
 ): NodeStatus {
   return new NodeStatus({
     self,
@@ -80,7 +80,7 @@ export function nodeStatus(
         count: Object.values(pending).reduce((sum, count) => sum + count, 0),
         markers: hintMarkers,
         bytes: hintBytesUsed,
-        bytesMax: settings.maxHintBytes,
+        maxBytes: settings.maxHintBytes,
         lost: node.hintLosses.databaseLoss ?? null,
       };
     },

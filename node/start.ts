@@ -253,7 +253,7 @@ async function openSecret(path: string, around: FileSurroundings): Promise<Clust
 type StorageSurroundings = Pick<NodeSurroundings, "log" | "onFatal"> & Pick<NodePorts, "observer" | "timers">;
 
 function openStorage(
-  { dataDir, readers, writeQueueBytesMax, writerCacheBytes, readerCacheBytes }: NodeConfig,
+  { dataDir, readers, maxWriteQueueBytes, writerCacheBytes, readerCacheBytes }: NodeConfig,
   limits: NodeSettings,
   { observer, timers, log, onFatal }: StorageSurroundings,
 ): Promise<Storage> {
@@ -263,7 +263,7 @@ function openStorage(
     writerCacheBytes,
     readerCacheBytes,
     limits,
-    writeQueueBytesMax,
+    maxWriteQueueBytes,
     clock: wallClock,
     timers,
     observer,
@@ -435,7 +435,7 @@ function redisServer({
         return { pr: Math.min(settings.readQuorum, owners), pw: Math.min(settings.writeQuorum, owners) };
       },
       maxValueBytes,
-      walkMsMax: settings.maxRequestTimeoutMs,
+      maxWalkMs: settings.maxRequestTimeoutMs,
       nowMs,
     },
     signIns,

@@ -1,5 +1,5 @@
 import { createHistogram, type RecordableHistogram } from "node:perf_hooks";
-import { LoadSender, type SendOutcome } from "./load-sender.ts";
+import { LoadSender, type SendResult } from "./load-sender.ts";
 
 /**
  * The two ways to load a cluster. The nodes take turns.
@@ -31,7 +31,7 @@ export interface OpenLoadResult {
 }
 
 const SWEEP_EVERY_MS = 10;
-const TIMED_OUT: SendOutcome = { kind: "timed_out" };
+const TIMED_OUT: SendResult = { kind: "timed_out" };
 
 /** Resolves when every request was answered or given up. */
 export async function runOpenLoop(target: LoadTarget, load: OpenLoad): Promise<OpenLoadResult> {
@@ -99,7 +99,7 @@ class OpenRun {
     this.#step = step;
     const counts = this.#counts[step]!;
     const sinceMs = this.#startMs + dueMs;
-    const done = (told: SendOutcome): void => {
+    const done = (told: SendResult): void => {
       this.#underWay -= 1;
       const latencyMs = performance.now() - sinceMs;
       // An answer may come too late and still arrive before the sweep that gives its request up.
@@ -128,7 +128,7 @@ export async function runClosedLoop(
     new Promise((resolve) => {
       const next = (): void => {
         if (performance.now() >= endMs) return resolve();
-        const done = (outcome: SendOutcome): void => {
+        const done = (outcome: SendResult): void => {
           if (isGood(outcome)) good += 1;
           next();
         };
@@ -238,7 +238,7 @@ export function seededRandom(seed: number): () => number {
 export const SLICE_MS = 1_000;
 
 /** A slice is bad if a smaller share of its requests is good. */
-const GOOD_SHARE_MIN = 0.99;
+const MIN_GOOD_SHARE = 0.99;
 
 interface Slice {
   due: number;
@@ -270,7 +270,7 @@ export class GoodSlices {
 
 /** In a slice of few requests, a single one that is not good is no sign of overload. */
 function isWell({ due, good }: Slice): boolean {
-  return due - good <= Math.max(1, due * (1 - GOOD_SHARE_MIN));
+  return due - good <= Math.max(1, due * (1 - MIN_GOOD_SHARE));
 }
 
 /**
@@ -329,7 +329,7 @@ class StepCounts {
     record(this.#lagUs, lagMs);
   }
 
-  done(outcome: SendOutcome, latencyMs: number): void {
+  done(outcome: SendResult, latencyMs: number): void {
     if (outcome.kind === "timed_out") this.#timedOut += 1;
     else if (outcome.kind === "connection_failed") this.#connectionFailed += 1;
     else if (isGood(outcome)) {
@@ -363,7 +363,7 @@ class StepCounts {
   }
 }
 
-function isGood(outcome: SendOutcome): boolean {
+function isGood(outcome: SendResult): boolean {
   return outcome.kind === "answered" && outcome.answer.status >= 200 && outcome.answer.status < 300;
 }
 

@@ -5,7 +5,7 @@ import { connect, type Socket } from "node:net";
  * request is given up and its connection is closed, as HTTP clients do. If no connection is idle, a new one
  * is opened, up to a limit. Beyond the limit, requests wait here, and their time goes on counting.
  */
-export type SendOutcome =
+export type SendResult =
   | { readonly kind: "answered"; readonly answer: SeenAnswer }
   | { readonly kind: "timed_out" }
   | { readonly kind: "connection_failed" };
@@ -16,7 +16,7 @@ export interface LoadRequest {
   readonly text: string;
   /** On performance.now(). Requests are sent in the order of their deadlines. */
   readonly deadlineMs: number;
-  readonly done: (outcome: SendOutcome) => void;
+  readonly done: (outcome: SendResult) => void;
 }
 
 export interface SenderLimits {
@@ -67,7 +67,7 @@ interface Sent {
   settled: boolean;
 }
 
-function settle(sent: Sent, outcome: SendOutcome): void {
+function settle(sent: Sent, outcome: SendResult): void {
   if (sent.settled) return;
   sent.settled = true;
   sent.request.done(outcome);

@@ -76,7 +76,7 @@ async function main(): Promise<void> {
     progress: (line) => console.error(line),
   };
   oneOf("output", values.output, ["text", "json"]);
-  const roundsMax = positive("rounds", values.rounds);
+  const maxRounds = positive("rounds", values.rounds);
   const cores = splitCores();
   if (cores === undefined)
     console.error("the generator shares the nodes' cores: it takes from them what it uses");
@@ -90,7 +90,7 @@ async function main(): Promise<void> {
   try {
     const machine = `${cpus().length} × ${cpus()[0]?.model ?? "CPU"}, Node.js ${process.version}`;
     const rounds: OverloadResult[] = [];
-    for (let round = 1; round <= roundsMax; round += 1) rounds.push(await measureOverload(cluster, plan));
+    for (let round = 1; round <= maxRounds; round += 1) rounds.push(await measureOverload(cluster, plan));
     const result = { machine, rounds };
     console.log(values.output === "json" ? JSON.stringify(result, null, 2) : textReport(result));
   } finally {

@@ -97,7 +97,7 @@ function planned(ring: Ring, request: ChangeRequest) {
   return plan;
 }
 
-const RUNS_MAX = 15;
+const MAX_RUNS = 15;
 /** Slow functions run fewer times. */
 const MEASURED_MS = 300;
 
@@ -105,7 +105,7 @@ const MEASURED_MS = 300;
 function medianMs(run: () => unknown): number {
   run();
   const times: number[] = [];
-  for (let sumMs = 0; times.length < RUNS_MAX && (times.length < 3 || sumMs < MEASURED_MS);) {
+  for (let sumMs = 0; times.length < MAX_RUNS && (times.length < 3 || sumMs < MEASURED_MS);) {
     const startedMs = performance.now();
     run();
     const tookMs = performance.now() - startedMs;

@@ -11,7 +11,7 @@ import type { AdminCluster } from "../../common/api/cluster.ts";
 import { sharedLookMs } from "../../common/api/deployment.ts";
 import { linesOfEntries, partPassed, placesAtStart, walkSegments } from "../export/export.ts";
 import { BackupCipher } from "./crypto.ts";
-import { type BackupFile, dataFolder, type Manifest, manifestName, newManifest } from "./manifest.ts";
+import { type BackupFile, dataDirectory, type Manifest, manifestName, newManifest } from "./manifest.ts";
 import type { BackupPlace } from "./storage.ts";
 
 export interface BackupOrder {
@@ -34,7 +34,7 @@ export interface BackupProgress {
 const PAGE_KEYS = 200;
 const PAGES_AT_ONCE = 1;
 /** In a large cluster there can be thousands. These few lead to the reason. */
-const UNDELIVERED_TOLD_MAX = 5;
+const MAX_UNDELIVERED_TOLD = 5;
 
 /**
  * Copies every key to `place`. The manifest comes last. So a backup that was ended does not count, and the
@@ -65,7 +65,7 @@ export async function takeBackup({
     writeQuorum,
   });
   const places = placesAtStart();
-  const writer = new FileWriter(place, { folder: `${dataFolder(clusterId)}${id}/`, cipher: secret?.cipher });
+  const writer = new FileWriter(place, { folder: `${dataDirectory(clusterId)}${id}/`, cipher: secret?.cipher });
   await walkSegments(
     places,
     (page) => pages.read(page),
@@ -84,7 +84,7 @@ export async function takeBackup({
   const doubts = [
     ...doubtsAbout(pages.fewest, { replicas, writeQuorum }),
     ...silent.doubts(writeQuorum),
-    ...undelivered.slice(0, UNDELIVERED_TOLD_MAX),
+    ...undelivered.slice(0, MAX_UNDELIVERED_TOLD),
   ];
   const manifest = newManifest({
     id,
@@ -105,10 +105,10 @@ export async function takeBackup({
 
 /** Waits for hints. Afterwards, call `lookAgain` while owners are missing: it notes who is silent then. */
 async function watchMembers({ look, ring }: Pick<BackupOrder, "look" | "ring">, { nodes }: AdminCluster) {
-  const hasStandIns = ring.members.length > ring.parameters.replicas;
+  const hasFallbacks = ring.members.length > ring.parameters.replicas;
   const lookMs = sharedLookMs(nodes.length);
   // A look that is older than the backup lacks the latest hints.
-  if (hasStandIns) await pause(lookMs);
+  if (hasFallbacks) await pause(lookMs);
   const silent = new SilentMembers();
   const undelivered = await awaitHints(async () => {
     const cluster = await look();
@@ -117,7 +117,7 @@ async function watchMembers({ look, ring }: Pick<BackupOrder, "look" | "ring">, 
   });
   let lookedMs = -Infinity;
   const lookAgain = async (): Promise<void> => {
-    if (!hasStandIns || performance.now() - lookedMs < lookMs) return;
+    if (!hasFallbacks || performance.now() - lookedMs < lookMs) return;
     silent.sawLater(await look());
     lookedMs = performance.now();
   };
@@ -195,7 +195,7 @@ export class OwnerPages {
   }
 }
 
-const TOLD_MAX = 5;
+const MAX_TOLD = 5;
 
 /**
  * A write that was acknowledged has W copies, each on its owner or on a stand-in. A member hides one of them
@@ -219,7 +219,7 @@ export class SilentMembers {
   doubts(writeQuorum: number): string[] {
     const { size } = this.#most;
     if (size < writeQuorum) return [];
-    const names = [...this.#most].slice(0, TOLD_MAX);
+    const names = [...this.#most].slice(0, MAX_TOLD);
     const others = size > names.length ? ` and ${size - names.length} others` : "";
     return [`${names.join(", ")}${others} did not answer, and may keep writes for others`];
   }
@@ -232,7 +232,7 @@ function silentIn({ nodes }: AdminCluster): string[] {
 }
 
 /** A node delivers hints when their owner connects, and every 10 s. */
-const WAIT_MS_MAX = 60_000;
+const MAX_WAIT_MS = 60_000;
 const PAUSE_MS = 1_000;
 
 /**
@@ -244,9 +244,9 @@ const PAUSE_MS = 1_000;
  */
 export async function awaitHints(
   look: () => Promise<AdminCluster>,
-  { waitMsMax = WAIT_MS_MAX, pauseMs = PAUSE_MS } = {},
+  { maxWaitMs = MAX_WAIT_MS, pauseMs = PAUSE_MS } = {},
 ): Promise<string[]> {
-  const endMs = performance.now() + waitMsMax;
+  const endMs = performance.now() + maxWaitMs;
   let open = undeliveredHints(await look());
   while (open.length > 0 && performance.now() < endMs) {
     await pause(pauseMs);

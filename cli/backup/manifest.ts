@@ -63,7 +63,7 @@ export function timeOf(id: string): number {
 }
 
 /** Where the files of a cluster's backups are. Each backup has a folder there, with its id as the name. */
-export function dataFolder(clusterId: string): string {
+export function dataDirectory(clusterId: string): string {
   return `data/${clusterId}/`;
 }
 
@@ -98,7 +98,7 @@ function isManifest(manifest: unknown, name: string): manifest is Manifest {
   if (id === undefined || clusterId === undefined || manifestName({ clusterId, id }) !== name) return false;
   if (!ID.test(id) || !Array.isArray(files) || !Array.isArray(buckets) || !Array.isArray(doubts))
     return false;
-  const folder = `${dataFolder(clusterId)}${id}/`;
+  const folder = `${dataDirectory(clusterId)}${id}/`;
   const own = files.filter((file): file is BackupFile => isFileIn(folder, file));
   return own.length === files.length && own.reduce((sum, file) => sum + file.keys, 0) === keys;
 }
@@ -143,7 +143,7 @@ function refusal(
 }
 
 /** No backup takes so long. Files without a manifest that are older are from one that was ended. */
-const UNFINISHED_MS_MAX = 7 * 24 * 3_600_000;
+const MAX_UNFINISHED_MS = 7 * 24 * 3_600_000;
 
 /**
  * Removes the older backups of a cluster, and what unfinished ones have left. Manifests go first. So if this
@@ -164,11 +164,11 @@ export async function pruneBackups(
   const removed = new Set(surplus.map(({ id }) => id));
   // A manifest that cannot be read may be of a later version. So its files stay.
   const kept = new Set([...manifests.map(({ id }) => id).filter((id) => !removed.has(id)), ...unread]);
-  const folder = dataFolder(clusterId);
+  const folder = dataDirectory(clusterId);
   for (const name of await place.list(folder)) {
     const [id = ""] = name.slice(folder.length).split("/");
     if (kept.has(id)) continue;
-    if (removed.has(id) || nowMs - timeOf(id) > UNFINISHED_MS_MAX) await place.remove(name);
+    if (removed.has(id) || nowMs - timeOf(id) > MAX_UNFINISHED_MS) await place.remove(name);
   }
 }
 

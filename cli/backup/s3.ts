@@ -34,10 +34,10 @@ export class S3Place implements BackupPlace {
       followRegionRedirects: true,
       maxAttempts: ATTEMPTS,
       requestHandler: {
-        connectionTimeout: CONNECT_MS_MAX,
-        requestTimeout: ANSWER_MS_MAX,
+        connectionTimeout: MAX_CONNECT_MS,
+        requestTimeout: MAX_ANSWER_MS,
         throwOnRequestTimeout: true,
-        socketTimeout: IDLE_MS_MAX,
+        socketTimeout: MAX_IDLE_MS,
       },
     });
   }
@@ -121,7 +121,7 @@ export class S3Place implements BackupPlace {
 }
 
 const ATTEMPTS = 5;
-const CONNECT_MS_MAX = 10_000;
+const MAX_CONNECT_MS = 10_000;
 /** For a whole file, so that even 5 MiB come through a slow line. */
-const ANSWER_MS_MAX = 300_000;
-const IDLE_MS_MAX = 30_000;
+const MAX_ANSWER_MS = 300_000;
+const MAX_IDLE_MS = 30_000;

@@ -40,7 +40,7 @@ export class DirectoryPlace implements BackupPlace {
       await file.close();
     }
     await rename(temporary, target);
-    await syncFolder(folder);
+    await syncDirectory(folder);
   }
 
   read(name: string): Promise<Uint8Array | undefined> {
@@ -68,7 +68,7 @@ export class DirectoryPlace implements BackupPlace {
 }
 
 /** Without this, a power failure could take back a rename. */
-async function syncFolder(folder: string): Promise<void> {
+async function syncDirectory(folder: string): Promise<void> {
   const handle = await open(folder, "r");
   try {
     await handle.sync();

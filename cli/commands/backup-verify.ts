@@ -1,5 +1,5 @@
 import type { Command } from "commander";
-import { shownBytes } from "../../common/format.ts";
+import { formatBytes } from "../../common/format.ts";
 import type { BackupCipher } from "../backup/crypto.ts";
 import { chooseBackup, type Manifest, timeOf } from "../backup/manifest.ts";
 import { openPlace } from "../backup/open.ts";
@@ -59,7 +59,7 @@ async function verify(
       cipher,
       onFile: (file) => {
         bytes += file.bytes;
-        progress.show(bytes / manifest.bytes, () => shownBytes(bytes));
+        progress.show(bytes / manifest.bytes, () => formatBytes(bytes));
       },
     });
   } finally {

@@ -1,6 +1,6 @@
 import type { Command } from "commander";
 import { askAny } from "../../client/admin.ts";
-import { shownBytes } from "../../common/format.ts";
+import { formatBytes } from "../../common/format.ts";
 import { takeBackup } from "../backup/backup.ts";
 import { type Manifest, pruneBackups } from "../backup/manifest.ts";
 import { openPlace } from "../backup/open.ts";
@@ -118,7 +118,7 @@ function summaryOf({ id, clusterId, begun, ended, complete, doubts, keys, bytes 
 
 function takenText({ id, keys, bytes, doubts }: Manifest): string {
   const lines = [
-    `backup ${id}: ${keys} keys, ${shownBytes(bytes)}`,
+    `backup ${id}: ${keys} keys, ${formatBytes(bytes)}`,
     ...(doubts.length === 0 ? [] : ["It is not complete: writes that were acknowledged may be missing."]),
     ...doubts.map((doubt) => `  ${doubt}`),
   ];
@@ -133,7 +133,7 @@ function listText(backups: readonly Summary[]): string {
       id,
       clusterId,
       String(keys),
-      shownBytes(bytes),
+      formatBytes(bytes),
       complete ? "yes" : "no",
     ]),
   );

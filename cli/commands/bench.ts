@@ -64,7 +64,7 @@ function isHere(endpoint: string): boolean {
 }
 
 /** From here on, this process limits what it measures. */
-const OWN_CORES_MAX = 0.9;
+const MAX_OWN_CORES = 0.9;
 
 const WARMING = "Nodes are slower in their first seconds under load. If they were idle, run this again.\n";
 const COSTLY_PUTS =
@@ -76,7 +76,7 @@ function jsonOf({ gets, puts, errors, seconds, ownCores }: LoadResult): unknown 
     p50Ms: calls.quantile(0.5),
     p99Ms: calls.quantile(0.99),
   });
-  const limitedByThisComputer = ownCores > OWN_CORES_MAX;
+  const limitedByThisComputer = ownCores > MAX_OWN_CORES;
   return { gets: of(gets), puts: of(puts), errors: Object.fromEntries(errors), limitedByThisComputer };
 }
 
@@ -97,7 +97,7 @@ function textOf({ gets, puts, errors, seconds, ownCores }: LoadResult): string {
   const table = formatTable(["", "PER SECOND", "P50", "P99"], [row("gets", gets), row("puts", puts)]);
   const failed = [...errors].map(([code, calls]) => `${calls} ${code}`).join(", ");
   const limit =
-    ownCores > OWN_CORES_MAX
+    ownCores > MAX_OWN_CORES
       ? "This computer was the limit: the cluster can do more than it could ask for.\n"
       : "";
   return `${table}errors: ${failed === "" ? "none" : failed}\n${limit}${WARMING}${puts.count > 0 ? COSTLY_PUTS : ""}`;

@@ -53,7 +53,7 @@ With --output json: {"buckets": [{"name": "carts", "keys": 42}]}. There, names a
         for (const { bucket } of names) {
           const name = pathSegment(bucket, "bucket");
           const keys = keysOf.get(name);
-          if (keys === undefined && keysOf.size === BUCKETS_MAX) left += 1;
+          if (keys === undefined && keysOf.size === MAX_BUCKETS) left += 1;
           else keysOf.set(name, (keys ?? 0) + 1);
         }
       };
@@ -68,7 +68,7 @@ With --output json: {"buckets": [{"name": "carts", "keys": 42}]}. There, names a
             buckets.map(({ name, keys }) => [readable(name), String(keys)]),
           ),
         );
-      if (left > 0) io.err(`There are more than ${BUCKETS_MAX} buckets: the others have ${left} keys.\n`);
+      if (left > 0) io.err(`There are more than ${MAX_BUCKETS} buckets: the others have ${left} keys.\n`);
       exit(EXIT.ok);
     });
 }
@@ -80,7 +80,7 @@ function readable(escaped: string): string {
 }
 
 /** The most that are kept in memory. */
-const BUCKETS_MAX = 10_000;
+const MAX_BUCKETS = 10_000;
 
 async function walkNames(
   options: GlobalOptions,

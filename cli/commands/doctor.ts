@@ -101,7 +101,7 @@ function doctorText(
   if (hints.length > 0)
     sections.push(`Writes that wait:\n${formatTable(["HELD BY", "FOR", "WRITES"], hints)}`);
   const repairs = statuses.flatMap((status) => repairRows(status, names));
-  const shown = repairs.length <= REPAIR_ROWS_MAX ? repairs : repairs.filter((row) => row[3] !== "equal");
+  const shown = repairs.length <= MAX_REPAIR_ROWS ? repairs : repairs.filter((row) => row[3] !== "equal");
   if (repairs.length > 0) {
     const left = repairs.length - shown.length;
     const title = left === 0 ? LAST_COMPARISON : `${LAST_COMPARISON} (${left} equal pairs left out)`;
@@ -127,7 +127,7 @@ function secretTable(statuses: readonly AdminStatus[], names: NodeNames): string
 const LAST_COMPARISON =
   "Repair in the background: the last comparison that each node began, or that found it equal";
 /** More pairs than a screen holds. Above this, pairs that were found equal are left out. */
-const REPAIR_ROWS_MAX = 30;
+const MAX_REPAIR_ROWS = 30;
 
 function hintRows({ node, hints }: AdminStatus, names: NodeNames): string[][] {
   const pending = Object.entries(hints.pending).filter(([, count]) => count > 0);
@@ -154,10 +154,10 @@ function repairRows({ node, antiEntropy }: AdminStatus, names: NodeNames): strin
 type Found = Omit<Finding, "level">;
 
 /** A busy node reads the clocks of the others late. */
-const CLOCK_OFFSET_SECONDS_MAX = 5;
+const MAX_CLOCK_OFFSET_SECONDS = 5;
 /** Both as in the alerts of the same names. */
-const CERTIFICATE_DAYS_MIN = 14;
-const SIBLINGS_MAX = 10;
+const MIN_CERTIFICATE_DAYS = 14;
+const MAX_SIBLINGS = 10;
 
 /** What hurts nobody now, but surprises people later. */
 export function furtherFindings(
@@ -221,25 +221,25 @@ function warningsOf({ name, report }: ClusterNode): Found[] {
   if (report?.trends === undefined) return [];
   const { clockOffsetSeconds: offset, certificateDaysRemaining: days, siblings } = report.trends;
   const found: Found[] = [];
-  if (Math.abs(offset) > CLOCK_OFFSET_SECONDS_MAX)
+  if (Math.abs(offset) > MAX_CLOCK_OFFSET_SECONDS)
     found.push({
       code: "clock_skew",
       nodes: [name],
       text: `The clock of ${name} is ${shownDuration(1_000 * Math.abs(offset))} ${offset > 0 ? "ahead" : "behind"}.`,
       next: "Mend the time service of its host.",
     });
-  if (days !== null && days < CERTIFICATE_DAYS_MIN)
+  if (days !== null && days < MIN_CERTIFICATE_DAYS)
     found.push({
       code: "certificate_expiring",
       nodes: [name],
       text: `The certificate of ${name} ${days > 0 ? `ends within ${Math.ceil(days)} d` : "has ended"}.`,
       next: "Renew it. Nothing has to be restarted.",
     });
-  if (siblings > SIBLINGS_MAX)
+  if (siblings > MAX_SIBLINGS)
     found.push({
       code: "sibling_explosion",
       nodes: [name],
-      text: `Gets at ${name} find keys with more than ${SIBLINGS_MAX} values.`,
+      text: `Gets at ${name} find keys with more than ${MAX_SIBLINGS} values.`,
       next: "Let the client that writes them read, merge and write back.",
     });
   return found;

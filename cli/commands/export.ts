@@ -1,6 +1,6 @@
 import type { Command } from "commander";
 import { pathSegment } from "../../client/http.ts";
-import { shownBytes } from "../../common/format.ts";
+import { formatBytes } from "../../common/format.ts";
 import { ExportFile, walkSegments } from "../export/export.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
@@ -37,7 +37,7 @@ Examples:
         const file = new ExportFile(path, { clusterId, bucket });
         if (file.keys > 0) io.err(`Going on after ${file.keys} keys.\n`);
         progress = new WalkProgress(io, "exporting", file.part);
-        const note = (): string => `${file.keys} keys, ${shownBytes(file.bytes)}`;
+        const note = (): string => `${file.keys} keys, ${formatBytes(file.bytes)}`;
         const only = options.bucket === undefined ? {} : { bucket: options.bucket };
         await walkSegments(
           file.places,

@@ -77,7 +77,7 @@ class SortedNames {
 
   add(name: Name): void {
     const bytes = nameBytes(name, "key");
-    if (this.#bytes >= NAMES_BYTES_MAX) {
+    if (this.#bytes >= MAX_NAMES_BYTES) {
       this.areSorted = false;
       this.#write();
     }
@@ -99,7 +99,7 @@ class SortedNames {
 }
 
 /** Some 500,000 short names. */
-const NAMES_BYTES_MAX = 64 * 1024 * 1024;
+const MAX_NAMES_BYTES = 64 * 1024 * 1024;
 const NAME_OVERHEAD_BYTES = 100;
 
 /** A pipe gets the bytes of the names. */

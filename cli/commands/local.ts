@@ -13,7 +13,7 @@ import {
 } from "../local/cluster.ts";
 import {
   LOCAL_DIRECTORY,
-  LOCAL_NODES_MAX,
+  MAX_LOCAL_NODES,
   type LocalNode,
   localNode,
   localSecretFile,
@@ -39,8 +39,8 @@ export function addLocalCommand(program: Command, io: CliIo, exit: (code: ExitCo
     local.command("up").description("start the nodes that are not running, and wait until the ring serves"),
   )
     .addOption(
-      new Option("--nodes <n>", `1 to ${LOCAL_NODES_MAX} (default: as stored, else 3)`).argParser((text) =>
-        parseCount(text, { min: 1, max: LOCAL_NODES_MAX }),
+      new Option("--nodes <n>", `1 to ${MAX_LOCAL_NODES} (default: as stored, else 3)`).argParser((text) =>
+        parseCount(text, { min: 1, max: MAX_LOCAL_NODES }),
       ),
     )
     .addHelpText("after", "\nNode i listens on 127.0.0.1: clients at 808i, admin at 908i, peers at 708i.")

@@ -232,11 +232,11 @@ function requestOf(type: RingChangeType, ids: readonly string[]): PlanRingChange
  * Beginning a change waits for the disks of a majority, and a plan waits for a scan of the roots. Both take
  * longer than other requests.
  */
-const PATIENCE_MS_MIN = 30_000;
+const MIN_PATIENCE_MS = 30_000;
 
 async function withAdmins(command: Command, io: CliIo, act: (asked: Asked) => Promise<void>): Promise<void> {
   const options = globalOptions(command);
-  const patient = { ...options, timeoutMs: Math.max(options.timeoutMs, PATIENCE_MS_MIN) };
+  const patient = { ...options, timeoutMs: Math.max(options.timeoutMs, MIN_PATIENCE_MS) };
   const admins = await openAdmins(patient, await readAdminToken(options));
   try {
     await act({ options, admins, io });

@@ -29,7 +29,7 @@ export function addRingRecoverCommand(ring: Command, io: CliIo, exit: (code: Exi
     )
     .action(async (_: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<RecoverOptions>() };
-      const patient = { ...options, timeoutMs: Math.max(options.timeoutMs, PATIENCE_MS_MIN) };
+      const patient = { ...options, timeoutMs: Math.max(options.timeoutMs, MIN_PATIENCE_MS) };
       const admins = await openAdmins(patient, await readAdminToken(options));
       try {
         const { ring: latest, admin } = await latestRing(admins, patient.timeoutMs);
@@ -56,4 +56,4 @@ function warning({ members, generation }: AdminRing, survivors: readonly string[
   );
 }
 
-const PATIENCE_MS_MIN = 30_000;
+const MIN_PATIENCE_MS = 30_000;

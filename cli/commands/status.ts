@@ -3,7 +3,7 @@ import { type AdminClient, askMember } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import type { AdminCluster, ClusterNode, HealthStatus } from "../../common/api/cluster.ts";
 import { isAway } from "../../common/api/health.ts";
-import { shownBytes, shownDuration } from "../../common/format.ts";
+import { formatBytes, shownDuration } from "../../common/format.ts";
 import { globalOptions, openAdmins } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { nodeTable } from "../output.ts";
@@ -93,7 +93,7 @@ function cellsOf(node: ClusterNode): string[] {
   return [
     member === "joining" || member === "leaving" ? `${shownState}, ${member}` : shownState,
     report === null ? "-" : String(report.keys),
-    report === null ? "-" : shownBytes(report.freeBytes),
+    report === null ? "-" : formatBytes(report.freeBytes),
     String(pendingHints),
     report === null ? "-" : shownDuration(Math.max(1, report.uptimeSeconds) * 1_000),
   ];

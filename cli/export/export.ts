@@ -204,7 +204,7 @@ export function linesOfEntries(entries: readonly Entry[]): Buffer {
 
 /** How long an export or import waits for a cluster that cannot serve, such as during a restart. */
 const PATIENCE_MS = 60_000;
-const LIMITS = { ...defaultRetryLimits, backoffMsMin: 100, backoffMsMax: 5_000 };
+const LIMITS = { ...defaultRetryLimits, minBackoffMs: 100, maxBackoffMs: 5_000 };
 
 /** Repeats a call that may succeed later. `call` must be one that can be repeated. */
 export async function patiently<T>(call: () => Promise<T>, signal?: AbortSignal): Promise<T> {

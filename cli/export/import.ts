@@ -4,7 +4,7 @@ import type { DynamoClient } from "../../client/client.ts";
 import { type Entry, entryOf, type Sibling } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { keyPath, parseJson, pathSegment } from "../../client/http.ts";
-import { TTL_SECONDS_MAX } from "../../common/api/http.ts";
+import { MAX_TTL_SECONDS } from "../../common/api/http.ts";
 import { patiently } from "./export.ts";
 
 /**
@@ -133,7 +133,7 @@ async function putAgain(
 /** 0 says that the value is eternal. Otherwise the default of its bucket could end it. */
 function secondsLeft(expires: Date | undefined, sinceMs: number): number {
   if (expires === undefined) return 0;
-  return Math.min(TTL_SECONDS_MAX, Math.max(1, Math.ceil((expires.getTime() - sinceMs) / 1_000)));
+  return Math.min(MAX_TTL_SECONDS, Math.max(1, Math.ceil((expires.getTime() - sinceMs) / 1_000)));
 }
 
 function nameOfWrite({ bucket, key }: Pick<Entry, "bucket" | "key">, sibling: Sibling): string {
@@ -314,7 +314,7 @@ class BucketAnswers {
     const name = pathSegment(bucket, "bucket");
     const known = this.#ofNothing.get(name);
     if (known !== undefined) return known;
-    if (this.#ofNothing.size === BUCKETS_MAX) this.#ofNothing.clear();
+    if (this.#ofNothing.size === MAX_BUCKETS) this.#ofNothing.clear();
     const asked = patiently(() => this.#client.get(bucket, randomUUID())).then(
       ({ context }) => context.length,
     );
@@ -323,7 +323,7 @@ class BucketAnswers {
   }
 }
 
-const BUCKETS_MAX = 10_000;
+const MAX_BUCKETS = 10_000;
 
 /**
  * True if an owner's copy of the key shows a write of one of these names. So an import can tell a key that an
@@ -385,8 +385,8 @@ export async function* linesOf(
     }
     pieces.push(chunk.subarray(from));
     held += chunk.length - from;
-    if (held > LINE_BYTES_MAX) {
-      const message = `${name}: a line of more than ${LINE_BYTES_MAX} bytes after byte ${end} is not from an export`;
+    if (held > MAX_LINE_BYTES) {
+      const message = `${name}: a line of more than ${MAX_LINE_BYTES} bytes after byte ${end} is not from an export`;
       throw new DynamoError(message, { code: "invalid_argument" });
     }
   }
@@ -395,4 +395,4 @@ export async function* linesOf(
 
 const NEWLINE = 10;
 /** The largest answer that the client takes. */
-const LINE_BYTES_MAX = 64 * 1024 * 1024;
+const MAX_LINE_BYTES = 64 * 1024 * 1024;

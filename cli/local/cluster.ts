@@ -7,7 +7,7 @@ import {
   identitiesOf,
   keepIdentity,
   keptRing,
-  LOCAL_NODES_MAX,
+  MAX_LOCAL_NODES,
   localClusterFile,
   type LocalNode,
   localNodes,
@@ -49,7 +49,7 @@ export function localUp(options: LocalClusterOptions): Promise<readonly LocalNod
 
 async function start(options: LocalClusterOptions): Promise<readonly LocalNode[]> {
   const { directory, progress } = options;
-  const known = readStoredCluster(directory) ?? clusterOfFolders(options);
+  const known = readStoredCluster(directory) ?? clusterOfDirectories(options);
   const size = options.nodes ?? known.nodes;
   refuseOtherPorts(options, known);
   if (size < known.replicas)
@@ -81,8 +81,8 @@ async function start(options: LocalClusterOptions): Promise<readonly LocalNode[]
  * A new cluster. If only the description of an old one is gone, the cluster whose folders are there. The
  * folders of its last nodes may be gone too, so its ring says how many nodes and copies it has.
  */
-function clusterOfFolders({ directory, nodes, portOffset = 0 }: LocalClusterOptions): StoredCluster {
-  const possible = localNodes(directory, { nodes: LOCAL_NODES_MAX, portOffset });
+function clusterOfDirectories({ directory, nodes, portOffset = 0 }: LocalClusterOptions): StoredCluster {
+  const possible = localNodes(directory, { nodes: MAX_LOCAL_NODES, portOffset });
   const last = possible.findLast((node) => existsSync(node.dataDir));
   if (last === undefined) return newCluster({ nodes: nodes ?? LOCAL_NODES_DEFAULT, portOffset });
   const ring = possible.map(keptRing).find((kept) => kept !== undefined);
@@ -211,7 +211,7 @@ function shownPath(file: string): string {
  * too.
  */
 function possibleNodes(directory: string): LocalNode[] {
-  return localNodes(directory, { nodes: LOCAL_NODES_MAX, portOffset: 0 });
+  return localNodes(directory, { nodes: MAX_LOCAL_NODES, portOffset: 0 });
 }
 
 /** One node of a local cluster stops and starts, so that people see the others serve meanwhile. */

@@ -25,7 +25,7 @@ export interface LocalNode {
   readonly redis: string;
 }
 
-export const LOCAL_NODES_MAX = 9;
+export const MAX_LOCAL_NODES = 9;
 export const LOCAL_DIRECTORY = process.env[CLI_ENV.localDirectory] || ".local";
 
 const HOST = "127.0.0.1";
@@ -84,11 +84,11 @@ export interface StoredCluster extends LocalSize {
   readonly ids: readonly string[];
 }
 
-const REPLICAS_MAX = 3;
+const MAX_REPLICAS = 3;
 
 export function newCluster(size: LocalSize): StoredCluster {
   const clusterId = `local-${randomBytes(4).toString("hex")}`;
-  return { ...size, clusterId, replicas: Math.min(REPLICAS_MAX, size.nodes), members: size.nodes, ids: [] };
+  return { ...size, clusterId, replicas: Math.min(MAX_REPLICAS, size.nodes), members: size.nodes, ids: [] };
 }
 
 /** Undefined if no cluster is stored. Throws if the file is not ours. */
@@ -130,7 +130,7 @@ function parse(text: string): StoredCluster | undefined {
 }
 
 function isSize(value: unknown): value is number {
-  return typeof value === "number" && Number.isInteger(value) && value >= 1 && value <= LOCAL_NODES_MAX;
+  return typeof value === "number" && Number.isInteger(value) && value >= 1 && value <= MAX_LOCAL_NODES;
 }
 
 /**

@@ -36,7 +36,7 @@ export function dropLockOfNamesake(directory: string): void {
 }
 
 async function acquire(file: string, progress: (line: string) => void): Promise<void> {
-  const deadlineMs = performance.now() + WAIT_MS_MAX;
+  const deadlineMs = performance.now() + MAX_WAIT_MS;
   const own = `${process.pid}\n${await commandLine(process.pid)}`;
   for (let attempt = 0; ; attempt++) {
     if (await createWhole(file, own)) return;
@@ -64,5 +64,5 @@ function keptIn(file: string): string | undefined {
   }
 }
 
-const WAIT_MS_MAX = 90_000;
+const MAX_WAIT_MS = 90_000;
 const POLL_MS = 100;

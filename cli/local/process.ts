@@ -40,7 +40,7 @@ async function isOf(node: LocalNode, pid: number): Promise<boolean> {
  */
 export function startNode(node: LocalNode, flags: readonly string[]): number {
   mkdirSync(node.directory, { recursive: true });
-  if (existsSync(node.logFile) && statSync(node.logFile).size > LOG_BYTES_MAX) {
+  if (existsSync(node.logFile) && statSync(node.logFile).size > MAX_LOG_BYTES) {
     renameSync(node.logFile, `${node.logFile}.old`);
   }
   const log = openSync(node.logFile, "a");
@@ -69,7 +69,7 @@ export async function clearStale(nodes: readonly LocalNode[]): Promise<LocalNode
   return dead;
 }
 
-/** Sends SIGTERM. If the process outlives STOP_MS_MAX, sends SIGKILL. */
+/** Sends SIGTERM. If the process outlives MAX_STOP_MS, sends SIGKILL. */
 export async function stopNode(node: LocalNode): Promise<"stopped" | "killed" | "not_running"> {
   const pid = await runningPid(node);
   if (pid === undefined) {
@@ -77,10 +77,10 @@ export async function stopNode(node: LocalNode): Promise<"stopped" | "killed" | 
     return "not_running";
   }
   signal(pid, "SIGTERM");
-  const gentle = await gone(node, pid, STOP_MS_MAX);
+  const gentle = await gone(node, pid, MAX_STOP_MS);
   if (!gentle) {
     signal(pid, "SIGKILL");
-    if (!(await gone(node, pid, KILL_MS_MAX)))
+    if (!(await gone(node, pid, MAX_KILL_MS)))
       throw new Error(`process ${pid} of ${node.name} outlives SIGKILL`);
   }
   rmSync(node.pidFile, { force: true });
@@ -125,9 +125,9 @@ function signal(pid: number, name: "SIGTERM" | "SIGKILL"): void {
 }
 
 const NODE_MAIN = fileURLToPath(new URL("../../node/main.js", import.meta.url));
-const LOG_BYTES_MAX = 16 * 1024 * 1024;
-const STOP_MS_MAX = 20_000;
-const KILL_MS_MAX = 5_000;
+const MAX_LOG_BYTES = 16 * 1024 * 1024;
+const MAX_STOP_MS = 20_000;
+const MAX_KILL_MS = 5_000;
 
 /**
  * The arguments of a process, separated as the system does it. Empty if the process does not exist or has

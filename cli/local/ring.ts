@@ -27,7 +27,7 @@ export interface RingStart {
 export async function awaitServing({ nodes, cluster, token, progress }: RingStart): Promise<void> {
   const { clusterId, replicas, nodes: size } = cluster;
   const admins = nodes.map(
-    (node) => new AdminClient({ endpoint: `http://${node.admin}`, token, timeoutMs: REQUEST_MS_MAX }),
+    (node) => new AdminClient({ endpoint: `http://${node.admin}`, token, timeoutMs: MAX_REQUEST_MS }),
   );
   const wait = new BoundedWait(nodes, progress);
   try {
@@ -92,7 +92,7 @@ export function quorumOf(replicas: number): number {
 /**
  * Longer than a node takes to report that a ring could not be formed, or that a change could not be decided.
  */
-const REQUEST_MS_MAX = 30_000;
+const MAX_REQUEST_MS = 30_000;
 
 /**
  * Brings the ring to the wanted size. Nodes that are not members join in one change. Nodes beyond the size
@@ -284,10 +284,10 @@ export class BoundedWait {
         if (!(error instanceof NotYet) && !(error instanceof DynamoError && error.retriable)) throw error;
         await this.#assertAlive();
         const waitedMs = performance.now() - this.#nearerMs;
-        if (waitedMs >= WAIT_MS_MAX) {
+        if (waitedMs >= MAX_WAIT_MS) {
           const logs = this.#nodes.map((node) => node.logFile).join("\n  ");
           throw new Error(
-            `waited ${WAIT_MS_MAX / 1_000} s ${what}: ${error.message}\nSee the logs:\n  ${logs}`,
+            `waited ${MAX_WAIT_MS / 1_000} s ${what}: ${error.message}\nSee the logs:\n  ${logs}`,
             {
               cause: error,
             },
@@ -320,7 +320,7 @@ export class BoundedWait {
   }
 }
 
-const WAIT_MS_MAX = 60_000;
+const MAX_WAIT_MS = 60_000;
 const USUAL_MS = 10_000;
 const POLL_MS = 100;
 const SAY_MS = 3_000;

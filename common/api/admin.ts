@@ -7,7 +7,7 @@
  */
 import { Type } from "typebox";
 import { AccessVersion } from "./auth.ts";
-import { TTL_SECONDS_MAX } from "./http.ts";
+import { MAX_TTL_SECONDS } from "./http.ts";
 import { closed, described, dictionary, nodeId, nodeIds, type Shape } from "./schema.ts";
 
 /** JSON of bucket settings on the admin port. It belongs to the contract in admin.ts. */
@@ -19,14 +19,14 @@ export const BucketSettings = Type.Object(
     ttlSeconds: Type.Optional(
       Type.Integer({
         minimum: 1,
-        maximum: TTL_SECONDS_MAX,
+        maximum: MAX_TTL_SECONDS,
         description: "Default `ttl_s`. Without it, values live for ever.",
       }),
     ),
     maxAgeSeconds: Type.Optional(
       Type.Integer({
         minimum: 1,
-        maximum: TTL_SECONDS_MAX,
+        maximum: MAX_TTL_SECONDS,
         description:
           "Default `max_age_s`, from `ttlSeconds` on. Without it, a renewal cannot raise the " +
           "first expiry.",
@@ -260,8 +260,8 @@ export const AdminStatus = Type.Object(
       markers: Type.Integer({
         description: "How many of them are markers: not a copy, but a note that an owner missed one.",
       }),
-      bytes: Type.Number({ description: "Bytes in use in hints.db. At `bytesMax`, new hints are refused." }),
-      bytesMax: Type.Integer(),
+      bytes: Type.Number({ description: "Bytes in use in hints.db. At `maxBytes`, new hints are refused." }),
+      maxBytes: Type.Integer(),
       lost: Type.Union([Type.Enum(["missing", "replaced", "rolled_back"]), Type.Null()], {
         description:
           "Why the previous hints.db is gone. Null if it is not, and again when all members compare.",

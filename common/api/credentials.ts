@@ -27,7 +27,7 @@ export function clusterPassword(secretKey: Uint8Array): string {
 }
 
 /** Passwords are hashed fast, so they must be too long to be guessed. A shorter one is never accepted. */
-export const PASSWORD_LENGTH_MIN = 32;
+export const MIN_PASSWORD_LENGTH = 32;
 
 /**
  * What a person signs in to the web console with, for some hours. It is made from the cluster secret, so
@@ -77,7 +77,7 @@ export interface SecretKey {
   readonly retiredMs: number | undefined;
 }
 
-const KEY_BYTES_MIN = 16;
+const MIN_KEY_BYTES = 16;
 const BASE64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/;
 const ISO_DATE = /^\d{4}-\d{2}-\d{2}(T\d{2}:\d{2}(:\d{2}(\.\d+)?)?(Z|[+-]\d{2}:\d{2}))?$/;
 
@@ -120,8 +120,8 @@ function parseLine(line: string): SecretKey | string {
   if (base64 === undefined) return "the key is missing after its id";
   if (!BASE64.test(base64)) return "the key is not base64 (with padding)";
   const bytes = new Uint8Array(Buffer.from(base64, "base64"));
-  if (bytes.length < KEY_BYTES_MIN)
-    return `the key has ${bytes.length} bytes, at least ${KEY_BYTES_MIN} are needed`;
+  if (bytes.length < MIN_KEY_BYTES)
+    return `the key has ${bytes.length} bytes, at least ${MIN_KEY_BYTES} are needed`;
   if (retired === undefined) return { id: Number(idText), bytes, retiredMs: undefined };
   if (retired !== "retired" || rest.length > 0) return "after the key only `retired <ISO date>` may follow";
   const retiredMs = ISO_DATE.test(date ?? "") ? Date.parse(date!) : NaN;

@@ -45,12 +45,12 @@ export function verdictOf(picture: ClusterPicture): ClusterHealth {
 
 /** The worst first. */
 const LEVELS: readonly HealthStatus[] = ["down", "degraded", "ok"];
-const NAMED_MAX = 3;
+const MAX_NAMED = 3;
 /** What is normal in the first moments of a node is no finding. */
 const STARTING_SECONDS = 30;
 /** Both as in the alerts of the same names. */
-const REFUSED_SHARE_MAX = 0.01;
-const FULL_IN_MS_MIN = 86_400_000;
+const MAX_REFUSED_SHARE = 0.01;
+const MIN_FULL_IN_MS = 86_400_000;
 
 type Found = Omit<Finding, "level">;
 type Rule = (picture: ClusterPicture) => Found[];
@@ -255,7 +255,7 @@ const copiesDiffer: Rule = ({ nodes }) => {
 
 const overloaded: Rule = ({ nodes }) =>
   nodes
-    .filter(({ report }) => (report?.trends?.shedRatio ?? 0) > REFUSED_SHARE_MAX)
+    .filter(({ report }) => (report?.trends?.shedRatio ?? 0) > MAX_REFUSED_SHARE)
     .map(({ name, report }) => ({
       code: "overloaded",
       nodes: [name],
@@ -266,7 +266,7 @@ const overloaded: Rule = ({ nodes }) =>
 const diskFills: Rule = ({ nodes }) =>
   nodes
     .filter(
-      ({ state, report }) => state !== "read_only" && (report?.trends?.timeToFullMs ?? Infinity) < FULL_IN_MS_MIN,
+      ({ state, report }) => state !== "read_only" && (report?.trends?.timeToFullMs ?? Infinity) < MIN_FULL_IN_MS,
     )
     .map(({ name, report }) => ({
       code: "disk_filling",
@@ -357,7 +357,7 @@ function sinceText(since: string, nowMs: number): string {
 
 /** "a", "a and b", "a, b, c and 4 more". */
 function listed(names: readonly string[]): string {
-  const named = names.slice(0, NAMED_MAX);
+  const named = names.slice(0, MAX_NAMED);
   const more = names.length - named.length;
   const parts = more === 0 ? named : [...named, `${more} more`];
   return parts.length < 2 ? (parts[0] ?? "no node") : `${parts.slice(0, -1).join(", ")} and ${parts.at(-1)}`;

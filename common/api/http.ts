@@ -36,17 +36,17 @@ export const MODIFIED_HEADER = "X-Dynamo-Modified";
 export const EXPIRES_HEADER = "X-Dynamo-Expires";
 
 /** Longest life of a value: ten years. */
-export const TTL_SECONDS_MAX = 315_360_000;
+export const MAX_TTL_SECONDS = 315_360_000;
 
 /** Longest request id, in characters 0x21 to 0x7e. */
-export const REQUEST_ID_LENGTH_MAX = 64;
+export const MAX_REQUEST_ID_LENGTH = 64;
 
 /** Longest context, in characters of the header. Every context that a node gives out fits. */
-export const CONTEXT_HEADER_LENGTH_MAX = 16 * 1024;
+export const MAX_CONTEXT_HEADER_LENGTH = 16 * 1024;
 
-export const BUCKET_BYTES_MAX = 255;
-export const KEY_BYTES_MAX = 1024;
-export const CONTENT_TYPE_LENGTH_MAX = 255;
+export const MAX_BUCKET_BYTES = 255;
+export const MAX_KEY_BYTES = 1024;
+export const MAX_CONTENT_TYPE_LENGTH = 255;
 export const CONTENT_TYPE_DEFAULT = "application/octet-stream";
 
 /** GET /v1/ring on the client port: enough for a client to send a key to one of its owners. */

@@ -23,7 +23,7 @@ class CheckedFile {
   /** Throws FileDamaged, or the file system's error. */
   load(): Uint8Array {
     const file = readFileSync(this.#path);
-    const header = HEADER.exec(file.toString("latin1", 0, HEADER_BYTES_MAX));
+    const header = HEADER.exec(file.toString("latin1", 0, MAX_HEADER_BYTES));
     if (header?.[1] !== this.#kind)
       throw new FileDamaged(`its first line does not begin with dynamokv-${this.#kind}`);
     const bytes = file.subarray(header[0].length);
@@ -54,7 +54,7 @@ class CheckedFile {
       await rm(temporary, { force: true });
       throw error;
     }
-    await syncFolder(dirname(this.#path));
+    await syncDirectory(dirname(this.#path));
   }
 }
 
@@ -67,7 +67,7 @@ class FileDamaged extends Error {
 }
 
 const HEADER = /^dynamokv-([a-z]+) 1 sha256=([0-9a-f]{64}) bytes=(\d{1,10})\n/;
-const HEADER_BYTES_MAX = 128;
+const MAX_HEADER_BYTES = 128;
 
 async function writeDurably(path: string, bytes: Uint8Array): Promise<void> {
   const file = await open(path, "w", 0o600);
@@ -79,7 +79,7 @@ async function writeDurably(path: string, bytes: Uint8Array): Promise<void> {
   }
 }
 
-async function syncFolder(path: string): Promise<void> {
+async function syncDirectory(path: string): Promise<void> {
   const folder = await open(path, "r");
   try {
     await folder.sync();

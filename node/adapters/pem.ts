@@ -4,12 +4,12 @@ import { readSmallFile, UnusableFile } from "./watched-file.ts";
 
 /** How often a node checks its PEM files for changes. */
 export const PEM_POLL_MS = 30_000;
-const FILE_BYTES_MAX = 256 * 1024;
+const MAX_FILE_BYTES = 256 * 1024;
 
 /** Reads a file of certificates or keys, of at most 256 KiB. Rejects with UnusableFile. */
 export async function readPemFile(path: string): Promise<Buffer> {
   try {
-    return (await readSmallFile(path, FILE_BYTES_MAX)).bytes;
+    return (await readSmallFile(path, MAX_FILE_BYTES)).bytes;
   } catch (error) {
     throw new UnusableFile(`${path} cannot be read: ${(error as Error).message}`);
   }

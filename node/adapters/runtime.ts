@@ -48,12 +48,12 @@ function first16Bytes(digest: Buffer): Uint8Array {
 }
 
 /** The longest delay that setTimeout supports. A longer one fires at once. */
-const DELAY_MS_MAX = 2 ** 31 - 1;
+const MAX_DELAY_MS = 2 ** 31 - 1;
 
 /** The event loop's timers. `soon` runs after this turn of the loop has read all sockets that are ready. */
 export const nodeTimers: Timers = {
   after(delayMs, run) {
-    const timer = setTimeout(run, Math.min(Math.max(0, delayMs), DELAY_MS_MAX));
+    const timer = setTimeout(run, Math.min(Math.max(0, delayMs), MAX_DELAY_MS));
     return () => clearTimeout(timer);
   },
   soon(run) {

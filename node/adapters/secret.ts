@@ -4,7 +4,7 @@ import type { Log } from "../../common/log.ts";
 import type { Timers } from "../core/ports/runtime.ts";
 import { readSmallFile, UnusableFile, watchFile } from "./watched-file.ts";
 
-const FILE_BYTES_MAX = 64 * 1024;
+const MAX_FILE_BYTES = 64 * 1024;
 const RETIRED_VERIFIES_MS = 30 * 24 * 60 * 60 * 1000;
 
 /**
@@ -70,7 +70,7 @@ export class BadSecretFile extends UnusableFile {
 export async function readSecretFile(
   path: string,
 ): Promise<{ keys: readonly SecretKey[]; warnings: readonly string[] }> {
-  const { bytes, mode } = await readSmallFile(path, FILE_BYTES_MAX).catch((error: unknown) => {
+  const { bytes, mode } = await readSmallFile(path, MAX_FILE_BYTES).catch((error: unknown) => {
     throw new BadSecretFile(path, [`cannot be read (${(error as Error).message})`]);
   });
   const warnings: string[] = [];

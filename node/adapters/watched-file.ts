@@ -12,13 +12,13 @@ export class UnusableFile extends Error {
   }
 }
 
-/** Rejects with an error for people if the file is missing or has more than `bytesMax`. */
+/** Rejects with an error for people if the file is missing or has more than `maxBytes`. */
 export async function readSmallFile(
   path: string,
-  bytesMax: number,
+  maxBytes: number,
 ): Promise<{ readonly bytes: Buffer; readonly mode: number }> {
   const { size, mode } = await stat(path);
-  if (size > bytesMax) throw new Error(`${size} bytes, more than ${bytesMax}`);
+  if (size > maxBytes) throw new Error(`${size} bytes, more than ${maxBytes}`);
   return { bytes: await readFile(path), mode };
 }
 

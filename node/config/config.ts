@@ -3,7 +3,7 @@ import { CLI_ENV, isLoopback, type SettingName } from "../../common/api/deployme
 import { invariant } from "../core/errors.ts";
 import { isNodeName } from "../core/node-id.ts";
 import { defaultSettings, type NodeSettings, SAFE_TOMBSTONE_GC_GRACE_MS } from "../core/settings.ts";
-import { MEMORY_BYTES_MIN, type MemoryShares, memoryShares } from "./memory.ts";
+import { MIN_MEMORY_BYTES, type MemoryShares, memoryShares } from "./memory.ts";
 import { type SettingDescription, settingsTable } from "./settings.ts";
 
 /**
@@ -44,7 +44,7 @@ export interface NodeConfig {
   /** The other HTTP limits are defaults of node/http/limits.ts. */
   readonly maxValueBytes: number;
   readonly maxRequests: number;
-  readonly writeQueueBytesMax: number;
+  readonly maxWriteQueueBytes: number;
   /** Page cache for each database file: the writer's, and each reader's. */
   readonly writerCacheBytes: number;
   readonly readerCacheBytes: number;
@@ -55,7 +55,7 @@ export interface NodeConfig {
 
 export type LogLevel = "error" | "warn" | "info" | "debug";
 
-export type ConfigOutcome =
+export type ConfigResult =
   | { readonly ok: true; readonly config: NodeConfig; readonly warnings: readonly string[] }
   | { readonly ok: false; readonly problems: readonly string[] };
 
@@ -69,10 +69,10 @@ export interface ConfigSource {
   readonly memoryBytes?: number;
 }
 
-export function parseNodeConfig(source: ConfigSource): ConfigOutcome {
+export function parseNodeConfig(source: ConfigSource): ConfigResult {
   const reader = new SettingReader(source);
   const config = readAll(reader, memoryShares(source.memoryBytes));
-  if ((source.memoryBytes ?? Infinity) < MEMORY_BYTES_MIN)
+  if ((source.memoryBytes ?? Infinity) < MIN_MEMORY_BYTES)
     reader.problems.push(tooLittle(source.memoryBytes!));
   crossCheck(config, reader);
   if (reader.problems.length > 0) return { ok: false, problems: reader.problems };
@@ -101,7 +101,7 @@ function readAll(reader: SettingReader, shares: MemoryShares): NodeConfig {
   const plaintextClientListen = reader.sideAddress("plaintextClientListen", speaksTls);
   const redisListen = reader.optionalAddress("redisListen");
   const forClients = [clientListen, plaintextClientListen, redisListen];
-  const maxConnections = speaksTls ? shares.tlsConnectionsMax : shares.maxConnections;
+  const maxConnections = speaksTls ? shares.maxTlsConnections : shares.maxConnections;
   return {
     name: reader.name(),
     dataDir: reader.required("dataDir"),
@@ -132,7 +132,7 @@ function readAll(reader: SettingReader, shares: MemoryShares): NodeConfig {
     maxHintBytes: reader.optionalCount("maxHintBytes"),
     maxValueBytes: reader.count("maxValueBytes"),
     maxRequests: reader.count("maxRequests"),
-    writeQueueBytesMax: shares.writeQueueBytesMax,
+    maxWriteQueueBytes: shares.maxWriteQueueBytes,
     writerCacheBytes: shares.writerCacheBytes,
     readerCacheBytes: shares.readerCacheBytes,
     maxConnections: reader.optionalCount("maxConnections") ?? maxConnections,
@@ -284,7 +284,7 @@ class SettingReader {
 function tooLittle(memoryBytes: number): string {
   const mebibytes = (bytes: number): number => Math.floor(bytes / 1024 ** 2);
   return (
-    `this process may use ${mebibytes(memoryBytes)} MiB of memory, and a node needs ${mebibytes(MEMORY_BYTES_MIN)} MiB: ` +
+    `this process may use ${mebibytes(memoryBytes)} MiB of memory, and a node needs ${mebibytes(MIN_MEMORY_BYTES)} MiB: ` +
     "raise the container's memory limit"
   );
 }

@@ -5,10 +5,10 @@ export const CHART_WIDTH = 600;
 export const CHART_HEIGHT = 120;
 
 /** A young node has few values. They should not hide at the right edge. */
-const SPAN_MS_MIN = 60_000;
+const MIN_SPAN_MS = 60_000;
 
 /** A node measures each ten seconds. */
-const VALUE_AGE_MS_MAX = 25_000;
+const MAX_VALUE_AGE_MS = 25_000;
 
 /** The time that all charts of a page show: it ends at `nowMs`. */
 export interface Span {
@@ -20,7 +20,7 @@ export interface Span {
 export function spanOf(moments: readonly number[]): Span | undefined {
   if (moments.length === 0) return undefined;
   const nowMs = Math.max(...moments);
-  return { nowMs, lengthMs: Math.max(nowMs - Math.min(...moments), SPAN_MS_MIN) };
+  return { nowMs, lengthMs: Math.max(nowMs - Math.min(...moments), MIN_SPAN_MS) };
 }
 
 /** Where a moment lies between the left and the right end. */
@@ -60,5 +60,5 @@ export function topOf(values: readonly number[]): number {
 /** The value that was measured last before that moment. Null if the node was silent by then. */
 export function valueAt(atMs: readonly number[], values: readonly Measured[], momentMs: number): Measured {
   const i = atMs.findLastIndex((at) => at <= momentMs);
-  return i < 0 || momentMs - atMs[i]! > VALUE_AGE_MS_MAX ? null : (values[i] ?? null);
+  return i < 0 || momentMs - atMs[i]! > MAX_VALUE_AGE_MS ? null : (values[i] ?? null);
 }

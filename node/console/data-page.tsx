@@ -4,9 +4,9 @@ import { KeyView } from "./key-view.tsx";
 import { type KeyPage, nameShown } from "./values.ts";
 
 /** What the page keeps of a list. The rest of a large bucket is for `dynamokv list`. */
-const KEYS_MAX = 10_000;
+const MAX_KEYS = 10_000;
 /** A page can be short or empty before the end. So a few more follow by themselves. */
-const PAGES_UNASKED_MAX = 10;
+const MAX_PAGES_UNASKED = 10;
 const KEYS_ENOUGH = 100;
 
 interface Listed {
@@ -39,7 +39,7 @@ export function DataPage() {
     const keys = [...from.keys, ...page.keys].toSorted((a, b) => nameShown(a).localeCompare(nameShown(b)));
     const now = { ...from, keys, scanned: page.scanned, next: page.next };
     setListed(now);
-    if (now.next !== undefined && keys.length < KEYS_ENOUGH && pages < PAGES_UNASKED_MAX)
+    if (now.next !== undefined && keys.length < KEYS_ENOUGH && pages < MAX_PAGES_UNASKED)
       await more(now, pages + 1);
   };
   const open = (name: string): void => {
@@ -130,7 +130,7 @@ function Progress({ listed, more }: { readonly listed: Listed; readonly more: ()
   return (
     <p role="status">
       {count} in {Math.round(scanned * 100)} % of the store.{" "}
-      {keys.length < KEYS_MAX ? (
+      {keys.length < MAX_KEYS ? (
         <button type="button" class="action" onClick={more}>
           Go on
         </button>
@@ -156,7 +156,7 @@ function SignIn({ problem }: { readonly problem: string }) {
   );
 }
 
-const BUCKETS_MAX = 24;
+const MAX_BUCKETS = 24;
 
 interface Scanned {
   readonly records: readonly { readonly bucket: string }[];
@@ -174,13 +174,13 @@ function BucketChoice({ choose }: { readonly choose: (bucket: string) => void })
   return (
     <>
       <p class="choice">
-        {buckets.slice(0, BUCKETS_MAX).map((bucket) => (
+        {buckets.slice(0, MAX_BUCKETS).map((bucket) => (
           <button key={bucket} type="button" onClick={() => choose(bucket)}>
             {bucket}
           </button>
         ))}
       </p>
-      {(scanned.next !== undefined || buckets.length > BUCKETS_MAX) && (
+      {(scanned.next !== undefined || buckets.length > MAX_BUCKETS) && (
         <p class="note">
           There may be more: <code>dynamokv buckets</code> finds all.
         </p>

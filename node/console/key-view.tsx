@@ -123,7 +123,7 @@ function shownTime(iso: string): string {
   return new Date(iso).toLocaleString([], { dateStyle: "medium", timeStyle: "medium" });
 }
 
-const ROWS_MAX = 16;
+const MAX_ROWS = 16;
 
 interface KeyEditorProps {
   readonly path: string;
@@ -159,7 +159,7 @@ function KeyEditor({ path, stored: { siblings, context }, changed }: KeyEditorPr
         <label class="wide">
           New value
           <textarea
-            rows={Math.min(ROWS_MAX, text.split("\n").length + 1)}
+            rows={Math.min(MAX_ROWS, text.split("\n").length + 1)}
             value={text}
             onInput={({ currentTarget }) => setText(currentTarget.value)}
           />

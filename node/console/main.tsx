@@ -135,13 +135,13 @@ keepSignIn();
 render(<Console />, document.getElementById("console")!);
 
 /** A netsplit of a large cluster has a finding for each node that writes wait for. */
-const FINDINGS_SHOWN_MAX = 12;
+const MAX_FINDINGS_SHOWN = 12;
 
 /** The first line of each page, and what to do next. A screen reader says it when it changes. */
 function VerdictBanner({ verdict }: { readonly verdict: ClusterHealth }) {
   const { level, headline, findings } = verdict;
   const [worst] = findings;
-  const more = findings.length - FINDINGS_SHOWN_MAX;
+  const more = findings.length - MAX_FINDINGS_SHOWN;
   return (
     <section class={`verdict ${level}`} aria-label="Verdict">
       <p role="status">
@@ -154,7 +154,7 @@ function VerdictBanner({ verdict }: { readonly verdict: ClusterHealth }) {
         <details>
           <summary>{findings.length === 1 ? "1 finding" : `${findings.length} findings`}</summary>
           <ul>
-            {findings.slice(0, FINDINGS_SHOWN_MAX).map(({ code, nodes, text, next }) => (
+            {findings.slice(0, MAX_FINDINGS_SHOWN).map(({ code, nodes, text, next }) => (
               <li key={code + nodes.join()}>
                 <code>{code}</code> {text} <span class="next">{withCommands(next)}</span>
               </li>

@@ -1,7 +1,7 @@
 import { useEffect, useState } from "preact/hooks";
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
 import type { AdminHistory, Measured } from "../../common/api/replicas.ts";
-import { shownBytes, shownDuration } from "../../common/format.ts";
+import { formatBytes, shownDuration } from "../../common/format.ts";
 import { ask } from "./ask.tsx";
 import {
   CHART_HEIGHT,
@@ -14,7 +14,7 @@ import {
   valueAt,
 } from "./chart-geometry.ts";
 import { NodeChip } from "./node-chip.tsx";
-import { nodeColours, NODES_APART_MAX, troubledFirst } from "./nodes.ts";
+import { nodeColours, MAX_NODES_APART, troubledFirst } from "./nodes.ts";
 
 type Series = Exclude<keyof AdminHistory, "atMs">;
 
@@ -35,7 +35,7 @@ const CHARTS: readonly Measure[] = [
   { series: "commitP99Ms", title: "Time of a commit, p99", text: inMs },
   { series: "waiting", title: "Writes kept for absent nodes", text: plain },
   { series: "siblingsP99", title: "Values of a key, p99", text: plain },
-  { series: "freeBytes", title: "Free space on the disk", text: shownBytes, unit: 2 ** 30 },
+  { series: "freeBytes", title: "Free space on the disk", text: formatBytes, unit: 2 ** 30 },
 ];
 
 const SHOWN_AT_FIRST = 5;
@@ -60,7 +60,7 @@ export function MetricsPage({ cluster }: { readonly cluster: AdminCluster }) {
   const shown = nodes.filter(({ id }) => chosen.includes(id));
   // A node has its colour of the other pages, unless there are too many to tell apart.
   const colours =
-    nodes.length <= NODES_APART_MAX
+    nodes.length <= MAX_NODES_APART
       ? nodeColours(nodes).filter((_, i) => shown.includes(nodes[i]!))
       : nodeColours(shown);
   const lines = shown.flatMap((node, i): Line[] => {
@@ -80,7 +80,7 @@ export function MetricsPage({ cluster }: { readonly cluster: AdminCluster }) {
             key={id}
             type="button"
             aria-pressed={chosen.includes(id)}
-            disabled={!chosen.includes(id) && chosen.length >= NODES_APART_MAX}
+            disabled={!chosen.includes(id) && chosen.length >= MAX_NODES_APART}
             onClick={() => toggle(id)}
           >
             {chosen.includes(id) ? (
@@ -110,7 +110,7 @@ export function MetricsPage({ cluster }: { readonly cluster: AdminCluster }) {
 
 /** Of many nodes, a few that answer. More lines would hide one another. */
 function shownAtFirst(nodes: readonly ClusterNode[]): readonly ClusterNode[] {
-  if (nodes.length <= NODES_APART_MAX) return nodes;
+  if (nodes.length <= MAX_NODES_APART) return nodes;
   return troubledFirst(nodes)
     .filter(({ answered }) => answered)
     .slice(0, SHOWN_AT_FIRST);

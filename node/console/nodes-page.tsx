@@ -1,12 +1,12 @@
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
 import { isAway } from "../../common/api/health.ts";
-import { shownBytes, shownDuration } from "../../common/format.ts";
+import { formatBytes, shownDuration } from "../../common/format.ts";
 import { NodeChip } from "./node-chip.tsx";
 import {
   beliefOf,
   isWell,
   nodeColours,
-  NODES_APART_MAX,
+  MAX_NODES_APART,
   stateShown,
   troubledFirst,
   unreachedGroups,
@@ -21,8 +21,8 @@ interface Fact {
 
 const FACTS: readonly Fact[] = [
   { title: "Keys", isNumber: true, of: ({ report }) => report && report.keys.toLocaleString("en") },
-  { title: "Data", isNumber: true, of: ({ report }) => report && shownBytes(report.bytes) },
-  { title: "Disk free", isNumber: true, of: ({ report }) => report && shownBytes(report.freeBytes) },
+  { title: "Data", isNumber: true, of: ({ report }) => report && formatBytes(report.bytes) },
+  { title: "Disk free", isNumber: true, of: ({ report }) => report && formatBytes(report.freeBytes) },
   { title: "Writes wait for it", isNumber: true, of: (node) => node.pendingHints.toLocaleString("en") },
   {
     title: "Up for",
@@ -40,7 +40,7 @@ export function NodesPage({ cluster }: { readonly cluster: AdminCluster }) {
   const colours = new Map(nodeColours(nodes).map((colour, i) => [nodes[i]!.id, colour]));
   return (
     <main class="nodes-page">
-      {nodes.length <= NODES_APART_MAX ? (
+      {nodes.length <= MAX_NODES_APART ? (
         <>
           <div class="cards">
             {nodes.map((node) => (
@@ -133,7 +133,7 @@ function NodeTable({
   );
 }
 
-const NAMED_MAX = 12;
+const MAX_NAMED = 12;
 
 /** Which node believes which one up. It explains a netsplit at one look. */
 function ReachTable({
@@ -206,6 +206,6 @@ function UnreachedList({ cluster }: { readonly cluster: AdminCluster }) {
 }
 
 function named(names: readonly string[]): string {
-  const more = names.length - NAMED_MAX;
-  return names.slice(0, NAMED_MAX).join(", ") + (more > 0 ? ` and ${more} more` : "");
+  const more = names.length - MAX_NAMED;
+  return names.slice(0, MAX_NAMED).join(", ") + (more > 0 ? ` and ${more} more` : "");
 }

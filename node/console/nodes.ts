@@ -69,11 +69,11 @@ const PALETTE = [
 ];
 
 /** More nodes than colours: then nodes of one zone share a colour. */
-export const NODES_APART_MAX = PALETTE.length;
+export const MAX_NODES_APART = PALETTE.length;
 
 /** One for each node, in their order. */
 export function nodeColours(nodes: readonly Pick<ClusterNode, "zone">[]): string[] {
-  if (nodes.length <= NODES_APART_MAX) return PALETTE.slice(0, nodes.length);
+  if (nodes.length <= MAX_NODES_APART) return PALETTE.slice(0, nodes.length);
   const zones = [...new Set(nodes.map(({ zone }) => zone))].toSorted();
   return nodes.map(({ zone }) => PALETTE[zones.indexOf(zone) % PALETTE.length]!);
 }

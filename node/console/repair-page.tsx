@@ -5,13 +5,13 @@ import { isAway } from "../../common/api/health.ts";
 import { shownDuration } from "../../common/format.ts";
 import { act, ask, isSignedIn } from "./ask.tsx";
 import { NodeChip } from "./node-chip.tsx";
-import { nodeColours, NODES_APART_MAX } from "./nodes.ts";
+import { nodeColours, MAX_NODES_APART } from "./nodes.ts";
 import { type PairComparison, pairComparisons } from "./pair-comparisons.ts";
 
 const POLL_MS = 5_000;
 /** More would be too much for a page, and for the node that asks. `dynamokv doctor` lists all. */
-const ASKED_MAX = 40;
-const PAIRS_SHOWN_MAX = 30;
+const MAX_ASKED = 40;
+const MAX_PAIRS_SHOWN = 30;
 /** Nodes compare themselves every minute or so. */
 const EQUAL_MS = 10 * 60_000;
 
@@ -44,11 +44,11 @@ export function RepairPage({ cluster }: { readonly cluster: AdminCluster }) {
           Two nodes that keep the same keys compare them every minute, and copy what differs.
         </p>
         <CompareNow />
-        {nodes.length <= NODES_APART_MAX && pairs.length > 0 && (
+        {nodes.length <= MAX_NODES_APART && pairs.length > 0 && (
           <PairMatrix ids={nodes.map(({ id }) => id)} pairs={pairs} away={away} chip={chip} />
         )}
-        {notable.length > 0 && <PairTable pairs={notable.slice(0, PAIRS_SHOWN_MAX)} chip={chip} />}
-        {notable.length > PAIRS_SHOWN_MAX && (
+        {notable.length > 0 && <PairTable pairs={notable.slice(0, MAX_PAIRS_SHOWN)} chip={chip} />}
+        {notable.length > MAX_PAIRS_SHOWN && (
           <p class="note">
             Those that were equal longest ago. <code>dynamokv doctor</code> lists all.
           </p>
@@ -250,7 +250,7 @@ function useStatuses(ids: readonly string[]): readonly AdminStatus[] {
   useEffect(() => {
     const look = async (): Promise<void> => {
       if (document.hidden) return;
-      const asked = ids.slice(0, ASKED_MAX);
+      const asked = ids.slice(0, MAX_ASKED);
       const answers = await Promise.all(asked.map((id) => ask<AdminStatus>(`/admin/v1/status?node=${id}`)));
       setStatuses(answers.flatMap((answer) => ("error" in answer ? [] : [answer])));
     };

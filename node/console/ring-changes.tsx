@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import type { RingPlan } from "../../common/api/ring.ts";
-import { shownBytes } from "../../common/format.ts";
+import { formatBytes } from "../../common/format.ts";
 import { act, isSignedIn } from "./ask.tsx";
 
 interface RingChangesProps {
@@ -84,7 +84,7 @@ export function RingChanges({ cluster, chosen }: RingChangesProps) {
           <p role="status">
             {[...plan.joining, ...plan.leaving].map(nameOf).join(", ")} {plan.type}
             {plan.joining.length + plan.leaving.length === 1 && "s"}: {plan.transfers.length} copies of
-            partitions move{plan.bytesMoved !== null && `, about ${shownBytes(plan.bytesMoved)}`}. Reads and
+            partitions move{plan.bytesMoved !== null && `, about ${formatBytes(plan.bytesMoved)}`}. Reads and
             writes go on meanwhile.
           </p>
           <p class="note">

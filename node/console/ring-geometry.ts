@@ -1,6 +1,6 @@
 import type { ClusterNode } from "../../common/api/cluster.ts";
 import { isAway } from "../../common/api/health.ts";
-import { NODES_APART_MAX } from "./nodes.ts";
+import { MAX_NODES_APART } from "./nodes.ts";
 
 /**
  * The picture of the ring, as paths of an SVG of `SIZE` × `SIZE`. The circle begins at the top and goes
@@ -14,7 +14,7 @@ const BAND_OUTER = 300;
 const BAND_WIDTH = 22;
 const BAND_GAP = 3;
 /** Up to this number, partitions can be told apart, and get a gap between them. */
-const GAPS_MAX = 512;
+const MAX_GAPS = 512;
 
 export type Point = readonly [x: number, y: number];
 
@@ -39,14 +39,14 @@ export function bandPaths(
   { copy, band, nodes }: { readonly copy: number; readonly band: number; readonly nodes: number },
 ): string[] {
   const paths = Array.from({ length: nodes }, () => "");
-  const gap = owners.length <= GAPS_MAX ? 0.06 / owners.length : 0;
+  const gap = owners.length <= MAX_GAPS ? 0.06 / owners.length : 0;
   const { inner, outer } = bandRadii(band);
   // Without gaps, neighbours of one owner become one part, of a quarter of the circle at most.
-  const lengthMax = gap === 0 ? owners.length / 4 : 1;
+  const maxLength = gap === 0 ? owners.length / 4 : 1;
   for (let from = 0; from < owners.length;) {
     const owner = owners[from]![copy];
     let to = from + 1;
-    while (to < owners.length && owners[to]![copy] === owner && to - from < lengthMax) to += 1;
+    while (to < owners.length && owners[to]![copy] === owner && to - from < maxLength) to += 1;
     if (owner !== undefined)
       paths[owner] += part(from / owners.length + gap, to / owners.length - gap, inner, outer);
     from = to;
@@ -100,7 +100,7 @@ export interface RingSeat {
 
 /** Empty if there are also too many zones. */
 export function seatsIn(nodes: readonly ClusterNode[]): RingSeat[] {
-  if (nodes.length <= NODES_APART_MAX)
+  if (nodes.length <= MAX_NODES_APART)
     return nodes.map(({ name, pendingHints }, i) => ({
       name,
       about: pendingHints === 0 ? "" : `${pendingHints.toLocaleString("en")} wait`,
@@ -108,7 +108,7 @@ export function seatsIn(nodes: readonly ClusterNode[]): RingSeat[] {
       nodes: [i],
     }));
   const zones = [...new Set(nodes.map(({ zone }) => zone))].toSorted();
-  if (zones.length > NODES_APART_MAX) return [];
+  if (zones.length > MAX_NODES_APART) return [];
   return zones.map((zone) => {
     const inside = nodes.flatMap((node, i) => (node.zone === zone ? [i] : []));
     const away = inside.filter((i) => isAway(nodes[i]!)).length;

@@ -3,7 +3,7 @@ import type { AdminPreferenceList } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
 import { ask } from "./ask.tsx";
 import { NodeChip } from "./node-chip.tsx";
-import { isWell, nodeColours, NODES_APART_MAX, stateShown, troubledFirst } from "./nodes.ts";
+import { isWell, nodeColours, MAX_NODES_APART, stateShown, troubledFirst } from "./nodes.ts";
 import { RingChanges } from "./ring-changes.tsx";
 import { type Place, RingPicture } from "./ring-picture.tsx";
 
@@ -56,7 +56,7 @@ interface OwnerTableProps {
 /** All that the picture says. A node that is chosen here stands out there. */
 function OwnerTable({ nodes, owners, chosen, choose }: OwnerTableProps) {
   const colours = nodeColours(nodes);
-  const rows = nodes.length <= NODES_APART_MAX ? nodes : troubledFirst(nodes);
+  const rows = nodes.length <= MAX_NODES_APART ? nodes : troubledFirst(nodes);
   return (
     <div class="scroll rows">
       <table>

@@ -61,14 +61,14 @@ export function proposedValue(siblings: readonly SiblingJson[]): string {
 }
 
 /** More marks would make the page slow. */
-const MARKED_LINES_MAX = 500;
+const MAX_MARKED_LINES = 500;
 
 /** Each text in pieces. A line differs if one of the other texts lacks it. */
 export function differences(texts: readonly string[]): { text: string; differs: boolean }[][] {
   const all = texts.map((text) => text.split(/(?<=\n)/));
   const known = all.map((lines) => new Set(lines.map(bare)));
   return all.map((lines) =>
-    lines.length > MARKED_LINES_MAX
+    lines.length > MAX_MARKED_LINES
       ? [{ text: lines.join(""), differs: false }]
       : lines.map((text) => ({ text, differs: !known.every((other) => other.has(bare(text))) })),
   );
@@ -85,12 +85,12 @@ function bare(line: string): string {
  */
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\[\s*\]|\{\s*\}|[[\]{},:]|[^\s[\]{},:"]+/g;
 /** The spaces of deeper levels would grow with the square of the text. */
-const INDENTS_MAX = 16;
+const MAX_INDENTS = 16;
 
 /** Any other text stays as it is. */
 function indented(text: string): string {
   let depth = 0;
-  const line = (): string => `\n${"  ".repeat(Math.min(depth, INDENTS_MAX))}`;
+  const line = (): string => `\n${"  ".repeat(Math.min(depth, MAX_INDENTS))}`;
   const pieces = tokensOf(text)?.map((token) => {
     const step = stepOf(token);
     depth += step;

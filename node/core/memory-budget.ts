@@ -1,5 +1,5 @@
 /** A request with more than this is large. */
-const SMALL_BYTES_MAX = 64 * 1024;
+const MAX_SMALL_BYTES = 64 * 1024;
 /** Large requests leave this share of the budget to small ones, so that a few do not shut out the others. */
 const KEPT_FOR_SMALL = 1 / 8;
 
@@ -8,12 +8,12 @@ const KEPT_FOR_SMALL = 1 / 8;
  * them, and answers until they have left. Bytes that are already here always count, even if there was no room
  * for them. The next request then sees that the budget is used up.
  */
-export class ByteBudget {
-  readonly bytesMax: number;
+export class MemoryBudget {
+  readonly maxBytes: number;
   #held = 0;
 
-  constructor(bytesMax: number) {
-    this.bytesMax = bytesMax;
+  constructor(maxBytes: number) {
+    this.maxBytes = maxBytes;
   }
 
   get heldBytes(): number {
@@ -25,12 +25,12 @@ export class ByteBudget {
   }
 
   /**
-   * Opens the footprint of one request. If the other requests leave half of the budget free, this one always
+   * Opens the reservation of one request. If the other requests leave half of the budget free, this one always
    * fits, however long its record is. Otherwise the siblings of a key could exceed the budget. Then no client
    * could read them to reconcile them.
    */
-  open(): Footprint {
-    return new Footprint((bytes, own) => {
+  open(): Reservation {
+    return new Reservation((bytes, own) => {
       this.#held += bytes;
       return this.#fits(own, this.#held - own);
     });
@@ -38,8 +38,8 @@ export class ByteBudget {
 
   /** `own`: the bytes of one request. `others`: those of all others. */
   #fits(own: number, others: number): boolean {
-    const share = own <= SMALL_BYTES_MAX ? 1 : 1 - KEPT_FOR_SMALL;
-    return own + others <= share * this.bytesMax || others <= this.bytesMax / 2;
+    const share = own <= MAX_SMALL_BYTES ? 1 : 1 - KEPT_FOR_SMALL;
+    return own + others <= share * this.maxBytes || others <= this.maxBytes / 2;
   }
 }
 
@@ -48,7 +48,7 @@ export class ByteBudget {
  * longer needs them. Bytes that come later are dropped at once and never count. An example is a record that
  * arrives after its get was refused.
  */
-export class Footprint {
+export class Reservation {
   /** `own`: the bytes of this request, these included. Returns true if they fit. */
   readonly #add: (bytes: number, own: number) => boolean;
   #bytes = 0;

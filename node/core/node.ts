@@ -1,37 +1,37 @@
-import { AccessKeeper } from "./auth/acl-replicator.ts";
+import { AclReplicator } from "./auth/acl-replicator.ts";
 import type { Anonymous } from "./auth/acl.ts";
-import type { AskedChange, ChangeOutcome } from "./coordinator/conditional-write.ts";
+import type { AskedChange, ChangeResult } from "./coordinator/conditional-write.ts";
 import { Coordinator } from "./coordinator/coordinator.ts";
 import { failure } from "./coordinator/plan.ts";
 import type {
   DeleteRequest,
   GetRequest,
-  PageOutcome,
+  PageResult,
   PageRequest,
   PutRequest,
-  ReadOutcome,
-  RenewOutcome,
+  ReadResult,
+  RenewResult,
   RenewRequest,
-  WriteOutcome,
+  WriteResult,
 } from "./coordinator/types.ts";
 import { ClusterClock } from "./membership/cluster-clock.ts";
 import type { MemberCondition, OwnDescription } from "./membership/member-table.ts";
 import { HealthWatch, Membership } from "./membership/membership.ts";
-import { ByteBudget } from "./memory-budget.ts";
+import { MemoryBudget } from "./memory-budget.ts";
 import type { NodeId } from "./node-id.ts";
 import type { VolumePart } from "./ports/database.ts";
-import type { AccessStore, AcknowledgementStore, RingStore, World } from "./ports/runtime.ts";
+import type { AccessStore, AcknowledgementStore, RingStore, Runtime } from "./ports/runtime.ts";
 import type { AnswerQuestion, PassedQuestions, PeerDirectory, Transport } from "./ports/transport.ts";
 import { isStoreLost } from "./reconfig/changes.ts";
 import { RingChanges } from "./reconfig/reconfig.ts";
-import { RingKeeper } from "./reconfig/ring-manager.ts";
+import { RingManager } from "./reconfig/ring-manager.ts";
 import { AntiEntropy } from "./repair/anti-entropy/scheduler.ts";
 import { Sweeps } from "./repair/expiry.ts";
 import { HintLosses } from "./repair/hint-loss.ts";
 import { HintedHandoff } from "./repair/hinted-handoff.ts";
 import { RingTransfers } from "./repair/rebalance/driver.ts";
 import { Recovery } from "./repair/recovery/recovery.ts";
-import { Seals } from "./repair/tombstone-gc.ts";
+import { TombstoneGc } from "./repair/tombstone-gc.ts";
 import { Replica } from "./replica.ts";
 import { departedOf } from "./ring/ring.ts";
 import { relayAdminQueries } from "./rpc/admin-queries.ts";
@@ -43,7 +43,7 @@ import { PacedPages, type StoreClient } from "./storage/client.ts";
 import { storedWithin } from "./storage/timeouts.ts";
 
 /** Everything that a member needs from outside. */
-export interface NodePorts extends World {
+export interface NodePorts extends Runtime {
   /** Failure domain; empty if it has none. */
   readonly zone: string;
   /** What the configuration says about this node: its name, addresses (host:port) and software version. */
@@ -74,20 +74,20 @@ export interface NodePorts extends World {
  * ones.
  */
 export class DynamoNode {
-  readonly ring: RingKeeper;
+  readonly ring: RingManager;
   /** Proposes the next epochs of the ring. */
   readonly ringChanges: RingChanges;
   readonly membership: Membership;
-  readonly access: AccessKeeper;
+  readonly access: AclReplicator;
   readonly clusterClock: ClusterClock;
   /** Limits the bytes held for clients. The HTTP servers count request bodies and answers here too. */
-  readonly budget: ByteBudget;
+  readonly budget: MemoryBudget;
   readonly cache: RecordCache;
   readonly antiEntropy: AntiEntropy;
   readonly recovery: Recovery;
   readonly hintLosses: HintLosses;
   readonly transfers: RingTransfers;
-  readonly seals: Seals;
+  readonly seals: TombstoneGc;
   readonly sweeps: Sweeps;
   readonly questions: PassedQuestions;
   readonly #ports: NodePorts;
@@ -102,7 +102,7 @@ export class DynamoNode {
     this.#ports = ports;
     const { self, clock, timers, random, hash, observer, zone, settings, transport, directory, store } =
       ports;
-    const world: World = { self, clock, timers, random, hash, observer };
+    const world: Runtime = { self, clock, timers, random, hash, observer };
 
     const isConnected = (peer: NodeId): boolean => transport.isConnected(peer);
     const isHealthy = (node: NodeId): boolean => this.membership.isHealthy(node);
@@ -115,7 +115,7 @@ export class DynamoNode {
     const compareSoon = (peer: NodeId): void => this.antiEntropy.compareSoon(peer);
 
     // Storage and peers
-    this.budget = new ByteBudget(settings.maxInflightBytes);
+    this.budget = new MemoryBudget(settings.maxInflightBytes);
     this.cache = new RecordCache(store, settings.readCacheBytes);
     const throttle = new Throttle(world);
     this.#throttle = throttle;
@@ -138,7 +138,7 @@ export class DynamoNode {
     this.questions = relayAdminQueries(rpc, ports.answerQuestion);
 
     // Ring and membership
-    this.ring = new RingKeeper({
+    this.ring = new RingManager({
       ...world,
       rpc,
       zone,
@@ -149,7 +149,7 @@ export class DynamoNode {
     });
     const { ring } = this;
     this.clusterClock = new ClusterClock({ ...world, ring });
-    this.access = new AccessKeeper({
+    this.access = new AclReplicator({
       ...world,
       rpc,
       store: ports.accessStore,
@@ -268,7 +268,7 @@ export class DynamoNode {
       setCopiesAside: () => ports.setCopiesAside(["data", "hints"]),
     });
     this.sweeps = new Sweeps({ ...world, throttle, clusterClock: this.clusterClock, store: this.cache });
-    this.seals = new Seals({
+    this.seals = new TombstoneGc({
       ...world,
       throttle,
       rpc,
@@ -323,31 +323,31 @@ export class DynamoNode {
     return this.recovery.stop();
   }
 
-  put(request: PutRequest): Promise<WriteOutcome> {
+  put(request: PutRequest): Promise<WriteResult> {
     this.#throttle.recordRequest();
     return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.put(request);
   }
 
-  get(request: GetRequest): Promise<ReadOutcome> {
+  get(request: GetRequest): Promise<ReadResult> {
     this.#throttle.recordRequest();
     return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.get(request);
   }
 
-  page(request: PageRequest): Promise<PageOutcome> {
+  page(request: PageRequest): Promise<PageResult> {
     return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.page(request);
   }
 
-  renew(request: RenewRequest): Promise<RenewOutcome> {
+  renew(request: RenewRequest): Promise<RenewResult> {
     this.#throttle.recordRequest();
     return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.renew(request);
   }
 
-  change(request: AskedChange): Promise<ChangeOutcome> {
+  change(request: AskedChange): Promise<ChangeResult> {
     this.#throttle.recordRequest();
     return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.change(request);
   }
 
-  delete(request: DeleteRequest): Promise<WriteOutcome> {
+  delete(request: DeleteRequest): Promise<WriteResult> {
     this.#throttle.recordRequest();
     return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.delete(request);
   }

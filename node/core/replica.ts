@@ -1,8 +1,8 @@
-import type { Footprint } from "./memory-budget.ts";
+import type { Reservation } from "./memory-budget.ts";
 import type { NodeId } from "./node-id.ts";
 import type { PageStore } from "./ports/node-store.ts";
 import type { ReplicaRead, ReplicaStore, Stored } from "./ports/replica-store.ts";
-import type { World } from "./ports/runtime.ts";
+import type { Runtime } from "./ports/runtime.ts";
 import type { PageQuery, PageRead } from "./ports/scan.ts";
 import type { PlanningRing } from "./ring/preference-list.ts";
 import { fence, type RingNumber } from "./ring/ring.ts";
@@ -26,7 +26,7 @@ import type { Rpc } from "./rpc/rpc.ts";
  * this node has lost its ring store, it does not know what it refused before. Then it acknowledges nothing
  * until an epoch lists its new ring store.
  */
-export interface ReplicaParts extends World {
+export interface ReplicaDeps extends Runtime {
   readonly ring: Pick<PlanningRing, "current" | "isMember" | "mayAcknowledge" | "catchUp">;
   readonly rpc: Rpc;
   readonly store: ReplicaStore;
@@ -38,13 +38,13 @@ export interface ReplicaParts extends World {
 }
 
 export class Replica {
-  readonly #parts: ReplicaParts;
+  readonly #parts: ReplicaDeps;
 
-  constructor(parts: ReplicaParts) {
+  constructor(parts: ReplicaDeps) {
     this.#parts = parts;
     parts.rpc.handle(REPLICATE, (request, from) => this.#replicate(request, from));
-    parts.rpc.handle(READ, (request, from, footprint) => this.#read(request, from, footprint));
-    parts.rpc.handle(PAGE, (request, from, footprint) => this.#list(request, from, footprint));
+    parts.rpc.handle(READ, (request, from, reservation) => this.#read(request, from, reservation));
+    parts.rpc.handle(PAGE, (request, from, reservation) => this.#list(request, from, reservation));
   }
 
   /** Resolves when the record is on stable storage: the reply is a durable acknowledgement. */
@@ -65,11 +65,11 @@ export class Replica {
     return stored;
   }
 
-  /** `footprint` counts the record that is read, until the reply has left. */
+  /** `reservation` counts the record that is read, until the reply has left. */
   async #read(
     { planned, body: request }: Planned<ReadRequest>,
     from: NodeId,
-    footprint: Footprint,
+    reservation: Reservation,
   ): Promise<ReplicaRead | StaleRing> {
     let verdict = this.#verdict(planned);
     if (verdict === "fetch") verdict = await this.#caughtUp(from, planned);
@@ -77,8 +77,8 @@ export class Replica {
     if (verdict === "fetch") return { status: "failed", message: behind(planned) };
     const read = await this.#parts.store.read(request);
     if (this.#verdict(planned) === "stale") return this.#refuse(from);
-    if (read.status === "found" && read.record !== undefined) footprint.grow(read.record.length);
-    if (footprint.isOver) return { status: "failed", message: NO_ROOM };
+    if (read.status === "found" && read.record !== undefined) reservation.grow(read.record.length);
+    if (reservation.isOver) return { status: "failed", message: NO_ROOM };
     if (read.status === "corrupt") this.#parts.onCorrupt(request.position);
     const isSilent = read.status === "corrupt" || read.status === "failed" || this.#parts.isVoter();
     return isSilent ? read : { ...read, recovering: true };
@@ -88,7 +88,7 @@ export class Replica {
   async #list(
     { planned, body: query }: Planned<PageQuery>,
     from: NodeId,
-    footprint: Footprint,
+    reservation: Reservation,
   ): Promise<PageRead | StaleRing> {
     let verdict = this.#verdict(planned);
     if (verdict === "fetch") verdict = await this.#caughtUp(from, planned);
@@ -99,8 +99,8 @@ export class Replica {
     if (!this.#parts.isVoter()) return { status: "failed", message: RECOVERING };
     if (read.status === "failed") return read;
     for (const position of read.corrupt) this.#parts.onCorrupt(position);
-    for (const { record } of read.rows) footprint.grow(record?.length ?? 0);
-    if (footprint.isOver) return { status: "failed", message: NO_ROOM };
+    for (const { record } of read.rows) reservation.grow(record?.length ?? 0);
+    if (reservation.isOver) return { status: "failed", message: NO_ROOM };
     return read;
   }
 

@@ -1,4 +1,4 @@
-import type { CancelTimer, Timers, World } from "./ports/runtime.ts";
+import type { CancelTimer, Timers, Runtime } from "./ports/runtime.ts";
 
 /** Waiting, retrying and throttling, on the injected timers so that they also run in the simulator. */
 
@@ -59,10 +59,10 @@ export function every(
  * Only the node that does the storage work pauses, because the pauses of several layers would multiply.
  */
 export class Throttle {
-  readonly #runtime: Pick<World, "clock" | "timers">;
+  readonly #runtime: Pick<Runtime, "clock" | "timers">;
   #lastRequestMs = -Infinity;
 
-  constructor(runtime: Pick<World, "clock" | "timers">) {
+  constructor(runtime: Pick<Runtime, "clock" | "timers">) {
     this.#runtime = runtime;
   }
 

@@ -16,12 +16,12 @@ export interface NodeSettings {
   /** The same limit for the bytes of the whole record. */
   readonly maxRecordBytes: number;
   /** Bounds of the hedge delay: if a replica is silent for that long, another node is asked too. */
-  readonly hedgeDelayMsMin: number;
-  readonly hedgeDelayMsMax: number;
+  readonly minHedgeDelayMs: number;
+  readonly maxHedgeDelayMs: number;
   /** Silence after which a request is handed to the next node (coordinator/forward.ts). */
-  readonly handOnDelayMsMax: number;
+  readonly maxHandOnDelayMs: number;
   /** Read repairs that run at the same time. Further ones are dropped and counted. */
-  readonly readRepairsMax: number;
+  readonly maxReadRepairs: number;
   /** Calls to one peer that wait for a reply. Further calls are not sent. */
   readonly callsPerPeerMax: number;
   /** How often this node looks for hints to deliver. It also looks when an owner connects. */
@@ -45,7 +45,7 @@ export interface NodeSettings {
   /** Limit of hints.db. Above it the node refuses further hints. It never drops one for space. */
   readonly maxHintBytes: number;
   /** If a write waits for longer than this in the store's queue, the node refuses to coordinate. */
-  readonly storeQueueAgeMsMax: number;
+  readonly maxStoreQueueAgeMs: number;
   /**
    * Bytes held for clients at the same time: request bodies, records read for them, and answers not yet sent.
    */
@@ -68,10 +68,10 @@ export const defaultSettings: NodeSettings = {
   maxRequestTimeoutMs: 60_000,
   maxSiblings: 100,
   maxRecordBytes: 16 * 1024 * 1024,
-  hedgeDelayMsMin: 20,
-  hedgeDelayMsMax: 250,
-  handOnDelayMsMax: 75,
-  readRepairsMax: 64,
+  minHedgeDelayMs: 20,
+  maxHedgeDelayMs: 250,
+  maxHandOnDelayMs: 75,
+  maxReadRepairs: 64,
   callsPerPeerMax: 1_024,
   handoffIntervalMs: 10_000,
   handoffBatchRows: 128,
@@ -83,7 +83,7 @@ export const defaultSettings: NodeSettings = {
   tombstoneGcGraceMs: 120_000,
   departedNodeTimeoutMs: 86_400_000,
   maxHintBytes: 4 * 1024 ** 3,
-  storeQueueAgeMsMax: 1_000,
+  maxStoreQueueAgeMs: 1_000,
   maxInflightBytes: 64 * 1024 * 1024,
   readCacheBytes: 32 * 1024 * 1024,
 };

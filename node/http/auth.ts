@@ -1,5 +1,5 @@
 import type { IncomingHttpHeaders } from "node:http";
-import { PASSWORD_LENGTH_MIN } from "../../common/api/credentials.ts";
+import { MIN_PASSWORD_LENGTH } from "../../common/api/credentials.ts";
 import type { Access, Caller, Right, SignedIn } from "../core/auth/acl.ts";
 import { hashPassword, type SignIns } from "../server/authenticator.ts";
 import { HttpError } from "./errors.ts";
@@ -19,7 +19,7 @@ const MISSING = new HttpError(
 const WRONG = new HttpError(
   401,
   "unauthenticated",
-  `no such user and password. A password has at least ${PASSWORD_LENGTH_MIN} characters, and may have ended`,
+  `no such user and password. A password has at least ${MIN_PASSWORD_LENGTH} characters, and may have ended`,
   CHALLENGE,
 );
 
@@ -64,7 +64,7 @@ function verifyCredentials(authorization: string, signIns: SignIns): SignedIn | 
   const text = Buffer.from(BASIC.exec(authorization)?.[1] ?? "", "base64").toString("utf8");
   const colon = text.indexOf(":");
   const password = text.slice(colon + 1);
-  if (colon === -1 || password.length < PASSWORD_LENGTH_MIN) return undefined;
+  if (colon === -1 || password.length < MIN_PASSWORD_LENGTH) return undefined;
   // The hash comes first, so that an unknown name takes as long as a known one.
   return signIns.check(text.slice(0, colon), hashPassword(password));
 }

@@ -2,9 +2,9 @@ import {
   FAILED_CONTEXT_HEADER,
   NOTHING_SEEN,
   REQUEST_ID_HEADER,
-  REQUEST_ID_LENGTH_MAX,
+  MAX_REQUEST_ID_LENGTH,
   SIBLINGS_TYPE,
-  TTL_SECONDS_MAX,
+  MAX_TTL_SECONDS,
 } from "../../common/api/http.ts";
 import type { Caller } from "../core/auth/acl.ts";
 import { parseBoundedJson } from "../core/codec/json.ts";
@@ -12,10 +12,10 @@ import type {
   AskedTimeToLive,
   Failure,
   KeyOfBucket,
-  ReadOutcome,
-  RenewOutcome,
+  ReadResult,
+  RenewResult,
   RequestOptions,
-  WriteOutcome,
+  WriteResult,
 } from "../core/coordinator/types.ts";
 import { OverloadedError, type Slot } from "../server/admission.ts";
 import { authorize } from "./auth.ts";
@@ -36,13 +36,13 @@ import {
   base64url,
   checkNotSiblingsBody,
   isoTime,
-  ONE_TEXT_BYTES_MAX,
+  MAX_ONE_TEXT_BYTES,
   type SiblingsBody,
   siblingsText,
 } from "./responses.ts";
 
 const TARGET = /^\/v1\/batch(?:\?(.*))?$/;
-const BODY_BYTES_MAX = 8 * 1024 * 1024;
+const MAX_BODY_BYTES = 8 * 1024 * 1024;
 /** Operations of one batch that are under way at once. */
 const AT_ONCE = 16;
 
@@ -70,16 +70,16 @@ export async function handleBatch(exchange: Exchange, caller: Caller, deps: KvDe
     const deadlineMs = performance.now() + (options.timeoutMs ?? deps.requestTimeoutMs);
 
     // The operations are not known yet, so the head is admitted as a read.
-    const footprint = exchange.admit(
+    const reservation = exchange.admit(
       "read",
       caller.name,
-      declaredLength(exchange.request, BODY_BYTES_MAX, tooLarge),
+      declaredLength(exchange.request, MAX_BODY_BYTES, tooLarge),
     );
-    const body = await exchange.readBody(BODY_BYTES_MAX, tooLarge);
+    const body = await exchange.readBody(MAX_BODY_BYTES, tooLarge);
     const pending = parseBatch(body, deps.maxValueBytes).entries();
     // The decoded values are copies, and the body stays in memory too.
-    footprint.grow(body.length);
-    if (footprint.isOver) throw new OverloadedError("inflight_bytes");
+    reservation.grow(body.length);
+    if (reservation.isOver) throw new OverloadedError("inflight_bytes");
     if (exchange.isBlocked) await exchange.waitForTurn();
 
     const batch = { exchange, caller, options, attempt, deadlineMs, answer: new BatchAnswer(exchange) };
@@ -114,7 +114,7 @@ async function runOperation(
       ...operation,
       requestId: `${exchange.requestId}.${i}`,
       options: { ...options, timeoutMs: slot.timeoutMs },
-      footprint: exchange.openFootprint(),
+      reservation: exchange.openReservation(),
     };
     switch (request.op) {
       case "get":
@@ -135,7 +135,7 @@ async function runOperation(
 
 function parseHead(
   { request, requestId }: Exchange,
-  timeoutMsMax: number,
+  maxTimeoutMs: number,
 ): Pick<Batch, "options" | "attempt"> {
   checkSupported(request);
   if (mayBeOfAnotherSite(request)) {
@@ -143,12 +143,12 @@ function parseHead(
       "any web page could have sent this batch: with an Origin, send Content-Type: application/json";
     throw new HttpError(403, "forbidden", message);
   }
-  if (requestId.length > REQUEST_ID_LENGTH_MAX - 3) {
-    const message = `${REQUEST_ID_HEADER} of a batch has at most ${REQUEST_ID_LENGTH_MAX - 3} characters`;
+  if (requestId.length > MAX_REQUEST_ID_LENGTH - 3) {
+    const message = `${REQUEST_ID_HEADER} of a batch has at most ${MAX_REQUEST_ID_LENGTH - 3} characters`;
     throw new HttpError(400, "invalid_request_id", message);
   }
   const [, query = ""] = TARGET.exec(request.url ?? "")!;
-  const { options, timeToLive, modifiedMs } = parseKvQuery(query, timeoutMsMax);
+  const { options, timeToLive, modifiedMs } = parseKvQuery(query, maxTimeoutMs);
   if (Object.keys(timeToLive).length > 0)
     throw new HttpError(400, "invalid_ttl", "say ttlSeconds in each operation of a batch");
   if (modifiedMs !== undefined)
@@ -168,7 +168,7 @@ function mayBeOfAnotherSite({ headers }: KvRequest): boolean {
 }
 
 function tooLarge(): HttpError {
-  return new HttpError(413, "batch_too_large", `a batch has at most ${BODY_BYTES_MAX} bytes: send several`);
+  return new HttpError(413, "batch_too_large", `a batch has at most ${MAX_BODY_BYTES} bytes: send several`);
 }
 
 /**
@@ -190,13 +190,13 @@ type BatchOperation = KeyOfBucket &
     | { readonly op: "renew"; readonly ttlMs: number | undefined }
   );
 
-const BATCH_OPERATIONS_MAX = 100;
+const MAX_BATCH_OPERATIONS = 100;
 
 /** An invalid operation is returned as its error. Throws HttpError if nothing of the batch may run. */
 function parseBatch(body: Uint8Array, maxValueBytes: number): readonly (BatchOperation | HttpError)[] {
   const list = listIn(body);
-  if (list === undefined || list.length < 1 || list.length > BATCH_OPERATIONS_MAX) {
-    const shape = `{"operations": […]} with 1 to ${BATCH_OPERATIONS_MAX} operations`;
+  if (list === undefined || list.length < 1 || list.length > MAX_BATCH_OPERATIONS) {
+    const shape = `{"operations": […]} with 1 to ${MAX_BATCH_OPERATIONS} operations`;
     throw new HttpError(400, "invalid_batch", `the body is not JSON in UTF-8 such as ${shape}`);
   }
   const operations = list.map((item) => {
@@ -225,7 +225,7 @@ type Fields = Readonly<Record<string, unknown>>;
 
 function listIn(body: Uint8Array): readonly unknown[] | undefined {
   try {
-    const batch = parseBoundedJson(body, PARTS_MAX);
+    const batch = parseBoundedJson(body, MAX_PARTS);
     const list = isFields(batch) ? batch["operations"] : undefined;
     return Array.isArray(list) ? list : undefined;
   } catch {
@@ -234,7 +234,7 @@ function listIn(body: Uint8Array): readonly unknown[] | undefined {
 }
 
 /** An operation has eight fields at most. The rest is room for mistakes, which get an answer of their own. */
-const PARTS_MAX = 32 * BATCH_OPERATIONS_MAX;
+const MAX_PARTS = 32 * MAX_BATCH_OPERATIONS;
 
 /** Besides op, bucket and key. A misspelt name is refused: without its ttlSeconds a session would stay. */
 const FIELDS = {
@@ -301,7 +301,7 @@ function contextIn({ context }: Fields): Uint8Array | undefined {
 
 function lifeIn({ ttlSeconds, maxAgeSeconds }: Fields): AskedTimeToLive {
   if (!isSeconds(ttlSeconds) || !isSeconds(maxAgeSeconds)) {
-    const message = `ttlSeconds and maxAgeSeconds are whole numbers from 0 to ${TTL_SECONDS_MAX}`;
+    const message = `ttlSeconds and maxAgeSeconds are whole numbers from 0 to ${MAX_TTL_SECONDS}`;
     throw new HttpError(400, "invalid_ttl", message);
   }
   return {
@@ -312,7 +312,7 @@ function lifeIn({ ttlSeconds, maxAgeSeconds }: Fields): AskedTimeToLive {
 
 function isSeconds(value: unknown): value is number | undefined {
   if (value === undefined) return true;
-  return typeof value === "number" && Number.isInteger(value) && value >= 0 && value <= TTL_SECONDS_MAX;
+  return typeof value === "number" && Number.isInteger(value) && value >= 0 && value <= MAX_TTL_SECONDS;
 }
 
 function isFields(value: unknown): value is Fields {
@@ -323,7 +323,7 @@ function invalid(message: string): HttpError {
   return new HttpError(400, "invalid_operation", message);
 }
 
-const VALUE_BYTES_MAX = 8 * 1024 * 1024;
+const MAX_VALUE_BYTES = 8 * 1024 * 1024;
 
 type Result =
   | SiblingsBody
@@ -347,12 +347,12 @@ class BatchAnswer {
     this.#exchange = exchange;
   }
 
-  read(i: number, outcome: ReadOutcome): void {
+  read(i: number, outcome: ReadResult): void {
     if (outcome.kind === "failed") return this.#failed(i, outcome, false);
     const { siblings, ownersAnswered, ownersTotal } = outcome;
     const bytes = siblings.reduce((sum, { value }) => sum + value.length, 0);
     // The first value always fits. So a client that asks again for the others comes to an end.
-    if (this.#valueBytes > 0 && this.#valueBytes + bytes > VALUE_BYTES_MAX) {
+    if (this.#valueBytes > 0 && this.#valueBytes + bytes > MAX_VALUE_BYTES) {
       const message = "the values of this batch are too long together: get this key again";
       return this.error(i, { status: 503, code: "response_too_large", message, maybeApplied: false });
     }
@@ -363,7 +363,7 @@ class BatchAnswer {
     this.#results[i] = { siblings, context, ownersAnswered, ownersTotal, withText };
   }
 
-  written(i: number, outcome: WriteOutcome | RenewOutcome): void {
+  written(i: number, outcome: WriteResult | RenewResult): void {
     if (outcome.kind === "failed") return this.#failed(i, outcome, true);
     const { expiresAtMs } = outcome;
     const context = outcome.kind === "written" ? base64url(outcome.context) : "";
@@ -385,7 +385,7 @@ class BatchAnswer {
   send(): void {
     const headers = [REQUEST_ID_HEADER, this.#exchange.requestId, "Cache-Control", "no-store"];
     headers.push("Vary", "Accept", "Content-Type", "application/json", "X-Content-Type-Options", "nosniff");
-    if (this.#valueBytes > ONE_TEXT_BYTES_MAX) {
+    if (this.#valueBytes > MAX_ONE_TEXT_BYTES) {
       this.#exchange.endInPieces(200, headers, this.#text());
       return;
     }

@@ -262,10 +262,10 @@ export function refuseRequest(request: IncomingMessage, response: ServerResponse
 }
 
 /** The parser gets this much at once: at most some hundred requests. */
-const PIECE_BYTES_MAX = 2 * 1024;
+const MAX_PIECE_BYTES = 2 * 1024;
 
 /** The same, while a body arrives. Requests may follow it. */
-const BODY_PIECE_BYTES_MAX = 16 * 1024;
+const MAX_BODY_PIECE_BYTES = 16 * 1024;
 
 /** Who gets the bytes of a connection, and its end. */
 interface SocketReader {
@@ -333,11 +333,11 @@ export class ParserFeed {
       // Nobody wants the rest, and the parser may belong to another connection.
       if (socket.destroyed || this.#state.isBroken) return chunk.length;
       if (!this.#turns.mayWork(pieces)) {
-        this.#turns.wait(socket, chunk.length - taken > PIECE_BYTES_MAX);
+        this.#turns.wait(socket, chunk.length - taken > MAX_PIECE_BYTES);
         break;
       }
       const isBody = this.#state.last?.request.complete === false;
-      const piece = chunk.subarray(taken, taken + (isBody ? BODY_PIECE_BYTES_MAX : PIECE_BYTES_MAX));
+      const piece = chunk.subarray(taken, taken + (isBody ? MAX_BODY_PIECE_BYTES : MAX_PIECE_BYTES));
       this.#turns.work(() => this.#parser.data.call(socket, piece));
       taken += piece.length;
       // Node stops a client that does not take its answers, and lets it go on by itself.
@@ -354,13 +354,13 @@ export class ParserFeed {
 }
 
 /** In one turn of the event loop, Node's parser and what its requests begin take little more time. */
-const TURN_MS_MAX = 10;
+const MAX_TURN_MS = 10;
 
 /** Connections that go on in one turn. */
-const RESUMED_MAX = 64;
+const MAX_RESUMED = 64;
 
 /** If more connections wait, those that sent a lot are closed. Each can hold 64 KiB. */
-const WAITING_MAX = 1_024;
+const MAX_WAITING = 1_024;
 
 /**
  * Shares the time of the event loop among the connections of one port.
@@ -380,7 +380,7 @@ export class ParserTurns {
 
   /** Whether the parser may take one more piece. Pass how many it has taken from this connection just now. */
   mayWork(pieces: number): boolean {
-    return this.#spentMs < TURN_MS_MAX && (pieces === 0 || this.#waiting.size === 0);
+    return this.#spentMs < MAX_TURN_MS && (pieces === 0 || this.#waiting.size === 0);
   }
 
   work(parse: () => void): void {
@@ -392,7 +392,7 @@ export class ParserTurns {
 
   /** The socket gives nothing more until its next turn. `hasMuch`: it holds more than one piece. */
   wait(socket: Socket, hasMuch: boolean): void {
-    if (hasMuch && this.#waiting.size >= WAITING_MAX && !this.#waiting.has(socket)) {
+    if (hasMuch && this.#waiting.size >= MAX_WAITING && !this.#waiting.has(socket)) {
       this.#observer.connectionRefused("flood");
       socket.destroy();
       return;
@@ -415,7 +415,7 @@ export class ParserTurns {
     for (const socket of this.#waiting) {
       this.#waiting.delete(socket);
       socket.resume();
-      if (++resumed === RESUMED_MAX) break;
+      if (++resumed === MAX_RESUMED) break;
     }
     if (this.#waiting.size > 0) this.#schedule();
   };

@@ -1,5 +1,5 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
-import type { Footprint } from "../core/memory-budget.ts";
+import type { Reservation } from "../core/memory-budget.ts";
 import { type Admission, OverloadedError, type RequestClass } from "../server/admission.ts";
 import {
   type ErrorAnswer,
@@ -10,7 +10,7 @@ import {
   overloadedAnswer,
 } from "./errors.ts";
 import type { PlainAnswer, PlainRequest } from "./fast-path.ts";
-import { DRAINED_BYTES_MAX, type HttpLimits, type HttpObserver } from "./limits.ts";
+import { MAX_DRAINED_BYTES, type HttpLimits, type HttpObserver } from "./limits.ts";
 import {
   type ConnectionState,
   connectionState,
@@ -36,7 +36,7 @@ export interface ExchangeDeps {
   readonly closesAfterwards: () => boolean;
 }
 
-const ONE_PIECE_BYTES_MAX = 16 * 1024;
+const MAX_ONE_PIECE_BYTES = 16 * 1024;
 /** An estimate of the objects behind one request. Charged while it waits for earlier pipelined requests. */
 const WAITING_REQUEST_BYTES = 4 * 1024;
 
@@ -55,7 +55,7 @@ export class Exchange {
   readonly #place: Place;
   readonly #startMs = performance.now();
   /** The first one counts the request body. A batch adds one for each operation. */
-  readonly #footprints: Footprint[] = [];
+  readonly #footprints: Reservation[] = [];
   #isSettled = false;
   #isError = false;
 
@@ -75,32 +75,32 @@ export class Exchange {
    * @param bodyBytes The declared length of the body, or the maximum if it is chunked.
    * @throws OverloadedError
    */
-  admit(requestClass: RequestClass, user: string, bodyBytes: number): Footprint {
+  admit(requestClass: RequestClass, user: string, bodyBytes: number): Reservation {
     const { admission, limits } = this.#deps;
-    if (this.#connection.pipeline.length > limits.pipelinedRequestsMax) throw new OverloadedError("pipeline");
+    if (this.#connection.pipeline.length > limits.maxPipelinedRequests) throw new OverloadedError("pipeline");
     admission.check(requestClass, user, bodyBytes);
-    const footprint = this.openFootprint();
-    this.#connection.footprint = footprint;
-    return footprint;
+    const reservation = this.openReservation();
+    this.#connection.reservation = reservation;
+    return reservation;
   }
 
   /** Counts bytes against the memory budget until `release`. */
-  openFootprint(): Footprint {
-    const footprint = this.#deps.admission.openFootprint();
-    this.#footprints.push(footprint);
-    return footprint;
+  openReservation(): Reservation {
+    const reservation = this.#deps.admission.openReservation();
+    this.#footprints.push(reservation);
+    return reservation;
   }
 
   /** Call after `admit`. Sends "100 Continue" if the client waits for it. Fails like `readBody`. */
-  async readBody(bytesMax: number, tooLarge: () => HttpError): Promise<Uint8Array> {
+  async readBody(maxBytes: number, tooLarge: () => HttpError): Promise<Uint8Array> {
     const { request } = this;
-    const footprint = this.#footprints[0]!;
+    const reservation = this.#footprints[0]!;
     if (!("body" in request)) {
       if (this.#expectsContinue && "writeContinue" in this.#response) this.#response.writeContinue();
-      return readBody(request, { bytesMax, tooLarge, footprint });
+      return readBody(request, { maxBytes, tooLarge, reservation });
     }
-    footprint.grow(request.body.length);
-    if (footprint.isOver) throw new OverloadedError("inflight_bytes");
+    reservation.grow(request.body.length);
+    if (reservation.isOver) throw new OverloadedError("inflight_bytes");
     return request.body;
   }
 
@@ -111,9 +111,9 @@ export class Exchange {
 
   /** Call after `admit`, and only while `isBlocked`. Returns the wait in milliseconds. */
   async waitForTurn(): Promise<number> {
-    const footprint = this.#footprints[0]!;
-    footprint.grow(WAITING_REQUEST_BYTES);
-    if (footprint.isOver) throw new OverloadedError("inflight_bytes");
+    const reservation = this.#footprints[0]!;
+    reservation.grow(WAITING_REQUEST_BYTES);
+    if (reservation.isOver) throw new OverloadedError("inflight_bytes");
     const startMs = performance.now();
     await new Promise<void>((resolve) => (this.#place.begin = resolve));
     return performance.now() - startMs;
@@ -127,7 +127,7 @@ export class Exchange {
     this.#writeHead(status, headers);
     // A small value leaves with the head in one piece, as text of bytes. A Buffer would be a second piece to
     // write. The request would then cost a tenth to a third more (measured on node:http alone, 1 KiB).
-    if (body instanceof Uint8Array && body.length <= ONE_PIECE_BYTES_MAX) {
+    if (body instanceof Uint8Array && body.length <= MAX_ONE_PIECE_BYTES) {
       this.#response.end(Buffer.from(body.buffer, body.byteOffset, body.length).toString("latin1"), "latin1");
     } else {
       this.#response.end(body);
@@ -203,7 +203,7 @@ export class Exchange {
     const { socket } = this.request;
     const response = this.#response;
     const free = (): void => {
-      for (const footprint of this.#footprints) footprint.release();
+      for (const reservation of this.#footprints) reservation.release();
     };
     // An error response refers to none of the counted bytes.
     if (this.#isError || socket.destroyed || (response.writableEnded && response.writableLength === 0)) {
@@ -228,7 +228,7 @@ export class Exchange {
 
   #restIsSmall(): boolean {
     if (this.#expectsContinue) return false;
-    return Number(this.request.headers["content-length"] ?? Infinity) <= DRAINED_BYTES_MAX;
+    return Number(this.request.headers["content-length"] ?? Infinity) <= MAX_DRAINED_BYTES;
   }
 
   /** Draining can begin while a request runs, so `closesAfterwards` is evaluated only now. */

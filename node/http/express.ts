@@ -128,17 +128,17 @@ function statusIn(error: unknown): number | undefined {
  * for the same event loop. A read counts until its answer has left and the turn of the event loop is over.
  * This matters because most are answered within their turn.
  */
-export const READS_AT_ONCE_MAX = 16;
+export const MAX_READS_AT_ONCE = 16;
 
 export function readGate(
-  readsMax = READS_AT_ONCE_MAX,
+  maxReads = MAX_READS_AT_ONCE,
 ): (request: Request, response: Response, next: NextFunction) => void {
-  const message = `this node answers at most ${readsMax} such reads at once: retry, or ask another node`;
+  const message = `this node answers at most ${maxReads} such reads at once: retry, or ask another node`;
   let reads = 0;
   return (request, response, next) => {
     if (request.method !== "GET" && request.method !== "HEAD") {
       next();
-    } else if (reads >= readsMax) {
+    } else if (reads >= maxReads) {
       sendError(response, { status: 503, code: "overloaded", message });
     } else {
       reads += 1;

@@ -8,7 +8,7 @@
 import { type IncomingHttpHeaders, type IncomingMessage, type Server, STATUS_CODES } from "node:http";
 import type { Socket } from "node:net";
 import { ParserFeed, type ParserSource, takeParsers } from "./connections.ts";
-import { HEADERS_MAX, type HttpLimits, type HttpObserver } from "./limits.ts";
+import { MAX_HEADERS, type HttpLimits, type HttpObserver } from "./limits.ts";
 import { type ConnectionState, connectionState } from "./request.ts";
 
 /**
@@ -29,8 +29,8 @@ export interface PlainRequest {
   readonly body: Uint8Array;
 }
 
-const CHUNK_BYTES_MAX = 64 * 1024;
-const HEAD_BYTES_MAX = 4 * 1024;
+const MAX_CHUNK_BYTES = 64 * 1024;
+const MAX_HEAD_BYTES = 4 * 1024;
 const HEAD_END = Buffer.from("\r\n\r\n");
 const FIRST_LINE = /^(GET|PUT) (\/v1\/kv\/[\x21-\x7e]+) HTTP\/1\.1\r\n/;
 /**
@@ -49,9 +49,9 @@ const NOTHING: readonly string[] = [];
  * like a request may still be part of a body. The caller must know whether it is.
  */
 export function plainRequest(chunk: Buffer, socket: Socket): PlainRequest | undefined {
-  if (chunk.length > CHUNK_BYTES_MAX) return undefined;
+  if (chunk.length > MAX_CHUNK_BYTES) return undefined;
   const headEnd = chunk.indexOf(HEAD_END);
-  if (headEnd === -1 || headEnd > HEAD_BYTES_MAX) return undefined;
+  if (headEnd === -1 || headEnd > MAX_HEAD_BYTES) return undefined;
   const head = chunk.toString("latin1", 0, headEnd + 2);
   const first = FIRST_LINE.exec(head);
   if (first === null) return undefined;
@@ -80,7 +80,7 @@ function headersOf(head: string, from: number): IncomingHttpHeaders | undefined 
   for (let at = from; at < head.length; at = HEADER_LINE.lastIndex) {
     HEADER_LINE.lastIndex = at;
     const line = HEADER_LINE.exec(head);
-    if (line === null || ++lines > HEADERS_MAX) return undefined;
+    if (line === null || ++lines > MAX_HEADERS) return undefined;
     const name = line[1]!.toLowerCase();
     // This also refuses the names that every object has, such as "constructor".
     if (headers[name] !== undefined || UNUSUAL.has(name)) return undefined;
@@ -120,7 +120,7 @@ export function servePlainRequests(server: Server, service: PlainService): void 
 }
 
 /** Node reads at most this much at once. */
-const READ_BYTES_MAX = 64 * 1024;
+const MAX_READ_BYTES = 64 * 1024;
 
 class PlainConnection {
   readonly #socket: Socket;
@@ -157,7 +157,7 @@ class PlainConnection {
     if (this.#state.isAnswering) {
       // The client did not wait for its answer. This piece comes again after it. Before Node stops reading,
       // another one may come. Both count for the request that the client did not wait for.
-      if (!this.#isPaused) this.#state.footprint?.grow(chunk.length + READ_BYTES_MAX);
+      if (!this.#isPaused) this.#state.reservation?.grow(chunk.length + MAX_READ_BYTES);
       this.#isPaused = true;
       socket.pause();
       socket.unshift(chunk);

@@ -6,7 +6,7 @@ import type {
   RenewRequest,
   RequestOptions,
 } from "../core/coordinator/types.ts";
-import type { Footprint } from "../core/memory-budget.ts";
+import type { Reservation } from "../core/memory-budget.ts";
 import { type Admission, OverloadedError, type RequestClass, type Slot } from "../server/admission.ts";
 import { withRoundEnd } from "../server/scan-cursor.ts";
 import type { KeyValueService } from "../server/service.ts";
@@ -52,7 +52,7 @@ type Operation = { readonly options: RequestOptions } & (
 interface CallContext {
   readonly requestId: string;
   readonly options: RequestOptions;
-  readonly footprint: Footprint;
+  readonly reservation: Reservation;
 }
 
 const REQUEST_CLASSES: Readonly<Record<Operation["type"], RequestClass>> = {
@@ -87,7 +87,7 @@ export async function handleKv(exchange: Exchange, caller: Caller, deps: KvDeps)
     if (!isPut) checkNoBody(request);
     const tooLarge = (): HttpError => valueTooLarge(maxValueBytes);
     const bodyBytes = isPut ? declaredLength(request, maxValueBytes, tooLarge) : 0;
-    const footprint = exchange.admit(requestClass, caller.name, bodyBytes);
+    const reservation = exchange.admit(requestClass, caller.name, bodyBytes);
     const value = isPut ? await exchange.readBody(maxValueBytes, tooLarge) : NO_BODY;
     checkNotSiblingsBody(value);
 
@@ -103,7 +103,7 @@ export async function handleKv(exchange: Exchange, caller: Caller, deps: KvDeps)
     if (request.socket.destroyed) throw new RequestAborted();
 
     const options = { ...operation.options, timeoutMs: slot.timeoutMs };
-    await execute(exchange, deps.service, operation, value, { requestId, options, footprint });
+    await execute(exchange, deps.service, operation, value, { requestId, options, reservation });
   } catch (error) {
     exchange.fail(error);
   } finally {

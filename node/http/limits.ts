@@ -8,7 +8,7 @@ export interface HttpLimits {
   /** When there are more, the connection that has been idle longest is closed. */
   readonly maxConnections: number;
   /** Unanswered requests of one connection. If more are pipelined, they are turned away. */
-  readonly pipelinedRequestsMax: number;
+  readonly maxPipelinedRequests: number;
   readonly headersTimeoutMs: number;
   /** From a request's first byte to its last. */
   readonly requestTimeoutMs: number;
@@ -21,18 +21,18 @@ export interface HttpLimits {
   /** Then, too: how long a client that is waited for may send and take nothing. */
   readonly tightSilenceMs: number;
   readonly keepAliveTimeoutMs: number;
-  readonly headerBytesMax: number;
+  readonly maxHeaderBytes: number;
 }
 
 /** Up to this length, the rest of a refused body is read and dropped. The connection stays open. */
-export const DRAINED_BYTES_MAX = 64 * 1024;
+export const MAX_DRAINED_BYTES = 64 * 1024;
 
 /** Headers of one request. If there are more, it is refused. */
-export const HEADERS_MAX = 256;
+export const MAX_HEADERS = 256;
 
 export const defaultHttpLimits: HttpLimits = {
   maxConnections: 8_192,
-  pipelinedRequestsMax: 64,
+  maxPipelinedRequests: 64,
   headersTimeoutMs: 10_000,
   requestTimeoutMs: 30_000,
   answerTimeoutMs: 30_000,
@@ -40,7 +40,7 @@ export const defaultHttpLimits: HttpLimits = {
   tightTimeoutMs: 5_000,
   tightSilenceMs: 500,
   keepAliveTimeoutMs: 60_000,
-  headerBytesMax: 24 * 1024,
+  maxHeaderBytes: 24 * 1024,
 };
 
 /** Probes, scrapes and people: few connections, and all of them short. */
@@ -48,7 +48,7 @@ export const adminHttpLimits: HttpLimits = {
   ...defaultHttpLimits,
   maxConnections: 512,
   keepAliveTimeoutMs: 5_000,
-  headerBytesMax: 16 * 1024,
+  maxHeaderBytes: 16 * 1024,
 };
 
 /** What the HTTP servers tell metrics and logs. Called once or twice a request, so it must be cheap. */

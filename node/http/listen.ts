@@ -3,7 +3,7 @@ import http, { type Server } from "node:http";
 import net, { type AddressInfo, type Socket } from "node:net";
 import { acceptTls, BACKLOG, type Certificate, Listener, showing } from "../server/listener.ts";
 import type { Connections } from "./connections.ts";
-import { HEADERS_MAX, type HttpLimits } from "./limits.ts";
+import { MAX_HEADERS, type HttpLimits } from "./limits.ts";
 import { connectionState, type ConnectionState, ServedHosts } from "./request.ts";
 
 export interface HostPort {
@@ -27,7 +27,7 @@ export function createServer(limits: HttpLimits): Server {
     requestTimeout: limits.requestTimeoutMs,
     keepAliveTimeout: limits.keepAliveTimeoutMs,
     connectionsCheckingInterval: 1_000,
-    maxHeaderSize: limits.headerBytesMax,
+    maxHeaderSize: limits.maxHeaderBytes,
     requireHostHeader: false,
     // Node would drop a second Host, Content-Type or Authorization. Joined to the first one, it is refused.
     joinDuplicateHeaders: true,
@@ -35,7 +35,7 @@ export function createServer(limits: HttpLimits): Server {
     noDelay: true,
   });
   // Node silently drops headers beyond this number. One more than is served shows that there were more.
-  server.maxHeadersCount = HEADERS_MAX + 1;
+  server.maxHeadersCount = MAX_HEADERS + 1;
   // A client that has sent its last request may end its side (RFC 9112, section 9.6). It still gets its
   // answers. Node's types lack this option.
   Object.assign(server, { httpAllowHalfOpen: true });

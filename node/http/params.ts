@@ -2,16 +2,16 @@
 import type { IncomingHttpHeaders, IncomingMessage } from "node:http";
 import {
   ATTEMPT_HEADER,
-  BUCKET_BYTES_MAX,
+  MAX_BUCKET_BYTES,
   CONTENT_TYPE_DEFAULT,
-  CONTENT_TYPE_LENGTH_MAX,
+  MAX_CONTENT_TYPE_LENGTH,
   CONTEXT_HEADER,
-  CONTEXT_HEADER_LENGTH_MAX,
+  MAX_CONTEXT_HEADER_LENGTH,
   FAILED_CONTEXT_HEADER,
-  KEY_BYTES_MAX,
+  MAX_KEY_BYTES,
   NOTHING_SEEN,
   REQUEST_ID_HEADER,
-  TTL_SECONDS_MAX,
+  MAX_TTL_SECONDS,
 } from "../../common/api/http.ts";
 import type {
   AskedTimeToLive,
@@ -71,20 +71,20 @@ function decodePrefix(text: string): Uint8Array {
 interface SegmentRules {
   readonly code: BadRequestCode;
   readonly name: string;
-  readonly bytesMax: number;
+  readonly maxBytes: number;
 }
 
-const bucketRules: SegmentRules = { code: "invalid_bucket", name: "bucket", bytesMax: BUCKET_BYTES_MAX };
-const keyRules: SegmentRules = { code: "invalid_key", name: "key", bytesMax: KEY_BYTES_MAX };
+const bucketRules: SegmentRules = { code: "invalid_bucket", name: "bucket", maxBytes: MAX_BUCKET_BYTES };
+const keyRules: SegmentRules = { code: "invalid_key", name: "key", maxBytes: MAX_KEY_BYTES };
 
-const prefixRules: SegmentRules = { code: "invalid_query", name: "prefix", bytesMax: KEY_BYTES_MAX };
+const prefixRules: SegmentRules = { code: "invalid_query", name: "prefix", maxBytes: MAX_KEY_BYTES };
 
 /** Printable ASCII without `#`, which would start a fragment. No client may send a fragment. */
 const PLAIN = /^[\x21\x22\x24-\x7e]*$/;
 
 function decodeSegment(text: string, rules: SegmentRules): Uint8Array {
   if (text.length === 0) throw new HttpError(400, rules.code, `the ${rules.name} is empty`);
-  if (text.length > 3 * rules.bytesMax) throw tooLong(rules);
+  if (text.length > 3 * rules.maxBytes) throw tooLong(rules);
   if (!PLAIN.test(text)) {
     const message = `the ${rules.name} has a byte that must be percent-encoded (not printable ASCII, or #)`;
     throw new HttpError(400, rules.code, message);
@@ -94,7 +94,7 @@ function decodeSegment(text: string, rules: SegmentRules): Uint8Array {
   if (length === -1) {
     throw new HttpError(400, rules.code, `the ${rules.name} has a % that two hex digits do not follow`);
   }
-  if (length > rules.bytesMax) throw tooLong(rules);
+  if (length > rules.maxBytes) throw tooLong(rules);
   return length === bytes.length ? bytes : bytes.subarray(0, length);
 }
 
@@ -123,8 +123,8 @@ function hexDigit(unit: number): number {
   return lower >= 0x61 && lower <= 0x66 ? lower - 0x57 : -1;
 }
 
-function tooLong({ code, name, bytesMax }: SegmentRules): HttpError {
-  return new HttpError(400, code, `the ${name} is longer than ${bytesMax} bytes`);
+function tooLong({ code, name, maxBytes }: SegmentRules): HttpError {
+  return new HttpError(400, code, `the ${name} is longer than ${maxBytes} bytes`);
 }
 
 /**
@@ -146,12 +146,12 @@ const noQuery: KvQuery = {
 };
 
 /** No ring has more replicas. See RingParameters. */
-const QUORUM_MAX = 7;
+const MAX_QUORUM = 7;
 
 type Writable<T> = { -readonly [K in keyof T]: T[K] };
 
-/** A timeout beyond `timeoutMsMax` is cut to it. */
-export function parseKvQuery(query: string, timeoutMsMax: number): KvQuery {
+/** A timeout beyond `maxTimeoutMs` is cut to it. */
+export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
   if (query === "") return noQuery;
   const options: Writable<RequestOptions> = { ...noQuery.options };
   const timeToLive: Writable<AskedTimeToLive> = {};
@@ -164,8 +164,8 @@ export function parseKvQuery(query: string, timeoutMsMax: number): KvQuery {
       const field = name === "ttl_s" ? "ttlMs" : "maxAgeMs";
       if (timeToLive[field] !== undefined) throw new HttpError(400, "invalid_ttl", `${name} is given twice`);
       const seconds = parseInteger(text);
-      if (seconds === undefined || seconds > TTL_SECONDS_MAX)
-        throw new HttpError(400, "invalid_ttl", `${name} is not an integer from 0 to ${TTL_SECONDS_MAX}`);
+      if (seconds === undefined || seconds > MAX_TTL_SECONDS)
+        throw new HttpError(400, "invalid_ttl", `${name} is not an integer from 0 to ${MAX_TTL_SECONDS}`);
       timeToLive[field] = 1_000 * seconds;
       continue;
     }
@@ -187,14 +187,14 @@ export function parseKvQuery(query: string, timeoutMsMax: number): KvQuery {
     const code: BadRequestCode = field === "timeoutMs" ? "invalid_timeout" : "invalid_quorum";
     if (options[field] !== undefined) throw new HttpError(400, code, `${name} is given twice`);
     const value = parseInteger(text);
-    if (value === undefined || value < 1 || (field !== "timeoutMs" && value > QUORUM_MAX)) {
+    if (value === undefined || value < 1 || (field !== "timeoutMs" && value > MAX_QUORUM)) {
       const range =
         field === "timeoutMs"
           ? "a whole number of milliseconds from 1"
-          : `an integer from 1 to ${QUORUM_MAX}`;
+          : `an integer from 1 to ${MAX_QUORUM}`;
       throw new HttpError(400, code, `${name} is not ${range}`);
     }
-    options[field] = field === "timeoutMs" ? Math.min(value, timeoutMsMax) : value;
+    options[field] = field === "timeoutMs" ? Math.min(value, maxTimeoutMs) : value;
   }
   return { options, timeToLive, modifiedMs };
 }
@@ -226,7 +226,7 @@ function quoted(name: string): string {
  * The headers of a key-value request, checked by hand and strictly. Content type and request id are stored,
  * and sent to other readers later. A context must decode to exactly what was sent.
  */
-const CONTENT_TYPE = new RegExp(`^[\\x20-\\x7e]{1,${CONTENT_TYPE_LENGTH_MAX}}$`);
+const CONTENT_TYPE = new RegExp(`^[\\x20-\\x7e]{1,${MAX_CONTENT_TYPE_LENGTH}}$`);
 const ATTEMPT = /^[1-9][0-9]{0,2}$/;
 const BASE64URL = /^[A-Za-z0-9_-]+$/;
 
@@ -261,8 +261,8 @@ export function contextOf(
   const text = headers[name.toLowerCase()] as string | undefined;
   if (text === undefined) return undefined;
   if (text === NOTHING_SEEN) return NO_CONTEXT;
-  if (text.length > CONTEXT_HEADER_LENGTH_MAX) {
-    throw invalidContext(name, `is longer than ${CONTEXT_HEADER_LENGTH_MAX} characters`);
+  if (text.length > MAX_CONTEXT_HEADER_LENGTH) {
+    throw invalidContext(name, `is longer than ${MAX_CONTEXT_HEADER_LENGTH} characters`);
   }
   if (!BASE64URL.test(text) || text.length % 4 === 1 || hasStrayBits(text)) {
     throw invalidContext(
@@ -295,7 +295,7 @@ export function contentTypeOf({ headers, rawHeaders }: HeadersAsSent): string {
   if (type.includes(",") && countOf("content-type", rawHeaders) > 1)
     throw new HttpError(400, "invalid_content_type", "Content-Type is given twice");
   if (CONTENT_TYPE.test(type)) return type;
-  const rule = `at most ${CONTENT_TYPE_LENGTH_MAX} printable ASCII characters`;
+  const rule = `at most ${MAX_CONTENT_TYPE_LENGTH} printable ASCII characters`;
   throw new HttpError(400, "invalid_content_type", `Content-Type is not ${rule}`);
 }
 
@@ -312,12 +312,12 @@ function countOf(name: string, rawHeaders: readonly string[]): number {
  * The two requests for one page of a scan: `GET /v1/scan` shows records, and `GET /v1/kv/{bucket}` lists the
  * keys of a bucket.
  */
-export type PageTarget = Omit<PageRequest, "footprint">;
+export type PageTarget = Omit<PageRequest, "reservation">;
 
 const LIMIT_DEFAULT = 1_000;
-const LIMIT_MAX = 10_000;
-const LIMIT_WITH_VALUES_MAX = 1_000;
-const SEGMENTS_MAX = 1_024;
+const MAX_LIMIT = 10_000;
+const MAX_LIMIT_WITH_VALUES = 1_000;
+const MAX_SEGMENTS = 1_024;
 
 const LIST_PARAMETERS = ["prefix", "limit", "after", "r", "timeout_ms"] as const;
 const SCAN_PARAMETERS = [
@@ -344,20 +344,20 @@ export function isPageRequest({
   return (method === "GET" || method === "HEAD") && PAGE.test(url);
 }
 
-/** `target` must be that of a page request. A timeout beyond `timeoutMsMax` is cut to it. */
-export function parsePageTarget(target: string, timeoutMsMax: number): PageTarget {
+/** `target` must be that of a page request. A timeout beyond `maxTimeoutMs` is cut to it. */
+export function parsePageTarget(target: string, maxTimeoutMs: number): PageTarget {
   const [, bucket, query = ""] = PAGE.exec(target)!;
   const given = parametersOf(query, bucket === undefined ? SCAN_PARAMETERS : LIST_PARAMETERS);
   const text = (name: Parameter): string | undefined => given.get(name);
   const ofCore = (["r", "timeout_ms"] as const).filter((name) => given.has(name));
-  const core = parseKvQuery(ofCore.map((name) => `${name}=${text(name)}`).join("&"), timeoutMsMax);
+  const core = parseKvQuery(ofCore.map((name) => `${name}=${text(name)}`).join("&"), maxTimeoutMs);
   const bucketText = bucket ?? text("bucket");
   const named = bucketText === undefined ? undefined : decodeSegment(bucketText, bucketRules);
   const prefix = decodePrefix(text("prefix") ?? "");
   const values = text("values") ?? "true";
   if (values !== "true" && values !== "false") throw invalid("values is neither true nor false");
   const shows = bucket !== undefined ? "keys" : values === "true" ? "records" : "outlines";
-  const limit = numberIn(given, "limit", { most: shows === "records" ? LIMIT_WITH_VALUES_MAX : LIMIT_MAX });
+  const limit = numberIn(given, "limit", { most: shows === "records" ? MAX_LIMIT_WITH_VALUES : MAX_LIMIT });
   const place = placeOf(given);
   const { options } = core;
   return { bucket: named, prefix, ...place, limit: limit ?? LIMIT_DEFAULT, shows, options };
@@ -382,7 +382,7 @@ function parametersOf(query: string, known: readonly Parameter[]): Map<Parameter
 }
 
 function placeOf(given: ReadonlyMap<Parameter, string>): Pick<PageRequest, "after" | "segment"> {
-  const of = numberIn(given, "segments", { most: SEGMENTS_MAX });
+  const of = numberIn(given, "segments", { most: MAX_SEGMENTS });
   if ((of === undefined) !== !given.has("segment")) throw invalid("segment and segments need each other");
   const index = numberIn(given, "segment", { least: 0, most: (of ?? 1) - 1 });
   const segment = of === undefined || index === undefined ? undefined : { index, of };

@@ -2,12 +2,12 @@ import { randomUUID } from "node:crypto";
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 import { isLoopback } from "../../common/api/deployment.ts";
-import { CONTEXT_HEADER, REQUEST_ID_HEADER, REQUEST_ID_LENGTH_MAX } from "../../common/api/http.ts";
+import { CONTEXT_HEADER, REQUEST_ID_HEADER, MAX_REQUEST_ID_LENGTH } from "../../common/api/http.ts";
 import type { Access, Caller } from "../core/auth/acl.ts";
-import type { Footprint } from "../core/memory-budget.ts";
+import type { Reservation } from "../core/memory-budget.ts";
 import { OverloadedError } from "../server/admission.ts";
 import { HttpError } from "./errors.ts";
-import { DRAINED_BYTES_MAX, HEADERS_MAX } from "./limits.ts";
+import { MAX_DRAINED_BYTES, MAX_HEADERS } from "./limits.ts";
 
 /** Credentials that were good. */
 interface RememberedSignIn {
@@ -52,7 +52,7 @@ export class ConnectionState {
   /** Node's parser has not seen the last request, and its answer has not left (fast-path.ts). */
   isAnswering = false;
   /** What the last request that was let in holds. It holds nothing more once its answer has left. */
-  footprint: Pick<Footprint, "grow"> | undefined;
+  reservation: Pick<Reservation, "grow"> | undefined;
 
   found(request: IncomingMessage, response: ServerResponse): void {
     this.requests += 1;
@@ -189,9 +189,9 @@ export function checkHead(
   connection: ConnectionState,
   hosts: ServedHosts,
 ): void {
-  if (request.rawHeaders.length > 2 * HEADERS_MAX) {
+  if (request.rawHeaders.length > 2 * MAX_HEADERS) {
     // Node silently drops the headers beyond its own bound. They could be a context, a condition or a token.
-    throw new HttpError(431, "headers_too_large", `the request has more than ${HEADERS_MAX} headers`);
+    throw new HttpError(431, "headers_too_large", `the request has more than ${MAX_HEADERS} headers`);
   }
   const { host } = request.headers;
   if (request.httpVersionMinor === 0 && request.headers["transfer-encoding"] !== undefined) {
@@ -221,7 +221,7 @@ function pathOf(url: string, host: string | undefined): string {
 }
 
 /** A header that is sent twice arrives with ", " in it, and is therefore invalid. */
-const REQUEST_ID = new RegExp(`^[\\x21-\\x7e]{1,${REQUEST_ID_LENGTH_MAX}}$`);
+const REQUEST_ID = new RegExp(`^[\\x21-\\x7e]{1,${MAX_REQUEST_ID_LENGTH}}$`);
 
 /** The client's request id, or a new one if it sent none or an invalid one (which `checkSupported` rejects). */
 export function requestIdFor(headers: IncomingHttpHeaders): string {
@@ -239,7 +239,7 @@ export function checkSupported(
 ): void {
   const id = headers["x-dynamo-request-id"] as string | undefined;
   if (id !== undefined && !REQUEST_ID.test(id)) {
-    const rule = `1 to ${REQUEST_ID_LENGTH_MAX} printable ASCII characters without spaces`;
+    const rule = `1 to ${MAX_REQUEST_ID_LENGTH} printable ASCII characters without spaces`;
     throw new HttpError(400, "invalid_request_id", `${REQUEST_ID_HEADER} is not ${rule}`);
   }
   if (headers["if-match"] !== undefined && !isVersioned) throw unsupportedPrecondition("If-Match");
@@ -279,14 +279,14 @@ function unsupportedPrecondition(name: string): HttpError {
 /**
  * Judges a body by its head alone. A body that is declared too long is refused at once. By default, servers
  * wait for it, and one client can hold memory and a slot for as long as it likes. Node has already refused
- * two lengths, a length beside chunks, signs and the like. Returns `bytesMax` for a chunked body.
+ * two lengths, a length beside chunks, signs and the like. Returns `maxBytes` for a chunked body.
  */
 export function declaredLength(
   { headers }: Pick<IncomingMessage, "headers">,
-  bytesMax: number,
+  maxBytes: number,
   tooLarge: () => HttpError,
 ): number {
-  if (headers["transfer-encoding"] !== undefined) return bytesMax;
+  if (headers["transfer-encoding"] !== undefined) return maxBytes;
   const text = headers["content-length"];
   if (text === undefined) {
     throw new HttpError(
@@ -296,7 +296,7 @@ export function declaredLength(
     );
   }
   const bytes = Number(text);
-  if (bytes > bytesMax) throw tooLarge();
+  if (bytes > maxBytes) throw tooLarge();
   return bytes;
 }
 
@@ -318,16 +318,16 @@ export function checkNoBody(request: Pick<IncomingMessage, "method" | "headers">
 export class RequestAborted extends Error {}
 
 interface BodyLimits {
-  readonly bytesMax: number;
+  readonly maxBytes: number;
   readonly tooLarge: () => HttpError;
   /** Counts each byte when it arrives. */
-  readonly footprint?: Footprint;
+  readonly reservation?: Reservation;
 }
 
 const EMPTY = new Uint8Array(0);
 
 /** Each piece costs some 400 bytes beside its own. A client may send pieces of one byte. */
-const PIECES_MAX = 1_024;
+const MAX_PIECES = 1_024;
 
 /**
  * Reads a request body. A body that arrives in one chunk, the usual case, is not copied. Rejects with the
@@ -335,7 +335,7 @@ const PIECES_MAX = 1_024;
  */
 export function readBody(
   request: IncomingMessage,
-  { bytesMax, tooLarge, footprint }: BodyLimits,
+  { maxBytes, tooLarge, reservation }: BodyLimits,
 ): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
     const connection = connectionState(request.socket);
@@ -358,10 +358,10 @@ export function readBody(
       if (isSettled) return;
       length += chunk.length;
       chunks.push(chunk);
-      footprint?.grow(chunk.length);
-      if (chunks.length === PIECES_MAX) chunks.splice(0, PIECES_MAX, Buffer.concat(chunks));
-      if (length > bytesMax) settle(tooLarge());
-      else if (footprint?.isOver === true) cut("insufficient_capacity");
+      reservation?.grow(chunk.length);
+      if (chunks.length === MAX_PIECES) chunks.splice(0, MAX_PIECES, Buffer.concat(chunks));
+      if (length > maxBytes) settle(tooLarge());
+      else if (reservation?.isOver === true) cut("insufficient_capacity");
     });
     request.on("end", () => {
       if (!isSettled) settle(chunks.length > 1 ? Buffer.concat(chunks, length) : (chunks[0] ?? EMPTY));
@@ -384,7 +384,7 @@ export function endAndLinger(
   text: string,
 ): void {
   response.write(text);
-  let bytesLeft = DRAINED_BYTES_MAX * 16;
+  let bytesLeft = MAX_DRAINED_BYTES * 16;
   const close = (): void => {
     clearTimeout(timer);
     response.end();

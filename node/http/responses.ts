@@ -13,12 +13,12 @@ import {
 import type {
   Failure,
   ListedRecord,
-  PageOutcome,
+  PageResult,
   PageRequest,
-  ReadOutcome,
-  RenewOutcome,
+  ReadResult,
+  RenewResult,
   ShownSibling,
-  WriteOutcome,
+  WriteResult,
 } from "../core/coordinator/types.ts";
 import { failureAnswer, HttpError } from "./errors.ts";
 import type { Exchange } from "./exchange.ts";
@@ -32,7 +32,7 @@ import type { Exchange } from "./exchange.ts";
  * A client that accepts SIBLINGS_TYPE gets 200 and one shape for all three. A client that has the version
  * already gets 304.
  */
-export function answerRead(exchange: Exchange, outcome: ReadOutcome): void {
+export function answerRead(exchange: Exchange, outcome: ReadResult): void {
   if (outcome.kind === "failed") {
     answerFailure(exchange, outcome, false);
     return;
@@ -91,13 +91,13 @@ function answerValue(exchange: Exchange, headers: string[], sibling: ShownSiblin
 }
 
 /** With more value bytes, the body is produced while the client reads it. */
-export const ONE_TEXT_BYTES_MAX = 64 * 1024;
+export const MAX_ONE_TEXT_BYTES = 64 * 1024;
 
 function answerSiblings(exchange: Exchange, status: number, headers: string[], body: SiblingsBody): void {
   headers.push("Content-Type", SIBLINGS_TYPE, "X-Content-Type-Options", "nosniff");
   let valueBytes = 0;
   for (const { value } of body.siblings) valueBytes += value.length;
-  if (valueBytes <= ONE_TEXT_BYTES_MAX) {
+  if (valueBytes <= MAX_ONE_TEXT_BYTES) {
     const text = [...siblingsText(body)].join("");
     headers.push("Content-Length", String(Buffer.byteLength(text)));
     exchange.end(status, headers, text);
@@ -111,7 +111,7 @@ function answerSiblings(exchange: Exchange, status: number, headers: string[], b
 
 export function answerPage(
   exchange: Exchange,
-  outcome: PageOutcome,
+  outcome: PageResult,
   { shows }: Pick<PageRequest, "shows">,
 ): void {
   if (outcome.kind === "failed") {
@@ -129,7 +129,7 @@ export function answerPage(
   exchange.end(200, headers, text);
 }
 
-export function answerWrite(exchange: Exchange, outcome: WriteOutcome | RenewOutcome): void {
+export function answerWrite(exchange: Exchange, outcome: WriteResult | RenewResult): void {
   if (outcome.kind === "failed") {
     answerFailure(exchange, outcome, true);
     return;
@@ -200,11 +200,11 @@ function siblingsLength(body: SiblingsBody): number {
 
 /** In any layout that JSON libraries use. */
 const OPENING = /^\{\s*"dynamokv"\s*:\s*"siblings"/;
-const OPENING_BYTES_MAX = 32;
+const MAX_OPENING_BYTES = 32;
 
 /** Throws HttpError if a client tries to store such a body as a value. */
 export function checkNotSiblingsBody(value: Uint8Array): void {
-  if (value[0] !== 0x7b || !OPENING.test(asBuffer(value).toString("latin1", 0, OPENING_BYTES_MAX))) return;
+  if (value[0] !== 0x7b || !OPENING.test(asBuffer(value).toString("latin1", 0, MAX_OPENING_BYTES))) return;
   const message = "this is the answer of a GET, not a value: merge its siblings first, and put the result";
   throw new HttpError(400, "unmerged_siblings", message);
 }
@@ -219,7 +219,7 @@ function* utf8Pieces(value: Uint8Array): Generator<string, void, void> {
  * The JSON of a page. Names are written as in a path. So they can be put into one as they are, and no byte is
  * lost.
  */
-type Page = Extract<PageOutcome, { kind: "page" }>;
+type Page = Extract<PageResult, { kind: "page" }>;
 
 function keysText({ records, next }: Page): string {
   const keys = records.map(({ key }) => nameText(key));

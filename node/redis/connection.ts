@@ -1,5 +1,5 @@
 import type { Socket } from "node:net";
-import type { Footprint } from "../core/memory-budget.ts";
+import type { Reservation } from "../core/memory-budget.ts";
 import {
   checkRights,
   commandFor,
@@ -24,7 +24,7 @@ import {
   type Reply,
   STRANGER_LIMITS,
 } from "./resp.ts";
-import { BEFORE_SIGN_IN, checkTalk, isSmallTalk, Session, type SessionParts } from "./session.ts";
+import { BEFORE_SIGN_IN, checkTalk, isSmallTalk, Session, type SessionDeps } from "./session.ts";
 
 /** What the door tells metrics and logs. */
 export interface RedisObserver {
@@ -37,7 +37,7 @@ export interface RedisObserver {
   commandFailed(error: unknown, command: string): void;
 }
 
-export interface ConnectionParts extends SessionParts {
+export interface ConnectionDeps extends SessionDeps {
   readonly node: NodeBehind;
   readonly observer: RedisObserver;
   readonly turns: CommandTurns;
@@ -46,12 +46,12 @@ export interface ConnectionParts extends SessionParts {
 }
 
 /** Bytes of answers that the client has not taken yet. If there are more, it is not read. */
-const UNTAKEN_BYTES_MAX = 1024 * 1024;
+const MAX_UNTAKEN_BYTES = 1024 * 1024;
 
 /** What an answer takes beside its bytes, until it has left. */
 const ANSWER_BYTES = 512;
 /** What has come of an unfinished command counts against the node's budget from this length on. */
-const UNCOUNTED_BYTES_MAX = 16 * 1024;
+const MAX_UNCOUNTED_BYTES = 16 * 1024;
 
 /** A command about one key has ended by then. */
 const LONG_MS = 2_500;
@@ -59,7 +59,7 @@ const LONG_MS = 2_500;
 /** All others wait for EXEC. */
 const ENDS_TRANSACTION: ReadonlySet<string> = new Set(["QUIT", "RESET"]);
 
-type Footprints = Pick<Footprint, "release">[];
+type Reservations = Pick<Reservation, "release">[];
 
 interface Answer {
   parts: readonly (string | Uint8Array)[] | undefined;
@@ -73,7 +73,7 @@ interface Answer {
 export class RedisConnection {
   readonly session: Session;
   readonly #socket: Socket;
-  readonly #parts: ConnectionParts;
+  readonly #parts: ConnectionDeps;
   #reader = new CommandReader();
   readonly #commands = new KeyCommands();
   readonly #window = new CommandWindow();
@@ -87,14 +87,14 @@ export class RedisConnection {
   /** Nothing more is taken: the client has said goodbye, or nobody knows where its next command begins. */
   #isOver = false;
   /** Of the command that has not come as a whole. */
-  #unfinished: Footprint | undefined;
+  #unfinished: Reservation | undefined;
   #unfinishedSinceMs = Infinity;
   /** When the client last had nothing to take. */
   #tookMs = performance.now();
   /** When the last command of a client came that may do anything. At first, when it connected. */
   heardMs = performance.now();
 
-  constructor(socket: Socket, id: number, parts: ConnectionParts) {
+  constructor(socket: Socket, id: number, parts: ConnectionDeps) {
     this.#socket = socket;
     this.#parts = parts;
     this.#pace = new ReadingPace(parts, this.#goOn);
@@ -211,13 +211,13 @@ export class RedisConnection {
   }
 
   get #isCrowded(): boolean {
-    return this.#window.isFull || this.#socket.writableLength > UNTAKEN_BYTES_MAX;
+    return this.#window.isFull || this.#socket.writableLength > MAX_UNTAKEN_BYTES;
   }
 
   /** A long transaction counts like one unfinished command. A short one may be typed by a person. */
   get #queuedBytes(): number {
     const bytes = this.#transaction?.heldBytes ?? 0;
-    return bytes > UNCOUNTED_BYTES_MAX ? bytes : 0;
+    return bytes > MAX_UNCOUNTED_BYTES ? bytes : 0;
   }
 
   /** Returns whether there is room for more of it. */
@@ -227,8 +227,8 @@ export class RedisConnection {
     const heldBytes = this.#isOver ? 0 : this.#reader.heldBytes + this.#queuedBytes;
     if (heldBytes === 0) this.#unfinishedSinceMs = Infinity;
     else if (this.#unfinishedSinceMs === Infinity) this.#unfinishedSinceMs = performance.now();
-    if (heldBytes <= UNCOUNTED_BYTES_MAX) return true;
-    this.#unfinished = this.#parts.node.admission.openFootprint();
+    if (heldBytes <= MAX_UNCOUNTED_BYTES) return true;
+    this.#unfinished = this.#parts.node.admission.openReservation();
     this.#unfinished.grow(heldBytes);
     if (this.#unfinished.isOver) this.#pace.lookForRoom();
     return !this.#unfinished.isOver;
@@ -236,12 +236,12 @@ export class RedisConnection {
 
   /** A command takes user, database and version as they are when it comes. The next ones may change them. */
   #take(asked: Asked): void {
-    const own = this.#parts.node.admission.openFootprint();
+    const own = this.#parts.node.admission.openReservation();
     const queuedBytes = asked.name === "EXEC" ? this.#queuedBytes : 0;
     const askedBytes = asked.args.reduce((sum, { length }) => sum + length + BUFFER_BYTES, queuedBytes);
     own.grow(askedBytes + ANSWER_BYTES);
     this.#window.enter(askedBytes);
-    const footprints: Footprints = [own];
+    const footprints: Reservations = [own];
     let reply;
     try {
       reply = this.#run(asked, footprints);
@@ -266,7 +266,7 @@ export class RedisConnection {
     }
   }
 
-  #run(asked: Asked, footprints: Footprints): Reply | Promise<Reply> {
+  #run(asked: Asked, footprints: Reservations): Reply | Promise<Reply> {
     const { name } = asked;
     if (!BEFORE_SIGN_IN.has(name)) this.session.letIn();
     if (name === "MULTI") return this.#begin();
@@ -278,7 +278,7 @@ export class RedisConnection {
   }
 
   /** Nothing is awaited before the command has its place behind the earlier ones. */
-  #runAlone({ name, args }: Asked, footprints: Footprints, whole?: LongAnswer): Reply | Promise<Reply> {
+  #runAlone({ name, args }: Asked, footprints: Reservations, whole?: LongAnswer): Reply | Promise<Reply> {
     if (name === "COMMAND") return describeCommands(args);
     const said = this.session.answer(name, args);
     if (said !== undefined) return said;
@@ -321,7 +321,7 @@ export class RedisConnection {
   }
 
   /** As a pipeline would: others see the steps, and one error does not stop the rest. */
-  async #execute(footprints: Footprints): Promise<Reply> {
+  async #execute(footprints: Reservations): Promise<Reply> {
     const waited = this.#transaction;
     this.#transaction = undefined;
     if (waited === undefined) throw new RedisError("ERR", "EXEC without MULTI");
@@ -394,21 +394,21 @@ function writeAll(socket: Socket, parts: readonly (string | Uint8Array)[], left:
   }
 }
 
-const COMMANDS_MAX = 64;
+const MAX_COMMANDS = 64;
 /**
  * For a run of writes, while they are quick. They share their syncs to disk, so each takes less CPU. On a
  * busy node more of them would only wait until their time is over.
  */
-const WRITES_MAX = 256;
+const MAX_WRITES = 256;
 /** A quarter of the time that a command has (keyspace.ts). */
 const QUICK_MS = 200;
 /** Of their arguments. Otherwise a pipeline of long values would take the room that its own writes need. */
-const BYTES_MAX = 2 * 1024 * 1024;
+const MAX_BYTES = 2 * 1024 * 1024;
 
 /** The commands of one connection that have no answer yet. While it is full, the connection is not read. */
 export class CommandWindow {
   /** Each quick answer adds to it, and a slow one halves it. */
-  #writesMax = COMMANDS_MAX;
+  #maxWrites = MAX_COMMANDS;
   #commands = 0;
   #bytes = 0;
   /** Whether the last command writes one key, and has a short answer. */
@@ -416,7 +416,7 @@ export class CommandWindow {
 
   get isFull(): boolean {
     return (
-      this.#bytes >= BYTES_MAX || this.#commands >= (this.endsWithWrite ? this.#writesMax : COMMANDS_MAX)
+      this.#bytes >= MAX_BYTES || this.#commands >= (this.endsWithWrite ? this.#maxWrites : MAX_COMMANDS)
     );
   }
 
@@ -427,8 +427,8 @@ export class CommandWindow {
   }
 
   leave(bytes: number, tookMs: number): void {
-    const writesMax = tookMs < QUICK_MS ? this.#writesMax + 1 : this.#writesMax / 2;
-    this.#writesMax = Math.max(COMMANDS_MAX, Math.min(WRITES_MAX, writesMax));
+    const maxWrites = tookMs < QUICK_MS ? this.#maxWrites + 1 : this.#maxWrites / 2;
+    this.#maxWrites = Math.max(MAX_COMMANDS, Math.min(MAX_WRITES, maxWrites));
     this.#commands -= 1;
     this.#bytes -= bytes;
   }
@@ -436,19 +436,19 @@ export class CommandWindow {
 
 const ROOM_AGAIN_MS = 20;
 
-interface PaceParts {
+interface PaceDeps {
   readonly turns: CommandTurns;
   readonly node: Pick<NodeBehind, "admission">;
 }
 
 /** Lets one connection wait for its turn, or for room in the node's memory. */
 class ReadingPace {
-  readonly #parts: PaceParts;
+  readonly #parts: PaceDeps;
   readonly #goOn: () => void;
   #looksForRoom = false;
 
   /** `goOn` is called when a wait is over. */
-  constructor(parts: PaceParts, goOn: () => void) {
+  constructor(parts: PaceDeps, goOn: () => void) {
     this.#parts = parts;
     this.#goOn = goOn;
   }
@@ -471,7 +471,7 @@ class ReadingPace {
 }
 
 /** In one turn of the event loop, commands and their answers take little more time. */
-const TURN_MS_MAX = 10;
+const MAX_TURN_MS = 10;
 
 /**
  * Shares the time of the event loop among the connections of the port.
@@ -494,7 +494,7 @@ export class CommandTurns {
 
   #isOver(): boolean {
     if (this.#endMs !== undefined) return performance.now() >= this.#endMs;
-    this.#endMs = performance.now() + TURN_MS_MAX;
+    this.#endMs = performance.now() + MAX_TURN_MS;
     setImmediate(this.#begin);
     return false;
   }
@@ -512,7 +512,7 @@ export class CommandTurns {
 /** Clients sign in with one of their first commands. More would cost the node time and memory. */
 const MAX_UNAUTHENTICATED_COMMANDS = 32;
 /** A stranger's longest command fits, unless it comes in thousands of pieces. */
-const HELD_BYTES_MAX = 2 * STRANGER_LIMITS.bytesMax;
+const MAX_HELD_BYTES = 2 * STRANGER_LIMITS.maxBytes;
 
 /** How much one connection may send while it may do nothing. */
 class StrangerBounds {
@@ -522,7 +522,7 @@ class StrangerBounds {
   heard(hasCommand: boolean, heldBytes: number): void {
     const isTooMuch = hasCommand
       ? ++this.#commands > MAX_UNAUTHENTICATED_COMMANDS
-      : heldBytes > HELD_BYTES_MAX;
+      : heldBytes > MAX_HELD_BYTES;
     if (isTooMuch) throw new ProtocolError("too much without a user: send AUTH USER PASSWORD first");
   }
 

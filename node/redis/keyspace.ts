@@ -1,7 +1,7 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
-import { CONTENT_TYPE_DEFAULT, KEY_BYTES_MAX } from "../../common/api/http.ts";
-import type { AskedChange, ChangeOutcome } from "../core/coordinator/conditional-write.ts";
+import { CONTENT_TYPE_DEFAULT, MAX_KEY_BYTES } from "../../common/api/http.ts";
+import type { AskedChange, ChangeResult } from "../core/coordinator/conditional-write.ts";
 import type {
   AskedTimeToLive,
   Failure,
@@ -10,7 +10,7 @@ import type {
   RequestOptions,
   ShownSibling,
 } from "../core/coordinator/types.ts";
-import type { Footprint } from "../core/memory-budget.ts";
+import type { Reservation } from "../core/memory-budget.ts";
 import { REDIS_DATABASES, redisBucket } from "../core/ring/ring.ts";
 import { type Admission, OverloadedError, type RequestClass, type Slot } from "../server/admission.ts";
 import { withRoundEnd } from "../server/scan-cursor.ts";
@@ -21,14 +21,14 @@ import { type ErrorCode, RedisError, type Reply } from "./resp.ts";
 export interface NodeBehind {
   readonly service: KeyValueService;
   /** For writes that depend on the value that is there. */
-  readonly change: (request: AskedChange) => Promise<ChangeOutcome>;
+  readonly change: (request: AskedChange) => Promise<ChangeResult>;
   /** Requests of the door and those over HTTP share its places. */
   readonly admission: Admission;
   /** How many owners of a key must answer a read, and have a write. */
   readonly ownersNeeded: () => Pick<RequestOptions, "pr" | "pw">;
   readonly maxValueBytes: number;
   /** For commands that walk through a database. */
-  readonly walkMsMax: number;
+  readonly maxWalkMs: number;
   /** Cluster time, in milliseconds since 1970. */
   readonly nowMs: () => number;
 }
@@ -101,8 +101,8 @@ export class Keys {
   readonly #database: number;
   readonly #bucket: Uint8Array;
   readonly #user: string;
-  readonly #footprints: Footprint[] = [];
-  #held: Footprint | undefined;
+  readonly #footprints: Reservation[] = [];
+  #held: Reservation | undefined;
 
   constructor(node: NodeBehind, database: number, user: string) {
     this.node = node;
@@ -113,7 +113,7 @@ export class Keys {
 
   /** The answer has left, or there will be none. What was read for it no longer counts. */
   release(): void {
-    for (const footprint of this.#footprints) footprint.release();
+    for (const reservation of this.#footprints) reservation.release();
   }
 
   /** For a step whose values are not in the answer. What it reads counts only until its end. */
@@ -194,7 +194,7 @@ export class Keys {
     key: Uint8Array,
     change: KeyChange,
     { isOnce = change.kind !== "create" && change.kind !== "expire" } = {},
-  ): Promise<Exclude<ChangeOutcome, Failure>> {
+  ): Promise<Exclude<ChangeResult, Failure>> {
     this.#checkValue("value" in change ? change.value.length : 0);
     return this.#ask("write", { key, untilMs: performance.now() + KEY_MS }, async (request) => {
       const timeoutMs = request.options.timeoutMs!;
@@ -205,7 +205,7 @@ export class Keys {
       });
       if (outcome.kind === "failed" && outcome.maybeApplied && isOnce)
         throw new RedisError("UNCERTAIN", `the command may have been carried out: ${outcome.message}`);
-      if (outcome.kind === "changed") request.footprint.grow(outcome.before?.length ?? 0);
+      if (outcome.kind === "changed") request.reservation.grow(outcome.before?.length ?? 0);
       return outcome;
     });
   }
@@ -229,8 +229,8 @@ export class Keys {
       limit,
       shows,
     } as const;
-    const outcome = await this.#ask("scan", { key: undefined, untilMs }, async ({ options, footprint }) =>
-      withRoundEnd(await this.node.service.page({ ...question, options, footprint }), question),
+    const outcome = await this.#ask("scan", { key: undefined, untilMs }, async ({ options, reservation }) =>
+      withRoundEnd(await this.node.service.page({ ...question, options, reservation }), question),
     );
     const { records, next } = outcome;
     return { keys: records.map(({ key }) => key), records, next };
@@ -245,33 +245,33 @@ export class Keys {
       readonly key: Uint8Array;
       readonly requestId: string;
       readonly options: RequestOptions;
-      readonly footprint: Footprint;
+      readonly reservation: Reservation;
     }) => Promise<O | Failure>,
   ): Promise<Exclude<O, Failure>> {
     const { key = BLIND, untilMs } = asked;
-    if (asked.key !== undefined && (key.length === 0 || key.length > KEY_BYTES_MAX))
-      throw new RedisError("TOOLARGE", `a key has 1 to ${KEY_BYTES_MAX} bytes`);
-    const footprint = this.#open();
+    if (asked.key !== undefined && (key.length === 0 || key.length > MAX_KEY_BYTES))
+      throw new RedisError("TOOLARGE", `a key has 1 to ${MAX_KEY_BYTES} bytes`);
+    const reservation = this.#open();
     const slot = await this.#acquire(requestClass, untilMs);
     let failed = true;
     try {
       const { pr, pw } = this.node.ownersNeeded();
       const options = { r: undefined, w: undefined, pr, pw, timeoutMs: slot.timeoutMs };
       const requestId = randomUUID();
-      const outcome = await ask({ bucket: this.#bucket, key, requestId, options, footprint });
-      if (isFailure(outcome)) throw asRedisError(outcome, footprint);
+      const outcome = await ask({ bucket: this.#bucket, key, requestId, options, reservation });
+      if (isFailure(outcome)) throw asRedisError(outcome, reservation);
       failed = false;
       return outcome as Exclude<O, Failure>;
     } finally {
       slot.release();
-      if (failed) footprint.release();
+      if (failed) reservation.release();
     }
   }
 
-  #open(): Footprint {
-    const footprint = this.node.admission.openFootprint();
-    this.#footprints.push(footprint);
-    return footprint;
+  #open(): Reservation {
+    const reservation = this.node.admission.openReservation();
+    this.#footprints.push(reservation);
+    return reservation;
   }
 
   /** Redis clients do not retry, so a rejected command is retried here until its deadline. */
@@ -298,7 +298,7 @@ function isFailure(outcome: { readonly kind: string }): outcome is Failure {
 /** Owners or room are missing. A moment later they may be there. */
 class Passing extends RedisError {}
 
-function asRedisError({ code, message }: Failure, { isOver }: Footprint): RedisError {
+function asRedisError({ code, message }: Failure, { isOver }: Reservation): RedisError {
   if (code === "quorum_unreachable" || (code === "overloaded" && isOver))
     return new Passing("LOADING", message);
   return new RedisError(CODES.get(code) ?? "LOADING", message);
@@ -318,9 +318,9 @@ export function busy(message: string): RedisError {
   return new RedisError("LOADING", message);
 }
 
-const ANSWER_BYTES_MAX = 64 * 1024 * 1024;
+const MAX_ANSWER_BYTES = 64 * 1024 * 1024;
 /** A longer answer of an EXEC ends before it takes the last room of the node. */
-const SHORT_BYTES_MAX = 1024 * 1024;
+const MAX_SHORT_BYTES = 1024 * 1024;
 
 /** Bounds an answer that grows with each key, or with each command of a transaction. */
 export class LongAnswer {
@@ -329,8 +329,8 @@ export class LongAnswer {
   /** Throws if the answer is too long. */
   grow(bytes: number): void {
     this.#bytes += bytes;
-    if (this.#bytes > ANSWER_BYTES_MAX)
-      throw new RedisError("TOOLARGE", `an answer has at most ${ANSWER_BYTES_MAX} bytes: ask for fewer keys`);
+    if (this.#bytes > MAX_ANSWER_BYTES)
+      throw new RedisError("TOOLARGE", `an answer has at most ${MAX_ANSWER_BYTES} bytes: ask for fewer keys`);
   }
 
   /**
@@ -340,7 +340,7 @@ export class LongAnswer {
   growBy(reply: Reply, { node }: Keys): void {
     const bytes = valueBytesOf(reply);
     if (bytes === 0) return;
-    if (this.#bytes > SHORT_BYTES_MAX && node.admission.isTight)
+    if (this.#bytes > MAX_SHORT_BYTES && node.admission.isTight)
       throw new RedisError("TOOLARGE", "this node has no room for so long an answer: ask for fewer keys");
     this.grow(bytes);
   }

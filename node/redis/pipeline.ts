@@ -203,10 +203,10 @@ export class Transaction {
     if (this.#isBroken) return;
     this.#arguments += 1 + asked.args.length;
     this.#bytes += asked.args.reduce((sum, { length }) => sum + length, asked.name.length);
-    const { argumentsMax, bytesMax } = CLIENT_LIMITS;
-    if (this.#arguments > argumentsMax || this.#bytes > bytesMax) {
+    const { maxArguments, maxBytes } = CLIENT_LIMITS;
+    if (this.#arguments > maxArguments || this.#bytes > maxBytes) {
       this.break();
-      throw new RedisError("TOOLARGE", `a MULTI has at most ${argumentsMax} arguments and ${bytesMax} bytes`);
+      throw new RedisError("TOOLARGE", `a MULTI has at most ${maxArguments} arguments and ${maxBytes} bytes`);
     }
     this.#commands.push(asked);
   }

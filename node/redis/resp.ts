@@ -4,28 +4,28 @@
  */
 interface CommandLimits {
   /** The name of the command counts. */
-  readonly argumentsMin: number;
-  readonly argumentsMax: number;
+  readonly minArguments: number;
+  readonly maxArguments: number;
   /** Of all arguments of one command. */
-  readonly bytesMax: number;
+  readonly maxBytes: number;
 }
 
 /** Before a client has said who it is, nothing long is awaited from it. */
-export const STRANGER_LIMITS: CommandLimits = { argumentsMin: 1, argumentsMax: 10, bytesMax: 16 * 1024 };
+export const STRANGER_LIMITS: CommandLimits = { minArguments: 1, maxArguments: 10, maxBytes: 16 * 1024 };
 /** Session stores list all their sessions in one command. */
 export const CLIENT_LIMITS: CommandLimits = {
-  argumentsMin: 0,
-  argumentsMax: 100_000,
-  bytesMax: 16 * 1024 * 1024,
+  minArguments: 0,
+  maxArguments: 100_000,
+  maxBytes: 16 * 1024 * 1024,
 };
 
 /** What the client sends is no command. Nobody knows where the next one begins. */
 export class ProtocolError extends Error {}
 
 /** Longest line that says a length: a sign, eight digits, CR and LF. */
-const LINE_BYTES_MAX = 12;
+const MAX_LINE_BYTES = 12;
 /** A shorter argument is copied, so that it does not keep the whole piece in memory in which it came. */
-const COPIED_BYTES_MAX = 4 * 1024;
+const MAX_COPIED_BYTES = 4 * 1024;
 
 /** What a Buffer takes beside its bytes. Otherwise 100,000 empty arguments would count for nothing. */
 export const BUFFER_BYTES = 128;
@@ -62,9 +62,9 @@ export class CommandReader {
     if (this.#pieceBytes > 0 && this.#bytes.length - this.#at + this.#pieceBytes >= this.#bytesNeeded)
       this.#join();
     while (this.#argumentsLeft === 0) {
-      const count = this.#number("*", this.limits.argumentsMax, "arguments");
+      const count = this.#number("*", this.limits.maxArguments, "arguments");
       if (count === undefined) return undefined;
-      if (count < this.limits.argumentsMin) throw new ProtocolError("a command has no name");
+      if (count < this.limits.minArguments) throw new ProtocolError("a command has no name");
       // Redis, too, ignores an empty command.
       this.#argumentsLeft = count;
     }
@@ -78,7 +78,7 @@ export class CommandReader {
   /** False if a part of it is missing. */
   #argument(): boolean {
     if (this.#length === undefined) {
-      const left = this.limits.bytesMax - this.#argumentBytes;
+      const left = this.limits.maxBytes - this.#argumentBytes;
       this.#length = this.#number("$", left, "bytes");
       if (this.#length === undefined) return false;
     }
@@ -87,7 +87,7 @@ export class CommandReader {
     if (this.#bytes[end] !== CR || this.#bytes[end + 1] !== LF)
       throw new ProtocolError(`an argument of ${this.#length} bytes is not followed by CR and LF`);
     const found = this.#bytes.subarray(start, end);
-    this.#arguments.push(found.length <= COPIED_BYTES_MAX ? Buffer.from(found) : found);
+    this.#arguments.push(found.length <= MAX_COPIED_BYTES ? Buffer.from(found) : found);
     this.#argumentBytes += found.length;
     this.#argumentsLeft -= 1;
     this.#length = undefined;
@@ -97,11 +97,11 @@ export class CommandReader {
 
   /** Undefined if the line is not complete. */
   #number(sign: "*" | "$", max: number, what: string): number | undefined {
-    const line = this.#bytes.toString("latin1", this.#at, this.#at + LINE_BYTES_MAX);
+    const line = this.#bytes.toString("latin1", this.#at, this.#at + MAX_LINE_BYTES);
     if (line !== "" && line[0] !== sign)
       throw new ProtocolError(`expected '${sign}', got ${JSON.stringify(line[0])}`);
     const end = line.indexOf("\r\n");
-    if (end === -1 && line.length < LINE_BYTES_MAX) {
+    if (end === -1 && line.length < MAX_LINE_BYTES) {
       this.#await(line.length + 1);
       return undefined;
     }
@@ -115,7 +115,7 @@ export class CommandReader {
   #await(bytes: number): false {
     this.#bytesNeeded = bytes;
     // An idle connection must not keep its last long command in memory.
-    if (this.#at > COPIED_BYTES_MAX) {
+    if (this.#at > MAX_COPIED_BYTES) {
       this.#bytes = Buffer.from(this.#bytes.subarray(this.#at));
       this.#at = 0;
     }
@@ -186,9 +186,9 @@ export class RedisError extends Error {
 export type ProtocolVersion = 2 | 3;
 
 /** Longer values are written as they are. Shorter ones become a part of the text around them. */
-const INLINE_BYTES_MAX = 16 * 1024;
+const MAX_INLINE_BYTES = 16 * 1024;
 
-const TEXT_LENGTH_MAX = 1024 * 1024;
+const MAX_TEXT_LENGTH = 1024 * 1024;
 
 /** The parts of an answer, in the order in which they are written. Texts have one byte for each character. */
 export function encodeReply(reply: Reply, version: ProtocolVersion): (string | Uint8Array)[] {
@@ -205,12 +205,12 @@ export function encodeReply(reply: Reply, version: ProtocolVersion): (string | U
   };
   const addBytes = (bytes: Uint8Array): void => {
     // A text has an end: some hundred MB.
-    if (text.length > TEXT_LENGTH_MAX) {
+    if (text.length > MAX_TEXT_LENGTH) {
       parts.push(text);
       text = "";
     }
     text += `$${bytes.length}\r\n`;
-    if (bytes.length <= INLINE_BYTES_MAX) {
+    if (bytes.length <= MAX_INLINE_BYTES) {
       text += Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1");
     } else {
       parts.push(text, bytes);

@@ -1,10 +1,10 @@
 import { once } from "node:events";
 import net, { type AddressInfo, type Server, type Socket } from "node:net";
 import { acceptTls, BACKLOG, type Certificate, Listener, showing } from "../server/listener.ts";
-import { CommandTurns, type ConnectionParts, RedisConnection } from "./connection.ts";
+import { CommandTurns, type ConnectionDeps, RedisConnection } from "./connection.ts";
 import { encodePush, type Reply } from "./resp.ts";
 
-interface RedisServerOptions extends Omit<ConnectionParts, "onLoading" | "turns"> {
+interface RedisServerOptions extends Omit<ConnectionDeps, "onLoading" | "turns"> {
   /** Whether this node reaches no majority of the members, or has left the ring. */
   readonly isCutOff: () => boolean;
   readonly maxConnections: number;
@@ -20,11 +20,11 @@ interface RedisPort {
 }
 
 /** A client that has not said who it is, or does not begin to speak. */
-const STRANGER_MS_MAX = 10_000;
+const MAX_STRANGER_MS = 10_000;
 /** A client that does not take its answers, or does not send the rest of a command. */
-const AWAITED_MS_MAX = 60_000;
+const MAX_AWAITED_MS = 60_000;
 /** The same while clients make the node hold almost all that it may. */
-const TIGHT_MS_MAX = 5_000;
+const MAX_TIGHT_MS = 5_000;
 /** Of all connections. This share may be honest clients that are about to sign in. */
 const STRANGERS_SHARE = 1 / 8;
 const LOOK_EVERY_MS = 1_000;
@@ -202,13 +202,13 @@ export class RedisServer {
   look(nowMs: number): void {
     // The first errors of a netsplit may come before the node knows that it is cut off.
     if (nowMs - this.#loadingMs < LEAVE_MS) this.#leaveIfCutOff();
-    const awaitedMsMax = this.#options.node.admission.isTight ? TIGHT_MS_MAX : AWAITED_MS_MAX;
+    const maxAwaitedMs = this.#options.node.admission.isTight ? MAX_TIGHT_MS : MAX_AWAITED_MS;
     for (const [socket, connection] of this.#open) {
       if (!(connection instanceof RedisConnection)) {
-        if (nowMs - connection.heardMs > STRANGER_MS_MAX) socket.destroy();
+        if (nowMs - connection.heardMs > MAX_STRANGER_MS) socket.destroy();
       } else if (!connection.isWelcome) {
-        if (nowMs - connection.heardMs > STRANGER_MS_MAX || connection.session.hasUser) socket.destroy();
-      } else if (nowMs - connection.awaitedSinceMs > awaitedMsMax) {
+        if (nowMs - connection.heardMs > MAX_STRANGER_MS || connection.session.hasUser) socket.destroy();
+      } else if (nowMs - connection.awaitedSinceMs > maxAwaitedMs) {
         this.#options.observer.connectionRefused("too_slow");
         socket.destroy();
       } else {
@@ -233,7 +233,7 @@ interface Leaving {
 const NOTICE_SHARE = 2 / 5;
 /** A client that comes back nevertheless is told again. But it must have finished its last move. */
 const SETTLE_MS = 1_000;
-const SILENT_MS_MAX = 2_000;
+const MAX_SILENT_MS = 2_000;
 /** The time that a client is given to leave a node that does not stop. */
 const LEAVE_MS = 5_000;
 
@@ -265,7 +265,7 @@ function sendAwayIfSilent(stream: Socket, message: () => readonly Reply[]): void
     stream.end(encodePush(message()).join(""), "latin1", () => stream.destroy());
   };
   // After a stall of this node, timers run before sockets are read.
-  const timer = setTimeout(() => setImmediate(sendAway), SILENT_MS_MAX).unref();
+  const timer = setTimeout(() => setImmediate(sendAway), MAX_SILENT_MS).unref();
   const forget = (): void => {
     isSilent = false;
     clearTimeout(timer);

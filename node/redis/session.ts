@@ -1,4 +1,4 @@
-import { PASSWORD_LENGTH_MIN } from "../../common/api/credentials.ts";
+import { MIN_PASSWORD_LENGTH } from "../../common/api/credentials.ts";
 import type { Access, Caller, SignedIn } from "../core/auth/acl.ts";
 import { REDIS_DATABASES } from "../core/ring/ring.ts";
 import { hashPassword, type SignIns } from "../server/authenticator.ts";
@@ -8,7 +8,7 @@ import { type ProtocolVersion, RedisError, type Reply } from "./resp.ts";
 /** What clients expect of a server. They choose their own behaviour by it. */
 const REDIS_VERSION = "7.2.0";
 
-export interface SessionParts {
+export interface SessionDeps {
   readonly signIns: Pick<SignIns, "access" | "check" | "letInAnonymously">;
   /** Clients wait for this. */
   readonly servesRing: () => boolean;
@@ -20,7 +20,7 @@ export interface SessionParts {
 /** Who is at the other end of a connection, and what the next command means there. */
 export class Session {
   readonly id: number;
-  readonly #parts: SessionParts;
+  readonly #parts: SessionDeps;
   version: ProtocolVersion = 2;
   database = 0;
   name = "";
@@ -33,7 +33,7 @@ export class Session {
   #signedIn:
     (SignedIn & { readonly name: string; readonly sha256: string; readonly access: Access }) | undefined;
 
-  constructor(id: number, parts: SessionParts) {
+  constructor(id: number, parts: SessionDeps) {
     this.id = id;
     this.#parts = parts;
   }
@@ -57,7 +57,7 @@ export class Session {
   }
 
   signIn(name: string, password: string): void {
-    if (password.length < PASSWORD_LENGTH_MIN) throw WRONG_PASSWORD;
+    if (password.length < MIN_PASSWORD_LENGTH) throw WRONG_PASSWORD;
     this.#signIn(name, hashPassword(password));
   }
 
@@ -98,7 +98,7 @@ export class Session {
   }
 }
 
-type SmallTalk = (session: Session, args: readonly Buffer[], parts: SessionParts) => Reply;
+type SmallTalk = (session: Session, args: readonly Buffer[], parts: SessionDeps) => Reply;
 
 function hello(session: Session, args: readonly Buffer[]): Reply {
   const [asked, ...options] = args;
@@ -148,7 +148,7 @@ function reset(session: Session): Reply {
   return "RESET";
 }
 
-function client(session: Session, [what, argument, value]: readonly Buffer[], parts: SessionParts): Reply {
+function client(session: Session, [what, argument, value]: readonly Buffer[], parts: SessionDeps): Reply {
   switch (wordOf(what)) {
     case "SETNAME":
       session.name = nameOf(argument);
@@ -170,7 +170,7 @@ function client(session: Session, [what, argument, value]: readonly Buffer[], pa
   }
 }
 
-function askForMoving(session: Session, word: string, { address }: SessionParts): Reply {
+function askForMoving(session: Session, word: string, { address }: SessionDeps): Reply {
   session.knowsPushes = true;
   // A Redis without these messages says ERR too. Clients then go on without them.
   if (address === undefined)
@@ -180,7 +180,7 @@ function askForMoving(session: Session, word: string, { address }: SessionParts)
   return "OK";
 }
 
-function info(_session: Session, _args: readonly Buffer[], { servesRing }: SessionParts): Reply {
+function info(_session: Session, _args: readonly Buffer[], { servesRing }: SessionDeps): Reply {
   const lines = [
     "# Server",
     `redis_version:${REDIS_VERSION}`,
@@ -204,18 +204,18 @@ function config(_session: Session, [what, name]: readonly Buffer[]): Reply {
   return new Map(isPolicy ? [["maxmemory-policy", Buffer.from("noeviction")]] : []);
 }
 
-function time(_session: Session, _args: readonly Buffer[], { nowMs }: SessionParts): Reply {
+function time(_session: Session, _args: readonly Buffer[], { nowMs }: SessionDeps): Reply {
   const now = nowMs();
   return [Buffer.from(String(Math.floor(now / 1_000))), Buffer.from(String((now % 1_000) * 1_000))];
 }
 
-const NAME_BYTES_MAX = 256;
+const MAX_NAME_BYTES = 256;
 
 /** A connection keeps its name for weeks. */
 function nameOf(argument: Buffer | undefined): string {
   const name = textOf(argument);
-  if (name.length > NAME_BYTES_MAX)
-    throw new RedisError("TOOLARGE", `a name has at most ${NAME_BYTES_MAX} bytes`);
+  if (name.length > MAX_NAME_BYTES)
+    throw new RedisError("TOOLARGE", `a name has at most ${MAX_NAME_BYTES} bytes`);
   if (!/^[!-~]*$/.test(name))
     throw new RedisError("ERR", "Client names cannot contain spaces, newlines or special characters.");
   return name;

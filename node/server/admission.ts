@@ -6,7 +6,7 @@
  * A request takes a slot only after its body has arrived, so slow clients cannot exhaust the slots.
  * See docs/explanation/decisions/0010-overload-and-memory.md.
  */
-import type { ByteBudget, Footprint } from "../core/memory-budget.ts";
+import type { MemoryBudget, Reservation } from "../core/memory-budget.ts";
 
 export type RequestClass = "read" | "write" | "scan";
 
@@ -55,11 +55,11 @@ const TIGHT_SHARE = 0.75;
 const SCAN_LIMITS: QueueLimits = { maxRunning: 2, maxQueued: 64, overloadWaitMs: Infinity };
 
 export class Admission {
-  readonly #budget: ByteBudget;
+  readonly #budget: MemoryBudget;
   readonly #queues: Readonly<Record<RequestClass, RequestQueue>>;
 
   /** `maxRunning` is the concurrency limit for reads and, separately, for writes. */
-  constructor(maxRunning: number, budget: ByteBudget) {
+  constructor(maxRunning: number, budget: MemoryBudget) {
     const limits = { maxRunning, maxQueued: QUEUE_FACTOR * maxRunning, overloadWaitMs: OVERLOAD_WAIT_MS };
     this.#budget = budget;
     this.#queues = {
@@ -90,12 +90,12 @@ export class Admission {
   }
 
   /** Starts counting one request's bytes against the memory budget. */
-  openFootprint(): Footprint {
+  openReservation(): Reservation {
     return this.#budget.open();
   }
 
   get isTight(): boolean {
-    return this.#budget.heldBytes > TIGHT_SHARE * this.#budget.bytesMax;
+    return this.#budget.heldBytes > TIGHT_SHARE * this.#budget.maxBytes;
   }
 
   /** For metrics. `requests` counts both running and queued requests. */

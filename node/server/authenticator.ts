@@ -2,7 +2,7 @@ import { hash } from "node:crypto";
 import { CLUSTER_USER, clusterPassword } from "../../common/api/credentials.ts";
 import type { Access, SignedIn } from "../core/auth/acl.ts";
 
-interface SignInParts {
+interface SignInDeps {
   readonly access: () => Access;
   /** The keys of the cluster secret that are valid now. */
   readonly clusterKeys: () => readonly Uint8Array[];
@@ -16,9 +16,9 @@ const REMEMBERED_MS = 60_000;
 
 /** Verifies the passwords of HTTP and Redis clients against the access document and the cluster secret. */
 export class SignIns {
-  readonly #parts: SignInParts;
+  readonly #parts: SignInDeps;
 
-  constructor(parts: SignInParts) {
+  constructor(parts: SignInDeps) {
     this.#parts = parts;
   }
 

@@ -1,6 +1,6 @@
 import { hash } from "node:crypto";
 import { endOfShare, positionOf } from "../core/ring/ring.ts";
-import type { PageOutcome, PageRequest } from "../core/coordinator/types.ts";
+import type { PageResult, PageRequest } from "../core/coordinator/types.ts";
 
 /** The next page reads at most one part in this many again. */
 const PARTS = 64n;
@@ -11,9 +11,9 @@ const PARTS = 64n;
  * both ends, so the next page shows the same either way.
  */
 export function withRoundEnd(
-  outcome: PageOutcome,
+  outcome: PageResult,
   { bucket, after, segment = { index: 0, of: 1 } }: Pick<PageRequest, "bucket" | "after" | "segment">,
-): PageOutcome {
+): PageResult {
   if (outcome.kind !== "page" || outcome.next === undefined || bucket === undefined) return outcome;
   const end = numberOf(outcome.next);
   const part = (end - numberOf(after ?? endOfShare(segment.index - 1, segment.of))) / PARTS;

@@ -1,13 +1,13 @@
 import type {
   DeleteRequest,
   GetRequest,
-  PageOutcome,
+  PageResult,
   PageRequest,
   PutRequest,
-  ReadOutcome,
-  RenewOutcome,
+  ReadResult,
+  RenewResult,
   RenewRequest,
-  WriteOutcome,
+  WriteResult,
 } from "../core/coordinator/types.ts";
 
 /**
@@ -15,9 +15,9 @@ import type {
  * They never reject for an expected failure: it is a value.
  */
 export interface KeyValueService {
-  put(request: PutRequest): Promise<WriteOutcome>;
-  get(request: GetRequest): Promise<ReadOutcome>;
-  delete(request: DeleteRequest): Promise<WriteOutcome>;
-  renew(request: RenewRequest): Promise<RenewOutcome>;
-  page(request: PageRequest): Promise<PageOutcome>;
+  put(request: PutRequest): Promise<WriteResult>;
+  get(request: GetRequest): Promise<ReadResult>;
+  delete(request: DeleteRequest): Promise<WriteResult>;
+  renew(request: RenewRequest): Promise<RenewResult>;
+  page(request: PageRequest): Promise<PageResult>;
 }

@@ -12,7 +12,7 @@ import type { RedisServer } from "../redis/server.ts";
 import type { Admission } from "../server/admission.ts";
 
 /** The parts of a node that know the values. They are asked only at a scrape, and nothing here waits. */
-export interface GaugeParts {
+export interface GaugeDeps {
   readonly version: string;
   readonly node: DynamoNode;
   readonly storage: Storage;
@@ -30,7 +30,7 @@ export interface GaugeParts {
 /** By the name of the metric. */
 type Readings<From> = Readonly<Record<string, readonly [help: string, read: (from: From) => number]>>;
 
-const GAUGES: Readings<GaugeParts> = {
+const GAUGES: Readings<GaugeDeps> = {
   dynamokv_node_ready: ["1 while /readyz says ready", ({ status }) => Number(status.ready().ready)],
   dynamokv_certificate_expiry_timestamp_seconds: [
     "when the certificate for clients ends, in seconds since 1970; 0 without one",
@@ -159,7 +159,7 @@ const OF_PEERS: Readings<TransportCounters["peers"][number]> = {
   ],
 };
 
-export function registerGauges(registry: Registry, parts: GaugeParts): void {
+export function registerGauges(registry: Registry, parts: GaugeDeps): void {
   const { version, node, storage, transport, admission } = parts;
   const readings = new MetricReadings(registry);
   const gauges = <From>(table: Readings<From>, from: () => From): void => {
@@ -200,7 +200,7 @@ export function registerGauges(registry: Registry, parts: GaugeParts): void {
 }
 
 /** The verdict of `GET /admin/v1/cluster`, as far as this node can tell it. The alerts are made of it. */
-function registerFindings(registry: Registry, { cluster }: GaugeParts): void {
+function registerFindings(registry: Registry, { cluster }: GaugeDeps): void {
   new Gauge({
     name: "dynamokv_health_issue",
     help: "1 for each trouble that this node finds now, and each node that it is about",

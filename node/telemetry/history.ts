@@ -7,11 +7,11 @@ import type { Clock, Timers } from "../core/ports/runtime.ts";
  * so a request costs nothing more. It needs some 40 KB.
  */
 const STEP_MS = 10_000;
-const STEPS_MAX = 360;
+const MAX_STEPS = 360;
 const STEPS_OF_MINUTE = 6;
 const DAY_MS = 86_400_000;
 
-export interface HistoryParts {
+export interface HistoryDeps {
   readonly registry: Registry;
   readonly timers: Timers;
   readonly clock: Clock;
@@ -20,12 +20,12 @@ export interface HistoryParts {
 type Step = { readonly [Series in keyof AdminHistory]: AdminHistory[Series][number] };
 
 export class History {
-  readonly #parts: HistoryParts;
+  readonly #parts: HistoryDeps;
   readonly #steps: Step[] = [];
   /** Of the last minute, the oldest first. */
   readonly #readings: Reading[] = [];
 
-  constructor(parts: HistoryParts) {
+  constructor(parts: HistoryDeps) {
     this.#parts = parts;
   }
 
@@ -41,7 +41,7 @@ export class History {
   async step(): Promise<void> {
     const now = await this.#read();
     if (this.#readings.length > 0) this.#steps.push(stepOf(this.#readings, now, this.#parts.clock.wallMs()));
-    if (this.#steps.length > STEPS_MAX) this.#steps.shift();
+    if (this.#steps.length > MAX_STEPS) this.#steps.shift();
     if (this.#readings.push(now) > STEPS_OF_MINUTE) this.#readings.shift();
   }
 

@@ -6,7 +6,7 @@ import type {
   AntiEntropyEvent,
   HandoffEvent,
   SealEvent,
-  SealOutcome,
+  SealResult,
   TransferEvent,
 } from "../core/ports/events.ts";
 import type { EventTable } from "./event-table.ts";
@@ -320,7 +320,7 @@ export function sealMetrics(registry: Registry) {
   };
 }
 
-const WHY_NOT: Readonly<Record<Exclude<SealOutcome, "sealed">, (node: string) => string>> = {
+const WHY_NOT: Readonly<Record<Exclude<SealResult, "sealed">, (node: string) => string>> = {
   changing: () => "the ring is changing",
   silent: (node) => `${node} does not answer`,
   declined: (node) => `${node} cannot take part`,

@@ -283,7 +283,7 @@ export const accessEvents: EventTable<AccessEvent, undefined> = {
 const MAY: Readonly<Record<string, string>> = { none: "do nothing", read: "read", write: "read and write" };
 
 const HOUR_MS = 3_600_000;
-const ASKS_MAX = 32;
+const MAX_ASKS = 32;
 
 /** What Redis clients have asked for in vain in the last hour. `dynamokv doctor` shows it. */
 export class UnservedAsks {
@@ -296,7 +296,7 @@ export class UnservedAsks {
       known.lastMs = nowMs;
       return false;
     }
-    if (known === undefined && this.recent(nowMs).length >= ASKS_MAX) return false;
+    if (known === undefined && this.recent(nowMs).length >= MAX_ASKS) return false;
     this.#askedMs.set(text, { toldMs: nowMs, lastMs: nowMs });
     return true;
   }

@@ -17,7 +17,7 @@ const DECIMAL: Readonly<Record<string, number>> = {
   E: 18,
 };
 /** Quantities have no larger exponent. */
-const EXPONENT_MAX = 24;
+const MAX_EXPONENT = 24;
 
 /**
  * Whole bytes of a storage quantity, rounded up as Kubernetes does. NaN if the text is not a quantity: NaN
@@ -30,7 +30,7 @@ export function bytesOf(quantity: string): number {
   const [whole = "", fraction = ""] = mantissa.split(".");
   const binary = BINARY.indexOf(unit) + 1;
   const exponent = Number(power ?? DECIMAL[unit] ?? 0) - fraction.length;
-  if (Math.abs(exponent) > EXPONENT_MAX + fraction.length) return NaN;
+  if (Math.abs(exponent) > MAX_EXPONENT + fraction.length) return NaN;
   const amount = BigInt(whole + fraction) << BigInt(10 * binary);
   if (exponent >= 0) return Number(amount * 10n ** BigInt(exponent));
   const divisor = 10n ** BigInt(-exponent);

@@ -28,7 +28,7 @@ export interface HealthSources {
 /**
  * A watch is opened again every five minutes. If the operator hears nothing for twice that time, it is blind.
  */
-const STALE_MS_MAX = 600_000;
+const MAX_STALE_MS = 600_000;
 
 export async function startHealthServer(port: number, sources: HealthSources): Promise<Server> {
   const metrics = sharedMetrics(metricsOf(sources));
@@ -36,7 +36,7 @@ export async function startHealthServer(port: number, sources: HealthSources): P
   app.disable("x-powered-by");
   app.get("/livez", (_request, response) => {
     const staleMs = sources.staleMs();
-    if (staleMs === undefined || staleMs < STALE_MS_MAX) return void response.type("text").send("ok\n");
+    if (staleMs === undefined || staleMs < MAX_STALE_MS) return void response.type("text").send("ok\n");
     response
       .status(503)
       .type("text")

@@ -50,7 +50,7 @@ import type { WorkResult } from "./work-queue.ts";
  * A pass may be interrupted anywhere, and it may see objects that are a little old. So every write is either
  * harmless to repeat, or names the exact object that was observed.
  */
-export interface ReconcilerParts {
+export interface ReconcilerDeps {
   readonly client: KubeClient;
   readonly caches: ClusterCaches;
   readonly restores: Pick<RestoreController, "find" | "isRestoring">;
@@ -74,7 +74,7 @@ const DAY_MS = 24 * 3_600_000;
 const LASTING_MS = 5_000;
 
 export class Reconciler {
-  readonly #parts: ReconcilerParts;
+  readonly #parts: ReconcilerDeps;
   readonly #names: NameCheck;
   readonly #applier: ObjectApplier;
   readonly #budgets: DisruptionBudgets;
@@ -87,7 +87,7 @@ export class Reconciler {
   /** By cluster. */
   readonly #failingSinceMs = new Map<string, number>();
 
-  constructor(parts: ReconcilerParts) {
+  constructor(parts: ReconcilerDeps) {
     this.#parts = parts;
     this.#names = new NameCheck(parts.client, parts.caches, parts.operator);
     this.#applier = new ObjectApplier(parts.client, parts.caches);

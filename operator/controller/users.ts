@@ -1,7 +1,7 @@
 import { createHash, randomBytes } from "node:crypto";
 import type { KubernetesObject, V1Secret } from "@kubernetes/client-node";
 import type { AccessVersion } from "../../common/api/auth.ts";
-import { PASSWORD_LENGTH_MIN } from "../../common/api/credentials.ts";
+import { MIN_PASSWORD_LENGTH } from "../../common/api/credentials.ts";
 import { CA_FIELD } from "../../common/api/deployment.ts";
 import type { Log } from "../../common/log.ts";
 import { ROTATE_ANNOTATION, USER_LABEL } from "../api/v1alpha1/annotations.ts";
@@ -22,7 +22,7 @@ import {
   type RuledUser,
   unfitUsers,
 } from "../resources/users.ts";
-import { type UserOutcome, userStatus } from "../status/user-status.ts";
+import { type UserResult, userStatus } from "../status/user-status.ts";
 import { clusterKey } from "./errors.ts";
 
 /**
@@ -31,7 +31,7 @@ import { clusterKey } from "./errors.ts";
  * The access document comes first. A Secret is made when all nodes have its password. So an application never
  * holds a password that does not work yet: its pod waits for the Secret.
  */
-export interface ClusterAccessParts {
+export interface ClusterAccessDeps {
   readonly client: KubeClient;
   readonly caches: Pick<ClusterCaches, "users">;
   readonly nodes: NodeInquiry;
@@ -39,19 +39,19 @@ export interface ClusterAccessParts {
   readonly log: Log;
 }
 
-const APPLIED: UserOutcome = { reason: "Applied", message: "applications can use the Secret" };
-const PENDING: UserOutcome = {
+const APPLIED: UserResult = { reason: "Applied", message: "applications can use the Secret" };
+const PENDING: UserResult = {
   reason: "Pending",
   message: "the nodes learn of the user and its rights. A new user gets its Secret then",
 };
 
 export class ClusterAccess {
-  readonly #parts: ClusterAccessParts;
+  readonly #parts: ClusterAccessDeps;
   readonly #documents: AccessDocuments;
   /** By cluster. */
   readonly #passwords = new Map<string, UserPasswords>();
 
-  constructor(parts: ClusterAccessParts) {
+  constructor(parts: ClusterAccessDeps) {
     this.#parts = parts;
     this.#documents = new AccessDocuments(parts.nodes);
   }
@@ -130,7 +130,7 @@ export class ClusterAccess {
     cluster: DynamoCluster,
     user: ClusterUser,
     { password: held, access }: { readonly password: HeldPassword; readonly access: NodeAccess },
-  ): Promise<UserOutcome> {
+  ): Promise<UserResult> {
     if (user.asked?.spec.redis !== undefined && !cluster.spec.redis.enabled)
       return refusalOfRedis(clusterKey(cluster));
     if (held.kind === "refused") return held;
@@ -146,7 +146,7 @@ export class ClusterAccess {
     }
   }
 
-  async #report(user: DynamoUser, outcome: UserOutcome): Promise<void> {
+  async #report(user: DynamoUser, outcome: UserResult): Promise<void> {
     const status = userStatus(user, outcome, `${new Date().toISOString().slice(0, 19)}Z`);
     if (digestOf(status) === digestOf(user.status)) return;
     const { apiVersion, kind, metadata } = user;
@@ -157,7 +157,7 @@ export class ClusterAccess {
 }
 
 /** What is true of a user while the nodes may not have the latest document. */
-function before({ asked }: ClusterUser, held: HeldPassword): UserOutcome {
+function before({ asked }: ClusterUser, held: HeldPassword): UserResult {
   if (held.kind === "refused") return held;
   const ready = asked?.status?.conditions?.find(({ type }) => type === "Ready");
   const wasApplied = ready?.status === "True" && ready.observedGeneration === asked?.metadata.generation;
@@ -165,19 +165,19 @@ function before({ asked }: ClusterUser, held: HeldPassword): UserOutcome {
 }
 
 /** A DynamoUser and its Secret outlive their cluster. The operator has no right to change Secrets. */
-function formerAuthority({ secret: { namespace, name }, owner }: ClusterUser): UserOutcome {
+function formerAuthority({ secret: { namespace, name }, owner }: ClusterUser): UserResult {
   const remove = `kubectl -n ${namespace} delete secret ${name}`;
   const tell = `kubectl -n ${namespace} annotate ${owner.kind} ${owner.name} ${ROTATE_ANNOTATION}="$(date)" --overwrite`;
   const message = `the cluster has another authority than Secret ${name}, so applications do not trust it. Run \`${remove} && ${tell}\`. Then restart them`;
   return { reason: "CAChanged", message };
 }
 
-function refusalOfRedis(key: string): UserOutcome {
+function refusalOfRedis(key: string): UserResult {
   const message = `the cluster ${key} does not serve Redis clients. Its owner can set spec.redis.enabled`;
   return { reason: "RedisDisabled", message };
 }
 
-function refusalOfNamespace(key: string): UserOutcome {
+function refusalOfNamespace(key: string): UserResult {
   const message = `the cluster ${key} takes no users of this namespace. Its owner can add the namespace to spec.access.namespaces`;
   return { reason: "NamespaceNotAllowed", message };
 }
@@ -352,8 +352,8 @@ class UserPasswords {
     const textOf = (field: string): string => Buffer.from(secret.data?.[field] ?? "", "base64").toString();
     const password = textOf("password");
     const ca = ownerReferences.some(({ uid }) => uid === user.owner.uid) ? textOf(CA_FIELD) : undefined;
-    if (password.length >= PASSWORD_LENGTH_MIN) return { kind: "held", sha256: hashOf(password), ca };
-    const message = `the password in Secret ${name} has ${password.length} characters, and needs ${PASSWORD_LENGTH_MIN}. Change it, or delete the Secret`;
+    if (password.length >= MIN_PASSWORD_LENGTH) return { kind: "held", sha256: hashOf(password), ca };
+    const message = `the password in Secret ${name} has ${password.length} characters, and needs ${MIN_PASSWORD_LENGTH}. Change it, or delete the Secret`;
     return { kind: "refused", reason: "Failed", message };
   }
 }

@@ -21,8 +21,8 @@ export interface WorkResult {
   readonly againAfterMs: number | undefined;
 }
 
-const BACKOFF_MS_MIN = 1_000;
-const BACKOFF_MS_MAX = 300_000;
+const MIN_BACKOFF_MS = 1_000;
+const MAX_BACKOFF_MS = 300_000;
 
 export class WorkQueue {
   readonly #options: WorkQueueOptions;
@@ -108,6 +108,6 @@ export class WorkQueue {
 
 /** 1 s, 2 s, 4 s, … 5 min. Each delay is shortened by up to half, so that many keys do not return at once. */
 function backoffMs(failures: number): number {
-  const ceilingMs = Math.min(BACKOFF_MS_MAX, BACKOFF_MS_MIN * 2 ** Math.min(failures - 1, 20));
+  const ceilingMs = Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** Math.min(failures - 1, 20));
   return ceilingMs * (0.5 + Math.random() / 2);
 }

@@ -20,7 +20,7 @@ export interface ApiRequest {
 }
 
 const REQUEST_TIMEOUT_MS = 15_000;
-const ANSWER_BYTES_MAX = 64 * 1024 * 1024;
+const MAX_ANSWER_BYTES = 64 * 1024 * 1024;
 
 /** The API server refused a request, or could not be reached (status 0). */
 export class ApiError extends Error {
@@ -130,7 +130,7 @@ async function textOf(answer: IncomingMessage): Promise<string> {
   try {
     for await (const chunk of answer as AsyncIterable<Buffer>) {
       bytes += chunk.length;
-      if (bytes > ANSWER_BYTES_MAX) throw new Error(`it has more than ${ANSWER_BYTES_MAX} bytes`);
+      if (bytes > MAX_ANSWER_BYTES) throw new Error(`it has more than ${MAX_ANSWER_BYTES} bytes`);
       chunks.push(chunk);
     }
   } catch (cause) {

@@ -10,8 +10,8 @@ interface Regarded {
 }
 
 const REPEAT_AFTER_MS = 600_000;
-const REMEMBERED_MAX = 1_000;
-const NOTE_MAX = 1_000;
+const MAX_REMEMBERED = 1_000;
+const MAX_NOTE = 1_000;
 
 /**
  * Writes events about clusters and their restores. The same event is not written again within ten minutes.
@@ -34,7 +34,7 @@ export class EventRecorder {
     const key = `${uid} ${event.reason} ${event.note}`;
     const nowMs = performance.now();
     if (nowMs - (this.#told.get(key) ?? -Infinity) < REPEAT_AFTER_MS) return;
-    if (this.#told.size >= REMEMBERED_MAX) this.#told.clear();
+    if (this.#told.size >= MAX_REMEMBERED) this.#told.clear();
     this.#told.set(key, nowMs);
     const written = {
       apiVersion: RESOURCES.events.apiVersion,
@@ -47,7 +47,7 @@ export class EventRecorder {
       reason: event.reason,
       // The API server wants a word for what was done. The reason says it better.
       action: "Reconcile",
-      note: event.note.slice(0, NOTE_MAX),
+      note: event.note.slice(0, MAX_NOTE),
       regarding: { apiVersion: object.apiVersion, kind: object.kind, namespace, name, uid },
     };
     void this.#client.create(written).catch((error: unknown) => {

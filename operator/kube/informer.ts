@@ -43,9 +43,9 @@ const PAGE = 500;
  * The API server ends a watch after this time. If nothing arrives for 30 seconds longer, the stream is dead.
  */
 const WATCH_SECONDS = 290;
-const SILENCE_MS_MAX = (WATCH_SECONDS + 30) * 1_000;
-const PAUSE_MS_MIN = 500;
-const PAUSE_MS_MAX = 30_000;
+const MAX_SILENCE_MS = (WATCH_SECONDS + 30) * 1_000;
+const MIN_PAUSE_MS = 500;
+const MAX_PAUSE_MS = 30_000;
 
 interface WatchEvent {
   readonly type: "ADDED" | "MODIFIED" | "DELETED" | "BOOKMARK" | "ERROR";
@@ -151,7 +151,7 @@ export class ResourceWatcher<T extends KubernetesObject> {
     this.#heard();
     this.#abort = () => stream.destroy();
     const watchdog = setInterval(() => {
-      if (this.staleMs() > SILENCE_MS_MAX)
+      if (this.staleMs() > MAX_SILENCE_MS)
         stream.destroy(new Error("the API server sent nothing for too long"));
     }, 10_000);
     try {
@@ -203,7 +203,7 @@ export class ResourceWatcher<T extends KubernetesObject> {
   }
 
   #pause(failures: number): Promise<void> {
-    const ceilingMs = Math.min(PAUSE_MS_MAX, PAUSE_MS_MIN * 2 ** Math.min(failures - 1, 10));
+    const ceilingMs = Math.min(MAX_PAUSE_MS, MIN_PAUSE_MS * 2 ** Math.min(failures - 1, 10));
     const delayMs = ceilingMs * (0.5 + Math.random() / 2);
     return new Promise((resolve) => {
       const cancel = this.#options.clock.after(delayMs, resolve);

@@ -230,10 +230,10 @@ export function troubleOf(pod: V1Pod): string | undefined {
 const ORDINARY_WAITS = ["ContainerCreating", "PodInitializing"];
 
 /** The end of a log says most. Kubernetes keeps up to 2 KiB, which is too long for a table. */
-const LAST_WORDS_MAX = 400;
+const MAX_LAST_WORDS = 400;
 
 function lastWords({ message = "" }: V1ContainerStateTerminated): string {
-  const words = message.trim().replaceAll(/\s+/g, " ").slice(-LAST_WORDS_MAX);
+  const words = message.trim().replaceAll(/\s+/g, " ").slice(-MAX_LAST_WORDS);
   return words === "" ? "" : `: ${words}`;
 }
 

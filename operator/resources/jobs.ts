@@ -61,9 +61,9 @@ const KEY_PATH = "/private-key";
 /** In that Secret. */
 const KEY_FILE = "backup.key";
 /** A Job that takes longer is ended. `dynamokv backup` counts on it (cli/backup/manifest.ts). */
-const SECONDS_MAX = 3 * 24 * 3_600;
+const MAX_SECONDS = 3 * 24 * 3_600;
 /** If no Job could start for so long, this backup is left out. */
-const LATE_SECONDS_MAX = 3_600;
+const MAX_LATE_SECONDS = 3_600;
 /**
  * The outcome goes to the termination message, where the operator reads it. This needs no rights. What went
  * wrong is in the log, and Kubernetes takes the message from there.
@@ -103,10 +103,10 @@ export function backupJob(
       // one that is being restored.
       ...(isSuspended ? { suspend: true } : {}),
       concurrencyPolicy: "Forbid",
-      startingDeadlineSeconds: LATE_SECONDS_MAX,
+      startingDeadlineSeconds: MAX_LATE_SECONDS,
       successfulJobsHistoryLimit: 1,
       failedJobsHistoryLimit: 1,
-      jobTemplate: { spec: { backoffLimit: 2, activeDeadlineSeconds: SECONDS_MAX, template } },
+      jobTemplate: { spec: { backoffLimit: 2, activeDeadlineSeconds: MAX_SECONDS, template } },
     },
   };
 }
@@ -207,7 +207,7 @@ function environment(cluster: DynamoCluster, { to: { s3 } }: Pick<Backup, "to">)
 /** `dynamokv` ends with it if the order cannot be carried out, such as with a wrong key. */
 const EXIT_USAGE = 2;
 /** A restore looks at every key again, so it can be repeated. */
-const REPEATS_MAX = 4;
+const MAX_REPEATS = 4;
 
 /** The restore that `spec.restoreFrom` asks for. */
 export function firstRestore(cluster: DynamoCluster): Omit<DynamoRestore, "metadata"> & {
@@ -251,8 +251,8 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
     metadata: { name, namespace, labels: { ...labels }, ownerReferences: [owner] },
     spec: {
       // A second attempt would replace what clients have written since the first.
-      backoffLimit: mode === "Replace" ? 0 : REPEATS_MAX,
-      activeDeadlineSeconds: SECONDS_MAX,
+      backoffLimit: mode === "Replace" ? 0 : MAX_REPEATS,
+      activeDeadlineSeconds: MAX_SECONDS,
       podFailurePolicy: {
         rules: [
           {

@@ -1,7 +1,7 @@
 import type { V1OwnerReference, V1Secret } from "@kubernetes/client-node";
 import type { AccessRules, AccessUser, BucketPermissions } from "../../common/api/auth.ts";
 import { CA_FIELD, REDIS_PORT, TLS_CLIENT_PORT } from "../../common/api/deployment.ts";
-import { BUCKET_BYTES_MAX } from "../../common/api/http.ts";
+import { MAX_BUCKET_BYTES } from "../../common/api/http.ts";
 import { CLUSTER_LABEL, ROTATE_ANNOTATION, USER_LABEL } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import type { DynamoUser } from "../api/v1alpha1/user.ts";
@@ -122,11 +122,11 @@ function addressFor(
 export type RuledUser = Pick<ClusterUser, "name" | "buckets"> & { readonly sha256: string | undefined };
 
 /** A node takes eight. */
-const PASSWORDS_MAX = 8;
+const MAX_PASSWORDS = 8;
 /** For two passwords of each user there is always room (users.ts). */
-const PASSWORDS_OF_FULL_MAX = 2;
+const MAX_PASSWORDS_OF_FULL = 2;
 /** Nodes take 1 MiB, with the version. */
-const RULES_BYTES_MAX = 1023 * 1024;
+const MAX_RULES_BYTES = 1023 * 1024;
 
 /**
  * The access document of a cluster (common/api/auth.ts). `present`: the one that counts now. Times
@@ -149,7 +149,7 @@ export function accessRules(
       .map((password) => ({ sha256: password.sha256, until: password.until ?? tomorrow }))
       .filter(({ until }) => until > now);
   const sorted = users.toSorted((a, b) => (a.name < b.name ? -1 : 1));
-  const rulesWith = (passwordsMax: number): AccessRules => ({
+  const rulesWith = (maxPasswords: number): AccessRules => ({
     anonymous: spec.access.anonymous,
     users: Object.fromEntries(
       sorted.flatMap(({ name, buckets, sha256 }) => {
@@ -158,17 +158,17 @@ export function accessRules(
         const rights = buckets.map((bucket) => ({ ...bucket }));
         return passwords.length === 0
           ? []
-          : [[name, { passwords: passwords.slice(0, passwordsMax), buckets: rights }] as const];
+          : [[name, { passwords: passwords.slice(0, maxPasswords), buckets: rights }] as const];
       }),
     ),
   });
-  const rules = rulesWith(PASSWORDS_MAX);
-  const fits = new TextEncoder().encode(JSON.stringify(rules)).length <= RULES_BYTES_MAX;
-  return fits ? rules : rulesWith(PASSWORDS_OF_FULL_MAX);
+  const rules = rulesWith(MAX_PASSWORDS);
+  const fits = new TextEncoder().encode(JSON.stringify(rules)).length <= MAX_RULES_BYTES;
+  return fits ? rules : rulesWith(MAX_PASSWORDS_OF_FULL);
 }
 
 /** Nodes take 1 MiB. The rest is for users with more than two passwords (users.ts). */
-const USERS_BYTES_MAX = 960 * 1024;
+const MAX_USERS_BYTES = 960 * 1024;
 /** A password, and the one before it. */
 const PASSWORDS_BYTES = 210;
 
@@ -182,11 +182,11 @@ export function unfitUsers(users: readonly ClusterUser[]): ReadonlyMap<ClusterUs
   let bytes = 0;
   for (const user of users.toSorted((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1))) {
     // The API server counts characters, and nodes count bytes.
-    const long = user.buckets.findIndex(({ name }) => bytesOf(name.replace(/\*$/, "")) > BUCKET_BYTES_MAX);
+    const long = user.buckets.findIndex(({ name }) => bytesOf(name.replace(/\*$/, "")) > MAX_BUCKET_BYTES);
     const own = bytesOf(JSON.stringify({ [user.name]: { buckets: user.buckets } })) + PASSWORDS_BYTES;
     if (long >= 0)
-      unfit.set(user, `spec.buckets[${long}].name has more than ${BUCKET_BYTES_MAX} bytes. Shorten it`);
-    else if (bytes + own > USERS_BYTES_MAX) unfit.set(user, NO_ROOM);
+      unfit.set(user, `spec.buckets[${long}].name has more than ${MAX_BUCKET_BYTES} bytes. Shorten it`);
+    else if (bytes + own > MAX_USERS_BYTES) unfit.set(user, NO_ROOM);
     else bytes += own;
   }
   return unfit;

@@ -3,7 +3,7 @@ import type { DynamoUser, DynamoUserStatus } from "../api/v1alpha1/user.ts";
 /**
  * Why applications can use a user's Secret, or cannot yet. docs/reference/operator.md explains each reason.
  */
-export interface UserOutcome {
+export interface UserResult {
   readonly reason:
     | "Applied"
     | "Pending"
@@ -19,7 +19,7 @@ export interface UserOutcome {
 /** `now`: in the format of conditions. */
 export function userStatus(
   { metadata, status }: DynamoUser,
-  { reason, message }: UserOutcome,
+  { reason, message }: UserResult,
   now: string,
 ): DynamoUserStatus {
   const isReady = reason === "Applied";

@@ -1,6 +1,6 @@
 import type { Registry } from "prom-client";
 import { createRegistry } from "../../common/metrics.ts";
-import { type GaugeParts, registerGauges } from "../../node/telemetry/gauges.ts";
+import { type GaugeDeps, registerGauges } from "../../node/telemetry/gauges.ts";
 import { TelemetryObserver } from "../../node/telemetry/observer.ts";
 import { httpEvents, redisEvents, UnservedAsks } from "../../node/telemetry/requests.ts";
 import { type HealthSources, metricsOf } from "../../operator/controller/health-server.ts";
@@ -26,6 +26,6 @@ function nodeRegistry(): Registry {
   new TelemetryObserver(registry, log);
   httpEvents(registry, log);
   redisEvents(registry, log, new UnservedAsks());
-  registerGauges(registry, { version: "1.2.3" } as GaugeParts);
+  registerGauges(registry, { version: "1.2.3" } as GaugeDeps);
   return registry;
 }

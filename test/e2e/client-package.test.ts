@@ -8,7 +8,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 /** The client supports an older Node.js than the server does. Set CLIENT_NODE to its path to test that. */
@@ -18,18 +18,18 @@ const run = promisify(execFile);
 /** The client as people get it: packed, installed in an empty folder, and used from there. */
 describe("the package dynamokv", function () {
   this.timeout(120_000);
-  const rig = new LocalClusterRig();
-  const [first] = rig.nodes(1);
+  const harness = new LocalClusterHarness();
+  const [first] = harness.nodes(1);
   const endpoint = `http://${first!.client}`;
   const scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-package-"));
   const shop = path.join(scratch, "shop");
 
   before(async () => {
-    await Promise.all([rig.up("--nodes", "1").then((up) => expectCode(up, 0)), install()]);
+    await Promise.all([harness.up("--nodes", "1").then((up) => expectCode(up, 0)), install()]);
   });
   after(async () => {
     rmSync(scratch, { recursive: true });
-    await rig.remove();
+    await harness.remove();
   });
 
   /** Offline, so npm fails if the client needs anything but undici. */

@@ -5,22 +5,22 @@
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { chromium, type Page } from "playwright-core";
-import { LOCAL_NODES_MAX } from "../../cli/local/layout.ts";
+import { MAX_LOCAL_NODES } from "../../cli/local/layout.ts";
 import { ensureClusterSecret } from "../../cli/secrets.ts";
 import { DynamoClient } from "../../client/client.ts";
-import { endAtOnce } from "../faults/rig/node-signals.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { endAtOnce } from "../faults/harness/node-signals.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { serveMadeCluster } from "./made-cluster.ts";
 
 const WIDTHS = { wide: 1_360, narrow: 390 };
-const WAIT_MS_MAX = 60_000;
+const MAX_WAIT_MS = 60_000;
 const PAUSE_MS = 100;
 /** What each page has drawn last. */
 const PAGES = { ring: ".chord", nodes: "table", data: "table", repair: "text=/pairs of/", metrics: ".chart" };
 
 const [, , count = "3", folder = ".local/pictures"] = process.argv;
-const rig = new LocalClusterRig();
-const nodes = rig.nodes(Number(count));
+const harness = new LocalClusterHarness();
+const nodes = harness.nodes(Number(count));
 const client = new DynamoClient({
   endpoints: nodes.slice(0, 2).map((node) => `http://${node.client}`),
   timeoutMs: 30_000,
@@ -33,17 +33,17 @@ const browser = await chromium.launch({
 });
 // What waits for the page then fails, and the nodes are ended.
 process.once("SIGINT", () => void browser.close());
-const isReal = nodes.length <= LOCAL_NODES_MAX;
+const isReal = nodes.length <= MAX_LOCAL_NODES;
 try {
   const page = await browser.newPage({ reducedMotion: "reduce" });
-  page.setDefaultTimeout(WAIT_MS_MAX);
+  page.setDefaultTimeout(MAX_WAIT_MS);
   await (isReal ? ofRealNodes(page) : ofMadeNodes(page));
 } finally {
   ended.abort();
   client.close();
   await browser.close();
   await Promise.allSettled(nodes.map((node) => endAtOnce([node], "SIGKILL")));
-  await rig.remove();
+  await harness.remove();
 }
 
 async function ofMadeNodes(page: Page): Promise<void> {
@@ -56,9 +56,9 @@ async function ofMadeNodes(page: Page): Promise<void> {
 }
 
 async function ofRealNodes(page: Page): Promise<void> {
-  await ensureClusterSecret(path.join(rig.directory, "cluster-secret"));
+  await ensureClusterSecret(path.join(harness.directory, "cluster-secret"));
   for (const [i, node] of nodes.entries()) {
-    rig.startAlone(node, nodes.slice(0, 3), { DYNAMOKV_ZONE: `zone-${"abc"[i % 3]}` });
+    harness.startAlone(node, nodes.slice(0, 3), { DYNAMOKV_ZONE: `zone-${"abc"[i % 3]}` });
     await until(() =>
       fetch(`http://${node.admin}/`).then(
         ({ ok }) => ok,
@@ -67,9 +67,9 @@ async function ofRealNodes(page: Page): Promise<void> {
     );
   }
   await until(
-    async () => (await rig.command(nodes.length, ["ring", "bootstrap", "--cluster-id", "shop"])).code === 0,
+    async () => (await harness.command(nodes.length, ["ring", "bootstrap", "--cluster-id", "shop"])).code === 0,
   );
-  await page.goto(expectCode(await rig.command(1, ["console"]), 0).out.trim());
+  await page.goto(expectCode(await harness.command(1, ["console"]), 0).out.trim());
   await page.locator(".verdict.ok").waitFor();
   for (const name of ["ada", "alan", "barbara", "bob", "edsger", "grace", "leslie"])
     await client.putBlind("carts", name, { currency: "EUR", items: ["apples", "milk"] });
@@ -124,9 +124,9 @@ async function keepBusy(): Promise<void> {
 }
 
 async function until(isSo: () => Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + WAIT_MS_MAX;
+  const deadlineMs = performance.now() + MAX_WAIT_MS;
   while (!(await isSo())) {
-    if (performance.now() > deadlineMs) throw new Error(`the nodes have no ring after ${WAIT_MS_MAX} ms`);
+    if (performance.now() > deadlineMs) throw new Error(`the nodes have no ring after ${MAX_WAIT_MS} ms`);
     await sleep(PAUSE_MS);
   }
 }

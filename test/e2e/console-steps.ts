@@ -5,7 +5,7 @@ import type { DynamoClient } from "../../client/client.ts";
 /** What a person does in the console. test/faults/console.test.ts plants bugs that these steps must catch. */
 export const AWAY = /Every key is served\. node-3 has been away/;
 const HTML = "<img src=x onerror=alert(1)>";
-const TABS_MAX = 30;
+const MAX_TABS = 30;
 
 export async function seeNodeAway(page: Page): Promise<void> {
   await page.getByText(AWAY).waitFor();
@@ -42,12 +42,12 @@ export async function mergeConflict(page: Page, client: DynamoClient, bucket: st
 
 /** Goes on with the key Tab until the element with this label or text has the focus. */
 async function tabTo(page: Page, name: string): Promise<void> {
-  for (let i = 0; i < TABS_MAX; i++) {
+  for (let i = 0; i < MAX_TABS; i++) {
     await page.keyboard.press("Tab");
     const focused = await page.evaluate(
       "(document.activeElement.labels?.[0] ?? document.activeElement).textContent",
     );
     if (String(focused).startsWith(name)) return;
   }
-  throw new Error(`${TABS_MAX} times Tab did not lead to ${name}`);
+  throw new Error(`${MAX_TABS} times Tab did not lead to ${name}`);
 }

@@ -5,22 +5,22 @@ import { expect } from "chai";
 import { type Browser, chromium, type Page, type Response } from "playwright-core";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminPreferenceList } from "../../common/api/admin.ts";
-import { endAtOnce, signalAtOnce } from "../faults/rig/node-signals.ts";
+import { endAtOnce, signalAtOnce } from "../faults/harness/node-signals.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { AWAY, mergeConflict, seeConflict, seeNodeAway } from "./console-steps.ts";
 
 /** What a person sees of four real nodes, in a real browser. */
 const WAIT_MS = 60_000;
 const CHROMIUM = "/usr/bin/chromium";
-const CONSOLE_BYTES_MAX = 40 * 1_024;
+const MAX_CONSOLE_BYTES = 40 * 1_024;
 const AXE = createRequire(import.meta.url).resolve("axe-core/axe.min.js");
 
 describe("cluster: the web console", function () {
   this.timeout(120_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(4);
-  const fifth = rig.nodes(5)[4]!;
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(4);
+  const fifth = harness.nodes(5)[4]!;
   const address = `http://${nodes[0]!.admin}`;
   /** What the browser itself complains about, such as a file that its policy refuses. */
   const complaints: string[] = [];
@@ -28,7 +28,7 @@ describe("cluster: the web console", function () {
   let page: Page;
 
   before(async () => {
-    expectCode(await rig.up("--nodes", "4"), 0);
+    expectCode(await harness.up("--nodes", "4"), 0);
     browser = await chromium.launch({ executablePath: CHROMIUM, args: ["--no-sandbox"] });
     page = await browser.newPage();
     page.setDefaultTimeout(WAIT_MS);
@@ -39,7 +39,7 @@ describe("cluster: the web console", function () {
   });
   after(async () => {
     await browser?.close();
-    await rig.remove();
+    await harness.remove();
   });
 
   it("opens where people look first, from this node alone, and says that every key is served", async () => {
@@ -57,7 +57,7 @@ describe("cluster: the web console", function () {
     expect(strangers).to.deep.equal([]);
     const sizes = (await Promise.all(bodies)).map((body) => gzipSync(body).length);
     expect(sizes.length).to.be.greaterThan(10);
-    expect(sizes.reduce((sum, size) => sum + size)).to.be.lessThan(CONSOLE_BYTES_MAX);
+    expect(sizes.reduce((sum, size) => sum + size)).to.be.lessThan(MAX_CONSOLE_BYTES);
     expect((await fetch(`${address}/console/node/console/none.js`)).status).to.equal(404);
   });
 
@@ -77,7 +77,7 @@ describe("cluster: the web console", function () {
     await seeNodeAway(page);
     await page.getByRole("cell", { name: "down" }).first().waitFor();
     for (const command of ["status", "doctor"])
-      expect(expectCode(await rig.command(4, [command]), 1).out, command).to.match(AWAY);
+      expect(expectCode(await harness.command(4, [command]), 1).out, command).to.match(AWAY);
     // The alert is made of this.
     const metrics = await (await fetch(`${address}/metrics`)).text();
     expect(metrics).to.include('dynamokv_health_issue{code="node_down",level="degraded",node="node-3"} 1');
@@ -90,7 +90,7 @@ describe("cluster: the web console", function () {
     client.close();
     const waits = page.locator(".waits").filter({ hasText: "node-3" });
     await waits.getByText(/^\d[\d,]* left$/).waitFor();
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     await waits.getByText("has all").waitFor();
     await page.getByText("Every key is served by all of its owners.").waitFor();
   });
@@ -99,7 +99,7 @@ describe("cluster: the web console", function () {
     expect((await fetch(`${address}/v1/scan`)).status).to.equal(401);
     await page.goto(`${address}/console/#data`);
     await page.getByRole("heading", { name: "Sign in to see keys and values" }).waitFor();
-    await page.goto(expectCode(await rig.command(4, ["console"]), 0).out.trim());
+    await page.goto(expectCode(await harness.command(4, ["console"]), 0).out.trim());
     await page.getByRole("button", { name: "missed" }).waitFor();
     const client = clientOfOthers();
     await seeConflict(page, client, "pages").finally(() => client.close());
@@ -144,7 +144,7 @@ describe("cluster: the web console", function () {
   });
 
   it("lets a node join while clients write", async () => {
-    rig.startAlone(fifth, [...nodes, fifth], {});
+    harness.startAlone(fifth, [...nodes, fifth], {});
     const client = clientOfOthers();
     const joined = new AbortController();
     const writing = (async () => {

@@ -7,7 +7,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const run = promisify(execFile);
@@ -15,17 +15,17 @@ const run = promisify(execFile);
 /** What people copy into their own programs and machines, as it is in the repository. */
 describe("examples on a cluster of three nodes", function () {
   this.timeout(120_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
   const endpoints = nodes.map(({ client }) => `http://${client}`).join();
   const scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-examples-"));
 
   before(async () => {
-    expectCode(await rig.up("--nodes", "3"), 0);
+    expectCode(await harness.up("--nodes", "3"), 0);
   });
   after(async () => {
     rmSync(scratch, { recursive: true });
-    await rig.remove();
+    await harness.remove();
   });
 
   describe("the cart", () => {
@@ -65,7 +65,7 @@ describe("examples on a cluster of three nodes", function () {
       const { stdout } = await run(commands[0]![0], [...commands[0]!.slice(1), "party"], { env });
       const wanted = commands.flatMap((_, language) => items.map((i) => `item-${language}-${i}`));
       expect(stdout.trim().split(" ")).to.have.members(wanted);
-      expectCode(await rig.up(), 0);
+      expectCode(await harness.up(), 0);
     });
 
     it("brings back nothing that was removed or paid, while others add to the cart", async () => {
@@ -103,7 +103,7 @@ describe("examples on a cluster of three nodes", function () {
 
     it("knows who is logged in, on each of its processes, and until the logout", async () => {
       const settings = ["--ttl", "30m", "--max-age", "12h", "--conflicts", "latest"];
-      expectCode(await rig.command(1, ["bucket", "set", "sessions", ...settings]), 0);
+      expectCode(await harness.command(1, ["bucket", "set", "sessions", ...settings]), 0);
       const [one, other] = await Promise.all([start(), start()]);
       const login = await fetch(`${one}/login`, { method: "POST", body: "ada" });
       const cookie = login.headers.get("set-cookie")!.split(";")[0]!;
@@ -146,13 +146,13 @@ describe("examples on a cluster of three nodes", function () {
             await client.update(name, key, ([sibling]) => `${sibling!.text()}y`);
             expect((await client.get(name, key)).text(), key).to.equal("xy");
           }
-          expectCode(await rig.local("stop", "node-3"), 0);
+          expectCode(await harness.local("stop", "node-3"), 0);
           for (let i = 0; i < 20; i++) await client.putBlind(name, `away-${i}`, "x");
           for (let i = 0; i < 20; i++)
             expect((await client.get(name, `away-${i}`)).siblings, String(i)).to.have.length(1);
         } finally {
           client.close();
-          expectCode(await rig.local("start", "node-3"), 0);
+          expectCode(await harness.local("start", "node-3"), 0);
         }
       });
     }

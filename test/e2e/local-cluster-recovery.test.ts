@@ -3,7 +3,7 @@ import { readFileSync, renameSync, rmSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { ask, hasEnded, pidOf } from "../integration/local-nodes.ts";
 
 function inData(node: LocalNode, name: string): string {
@@ -20,26 +20,26 @@ async function copyAt(node: LocalNode, key: string): Promise<number> {
 }
 
 describe("local cluster after concurrent starts and lost files", () => {
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
   const [first, second, third] = nodes as [LocalNode, LocalNode, LocalNode];
 
   before(async () => {
-    expectCode(await rig.up("--nodes", "3"), 0);
+    expectCode(await harness.up("--nodes", "3"), 0);
     expect((await ask(first, "key-1", { method: "PUT", body: "value-1" })).status).to.equal(204);
     for (const node of nodes)
       while ((await copyAt(node, "key-1")) !== 200) await new Promise((resolve) => setTimeout(resolve, 100));
   });
-  after(() => rig.remove());
+  after(() => harness.remove());
 
   it("two starts at the same time wait for one another and lose no process", async () => {
-    expectCode(await rig.local("down"), 0);
-    const runs = await Promise.all([rig.up(), rig.up()]);
+    expectCode(await harness.local("down"), 0);
+    const runs = await Promise.all([harness.up(), harness.up()]);
     for (const run of runs) expectCode(run, 0);
     const pids = nodes.map(pidOf);
-    expectCode(await rig.local("down"), 0);
+    expectCode(await harness.local("down"), 0);
     for (const pid of pids) expect(hasEnded(pid)).to.equal(true);
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
   });
 
   it("a node whose folder was removed under it takes its place again, and is filled", async () => {
@@ -47,43 +47,43 @@ describe("local cluster after concurrent starts and lost files", () => {
     // The node still writes there. A file that appears in the middle would make the removal fail.
     renameSync(third.directory, `${third.directory}-gone`);
     rmSync(`${third.directory}-gone`, { recursive: true });
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     expect(idOf(third)).to.equal(id);
     while ((await copyAt(third, "key-1")) !== 200) await new Promise((resolve) => setTimeout(resolve, 100));
   });
 
   it("all but one folder may be gone, and the cluster still grows", async () => {
-    expectCode(await rig.local("down"), 0);
+    expectCode(await harness.local("down"), 0);
     for (const node of [second, third]) rmSync(node.directory, { recursive: true });
-    expectCode(await rig.up("--nodes", "4"), 0);
+    expectCode(await harness.up("--nodes", "4"), 0);
     expect((await ask(third, "key-1")).body).to.equal("value-1");
-    expectCode(await rig.up("--nodes", "3"), 0);
+    expectCode(await harness.up("--nodes", "3"), 0);
     expect((await ask(third, "key-1")).body).to.equal("value-1");
   });
 
   it("the ring of the node with the least id comes from the others", async () => {
-    expectCode(await rig.local("down"), 0);
+    expectCode(await harness.local("down"), 0);
     const least = nodes.toSorted((a, b) => (idOf(a) < idOf(b) ? -1 : 1))[0]!;
     rmSync(inData(least, "ring.json"));
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
   });
 
   it("a member that nothing remembers any more is replaced", async () => {
-    expectCode(await rig.local("down"), 0);
-    rmSync(path.join(rig.directory, "cluster.json"));
-    rmSync(path.join(rig.directory, "cluster-secret"));
+    expectCode(await harness.local("down"), 0);
+    rmSync(path.join(harness.directory, "cluster.json"));
+    rmSync(path.join(harness.directory, "cluster-secret"));
     rmSync(second.directory, { recursive: true });
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     expect((await ask(second, "key-1")).body).to.equal("value-1");
   });
 
   it("the ring that is left says how many nodes and copies there are", async () => {
-    expectCode(await rig.local("down"), 0);
-    rmSync(path.join(rig.directory, "cluster.json"));
+    expectCode(await harness.local("down"), 0);
+    rmSync(path.join(harness.directory, "cluster.json"));
     for (const node of [second, third]) rmSync(node.directory, { recursive: true });
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     for (const node of nodes) expect((await ask(node, "key-1")).body, node.name).to.equal("value-1");
-    const stored = JSON.parse(readFileSync(path.join(rig.directory, "cluster.json"), "utf8")) as object;
+    const stored = JSON.parse(readFileSync(path.join(harness.directory, "cluster.json"), "utf8")) as object;
     expect(stored).to.include({ nodes: 3, replicas: 3 });
   });
 });
@@ -91,17 +91,17 @@ describe("local cluster after concurrent starts and lost files", () => {
 describe("local cluster of the smallest and the largest size", () => {
   for (const count of [1, 9]) {
     it(`serves with ${count}`, async () => {
-      const rig = new LocalClusterRig();
+      const harness = new LocalClusterHarness();
       try {
-        expectCode(await rig.up("--nodes", String(count)), 0);
-        const nodes = rig.nodes(count);
+        expectCode(await harness.up("--nodes", String(count)), 0);
+        const nodes = harness.nodes(count);
         for (const node of nodes) {
           expect((await ask(node, `at-${node.index}`, { method: "PUT", body: "here" })).status).to.equal(204);
         }
         const last = nodes.at(-1)!;
         for (const node of nodes) expect((await ask(last, `at-${node.index}`)).body).to.equal("here");
       } finally {
-        await rig.remove();
+        await harness.remove();
       }
     });
   }

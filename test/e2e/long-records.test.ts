@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { runningPid } from "../../cli/local/process.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { RawConnection, request } from "../unit/node/http/raw-http.ts";
 
 /**
@@ -14,17 +14,17 @@ const SIBLINGS = 15;
 const GETS = 40;
 const NOT_READING = 60;
 /** Before nodes had a memory budget, these gets took 2 GiB. */
-const MEMORY_MIB_MAX = 1_024;
+const MAX_MEMORY_MIB = 1_024;
 
 describe("cluster: many gets of a long record at once: N=3 W=2 R=2", function () {
   this.timeout(120_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
   const [asked] = nodes as [LocalNode];
   const long = `http://${asked.client}/v1/kv/b/long?timeout_ms=20000`;
 
-  before(async () => void expectCode(await rig.up("--nodes", "3"), 0));
-  after(() => rig.remove());
+  before(async () => void expectCode(await harness.up("--nodes", "3"), 0));
+  after(() => harness.remove());
 
   it("fill no node, and those that find no room are told so", async () => {
     for (let i = 0; i < SIBLINGS; i++)
@@ -45,7 +45,7 @@ describe("cluster: many gets of a long record at once: N=3 W=2 R=2", function ()
     expect((await fetch(small, { method: "PUT", body: "v" })).status).to.equal(204);
     for (const connection of idle) connection.destroy();
     while ((await statusOf(long)) !== 300) await new Promise((resolve) => setTimeout(resolve, 100));
-    for (const node of nodes) expect(await mostMemoryMib(node)).to.be.below(MEMORY_MIB_MAX);
+    for (const node of nodes) expect(await mostMemoryMib(node)).to.be.below(MAX_MEMORY_MIB);
   });
 });
 

@@ -4,27 +4,27 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
 import { describeClientCases } from "../integration/clients/client-suite.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { PythonRunner } from "./python-runner.ts";
 
 const PYTHON_CLIENT = fileURLToPath(new URL("../../client/python", import.meta.url));
 
 describe("the Python client on three nodes", () => {
-  const rig = new LocalClusterRig();
+  const harness = new LocalClusterHarness();
 
-  before(async () => void expectCode(await rig.up(), 0));
-  after(() => rig.remove());
+  before(async () => void expectCode(await harness.up(), 0));
+  after(() => harness.remove());
 
-  describeClientCases(rig, () => new PythonRunner());
+  describeClientCases(harness, () => new PythonRunner());
 
   describe("with users", () => {
     it("finds the cluster and its password in a service binding", async () => {
-      const { out } = expectCode(await rig.command(1, ["user", "add", "shop", "--write", "carts"]), 0);
+      const { out } = expectCode(await harness.command(1, ["user", "add", "shop", "--write", "carts"]), 0);
       const password = /PASSWORD=(\S{43}\n)$/.exec(out)![1]!;
-      const root = path.join(rig.directory, "bindings");
+      const root = path.join(harness.directory, "bindings");
       const files = {
         type: "dynamokv",
-        uri: `http://${rig.nodes(1)[0]!.client}`,
+        uri: `http://${harness.nodes(1)[0]!.client}`,
         username: "shop",
         password,
       };
@@ -35,7 +35,7 @@ client = DynamoClient.from_binding()
 client.update("carts", "bound", lambda _: "python")
 print(client.get("carts", "bound").current.text())`;
       const env = { ...process.env, SERVICE_BINDING_ROOT: root, PYTHONPATH: PYTHON_CLIENT };
-      expectCode(await rig.command(1, ["user", "anonymous", "none"]), 0);
+      expectCode(await harness.command(1, ["user", "anonymous", "none"]), 0);
       const { stdout, stderr } = spawnSync("python3", ["-B", "-c", program], { env, encoding: "utf8" });
       expect(stdout, stderr).to.equal("python\n");
     });

@@ -3,11 +3,11 @@ import { once } from "node:events";
 import { expect } from "chai";
 import { Redis } from "ioredis";
 import { reservePorts } from "../integration/free-ports.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { REDIS_CASES } from "./redis-cases.ts";
 
 describe("the Redis listener replies as a real Redis server does", () => {
-  const rig = new LocalClusterRig();
+  const harness = new LocalClusterHarness();
   let server: ChildProcess;
   let real: Redis;
   let ours: Redis;
@@ -17,15 +17,15 @@ describe("the Redis listener replies as a real Redis server does", () => {
     server = spawn("redis-server", ["--port", String(port), "--save", "", "--bind", "127.0.0.1"], {
       stdio: "ignore",
     });
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     real = new Redis(port);
-    ours = new Redis(`redis://${rig.nodes(1)[0]!.redis}`, { maxRetriesPerRequest: 0 });
+    ours = new Redis(`redis://${harness.nodes(1)[0]!.redis}`, { maxRetriesPerRequest: 0 });
   });
 
   after(async () => {
     for (const client of [real, ours]) client?.disconnect();
     if (server.kill()) await once(server, "exit");
-    await rig.remove();
+    await harness.remove();
   });
 
   for (const { name, commands, differs = {} } of REDIS_CASES)

@@ -5,34 +5,34 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import { runningPid } from "../../cli/local/process.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
-import { expectCode, LocalClusterRig, startNode } from "../integration/local-cluster-rig.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
+import { expectCode, LocalClusterHarness, startNode } from "../integration/local-cluster-harness.ts";
+import { endAtOnce } from "./harness/node-signals.ts";
 
 /**
  * A node loses its databases, or gets old copies back, and keeps its identity. The node or its peers must
  * notice this. The node must not vote in reads until it has compared its keys with every co-owner. It accepts
  * writes all the time.
  */
-const STATE_MS_MAX = 60_000;
+const MAX_STATE_MS = 60_000;
 const POLL_MS = 50;
 const keys = Array.from({ length: 200 }, (_, i) => `key-${i}`);
 
 describe("cluster: amnesia: N=3 R=2 W=2 on three nodes", function () {
   this.timeout(240_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
   const [, second, third] = nodes as [LocalNode, LocalNode, LocalNode];
 
   before(async () => {
-    expectCode(await rig.up("--nodes", "3"), 0);
+    expectCode(await harness.up("--nodes", "3"), 0);
     await putAll(nodes, "old");
   });
-  after(() => rig.remove());
+  after(() => harness.remove());
 
   it("is not recovering in a new cluster, nor after all of it restarted", async () => {
     for (const node of nodes) expect((await status(node)).recovery.recovering).to.equal(false);
     await endAtOnce(nodes, "SIGKILL");
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     await putAll(nodes, "new");
     for (const node of nodes) {
       expect(await status(node)).to.deep.include({
@@ -75,25 +75,25 @@ describe("cluster: amnesia: N=3 R=2 W=2 on three nodes", function () {
 
   it("recognises databases of the day before, also where its own notes are as old", async () => {
     await until("all serve", async () => (await statuses()).every(({ state }) => state === "serving"));
-    const backup = mkdtempSync(path.join(rig.directory, "backup-"));
+    const backup = mkdtempSync(path.join(harness.directory, "backup-"));
     await endAtOnce([third], "SIGKILL");
     for (const name of [...databasesOf(third), "ack-log.json"])
       cpSync(path.join(third.dataDir, name), path.join(backup, name));
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     await putAll(nodes, "newest");
     const told = countOf(logOf(third), "rolled_back");
     await endAtOnce([third], "SIGKILL");
     for (const name of databasesOf(third)) rmSync(path.join(third.dataDir, name));
     mkdirSync(third.dataDir, { recursive: true });
     cpSync(backup, third.dataDir, { recursive: true });
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     await until("its peers told it", async () => countOf(logOf(third), "rolled_back") > told);
     await until("third has got all back", async () => (await status(third)).state === "serving");
     await expectAll([third], "newest");
 
     const { length } = logOf(third);
     await endAtOnce([third], "SIGKILL");
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     await putAll(nodes, "last");
     expect(logOf(third).slice(length), "that is over").not.to.include("recovery_started");
   });
@@ -135,11 +135,11 @@ async function metric(node: LocalNode, name: string): Promise<number> {
 
 /** Waits until `isSo` answers true. A node that does not answer yet is not an error. */
 async function until(what: string, isSo: () => Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + STATE_MS_MAX;
+  const deadlineMs = performance.now() + MAX_STATE_MS;
   for (;;) {
     const now = await isSo().catch(() => false);
     if (now) return;
-    if (performance.now() > deadlineMs) throw new Error(`not within ${STATE_MS_MAX} ms: ${what}`);
+    if (performance.now() > deadlineMs) throw new Error(`not within ${MAX_STATE_MS} ms: ${what}`);
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }

@@ -6,25 +6,25 @@ import { DynamoClient } from "../../client/client.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminPartitions, AdminRepair, AdminReplica } from "../../common/api/replicas.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { endAtOnce } from "./harness/node-signals.ts";
 
 /**
  * Different copies become equal without reads and hints. A node comes back without its databases, or with old
  * copies of them. Equal roots show that the copies are equal. The metrics show how much was moved.
  */
-const EQUAL_MS_MAX = 120_000;
+const MAX_EQUAL_MS = 120_000;
 const POLL_MS = 200;
 const PUTS_AT_ONCE = 32;
 
 describe("cluster: anti-entropy: N=3 on three nodes", function () {
   this.timeout(240_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
   const [first, second, third] = nodes as [LocalNode, LocalNode, LocalNode];
 
-  before(async () => expectCode(await rig.up("--nodes", "3"), 0));
-  after(() => rig.remove());
+  before(async () => expectCode(await harness.up("--nodes", "3"), 0));
+  after(() => harness.remove());
 
   async function put(names: readonly string[], value: string): Promise<void> {
     const client = new DynamoClient({
@@ -41,7 +41,7 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
   }
 
   async function repairAll(): Promise<AdminRepair[]> {
-    const run = expectCode(await rig.command(3, ["repair", "--output", "json"]), 0);
+    const run = expectCode(await harness.command(3, ["repair", "--output", "json"]), 0);
     return (JSON.parse(run.out) as { nodes: { repair: AdminRepair }[] }).nodes.map(({ repair }) => repair);
   }
 
@@ -49,7 +49,7 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
     const names = Array.from({ length: 800 }, (_, i) => `key-${i}`);
     await put(names, "the value of a cart");
     await put(["twice", "twice"], "concurrent");
-    expectCode(await rig.command(3, ["delete", "carts", "key-0"]), 0);
+    expectCode(await harness.command(3, ["delete", "carts", "key-0"]), 0);
     await untilEqual(nodes);
     const before = await dotsOf(first, "twice");
 
@@ -57,7 +57,7 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
     const lost = readdirSync(third.dataDir).filter((name) => /^(data|hints)\.db/.test(name));
     expect(lost).to.include.members(["data.db", "hints.db"]);
     for (const name of lost) rmSync(path.join(third.dataDir, name));
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     const partitions = await untilEqual(nodes);
     expect(partitions.every(({ role }) => role === "owner")).to.equal(true);
     expect(partitions.reduce((sum, { keys }) => sum + keys, 0)).to.equal(801);
@@ -86,10 +86,10 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
       "v".repeat(200),
     );
     await untilEqual(nodes);
-    const backup = path.join(rig.directory, "backup");
+    const backup = path.join(harness.directory, "backup");
     await endAtOnce([third], "SIGTERM");
     cpSync(third.dataDir, backup, { recursive: true });
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     await put(
       Array.from({ length: 10 }, (_, i) => `late-${i}`),
       "v".repeat(200),
@@ -104,7 +104,7 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
     for (const name of readdirSync(backup)) {
       if (/^(data|hints)\.db/.test(name)) cpSync(path.join(backup, name), path.join(third.dataDir, name));
     }
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     await untilEqual(nodes);
     for (let i = 0; i < 10; i++) expect((await replica(third, `late-${i}`)).dots.length).to.equal(1);
     // Both other nodes may begin at the same time and send the same ten records.
@@ -120,7 +120,7 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
 
 /** Waits until all nodes have the same keys and roots. Returns the partitions of the first node. */
 async function untilEqual(nodes: readonly LocalNode[]): Promise<AdminPartitions["partitions"]> {
-  const deadlineMs = performance.now() + EQUAL_MS_MAX;
+  const deadlineMs = performance.now() + MAX_EQUAL_MS;
   for (;;) {
     const [one, ...others] = await Promise.all(
       nodes.map((node) => adminAnswer<AdminPartitions>(node, "partitions")),
@@ -132,7 +132,7 @@ async function untilEqual(nodes: readonly LocalNode[]): Promise<AdminPartitions[
     );
     if (differing.length === 0) return one!.partitions;
     if (performance.now() > deadlineMs)
-      throw new Error(`${differing.length} partitions still differ after ${EQUAL_MS_MAX} ms`);
+      throw new Error(`${differing.length} partitions still differ after ${MAX_EQUAL_MS} ms`);
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
@@ -142,7 +142,7 @@ async function untilEqual(nodes: readonly LocalNode[]): Promise<AdminPartitions[
  * row has made the roots equal.
  */
 async function movedRecords(nodes: readonly LocalNode[], expected: number): Promise<number> {
-  const deadlineMs = performance.now() + EQUAL_MS_MAX;
+  const deadlineMs = performance.now() + MAX_EQUAL_MS;
   let moved = await sumOf(nodes, "dynamokv_anti_entropy_records_total");
   while (moved < expected && performance.now() < deadlineMs) {
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));

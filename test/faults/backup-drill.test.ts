@@ -4,7 +4,7 @@ import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
 const KEYS = Number(process.env["DRILL_KEYS"] ?? "1000");
 /** Keys that an application counts up all the time. */
@@ -15,7 +15,7 @@ const PAUSE_MS = 200;
 /** The drill of docs/how-to/backups.md: a whole cluster is lost, and one of another size takes its place. */
 describe("cluster: a lost cluster comes back from its backup, in another size", function () {
   this.timeout(120_000 + KEYS * 60);
-  const clusters = [new LocalClusterRig(), new LocalClusterRig()] as const;
+  const clusters = [new LocalClusterHarness(), new LocalClusterHarness()] as const;
   const place = mkdtempSync(path.join(os.tmpdir(), "dynamokv-drill-"));
   const clients: DynamoClient[] = [];
 
@@ -25,7 +25,7 @@ describe("cluster: a lost cluster comes back from its backup, in another size", 
     rmSync(place, { recursive: true });
   });
 
-  async function start(cluster: LocalClusterRig, nodes: number): Promise<DynamoClient> {
+  async function start(cluster: LocalClusterHarness, nodes: number): Promise<DynamoClient> {
     expectCode(await cluster.up("--nodes", String(nodes)), 0);
     const endpoints = cluster.nodes(nodes).map(({ client }) => client);
     const client = new DynamoClient({ endpoints, timeoutMs: 30_000 });

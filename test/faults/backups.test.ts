@@ -6,11 +6,11 @@ import { linesOfFile } from "../../cli/backup/read.ts";
 import { DirectoryPlace } from "../../cli/backup/storage.ts";
 import { entryOf } from "../../client/entry.ts";
 import { parseJson } from "../../client/http.ts";
-import { dynamokv, expectCode } from "../integration/local-cluster-rig.ts";
+import { dynamokv, expectCode } from "../integration/local-cluster-harness.ts";
 import { cli, type CliRun } from "../unit/cli/run-cli.ts";
-import { acknowledged, checkShown, type Shown } from "./rig/checker.ts";
-import { FaultCluster } from "./rig/fault-cluster.ts";
-import { shownBy, Workload } from "./rig/workload.ts";
+import { acknowledged, checkShown, type Shown } from "./harness/checker.ts";
+import { FaultCluster } from "./harness/fault-cluster.ts";
+import { shownBy, Workload } from "./harness/workload.ts";
 
 const RUNS = Number(process.env["BACKUP_RUNS"] ?? "20");
 /** They overlap. Then the node comes back, and the next one is killed at once. So hints are under way. */
@@ -33,7 +33,7 @@ describe("faults: backups of five nodes under load", function () {
     folder = path.join(cluster.directory, "backups");
     const at = ["--endpoint", urls("client").join(), "--admin", urls("admin").join()];
     backup = ["backup", "--to", folder, "--keep", "1", ...at];
-    const pace = { clients: 3, thinkMsMax: 400, paddingMax: 200 };
+    const pace = { clients: 3, maxThinkMs: 400, maxPadding: 200 };
     load = new Workload({ name: "b", endpoints: urls("client"), retries: 0, loaded: 150, ...pace });
     await load.load();
     load.start();

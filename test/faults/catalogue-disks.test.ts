@@ -1,5 +1,5 @@
-import { disks } from "./rig/catalogue/disks.ts";
-import { testShortRuns } from "./rig/short-runs.ts";
+import { disks } from "./harness/catalogue/disks.ts";
+import { testShortRuns } from "./harness/short-runs.ts";
 
 describe("cluster: faults of disks: real nodes, N=3 R=2", () => {
   testShortRuns(disks);

@@ -4,11 +4,11 @@ import { AdminClient } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import type { AdminRing } from "../../common/api/admin.ts";
 import type { RingChangeResult, RingChangeType } from "../../common/api/ring.ts";
-import { convergedAfter } from "./rig/convergence.ts";
-import { FaultCluster } from "./rig/fault-cluster.ts";
-import type { FaultNode } from "./rig/fault-node.ts";
-import { ringOf } from "./rig/ring-change-load.ts";
-import { readBack, Workload } from "./rig/workload.ts";
+import { convergedAfter } from "./harness/convergence.ts";
+import { FaultCluster } from "./harness/fault-cluster.ts";
+import type { FaultNode } from "./harness/fault-node.ts";
+import { ringOf } from "./harness/ring-change-load.ts";
+import { readBack, Workload } from "./harness/workload.ts";
 
 /**
  * A ring of three nodes and two spares, each on its own address. Clients read, write and delete all the time,
@@ -17,19 +17,19 @@ import { readBack, Workload } from "./rig/workload.ts";
  */
 const KEYS = 200;
 const CLIENTS = 4;
-const THINK_MS_MAX = 40;
+const MAX_THINK_MS = 40;
 /** With this many partitions a change takes some seconds, so that a test can act in the middle of it. */
 const PARTITIONS = 128;
 /** Acknowledged writes to wait for after each change. */
 const STEP = 40;
-const ADMIN_MS_MAX = 30_000;
-const WAIT_MS_MAX = 120_000;
+const MAX_ADMIN_MS = 30_000;
+const MAX_WAIT_MS = 120_000;
 /** Each look costs every node some processor time, which other tests lack. */
 const POLL_MS = 200;
 /** A moment of a change can be short. */
 const MOMENT_POLL_MS = 20;
 /** Less than the time that copies take to move. */
-const MOVING_MS_MAX = 500;
+const MAX_MOVING_MS = 500;
 /**
  * Refusals that end by themselves. `not_joinable`: the joining node has not yet reported its ring store.
  * `stale_epoch`: the ring has a new epoch, because it has just dropped a node that left.
@@ -62,7 +62,7 @@ export class ChangingCluster {
       name: "changing",
       endpoints: this.cluster.nodes.map(({ client }) => `http://${client}`),
       clients: CLIENTS,
-      thinkMsMax: THINK_MS_MAX,
+      maxThinkMs: MAX_THINK_MS,
       loaded: KEYS,
     });
   }
@@ -74,7 +74,7 @@ export class ChangingCluster {
     for (const node of this.nodes)
       this.#admins.set(
         node,
-        new AdminClient({ endpoint: `http://${node.admin}`, token, timeoutMs: ADMIN_MS_MAX }),
+        new AdminClient({ endpoint: `http://${node.admin}`, token, timeoutMs: MAX_ADMIN_MS }),
       );
   }
 
@@ -125,7 +125,7 @@ export class ChangingCluster {
    * Rejects with DynamoError for any other refusal.
    */
   async ask(node: FaultNode, asked: Asked): Promise<RingChangeResult> {
-    const endMs = performance.now() + WAIT_MS_MAX;
+    const endMs = performance.now() + MAX_WAIT_MS;
     for (;;) {
       try {
         const { epoch } = await this.ring();
@@ -165,7 +165,7 @@ export class ChangingCluster {
     };
     const isOver = await this.until(`the change is ${moment}`, look, MOMENT_POLL_MS);
     if (isOver === "over") throw new Error(`the change was over before it was seen to be ${moment}`);
-    if (moment === "moving") await new Promise((resolve) => setTimeout(resolve, randomInt(MOVING_MS_MAX)));
+    if (moment === "moving") await new Promise((resolve) => setTimeout(resolve, randomInt(MAX_MOVING_MS)));
   }
 
   /** Resolves when the ring is settled on these members, and every running one of them knows it. */
@@ -202,18 +202,18 @@ export class ChangingCluster {
    */
   async expectWhole(): Promise<void> {
     await this.load.stop();
-    await convergedAfter(this.cluster, WAIT_MS_MAX);
+    await convergedAfter(this.cluster, MAX_WAIT_MS);
     const endpoints = this.cluster.members.map(({ client }) => `http://${client}`);
     expect(await readBack(this.load.history, endpoints)).to.deep.equal([]);
   }
 
   /** Resolves with the first answer that is not false. A call that fails counts as false. */
   async until<T>(what: string, ask: () => Promise<T | false>, pollMs = POLL_MS): Promise<T> {
-    const endMs = performance.now() + WAIT_MS_MAX;
+    const endMs = performance.now() + MAX_WAIT_MS;
     for (;;) {
       const answer = await ask().catch((): false => false);
       if (answer !== false) return answer;
-      if (performance.now() > endMs) throw new Error(`not within ${WAIT_MS_MAX} ms: ${what}`);
+      if (performance.now() > endMs) throw new Error(`not within ${MAX_WAIT_MS} ms: ${what}`);
       await new Promise((resolve) => setTimeout(resolve, pollMs));
     }
   }

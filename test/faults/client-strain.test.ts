@@ -3,21 +3,21 @@ import { readFileSync } from "node:fs";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { runNft } from "./rig/packet-filter.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { runNft } from "./harness/packet-filter.ts";
 
 const CLIENT = new URL("../../dist/client/client.js", import.meta.url).href;
 
 /** What unit tests cannot do to a client: very many calls, many writers, forgotten connections. */
 describe("the client under strain", function () {
   this.timeout(120_000);
-  const rig = new LocalClusterRig();
-  const endpoints = rig.nodes(3).map((node) => `http://${node.client}`);
+  const harness = new LocalClusterHarness();
+  const endpoints = harness.nodes(3).map((node) => `http://${node.client}`);
 
   before(async () => {
-    expectCode(await rig.up("--nodes", "3"), 0);
+    expectCode(await harness.up("--nodes", "3"), 0);
   });
-  after(() => rig.remove());
+  after(() => harness.remove());
 
   /** Runs a program in a process of its own. `client` is there, with time enough for a busy machine. */
   async function program(source: string): Promise<string> {

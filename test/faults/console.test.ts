@@ -8,8 +8,8 @@ import { NOTHING_SEEN } from "../../common/api/http.ts";
 import type { AdminHistory } from "../../common/api/replicas.ts";
 import { mergeConflict, seeConflict, seeNodeAway } from "../e2e/console-steps.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { endAtOnce } from "./harness/node-signals.ts";
 
 /** Changes a module of the console on its way to the browser. */
 type Bug = readonly [file: string, right: string, wrong: string];
@@ -18,20 +18,20 @@ const NINE_HOURS_AGO = "--import=data:text/javascript,const{now}=Date;Date.now=(
 
 describe("cluster: the web console with planted bugs, strangers and a dead node", function () {
   this.timeout(120_000);
-  const rig = new LocalClusterRig();
-  const [first, second, third] = rig.nodes(3) as [LocalNode, LocalNode, LocalNode];
+  const harness = new LocalClusterHarness();
+  const [first, second, third] = harness.nodes(3) as [LocalNode, LocalNode, LocalNode];
   const client = new DynamoClient({ endpoints: [`http://${first.client}`] });
   let browser: Browser;
 
   before(async () => {
-    expectCode(await rig.up("--nodes", "3"), 0);
+    expectCode(await harness.up("--nodes", "3"), 0);
     browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] });
   });
   afterEach(() => Promise.all(browser.contexts().map((context) => context.close())));
   after(async () => {
     client.close();
     await browser?.close();
-    await rig.remove();
+    await harness.remove();
   });
 
   it("a value that is set as HTML is caught", async () => {
@@ -65,7 +65,7 @@ describe("cluster: the web console with planted bugs, strangers and a dead node"
   });
 
   it("says how to sign in again when a sign-in has ended", async () => {
-    const { out } = await rig.command(1, ["console"], { env: { NODE_OPTIONS: NINE_HOURS_AGO } });
+    const { out } = await harness.command(1, ["console"], { env: { NODE_OPTIONS: NINE_HOURS_AGO } });
     const page = await browser.newPage();
     await page.goto(out.trim());
     await page.getByRole("heading", { name: "Sign in to see keys and values" }).waitFor();
@@ -110,7 +110,7 @@ describe("cluster: the web console with planted bugs, strangers and a dead node"
   });
 
   function signIn(): Promise<string> {
-    return signInFrom(localSecretFile(rig.directory), "act");
+    return signInFrom(localSecretFile(harness.directory), "act");
   }
 
   async function open(bug?: Bug): Promise<Page> {

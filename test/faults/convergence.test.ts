@@ -1,9 +1,9 @@
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { comparedCopies, convergedAfter } from "./rig/convergence.ts";
-import { FaultCluster } from "./rig/fault-cluster.ts";
-import type { FaultNode } from "./rig/fault-node.ts";
-import { deleteDatabases } from "./rig/node-disks.ts";
+import { comparedCopies, convergedAfter } from "./harness/convergence.ts";
+import { FaultCluster } from "./harness/fault-cluster.ts";
+import type { FaultNode } from "./harness/fault-node.ts";
+import { deleteDatabases } from "./harness/node-disks.ts";
 
 /**
  * Three nodes with N=3 leave no node to stand in for another. A node still gets back what it missed or lost,
@@ -11,7 +11,7 @@ import { deleteDatabases } from "./rig/node-disks.ts";
  */
 const BUCKET = "convergence";
 const KEYS = 1_000;
-const CONVERGE_MS_MAX = 120_000;
+const MAX_CONVERGE_MS = 120_000;
 const PARALLEL = 16;
 
 describe("cluster: convergence without reads: three nodes, N=3 W=2", function () {
@@ -40,7 +40,7 @@ describe("cluster: convergence without reads: three nodes, N=3 W=2", function ()
     await third.end("SIGKILL");
     await inParallel((key) => client.putBlind(BUCKET, key, `the value of ${key}`));
     await third.start();
-    await convergedAfter(cluster, CONVERGE_MS_MAX);
+    await convergedAfter(cluster, MAX_CONVERGE_MS);
     expect(await comparedCopies(cluster, BUCKET, keys)).to.deep.equal({ differing: [], rotten: [] });
   });
 
@@ -48,7 +48,7 @@ describe("cluster: convergence without reads: three nodes, N=3 W=2", function ()
     await third.end("SIGKILL");
     deleteDatabases(third);
     await third.start();
-    await convergedAfter(cluster, CONVERGE_MS_MAX);
+    await convergedAfter(cluster, MAX_CONVERGE_MS);
     expect(await comparedCopies(cluster, BUCKET, keys)).to.deep.equal({ differing: [], rotten: [] });
     await inParallel(async (key) => {
       const entry = await client.get(BUCKET, key, { r: 3, pr: 3 });

@@ -11,7 +11,7 @@ import { md5Digester } from "../../node/adapters/runtime.ts";
 import { IDENTITY_SEQ } from "../../node/adapters/sqlite/tables.ts";
 import { decodeIdentity, encodeIdentity } from "../../node/core/storage/identity-codec.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { countTombstones } from "./tombstones.ts";
 
 const KEYS = Array.from({ length: 20 }, (_, i) => `key-${i}`);
@@ -19,12 +19,12 @@ const MAX_WAIT_MS = 120_000;
 
 /** A local cluster that holds `KEYS` and has finished one tombstone GC round. */
 class Fixture {
-  readonly rig = new LocalClusterRig();
+  readonly harness = new LocalClusterHarness();
   readonly nodes: readonly LocalNode[];
   readonly #env: Record<string, string>;
 
   constructor(size: number, writeQuorum: number) {
-    this.nodes = this.rig.nodes(size);
+    this.nodes = this.harness.nodes(size);
     this.#env = {
       DYNAMOKV_WRITE_QUORUM: String(writeQuorum),
       DYNAMOKV_TOMBSTONE_GC_INTERVAL_MS: "1000",
@@ -33,13 +33,13 @@ class Fixture {
       DYNAMOKV_SHUTDOWN_DELAY_MS: "0",
     };
     before(async () => {
-      expectCode(await this.rig.upWith(this.#env, "--nodes", String(size)), 0);
+      expectCode(await this.harness.upWith(this.#env, "--nodes", String(size)), 0);
       await withClient(this.nodes[0]!, async (client) => {
         for (const key of [...KEYS, "deleted"]) await client.putBlind("carts", key, key);
       });
       await this.collectTombstone("deleted");
     });
-    after(() => this.rig.remove());
+    after(() => this.harness.remove());
   }
 
   async collectTombstone(key: string): Promise<void> {
@@ -50,7 +50,7 @@ class Fixture {
   async restart(nodes: readonly LocalNode[], whileDown: () => void): Promise<void> {
     await Promise.all(nodes.map((node) => stopNode(node)));
     whileDown();
-    for (const node of nodes) this.rig.startAlone(node, this.nodes, this.#env);
+    for (const node of nodes) this.harness.startAlone(node, this.nodes, this.#env);
   }
 }
 
@@ -117,13 +117,13 @@ for (const writeQuorum of [2, 3]) {
       await untilUnharmed("it to stop serving", async () => (await status(faulty)).state === "obsolete");
       await expectAllKeys(healthy);
       await untilUnharmed("doctor to name it", async () => {
-        const { out } = await cluster.rig.command(1, ["doctor"]);
+        const { out } = await cluster.harness.command(1, ["doctor"]);
         return out
           .replaceAll(/\s+/g, " ")
           .includes("node-3 serves nobody: its tombstone GC clock is ahead of");
       });
 
-      expectCode(await cluster.rig.command(3, ["accept-stale-data", "--yes"]), 0);
+      expectCode(await cluster.harness.command(3, ["accept-stale-data", "--yes"]), 0);
       await untilUnharmed("all nodes to serve", () => allServe(cluster.nodes));
       await expectAllKeys(cluster.nodes);
       await withClient(first, (client) => client.putBlind("carts", "later", "v"));
@@ -143,7 +143,7 @@ describe("cluster: the only node has a corrupt identity row", function () {
     await cluster.restart([node], () => editIdentity(node, (row) => row.fill(0, 20, 21)));
     await until("it to stop serving", async () => (await status(node)).state === "obsolete");
     expect((await fetch(`http://${node.client}/v1/kv/carts/${KEYS[0]}`)).status).to.equal(503);
-    expectCode(await cluster.rig.command(1, ["accept-stale-data", "--yes"]), 0);
+    expectCode(await cluster.harness.command(1, ["accept-stale-data", "--yes"]), 0);
     await expectAllKeys([node]);
     expect(quarantines(node)).to.deep.equal([]);
   });

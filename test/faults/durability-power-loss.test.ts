@@ -1,29 +1,29 @@
 import { randomInt } from "node:crypto";
 import { expect } from "chai";
-import type { History } from "./rig/history.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
-import { VolatileDisks } from "./rig/power-loss.ts";
-import type { Violation } from "./rig/checker.ts";
-import { readBack, Workload } from "./rig/workload.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import type { History } from "./harness/history.ts";
+import { endAtOnce } from "./harness/node-signals.ts";
+import { VolatileDisks } from "./harness/power-loss.ts";
+import type { Violation } from "./harness/checker.ts";
+import { readBack, Workload } from "./harness/workload.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
 const TITLE = "cluster: durability: N=3 W=2 R=2, power loss of all three nodes at once";
 const ROUNDS = 3;
-const CLIENTS = { clients: 16, retries: 0, timeoutMs: 5_000, thinkMsMax: 10 };
+const CLIENTS = { clients: 16, retries: 0, timeoutMs: 5_000, maxThinkMs: 10 };
 
 /** The library needs Linux's LD_PRELOAD. */
 if (process.platform === "linux") describe(TITLE, powerLoss);
 
 function powerLoss(this: Mocha.Suite): void {
   this.timeout(120_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
   const endpoints = nodes.map(({ client }) => `http://${client}`);
-  const disks = new VolatileDisks(rig.directory, nodes);
+  const disks = new VolatileDisks(harness.directory, nodes);
 
   before(() => disks.prepare());
   after(async () => {
-    await rig.remove();
+    await harness.remove();
     disks.remove();
   });
 
@@ -32,7 +32,7 @@ function powerLoss(this: Mocha.Suite): void {
     { forget }: { forget: string },
   ): Promise<{ history: History; violations: Violation[]; isBroken: boolean }> {
     const env = disks.environment({ forget });
-    expectCode(await rig.upWith(env, "--nodes", "3"), 0);
+    expectCode(await harness.upWith(env, "--nodes", "3"), 0);
     const load = new Workload({ name, endpoints, ...CLIENTS });
     load.start();
     try {
@@ -42,7 +42,7 @@ function powerLoss(this: Mocha.Suite): void {
       await load.stop();
     }
     disks.lose();
-    const started = await rig.upWith(env);
+    const started = await harness.upWith(env);
     if (forget !== "" && /malformed|SQLITE_CORRUPT/.test(started.err)) {
       return { history: load.history, violations: [], isBroken: true };
     }
@@ -59,7 +59,7 @@ function powerLoss(this: Mocha.Suite): void {
   }
 
   it("on disks that do not keep the log's syncs the same loses acknowledged writes: this test can fail", async () => {
-    expectCode(await rig.local("down"), 0);
+    expectCode(await harness.local("down"), 0);
     const { history, violations, isBroken } = await loadAndLosePower("lying", { forget: "-wal" });
     // Such a disk may store half of a checkpoint. Then no node starts with the file, and all data is lost.
     if (isBroken) return;

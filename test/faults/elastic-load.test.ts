@@ -4,7 +4,7 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import type { AdminRing } from "../../common/api/admin.ts";
 import type { RingChangeProgress } from "../../common/api/ring.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { type CommandRun, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import {
   bytesTransferred,
   copiesAt,
@@ -13,7 +13,7 @@ import {
   movesLeast,
   recordBytes,
 } from "./moved-copies.ts";
-import { readBack, Workload } from "./rig/workload.ts";
+import { readBack, Workload } from "./harness/workload.ts";
 
 /**
  * A cluster grows and shrinks while clients read, write and delete. No client may see an error. Every read
@@ -26,8 +26,8 @@ import { readBack, Workload } from "./rig/workload.ts";
 const KEYS = Number(process.env["TEST_ELASTIC_KEYS"] ?? 2_000);
 const TELLS = process.env["TEST_ELASTIC_KEYS"] !== undefined;
 const CLIENTS = 8;
-const THINK_MS_MAX = 20;
-const PADDING_MAX = 2_000;
+const MAX_THINK_MS = 20;
+const MAX_PADDING = 2_000;
 /** Acknowledged writes to wait for before, between and after the changes. */
 const STEP = 500;
 const MOVES_FACTOR = 1.1;
@@ -39,8 +39,8 @@ const BYTES_FACTOR = 1.1;
 
 describe(`cluster: three nodes with ${KEYS} keys grow to five and shrink to three under load, N=3 W=2 R=2`, function () {
   this.timeout(900_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(5);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(5);
   const three = nodes.slice(0, 3);
   // All five nodes at all times. The client library must hide nodes that have not joined yet or have left.
   const endpoints = nodes.map(({ client }) => `http://${client}`);
@@ -48,19 +48,19 @@ describe(`cluster: three nodes with ${KEYS} keys grow to five and shrink to thre
     name: "elastic",
     endpoints,
     clients: CLIENTS,
-    thinkMsMax: THINK_MS_MAX,
+    maxThinkMs: MAX_THINK_MS,
     loaded: KEYS,
-    paddingMax: PADDING_MAX,
+    maxPadding: MAX_PADDING,
   });
 
   before(async () => {
-    expectCode(await rig.up("--nodes", "3"), 0);
+    expectCode(await harness.up("--nodes", "3"), 0);
     await load.load();
     load.start();
     await load.history.moreAcknowledged(STEP);
   });
   after(() => load.stop());
-  after(() => rig.remove());
+  after(() => harness.remove());
 
   it("three to five: no request fails, no read misses a write, and little more moves than has to", async () => {
     await resize(three, nodes);
@@ -85,7 +85,7 @@ describe(`cluster: three nodes with ${KEYS} keys grow to five and shrink to thre
     const startedMs = performance.now();
     const before = await copiesAt(from);
     const earlier = await bytesTransferred(three);
-    const changed = rig.up("--nodes", String(to.length));
+    const changed = harness.up("--nodes", String(to.length));
     const bytesOf = await bytesAtBegin(from, changed);
     expectCode(await changed, 0);
     const after = await copiesAt(to);

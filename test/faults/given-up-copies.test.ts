@@ -6,8 +6,8 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminRing, AdminStatus } from "../../common/api/admin.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { endAtOnce } from "./harness/node-signals.ts";
 import { storedRows } from "./stored-rows.ts";
 import { countTombstones } from "./tombstones.ts";
 
@@ -25,12 +25,12 @@ const ENV = {
   DYNAMOKV_DEPARTED_NODE_TIMEOUT_MS: "40000",
 };
 const KEYS = Array.from({ length: 200 }, (_, i) => `key-${i}`);
-const WAIT_MS_MAX = 240_000;
+const MAX_WAIT_MS = 240_000;
 
 describe("cluster: a node that left dead and comes back for good", function () {
   this.timeout(600_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(4);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(4);
   const members = nodes.slice(0, 3);
   const old = nodes[3]!;
   const client = new DynamoClient({
@@ -38,10 +38,10 @@ describe("cluster: a node that left dead and comes back for good", function () {
     timeoutMs: 30_000,
   });
 
-  before(async () => expectCode(await rig.upWith(ENV, "--nodes", "4"), 0));
+  before(async () => expectCode(await harness.upWith(ENV, "--nodes", "4"), 0));
   after(async () => {
     client.close();
-    await rig.remove();
+    await harness.remove();
   });
 
   it("brings back nothing of what was deleted and forgotten: its copies are put aside, and it joins anew", async () => {
@@ -49,21 +49,21 @@ describe("cluster: a node that left dead and comes back for good", function () {
     const { id } = (await status(old)).node;
     await endAtOnce([old], "SIGKILL");
     expect(rowsOf(old)).to.be.greaterThan(0);
-    expectCode(await rig.command(3, ["ring", "leave", id, "--yes"]), 0);
+    expectCode(await harness.command(3, ["ring", "leave", id, "--yes"]), 0);
     expect((await ring()).departed).to.deep.equal([id]);
     for (const key of KEYS) await client.delete("carts", key);
     await until("the departed node to be given up", async () => (await ring()).departed.length === 0);
     await until("the deleted keys to be forgotten", async () => countTombstones(members) === 0);
     expect(members.map(rowsOf)).to.deep.equal([0, 0, 0]);
 
-    rig.startAlone(old, nodes, ENV);
+    harness.startAlone(old, nodes, ENV);
     await until("its copies to be put aside", async () => setAside().length > 0);
     expect(members.map(rowsOf)).to.deep.equal([0, 0, 0]);
 
     // The node learns either of the ring without it or of the seal round that it missed.
     const isOutside = async () => ["left", "no_ring"].includes((await status(old)).state);
     await until("it to be back", () => isOutside().catch(() => false));
-    await until("it to join", async () => (await rig.command(3, ["ring", "join", id, "--yes"])).code === 0);
+    await until("it to join", async () => (await harness.command(3, ["ring", "join", id, "--yes"])).code === 0);
     await until("it to serve", async () => (await status(old)).state === "serving");
     for (const key of KEYS) expect((await client.get("carts", key)).exists, key).to.equal(false);
     expect([...members, old].map(rowsOf)).to.deep.equal([0, 0, 0, 0]);
@@ -76,9 +76,9 @@ describe("cluster: a node that left dead and comes back for good", function () {
 });
 
 async function until(what: string, isSo: () => Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + WAIT_MS_MAX;
+  const deadlineMs = performance.now() + MAX_WAIT_MS;
   while (!(await isSo())) {
-    if (performance.now() > deadlineMs) throw new Error(`waited ${WAIT_MS_MAX} ms for ${what}`);
+    if (performance.now() > deadlineMs) throw new Error(`waited ${MAX_WAIT_MS} ms for ${what}`);
     await delay(500);
   }
 }

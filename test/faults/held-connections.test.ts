@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import net from "node:net";
 import { expect } from "chai";
 import { runningPid } from "../../cli/local/process.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
 /**
  * One stranger holds thousands of connections to a real node. Unit tests check the rules with small limits.
@@ -16,21 +16,21 @@ const CONNECTIONS = 8_300;
 /** Fewer than the kernel's queue of new connections holds. */
 const AT_ONCE = 100;
 /** Heads of 100,000 bytes once made a node grow by 815 MiB. */
-const GROWTH_MIB_MAX = 450;
+const MAX_GROWTH_MIB = 450;
 
 describe("a stranger who holds thousands of connections", function () {
   this.timeout(120_000);
-  const rig = new LocalClusterRig();
-  const node = rig.nodes(1)[0]!;
+  const harness = new LocalClusterHarness();
+  const node = harness.nodes(1)[0]!;
   const held: net.Socket[] = [];
 
   before(async () => {
-    expectCode(await rig.up("--nodes", "1"), 0);
+    expectCode(await harness.up("--nodes", "1"), 0);
   });
   afterEach(() => {
     for (const socket of held.splice(0)) socket.destroy();
   });
-  after(() => rig.remove());
+  after(() => harness.remove());
 
   /** Sends `text` on each connection, and closes none. */
   async function hold(address: string, text: string): Promise<void> {
@@ -61,7 +61,7 @@ describe("a stranger who holds thousands of connections", function () {
     it(`does not fill the node's memory with unfinished heads of ${bytes} bytes`, async () => {
       const before = await memoryMib("VmRSS");
       await hold(node.client, `GET / HTTP/1.1\r\nHost: localhost\r\nX: ${"0".repeat(bytes)}`);
-      expect((await memoryMib("VmHWM")) - before).to.be.below(GROWTH_MIB_MAX);
+      expect((await memoryMib("VmHWM")) - before).to.be.below(MAX_GROWTH_MIB);
       expect(await statusOfPut(`head-${bytes}`)).to.equal(204);
     });
   }

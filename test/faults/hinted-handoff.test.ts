@@ -4,8 +4,8 @@ import { DynamoClient } from "../../client/client.ts";
 import type { AdminPreferenceList, AdminStatus } from "../../common/api/admin.ts";
 import type { AdminReplica } from "../../common/api/replicas.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { endAtOnce } from "./harness/node-signals.ts";
 
 /**
  * Two of a key's three owners are killed, writes go on, and the two come back. The test reads no key while
@@ -15,27 +15,27 @@ const KEYS = 300;
 const keys = ["ada", ...Array.from({ length: KEYS }, (_, i) => `key-${i}`)];
 /** Keys that are written before the kill. */
 const earlier = Array.from({ length: 100 }, (_, i) => `earlier-${i}`);
-const DRAIN_MS_MAX = 60_000;
+const MAX_DRAIN_MS = 60_000;
 const POLL_MS = 100;
 
 describe("cluster: hinted handoff: N=3 W=2 on five nodes", function () {
   this.timeout(180_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(5);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(5);
   const byId = new Map<string, LocalNode>();
   let dead: LocalNode[];
   let deadIds: string[];
   let standIns: LocalNode[];
 
   before(async () => {
-    expectCode(await rig.up("--nodes", "5"), 0);
+    expectCode(await harness.up("--nodes", "5"), 0);
     for (const node of nodes) byId.set((await status(node)).node.id, node);
     const { owners } = await adminAnswer<AdminPreferenceList>(nodes[0]!, "preference-list/carts/ada");
     deadIds = owners.slice(0, 2).map(({ id }) => id);
     dead = deadIds.map((id) => byId.get(id)!);
     standIns = nodes.filter((node) => !dead.includes(node));
   });
-  after(() => rig.remove());
+  after(() => harness.remove());
 
   /** The pending hints of these nodes, by owner. */
   async function pending(of: readonly LocalNode[]): Promise<Record<string, number>> {
@@ -91,8 +91,8 @@ describe("cluster: hinted handoff: N=3 W=2 on five nodes", function () {
   });
 
   it("hands all of them over when the two come back, and forgets them", async () => {
-    expectCode(await rig.up(), 0);
-    const deadline = performance.now() + DRAIN_MS_MAX;
+    expectCode(await harness.up(), 0);
+    const deadline = performance.now() + MAX_DRAIN_MS;
     while (Object.keys(await pending(nodes)).length > 0 && performance.now() < deadline) {
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     }

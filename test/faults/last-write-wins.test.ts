@@ -2,10 +2,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { Redis } from "ioredis";
 import { AdminClient } from "../../client/admin.ts";
-import { convergedAfter } from "./rig/convergence.ts";
-import { FaultCluster } from "./rig/fault-cluster.ts";
-import { type FaultNode, PORTS } from "./rig/fault-node.ts";
-import { between } from "./rig/packet-filter.ts";
+import { convergedAfter } from "./harness/convergence.ts";
+import { FaultCluster } from "./harness/fault-cluster.ts";
+import { type FaultNode, PORTS } from "./harness/fault-node.ts";
+import { between } from "./harness/packet-filter.ts";
 
 /** The partition outlasts a quarter of the request timeout, which is shorter for Redis commands. */
 const HTTP_PARTITION_MS = 600;

@@ -6,12 +6,12 @@ import { awaitServing } from "../../cli/local/ring.ts";
 import { adminTokenFrom, ensureClusterSecret } from "../../cli/secrets.ts";
 import type { AdminMember, AdminMembers, AdminStatus } from "../../common/api/admin.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { FaultNode } from "./rig/fault-node.ts";
+import { FaultNode } from "./harness/fault-node.ts";
 
 /**
  * Gossip and failure detection between real processes: which nodes know each other, and what they believe.
  */
-const STOPPED_MS_MIN = 1_500;
+const MIN_STOPPED_MS = 1_500;
 
 describe("cluster: membership", function () {
   this.timeout(240_000);
@@ -133,7 +133,7 @@ describe("cluster: membership", function () {
     await eventually(first, id, ({ suspectedBy }) => suspectedBy.length === 1);
     // If the others notice the silence within 0.6 s, the stop would be too short for the stopped node to
     // count it as a stall.
-    await pause(Math.max(0, STOPPED_MS_MIN - (performance.now() - stoppedMs)));
+    await pause(Math.max(0, MIN_STOPPED_MS - (performance.now() - stoppedMs)));
     third.signal("SIGCONT");
     for (const node of [first, second]) await eventually(node, id, ({ believed }) => believed === "up");
     // The node may answer waiting messages before the timer runs that measures the pause.

@@ -21,11 +21,11 @@ export async function copiesAt(nodes: readonly LocalNode[]): Promise<Copies> {
   return new Map(copies);
 }
 
-const GONE_MS_MAX = 300_000;
+const MAX_GONE_MS = 300_000;
 
 /** Resolves when no node has keys that only other nodes own. */
 export async function misplacedGone(nodes: readonly LocalNode[]): Promise<void> {
-  const deadlineMs = performance.now() + GONE_MS_MAX;
+  const deadlineMs = performance.now() + MAX_GONE_MS;
   for (;;) {
     const statuses = await Promise.all(nodes.map((node) => adminAnswer<AdminStatus>(node, "status")));
     const keys = statuses.map(({ misplaced }) => misplaced.keys);

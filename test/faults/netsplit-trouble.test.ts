@@ -2,13 +2,13 @@ import { expect } from "chai";
 import { chromium } from "playwright-core";
 import { DynamoClient } from "../../client/client.ts";
 import type { ClusterHealth, Finding } from "../../common/api/cluster.ts";
-import { dynamokv } from "../integration/local-cluster-rig.ts";
-import { FaultCluster } from "./rig/fault-cluster.ts";
-import { assertAdvised, assertFiring } from "./rig/firing-alerts.ts";
-import { between } from "./rig/packet-filter.ts";
+import { dynamokv } from "../integration/local-cluster-harness.ts";
+import { FaultCluster } from "./harness/fault-cluster.ts";
+import { assertAdvised, assertFiring } from "./harness/firing-alerts.ts";
+import { between } from "./harness/packet-filter.ts";
 
 /** What people hear of a netsplit, on both sides. The troubles of nodes and disks are in troubles.test.ts. */
-const WAIT_MS_MAX = 60_000;
+const MAX_WAIT_MS = 60_000;
 const POLL_MS = 200;
 const CHROMIUM = "/usr/bin/chromium";
 
@@ -60,7 +60,7 @@ describe("cluster: a netsplit that doctor and alerts tell from a dead node: four
     const browser = await chromium.launch({ executablePath: CHROMIUM, args: ["--no-sandbox"] });
     try {
       const page = await browser.newPage();
-      page.setDefaultTimeout(WAIT_MS_MAX);
+      page.setDefaultTimeout(MAX_WAIT_MS);
       await page.goto(`http://${first!.admin}/console/#nodes`);
       const row = (...cells: readonly string[]) =>
         page.getByRole("row", { name: cells.join(" "), exact: true });
@@ -103,12 +103,12 @@ describe("cluster: a netsplit that doctor and alerts tell from a dead node: four
   }
 
   async function untilSaid(isIt: (said: ClusterHealth) => boolean): Promise<ClusterHealth> {
-    const deadlineMs = performance.now() + WAIT_MS_MAX;
+    const deadlineMs = performance.now() + MAX_WAIT_MS;
     for (;;) {
       const said = await doctor(...cluster.nodes.map(({ admin }) => admin));
       if (isIt(said)) return said;
       if (performance.now() > deadlineMs)
-        throw new Error(`not within ${WAIT_MS_MAX} ms; doctor says ${JSON.stringify(said)}`);
+        throw new Error(`not within ${MAX_WAIT_MS} ms; doctor says ${JSON.stringify(said)}`);
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     }
   }

@@ -1,16 +1,16 @@
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { convergedAfter } from "./rig/convergence.ts";
-import { FaultCluster } from "./rig/fault-cluster.ts";
-import type { FaultNode } from "./rig/fault-node.ts";
-import { between } from "./rig/packet-filter.ts";
+import { convergedAfter } from "./harness/convergence.ts";
+import { FaultCluster } from "./harness/fault-cluster.ts";
+import type { FaultNode } from "./harness/fault-node.ts";
+import { between } from "./harness/packet-filter.ts";
 
 /**
  * Five nodes and a packet filter that drops packets. Connections stay open and no answer arrives, which is
  * the worst case in a network. Clients do not retry, so they see exactly what a node answers.
  */
 const BUCKET = "carts";
-const CONVERGE_MS_MAX = 60_000;
+const MAX_CONVERGE_MS = 60_000;
 
 function clientOf(nodes: readonly FaultNode[]): DynamoClient {
   return new DynamoClient({ endpoints: nodes.map((node) => `http://${node.client}`), retries: 0 });
@@ -56,7 +56,7 @@ describe("cluster: netsplit that drops: N=3 W=2 R=2, two of a key's three owners
 
   it("hands them over when it heals: both hold the record, and no stand-in does, without a read", async () => {
     await cluster.network.heal();
-    await convergedAfter(cluster, CONVERGE_MS_MAX);
+    await convergedAfter(cluster, MAX_CONVERGE_MS);
     for (const key of keys) {
       const owners = await cluster.ownersOf(BUCKET, key);
       for (const node of cluster.nodes) {
@@ -92,7 +92,7 @@ describe("cluster: whole netsplit 2|3: N=3 W=2 R=2", function () {
         }
       }
       await cluster.network.heal();
-      await convergedAfter(cluster, CONVERGE_MS_MAX);
+      await convergedAfter(cluster, MAX_CONVERGE_MS);
       for (const { name, client } of sides) {
         for (const key of keys) {
           const { siblings } = await client.get(BUCKET, key);

@@ -7,8 +7,8 @@ import { stopNode } from "../../cli/local/process.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminPreferenceList, AdminStatus } from "../../common/api/admin.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { endAtOnce } from "./harness/node-signals.ts";
 import { countTombstones } from "./tombstones.ts";
 
 /**
@@ -23,23 +23,23 @@ const ENV = {
   DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "1000",
   DYNAMOKV_SHUTDOWN_DELAY_MS: "0",
 };
-const WAIT_MS_MAX = 120_000;
+const MAX_WAIT_MS = 120_000;
 const POLL_MS = 100;
 
 describe("cluster: copies of before the last seal round are put back, N=3 R=2 W=2 on four nodes", function () {
   this.timeout(600_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(4);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(4);
   const [first, second] = nodes as [LocalNode, LocalNode, LocalNode, LocalNode];
   const clients = nodes.map(
     (node) => new DynamoClient({ endpoints: [`http://${node.client}`], timeoutMs: 20_000 }),
   );
   const client = clients[1]!;
 
-  before(async () => expectCode(await rig.upWith(ENV, "--nodes", "4"), 0));
+  before(async () => expectCode(await harness.upWith(ENV, "--nodes", "4"), 0));
   after(async () => {
     for (const each of clients) each.close();
-    await rig.remove();
+    await harness.remove();
   });
 
   it("a whole data directory: deleted keys are 404 on every node, and no old value stands beside a new one", async () => {
@@ -123,7 +123,7 @@ describe("cluster: copies of before the last seal round are put back, N=3 R=2 W=
 
   async function copyOf(node: LocalNode): Promise<string> {
     await stopNode(node);
-    const backup = mkdtempSync(path.join(rig.directory, "backup-"));
+    const backup = mkdtempSync(path.join(harness.directory, "backup-"));
     cpSync(node.dataDir, backup, { recursive: true });
     await up();
     return backup;
@@ -142,7 +142,7 @@ describe("cluster: copies of before the last seal round are put back, N=3 R=2 W=
   }
 
   async function up(): Promise<void> {
-    expectCode(await rig.upWith(ENV, "--nodes", "4"), 0);
+    expectCode(await harness.upWith(ENV, "--nodes", "4"), 0);
   }
 
   async function untilForgotten(): Promise<void> {
@@ -177,9 +177,9 @@ function statusOf(node: LocalNode): Promise<AdminStatus> {
 
 /** Waits until `isSo` answers true. A node that does not answer yet is not an error. */
 async function until(what: string, isSo: () => Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + WAIT_MS_MAX;
+  const deadlineMs = performance.now() + MAX_WAIT_MS;
   while (!(await isSo().catch(() => false))) {
-    if (performance.now() > deadlineMs) throw new Error(`waited ${WAIT_MS_MAX} ms for ${what}`);
+    if (performance.now() > deadlineMs) throw new Error(`waited ${MAX_WAIT_MS} ms for ${what}`);
     await delay(POLL_MS);
   }
 }

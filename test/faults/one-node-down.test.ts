@@ -1,10 +1,10 @@
 import { expect } from "chai";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import type { History } from "./rig/history.ts";
-import { endAtOnce, signalAtOnce } from "./rig/node-signals.ts";
-import { readBack, Workload } from "./rig/workload.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import type { History } from "./harness/history.ts";
+import { endAtOnce, signalAtOnce } from "./harness/node-signals.ts";
+import { readBack, Workload } from "./harness/workload.ts";
 
 /**
  * One of three nodes is killed, stopped normally or frozen, and then comes back. What callers notice:
@@ -23,26 +23,26 @@ const LEAVING_CLIENTS = 8;
 
 describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
   this.timeout(240_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
   const victim = nodes[2]!;
   const endpoints = nodes.map(({ client }) => `http://${client}`);
 
-  before(async () => void expectCode(await rig.up("--nodes", "3"), 0));
-  after(() => rig.remove());
+  before(async () => void expectCode(await harness.up("--nodes", "3"), 0));
+  after(() => harness.remove());
 
   /** Starts both loads, runs `story`, and checks what the clients were told. */
   async function underLoad(
     name: string,
     story: (loads: { all: History; others: History; step: () => Promise<unknown> }) => Promise<void>,
   ): Promise<void> {
-    const all = new Workload({ name: `${name}-all`, endpoints, clients: 8, thinkMsMax: 20 });
+    const all = new Workload({ name: `${name}-all`, endpoints, clients: 8, maxThinkMs: 20 });
     const others = new Workload({
       name: `${name}-others`,
       endpoints: endpoints.slice(0, 2),
       clients: 8,
       retries: 0,
-      thinkMsMax: 20,
+      maxThinkMs: 20,
     });
     const loads = [all, others];
     for (const load of loads) load.start();
@@ -67,7 +67,7 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
       // Which calls meet the dead node is chance. So the load runs until at least one call was retried.
       do await step();
       while (all.writes().every(({ attempts }) => attempts <= 1));
-      expectCode(await rig.up(), 0);
+      expectCode(await harness.up(), 0);
       await step();
     });
   });
@@ -78,7 +78,7 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
       endpoints: endpoints.slice(2),
       clients: LEAVING_CLIENTS,
       retries: 0,
-      thinkMsMax: 5,
+      maxThinkMs: 5,
     });
     await underLoad("term", async ({ step }) => {
       leaving.start();
@@ -89,7 +89,7 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
         await leaving.stop();
       }
       await step();
-      expectCode(await rig.up(), 0);
+      expectCode(await harness.up(), 0);
       await step();
     });
     const cut = leaving.history.errors.filter((error) => !error.includes(": unreachable "));

@@ -2,8 +2,8 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import { DynamoError } from "../../client/errors.ts";
-import { FaultCluster } from "./rig/fault-cluster.ts";
-import type { FaultNode } from "./rig/fault-node.ts";
+import { FaultCluster } from "./harness/fault-cluster.ts";
+import type { FaultNode } from "./harness/fault-node.ts";
 
 /**
  * Most writes go through nodes that pass them on to an owner, because there are five nodes. No two clients

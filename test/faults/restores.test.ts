@@ -4,18 +4,18 @@ import type { AddressInfo } from "node:net";
 import path from "node:path";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { dynamokv, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { readBack, Workload } from "./rig/workload.ts";
+import { dynamokv, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { readBack, Workload } from "./harness/workload.ts";
 
 /** The table of docs/how-to/backups.md, and the history checker. A backup of three nodes goes into five. */
 describe("faults: restores", function () {
   this.timeout(240_000);
-  const [three, five] = [new LocalClusterRig(), new LocalClusterRig()];
+  const [three, five] = [new LocalClusterHarness(), new LocalClusterHarness()];
   const [older, newer] = [three.nodes(3), five.nodes(5)].map((nodes) =>
     nodes.map(({ client }) => `http://${client}`),
   ) as [string[], string[]];
   const place = path.join(three.directory, "backups");
-  const pace = { clients: 4, thinkMsMax: 40, retries: 0, timeoutMs: 30_000, loaded: 500 };
+  const pace = { clients: 4, maxThinkMs: 40, retries: 0, timeoutMs: 30_000, loaded: 500 };
   const first = new Workload({ name: "first", endpoints: older, ...pace });
   const source = new DynamoClient({ endpoints: older, timeoutMs: 30_000 });
   const target = new DynamoClient({ endpoints: newer, timeoutMs: 30_000 });
@@ -23,7 +23,7 @@ describe("faults: restores", function () {
   const CELLS = ["siblings", "latest"].flatMap((kind) =>
     [false, true].map((replaces) => ({
       bucket: `${kind}-${replaces}`,
-      isLatest: kind === "latest",
+      isLww: kind === "latest",
       replaces,
     })),
   );
@@ -55,9 +55,9 @@ describe("faults: restores", function () {
     await once(relay.listen(0, "127.0.0.1"), "listening");
     expectCode(await three.up(), 0);
     expectCode(await five.up("--nodes", "5"), 0);
-    for (const { bucket, isLatest } of CELLS) {
+    for (const { bucket, isLww } of CELLS) {
       for (const key of KEYS) await source.putBlind(bucket, key, "old", { ttlSeconds: 3_600 });
-      if (isLatest) expectCode(await five.command(5, ["bucket", "set", bucket, "--conflicts", "latest"]), 0);
+      if (isLww) expectCode(await five.command(5, ["bucket", "set", bucket, "--conflicts", "latest"]), 0);
       else await source.putBlind(bucket, "unknown", "old too");
     }
     await first.load();
@@ -72,8 +72,8 @@ describe("faults: restores", function () {
     await Promise.all([three.remove(), five.remove()]);
   });
 
-  for (const { bucket, isLatest, replaces } of CELLS)
-    it(`the table holds ${replaces ? "with --replace" : "by default"}, where readers see ${isLatest ? "the latest value" : "siblings"}`, async () => {
+  for (const { bucket, isLww, replaces } of CELLS)
+    it(`the table holds ${replaces ? "with --replace" : "by default"}, where readers see ${isLww ? "the latest value" : "siblings"}`, async () => {
       await target.putBlind(bucket, "changed", "new");
       await target.delete(await target.putBlind(bucket, "deleted", "new"));
       if (replaces) await target.putBlind(bucket, "raced", "between");
@@ -82,10 +82,10 @@ describe("faults: restores", function () {
       for (let round = 1; round <= 2; round++) {
         expectCode(await restore(order), 0);
         expect(await Promise.all(KEYS.map((key) => valuesOf(bucket, key))), `round ${round}`).to.deep.equal([
-          isLatest ? ["old"] : ["old", "old too"],
+          isLww ? ["old"] : ["old", "old too"],
           replaces ? ["old"] : ["new"],
           replaces ? ["old"] : [],
-          isLatest ? ["new"] : ["new", "old"],
+          isLww ? ["new"] : ["new", "old"],
         ]);
         await target.update(bucket, "changed", () => "new");
         await target.delete(await target.get(bucket, "deleted"));

@@ -1,10 +1,10 @@
 import { expect } from "chai";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import { type Asked, ChangingCluster } from "./changing-cluster.ts";
-import { convergedAfter } from "./rig/convergence.ts";
-import type { FaultNode } from "./rig/fault-node.ts";
-import { between, type Cut } from "./rig/packet-filter.ts";
-import { ringOf } from "./rig/ring-change-load.ts";
+import { convergedAfter } from "./harness/convergence.ts";
+import type { FaultNode } from "./harness/fault-node.ts";
+import { between, type Cut } from "./harness/packet-filter.ts";
+import { ringOf } from "./harness/ring-change-load.ts";
 
 const KEYS = 100;
 const CONCURRENCY = 4;

@@ -1,5 +1,5 @@
 import { type Asked, ChangingCluster, type Moment } from "./changing-cluster.ts";
-import type { FaultNode } from "./rig/fault-node.ts";
+import type { FaultNode } from "./harness/fault-node.ts";
 
 /**
  * Nodes die in the middle of a ring change: the joining node, a node that gives its copies, or the node that

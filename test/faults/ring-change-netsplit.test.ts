@@ -2,11 +2,11 @@ import { rmSync } from "node:fs";
 import { expect } from "chai";
 import { DynamoError } from "../../client/errors.ts";
 import { type Asked, ChangingCluster } from "./changing-cluster.ts";
-import type { FaultNode } from "./rig/fault-node.ts";
-import { deleteRing } from "./rig/node-disks.ts";
-import { between } from "./rig/packet-filter.ts";
-import { ringOf } from "./rig/ring-change-load.ts";
-import { readBack } from "./rig/workload.ts";
+import type { FaultNode } from "./harness/fault-node.ts";
+import { deleteRing } from "./harness/node-disks.ts";
+import { between } from "./harness/packet-filter.ts";
+import { ringOf } from "./harness/ring-change-load.ts";
+import { readBack } from "./harness/workload.ts";
 
 /**
  * All members must always agree on one ring. Here are a netsplit in the middle of a change, two changes at

@@ -7,12 +7,12 @@ import type { AdminMembers, AdminRing, AdminStatus } from "../../common/api/admi
 import type { AdminPartitions } from "../../common/api/replicas.ts";
 import type { RingPlan } from "../../common/api/ring.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { type CommandRun, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { RedisSocket } from "../unit/node/redis/redis-rig.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { RedisSocket } from "../unit/node/redis/redis-harness.ts";
 import { until } from "../unit/until.ts";
 
 /** Long enough for a machine that also runs other tests. */
-const REQUEST_MS_MAX = 30_000;
+const MAX_REQUEST_MS = 30_000;
 
 /** Writes one key after the other, and remembers which writes were acknowledged. No request may fail. */
 class SteadyWrites {
@@ -57,20 +57,20 @@ class SteadyWrites {
 
 describe("a local cluster of three that grows and shrinks", function () {
   this.timeout(300_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(5);
-  const run = (...args: string[]): Promise<CommandRun> => rig.command(3, args);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(5);
+  const run = (...args: string[]): Promise<CommandRun> => harness.command(3, args);
   let client: DynamoClient;
 
   before(async () => {
-    expectCode(await rig.up("--nodes", "3"), 0);
+    expectCode(await harness.up("--nodes", "3"), 0);
     const endpoints = nodes.slice(0, 3).map((node) => `http://${node.client}`);
-    client = new DynamoClient({ endpoints, timeoutMs: REQUEST_MS_MAX });
+    client = new DynamoClient({ endpoints, timeoutMs: MAX_REQUEST_MS });
     for (let i = 0; i < 300; i++) await client.putBlind("demo", `old-${i}`, "x".repeat(1_000));
   });
   after(async () => {
     client.close();
-    await rig.remove();
+    await harness.remove();
   });
 
   async function expectAll(keys: readonly string[]): Promise<void> {
@@ -82,7 +82,7 @@ describe("a local cluster of three that grows and shrinks", function () {
   it("make up NODES=5 joins two new nodes under load: nothing fails, each has an even share", async () => {
     const writes = new SteadyWrites(client, "growing");
     const behindBalancer = { DYNAMOKV_REDIS_ADDRESS: "balancer:6379" };
-    const up = expectCode(await writes.during(rig.upWith(behindBalancer, "--nodes", "5")), 0);
+    const up = expectCode(await writes.during(harness.upWith(behindBalancer, "--nodes", "5")), 0);
     expect(up.err).to.include("starting node-4").and.include("2 nodes join the ring");
     expect(writes.failures).to.deep.equal([]);
     expect(writes.acknowledged.length).to.be.greaterThan(0);
@@ -95,7 +95,7 @@ describe("a local cluster of three that grows and shrinks", function () {
     expect(state).to.equal("serving");
     expect(storage.keys).to.be.greaterThan(50);
     await expectAll(writes.acknowledged);
-    expect(expectCode(await rig.up(), 0).err).to.include("running already");
+    expect(expectCode(await harness.up(), 0).err).to.include("running already");
   });
 
   it("ring plan shows what a leave would move, and changes nothing", async () => {
@@ -137,7 +137,7 @@ describe("a local cluster of three that grows and shrinks", function () {
 
   it("make up NODES=3 lets the rest leave, waits until they keep nothing, and deletes their files", async () => {
     const writes = new SteadyWrites(client, "shrinking");
-    expectCode(await writes.during(rig.up("--nodes", "3")), 0);
+    expectCode(await writes.during(harness.up("--nodes", "3")), 0);
     expect(writes.failures).to.deep.equal([]);
     for (const node of nodes.slice(3)) expect(existsSync(node.directory)).to.equal(false);
     expect((await adminAnswer<AdminRing>(nodes[0]!, "ring")).members).to.have.length(3);
@@ -146,11 +146,11 @@ describe("a local cluster of three that grows and shrinks", function () {
       expect(partitions.filter(({ role }) => role === "misplaced")).to.deep.equal([]);
     }
     await expectAll(writes.acknowledged);
-    expectCode(await rig.local("status"), 0);
+    expectCode(await harness.local("status"), 0);
   });
 
   it("a size with fewer nodes than copies is refused, and says what to do", async () => {
-    const refused = await rig.up("--nodes", "2");
+    const refused = await harness.up("--nodes", "2");
     expect(refused.code).to.equal(1);
     expect(refused.err).to.include("3 copies of each key need 3 nodes").and.include("NODES=3");
     expect((await adminAnswer<AdminRing>(nodes[0]!, "ring")).members).to.have.length(3);

@@ -13,16 +13,16 @@ import { DynamoClient } from "../../client/client.ts";
 import type { DynamoError } from "../../client/errors.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import { certificate } from "../certificates.ts";
-import { dynamokv, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { dynamokv, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
-const WAIT_MS_MAX = 90_000;
+const MAX_WAIT_MS = 90_000;
 
 /** A closed cluster with TLS. No client repeats a request, so each failure shows. */
 describe("faults: no request fails under load while", function () {
   this.timeout(240_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
-  const fileOf = (name: string): string => path.join(rig.directory, name);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
+  const fileOf = (name: string): string => path.join(harness.directory, name);
   const { ca: authority, caFile } = certificate("first");
   const ca = authority.toString();
   let password = "";
@@ -54,7 +54,7 @@ describe("faults: no request fails under load while", function () {
   }
 
   async function untilAllSay(expected: unknown, ask: (node: LocalNode) => Promise<unknown>): Promise<void> {
-    const endMs = performance.now() + WAIT_MS_MAX;
+    const endMs = performance.now() + MAX_WAIT_MS;
     for (const node of nodes)
       for (let said = await ask(node); !isDeepStrictEqual(said, expected); said = await ask(node)) {
         expect(performance.now(), `${node.name}: ${JSON.stringify(said)}`).to.be.below(endMs);
@@ -113,21 +113,21 @@ describe("faults: no request fails under load while", function () {
   const passwordIn = (out: string): string => /PASSWORD=(\S+)/.exec(out)![1]!;
 
   before(async () => {
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     password = passwordIn(
-      expectCode(await rig.command(3, ["user", "add", "shop", "--write", "counts"]), 0).out,
+      expectCode(await harness.command(3, ["user", "add", "shop", "--write", "counts"]), 0).out,
     );
-    expectCode(await rig.command(3, ["user", "anonymous", "none"]), 0);
-    expectCode(await rig.local("down"), 0);
+    expectCode(await harness.command(3, ["user", "anonymous", "none"]), 0);
+    expectCode(await harness.local("down"), 0);
     show("first");
     const env = {
       DYNAMOKV_TLS_CERTIFICATE_FILE: fileOf("tls.crt"),
       DYNAMOKV_TLS_KEY_FILE: fileOf("tls.key"),
     };
-    for (const node of nodes) rig.startAlone(node, nodes, env);
+    for (const node of nodes) harness.startAlone(node, nodes, env);
     await untilAllSay("ok", readsWith(password));
   });
-  after(() => rig.remove());
+  after(() => harness.remove());
 
   it("the cluster secret is replaced", () =>
     underLoad(async () => {

@@ -4,8 +4,8 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminPreferenceList, AdminStatus } from "../../common/api/admin.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { endAtOnce } from "./harness/node-signals.ts";
 import { storedRows } from "./stored-rows.ts";
 import { countTombstones } from "./tombstones.ts";
 
@@ -21,21 +21,21 @@ const ENV = {
   DYNAMOKV_MAX_REQUEST_TIMEOUT_MS: "3000",
   DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "2000",
 };
-const COLLECTED_MS_MAX = 240_000;
+const MAX_COLLECTED_MS = 240_000;
 /** Many intervals and one pause. No tombstone may be forgotten in this time. */
 const AWAY_MS = 12_000;
-const STARTED_MS_MAX = 120_000;
+const MAX_STARTED_MS = 120_000;
 const POLL_MS = 500;
 
 describe("cluster: seal rounds: N=3 W=2 on five nodes", function () {
   this.timeout(600_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(5);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(5);
   let owner: LocalNode;
   let standIn: LocalNode;
 
   before(async () => {
-    expectCode(await rig.upWith(ENV, "--nodes", "5"), 0);
+    expectCode(await harness.upWith(ENV, "--nodes", "5"), 0);
     const byId = new Map<string, LocalNode>();
     for (const node of nodes) byId.set((await status(node)).node.id, node);
     const { owners, fallbacks } = await adminAnswer<AdminPreferenceList>(
@@ -45,7 +45,7 @@ describe("cluster: seal rounds: N=3 W=2 on five nodes", function () {
     owner = byId.get(owners[0]!.id)!;
     standIn = byId.get(fallbacks[0]!.id)!;
   });
-  after(() => rig.remove());
+  after(() => harness.remove());
 
   it("forgets 10,000 deleted keys: no row of them is left in any table", async () => {
     const keys = Array.from({ length: KEYS }, (_, i) => `many-${i}`);
@@ -72,7 +72,7 @@ describe("cluster: seal rounds: N=3 W=2 on five nodes", function () {
     expect(countTombstones(without(standIn))).to.be.at.least(tombstones);
     expect(await outcomes(without(standIn))).to.include("silent");
 
-    expectCode(await rig.upWith(ENV, "--nodes", "5"), 0);
+    expectCode(await harness.upWith(ENV, "--nodes", "5"), 0);
     await untilForgotten(nodes);
     for (const node of nodes) expect(rowsOf(node), `node ${node.index}`).to.deep.equal({ data: 0, hints: 0 });
     await each(nodes, keys, async (client, key) => {
@@ -82,8 +82,8 @@ describe("cluster: seal rounds: N=3 W=2 on five nodes", function () {
 
   /** Starts only this node. The other nodes are left alone. */
   async function startAlone(node: LocalNode): Promise<void> {
-    rig.startAlone(node, nodes, ENV);
-    const deadlineMs = performance.now() + STARTED_MS_MAX;
+    harness.startAlone(node, nodes, ENV);
+    const deadlineMs = performance.now() + MAX_STARTED_MS;
     while ((await status(node).catch(() => undefined))?.peers.up !== nodes.length - 2) {
       if (performance.now() > deadlineMs) throw new Error(`node ${node.index} does not come up`);
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
@@ -114,7 +114,7 @@ async function each(
 }
 
 async function untilForgotten(nodes: readonly LocalNode[]): Promise<void> {
-  const deadlineMs = performance.now() + COLLECTED_MS_MAX;
+  const deadlineMs = performance.now() + MAX_COLLECTED_MS;
   for (;;) {
     const left = countTombstones(nodes);
     const hints = await sumOfHints(nodes);

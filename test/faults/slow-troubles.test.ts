@@ -7,10 +7,10 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterHealth, Finding, HealthIssueCode } from "../../common/api/cluster.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { dynamokv, expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { assertAdvised, assertFiring } from "./rig/firing-alerts.ts";
-import { makeDiskSmall, removeSmallDisk } from "./rig/node-disks.ts";
-import { endAtOnce, signalAtOnce } from "./rig/node-signals.ts";
+import { dynamokv, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { assertAdvised, assertFiring } from "./harness/firing-alerts.ts";
+import { makeDiskSmall, removeSmallDisk } from "./harness/node-disks.ts";
+import { endAtOnce, signalAtOnce } from "./harness/node-signals.ts";
 
 /** Like troubles.test.ts, for troubles that take their time. */
 const ENV = {
@@ -20,17 +20,17 @@ const ENV = {
   DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "3000",
   DYNAMOKV_SHUTDOWN_DELAY_MS: "0",
 };
-const WAIT_MS_MAX = 90_000;
+const MAX_WAIT_MS = 90_000;
 const POLL_MS = 1_000;
 /** Longer than the alert `rebalancing` waits. */
 const STUCK_MINUTES = 70;
-const LEAPING_CLOCK = new URL("rig/leaping-clock.ts", import.meta.url).href;
+const LEAPING_CLOCK = new URL("harness/leaping-clock.ts", import.meta.url).href;
 const MINUTE_AHEAD = "--import=data:text/javascript,const{now}=Date;Date.now=()=>now()+60000";
 
 describe("cluster: slow troubles that doctor names, and what mends them: three real nodes", function () {
   this.timeout(300_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
   const [first, second, third] = nodes as [LocalNode, LocalNode, LocalNode];
 
   before(() => {
@@ -39,9 +39,9 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     return up();
   });
   after(async () => {
-    await rig.local("down");
+    await harness.local("down");
     removeSmallDisk(first);
-    await rig.remove();
+    await harness.remove();
   });
 
   it("has three copies of each key, though only one data directory was there at the start", async () => {
@@ -63,14 +63,14 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     assertAdvised(found("disk_filling"), /enlarge the volume/i);
     assertAdvised(found("replicas_out_of_sync"), /`dynamokv repair`/);
     rmSync(filler);
-    expectCode(await rig.command(3, ["repair"]), 0);
+    expectCode(await harness.command(3, ["repair"]), 0);
     await until(({ verdict }) => verdict.findings.length === 0);
     await endAtOnce(nodes, "SIGTERM");
     await up();
   });
 
   it("an old copy while a co-owner is away: start that one", async () => {
-    const copy = path.join(rig.directory, "copy");
+    const copy = path.join(harness.directory, "copy");
     await send(first, "PUT", "gone?w=3");
     await endAtOnce([third], "SIGTERM");
     cpSync(third.dataDir, copy, { recursive: true });
@@ -83,7 +83,7 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     await endAtOnce([second, third], "SIGKILL");
     rmSync(third.dataDir, { recursive: true });
     cpSync(copy, third.dataDir, { recursive: true });
-    rig.startAlone(third, nodes, ENV);
+    harness.startAlone(third, nodes, ENV);
     assertAdvised(await untilFound("stale_data"), /start the(?:se)? nodes/i);
     await mend();
   });
@@ -93,14 +93,14 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     await endAtOnce([second, third], "SIGKILL");
     for (const name of readdirSync(third.dataDir))
       if (name.includes(".db")) rmSync(path.join(third.dataDir, name));
-    rig.startAlone(third, nodes, ENV);
+    harness.startAlone(third, nodes, ENV);
     assertAdvised(await untilFound("data_recovering"), /keep all other nodes running/);
     await mend();
   });
 
   it("too much load, another R, a wrong clock and piles of siblings", async () => {
     await endAtOnce([second, third], "SIGTERM");
-    rig.startAlone(second, nodes, { ...ENV, DYNAMOKV_READ_QUORUM: "3" });
+    harness.startAlone(second, nodes, { ...ENV, DYNAMOKV_READ_QUORUM: "3" });
     await up({ DYNAMOKV_MAX_REQUESTS: "1", NODE_OPTIONS: MINUTE_AHEAD });
     for (let i = 0; i < 20; i++) await send(first, "PUT", "pile");
     await until(async ({ verdict }) => {
@@ -117,12 +117,12 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
   });
 
   it("a ring change that waits for a dead node: `ring cancel`", async () => {
-    const fourth = rig.nodes(4)[3]!;
+    const fourth = harness.nodes(4)[3]!;
     // With two of three away there is no majority. So it is the new node that dies, while it lacks copies.
     for (let i = 0; i < 40; i++) await send(first, "PUT", `large-${i}`, "x".repeat(200_000));
-    rig.startAlone(fourth, nodes, ENV);
+    harness.startAlone(fourth, nodes, ENV);
     await until((cluster) => cluster.nodes.filter(({ answered }) => answered).length === 4);
-    const join = rig.command(3, ["ring", "join", "node-4", "--yes"]);
+    const join = harness.command(3, ["ring", "join", "node-4", "--yes"]);
     await until(async () => "phase" in (await adminAnswer<object>(first, "ring/changes/current")), 20);
     await endAtOnce([fourth], "SIGKILL");
     await untilFound("node_down");
@@ -134,7 +134,7 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
       [{ alertname: "rebalancing" }, { alertname: "node_down", node: "node-4" }],
       STUCK_MINUTES,
     );
-    expectCode(await rig.command(3, ["ring", "cancel"]), 0);
+    expectCode(await harness.command(3, ["ring", "cancel"]), 0);
     expectCode(await join, 1);
     await until((cluster) => cluster.verdict.level === "ok" && cluster.change === null);
     await assertFiring(nodes, [], STUCK_MINUTES);
@@ -143,14 +143,14 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
   it("a ring that was recovered with one node has too few copies", async () => {
     await endAtOnce([second, third], "SIGKILL");
     await untilFound("quorum_lost");
-    expectCode(await rig.command(1, ["ring", "recover", "--survivors", "node-1", "--yes"]), 0);
+    expectCode(await harness.command(1, ["ring", "recover", "--survivors", "node-1", "--yes"]), 0);
     assertAdvised(await untilFound("under_replicated"), /`dynamokv ring join`/);
   });
 
   it("a second side that was recovered too: its nodes join again with empty disks", async () => {
     await endAtOnce([first], "SIGKILL");
-    rig.startAlone(second, nodes, ENV);
-    const secret = ["--secret-file", path.join(rig.directory, "cluster-secret")];
+    harness.startAlone(second, nodes, ENV);
+    const secret = ["--secret-file", path.join(harness.directory, "cluster-secret")];
     const recover = [
       "ring",
       "recover",
@@ -162,21 +162,21 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     ];
     await untilUp(second);
     expectCode(await dynamokv([...recover, ...secret]), 0);
-    rig.startAlone(first, nodes, ENV);
+    harness.startAlone(first, nodes, ENV);
     await untilUp(first);
     assertAdvised(await untilFound("split_brain"), /let clients write to one side only/);
     await endAtOnce([second], "SIGKILL");
     for (const node of [second, third]) {
       rmSync(node.dataDir, { recursive: true });
-      rig.startAlone(node, nodes, ENV);
+      harness.startAlone(node, nodes, ENV);
     }
     await until((cluster) => cluster.nodes.filter(({ state }) => state === "no_ring").length === 2);
-    expectCode(await rig.command(1, ["ring", "join", "node-2", "node-3", "--yes"]), 0);
+    expectCode(await harness.command(1, ["ring", "join", "node-2", "node-3", "--yes"]), 0);
     await until(({ verdict }) => verdict.level === "ok");
   });
 
   async function up(env: Readonly<Record<string, string>> = {}): Promise<void> {
-    expectCode(await rig.upWith({ ...ENV, ...env }, "--nodes", "3"), 0);
+    expectCode(await harness.upWith({ ...ENV, ...env }, "--nodes", "3"), 0);
   }
 
   async function mend(): Promise<void> {
@@ -185,7 +185,7 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
   }
 
   async function doctor(): Promise<(code: HealthIssueCode) => Finding> {
-    const { findings } = JSON.parse((await rig.command(3, ["doctor", "-o", "json"])).out) as ClusterHealth;
+    const { findings } = JSON.parse((await harness.command(3, ["doctor", "-o", "json"])).out) as ClusterHealth;
     return (code) =>
       findings.find((each) => each.code === code) ?? expect.fail(`no ${code} in ${JSON.stringify(findings)}`);
   }
@@ -199,7 +199,7 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     isSo: (cluster: AdminCluster) => boolean | Promise<boolean>,
     pollMs = POLL_MS,
   ): Promise<void> {
-    const deadlineMs = performance.now() + WAIT_MS_MAX;
+    const deadlineMs = performance.now() + MAX_WAIT_MS;
     for (;;) {
       await sleep(pollMs);
       const cluster = await adminAnswer<AdminCluster>(first, "cluster");

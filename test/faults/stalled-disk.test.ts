@@ -5,7 +5,7 @@ import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminPreferenceList } from "../../common/api/admin.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
 /**
  * A write is forwarded to an owner whose process is healthy, but whose disk accepts no writes for a while. If
@@ -16,18 +16,18 @@ const RUNS = 4;
 
 describe("cluster: a stalled disk: N=3 on four nodes", function () {
   this.timeout(120_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(4);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(4);
   const byId = new Map<string, LocalNode>();
 
   before(async () => {
-    expectCode(await rig.up("--nodes", "4"), 0);
+    expectCode(await harness.up("--nodes", "4"), 0);
     for (const node of nodes) {
       const status = await fetch(`http://${node.admin}/admin/v1/status`);
       byId.set(((await status.json()) as { node: { id: string } }).node.id, node);
     }
   });
-  after(() => rig.remove());
+  after(() => harness.remove());
 
   async function placesOf(key: string): Promise<{ owners: LocalNode[]; outside: LocalNode }> {
     const answer = await fetch(`http://${nodes[0]!.admin}/admin/v1/preference-list/carts/${key}`);

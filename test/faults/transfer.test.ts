@@ -9,19 +9,19 @@ import type { AdminCluster } from "../../common/api/cluster.ts";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
 import type { RingChangeProgress } from "../../common/api/ring.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
-import { type CommandRun, expectCode, LocalClusterRig, startNode } from "../integration/local-cluster-rig.ts";
-import { endAtOnce, signalAtOnce } from "./rig/node-signals.ts";
+import { type CommandRun, expectCode, LocalClusterHarness, startNode } from "../integration/local-cluster-harness.ts";
+import { endAtOnce, signalAtOnce } from "./harness/node-signals.ts";
 
 /**
  * Copies move while processes die. No acknowledged write may be lost, and the owners' copies must be equal.
  */
 const KEYS = 2_000;
-const WAIT_MS_MAX = 120_000;
+const MAX_WAIT_MS = 120_000;
 
 describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
   this.timeout(400_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(5);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(5);
   const [first, , third, fourth] = nodes as [LocalNode, LocalNode, LocalNode, LocalNode, LocalNode];
   const acknowledged = new Map<string, string>();
   let client: DynamoClient;
@@ -30,7 +30,7 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
   let writes: Promise<void>;
 
   before(async () => {
-    expectCode(await rig.up("--nodes", "3"), 0);
+    expectCode(await harness.up("--nodes", "3"), 0);
     client = new DynamoClient({ endpoints: nodes.slice(0, 3).map((node) => `http://${node.client}`) });
     const names = Array.from({ length: KEYS }, (_, i) => `old-${i}`);
     for (let at = 0; at < KEYS; at += 50)
@@ -41,7 +41,7 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
     load.abort();
     await writes;
     client.close();
-    await rig.remove();
+    await harness.remove();
   });
 
   async function put(key: string, value: string): Promise<void> {
@@ -59,9 +59,9 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
   }
 
   async function until(what: string, isTrue: () => Promise<boolean>): Promise<void> {
-    const endMs = performance.now() + WAIT_MS_MAX;
+    const endMs = performance.now() + MAX_WAIT_MS;
     while (!(await isTrue().catch(() => false))) {
-      if (performance.now() > endMs) throw new Error(`not within ${WAIT_MS_MAX} ms: ${what}`);
+      if (performance.now() > endMs) throw new Error(`not within ${MAX_WAIT_MS} ms: ${what}`);
       await delay(20);
     }
   }
@@ -120,7 +120,7 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
   }
 
   it("a node that joins is killed in the middle, and goes on where it was", async () => {
-    const up = rig.up("--nodes", "4");
+    const up = harness.up("--nodes", "4");
     await untilTransfer();
     const flags = await flagsOf(fourth);
     await until("it has copies of some keys", async () => {
@@ -138,7 +138,7 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
   });
 
   it("a node that leaves keeps its copies while an owner is silent, and lets go of them afterwards", async () => {
-    const leave: Promise<CommandRun> = rig.command(3, ["ring", "leave", fourth.client, "--yes"]);
+    const leave: Promise<CommandRun> = harness.command(3, ["ring", "leave", fourth.client, "--yes"]);
     await untilTransfer();
     await signalAtOnce([third], "SIGSTOP");
     await delay(3_000);
@@ -160,10 +160,10 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
   });
 
   it("a change that is cancelled in the middle leaves no copy where none belongs", async () => {
-    expectCode(await rig.up("--nodes", "3"), 0);
-    expectCode(await rig.up("--nodes", "4"), 0);
+    expectCode(await harness.up("--nodes", "3"), 0);
+    expectCode(await harness.up("--nodes", "4"), 0);
     // A node that has left had the same name and address. The name means the one that is there.
-    const leave = rig.command(3, ["ring", "leave", fourth.name, "--yes"]);
+    const leave = harness.command(3, ["ring", "leave", fourth.name, "--yes"]);
     await untilTransfer();
     // Copies move to this node. While it is stopped, the change cannot reach its flip.
     await signalAtOnce([third], "SIGSTOP");
@@ -176,7 +176,7 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
       const change = verdict.findings.find(({ code }) => code === "rebalancing");
       return change?.text.includes("It waits") === true && change.text.includes(third.name);
     });
-    expectCode(await rig.command(2, ["ring", "cancel"]), 0);
+    expectCode(await harness.command(2, ["ring", "cancel"]), 0);
     await signalAtOnce([third], "SIGCONT");
     expectCode(await leave, 1);
     await untilSettled(first, 4);

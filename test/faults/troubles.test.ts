@@ -5,55 +5,55 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import { ensureClusterSecret } from "../../cli/secrets.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { ClusterHealth, Finding, HealthIssueCode } from "../../common/api/cluster.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
-import { assertAdvised, assertFiring } from "./rig/firing-alerts.ts";
-import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "./rig/node-disks.ts";
-import { endAtOnce } from "./rig/node-signals.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { assertAdvised, assertFiring } from "./harness/firing-alerts.ts";
+import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "./harness/node-disks.ts";
+import { endAtOnce } from "./harness/node-signals.ts";
 
 /**
  * Each trouble is made on real nodes. `dynamokv doctor` names it, the metric of the alert names it too, and
  * what `doctor` advises mends it. Those that take longer are in slow-troubles.test.ts.
  */
-const WAIT_MS_MAX = 60_000;
+const MAX_WAIT_MS = 60_000;
 const POLL_MS = 200;
 
 describe("cluster: troubles that doctor names, and what mends them: three real nodes, N=3 R=2 W=2", function () {
   this.timeout(240_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
   const [first, second, third] = nodes as [LocalNode, LocalNode, LocalNode];
 
   before(async () => {
-    await ensureClusterSecret(path.join(rig.directory, "cluster-secret"));
+    await ensureClusterSecret(path.join(harness.directory, "cluster-secret"));
     mkdirSync(third.dataDir, { recursive: true });
     makeDiskSmall(third);
-    for (const node of nodes) rig.startAlone(node, nodes, {});
+    for (const node of nodes) harness.startAlone(node, nodes, {});
   });
 
   after(async () => {
-    await rig.local("down");
+    await harness.local("down");
     removeSmallDisk(third);
-    await rig.remove();
+    await harness.remove();
   });
 
   it("nodes without a ring: `ring bootstrap`", async () => {
     const { next } = await untilFound("no_ring");
     expect(next).to.include("`dynamokv ring bootstrap`");
-    expectCode(await rig.command(3, ["ring", "bootstrap"]), 0);
+    expectCode(await harness.command(3, ["ring", "bootstrap"]), 0);
     await untilWell();
     // From now on the local cluster's own commands know these nodes.
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
   });
 
   it("a node that is away, and the writes that wait for it: `local start`", async () => {
-    expectCode(await rig.local("stop", "node-3"), 0);
+    expectCode(await harness.local("stop", "node-3"), 0);
     const away = await untilFound("node_down");
     expect(away.nodes).to.deep.equal(["node-3"]);
     assertAdvised(away, /start (?:node-3|it) again/i);
     await assertFiring([first, second], [{ alertname: "node_down", node: "node-3" }]);
     await putSome();
     expect((await untilFound("hints_pending")).text).to.match(/writes? waits? for node-3/);
-    expectCode(await rig.local("start", "node-3"), 0);
+    expectCode(await harness.local("start", "node-3"), 0);
     await untilWell();
   });
 
@@ -61,7 +61,7 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
     await endAtOnce([second, third], "SIGKILL");
     expect((await untilFound("quorum_lost")).nodes).to.have.members(["node-2", "node-3"]);
     expect((await untilFound("write_quorum_lost")).next).to.include("Bring nodes back");
-    expect((await rig.command(3, ["status"])).code).to.equal(6);
+    expect((await harness.command(3, ["status"])).code).to.equal(6);
     await assertFiring(
       [first],
       [
@@ -71,7 +71,7 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
         { alertname: "write_quorum_lost" },
       ],
     );
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     await untilWell();
   });
 
@@ -91,7 +91,7 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
 
   /** What `doctor` says to somebody who names all nodes, whichever of them run. */
   async function verdict(): Promise<ClusterHealth | undefined> {
-    const { out } = await rig.command(3, ["doctor", "--output", "json"]);
+    const { out } = await harness.command(3, ["doctor", "--output", "json"]);
     return out === "" ? undefined : (JSON.parse(out) as ClusterHealth);
   }
 
@@ -116,10 +116,10 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
   }
 
   async function until(what: string, isSo: () => Promise<boolean>): Promise<void> {
-    const deadlineMs = performance.now() + WAIT_MS_MAX;
+    const deadlineMs = performance.now() + MAX_WAIT_MS;
     while (!(await isSo())) {
       if (performance.now() > deadlineMs)
-        throw new Error(`not within ${WAIT_MS_MAX} ms: ${what}; doctor: ${JSON.stringify(await verdict())}`);
+        throw new Error(`not within ${MAX_WAIT_MS} ms: ${what}; doctor: ${JSON.stringify(await verdict())}`);
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     }
   }

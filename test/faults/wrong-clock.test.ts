@@ -1,8 +1,8 @@
 import { readFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import { FaultCluster } from "./rig/fault-cluster.ts";
-import type { FaultNode } from "./rig/fault-node.ts";
+import { FaultCluster } from "./harness/fault-cluster.ts";
+import type { FaultNode } from "./harness/fault-node.ts";
 
 const DAY_S = 86_400;
 const SHORT_S = 5;

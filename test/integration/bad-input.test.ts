@@ -5,26 +5,26 @@ import { describeBadInput } from "../unit/node/http/bad-input-catalogue.ts";
 import type { RawTarget } from "../unit/node/http/raw-http.ts";
 import { DocumentedAnswers } from "./documented-answers.ts";
 import { askAdminPort, askClientPort } from "./documented-requests.ts";
-import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 describe("cluster: bad input: N=3 W=2 R=2, three real nodes", () => {
-  const rig = new LocalClusterRig();
+  const harness = new LocalClusterHarness();
   let target: RawTarget;
   let admin: RawTarget;
   let token: string;
 
   before(async () => {
-    expectCode(await rig.up(), 0);
-    const node = rig.nodes(3)[0]!;
+    expectCode(await harness.up(), 0);
+    const node = harness.nodes(3)[0]!;
     target = targetAt(node.client);
     admin = targetAt(node.admin);
-    token = await adminTokenFrom(join(rig.directory, "cluster-secret"));
+    token = await adminTokenFrom(join(harness.directory, "cluster-secret"));
   });
 
-  after(() => rig.remove());
+  after(() => harness.remove());
 
   it("what it answers to good input is what its OpenAPI documents say, field by field", async () => {
-    const node = rig.nodes(3)[0]!;
+    const node = harness.nodes(3)[0]!;
     await askClientPort(await DocumentedAnswers.of(`http://${node.client}`));
     const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json" };
     await askAdminPort(await DocumentedAnswers.of(`http://${node.admin}`, headers));

@@ -1,5 +1,5 @@
 /**
- * Loaded by the rigs of real nodes: it compares every answer that a test gets with the OpenAPI documents. An
+ * Loaded by the harnesses of real nodes: it compares every answer that a test gets with the OpenAPI documents. An
  * answer that differs fails the test. It sees `fetch` and our own client, which uses undici. It does not see
  * the answers to other processes, nor bytes on a raw connection.
  */
@@ -11,14 +11,14 @@ import { DocumentedPort, type PortAnswer } from "./documented-port.ts";
 /** The paths of both ports differ, but for two that both serve alike. */
 const PORTS = [new DocumentedPort(clientDocument()), new DocumentedPort(adminDocument())];
 /** A longer answer would cost the test more than it shows. */
-const CHARACTERS_MAX = 1_000_000;
+const MAX_CHARACTERS = 1_000_000;
 
 /** How many answers were compared so far. */
 export const compared = { fetch: 0, client: 0 };
 
 function check(answer: PortAnswer, receiver: keyof typeof compared): void {
   const { method, target, status, text } = answer;
-  if (text.length > CHARACTERS_MAX) return;
+  if (text.length > MAX_CHARACTERS) return;
   const port = PORTS.find((each) => each.operationOf(answer) !== undefined);
   if (port === undefined) return;
   compared[receiver] += 1;

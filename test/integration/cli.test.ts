@@ -1,23 +1,23 @@
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
-import { type CommandRun, dynamokv, expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { type CommandRun, dynamokv, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 describe("dynamokv on a real cluster", () => {
-  const rig = new LocalClusterRig();
-  const run = (...args: string[]): Promise<CommandRun> => rig.command(3, args);
+  const harness = new LocalClusterHarness();
+  const run = (...args: string[]): Promise<CommandRun> => harness.command(3, args);
 
   before(async () => {
-    expectCode(await rig.up("--nodes", "3"), 0);
+    expectCode(await harness.up("--nodes", "3"), 0);
   });
-  after(() => rig.remove());
+  after(() => harness.remove());
 
   it("puts and gets through each node", async () => {
-    for (const node of rig.nodes(3)) {
+    for (const node of harness.nodes(3)) {
       const at = ["--endpoint", `http://${node.client}`];
       expectCode(await dynamokv(["put", "carts", `c-${node.index}`, '["book"]', ...at]), 0);
     }
-    for (const node of rig.nodes(3)) {
+    for (const node of harness.nodes(3)) {
       const got = await dynamokv(["get", "carts", `c-${node.index}`, "--endpoint", `http://${node.client}`]);
       expect(got).to.deep.equal({ code: 0, out: '["book"]', err: "" });
     }
@@ -40,7 +40,7 @@ describe("dynamokv on a real cluster", () => {
   it("stores bytes from stdin unchanged, also under keys that look like paths", async () => {
     const value = "line 1\nline 2 \u0000 ü\n";
     for (const key of ["..", "a/b?c#d%", "schlüssel"]) {
-      expectCode(await rig.command(3, ["put", "blobs", key], { stdin: value }), 0);
+      expectCode(await harness.command(3, ["put", "blobs", key], { stdin: value }), 0);
       expect((await run("get", "blobs", key)).out, key).to.equal(value);
     }
   });
@@ -74,7 +74,7 @@ describe("dynamokv on a real cluster", () => {
     const ids = ring.members.map(({ id }) => id);
     expect(new Set(list.owners.map(({ id }) => id))).to.deep.equal(new Set(ids));
     expect(list.owners.map(({ address }) => address).sort()).to.deep.equal(
-      rig
+      harness
         .nodes(3)
         .map(({ peer }) => peer)
         .sort(),
@@ -93,15 +93,15 @@ describe("dynamokv on a real cluster", () => {
     const { clusterId } = JSON.parse((await run("ring", "-o", "json")).out) as { clusterId: string };
     expectCode(await run("ring", "bootstrap", "--cluster-id", clusterId), 0);
     expect(expectCode(await run("ring", "bootstrap", "--cluster-id", "other"), 1).err).to.match(/ring_exists/);
-    const [first] = rig.nodes(1);
+    const [first] = harness.nodes(1);
     const wrong = ["ring", "bootstrap", "--cluster-id", clusterId, "--admin", `http://${first!.admin}`];
     expectCode(await dynamokv([...wrong, "--secret-file", "/dev/null"]), 2);
   });
 
   it("a node with a bad secret file says in one line what is wrong and what to do", async () => {
-    const file = path.join(rig.directory, "bad-secret");
+    const file = path.join(harness.directory, "bad-secret");
     writeFileSync(file, "hunter2\n");
-    const flags = ["--data-dir", path.join(rig.directory, "no-node"), "--cluster-secret-file", file];
+    const flags = ["--data-dir", path.join(harness.directory, "no-node"), "--cluster-secret-file", file];
     const { out, err } = expectCode(await dynamokv(["node", ...flags]), 2);
     expect([out, err]).to.deep.equal([
       "",

@@ -5,18 +5,18 @@ import { RawConnection, request } from "../unit/node/http/raw-http.ts";
 import { compared } from "./checked-answers.ts";
 import { describeClientCases } from "./clients/client-suite.ts";
 import { TypeScriptRunner } from "./clients/typescript-runner.ts";
-import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 const POLLS = 1_000;
 const POLLS_AT_ONCE = 50;
 
 describe("cluster: clients: N=3 W=2 R=2, three real nodes", () => {
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
   const [first, second] = nodes.map(({ client }) => `http://${client}/v1/kv`);
 
-  before(async () => void expectCode(await rig.up(), 0));
-  after(() => rig.remove());
+  before(async () => void expectCode(await harness.up(), 0));
+  after(() => harness.remove());
 
   interface Shown {
     readonly siblings: readonly { readonly text: string }[];
@@ -77,5 +77,5 @@ describe("cluster: clients: N=3 W=2 R=2, three real nodes", () => {
     expect(changed.headers.get("etag")).to.not.equal(tag);
   });
 
-  describeClientCases(rig, () => new TypeScriptRunner());
+  describeClientCases(harness, () => new TypeScriptRunner());
 });

@@ -3,13 +3,13 @@ import path from "node:path";
 import { expect } from "chai";
 import { DynamoClient, type Entry } from "../../client/client.ts";
 import { recordOf } from "../../client/entry.ts";
-import { type CommandOptions, type CommandRun, expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { type CommandOptions, type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 const KEYS = 300;
 
 /** What people use to see what is in a store, and to move it into another cluster. */
 describe("cluster: list, count, export, import and bench on real nodes", () => {
-  const clusters = { from: new LocalClusterRig(), to: new LocalClusterRig() };
+  const clusters = { from: new LocalClusterHarness(), to: new LocalClusterHarness() };
   const nodes = { from: 3, to: 5 };
   const file = path.join(clusters.from.directory, "store.jsonl");
   const clients = { from: clientOf("from"), to: clientOf("to") };

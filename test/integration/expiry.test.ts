@@ -1,15 +1,15 @@
 import { expect } from "chai";
 import { setTimeout as pause } from "node:timers/promises";
-import { endAtOnce } from "../faults/rig/node-signals.ts";
-import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { endAtOnce } from "../faults/harness/node-signals.ts";
+import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 /** Values that expire, on real nodes with real clocks. The simulator shows that no fault brings them back. */
 describe("cluster: values that expire: N=3 W=2 R=2, three real nodes", () => {
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
 
-  before(async () => void expectCode(await rig.up("--nodes", "3"), 0));
-  after(() => rig.remove());
+  before(async () => void expectCode(await harness.up("--nodes", "3"), 0));
+  after(() => harness.remove());
 
   async function ask(node: number, method: string, target: string, body?: string): Promise<Response> {
     const url = `http://${nodes[node]!.client}/v1/kv/sessions/${target}`;
@@ -57,15 +57,15 @@ describe("cluster: values that expire: N=3 W=2 R=2, three real nodes", () => {
   });
 
   it("expire by the setting of their bucket where a put says nothing", async () => {
-    expectCode(await rig.command(1, ["bucket", "set", "sessions", "--ttl", "30m"]), 0);
+    expectCode(await harness.command(1, ["bucket", "set", "sessions", "--ttl", "30m"]), 0);
     await expectTtl(1_800_000, () => ask(0, "PUT", "default", "v"));
     expect((await ask(0, "PUT", "for-ever?ttl_s=0", "v")).headers.get("x-dynamo-expires")).to.equal(null);
-    expectCode(await rig.command(1, ["bucket", "reset", "sessions"]), 0);
+    expectCode(await harness.command(1, ["bucket", "reset", "sessions"]), 0);
     expect((await ask(0, "PUT", "again", "v")).headers.get("x-dynamo-expires")).to.equal(null);
   });
 
   it("are one or none in a bucket that shows the latest, however many clients write at once", async () => {
-    expectCode(await rig.command(3, ["bucket", "set", "logins", "--conflicts", "latest", "--ttl", "1h"]), 0);
+    expectCode(await harness.command(3, ["bucket", "set", "logins", "--conflicts", "latest", "--ttl", "1h"]), 0);
     const at = (node: number, method: string, headers: Record<string, string> = {}) =>
       fetch(`http://${nodes[node]!.client}/v1/kv/logins/hot`, {
         method,
@@ -103,7 +103,7 @@ describe("cluster: values that expire: N=3 W=2 R=2, three real nodes", () => {
     const put = await ask(0, "PUT", "missed?ttl_s=3", "v");
     await endAtOnce([nodes[2]!], "SIGKILL");
     await pause(expiresMs(put) - Date.now() + 100);
-    expectCode(await rig.up("--nodes", "3"), 0);
+    expectCode(await harness.up("--nodes", "3"), 0);
     expect(await statuses("missed")).to.deep.equal([404, 404, 404]);
   });
 });

@@ -4,7 +4,7 @@ import { createServer, type Server } from "node:net";
 /** Below the ports that Linux and macOS assign to outgoing connections. */
 const [FIRST_PORT, END_PORT] = [10_000, 30_000];
 const BLOCK = 10;
-const ATTEMPTS_MAX = 100;
+const MAX_ATTEMPTS = 100;
 
 /**
  * Finds an offset at which each of `bases` (multiples of ten) begins a block of ten free ports. No other test
@@ -13,7 +13,7 @@ const ATTEMPTS_MAX = 100;
  */
 export function reservePorts(bases: readonly number[]): number {
   const [least, end] = [FIRST_PORT - Math.min(...bases), END_PORT - Math.max(...bases)];
-  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+  for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     const offset = BLOCK * randomInt(least / BLOCK, end / BLOCK);
     const blocks = bases.map((base) => base + offset);
     const locks = blocks.map((block) => listen(END_PORT + (block - FIRST_PORT) / BLOCK));

@@ -7,27 +7,27 @@ import path from "node:path";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
-import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 import { ask, hasEnded, pidOf } from "./local-nodes.ts";
 
 describe("local cluster of three nodes", () => {
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
   const [first, second, third] = nodes as [LocalNode, LocalNode, LocalNode];
 
   before(async () => {
-    const up = expectCode(await rig.up("--nodes", "3"), 0);
+    const up = expectCode(await harness.up("--nodes", "3"), 0);
     for (const node of nodes) expect(up.out).to.include(`http://${node.client}`).and.include(node.peer);
     expect(up.out).to.match(/Try:\n {2}curl .*\n {2}curl .*\n {2}\.\/dynamokv get /);
   });
-  after(() => rig.remove());
+  after(() => harness.remove());
 
   it("keeps everything of node i under node-i, and secret and data for their owner only", () => {
-    const secret = path.join(rig.directory, "cluster-secret");
+    const secret = path.join(harness.directory, "cluster-secret");
     expect(statSync(secret).mode & 0o777).to.equal(0o600);
     expect(readFileSync(secret, "utf8")).to.match(/^\d{1,3} [A-Za-z0-9+/]{43}=\n$/);
     for (const node of nodes) {
-      expect(statSync(path.join(rig.directory, `node-${node.index}`, "data")).mode & 0o777).to.equal(0o700);
+      expect(statSync(path.join(harness.directory, `node-${node.index}`, "data")).mode & 0o777).to.equal(0o700);
       expect(pidOf(node)).to.be.greaterThan(1);
       expect(existsSync(node.logFile)).to.equal(true);
     }
@@ -103,7 +103,7 @@ describe("local cluster of three nodes", () => {
 
   it("starting again changes nothing while all run", async () => {
     const before = nodes.map(pidOf);
-    const again = expectCode(await rig.up(), 0);
+    const again = expectCode(await harness.up(), 0);
     expect(again.err).to.match(/running already/);
     expect(nodes.map(pidOf)).to.deep.equal(before);
   });
@@ -129,7 +129,7 @@ describe("local cluster of three nodes", () => {
       client.close();
     }
     const alive = [first, second].map(pidOf);
-    const again = expectCode(await rig.up(), 0);
+    const again = expectCode(await harness.up(), 0);
     expect(again.err)
       .to.match(/starting node-3/)
       .and.not.match(/starting node-[12]/);
@@ -138,53 +138,53 @@ describe("local cluster of three nodes", () => {
   });
 
   it("serves while a node is stopped by its name, which then gets what it missed", async () => {
-    expectCode(await rig.local("stop", "node-2"), 0);
+    expectCode(await harness.local("stop", "node-2"), 0);
     expect((await ask(first, "missed", { method: "PUT", body: "x" })).status).to.equal(204);
     expect((await ask(third, "missed")).body).to.equal("x");
-    expectCode(await rig.local("start", "node-2"), 0);
+    expectCode(await harness.local("start", "node-2"), 0);
     expect((await ask(second, "missed")).body).to.equal("x");
-    expect(expectCode(await rig.local("stop", "node-7"), 1).err).to.include(
+    expect(expectCode(await harness.local("stop", "node-7"), 1).err).to.include(
       "no node is called node-7: there are node-1, node-2, node-3",
     );
   });
 
   it("down stops all, a stale pid file misleads nobody, and a later up finds the data", async () => {
     const pids = nodes.map(pidOf);
-    expectCode(await rig.local("down"), 0);
+    expectCode(await harness.local("down"), 0);
     for (const pid of pids) expect(hasEnded(pid)).to.equal(true);
-    expectCode(await rig.local("status"), 1);
+    expectCode(await harness.local("status"), 1);
     writeFileSync(first.pidFile, `${process.pid}\n`);
-    expectCode(await rig.local("down"), 0);
-    expectCode(await rig.up(), 0);
-    expectCode(await rig.local("status"), 0);
+    expectCode(await harness.local("down"), 0);
+    expectCode(await harness.up(), 0);
+    expectCode(await harness.local("status"), 0);
     for (const node of nodes) expect((await ask(node, "key-1")).body).to.equal("value-1");
     expect((await ask(first, "doomed")).status).to.equal(404);
   });
 
   it("a size that the copies do not allow is refused, and not remembered", async () => {
-    expect(expectCode(await rig.up("--nodes", "2"), 1).err).to.include("3 copies of each key need 3 nodes");
-    expectCode(await rig.up(), 0);
+    expect(expectCode(await harness.up("--nodes", "2"), 1).err).to.include("3 copies of each key need 3 nodes");
+    expectCode(await harness.up(), 0);
   });
 
   it("wipe deletes all of it", async () => {
-    expectCode(await rig.local("wipe"), 0);
-    expect(existsSync(rig.directory)).to.equal(false);
-    expectCode(await rig.local("down"), 0);
+    expectCode(await harness.local("wipe"), 0);
+    expect(existsSync(harness.directory)).to.equal(false);
+    expectCode(await harness.local("down"), 0);
   });
 });
 
 describe("dynamokv dev, as in a container", () => {
-  const rig = new LocalClusterRig();
-  after(() => rig.remove());
+  const harness = new LocalClusterHarness();
+  after(() => harness.remove());
 
   it("serves three nodes until Ctrl-C, and only names of this machine", async () => {
-    const args = ["dev", "--dir", rig.directory, "--port-offset", String(rig.portOffset)];
+    const args = ["dev", "--dir", harness.directory, "--port-offset", String(harness.portOffset)];
     const env = { ...process.env, DYNAMOKV_LOCAL_LISTEN: "0.0.0.0" };
     const dev = spawn("./dynamokv", args, { env, stdio: ["ignore", "pipe", "ignore"] });
     const ended = once(dev, "exit");
     let said = "";
     for await (const text of dev.stdout) if ((said += String(text)).includes("Ctrl-C")) break;
-    const nodes = rig.nodes(3);
+    const nodes = harness.nodes(3);
     for (const node of nodes) expect(said).to.include(`http://${node.client}`);
     expect((await ask(nodes[0]!, "k", { method: "PUT", body: "x" })).status).to.equal(204);
     expect((await ask(nodes[2]!, "k")).body).to.equal("x");
@@ -202,37 +202,37 @@ describe("dynamokv dev, as in a container", () => {
 
 describe("local cluster of other sizes", () => {
   it("grows from 3 to 5 while it says how far it is, which only rises", async () => {
-    const rig = new LocalClusterRig();
+    const harness = new LocalClusterHarness();
     try {
-      expectCode(await rig.up("--nodes", "3"), 0);
+      expectCode(await harness.up("--nodes", "3"), 0);
       for (let i = 0; i < 30; i++)
-        await ask(rig.nodes(1)[0]!, `grown-${i}`, { method: "PUT", body: "x".repeat(10_000) });
-      const { err } = expectCode(await rig.up("--nodes", "5"), 0);
+        await ask(harness.nodes(1)[0]!, `grown-${i}`, { method: "PUT", body: "x".repeat(10_000) });
+      const { err } = expectCode(await harness.up("--nodes", "5"), 0);
       const parts = [...err.matchAll(/copies moved: (\d+) %/g)].map(([, part]) => Number(part));
       expect(parts, err).to.not.be.empty;
       expect(parts).to.deep.equal([...new Set(parts)].toSorted((a, b) => a - b));
       expect(err)
         .to.include("2 nodes join the ring")
         .and.not.match(/delete|check/i);
-      expect((await ask(rig.nodes(5)[4]!, "grown-7")).body).to.have.length(10_000);
+      expect((await ask(harness.nodes(5)[4]!, "grown-7")).body).to.have.length(10_000);
     } finally {
-      await rig.remove();
+      await harness.remove();
     }
   });
 
   it("a port that somebody else has is named, and nothing is started", async () => {
-    const rig = new LocalClusterRig();
-    const [, second] = rig.nodes(3);
+    const harness = new LocalClusterHarness();
+    const [, second] = harness.nodes(3);
     const [host, port] = second!.admin.split(":");
     const squatter = net.createServer();
     await new Promise<void>((resolve) => squatter.listen({ host, port: Number(port) }, resolve));
     try {
-      const run = expectCode(await rig.up("--nodes", "3"), 1);
+      const run = expectCode(await harness.up("--nodes", "3"), 1);
       expect(run.err).to.include(`${second!.admin} (node-2, admin)`);
-      expect(existsSync(path.join(rig.directory, "node-1"))).to.equal(false);
+      expect(existsSync(path.join(harness.directory, "node-1"))).to.equal(false);
     } finally {
       squatter.close();
-      await rig.remove();
+      await harness.remove();
     }
   });
 });

@@ -27,7 +27,7 @@ export interface LoneNodeOptions {
 }
 
 const NODE_MAIN = fileURLToPath(new URL("../../dist/node/main.js", import.meta.url));
-const READY_MS_MAX = 60_000;
+const MAX_READY_MS = 60_000;
 const POLL_MS = 50;
 
 export class LoneNode {
@@ -80,7 +80,7 @@ export class LoneNode {
   async serves(): Promise<void> {
     const token = await adminTokenFrom(path.join(this.directory, "secret"));
     const admin = new AdminClient({ endpoint: this.admin, token, timeoutMs: 30_000 });
-    const deadlineMs = performance.now() + READY_MS_MAX;
+    const deadlineMs = performance.now() + MAX_READY_MS;
     try {
       for (;;) {
         const answer = await admin

@@ -5,26 +5,26 @@ import { partitionOf, positionOf } from "../../client/routing.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import { arePartitionsUnserved, canRead } from "../../common/api/health.ts";
 import { projectRoot } from "../architecture/source-tree.ts";
-import { endAtOnce, signalAtOnce } from "../faults/rig/node-signals.ts";
+import { endAtOnce, signalAtOnce } from "../faults/harness/node-signals.ts";
 import { adminAnswer } from "./admin-answer.ts";
-import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 /** One node tells how the whole cluster is, and what it says is true. */
-const WAIT_MS_MAX = 60_000;
+const MAX_WAIT_MS = 60_000;
 const CALLERS = 100;
 const GETS_AT_ONCE = 16;
 
 describe("cluster: one node answers for all four, N=3 R=2 W=2", function () {
   this.timeout(180_000);
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(4);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(4);
   const [first, , third, fourth] = nodes;
 
-  before(async () => void expectCode(await rig.up("--nodes", "4"), 0));
-  after(() => rig.remove());
+  before(async () => void expectCode(await harness.up("--nodes", "4"), 0));
+  after(() => harness.remove());
 
   it("shows all of them to somebody who reaches only one", async () => {
-    const { out } = expectCode(await rig.command(1, ["status"]), 0);
+    const { out } = expectCode(await harness.command(1, ["status"]), 0);
     for (const { name } of nodes) expect(out).to.match(new RegExp(`^${name} +serving`, "m"));
   });
 
@@ -105,7 +105,7 @@ function keyOfEach(partitions: number): ReadonlyMap<number, string> {
 }
 
 async function until(isSo: () => Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + WAIT_MS_MAX;
+  const deadlineMs = performance.now() + MAX_WAIT_MS;
   while (!(await isSo()))
-    if (performance.now() > deadlineMs) throw new Error(`this did not come true within ${WAIT_MS_MAX} ms`);
+    if (performance.now() > deadlineMs) throw new Error(`this did not come true within ${MAX_WAIT_MS} ms`);
 }

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import { RawConnection, request } from "../unit/node/http/raw-http.ts";
-import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 /** More than the 256 running and 512 queued writes that one user may have by default. */
 const CLIENTS = 1_000;
@@ -11,12 +11,12 @@ const PROBES = 10;
 /** test/unit/node/http/overload.test.ts covers the individual limits. */
 describe("cluster: a node with more clients than it admits", function () {
   this.timeout(180_000);
-  const rig = new LocalClusterRig();
-  before(async () => expectCode(await rig.up(), 0));
-  after(() => rig.remove());
+  const harness = new LocalClusterHarness();
+  before(async () => expectCode(await harness.up(), 0));
+  after(() => harness.remove());
 
   it("rejects the excess, stays live and connected to its peers, and recovers by itself", async () => {
-    const node = rig.nodes(3)[0]!;
+    const node = harness.nodes(3)[0]!;
     const { hostname: host, port } = new URL(`http://${node.client}`);
     const statuses = new Set<number>();
     const flood = new AbortController();
@@ -44,7 +44,7 @@ describe("cluster: a node with more clients than it admits", function () {
     expect([...statuses]).to.have.members([204, 503]);
 
     // A machine that is short of CPU may mark a peer down for a moment, but no connection may be lost.
-    for (const { admin, name } of rig.nodes(3)) {
+    for (const { admin, name } of harness.nodes(3)) {
       const metrics = await (await fetch(`http://${admin}/metrics`)).text();
       expect(metrics, name).to.match(/^dynamokv_peer_disconnects_total\{.*\} 0$/m);
       expect(metrics, name).not.to.match(/^dynamokv_peer_disconnects_total\{.*\} [1-9]/m);

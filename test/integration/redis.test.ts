@@ -12,7 +12,7 @@ import { Redis } from "ioredis";
 import { createClient } from "redis";
 
 import { untilAnswered } from "../../bench/servers.ts";
-import { expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 interface ClientOptions {
   readonly db?: number;
@@ -21,21 +21,21 @@ interface ClientOptions {
 }
 
 describe("Redis clients", () => {
-  const rig = new LocalClusterRig();
+  const harness = new LocalClusterHarness();
   const open: Redis[] = [];
 
   before(async () => {
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
   });
 
   afterEach(() => {
     for (const client of open.splice(0)) client.disconnect();
   });
 
-  after(() => rig.remove());
+  after(() => harness.remove());
 
   function portOf(node: number): number {
-    return Number(rig.nodes(node).at(-1)!.redis.split(":")[1]);
+    return Number(harness.nodes(node).at(-1)!.redis.split(":")[1]);
   }
 
   function connect(port: number, options: ClientOptions = {}): Redis {
@@ -52,7 +52,7 @@ describe("Redis clients", () => {
       await client.connect();
       await client.set("greeting", `from version ${RESP}`, { EX: 60 });
       expect(await connect(portOf(3), { db: 5 }).get("greeting")).to.equal(`from version ${RESP}`);
-      const overHttp = await rig.command(1, ["get", "redis.5", "greeting"]);
+      const overHttp = await harness.command(1, ["get", "redis.5", "greeting"]);
       expect(overHttp.out).to.equal(`from version ${RESP}`);
       await client.close();
     });
@@ -60,7 +60,7 @@ describe("Redis clients", () => {
   it("empty the databases with FLUSHALL, and no other bucket", async () => {
     const clients = [0, 15].map((db) => connect(portOf(1), { db }));
     const others = ["carts", "redis.16"].map(
-      (bucket) => `http://${rig.nodes(1)[0]!.client}/v1/kv/${bucket}/a`,
+      (bucket) => `http://${harness.nodes(1)[0]!.client}/v1/kv/${bucket}/a`,
     );
     for (const client of clients) await client.set("a", "tea");
     for (const url of others) await fetch(url, { method: "PUT", body: "tea" });
@@ -81,7 +81,7 @@ describe("Redis clients", () => {
     const client = connect(portOf(1));
     const writes = async (): Promise<number> => {
       const counts = await Promise.all(
-        rig.nodes(3).map(async ({ admin }) => {
+        harness.nodes(3).map(async ({ admin }) => {
           const metrics = await (await fetch(`http://${admin}/metrics`)).text();
           return Number(/^dynamokv_storage_commit_duration_seconds_count (\d+)/m.exec(metrics)![1]);
         }),
@@ -156,19 +156,19 @@ describe("Redis clients", () => {
 
   it("are named by doctor if they ask for what is not served", async () => {
     await said(connect(portOf(2)), "LPUSH", ["jobs", "1"]);
-    const { out } = await rig.command(1, ["doctor"]);
+    const { out } = await harness.command(1, ["doctor"]);
     expect(out).to.include("- a client without a user (ioredis) asks for LPUSH, which is not served");
   });
 
   it("are told of trouble, and never that a key is not there", async () => {
     const client = connect(portOf(1));
     await client.set("session", "user");
-    await rig.local("stop", "node-2");
+    await harness.local("stop", "node-2");
     expect(await client.get("session")).to.equal("user");
-    await rig.local("stop", "node-3");
+    await harness.local("stop", "node-3");
     for (const key of ["session", "none"])
       expect(await said(client, "GET", [key]), key).to.match(/^LOADING /);
-    for (const node of ["node-2", "node-3"]) await rig.local("start", node);
+    for (const node of ["node-2", "node-3"]) await harness.local("start", node);
     while ((await said(client, "GET", ["session"])) !== "user") await pause(100);
     expect(await client.get("session")).to.equal("user");
   });
@@ -223,7 +223,7 @@ describe("Redis clients", () => {
   });
 
   it("may do what their user may, and leave when the user has gone", async () => {
-    const made = expectCode(await rig.command(1, ["user", "add", "sessions", "--write", "redis.3"]), 0);
+    const made = expectCode(await harness.command(1, ["user", "add", "sessions", "--write", "redis.3"]), 0);
     const password = /PASSWORD=(\S{43})\n$/.exec(made.out)![1]!;
     const client = connect(portOf(1), { username: "sessions", password, db: 3 });
     expect(await client.set("a", "1")).to.equal("OK");
@@ -231,7 +231,7 @@ describe("Redis clients", () => {
     expect(await said(other, "GET", ["a"])).to.match(/^NOPERM /);
     expect(await said(connect(portOf(1)), "AUTH", ["sessions", "wrong"])).to.match(/^WRONGPASS /);
     const gone = once(client, "close");
-    expectCode(await rig.command(1, ["user", "remove", "sessions"]), 0);
+    expectCode(await harness.command(1, ["user", "remove", "sessions"]), 0);
     await gone;
   });
 });

@@ -3,26 +3,26 @@ import path from "node:path";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
-import { type CommandRun, expectCode, LocalClusterRig } from "./local-cluster-rig.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 /** How long a change may take to all nodes that can be reached. */
 const SPREADS_MS = 60_000;
 
 describe("cluster: users on three nodes", () => {
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
   const [first, second, third] = nodes as [LocalNode, LocalNode, LocalNode];
   let password = "";
 
   before(async () => {
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     const { out } = expectCode(await user("add", "shop", "--write", "carts-*", "--read", "prices"), 0);
     password = /PASSWORD=(\S{43})\n$/.exec(out)![1]!;
   });
-  after(() => rig.remove());
+  after(() => harness.remove());
 
   /** Asks the first node alone. */
-  const user = (...args: string[]): Promise<CommandRun> => rig.command(1, ["user", ...args]);
+  const user = (...args: string[]): Promise<CommandRun> => harness.command(1, ["user", ...args]);
 
   async function statusAt(
     { client }: LocalNode,
@@ -59,7 +59,7 @@ describe("cluster: users on three nodes", () => {
   });
 
   it("the client finds the cluster in a service binding", async () => {
-    const root = path.join(rig.directory, "bindings");
+    const root = path.join(harness.directory, "bindings");
     const files = {
       type: "dynamokv",
       uri: `http://${first.client}`,
@@ -77,33 +77,33 @@ describe("cluster: users on three nodes", () => {
   });
 
   it("a node that was away while a user was removed forgets him when it is back", async () => {
-    expectCode(await rig.local("stop", "node-3"), 0);
+    expectCode(await harness.local("stop", "node-3"), 0);
     const run = expectCode(await user("remove", "shop"), 0);
     expect(run.err).to.include("Not there yet: node-3");
     expect(await statusAt(second, { as: `shop:${password}` })).to.equal(401);
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     await soon(nodes, 401, `shop:${password}`);
     // And all of them after a restart.
-    expectCode(await rig.local("down"), 0);
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.local("down"), 0);
+    expectCode(await harness.up(), 0);
     await soon(nodes, 401);
   });
 
   it("a node with a damaged file lets nobody in, says so, and takes the users of another node", async () => {
-    expectCode(await rig.local("down"), 0);
+    expectCode(await harness.local("down"), 0);
     appendFileSync(path.join(third.dataDir, "access.json"), " ");
-    rig.startAlone(third, nodes, {});
-    const doctor = async (): Promise<string> => (await rig.command(3, ["doctor"])).out;
+    harness.startAlone(third, nodes, {});
+    const doctor = async (): Promise<string> => (await harness.command(3, ["doctor"])).out;
     let said = await doctor();
     while (!said.includes("node-3 lets no client in")) said = await doctor();
     expect(said).to.include("access.json");
     expect(await statusAt(third)).to.equal(401);
-    expect(readFileSync(path.join(rig.directory, "node-3", "log"), "utf8")).to.include(
+    expect(readFileSync(path.join(harness.directory, "node-3", "log"), "utf8")).to.include(
       '"event":"acl_invalid"',
     );
-    expectCode(await rig.up(), 0);
+    expectCode(await harness.up(), 0);
     do said = await doctor();
     while (said.includes("lets no client in"));
-    expectCode(await rig.command(3, ["put", "carts-1", "b", "v"]), 0);
+    expectCode(await harness.command(3, ["put", "carts-1", "b", "v"]), 0);
   });
 });

@@ -5,11 +5,11 @@
 import type { V1PersistentVolumeClaim, V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { DynamoClusterStatus } from "../../operator/api/v1alpha1/cluster.ts";
-import { faultProgram, installOperator, OPERATOR_NAMESPACE } from "./rig/installed-operator.ts";
-import { kubectl, run } from "./rig/kubectl.ts";
-import { QUICK_STOP } from "./rig/quick-stop.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
-import { until } from "./rig/until.ts";
+import { faultProgram, installOperator, OPERATOR_NAMESPACE } from "./harness/installed-operator.ts";
+import { kubectl, run } from "./harness/kubectl.ts";
+import { QUICK_STOP } from "./harness/quick-stop.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
+import { until } from "./harness/until.ts";
 import { askNode } from "./workload/pods.ts";
 
 const SINGLE = { size: 1, replication: { factor: 1, readQuorum: 1, writeQuorum: 1 }, pod: QUICK_STOP };
@@ -17,7 +17,7 @@ const SPECS = { triple: { size: 3, pod: QUICK_STOP }, single: SINGLE, abandoned:
 const NAMES = Object.keys(SPECS);
 const TIMEOUT_MS = 240_000;
 
-// Only the rig has hosts that a test may stop.
+// Only the harness has hosts that a test may stop.
 if (faultProgram() !== undefined)
   describe("kubernetes: all hosts of a cluster are lost", function () {
     this.timeout(600_000);

@@ -9,11 +9,11 @@ import { expect } from "chai";
 import { load } from "js-yaml";
 
 import { shellBlocksOf } from "../shell-blocks.ts";
-import { installOperator, projectFile } from "./rig/installed-operator.ts";
-import { kubectl, run } from "./rig/kubectl.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
-import { until } from "./rig/until.ts";
-import { LoadPod, type MountedParts, ShellPod } from "./workload/pods.ts";
+import { installOperator, projectFile } from "./harness/installed-operator.ts";
+import { kubectl, run } from "./harness/kubectl.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
+import { until } from "./harness/until.ts";
+import { LoadPod, type MountedDeps, ShellPod } from "./workload/pods.ts";
 import { copyShopFiles, SHOP } from "./workload/shop-files.ts";
 
 const data = new TestNamespace("data");
@@ -173,12 +173,12 @@ function blockOf(page: string, words: string): string {
 }
 
 /** What both pages put into the pod of an application. */
-function documentedParts(): MountedParts {
+function documentedParts(): MountedDeps {
   const { spec } = load(
     blockOf(OPERATOR_PAGE, "SERVICE_BINDING_ROOT").replace("demo-app", "checkout"),
   ) as V1Pod;
   const [, volumes = ""] = /`(volumes: .*?)`/.exec(readFileSync(projectFile(REDIS_PAGE), "utf8")) ?? [];
-  const redis = load(blockOf(REDIS_PAGE, "secretKeyRef") + volumes) as Required<MountedParts>;
+  const redis = load(blockOf(REDIS_PAGE, "secretKeyRef") + volumes) as Required<MountedDeps>;
   const { env = [], volumeMounts = [] } = spec!.containers[0]!;
   return {
     env: [...env, ...redis.env],

@@ -1,15 +1,15 @@
 /** Measures what the operator costs while it has nothing to do: ten real clusters, and no changes. */
 import { expect } from "chai";
 
-import { installOperator, operatorMetrics } from "./rig/installed-operator.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
+import { installOperator, operatorMetrics } from "./harness/installed-operator.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
 
 const CLUSTERS = 10;
 /** Longer than the 30 seconds in which the operator asks the nodes of every cluster once. */
 const MEASURED_MS = 40_000;
 /** The operator renews its lease every five seconds, and reopens thirteen watches every five minutes. */
-const REQUESTS_A_MINUTE_MAX = 16;
-const RESIDENT_BYTES_MAX = 160 * 1024 * 1024;
+const MAX_REQUESTS_A_MINUTE = 16;
+const MAX_RESIDENT_BYTES = 160 * 1024 * 1024;
 
 describe("kubernetes: an operator at rest", function () {
   this.timeout(400_000);
@@ -50,7 +50,7 @@ describe("kubernetes: an operator at rest", function () {
         `${(resident / 2 ** 20).toFixed(0)} MiB, ${(cpu * 100).toFixed(2)} % of a core\n`,
     );
     expect(after.get("dynamokv_operator_clusters")).to.be.at.least(CLUSTERS);
-    expect(requests).to.be.below(REQUESTS_A_MINUTE_MAX);
-    expect(resident).to.be.within(1, RESIDENT_BYTES_MAX);
+    expect(requests).to.be.below(MAX_REQUESTS_A_MINUTE);
+    expect(resident).to.be.within(1, MAX_RESIDENT_BYTES);
   });
 });

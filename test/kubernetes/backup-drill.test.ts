@@ -5,20 +5,20 @@
 import type { V1Job, V1Service } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { DynamoRestore } from "../../operator/api/v1alpha1/restore.ts";
-import { installOperator } from "./rig/installed-operator.ts";
-import { QUICK_STOP } from "./rig/quick-stop.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
-import { until } from "./rig/until.ts";
+import { installOperator } from "./harness/installed-operator.ts";
+import { QUICK_STOP } from "./harness/quick-stop.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
+import { until } from "./harness/until.ts";
 import { LoadPod, ShellPod } from "./workload/pods.ts";
 
 const NAME = "shop";
 const KEYS = Number(process.env["DRILL_KEYS"] ?? "600");
 const STORAGE = { size: "1Gi", reclaimPolicy: "Delete" };
 /** The time of a Job that copies all keys, on a busy machine. */
-const COPY_MS_MAX = 120_000 + KEYS * 40;
+const MAX_COPY_MS = 120_000 + KEYS * 40;
 
 describe("kubernetes: a cluster that comes back from its backup", function () {
-  this.timeout(300_000 + 2 * COPY_MS_MAX);
+  this.timeout(300_000 + 2 * MAX_COPY_MS);
   const namespace = new TestNamespace("drill");
   const shell = new ShellPod(namespace);
   const load = new LoadPod(namespace);
@@ -59,7 +59,7 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
       const print = (found) => console.log(JSON.stringify(found));
       ${program}
       client.close();`;
-    return JSON.parse(await shell.program(NAME, whole, { timeoutMs: COPY_MS_MAX })) as T;
+    return JSON.parse(await shell.program(NAME, whole, { timeoutMs: MAX_COPY_MS })) as T;
   }
 
   function countsOfLoad(): Promise<Record<string, number>> {
@@ -87,7 +87,7 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
     expect(written).to.equal(KEYS);
     counts = await countsOfLoad();
     await namespace.kubectl(["create", "job", "backup-now", `--from=cronjob/${NAME}-backup`]);
-    const { status } = await namespace.untilCondition(NAME, "BackedUp", "True", COPY_MS_MAX);
+    const { status } = await namespace.untilCondition(NAME, "BackedUp", "True", MAX_COPY_MS);
     expect(status?.backup).to.include({ complete: true }).and.to.have.property("keys").that.is.least(KEYS);
     const { failed, failures, lost } = await load.stop();
     expect({ failed, lost }, failures.join()).to.deep.equal({ failed: 0, lost: [] });
@@ -105,7 +105,7 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
     const service = await namespace.get<V1Service>("service", NAME);
     expect(service?.spec?.selector).to.have.property("dynamokv.io/restoring");
 
-    await namespace.untilSettled(NAME, COPY_MS_MAX);
+    await namespace.untilSettled(NAME, MAX_COPY_MS);
     // The new cluster has another authority and other passwords.
     await shell.start();
     const wrong = await withClient(`
@@ -146,8 +146,8 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
     await restore("no-key", common);
     await restore("no-secret", { ...common, privateKeySecretName: "missing" });
     await restore("kept", { ...common, privateKeySecretName: "backup-key" });
-    const wait = ["wait", "dynamorestore/kept", "--for=condition=Succeeded", `--timeout=${COPY_MS_MAX}ms`];
-    await namespace.kubectl(wait, { timeoutMs: COPY_MS_MAX + 10_000 });
+    const wait = ["wait", "dynamorestore/kept", "--for=condition=Succeeded", `--timeout=${MAX_COPY_MS}ms`];
+    await namespace.kubectl(wait, { timeoutMs: MAX_COPY_MS + 10_000 });
     expect((await namespace.get<DynamoRestore>("dynamorestore", "kept"))?.status).to.include({ keys: 2 });
     expect(await shell.dynamokv(NAME, "get", "kept", "k0")).to.include("value 0");
 

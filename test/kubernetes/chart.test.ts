@@ -10,8 +10,8 @@ import { join } from "node:path";
 import { expect } from "chai";
 import { loadAll } from "js-yaml";
 
-import { projectFile } from "./rig/installed-operator.ts";
-import { CommandFailed, helm, run } from "./rig/kubectl.ts";
+import { projectFile } from "./harness/installed-operator.ts";
+import { CommandFailed, helm, run } from "./harness/kubectl.ts";
 
 interface Rendered {
   readonly kind: string;
@@ -114,7 +114,7 @@ describe("kubernetes: the chart", function () {
   }
 });
 
-/** It takes minutes to compile, so `rig/build.sh --skaffold` is for those who change skaffold.yaml. */
+/** It takes minutes to compile, so `harness/build.sh --skaffold` is for those who change skaffold.yaml. */
 const hasSkaffold = spawnSync("skaffold", ["version"]).status === 0;
 if (!hasSkaffold) process.stdout.write("left out: skaffold.yaml, because there is no skaffold\n");
 

@@ -6,9 +6,9 @@ import { clusterRules, specSchema } from "../../operator/api/v1alpha1/cluster.ts
 import type { Schema } from "../../operator/api/v1alpha1/schema-type.ts";
 import { missingFrom } from "./missing-fields.ts";
 import { REFUSED_DATA } from "./refused-data.ts";
-import { installOperator } from "./rig/installed-operator.ts";
-import { CommandFailed, kubectl } from "./rig/kubectl.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
+import { installOperator } from "./harness/installed-operator.ts";
+import { CommandFailed, kubectl } from "./harness/kubectl.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
 import { beyondLimits } from "./schema-limits.ts";
 
 const FACTOR_1 = { factor: 1, readQuorum: 1, writeQuorum: 1 };

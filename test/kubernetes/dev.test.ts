@@ -1,11 +1,11 @@
 /** `dynamokv dev` of the image, started by a container runtime. */
 import { expect } from "chai";
 
-import { TestNamespace } from "./rig/test-namespace.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
 
 const IMAGE = process.env["DYNAMOKV_TEST_IMAGE"]!;
 /** All three nodes and the command that started them. */
-const BYTES_AT_REST_MAX = 600 * 1000 * 1000;
+const MAX_BYTES_AT_REST = 600 * 1000 * 1000;
 const REST_MS = 10_000;
 
 /** Puts as soon as a node answers. Prints how long after the container's first process that was, in ms. */
@@ -72,6 +72,6 @@ describe("kubernetes: the image with `dynamokv dev`", function () {
     process.stdout.write(
       `      the first put ${(firstPutMs / 1000).toFixed(1)} s after the start; ${(bytes / 1e6).toFixed(0)} MB at rest\n`,
     );
-    expect(bytes).to.be.within(1, BYTES_AT_REST_MAX);
+    expect(bytes).to.be.within(1, MAX_BYTES_AT_REST);
   });
 });

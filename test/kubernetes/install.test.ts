@@ -14,13 +14,13 @@ import {
   operatorPods,
   projectFile,
   uninstallOperator,
-} from "./rig/installed-operator.ts";
-import { kubectl, run } from "./rig/kubectl.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
-import { until } from "./rig/until.ts";
+} from "./harness/installed-operator.ts";
+import { kubectl, run } from "./harness/kubectl.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
+import { until } from "./harness/until.ts";
 import { ShellPod } from "./workload/pods.ts";
 
-const READY_MS_MAX = 240_000;
+const MAX_READY_MS = 240_000;
 const NAME = "demo";
 
 describe("kubernetes: a new user", function () {
@@ -42,7 +42,7 @@ describe("kubernetes: a new user", function () {
       if (phase !== "" && phases.at(-1) !== phase) phases.push(phase);
       return phase === "Ready";
     };
-    const ready = namespace.firstSeen({ kind: "dyn" }, "{.status.phase}", isReady, READY_MS_MAX);
+    const ready = namespace.firstSeen({ kind: "dyn" }, "{.status.phase}", isReady, MAX_READY_MS);
     const startedMs = performance.now();
     await namespace.apply(manifest);
     await ready;

@@ -12,11 +12,11 @@ import type {
 } from "@kubernetes/client-node";
 import { expect } from "chai";
 
-import { installOperator, testImage } from "./rig/installed-operator.ts";
-import { kubectl } from "./rig/kubectl.ts";
-import { QUICK_STOP } from "./rig/quick-stop.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
-import { until } from "./rig/until.ts";
+import { installOperator, testImage } from "./harness/installed-operator.ts";
+import { kubectl } from "./harness/kubectl.ts";
+import { QUICK_STOP } from "./harness/quick-stop.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
+import { until } from "./harness/until.ts";
 import { ShellPod } from "./workload/pods.ts";
 
 const NAME = "kept";

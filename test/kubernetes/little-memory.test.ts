@@ -5,8 +5,8 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 
-import { installOperator } from "./rig/installed-operator.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
+import { installOperator } from "./harness/installed-operator.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
 import { ShellPod } from "./workload/pods.ts";
 
 const NAME = "little";

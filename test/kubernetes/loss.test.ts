@@ -9,11 +9,11 @@ import type { V1Pod, V1Secret } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
 import { isPodReady } from "../../operator/observe/state.ts";
-import { faultProgram, installOperator, killOperator, OPERATOR_NAMESPACE } from "./rig/installed-operator.ts";
-import { kubectl, run } from "./rig/kubectl.ts";
-import { QUICK_STOP } from "./rig/quick-stop.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
-import { until } from "./rig/until.ts";
+import { faultProgram, installOperator, killOperator, OPERATOR_NAMESPACE } from "./harness/installed-operator.ts";
+import { kubectl, run } from "./harness/kubectl.ts";
+import { QUICK_STOP } from "./harness/quick-stop.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
+import { until } from "./harness/until.ts";
 import { askNode, LoadPod, ShellPod } from "./workload/pods.ts";
 
 const NAME = "lossy";
@@ -101,7 +101,7 @@ describe("kubernetes: losses", function () {
     await untilMemberServes(`${NAME}-0`, member);
   });
 
-  // Only the rig has hosts that a test may kill.
+  // Only the harness has hosts that a test may kill.
   if (faultProgram() !== undefined) {
     it("serves on while a host is dead, and is whole again without a manual step when it is back", async () => {
       const host = await hostWithoutOperator(namespace);

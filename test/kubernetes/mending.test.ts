@@ -2,9 +2,9 @@
  * Clusters that never came up, because of mistakes that newcomers and pipelines make. Editing the spec must
  * be enough to repair them.
  */
-import { installOperator } from "./rig/installed-operator.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
-import { until } from "./rig/until.ts";
+import { installOperator } from "./harness/installed-operator.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
+import { until } from "./harness/until.ts";
 
 const STORAGE = { size: "1Gi", reclaimPolicy: "Delete" };
 /** One node each, so that all clusters fit at the same time. */

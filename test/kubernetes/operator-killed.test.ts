@@ -7,9 +7,9 @@ import type { V1PersistentVolumeClaim, V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { AdminRing } from "../../common/api/admin.ts";
 import type { DynamoCluster } from "../../operator/api/v1alpha1/cluster.ts";
-import { installOperator, killOperator, operatorRestarts } from "./rig/installed-operator.ts";
-import { TestNamespace, type Watched } from "./rig/test-namespace.ts";
-import { until } from "./rig/until.ts";
+import { installOperator, killOperator, operatorRestarts } from "./harness/installed-operator.ts";
+import { TestNamespace, type Watched } from "./harness/test-namespace.ts";
+import { until } from "./harness/until.ts";
 import { askNode, ShellPod } from "./workload/pods.ts";
 
 const NAME = "hardy";

@@ -11,10 +11,10 @@ import {
   installOperator,
   projectFile,
   uninstallOperator,
-} from "./rig/installed-operator.ts";
-import { helm, kubectl, run } from "./rig/kubectl.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
-import { until } from "./rig/until.ts";
+} from "./harness/installed-operator.ts";
+import { helm, kubectl, run } from "./harness/kubectl.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
+import { until } from "./harness/until.ts";
 
 const NAME = "demo";
 

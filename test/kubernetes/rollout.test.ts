@@ -2,11 +2,11 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 
-import { installOperator, killOperator, nextTestImage, testImage } from "./rig/installed-operator.ts";
-import { CommandFailed } from "./rig/kubectl.ts";
-import { QUICK_STOP } from "./rig/quick-stop.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
-import { until } from "./rig/until.ts";
+import { installOperator, killOperator, nextTestImage, testImage } from "./harness/installed-operator.ts";
+import { CommandFailed } from "./harness/kubectl.ts";
+import { QUICK_STOP } from "./harness/quick-stop.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
+import { until } from "./harness/until.ts";
 import { LoadPod } from "./workload/pods.ts";
 
 const NAME = "rolled";

@@ -2,10 +2,10 @@
 import type { V1PersistentVolumeClaim, V1PodDisruptionBudget } from "@kubernetes/client-node";
 import { expect } from "chai";
 
-import { installOperator } from "./rig/installed-operator.ts";
-import { kubectl } from "./rig/kubectl.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
-import { until } from "./rig/until.ts";
+import { installOperator } from "./harness/installed-operator.ts";
+import { kubectl } from "./harness/kubectl.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
+import { until } from "./harness/until.ts";
 import { LoadPod, ShellPod } from "./workload/pods.ts";
 
 const NAME = "elastic";

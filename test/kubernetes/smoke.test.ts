@@ -2,15 +2,15 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 
-import { installOperator, nextTestImage } from "./rig/installed-operator.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
+import { installOperator, nextTestImage } from "./harness/installed-operator.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
 import { ShellPod } from "./workload/pods.ts";
 
 const NAME = "smoke";
-const SETTLE_MS_MAX = 300_000;
+const MAX_SETTLE_MS = 300_000;
 
 describe("kubernetes: smoke test", function () {
-  this.timeout(2 * SETTLE_MS_MAX);
+  this.timeout(2 * MAX_SETTLE_MS);
   this.bail(true);
   const namespace = new TestNamespace("smoke");
   const shell = new ShellPod(namespace);
@@ -24,7 +24,7 @@ describe("kubernetes: smoke test", function () {
   it("installs the operator, and a cluster becomes Ready", async () => {
     await installOperator();
     await namespace.applyCluster(NAME, { size: 3, storage: { size: "1Gi", reclaimPolicy: "Delete" } });
-    const { status } = await namespace.untilSettled(NAME, SETTLE_MS_MAX);
+    const { status } = await namespace.untilSettled(NAME, MAX_SETTLE_MS);
     expect(status?.readyNodes).to.equal(3);
   });
 
@@ -36,14 +36,14 @@ describe("kubernetes: smoke test", function () {
 
   it("scales to four nodes and keeps the value", async () => {
     await namespace.kubectl(["scale", "dyn", NAME, "--replicas=4"]);
-    const { status } = await namespace.untilSettled(NAME, SETTLE_MS_MAX);
+    const { status } = await namespace.untilSettled(NAME, MAX_SETTLE_MS);
     expect(status?.nodes?.filter(({ member }) => member)).to.have.length(4);
     expect(await get()).to.equal("apples");
   });
 
   it("replaces every pod when the image changes and keeps the value", async () => {
     await namespace.patchCluster(NAME, { image: nextTestImage() });
-    await namespace.untilSettled(NAME, SETTLE_MS_MAX);
+    await namespace.untilSettled(NAME, MAX_SETTLE_MS);
     const images = (await nodePods()).map(({ spec }) => spec!.containers[0]!.image);
     expect(images).to.deep.equal(Array(4).fill(nextTestImage()));
     expect(await get()).to.equal("apples");

@@ -3,18 +3,18 @@ import { readFileSync } from "node:fs";
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { AdminCluster } from "../../common/api/cluster.ts";
-import { readApi } from "./rig/api-reader.ts";
+import { readApi } from "./harness/api-reader.ts";
 import {
   fromEnvironment,
   installOperator,
   OPERATOR_NAMESPACE,
   projectFile,
   testImage,
-} from "./rig/installed-operator.ts";
-import { CommandFailed, helm, kubectl, run } from "./rig/kubectl.ts";
-import { QUICK_STOP } from "./rig/quick-stop.ts";
-import { TestNamespace } from "./rig/test-namespace.ts";
-import { until } from "./rig/until.ts";
+} from "./harness/installed-operator.ts";
+import { CommandFailed, helm, kubectl, run } from "./harness/kubectl.ts";
+import { QUICK_STOP } from "./harness/quick-stop.ts";
+import { TestNamespace } from "./harness/test-namespace.ts";
+import { until } from "./harness/until.ts";
 import { askNode, ShellPod } from "./workload/pods.ts";
 
 const NAME = "watched";

@@ -3,7 +3,7 @@ import {
   type ActorId,
   covers,
   type Dot,
-  emptyCoverage,
+  emptyVectorClock,
   includes,
   parseActorId,
   withDot,
@@ -177,6 +177,6 @@ describe("§4.4 versions", () => {
   });
 
   it("an empty context is what a client has before it reads", () => {
-    expect(nothing.coverage).to.deep.equal(emptyCoverage);
+    expect(nothing.coverage).to.deep.equal(emptyVectorClock);
   });
 });

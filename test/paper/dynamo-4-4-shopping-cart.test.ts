@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { emptyRecord, type KeyRecord, merge, put, visibleSiblings } from "../../node/core/version/record.ts";
-import { ActorMint, type Coverage, emptyCoverage, withDot } from "../../node/core/version/vector-clock.ts";
+import { ActorMint, type VectorClock, emptyVectorClock, withDot } from "../../node/core/version/vector-clock.ts";
 
 /**
  * The application of Dynamo §4.4: a shopping cart. The client reconciles its siblings by taking their union
@@ -18,16 +18,16 @@ class CartReplica {
   }
 
   /** The union of the branches, and the context that names these branches. */
-  read(): { cart: Set<string>; context: Coverage } {
+  read(): { cart: Set<string>; context: VectorClock } {
     const branches = visibleSiblings(this.record, 0).map(({ value }) => itemsOf(value));
     return { cart: new Set(branches.flat()), context: this.record.coverage };
   }
 
-  write(cart: ReadonlySet<string>, context: Coverage, requestId: string): Coverage {
+  write(cart: ReadonlySet<string>, context: VectorClock, requestId: string): VectorClock {
     return this.#put(JSON.stringify([...cart].sort()), false, context, requestId);
   }
 
-  delete(context: Coverage, requestId: string): Coverage {
+  delete(context: VectorClock, requestId: string): VectorClock {
     return this.#put("", true, context, requestId);
   }
 
@@ -35,7 +35,7 @@ class CartReplica {
     this.record = other.record = merge(this.record, other.record);
   }
 
-  #put(content: string, tombstone: boolean, seen: Coverage, requestId: string): Coverage {
+  #put(content: string, tombstone: boolean, seen: VectorClock, requestId: string): VectorClock {
     const dot = this.#mint.nextDot({ mine: this.#mine, coverage: this.record.coverage, seen });
     const value = new TextEncoder().encode(content);
     const written = { tombstone, value, contentType: "application/json", modifiedMs: 0, requestId };
@@ -141,8 +141,8 @@ describe("§4.4 the shopping cart", () => {
 
   it("a client that goes on writing with its puts' contexts never overwrites what it was not shown", () => {
     const [here] = replicas();
-    let context = here.write(new Set(["book"]), emptyCoverage, "first");
-    here.write(new Set(["pen"]), emptyCoverage, "of another client");
+    let context = here.write(new Set(["book"]), emptyVectorClock, "first");
+    here.write(new Set(["pen"]), emptyVectorClock, "of another client");
     context = here.write(new Set(["book", "ink"]), context, "second");
     here.write(new Set(["book", "ink", "ruler"]), context, "third");
     expect(here.read().cart).to.deep.equal(new Set(["book", "ink", "ruler", "pen"]));

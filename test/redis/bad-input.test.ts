@@ -6,10 +6,10 @@ import { chromium } from "playwright-core";
 import { usageOf } from "../../bench/contender.ts";
 import { median } from "../../bench/median.ts";
 import { REDIS_CASES } from "../e2e/redis-cases.ts";
-import { PORTS } from "../faults/rig/fault-node.ts";
-import { encoded } from "../unit/node/redis/redis-rig.ts";
-import { BalancedCluster } from "./rig/balanced-cluster.ts";
-import { report, sized } from "./rig/run-size.ts";
+import { PORTS } from "../faults/harness/fault-node.ts";
+import { encoded } from "../unit/node/redis/redis-harness.ts";
+import { BalancedCluster } from "./harness/balanced-cluster.ts";
+import { report, sized } from "./harness/run-size.ts";
 import { PROPERTY_SEED } from "../property-defaults.ts";
 import { mulberry } from "../unit/node/core/ring/seeded.ts";
 

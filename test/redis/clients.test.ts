@@ -4,11 +4,11 @@ import { Redis } from "ioredis";
 import { createClient } from "redis";
 import { untilAnswered } from "../../bench/servers.ts";
 import { REDIS_CASES } from "../e2e/redis-cases.ts";
-import { slowDown } from "../faults/rig/node-disks.ts";
-import { BalancedCluster, REDIS_URL } from "./rig/balanced-cluster.ts";
-import { CACHE_MANAGER, CACHES } from "./rig/frameworks.ts";
-import { type Command, INSTALLED, PYTHON } from "./rig/programs.ts";
-import { report, sized } from "./rig/run-size.ts";
+import { slowDown } from "../faults/harness/node-disks.ts";
+import { BalancedCluster, REDIS_URL } from "./harness/balanced-cluster.ts";
+import { CACHE_MANAGER, CACHES } from "./harness/frameworks.ts";
+import { type Command, INSTALLED, PYTHON } from "./harness/programs.ts";
+import { report, sized } from "./harness/run-size.ts";
 
 const REAL_REDIS = "127.0.0.1:16379";
 const CACHED_KEYS = sized(1_000, 100_000);

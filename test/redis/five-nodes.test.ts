@@ -2,12 +2,12 @@ import { randomInt, randomUUID } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import type { Redis } from "ioredis";
-import type { FaultNode } from "../faults/rig/fault-node.ts";
-import { between } from "../faults/rig/packet-filter.ts";
-import { BalancedCluster, hostsOf } from "./rig/balanced-cluster.ts";
-import { LockTakers } from "./rig/lock-takers.ts";
-import { expectSessionsRight, type OpenShop, openShops } from "./rig/open-shops.ts";
-import { report, sized } from "./rig/run-size.ts";
+import type { FaultNode } from "../faults/harness/fault-node.ts";
+import { between } from "../faults/harness/packet-filter.ts";
+import { BalancedCluster, hostsOf } from "./harness/balanced-cluster.ts";
+import { LockTakers } from "./harness/lock-takers.ts";
+import { expectSessionsRight, type OpenShop, openShops } from "./harness/open-shops.ts";
+import { report, sized } from "./harness/run-size.ts";
 
 const SECONDS = sized(70, 600);
 const FAULT_MS = sized(3_000, 8_000);

@@ -1,8 +1,8 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import { BalancedCluster } from "./rig/balanced-cluster.ts";
-import { expectSessionsRight, openShops } from "./rig/open-shops.ts";
-import { report, sized } from "./rig/run-size.ts";
+import { BalancedCluster } from "./harness/balanced-cluster.ts";
+import { expectSessionsRight, openShops } from "./harness/open-shops.ts";
+import { report, sized } from "./harness/run-size.ts";
 
 const LOGINS = sized(400, 10_000);
 const USERS_OF_SHOP = 10;

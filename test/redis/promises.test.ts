@@ -5,18 +5,18 @@ import { expect } from "chai";
 import type { Redis } from "ioredis";
 import { untilAnswered } from "../../bench/servers.ts";
 import { forEachOf } from "../../node/redis/commands/command.ts";
-import { convergedAfter } from "../faults/rig/convergence.ts";
-import type { FaultNode } from "../faults/rig/fault-node.ts";
-import { BalancedCluster } from "./rig/balanced-cluster.ts";
-import type { PlantedBug } from "./rig/planted-bugs.ts";
-import { report, sized } from "./rig/run-size.ts";
+import { convergedAfter } from "../faults/harness/convergence.ts";
+import type { FaultNode } from "../faults/harness/fault-node.ts";
+import { BalancedCluster } from "./harness/balanced-cluster.ts";
+import type { Mutant } from "./harness/planted-bugs.ts";
+import { report, sized } from "./harness/run-size.ts";
 
 const LOGOUTS = sized(200, 10_000);
 
 describe("redis: promises on five nodes, and planted bugs that break them", () => {
   const cluster = new BalancedCluster(5);
   const bugFile = `${cluster.faults.directory}/planted-bug`;
-  const plant = (bug: PlantedBug | ""): void => writeFileSync(bugFile, bug);
+  const plant = (bug: Mutant | ""): void => writeFileSync(bugFile, bug);
   let clients: Redis[];
   const at = (node: FaultNode): Redis => clients[node.index - 1]!;
   const said = (answer: Promise<unknown>): Promise<unknown> =>
@@ -24,7 +24,7 @@ describe("redis: promises on five nodes, and planted bugs that break them", () =
 
   before(async () => {
     plant("");
-    const bugs = new URL("rig/planted-bugs.ts", import.meta.url).href;
+    const bugs = new URL("harness/planted-bugs.ts", import.meta.url).href;
     await cluster.start({ NODE_OPTIONS: `--import ${bugs}`, PLANTED_BUG: bugFile });
     clients = await cluster.connectToEach();
   });
@@ -121,7 +121,7 @@ describe("redis: promises on five nodes, and planted bugs that break them", () =
     });
 
     async function expectErrorUnless(
-      bug: PlantedBug,
+      bug: Mutant,
       wrong: unknown,
       ask: () => Promise<unknown>,
     ): Promise<void> {

@@ -9,7 +9,7 @@ import {
 } from "./exploration.ts";
 
 /** The most seeds of one child. The first fifty run at half speed, until the compiler knows the hot code. */
-const SEEDS_PER_CHILD_MAX = 1_000;
+const MAX_SEEDS_PER_CHILD = 1_000;
 
 /**
  * A seed leaves little long-lived garbage. So a large nursery is collected rarely, and is then mostly empty.
@@ -17,7 +17,7 @@ const SEEDS_PER_CHILD_MAX = 1_000;
 const NODE_OPTIONS = ["--max-semi-space-size=32", "--single-threaded-gc"];
 
 /** A stopped child ends after its seed, within a second. A child that hangs is killed after this time. */
-const STOP_MS_MAX = 10_000;
+const MAX_STOP_MS = 10_000;
 
 interface Progress {
   readonly progress?: (so: ExplorationProgress) => void;
@@ -43,7 +43,7 @@ export async function exploreInChildren(
   const signal = range.signal === undefined ? died.signal : AbortSignal.any([range.signal, died.signal]);
   let next = range.from;
   const end = range.from + range.count;
-  const seedsPerChild = Math.min(SEEDS_PER_CHILD_MAX, Math.ceil(range.count / jobs));
+  const seedsPerChild = Math.min(MAX_SEEDS_PER_CHILD, Math.ceil(range.count / jobs));
   const work = async (): Promise<void> => {
     while (next < end && !signal.aborted && !(range.stopAtFirst && sum.failed.length > 0)) {
       const from = next;
@@ -83,7 +83,7 @@ export async function exploreInChild(
   let killing: NodeJS.Timeout | undefined;
   const stop = (): void => {
     child.kill("SIGTERM");
-    killing = setTimeout(() => child.kill("SIGKILL"), STOP_MS_MAX);
+    killing = setTimeout(() => child.kill("SIGKILL"), MAX_STOP_MS);
   };
   if (signal?.aborted === true) stop();
   signal?.addEventListener("abort", stop, { once: true });

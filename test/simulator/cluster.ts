@@ -12,7 +12,7 @@ import {
 } from "../../node/core/ring/ring.ts";
 import { decodeEnvelope, decodeRequest, KIND } from "../../node/core/rpc/messages.ts";
 import { defaultSettings } from "../../node/core/settings.ts";
-import { type Coverage, join } from "../../node/core/version/vector-clock.ts";
+import { type VectorClock, join } from "../../node/core/version/vector-clock.ts";
 import { ComparisonLedger } from "./checkers/comparisons.ts";
 import { ConvictionChecker } from "./checkers/convictions.ts";
 import { DropLedger } from "./checkers/dropped-rows.ts";
@@ -28,7 +28,7 @@ import { RingLedger } from "./checkers/rings.ts";
 import { SealLedger } from "./checkers/seals.ts";
 import { soundRecord } from "./checkers/sound-record.ts";
 import type { CoverageMarks } from "./coverage-marks.ts";
-import { ChangeParts, markEvent, markMarkers } from "./event-marks.ts";
+import { ChangeDeps, markEvent, markMarkers } from "./event-marks.ts";
 import { RingWatch } from "./ring-watch.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Violation } from "./violation.ts";
@@ -117,7 +117,7 @@ export class Cluster {
   /** Hosts that lost a row or have a rotten leaf. Their trees are wrong until a scrub has finished. */
   readonly treeSpoilt = new Set<NodeId>();
   readonly violations: Violation[] = [];
-  readonly #parts = new ChangeParts();
+  readonly #parts = new ChangeDeps();
   readonly #lateOrders = new LateOrders(this);
   readonly #ringWatch: RingWatch = new RingWatch(this);
   readonly #ids: readonly NodeId[];
@@ -298,7 +298,7 @@ export class Cluster {
   }
 
   /** What no node needs to know of a key by now, and the writes that were there until then. */
-  forgotten(key: string): { coverage: Coverage; writes: Set<string> } {
+  forgotten(key: string): { coverage: VectorClock; writes: Set<string> } {
     const { seals, ends } = this;
     const place = placeOfKey(key);
     return {
@@ -339,7 +339,7 @@ export class Cluster {
         rate: clock.between(1 - scenario.clockDrift, 1 + scenario.clockDrift),
         wallOffsetMs: clock.between(-5_000, 5_000),
       },
-      pipeDelayMsMax: scenario.pipeDelayMsMax,
+      maxPipeDelayMs: scenario.maxPipeDelayMs,
       observer: { event: (event) => this.#observed(id, event) },
       hooks: {
         wrote: (row) => {
@@ -453,9 +453,9 @@ class LateOrders {
   /** Call this before the order is sent. */
   given(from: NodeId, to: NodeId): void {
     const { scenario, network, random, loop } = this.#cluster;
-    const { lateSealsMsMax = 0 } = scenario;
-    if (lateSealsMsMax === 0 || !network.isStormy) return;
-    const heldMs = random.fork("order", ++this.#orders).between(0, lateSealsMsMax);
+    const { maxLateSealsMs = 0 } = scenario;
+    if (maxLateSealsMs === 0 || !network.isStormy) return;
+    const heldMs = random.fork("order", ++this.#orders).between(0, maxLateSealsMs);
     network.clog(from, to, loop.nowMs + heldMs);
   }
 }

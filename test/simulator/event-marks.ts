@@ -103,7 +103,7 @@ export function markMarkers({ disk }: SimulatedHost, changes: Changes, marks: Co
 /**
  * Finds a node's part in a ring change. So the marks show whether kills have hit every part in every phase.
  */
-export class ChangeParts {
+export class ChangeDeps {
   /** When each proposer last asked for votes. */
   readonly #proposedMs = new Map<NodeId, number>();
 

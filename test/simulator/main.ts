@@ -41,8 +41,8 @@ An exploration or hunt that gets SIGINT or SIGTERM ends after the seeds under wa
 `;
 
 /** The most seeds that are described one by one. */
-const SHOWN_MAX = 20;
-const SHRINK_RUNS_MAX = 1_500;
+const MAX_SHOWN = 20;
+const MAX_SHRINK_RUNS = 1_500;
 const EXPLORATION = join(ROOT, "test/simulator/exploration.json");
 /** How often progress is shown. On a terminal, each line replaces the one before. */
 const [TERMINAL_PROGRESS_MS, LOG_PROGRESS_MS] = [250, 15_000];
@@ -94,10 +94,10 @@ async function shrinkSeed(seed: number): Promise<number> {
   if (values.only !== undefined) return shrinkMutant(values.only, seed, values.out);
   const progress = (parts: number, runs: number): void =>
     void process.stderr.write(`${parts} operations and faults left after ${runs} runs\n`);
-  const shrunk = await shrink(seed, { runsMax: SHRINK_RUNS_MAX, progress });
+  const shrunk = await shrink(seed, { maxRuns: MAX_SHRINK_RUNS, progress });
   if (shrunk === undefined) process.stderr.write(`seed ${seed} breaks no promise\n`);
   else {
-    const regression = { seed, plantedBug: undefined, ...shrunk };
+    const regression = { seed, mutant: undefined, ...shrunk };
     process.stdout.write(`${describeRegression(regression)}\n`);
     if (values.out !== undefined) writeRegression(values.out, regression);
   }
@@ -183,7 +183,7 @@ function tell(result: Exploration, summary: ExplorationSummary, elapsedMs: numbe
     print(`  sometimes ${mark}: ${hits}`);
   for (const mark of summary.marksNeverHit) print(`  NEVER ${mark}`);
   print(`stale reads: ${result.staleReads} of ${result.reads}; ${convergence(result.convergedMs)}`);
-  for (const { seed, violations } of failed.slice(0, SHOWN_MAX)) {
+  for (const { seed, violations } of failed.slice(0, MAX_SHOWN)) {
     const first = violations[0]!;
     print(`seed ${seed} VIOLATED ${first.kind}: ${first.detail}`);
     print(`  replay: npm run sim -- --seed ${seed}`);

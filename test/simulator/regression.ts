@@ -11,12 +11,12 @@ export interface Regression {
   /** The seed that it was shrunk from. The meaning of a seed may change, but a regression stays the same. */
   readonly seed: number;
   /** The name of the planted bug that it shows. Undefined if the code itself was wrong. */
-  readonly plantedBug: string | undefined;
+  readonly mutant: string | undefined;
   readonly schedule: Schedule;
 }
 
-export function writeRegression(path: string, { violation, seed, plantedBug, schedule }: Regression): void {
-  const json = { violation, seed, plantedBug, schedule: scheduleToJson(schedule) };
+export function writeRegression(path: string, { violation, seed, mutant, schedule }: Regression): void {
+  const json = { violation, seed, mutant, schedule: scheduleToJson(schedule) };
   writeFileSync(path, `${JSON.stringify(json, undefined, 2)}\n`);
 }
 

@@ -1,7 +1,7 @@
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "chai";
-import { PLANTED_BUGS } from "./mutants/planted-bugs.ts";
+import { MUTANTS } from "./mutants/planted-bugs.ts";
 import { ROOT } from "./mutants/mutated-build.ts";
 import { describeRegression, readRegression } from "./regression.ts";
 import { simulate } from "./simulation.ts";
@@ -18,8 +18,8 @@ describe("simulator: regressions", () => {
     });
 
     it(`names a bug that is still planted, if any, in ${file}`, () => {
-      const { plantedBug } = readRegression(join(FOLDER, file));
-      if (plantedBug !== undefined) expect(PLANTED_BUGS.map(({ name }) => name)).to.include(plantedBug);
+      const { mutant } = readRegression(join(FOLDER, file));
+      if (mutant !== undefined) expect(MUTANTS.map(({ name }) => name)).to.include(mutant);
     });
   }
 });

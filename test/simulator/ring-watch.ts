@@ -65,7 +65,7 @@ export class RingWatch {
    * under any of them.
    */
   setsLately(id: NodeId, place: string): readonly OwnerSets[] {
-    const sinceMs = this.#cluster.loop.nowMs - COMMAND_MS_MAX;
+    const sinceMs = this.#cluster.loop.nowMs - MAX_COMMAND_MS;
     const position = Uint8Array.from(place, (character) => character.charCodeAt(0));
     const partition = partitionOf(position, this.#cluster.scenario.partitions);
     return (this.#setsServed.get(id) ?? [])
@@ -114,4 +114,4 @@ function ownerSets({ writeSets }: PartitionRoutes): OwnerSets {
 }
 
 /** The longest time from a command to remove rows until its commit, on the slowest disk. */
-const COMMAND_MS_MAX = 5_000;
+const MAX_COMMAND_MS = 5_000;

@@ -31,7 +31,7 @@ export interface ClusterPlan extends ScaleOptions {
 
 /** After this time, nodes have no more news of each other to pass on. */
 const SETTLE_MS = 5_000;
-const KNOWN_MS_MAX = 120_000;
+const MAX_KNOWN_MS = 120_000;
 
 export async function figuresOf(plan: ClusterPlan): Promise<ClusterFigures> {
   const { nodes, epochs, restMs } = plan;
@@ -41,7 +41,7 @@ export async function figuresOf(plan: ClusterPlan): Promise<ClusterFigures> {
   const boot = taken();
   const formedMs = await world.form();
   const form = { ...taken(), formedMs };
-  await world.until("a ring known of everywhere", KNOWN_MS_MAX, () =>
+  await world.until("a ring known of everywhere", MAX_KNOWN_MS, () =>
     world.isKnownEverywhere(world.ringOf(0)),
   );
   const decided: DecidedSpread[] = [];
@@ -94,7 +94,7 @@ export interface GossipSpread {
   readonly bytesPerNode: number;
 }
 
-const SPREAD_MS_MAX = 120_000;
+const MAX_SPREAD_MS = 120_000;
 
 /**
  * Spreads one epoch in the normal way: a member proposes it, the members decide, and the proposer tells all
@@ -108,7 +108,7 @@ async function spreadByProposer(world: ScaleWorld, proposer: number): Promise<De
   const startedMs = world.loop.nowMs;
   let outcome: string | undefined;
   void world.nodes[proposer]!.ringChanges.propose(stepOn(before)).then(({ kind }) => (outcome = kind));
-  const decidedMs = (await world.until("a decision", SPREAD_MS_MAX, () => outcome !== undefined)) - startedMs;
+  const decidedMs = (await world.until("a decision", MAX_SPREAD_MS, () => outcome !== undefined)) - startedMs;
   if (outcome !== "decided") throw new Error(`epoch ${epoch} was proposed in vain: ${outcome}`);
   const served = await servedMs(world, epoch, startedMs);
   const { byName, bytesOfBusiest } = world.messages.take();
@@ -123,7 +123,7 @@ async function spreadByGossip(world: ScaleWorld, first: number): Promise<GossipS
   const { ring, id } = { ring: world.nodes[first]!.ring, id: world.hosts[first]!.id };
   void ring.serve(next, id);
   const served = await servedMs(world, next.ring.epoch, startedMs);
-  const knownAtMs = await world.until("an epoch known of everywhere", SPREAD_MS_MAX, () =>
+  const knownAtMs = await world.until("an epoch known of everywhere", MAX_SPREAD_MS, () =>
     world.isKnownEverywhere(next.ring),
   );
   const { bytes } = sum(world.messages.take().byName, "");
@@ -138,8 +138,8 @@ async function servedMs(
 ): Promise<{ halfMs: number; allMs: number }> {
   const nodes = world.hosts.length;
   const served = (count: number) => (): boolean => world.serving(epoch) >= count;
-  const halfMs = await world.until("an epoch at half of the nodes", SPREAD_MS_MAX, served(nodes / 2));
-  const allMs = await world.until("an epoch at all nodes", SPREAD_MS_MAX, served(nodes));
+  const halfMs = await world.until("an epoch at half of the nodes", MAX_SPREAD_MS, served(nodes / 2));
+  const allMs = await world.until("an epoch at all nodes", MAX_SPREAD_MS, served(nodes));
   return { halfMs: halfMs - startedMs, allMs: allMs - startedMs };
 }
 

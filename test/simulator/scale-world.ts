@@ -22,8 +22,8 @@ export interface ScaleOptions {
 /** Latencies between the zones of one region. */
 const WEATHER: NetworkWeather = {
   kind: "connections",
-  latencyMsMin: 0.3,
-  latencyMsMax: 3,
+  minLatencyMs: 0.3,
+  maxLatencyMs: 3,
   jitter: 0.05,
   lossRate: 0,
   duplicateRate: 0,
@@ -32,7 +32,7 @@ const WEATHER: NetworkWeather = {
 const ZONES = 3;
 const REPLICAS = 3;
 /** A thousand nodes at rest cause a million events in some seconds. */
-const EVENTS_MAX = 2_000_000_000;
+const MAX_EVENTS = 2_000_000_000;
 const LOOK_MS = 10;
 
 export class ScaleWorld {
@@ -47,7 +47,7 @@ export class ScaleWorld {
   constructor(options: ScaleOptions) {
     this.#options = options;
     this.#random = SeededRandom.ofSeed(options.seed).fork("scale");
-    this.loop = new EventLoop(this.#random, EVENTS_MAX);
+    this.loop = new EventLoop(this.#random, MAX_EVENTS);
     const network = new SimulatedNetwork(this.loop, this.#random, WEATHER, {
       sent: (from, to, message) => this.messages.sent(from, to, message),
       disturbed: () => undefined,
@@ -73,7 +73,7 @@ export class ScaleWorld {
     for (const host of this.hosts)
       this.loop.after(this.#random.fork("boot", host.id).between(0, 1_000), () => host.start());
     await this.loop.runUntil(1_000);
-    await this.until("a connection of all with all", BOOT_MS_MAX, () => this.#isConnected());
+    await this.until("a connection of all with all", MAX_BOOT_MS, () => this.#isConnected());
   }
 
   /** Forms the first ring. Resolves with the time until all nodes serve it. */
@@ -146,7 +146,7 @@ export class ScaleWorld {
       settings: defaultSettings,
       changesPerFold: undefined,
       quartz: { rate: clock.between(0.9999, 1.0001), wallOffsetMs: clock.between(-100, 100) },
-      pipeDelayMsMax: 0.5,
+      maxPipeDelayMs: 0.5,
       observer: { event: (event) => this.#observed(id, event) },
       hooks: { wrote: () => undefined, committing: () => undefined, commitFailed: () => undefined },
     });
@@ -157,7 +157,7 @@ export class ScaleWorld {
   }
 }
 
-const BOOT_MS_MAX = 10_000;
+const MAX_BOOT_MS = 10_000;
 const FORM_TIMEOUT_MS = 30_000;
 
 export function nodeIdOf(index: number): NodeId {

@@ -114,7 +114,7 @@ export interface Scenario {
   readonly keys: readonly string[];
   readonly clients: number;
   readonly operationsPerClient: number;
-  readonly thinkMsMax: number;
+  readonly maxThinkMs: number;
   /**
    * How long all clients rest halfway, so that seal rounds can succeed. If it is undefined, they do not rest.
    */
@@ -131,7 +131,7 @@ export interface Scenario {
    * The longest delay of orders to forget deletes, and of later messages on the same link. If undefined,
    * there is no delay.
    */
-  readonly lateSealsMsMax?: number;
+  readonly maxLateSealsMs?: number;
   /**
    * When a node is killed for longer than a seal round lasts. This is then the only fault. If undefined, it
    * does not happen.
@@ -143,12 +143,12 @@ export interface Scenario {
    */
   readonly copiedFromMs?: number;
   /** The longest padding of a value, in bytes. */
-  readonly paddingMax: number;
+  readonly maxPadding: number;
   /** Probabilities that a client drops its context, or sends an old one. */
   readonly dropsContext: number;
   readonly replaysContext: number;
   readonly weather: NetworkWeather;
-  readonly pipeDelayMsMax: number;
+  readonly maxPipeDelayMs: number;
   readonly settings: ScenarioSettings;
   /** How many changes of leaves the tree collects before it folds them into a block. */
   readonly changesPerFold: number | undefined;
@@ -166,7 +166,7 @@ export interface Scenario {
 
 export interface ExpiryScenario {
   /** The longest time to live of a value, without renewals. */
-  readonly ttlMsMax: number;
+  readonly maxTtlMs: number;
   /** How long all clients rest halfway, so that nodes forget what has ended. */
   readonly restMs: number;
 }
@@ -214,12 +214,12 @@ export function scenarioOf(seed: number): Scenario {
     keys: Array.from({ length: focus?.keys ?? clients.pick([1, 1, 2, 3, 5]) }, (_, i) => `k${i}`),
     clients: focus?.clients ?? clients.pick([2, 3, 4, 6]),
     operationsPerClient: focus?.operationsPerClient ?? 15 + clients.below(45),
-    thinkMsMax: focus?.thinkMsMax ?? clients.pick([5, 40, 150, 400]),
-    paddingMax: clients.pick([0, 20, 20, 200, 3_000]),
+    maxThinkMs: focus?.maxThinkMs ?? clients.pick([5, 40, 150, 400]),
+    maxPadding: clients.pick([0, 20, 20, 200, 3_000]),
     dropsContext: clients.pick([0, 0.1, 0.5]),
     replaysContext: clients.pick([0, 0, 0.1, 0.3]),
     weather: { ...weatherOf(random.fork("weather")), ...focus?.weather },
-    pipeDelayMsMax: random.fork("pipes").pick([0.05, 0.5, 5]),
+    maxPipeDelayMs: random.fork("pipes").pick([0.05, 0.5, 5]),
     ...(seals && { restMs: seals.restMs }),
     ...focus?.seals,
     ...(expiry && { expiry }),
@@ -304,7 +304,7 @@ function sealsOf(random: SeededRandom) {
 /** In one of five seeds without seal rounds. */
 function expiryOf(random: SeededRandom): ExpiryScenario | undefined {
   if (!random.chance(0.2)) return undefined;
-  return { ttlMsMax: random.pick([2_000, 10_000, 30_000]), restMs: random.pick([0, 150_000]) };
+  return { maxTtlMs: random.pick([2_000, 10_000, 30_000]), restMs: random.pick([0, 150_000]) };
 }
 
 function paceOf(random: SeededRandom, expiry: ExpiryScenario | undefined): number {
@@ -369,8 +369,8 @@ function weatherOf(random: SeededRandom): NetworkWeather {
   const kind = random.pick(["connections", "connections", "datagrams"] as const);
   return {
     kind,
-    latencyMsMin: random.pick([0.05, 0.5, 3]),
-    latencyMsMax: random.pick([1, 10, 60, 400]),
+    minLatencyMs: random.pick([0.05, 0.5, 3]),
+    maxLatencyMs: random.pick([1, 10, 60, 400]),
     jitter: random.pick([0, 0.05, 0.3]),
     lossRate: random.pick([0, 0.01, 0.1, 0.3]),
     duplicateRate: random.pick([0, 0.01, 0.2, 0.5]),
@@ -384,7 +384,7 @@ export function describe(scenario: Scenario): string {
   const zones = new Set(nodes.map(({ zone }) => zone)).size;
   return (
     `${nodes.length} nodes in ${zones} zones, N=${replicas} R=${readQuorum} W=${writeQuorum}, ` +
-    `${weather.kind} up to ${weather.latencyMsMax} ms, ${clients} clients x ${operationsPerClient} operations on ` +
+    `${weather.kind} up to ${weather.maxLatencyMs} ms, ${clients} clients x ${operationsPerClient} operations on ` +
     `${scenario.keys.length} keys, faults: ${[...scenario.faults].join(" ") || "none"}, ` +
     `fragile: ${[...scenario.fragile].map((id) => id.slice(-2)).join(" ") || "none"}`
   );
@@ -398,10 +398,10 @@ interface Focus {
   readonly keys: number;
   readonly clients: number;
   readonly operationsPerClient: number;
-  readonly thinkMsMax: number;
+  readonly maxThinkMs: number;
   readonly faultEveryMs: number;
-  readonly weather: Pick<NetworkWeather, "kind" | "latencyMsMax">;
-  readonly seals?: Pick<Scenario, "restMs" | "lateSealsMsMax" | "absentFromMs" | "copiedFromMs">;
+  readonly weather: Pick<NetworkWeather, "kind" | "maxLatencyMs">;
+  readonly seals?: Pick<Scenario, "restMs" | "maxLateSealsMs" | "absentFromMs" | "copiedFromMs">;
 }
 
 /**
@@ -431,9 +431,9 @@ function patienceOf(random: SeededRandom): Focus | undefined {
     clients: 6,
     operationsPerClient: 25 + random.below(20),
     // Clients think long, so that they still work when the ring changes.
-    thinkMsMax: 1_500,
+    maxThinkMs: 1_500,
     faultEveryMs: 4_000,
-    weather: { kind: "connections", latencyMsMax: random.pick([1, 10, 60]) },
+    weather: { kind: "connections", maxLatencyMs: random.pick([1, 10, 60]) },
   };
 }
 
@@ -459,12 +459,12 @@ function forgettingOf(random: SeededRandom): Focus | undefined {
     keys: random.pick([1, 3]),
     clients: 4,
     operationsPerClient: 30 + random.below(20),
-    thinkMsMax: 150,
+    maxThinkMs: 150,
     faultEveryMs: 20_000,
-    weather: { kind: "connections", latencyMsMax: random.pick([1, 10, 60]) },
+    weather: { kind: "connections", maxLatencyMs: random.pick([1, 10, 60]) },
     seals: isAbsence
       ? { restMs: 70_000, absentFromMs: random.between(300, 1_500) }
-      : { restMs: random.between(TOMBSTONE_GC_GRACE_MS, TOMBSTONE_GC_GRACE_MS + 9_000), lateSealsMsMax: 3_000 },
+      : { restMs: random.between(TOMBSTONE_GC_GRACE_MS, TOMBSTONE_GC_GRACE_MS + 9_000), maxLateSealsMs: 3_000 },
   };
 }
 
@@ -487,9 +487,9 @@ function restoringOf(random: SeededRandom): Focus | undefined {
     keys: random.pick([2, 5]),
     clients: 4,
     operationsPerClient: 30 + random.below(20),
-    thinkMsMax: 150,
+    maxThinkMs: 150,
     faultEveryMs: 20_000,
-    weather: { kind: "connections", latencyMsMax: random.pick([1, 10, 60]) },
+    weather: { kind: "connections", maxLatencyMs: random.pick([1, 10, 60]) },
     seals: { restMs: 90_000, copiedFromMs: random.between(300, 1_500) },
   };
 }

@@ -24,14 +24,14 @@ type Part =
 /** Undefined if the seed breaks no promise. */
 export async function shrink(
   seed: number,
-  { runsMax, progress }: { runsMax: number; progress: (parts: number, runs: number) => void },
+  { maxRuns, progress }: { maxRuns: number; progress: (parts: number, runs: number) => void },
 ): Promise<Shrunk | undefined> {
   const first = await simulate(seed);
   const violation = first.violations[0]?.kind;
   if (violation === undefined) return undefined;
   let runs = 1;
   const stillFails = async (schedule: Schedule): Promise<boolean> => {
-    if (runs >= runsMax) return false;
+    if (runs >= maxRuns) return false;
     runs += 1;
     return (await simulate(schedule)).violations.some(({ kind }) => kind === violation);
   };
@@ -102,7 +102,7 @@ async function calmed(
     const next = { ...calm, scenario: { ...calm.scenario, weather } };
     if (await stillFails(next)) calm = next;
   }
-  const plain = { ...calm, scenario: { ...calm.scenario, paddingMax: 0, clockDrift: 0.0001 } };
+  const plain = { ...calm, scenario: { ...calm.scenario, maxPadding: 0, clockDrift: 0.0001 } };
   return (await stillFails(plain)) ? plain : calm;
 }
 
@@ -111,5 +111,5 @@ const CALMER: readonly Partial<NetworkWeather>[] = [
   { lossRate: 0 },
   { duplicateRate: 0 },
   { jitter: 0 },
-  { latencyMsMax: 1 },
+  { maxLatencyMs: 1 },
 ];

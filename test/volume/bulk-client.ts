@@ -15,7 +15,7 @@ interface Port {
   readonly client: string;
 }
 
-const ATTEMPTS_MAX = 20;
+const MAX_ATTEMPTS = 20;
 const RETRY_MS = 500;
 
 /** Plain HTTP for millions of operations. The test chooses the node, and sees each status. */
@@ -38,7 +38,7 @@ export class BulkClient {
     return { status: statusCode, text: await body.text() };
   }
 
-  /** Sends the batch again while a part of it is answered with 503. Throws after `ATTEMPTS_MAX`. */
+  /** Sends the batch again while a part of it is answered with 503. Throws after `MAX_ATTEMPTS`. */
   async batch(node: Port, operations: readonly object[]): Promise<readonly Result[]> {
     const id = `batch-${this.#batches++}`;
     for (let attempt = 1; ; attempt++) {
@@ -52,7 +52,7 @@ export class BulkClient {
       });
       const { results } = JSON.parse(text) as { results?: Result[] };
       if (results?.every((result) => result.status !== 503) === true) return results;
-      if (attempt === ATTEMPTS_MAX)
+      if (attempt === MAX_ATTEMPTS)
         throw new Error(`a batch was answered with ${status}: ${text.slice(0, 500)}`);
       await pause(RETRY_MS);
     }

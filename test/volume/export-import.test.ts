@@ -2,7 +2,7 @@ import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { BulkClient } from "./bulk-client.ts";
 
 /** With fewer keys, the export could end before it has saved its progress once. */
@@ -17,7 +17,7 @@ interface Shown {
 }
 
 describe(`volume: ${KEYS} keys go from three nodes under load into five`, () => {
-  const [from, to] = [new LocalClusterRig(), new LocalClusterRig()];
+  const [from, to] = [new LocalClusterHarness(), new LocalClusterHarness()];
   const http = new BulkClient();
   const file = path.join(from.directory, "store.jsonl");
   const patient = ["--timeout-ms", "30000"];
@@ -37,10 +37,10 @@ describe(`volume: ${KEYS} keys go from three nodes under load into five`, () => 
   });
   after(() => Promise.all([http.close(), from.remove(), to.remove()]));
 
-  async function contentsOf(rig: LocalClusterRig): Promise<Map<string, Shown[]>> {
+  async function contentsOf(harness: LocalClusterHarness): Promise<Map<string, Shown[]>> {
     const contents = new Map<string, Shown[]>();
     for (let after = ""; ;) {
-      const { text } = await http.ask(rig.nodes(1)[0]!, `GET /v1/scan?bucket=all&timeout_ms=30000${after}`);
+      const { text } = await http.ask(harness.nodes(1)[0]!, `GET /v1/scan?bucket=all&timeout_ms=30000${after}`);
       const { records, next } = JSON.parse(text) as {
         records: { key: string; siblings: Shown[] }[];
         next?: string;

@@ -3,8 +3,8 @@ import { setTimeout as pause } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
 import { expect } from "chai";
 import { AdminClient } from "../../client/admin.ts";
-import { FaultCluster } from "../faults/rig/fault-cluster.ts";
-import { ringOf } from "../faults/rig/ring-change-load.ts";
+import { FaultCluster } from "../faults/harness/fault-cluster.ts";
+import { ringOf } from "../faults/harness/ring-change-load.ts";
 import { BulkClient } from "./bulk-client.ts";
 import type { Turn } from "./other-clients.ts";
 

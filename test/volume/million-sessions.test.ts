@@ -2,8 +2,8 @@ import { statSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import { FaultCluster } from "../faults/rig/fault-cluster.ts";
-import type { FaultNode } from "../faults/rig/fault-node.ts";
+import { FaultCluster } from "../faults/harness/fault-cluster.ts";
+import type { FaultNode } from "../faults/harness/fault-node.ts";
 import { storedRows } from "../faults/stored-rows.ts";
 import { BATCH_OPERATIONS, BulkClient, indexesOf, inParallel } from "./bulk-client.ts";
 
@@ -11,7 +11,7 @@ const SESSIONS = 1_000_000;
 const PER_SECOND = 1_500;
 const LIFE_S = 60;
 const AWAY_MS = 120_000;
-const GONE_MS_MAX = 600_000;
+const MAX_GONE_MS = 600_000;
 /** Of this many batches, one is read right after its end, and one more is renewed. */
 const WATCHED_EVERY = 40;
 /** The nodes learn each other's clocks from messages, so the cluster's time is a little behind. */
@@ -100,7 +100,7 @@ describe(`volume: ${SESSIONS} sessions of ${LIFE_S} s on three nodes, of which o
       cluster.nodes.flatMap(({ dataDir }) =>
         ["data.db", "hints.db"].map((file) => storedRows(path.join(dataDir, file))),
       );
-    while (rows().some((count) => count > 0) && Date.now() < lastEndMs + GONE_MS_MAX) await pause(2_000);
+    while (rows().some((count) => count > 0) && Date.now() < lastEndMs + MAX_GONE_MS) await pause(2_000);
     process.stdout.write(`      ${Math.round((Date.now() - lastEndMs) / 1_000)} s after the last expiry\n`);
     expect(rows()).to.deep.equal([0, 0, 0, 0, 0, 0]);
   });

@@ -1,30 +1,30 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import type { AdminReplica } from "../../common/api/replicas.ts";
-import { expectCode, LocalClusterRig } from "../integration/local-cluster-rig.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { BATCH_OPERATIONS, BulkClient, indexesOf, inParallel } from "./bulk-client.ts";
 
 const LOGOUTS = 10_000;
 const WRITERS = 100;
 const REFILL_MS = 60_000;
 /** A coordinator leaves three at most, and a copy can be the merge of what three coordinators left. */
-const SIBLINGS_MAX = 9;
+const MAX_SIBLINGS = 9;
 
 describe("volume: writes that race in a bucket that shows the latest value", () => {
-  const rig = new LocalClusterRig();
-  const nodes = rig.nodes(3);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
   const http = new BulkClient();
   const node = (index: number) => nodes[index % nodes.length]!;
 
   before(async () => {
-    expectCode(await rig.up("--nodes", "3"), 0);
-    expectCode(await rig.command(3, ["bucket", "set", "sessions", "--conflicts", "latest"]), 0);
+    expectCode(await harness.up("--nodes", "3"), 0);
+    expectCode(await harness.command(3, ["bucket", "set", "sessions", "--conflicts", "latest"]), 0);
     // A node that knows the setting gives a context for a missing key too.
     for (const { client } of nodes)
       while (!(await fetch(`http://${client}/v1/kv/sessions/none`)).headers.has("x-dynamo-context"))
         await pause(50);
   });
-  after(() => Promise.all([http.close(), rig.remove()]));
+  after(() => Promise.all([http.close(), harness.remove()]));
 
   it(`${LOGOUTS} sessions stay out, though a touch and a save come at the moment of the logout`, async () => {
     const sessions = (batch: number, operation: object) =>
@@ -55,7 +55,7 @@ describe("volume: writes that race in a bucket that shows the latest value", () 
         touches[touch.status as 204 | 404] += 1;
       });
     });
-    expectCode(await rig.command(3, ["repair"]), 0);
+    expectCode(await harness.command(3, ["repair"]), 0);
     process.stdout.write(`      answers to the touches: ${JSON.stringify(touches)}\n`);
     await inParallel(batches, async (batch) => {
       const back = (await sessions(batch, { op: "get" })).filter(({ siblings }) => siblings!.length > 0);
@@ -85,6 +85,6 @@ describe("volume: writes that race in a bucket that shows the latest value", () 
     }
     await writing;
     process.stdout.write(`      ${JSON.stringify(seen)}\n`);
-    expect(seen.mostSiblings).to.be.within(1, SIBLINGS_MAX);
+    expect(seen.mostSiblings).to.be.within(1, MAX_SIBLINGS);
   });
 });

@@ -7,9 +7,9 @@ import {
   MODIFIED_HEADER,
   OWNERS_HEADER,
   REQUEST_ID_HEADER,
-  REQUEST_ID_LENGTH_MAX,
+  MAX_REQUEST_ID_LENGTH,
   SIBLINGS_TYPE,
-  TTL_SECONDS_MAX,
+  MAX_TTL_SECONDS,
 } from "../http.ts";
 import {
   BatchAnswer,
@@ -77,11 +77,11 @@ const PW = query("pw", "How many of `w` must be owners of the key, not stand-ins
 const TIMEOUT = query("timeout_ms", "Milliseconds until an answer is due. By default 2,000.", { minimum: 1 });
 const TTL = query("ttl_s", "Seconds until the value expires. 0: never. By default the bucket's.", {
   minimum: 0,
-  maximum: TTL_SECONDS_MAX,
+  maximum: MAX_TTL_SECONDS,
 });
 const MAX_AGE = query("max_age_s", "Seconds from the put, beyond which no renewal goes. At least `ttl_s`.", {
   minimum: 1,
-  maximum: TTL_SECONDS_MAX,
+  maximum: MAX_TTL_SECONDS,
 });
 const FIRST_WRITTEN = query(
   "modified_ms",
@@ -90,7 +90,7 @@ const FIRST_WRITTEN = query(
 );
 const REQUEST_ID: Parameter = {
   ...header(REQUEST_ID_HEADER, "Names the request. A retry with the same name is the same write."),
-  schema: Type.String({ pattern: `^[!-~]{1,${REQUEST_ID_LENGTH_MAX}}$` }),
+  schema: Type.String({ pattern: `^[!-~]{1,${MAX_REQUEST_ID_LENGTH}}$` }),
 };
 export const CONTEXT = header(
   CONTEXT_HEADER,

@@ -8,14 +8,14 @@ import {
   FrameReader,
   type FrameSink,
   linkFrame,
-  MESSAGE_BYTES_MAX,
+  MAX_MESSAGE_BYTES,
 } from "../../core/rpc/frames.ts";
 import type { Hello } from "../../core/rpc/handshake.ts";
 import { lingeringClose, linkFailure } from "./handshake.ts";
 
 /**
  * One open connection to a peer: a queue of messages before the socket, and a frame reader behind it.
- * Intuition: the socket is fed a little at a time (socketBytesMax). Control messages cannot overtake what the
+ * Intuition: the socket is fed a little at a time (maxSocketBytes). Control messages cannot overtake what the
  * socket holds, and no window counts that memory.
  * Invariant: after `closed` was called, nothing more is delivered.
  */
@@ -45,7 +45,7 @@ export class PeerLink implements FrameSink {
   readonly #socket: Socket;
   readonly #queue: FrameQueue;
   readonly #reader: FrameReader;
-  readonly #silentTicksMax: number;
+  readonly #maxSilentTicks: number;
   #open = true;
   #bytesReceived = 0;
   #bytesAtTick = 0;
@@ -60,10 +60,10 @@ export class PeerLink implements FrameSink {
     this.#socket = socket;
     this.peer = peer;
     this.dialled = options.dialled;
-    const messageBytesMax = Math.min(limits.messageBytesMax, peer.messageBytesMax);
-    this.#queue = new FrameQueue({ ...limits, messageBytesMax }, Buffer.allocUnsafe);
-    this.#reader = new FrameReader(this, limits.messageBytesMax);
-    this.#silentTicksMax = Math.ceil((limits.silenceMs * TICKS_PER_PING) / limits.pingIntervalMs);
+    const maxMessageBytes = Math.min(limits.maxMessageBytes, peer.maxMessageBytes);
+    this.#queue = new FrameQueue({ ...limits, maxMessageBytes }, Buffer.allocUnsafe);
+    this.#reader = new FrameReader(this, limits.maxMessageBytes);
+    this.#maxSilentTicks = Math.ceil((limits.silenceMs * TICKS_PER_PING) / limits.pingIntervalMs);
     socket.on("data", (chunk) => this.receive(chunk));
     socket.on("drain", () => this.flush());
     socket.on("error", (error) => this.#end(linkFailure(error)));
@@ -85,7 +85,7 @@ export class PeerLink implements FrameSink {
 
   flush(): void {
     const socket = this.#socket;
-    while (this.#open && socket.writableLength < this.#options.limits.socketBytesMax) {
+    while (this.#open && socket.writableLength < this.#options.limits.maxSocketBytes) {
       const pieces = this.#queue.take();
       if (pieces.length === 0) return;
       if (pieces.length === 1) {
@@ -119,7 +119,7 @@ export class PeerLink implements FrameSink {
     this.#bytesAtTick = this.#bytesReceived;
     this.#silentTicks = heard ? 0 : this.#silentTicks + 1;
     if (this.#challenge !== undefined) this.#judgeChallenge(heard, this.#challenge);
-    if (this.#silentTicks >= this.#silentTicksMax) {
+    if (this.#silentTicks >= this.#maxSilentTicks) {
       this.close(`no byte from the peer for ${this.#options.limits.silenceMs} ms`);
     } else if (this.#ticks++ % TICKS_PER_PING === 0) {
       this.#ping();
@@ -247,27 +247,27 @@ export interface PeerLimits {
   readonly windowBytes: number;
   readonly controlWindowBytes: number;
   /** Bytes handed to the socket that the kernel has not taken yet. Control messages cannot overtake them. */
-  readonly socketBytesMax: number;
-  readonly messageBytesMax: number;
+  readonly maxSocketBytes: number;
+  readonly maxMessageBytes: number;
   /** From the first packet to the accepted proof, including the dial. */
   readonly handshakeMs: number;
   /** An inbound connection must send its first byte within this time. A peer sends it at once. */
   readonly firstByteMs: number;
   /** Inbound connections that have not proven themselves. Includes refused ones that still read why. */
-  readonly strangersMax: number;
+  readonly maxStrangers: number;
   /** What one of them may send. */
-  readonly strangerBytesMax: number;
+  readonly maxStrangerBytes: number;
   /** Peers that said hello and are not forgotten yet, connected or not. */
-  readonly peersMax: number;
+  readonly maxPeers: number;
   /** If a node is not a member and was not connected for this long, it is forgotten and no longer dialled. */
   readonly forgetAfterMs: number;
   /** Addresses that are dialled. */
-  readonly addressesMax: number;
+  readonly maxAddresses: number;
   readonly pingIntervalMs: number;
   /** A connection that receives no byte for this long is closed. */
   readonly silenceMs: number;
-  readonly backoffMsMin: number;
-  readonly backoffMsMax: number;
+  readonly minBackoffMs: number;
+  readonly maxBackoffMs: number;
   /** How often the names among the seeds are looked up again. */
   readonly resolveIntervalMs: number;
 }
@@ -275,18 +275,18 @@ export interface PeerLimits {
 export const defaultPeerLimits: PeerLimits = {
   windowBytes: 16 * 1024 * 1024,
   controlWindowBytes: 4 * 1024 * 1024,
-  socketBytesMax: 256 * 1024,
-  messageBytesMax: MESSAGE_BYTES_MAX,
+  maxSocketBytes: 256 * 1024,
+  maxMessageBytes: MAX_MESSAGE_BYTES,
   handshakeMs: 3_000,
   firstByteMs: 250,
-  strangersMax: 1_024,
-  strangerBytesMax: 16 * 1024,
-  peersMax: 1_024,
+  maxStrangers: 1_024,
+  maxStrangerBytes: 16 * 1024,
+  maxPeers: 1_024,
   forgetAfterMs: 60 * 60_000,
-  addressesMax: 2_048,
+  maxAddresses: 2_048,
   pingIntervalMs: 1_000,
   silenceMs: 5_000,
-  backoffMsMin: 100,
-  backoffMsMax: 5_000,
+  minBackoffMs: 100,
+  maxBackoffMs: 5_000,
   resolveIntervalMs: 5_000,
 };

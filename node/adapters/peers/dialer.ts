@@ -10,10 +10,10 @@ import type { PeerLimits } from "./connection.ts";
  * Intuition: seeds, and the addresses that peers gave, are places to try while the peer behind them is not
  * connected. Only a hello tells which peer is behind an address. Names among the seeds are looked up again
  * and again, because behind a Kubernetes Service the answer changes.
- * Invariant: each address has one attempt at a time. The pause between attempts grows from backoffMsMin to
- * backoffMsMax. It has jitter, so that restarted peers do not all dial at the same time.
+ * Invariant: each address has one attempt at a time. The pause between attempts grows from minBackoffMs to
+ * maxBackoffMs. It has jitter, so that restarted peers do not all dial at the same time.
  */
-export type DialOutcome =
+export type DialResult =
   | { readonly kind: "connected"; readonly peer: NodeId }
   /** Another connection to this peer was quicker, in either direction. */
   | { readonly kind: "already_connected"; readonly peer: NodeId }
@@ -25,7 +25,7 @@ export type DialOutcome =
 export interface DialerOptions {
   readonly limits: PeerLimits;
   readonly log: Log;
-  dial(target: DialTarget, done: (outcome: DialOutcome) => void): void;
+  dial(target: DialTarget, done: (outcome: DialResult) => void): void;
   isConnected(peer: NodeId): boolean;
   /** Whether the ring that this node serves lists the peer. */
   isMember(peer: NodeId): boolean;
@@ -116,7 +116,7 @@ export class PeerDialer {
       known.seenMs = performance.now();
       return;
     }
-    if (this.#targets.size >= this.#options.limits.addressesMax) {
+    if (this.#targets.size >= this.#options.limits.maxAddresses) {
       this.#options.log({
         level: "warn",
         event: "peer_address_ignored",
@@ -162,8 +162,8 @@ export class PeerDialer {
     });
   }
 
-  #after(key: string, target: Target, outcome: DialOutcome): void {
-    const { backoffMsMax } = this.#options.limits;
+  #after(key: string, target: Target, outcome: DialResult): void {
+    const { maxBackoffMs } = this.#options.limits;
     switch (outcome.kind) {
       case "connected":
         target.peer = outcome.peer;
@@ -177,7 +177,7 @@ export class PeerDialer {
         return this.#remove(key, target);
       case "refused":
         if (this.#isGone(target)) return this.#remove(key, target);
-        return this.#schedule(target, backoffMsMax * (0.75 + Math.random() / 2));
+        return this.#schedule(target, maxBackoffMs * (0.75 + Math.random() / 2));
       case "failed":
         if (this.#isGone(target)) return this.#remove(key, target);
         return this.#schedule(target, this.#pauseMs(target.failures++));
@@ -192,8 +192,8 @@ export class PeerDialer {
 
   /** 100 ms, 200 ms … 5 s. Jitter takes between half and all of it. */
   #pauseMs(failures: number): number {
-    const { backoffMsMin, backoffMsMax } = this.#options.limits;
-    const whole = Math.min(backoffMsMax, backoffMsMin * 2 ** Math.min(failures, 16));
+    const { minBackoffMs, maxBackoffMs } = this.#options.limits;
+    const whole = Math.min(maxBackoffMs, minBackoffMs * 2 ** Math.min(failures, 16));
     return whole * (0.5 + Math.random() / 2);
   }
 

@@ -6,7 +6,7 @@ import type { NodeId } from "../../core/node-id.ts";
 import type { HandshakeRefusal, Hello, LinkLane } from "../../core/rpc/handshake.ts";
 import type { ClusterSecret } from "../secret.ts";
 import type { PeerLimits } from "./connection.ts";
-import type { DialOutcome, DialTarget, PeerAddress } from "./dialer.ts";
+import type { DialResult, DialTarget, PeerAddress } from "./dialer.ts";
 import {
   answerTls,
   dialTls,
@@ -19,8 +19,8 @@ import {
 
 /**
  * Every connection to or from a peer passes here. It is a stranger until its handshake is done.
- * Invariant: strangers are bounded in number (strangersMax), in time (handshakeMs) and in what they send
- * (strangerBytesMax). Each one that is turned away is counted.
+ * Invariant: strangers are bounded in number (maxStrangers), in time (handshakeMs) and in what they send
+ * (maxStrangerBytes). Each one that is turned away is counted.
  */
 export interface PeerDoorOptions {
   readonly self: NodeId;
@@ -73,7 +73,7 @@ export class PeerDoor {
     return this.#silent.size + this.#strangers.size;
   }
 
-  dial({ address, peer }: DialTarget, lane: LinkLane, done: (outcome: DialOutcome) => void): void {
+  dial({ address, peer }: DialTarget, lane: LinkLane, done: (outcome: DialResult) => void): void {
     const from = this.#localHostFor(address);
     const target = {
       host: address.host,
@@ -94,7 +94,7 @@ export class PeerDoor {
    */
   tick(): void {
     for (const [socket, handshake] of this.#strangers)
-      if (socket.bytesRead > this.#options.limits.strangerBytesMax)
+      if (socket.bytesRead > this.#options.limits.maxStrangerBytes)
         handshake.turnAway("its handshake is longer than that of a peer");
   }
 
@@ -122,7 +122,7 @@ export class PeerDoor {
       return;
     }
     const { limits, secret } = this.#options;
-    if (this.strangers >= limits.strangersMax) this.#turnOneAway();
+    if (this.strangers >= limits.maxStrangers) this.#turnOneAway();
     const remote = socket.remoteAddress ?? "?";
     const first = new FirstBytes(socket, limits.firstByteMs, (result) => {
       this.#silent.delete(socket);
@@ -206,7 +206,7 @@ export class PeerDoor {
   }
 }
 
-function outcomeOf(result: HandshakeResult): DialOutcome {
+function outcomeOf(result: HandshakeResult): DialResult {
   if (result.ok) return { kind: "connected", peer: result.theirs.nodeId };
   switch (result.code) {
     case "self":

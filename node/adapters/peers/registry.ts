@@ -31,15 +31,15 @@ export interface Peer {
 export class PeerRegistry {
   readonly #self: NodeId;
   readonly #log: Log;
-  readonly #peersMax: number;
+  readonly #maxPeers: number;
   readonly #peers = new Map<NodeId, Peer>();
   /** Places reserved for connections that this node dialled, and that the peer has not accepted yet. */
   readonly #reserved = new Map<NodeId, Socket>();
   #descriptions: readonly PeerDescription[] | undefined;
 
-  constructor(self: NodeId, peersMax: number, log: Log) {
+  constructor(self: NodeId, maxPeers: number, log: Log) {
     this.#self = self;
-    this.#peersMax = peersMax;
+    this.#maxPeers = maxPeers;
     this.#log = log;
   }
 
@@ -63,8 +63,8 @@ export class PeerRegistry {
         ? undefined
         : { code: "no_session", reason: "no foreground connection of yours to go with it" };
     }
-    if (peer === undefined && this.#peers.size >= this.#peersMax) {
-      return { code: "busy", reason: `this node knows ${this.#peersMax} peers already` };
+    if (peer === undefined && this.#peers.size >= this.#maxPeers) {
+      return { code: "busy", reason: `this node knows ${this.#maxPeers} peers already` };
     }
     if (this.#self > theirs.nodeId) return undefined;
     if (live !== undefined || this.#reserved.has(theirs.nodeId)) {

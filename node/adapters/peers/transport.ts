@@ -28,7 +28,7 @@ import {
   type TransportCounters,
 } from "./connection.ts";
 import {
-  type DialOutcome,
+  type DialResult,
   type DialTarget,
   parsePeerAddress,
   type PeerAddress,
@@ -116,7 +116,7 @@ export class PeerTransport implements Transport, PeerDirectory {
     this.#log = options.log;
     this.listener = new Listener(server, { allowHalfOpen: false });
     this.#toldClusterId = options.clusterId();
-    this.#registry = new PeerRegistry(options.self, this.#limits.peersMax, this.#log);
+    this.#registry = new PeerRegistry(options.self, this.#limits.maxPeers, this.#log);
     this.#door = new PeerDoor({
       self: options.self,
       server,
@@ -264,12 +264,12 @@ export class PeerTransport implements Transport, PeerDirectory {
       authMethod: AUTH_HMAC_SHA256,
       nonce: randomBytes(32),
       lane,
-      messageBytesMax: this.#limits.messageBytesMax,
+      maxMessageBytes: this.#limits.maxMessageBytes,
     };
     return currentHello(own);
   }
 
-  #dialForeground(target: DialTarget, done: (outcome: DialOutcome) => void): void {
+  #dialForeground(target: DialTarget, done: (outcome: DialResult) => void): void {
     this.#door.dial(target, "foreground", (outcome) => {
       if (outcome.kind === "connected") this.#dialBulk(outcome.peer, target.address, 0);
       done(outcome);
@@ -376,9 +376,9 @@ export class PeerTransport implements Transport, PeerDirectory {
     if (peer === undefined || session?.dialled !== true || this.#closed) return;
     const again = (count: number): void => {
       if (peer.foreground !== session || this.#closed) return;
-      const { backoffMsMin, backoffMsMax } = this.#limits;
+      const { minBackoffMs, maxBackoffMs } = this.#limits;
       const pauseMs =
-        Math.min(backoffMsMax, backoffMsMin * 2 ** Math.min(count, 16)) * (0.5 + Math.random() / 2);
+        Math.min(maxBackoffMs, minBackoffMs * 2 ** Math.min(count, 16)) * (0.5 + Math.random() / 2);
       clearTimeout(peer.bulkTimer);
       peer.bulkTimer = setTimeout(() => this.#dialBulk(id, address, count), pauseMs);
     };

@@ -7,7 +7,7 @@ import { serveThread } from "./worker.ts";
 /** The thread that keeps both write-ahead logs short. It also says how much of data.db is free. */
 interface CheckpointThreadData {
   readonly dataDir: string;
-  readonly pagesMin: number;
+  readonly minPages: number;
   /** Of data.db and hints.db. They stay open until all threads have ended. */
   readonly descriptors: { readonly data: number; readonly hints: number };
   /** See SHARED in data-dir.ts. */
@@ -18,7 +18,7 @@ const BUSY_LOOK_MS = 50;
 /** Not 500 ms: in that time a fast disk wrote 37 MiB of log, before the first look at a burst. */
 const IDLE_LOOK_MS = 100;
 
-const { dataDir, pagesMin, descriptors, shared } = workerData as CheckpointThreadData;
+const { dataDir, minPages, descriptors, shared } = workerData as CheckpointThreadData;
 
 serveThread(() => {
   const files = storageFiles(dataDir);
@@ -26,7 +26,7 @@ serveThread(() => {
     new Checkpointer({
       path: files[file],
       descriptor: descriptors[file],
-      pagesMin,
+      minPages,
       askForRestart: () => void Atomics.store(shared, word, 1),
     });
   const data = open("data", SHARED.restartData);

@@ -17,7 +17,7 @@ interface CheckpointerOptions {
   /** Of the same file. It must stay open as long as any connection: closing it drops the process's locks. */
   readonly descriptor: number;
   /** A copy is worth it when this many pages wait in the log. */
-  readonly pagesMin: number;
+  readonly minPages: number;
   /** Called when the log should start again from its beginning. */
   askForRestart(): void;
 }
@@ -59,9 +59,9 @@ export class Checkpointer {
     this.#lastLog = log;
     const waiting = log - checkpointed;
     if (waiting === 0) return this.#shrink();
-    if (waiting < this.#options.pagesMin && !paused) return true;
+    if (waiting < this.#options.minPages && !paused) return true;
     const after = this.#run("PASSIVE");
-    if (after.log >= this.#options.pagesMin) this.#prepareRestart();
+    if (after.log >= this.#options.minPages) this.#prepareRestart();
     return true;
   }
 

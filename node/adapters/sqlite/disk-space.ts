@@ -17,7 +17,7 @@ interface WatermarkOptions {
   readonly ballastPath: string;
   readonly ballastBytes: number;
   /** Less free space than this makes the node read-only. */
-  readonly freeBytesMin: number;
+  readonly minFreeBytes: number;
   readonly timers: Timers;
   readonly clock: Clock;
   /** Called after each change. `reason` tells clients and the person on call why the node is read-only. */
@@ -86,23 +86,23 @@ export class DiskWatermark {
   }
 
   async #look(): Promise<void> {
-    const { freeBytesMin, ballastBytes, clock, onLook } = this.#options;
+    const { minFreeBytes, ballastBytes, clock, onLook } = this.#options;
     const free = await this.#freeBytes();
     if (free === undefined || this.#stopped) return;
     await onLook(free);
     if (this.#mode === "read_write") {
-      if (this.#room(free, VOLUME_SHARE) < freeBytesMin) await this.#turnReadOnly(this.#explain(free));
+      if (this.#room(free, VOLUME_SHARE) < minFreeBytes) await this.#turnReadOnly(this.#explain(free));
       return;
     }
     const settled = clock.monotonicMs() - this.#lastFullMs >= SETTLE_MS;
     const room = this.#room(free - ballastBytes, COMEBACK_VOLUME_SHARE);
-    if (settled && room >= freeBytesMin * COMEBACK_FACTOR) await this.#turnReadWrite();
+    if (settled && room >= minFreeBytes * COMEBACK_FACTOR) await this.#turnReadWrite();
   }
 
   /** Bytes for later writes. `volumeShare` of the watermark must be free on the volume itself. */
   #room(free: number, volumeShare: number): number {
-    const { freeBytesMin, reusableBytes } = this.#options;
-    return free < volumeShare * freeBytesMin ? free : free + reusableBytes();
+    const { minFreeBytes, reusableBytes } = this.#options;
+    return free < volumeShare * minFreeBytes ? free : free + reusableBytes();
   }
 
   async #turnReadOnly(reason: string): Promise<void> {
@@ -139,8 +139,8 @@ export class DiskWatermark {
   }
 
   #explain(free: number): string {
-    const { dataDir, freeBytesMin } = this.#options;
-    const numbers = `only ${free} bytes are free in ${dataDir}, and ${freeBytesMin} must stay free`;
+    const { dataDir, minFreeBytes } = this.#options;
+    const numbers = `only ${free} bytes are free in ${dataDir}, and ${minFreeBytes} must stay free`;
     return `${numbers}. Free space or enlarge the volume: then the node takes writes again.`;
   }
 }
@@ -186,18 +186,18 @@ async function dropBallast(path: string): Promise<void> {
  * this node then refuses hints, and other stand-ins take them. Without the limit, hints could fill the disk,
  * and the node would refuse its own writes.
  */
-export function hintRoom(volumeBytes: number, bytesMax: number): number {
-  return Math.min(bytesMax, Math.max(1, Math.floor(volumeBytes / VOLUME_PARTS)));
+export function hintRoom(volumeBytes: number, maxBytes: number): number {
+  return Math.min(maxBytes, Math.max(1, Math.floor(volumeBytes / VOLUME_PARTS)));
 }
 
-/** The same for the volume of `directory`. Returns `bytesMax` if the volume cannot be asked. */
-export async function hintRoomIn(directory: string, bytesMax: number): Promise<number> {
+/** The same for the volume of `directory`. Returns `maxBytes` if the volume cannot be asked. */
+export async function hintRoomIn(directory: string, maxBytes: number): Promise<number> {
   try {
     const { blocks, bsize } = await statfs(directory);
-    return hintRoom(blocks * bsize, bytesMax);
+    return hintRoom(blocks * bsize, maxBytes);
   } catch (error) {
     if (!(error instanceof Error && "code" in error)) throw error;
-    return bytesMax;
+    return maxBytes;
   }
 }
 

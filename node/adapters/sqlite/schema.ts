@@ -160,7 +160,7 @@ export interface ConnectionOptions {
    */
   readonly shrinks?: boolean;
   /** A quota: the file never grows beyond it, and writes fail as on a full disk. Undefined: no limit. */
-  readonly fileBytesMax?: number | undefined;
+  readonly maxFileBytes?: number | undefined;
 }
 
 const FULL = 2;
@@ -188,7 +188,7 @@ export function openConnection(options: ConnectionOptions): Sqlite.Database {
 
 function configure(
   connection: Sqlite.Database,
-  { path, role, cacheBytes, fileBytesMax, shrinks = false }: ConnectionOptions,
+  { path, role, cacheBytes, maxFileBytes, shrinks = false }: ConnectionOptions,
 ): void {
   // This comes before the journal mode, which writes the first page.
   if (role === "write" && shrinks && isNew(connection)) connection.pragma("auto_vacuum = INCREMENTAL");
@@ -211,9 +211,9 @@ function configure(
   connection.pragma(`cache_size = -${Math.ceil(cacheBytes / 1024)}`);
   if (role === "write") prepareSchema(connection, path);
   else checkSchema(connection, path);
-  if (fileBytesMax === undefined) return;
+  if (maxFileBytes === undefined) return;
   const pageBytes = Number(connection.pragma("page_size", { simple: true }));
-  connection.pragma(`max_page_count = ${Math.max(1, Math.floor(fileBytesMax / pageBytes))}`);
+  connection.pragma(`max_page_count = ${Math.max(1, Math.floor(maxFileBytes / pageBytes))}`);
 }
 
 function isNew(connection: Sqlite.Database): boolean {

@@ -172,10 +172,10 @@ export class SqliteReplaced implements ReplacedTable {
     this.#table.run(() => this.#writeTail.run(entries), undefined);
   }
 
-  addPage({ latestMs, entries }: ReplacedPage, pagesMax: number): void {
+  addPage({ latestMs, entries }: ReplacedPage, maxPages: number): void {
     this.#table.run(() => {
       const { lastInsertRowid } = this.#addPage.run(latestMs, entries);
-      this.#dropPages.run(Number(lastInsertRowid) - pagesMax);
+      this.#dropPages.run(Number(lastInsertRowid) - maxPages);
     }, undefined);
   }
 

@@ -21,7 +21,7 @@ export interface StorageOptions {
   readonly readers?: number;
   readonly limits: StorageLimits;
   /** Writes that wait for the disk; more are refused. */
-  readonly writeQueueBytesMax?: number;
+  readonly maxWriteQueueBytes?: number;
   readonly clock: Clock;
   readonly timers: Timers;
   readonly observer: Observer;
@@ -30,15 +30,15 @@ export interface StorageOptions {
   /** The node became read-only, or writable again. For logs and alarms. */
   onMode?(mode: StorageMode, reason: string): void;
   /** Less free space than this makes the node read-only. */
-  readonly freeBytesMin?: number;
+  readonly minFreeBytes?: number;
   readonly ballastBytes?: number;
   /** Page cache of the writer and of each reader, for each of the two files. */
   readonly writerCacheBytes?: number;
   readonly readerCacheBytes?: number;
   /** Pages of 4 KiB in a log before it is checkpointed. The log grows to about twice that. */
-  readonly checkpointPagesMin?: number;
+  readonly minCheckpointPages?: number;
   /** Quota of each database file. Undefined: no limit. */
-  readonly fileBytesMax?: number;
+  readonly maxFileBytes?: number;
   readonly measureFreeBytes?: () => Promise<number>;
 }
 
@@ -74,18 +74,18 @@ interface StorageStats {
 const MEBIBYTE = 1024 * 1024;
 const DEFAULTS = {
   readers: 2,
-  freeBytesMin: 64 * MEBIBYTE,
+  minFreeBytes: 64 * MEBIBYTE,
   ballastBytes: 16 * MEBIBYTE,
   // SQLite walks the whole cache at nearly every commit. So more is slower until a file has 1 GiB
   // (docs/explanation/decisions/0010).
   writerCacheBytes: 4 * MEBIBYTE,
   readerCacheBytes: MEBIBYTE,
-  writeQueueBytesMax: defaultStoreClientLimits.writes.bytesMax,
-  checkpointPagesMin: 8_192,
+  maxWriteQueueBytes: defaultStoreClientLimits.writes.maxBytes,
+  minCheckpointPages: 8_192,
 } as const;
 
 const TOMBSTONE_COUNT_INTERVAL_MS = 3_000;
-const DRAIN_MS_MAX = 5_000;
+const MAX_DRAIN_MS = 5_000;
 const DRAIN_LOOK_MS = 5;
 
 /** Rejects with DatabaseFailure if the directory is in use, a file is too new, or the disk fails. */
@@ -118,7 +118,7 @@ async function startThreads(
   { threads, handles, shared }: Opened & { readonly shared: Int32Array },
   onFatal: (error: Error) => void,
 ): Promise<void> {
-  const { dataDir, limits, fileBytesMax } = options;
+  const { dataDir, limits, maxFileBytes } = options;
   const settings = { ...DEFAULTS, ...withoutUndefined(options) };
   const start = async (name: string, script: string, data: Record<string, unknown>): Promise<void> => {
     // Tests run this module from its source, nodes run it compiled.
@@ -126,7 +126,7 @@ async function startThreads(
     threads.push(await startThread({ name, script: url, data: { dataDir, ...data }, onFatal }));
   };
   const cacheBytes = settings.writerCacheBytes;
-  await start("writer", "./writer-thread", { cacheBytes, limits, fileBytesMax, shared });
+  await start("writer", "./writer-thread", { cacheBytes, limits, maxFileBytes, shared });
   for (let i = 1; i <= settings.readers; i++) {
     await start(`reader-${i}`, "./reader-thread", { cacheBytes: settings.readerCacheBytes });
   }
@@ -134,7 +134,7 @@ async function startThreads(
   for (const path of [data, hints]) handles.push(await open(path, "r+"));
   const descriptors = { data: handles[0]!.fd, hints: handles[1]!.fd };
   await start("checkpoint", "./checkpoint-thread", {
-    pagesMin: settings.checkpointPagesMin,
+    minPages: settings.minCheckpointPages,
     descriptors,
     shared,
   });
@@ -191,7 +191,7 @@ class Running implements Storage {
       dataDir: options.dataDir,
       ballastPath: parts.files.ballast,
       ballastBytes: settings.ballastBytes,
-      freeBytesMin: settings.freeBytesMin,
+      minFreeBytes: settings.minFreeBytes,
       timers,
       clock,
       measureFreeBytes: options.measureFreeBytes,
@@ -207,7 +207,7 @@ class Running implements Storage {
       clock,
       timers,
       observer: { event: (event) => this.#observe(event) },
-      limits: { ...limits, writes: { ...limits.writes, bytesMax: settings.writeQueueBytesMax } },
+      limits: { ...limits, writes: { ...limits.writes, maxBytes: settings.maxWriteQueueBytes } },
       ...openedBy(parts.threads[0]!),
     });
     parts.fatal.store = this.store;
@@ -257,7 +257,7 @@ class Running implements Storage {
 
   async #drained(): Promise<void> {
     const { clock, timers } = this.#options;
-    const untilMs = clock.monotonicMs() + DRAIN_MS_MAX;
+    const untilMs = clock.monotonicMs() + MAX_DRAIN_MS;
     while (this.store.pending > 0 && clock.monotonicMs() < untilMs) {
       await sleep(DRAIN_LOOK_MS, timers);
     }

@@ -10,7 +10,7 @@ import { PortPipe, serveThread } from "./worker.ts";
 interface WriterThreadData {
   readonly dataDir: string;
   readonly cacheBytes: number;
-  readonly fileBytesMax: number | undefined;
+  readonly maxFileBytes: number | undefined;
   readonly limits: StorageLimits;
   /** See SHARED in data-dir.ts. */
   readonly shared: Int32Array;
@@ -20,16 +20,16 @@ interface WriterThreadData {
 /** A reader in the middle of a message holds the log for about a millisecond. */
 const RESTART_WAIT_MS = 20;
 
-const { dataDir, cacheBytes, fileBytesMax, limits, shared, port } = workerData as WriterThreadData;
+const { dataDir, cacheBytes, maxFileBytes, limits, shared, port } = workerData as WriterThreadData;
 
 serveThread(() => {
   const files = storageFiles(dataDir);
-  const data = new SqliteDatabase({ path: files.data, role: "write", cacheBytes, fileBytesMax });
+  const data = new SqliteDatabase({ path: files.data, role: "write", cacheBytes, maxFileBytes });
   const hints = new SqliteDatabase({
     path: files.hints,
     role: "write",
     cacheBytes,
-    fileBytesMax,
+    maxFileBytes,
     shrinks: true,
   });
   const pipe = new PortPipe(port, commitAll);

@@ -1,12 +1,12 @@
 import * as Type from "typebox/type";
 import { type CoreError, refuse } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
-import type { AccessStore, World } from "../ports/runtime.ts";
+import type { AccessStore, Runtime } from "../ports/runtime.ts";
 import { empty, endpoint, json } from "../rpc/endpoint.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import {
   Access,
-  ACCESS_BYTES_MAX,
+  MAX_ACCESS_BYTES,
   accessBytes,
   type AccessDocument,
   AccessInvalid,
@@ -28,7 +28,7 @@ import {
  * Invariant: the node that takes a change has it on stable storage before it counts anywhere. The others do
  * not wait for their disks. Otherwise a full or stalled disk would keep a removed user in.
  */
-interface AccessKeeperParts extends World {
+interface AclReplicatorDeps extends Runtime {
   readonly store: AccessStore;
   /** What requests without credentials may do while the cluster has no document. */
   readonly anonymous: Anonymous;
@@ -57,11 +57,11 @@ const GET_ACCESS = endpoint("access.get", empty, json(Type.Object({ document: Ty
 
 const FETCH_TIMEOUT_MS = 2_000;
 /** Most changes that wait for the disk. Each may have a megabyte. */
-const WAITING_MAX = 16;
+const MAX_WAITING = 16;
 const CLOSED: AccessRules = { anonymous: "none", users: {} };
 
-export class AccessKeeper {
-  readonly #parts: AccessKeeperParts;
+export class AclReplicator {
+  readonly #parts: AclReplicatorDeps;
   #kept: Kept | undefined;
   /** What the file has. */
   #stored: AccessDocument | undefined;
@@ -74,7 +74,7 @@ export class AccessKeeper {
   #lastChange: Promise<unknown> = Promise.resolve();
   #waiting = 0;
 
-  constructor(parts: AccessKeeperParts) {
+  constructor(parts: AclReplicatorDeps) {
     this.#parts = parts;
     this.#current = new Access(this.rules());
     parts.rpc.handle(GET_ACCESS, () => ({ document: this.#kept?.document ?? null }));
@@ -121,8 +121,8 @@ export class AccessKeeper {
    */
   async replace(rules: AccessRules, seen: number): Promise<AccessVersion | AccessRefusal> {
     await this.#fetchLater();
-    if (this.#waiting >= WAITING_MAX)
-      return refuse("busy", `this node still has to store ${WAITING_MAX} changes: retry in a second`);
+    if (this.#waiting >= MAX_WAITING)
+      return refuse("busy", `this node still has to store ${MAX_WAITING} changes: retry in a second`);
     const changed = await this.#oneByOne(async () => {
       const version = this.#kept?.document.version ?? 0;
       // A change of an earlier document would be lost, or would undo one that its author never saw.
@@ -139,8 +139,8 @@ export class AccessKeeper {
         );
       const document = { version: version + 1, ...rules };
       const { length } = accessBytes(document);
-      if (length > ACCESS_BYTES_MAX)
-        return refuse("invalid_request", `the document has ${length} bytes, more than ${ACCESS_BYTES_MAX}`);
+      if (length > MAX_ACCESS_BYTES)
+        return refuse("invalid_request", `the document has ${length} bytes, more than ${MAX_ACCESS_BYTES}`);
       const refusal = await this.#save(document);
       if (refusal !== undefined) return refusal;
       return this.#isLater(document)

@@ -10,7 +10,7 @@ import {
   validator,
 } from "../codec/schema.ts";
 import type { Digester } from "../ports/runtime.ts";
-import { BUCKET_BYTES_MAX, isBucketName } from "../ring/document.ts";
+import { MAX_BUCKET_BYTES, isBucketName } from "../ring/document.ts";
 
 const utf8 = new TextEncoder();
 
@@ -158,7 +158,7 @@ export class AccessInvalid extends InvalidField {
   override name = "AccessInvalid";
 }
 
-export const ACCESS_BYTES_MAX = 1024 * 1024;
+export const MAX_ACCESS_BYTES = 1024 * 1024;
 /** It always exists, with a password made from the cluster secret (common/api/credentials.ts). */
 const CLUSTER_USER = "cluster";
 const USER_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,319}$/;
@@ -181,7 +181,7 @@ const bucketRightsSchema = Type.Object(
   {
     name: stringWhere(
       (name) => name === "*" || isBucketName(name.replace(/\*$/, "")),
-      `1 to ${BUCKET_BYTES_MAX} bytes of UTF-8, or a prefix followed by "*"`,
+      `1 to ${MAX_BUCKET_BYTES} bytes of UTF-8, or a prefix followed by "*"`,
     ),
     can: Type.Array(Type.Enum([...RIGHTS]), { minItems: 1, maxItems: 2 }),
   },
@@ -205,7 +205,7 @@ const checkDocumentFields = validator(
 
 /** Throws AccessInvalid. */
 export function parseAccess(bytes: Uint8Array): AccessDocument {
-  return checkAccess(parseDocument(bytes, ACCESS_BYTES_MAX, AccessInvalid));
+  return checkAccess(parseDocument(bytes, MAX_ACCESS_BYTES, AccessInvalid));
 }
 
 /** Validates a document and returns it in canonical form. Throws AccessInvalid. */

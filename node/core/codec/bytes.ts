@@ -90,7 +90,7 @@ export class ByteReader {
   text(maxBytes: number): string {
     const length = this.#length(maxBytes);
     const at = this.#advance(length);
-    const ascii = length <= ASCII_BYTES_MAX ? asciiText(this.#buffer, at, at + length) : undefined;
+    const ascii = length <= MAX_ASCII_BYTES ? asciiText(this.#buffer, at, at + length) : undefined;
     return ascii ?? decodeUtf8(this.#buffer.subarray(at, at + length));
   }
 
@@ -119,7 +119,7 @@ export class ByteReader {
 }
 
 /** Short texts, such as content types, are nearly always ASCII. They read faster without the decoder. */
-const ASCII_BYTES_MAX = 64;
+const MAX_ASCII_BYTES = 64;
 
 /** Undefined if a byte is not ASCII. It takes eight at a time: one at a time costs three times as much. */
 function asciiText(buffer: Uint8Array, start: number, end: number): string | undefined {
@@ -220,7 +220,7 @@ export class ByteWriter {
 
   /** The length of the UTF-8 form as a varint, then the UTF-8 form. */
   text(text: string): this {
-    if (text.length <= ASCII_LENGTH_MAX && this.#ascii(text)) return this;
+    if (text.length <= MAX_ASCII_LENGTH && this.#ascii(text)) return this;
     return this.bytes(utf8.encode(text));
   }
 
@@ -273,7 +273,7 @@ const utf8 = new TextEncoder();
 /**
  * Short texts, such as content types, are nearly always ASCII. They are written faster without the encoder.
  */
-const ASCII_LENGTH_MAX = 64;
+const MAX_ASCII_LENGTH = 64;
 
 export function encodeUtf8(text: string): Uint8Array {
   return utf8.encode(text);

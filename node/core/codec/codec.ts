@@ -15,7 +15,7 @@ export interface Shape<T> {
   /** Throws MalformedBytes. Byte strings are views of what is read. */
   readonly read: (reader: ByteReader) => T;
   /** Upper bound of the bytes that `write` adds. */
-  readonly bytesMax: (value: T) => number;
+  readonly maxBytes: (value: T) => number;
 }
 
 interface AnyShape extends Omit<Shape<never>, "read"> {
@@ -27,7 +27,7 @@ export type TypeOf<S extends AnyShape> = ReturnType<S["read"]>;
 
 /** The result can be transferred to another thread. */
 export function encode<T>(shape: Shape<T>, value: T): Uint8Array {
-  const writer = new ByteWriter(shape.bytesMax(value));
+  const writer = new ByteWriter(shape.maxBytes(value));
   shape.write(writer, value);
   return writer.finish();
 }
@@ -44,7 +44,7 @@ export function decode<T>(shape: Shape<T>, bytes: Uint8Array): T {
 export const varint: Shape<number> = {
   write: (writer, value) => writer.varint(value),
   read: (reader) => reader.varint(),
-  bytesMax: () => 8,
+  maxBytes: () => 8,
 };
 
 export const bool: Shape<boolean> = {
@@ -54,21 +54,21 @@ export const bool: Shape<boolean> = {
     if (byte > 1) throw new MalformedBytes(`${byte} is neither true nor false`);
     return byte === 1;
   },
-  bytesMax: () => 1,
+  maxBytes: () => 1,
 };
 
 /** Exactly 16 bytes: an MD5, such as a position or a digest. */
 export const md5: Shape<Uint8Array> = {
   write: (writer, value) => writer.raw(value),
   read: (reader) => reader.raw(16),
-  bytesMax: () => 16,
+  maxBytes: () => 16,
 };
 
 export function byteString(most: number): Shape<Uint8Array> {
   return {
     write: (writer, value) => writer.bytes(value),
     read: (reader) => reader.bytes(most),
-    bytesMax: (value) => 8 + value.length,
+    maxBytes: (value) => 8 + value.length,
   };
 }
 
@@ -79,7 +79,7 @@ export function text<T extends string>(most: number): Shape<T> {
   return {
     write: (writer, value) => writer.text(value),
     read: (reader) => reader.text(most) as T,
-    bytesMax: (value) => 8 + 3 * value.length,
+    maxBytes: (value) => 8 + 3 * value.length,
   };
 }
 
@@ -91,7 +91,7 @@ export const sentence: Shape<string> = {
 
 /** A value that takes no bytes, because it is always the same. */
 export function literal<const T extends string | boolean | undefined>(value: T): Shape<T> {
-  return { write: () => {}, read: () => value, bytesMax: () => 0 };
+  return { write: () => {}, read: () => value, maxBytes: () => 0 };
 }
 
 /** `most`: items. With Infinity, only the length of the message bounds them. */
@@ -109,7 +109,7 @@ export function list<T>(item: Shape<T>, most: number): Shape<readonly T[]> {
       while (values.length < count) values.push(item.read(reader));
       return values;
     },
-    bytesMax: (values) => values.reduce((sum, value) => sum + item.bytesMax(value), 8),
+    maxBytes: (values) => values.reduce((sum, value) => sum + item.maxBytes(value), 8),
   };
 }
 
@@ -127,7 +127,7 @@ export function struct<F extends Fields>(fields: F): Shape<{ readonly [K in keyo
       for (let i = 0; i < names.length; i++) value[names[i]!] = shapes[i]!.read(reader);
       return value as { readonly [K in keyof F]: TypeOf<F[K]> };
     },
-    bytesMax: (value) => names.reduce((sum, name, i) => sum + shapes[i]!.bytesMax(value[name]), 0),
+    maxBytes: (value) => names.reduce((sum, name, i) => sum + shapes[i]!.maxBytes(value[name]), 0),
   };
 }
 
@@ -148,7 +148,7 @@ export function oneOf<F extends Fields>(
       if (index >= names.length) throw new MalformedBytes(`${index} is not one of ${names.join(", ")}`);
       return shapes[index]!.read(reader) as TypeOf<F[keyof F]>;
     },
-    bytesMax: (value) => 1 + shapes[names.indexOf(nameOf(value))]!.bytesMax(value),
+    maxBytes: (value) => 1 + shapes[names.indexOf(nameOf(value))]!.maxBytes(value),
   };
 }
 
@@ -159,7 +159,7 @@ export function optional<T>(shape: Shape<T>): Shape<T | undefined> {
       if (value !== undefined) shape.write(writer, value);
     },
     read: (reader) => (bool.read(reader) ? shape.read(reader) : undefined),
-    bytesMax: (value) => 1 + (value === undefined ? 0 : shape.bytesMax(value)),
+    maxBytes: (value) => 1 + (value === undefined ? 0 : shape.maxBytes(value)),
   };
 }
 
@@ -187,16 +187,16 @@ export interface StorePoint {
   readonly sequence: number;
 }
 
-const ID_BYTES_MAX = 64;
+const MAX_ID_BYTES = 64;
 
 /** Every acknowledgement contains one, so this is written by hand, and its size is exact. */
 export const pointShape: Shape<StorePoint> = {
   write: (writer, { storeId, runId, sequence }) => writer.text(storeId).text(runId).varint(sequence),
   read: (reader) => ({
-    storeId: reader.text(ID_BYTES_MAX),
-    runId: reader.text(ID_BYTES_MAX),
+    storeId: reader.text(MAX_ID_BYTES),
+    runId: reader.text(MAX_ID_BYTES),
     sequence: reader.varint(),
   }),
   // The ids are ASCII and shorter than 128 characters.
-  bytesMax: ({ storeId, runId, sequence }) => 2 + storeId.length + runId.length + varintBytes(sequence),
+  maxBytes: ({ storeId, runId, sequence }) => 2 + storeId.length + runId.length + varintBytes(sequence),
 };

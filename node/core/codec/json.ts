@@ -2,17 +2,17 @@ import type { Digester } from "../ports/runtime.ts";
 import { decodeUtf8, MalformedBytes, toHex } from "./bytes.ts";
 
 /** No document of ours is that deep. Up to this depth it is safe to walk a parsed value recursively. */
-export const JSON_DEPTH_MAX = 64;
+export const MAX_JSON_DEPTH = 64;
 
 /**
  * Parses JSON from outside this process. `JSON.parse` accepts any depth. But a hundred thousand nested arrays
  * end the first recursion over them, such as a digest, with a RangeError. Throws MalformedBytes.
  *
- * @param partsMax of lists, objects and commas. `JSON.parse` makes an object of each pair of brackets. For
+ * @param maxParts of lists, objects and commas. `JSON.parse` makes an object of each pair of brackets. For
  * 8 MiB of them it needs 600 MiB, and two seconds.
  */
-export function parseBoundedJson(bytes: Uint8Array, partsMax = Infinity): unknown {
-  checkSize(bytes, partsMax);
+export function parseBoundedJson(bytes: Uint8Array, maxParts = Infinity): unknown {
+  checkSize(bytes, maxParts);
   try {
     return JSON.parse(decodeUtf8(bytes));
   } catch (error) {
@@ -21,7 +21,7 @@ export function parseBoundedJson(bytes: Uint8Array, partsMax = Infinity): unknow
 }
 
 /** Counts brackets and commas outside strings. It is exact for valid JSON. */
-function checkSize(bytes: Uint8Array, partsMax: number): void {
+function checkSize(bytes: Uint8Array, maxParts: number): void {
   let depth = 0;
   let parts = 0;
   let inString = false;
@@ -33,9 +33,9 @@ function checkSize(bytes: Uint8Array, partsMax: number): void {
     } else if (byte === QUOTE) inString = true;
     else if (byte === CLOSE_BRACKET || byte === CLOSE_BRACE) depth -= 1;
     else if (byte === OPEN_BRACKET || byte === OPEN_BRACE || byte === COMMA) {
-      if (byte !== COMMA && ++depth > JSON_DEPTH_MAX)
-        throw new MalformedBytes(`JSON nested ${depth} deep, more than ${JSON_DEPTH_MAX}`);
-      if (++parts > partsMax) throw new MalformedBytes(`JSON of more than ${partsMax} parts`);
+      if (byte !== COMMA && ++depth > MAX_JSON_DEPTH)
+        throw new MalformedBytes(`JSON nested ${depth} deep, more than ${MAX_JSON_DEPTH}`);
+      if (++parts > maxParts) throw new MalformedBytes(`JSON of more than ${maxParts} parts`);
     }
   }
 }

@@ -12,10 +12,10 @@ import {
   type Sibling,
   siblingOfWrite,
 } from "../version/record.ts";
-import { emptyCoverage, withDot } from "../version/vector-clock.ts";
+import { emptyVectorClock, withDot } from "../version/vector-clock.ts";
 import { readMerged } from "./get.ts";
 import { catchUpWithSender, failure, planRequest, type RequestPlan } from "./plan.ts";
-import { coordinatePut, type Write, type WriteParts } from "./put.ts";
+import { coordinatePut, type Write, type WriteDeps } from "./put.ts";
 import { majorityQuorum } from "./quorum.ts";
 import type {
   AskedTimeToLive,
@@ -23,11 +23,11 @@ import type {
   FailureCode,
   KeyOfBucket,
   TimeToLive,
-  WriteOutcome,
+  WriteResult,
 } from "./types.ts";
 
 /** While two clients ask for one key at two nodes, both withdraw and wait up to this long. */
-const AGAIN_MS_MAX = 40;
+const MAX_AGAIN_MS = 40;
 
 /**
  * Writes that depend on the value that is there, in a bucket that shows the latest value.
@@ -41,11 +41,11 @@ const AGAIN_MS_MAX = 40;
  * links break.
  */
 export class ConditionalWrites {
-  readonly #parts: WriteParts;
+  readonly #parts: WriteDeps;
   /** The last write of each key that is under way. It never rejects. */
   readonly #last = new Map<string, Promise<unknown>>();
 
-  constructor(parts: WriteParts) {
+  constructor(parts: WriteDeps) {
     this.#parts = parts;
     parts.rpc.handle(CHANGE, (request, from) => this.#accept(request, from));
   }
@@ -60,7 +60,7 @@ export class ConditionalWrites {
    * Runs the write on the first healthy owner. If that node does not respond, no other one is tried, because it
    * may have applied the write.
    */
-  async submit(request: ChangeRequest, { routes, ring }: RequestPlan): Promise<ChangeOutcome> {
+  async submit(request: ChangeRequest, { routes, ring }: RequestPlan): Promise<ChangeResult> {
     const first = routes.read.owners.find(this.#parts.isHealthy);
     if (first === undefined) return noOwner;
     if (first === this.#parts.self) return this.#run(request);
@@ -75,14 +75,14 @@ export class ConditionalWrites {
   }
 
   /** Runs a write that another node submitted. `planned` is that node's ring. */
-  async #accept({ planned, body: request }: Planned<ChangeRequest>, from: NodeId): Promise<ChangeOutcome> {
+  async #accept({ planned, body: request }: Planned<ChangeRequest>, from: NodeId): Promise<ChangeResult> {
     const waitedMs = await catchUpWithSender(from, planned, this.#parts);
     const timeoutMs = Math.max(0, request.timeoutMs - Math.ceil(waitedMs));
     return this.#run({ ...request, timeoutMs });
   }
 
   /** Runs the writes to one key one at a time. */
-  async #run(request: ChangeRequest): Promise<ChangeOutcome> {
+  async #run(request: ChangeRequest): Promise<ChangeResult> {
     const name = `${request.bucket.join()} ${request.key.join()}`;
     const untilMs = this.#parts.clock.monotonicMs() + request.timeoutMs;
     const before = this.#last.get(name);
@@ -96,7 +96,7 @@ export class ConditionalWrites {
     }
   }
 
-  async #change(request: ChangeRequest, untilMs: number): Promise<ChangeOutcome> {
+  async #change(request: ChangeRequest, untilMs: number): Promise<ChangeResult> {
     const { change } = request;
     for (let attempt = 1; ; attempt++) {
       const plan = this.#planMajority(request, untilMs);
@@ -122,7 +122,7 @@ export class ConditionalWrites {
       const kept = change.kind === "create" ? await this.#keep(request, own, untilMs) : true;
       if (isError(kept)) return { ...kept, maybeApplied: true };
       if (kept) return { kind: "changed", isWritten: true, before: shown?.value, after: afterOf(next) };
-      await sleep(1 + this.#parts.random.below(AGAIN_MS_MAX), this.#parts.timers);
+      await sleep(1 + this.#parts.random.below(MAX_AGAIN_MS), this.#parts.timers);
     }
   }
 
@@ -157,7 +157,7 @@ export class ConditionalWrites {
       timeToLive,
     }: Next & Pick<Write, "originMs"> & { readonly seen: Shown; readonly stampMs: number },
     plan: RequestPlan,
-  ): Promise<WriteOutcome> {
+  ): Promise<WriteResult> {
     const write: Write = {
       bucket,
       key,
@@ -194,7 +194,7 @@ export class ConditionalWrites {
     if (mine !== undefined && found.shown === mine && others?.length === 0) return true;
     if (mine === undefined) return false;
     const seen = {
-      coverage: withDot(emptyCoverage, mine.dot),
+      coverage: withDot(emptyVectorClock, mine.dot),
       untilMs: mine.lifetime.replacedUntilMs,
       newestMs: 0,
       originMs: 0,
@@ -289,8 +289,8 @@ const changeInDoubt: Failure = {
 function nothing(): void {}
 
 /** A conditional write (conditional-write.ts) on its way to the node that decides, and the answer. */
-const BYTES_MAX = 256 * 1024 * 1024;
-const NAME_BYTES_MAX = 64 * 1024;
+const MAX_BYTES = 256 * 1024 * 1024;
+const MAX_NAME_BYTES = 64 * 1024;
 
 export type Change<Life = TimeToLive | undefined> =
   | {
@@ -316,7 +316,7 @@ export interface ChangeRequest<Life = TimeToLive | undefined> extends KeyOfBucke
 /** As a client asks. What it does not say comes from the settings of the bucket. */
 export type AskedChange = ChangeRequest<AskedTimeToLive | undefined>;
 
-export type ChangeOutcome =
+export type ChangeResult =
   | {
       readonly kind: "changed";
       /** False: what is there did not allow the write. */
@@ -328,13 +328,13 @@ export type ChangeOutcome =
     }
   | Failure;
 
-const valueShape = byteString(BYTES_MAX);
+const valueShape = byteString(MAX_BYTES);
 const timeToLiveShape = optional(struct({ ttlMs: varint, maxAgeMs: varint }));
 
 export const changeRequestShape = struct({
-  bucket: byteString(NAME_BYTES_MAX),
-  key: byteString(NAME_BYTES_MAX),
-  requestId: text(NAME_BYTES_MAX),
+  bucket: byteString(MAX_NAME_BYTES),
+  key: byteString(MAX_NAME_BYTES),
+  requestId: text(MAX_NAME_BYTES),
   timeoutMs: varint,
   change: oneOf(
     {
@@ -349,7 +349,7 @@ export const changeRequestShape = struct({
   ),
 });
 
-export const changeOutcomeShape = oneOf(
+export const changeResultShape = oneOf(
   {
     changed: struct({
       kind: literal("changed"),
@@ -359,8 +359,8 @@ export const changeOutcomeShape = oneOf(
     }),
     failed: struct({
       kind: literal("failed"),
-      code: text<FailureCode>(NAME_BYTES_MAX),
-      message: text(NAME_BYTES_MAX),
+      code: text<FailureCode>(MAX_NAME_BYTES),
+      message: text(MAX_NAME_BYTES),
       maybeApplied: bool,
       context: valueShape,
     }),
@@ -368,4 +368,4 @@ export const changeOutcomeShape = oneOf(
   ({ kind }) => kind,
 );
 
-const CHANGE = endpoint("change", withRing(changeRequestShape), changeOutcomeShape, "foreground");
+const CHANGE = endpoint("change", withRing(changeRequestShape), changeResultShape, "foreground");

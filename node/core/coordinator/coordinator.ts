@@ -1,27 +1,27 @@
 import { isError } from "../errors.ts";
 import type { CoreEvent } from "../ports/events.ts";
 import { type BucketSettings, BucketTable } from "../ring/ring.ts";
-import { type AskedChange, type ChangeOutcome, ConditionalWrites } from "./conditional-write.ts";
+import { type AskedChange, type ChangeResult, ConditionalWrites } from "./conditional-write.ts";
 import { canFailOver, type ForwardedRequest, Forwarder, type Outcome } from "./forward.ts";
 import { coordinateGet } from "./get.ts";
 import { failure, planRequest, type RequestPlan, timeToLiveOf, ttlMissing, ttlMsOf } from "./plan.ts";
-import { coordinatePut, prepareWrite, type Write, type WriteParts, type WriteRequest } from "./put.ts";
+import { coordinatePut, prepareWrite, type Write, type WriteDeps, type WriteRequest } from "./put.ts";
 import { ReadRepair } from "./read-repair.ts";
 import { coordinateRenewal } from "./renew.ts";
-import { OwnerMarks } from "./replication.ts";
-import { deduplicateRetry, HandedDots } from "./retry.ts";
-import { type PageParts, readPage } from "./scan.ts";
+import { MissedWrites } from "./replication.ts";
+import { deduplicateRetry, DotAllocator } from "./retry.ts";
+import { type PageDeps, readPage } from "./scan.ts";
 import type {
   DeleteRequest,
   Failure,
   GetRequest,
-  PageOutcome,
+  PageResult,
   PageRequest,
   PutRequest,
-  ReadOutcome,
-  RenewOutcome,
+  ReadResult,
+  RenewResult,
   RenewRequest,
-  WriteOutcome,
+  WriteResult,
 } from "./types.ts";
 
 /**
@@ -32,51 +32,51 @@ import type {
 export class Coordinator {
   readonly forwarder: Forwarder;
   readonly #conditionalWrites: ConditionalWrites;
-  readonly #parts: PageParts & WriteParts;
-  readonly #dots: HandedDots;
+  readonly #parts: PageDeps & WriteDeps;
+  readonly #dots: DotAllocator;
   readonly #buckets = new BucketTable();
 
-  constructor(parts: PageParts) {
-    const shared = { ...parts, readRepair: new ReadRepair(parts), ownerMarks: new OwnerMarks(parts) };
+  constructor(parts: PageDeps) {
+    const shared = { ...parts, readRepair: new ReadRepair(parts), ownerMarks: new MissedWrites(parts) };
     this.#parts = shared;
-    this.#dots = new HandedDots(parts.random);
+    this.#dots = new DotAllocator(parts.random);
     this.forwarder = new Forwarder(shared, (operation, plan) => this.#coordinate(operation, plan));
     this.#conditionalWrites = new ConditionalWrites(shared);
   }
 
-  put(request: PutRequest): Promise<WriteOutcome> {
+  put(request: PutRequest): Promise<WriteResult> {
     return this.#write({ ...request, tombstone: false });
   }
 
   /** A delete writes a tombstone. Without one, a replica that missed the delete would bring the value back. */
-  delete(request: DeleteRequest): Promise<WriteOutcome> {
+  delete(request: DeleteRequest): Promise<WriteResult> {
     return this.#write({ ...request, tombstone: true, value: new Uint8Array(0), contentType: "" });
   }
 
-  get(request: GetRequest): Promise<ReadOutcome> {
+  get(request: GetRequest): Promise<ReadResult> {
     return this.#withPlan("get_finished", request, (plan, bucket) => {
-      const isLatest = bucket?.conflicts === "latest";
-      return this.#execute("read", { operation: "get", request: { ...request, isLatest } }, plan);
+      const isLww = bucket?.conflicts === "latest";
+      return this.#execute("read", { operation: "get", request: { ...request, isLww } }, plan);
     });
   }
 
-  renew(request: RenewRequest): Promise<RenewOutcome> {
+  renew(request: RenewRequest): Promise<RenewResult> {
     return this.#withPlan("put_finished", request, async (plan, bucket) => {
       const ttlMs = ttlMsOf(request.ttlMs, bucket);
       if (ttlMs === 0) return ttlMissing;
-      const isLatest = bucket?.conflicts === "latest";
-      const renewal = { ...request, ttlMs: ttlMs + this.#parts.ttlMarginMs(), isLatest };
+      const isLww = bucket?.conflicts === "latest";
+      const renewal = { ...request, ttlMs: ttlMs + this.#parts.ttlMarginMs(), isLww };
       return this.#execute("renewed", { operation: "renew", request: renewal }, plan);
     });
   }
 
   /** One page of a scan. It spans partitions, so it is never forwarded. */
-  page(request: PageRequest): Promise<PageOutcome> {
+  page(request: PageRequest): Promise<PageResult> {
     return this.#timed("scan_page_finished", () => readPage(request, this.#parts));
   }
 
   /** A conditional write. It is not idempotent, so it goes to a single owner and never fails over. */
-  async change(request: AskedChange): Promise<ChangeOutcome> {
+  async change(request: AskedChange): Promise<ChangeResult> {
     const plan = this.#conditionalWrites.plan(request, request.timeoutMs);
     if (isError(plan)) return plan;
     const { change } = request;
@@ -87,7 +87,7 @@ export class Coordinator {
     return this.#conditionalWrites.submit({ ...request, change: { ...change, timeToLive } }, plan);
   }
 
-  #write(request: WriteRequest): Promise<WriteOutcome> {
+  #write(request: WriteRequest): Promise<WriteResult> {
     return this.#withPlan("put_finished", request, async (plan, bucket) => {
       // Apply the bucket's TTL and conflict policy, and determine which versions the write supersedes.
       const prepared = await prepareWrite(request, bucket, plan, this.#parts);
@@ -152,7 +152,7 @@ export class Coordinator {
     });
   }
 
-  async #timed<R extends Outcome | PageOutcome>(
+  async #timed<R extends Outcome | PageResult>(
     event: FinishedEvent["kind"],
     run: () => R | Promise<R>,
   ): Promise<R> {
@@ -173,7 +173,7 @@ type FinishedEvent = Extract<CoreEvent, { kind: "put_finished" | "get_finished" 
 
 function finishedEvent(
   kind: FinishedEvent["kind"],
-  result: Outcome | PageOutcome,
+  result: Outcome | PageResult,
   durationMs: number,
 ): FinishedEvent {
   const outcome = result.kind === "failed" ? result.code : "ok";

@@ -11,19 +11,19 @@ import {
   varint,
 } from "../codec/codec.ts";
 import { isError } from "../errors.ts";
-import type { Footprint } from "../memory-budget.ts";
+import type { Reservation } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
 import type { CancelTimer } from "../ports/runtime.ts";
 import { endpoint } from "../rpc/endpoint.ts";
 import { type Planned, withRing } from "../rpc/replica-endpoints.ts";
 import { coverageShape, dotShape } from "../version/codec.ts";
-import { sealContext } from "../version/context.ts";
+import { signContext } from "../version/context.ts";
 import { timeShape } from "../version/record.ts";
 import { withDot } from "../version/vector-clock.ts";
 import {
   bestFirst,
   catchUpWithSender,
-  type CoordinatorParts,
+  type CoordinatorDeps,
   failure,
   handOnDelayMs,
   noRoom,
@@ -33,23 +33,23 @@ import {
 } from "./plan.ts";
 import { type HandedWrite, timestampsOf } from "./put.ts";
 import type { Renewal } from "./renew.ts";
-import type { Failure, FailureCode, GetRequest, ReadOutcome, RenewOutcome, WriteOutcome } from "./types.ts";
+import type { Failure, FailureCode, GetRequest, ReadResult, RenewResult, WriteResult } from "./types.ts";
 
-export type Outcome = WriteOutcome | ReadOutcome | RenewOutcome;
+export type Outcome = WriteResult | ReadResult | RenewResult;
 
 /** Executes a request on this node. */
 type Coordinate = (request: ForwardedRequest, plan: RequestPlan) => Promise<Outcome>;
 
 /** Sends client requests to another coordinator, and receives those that other nodes send. */
 export class Forwarder {
-  readonly #parts: CoordinatorParts;
+  readonly #parts: CoordinatorDeps;
   readonly #coordinate: Coordinate;
   readonly #ages = new MessageAges();
 
-  constructor(parts: CoordinatorParts, coordinate: Coordinate) {
+  constructor(parts: CoordinatorDeps, coordinate: Coordinate) {
     this.#parts = parts;
     this.#coordinate = coordinate;
-    parts.rpc.handle(FORWARD, (request, from, footprint) => this.accept(request, from, footprint));
+    parts.rpc.handle(FORWARD, (request, from, reservation) => this.accept(request, from, reservation));
   }
 
   /** `localError`: why this node could not coordinate the request; undefined if it has not tried. */
@@ -63,12 +63,12 @@ export class Forwarder {
 
   /**
    * Coordinates a forwarded request, whether or not this node owns the key, and never forwards it again.
-   * `planned` is the sender's ring. `footprint` counts what is read, until the response has been sent.
+   * `planned` is the sender's ring. `reservation` counts what is read, until the response has been sent.
    */
   async accept(
     { planned, body: forwarded }: Planned<ForwardedMessage>,
     from: NodeId,
-    footprint?: Footprint,
+    reservation?: Reservation,
   ): Promise<Outcome> {
     const { sentAtMs, beginWithinMs } = forwarded.timing;
     const nowMs = this.#parts.clock.monotonicMs();
@@ -77,7 +77,7 @@ export class Forwarder {
     // delete that never saw it.
     if (forwarded.operation === "write" && ageMs > beginWithinMs + AGE_ERROR_MS) return writeTooLate(ageMs);
     const waitedMs = await catchUpWithSender(from, planned, this.#parts);
-    const plan = planRequest({ ...forwarded.request, footprint }, this.#parts);
+    const plan = planRequest({ ...forwarded.request, reservation }, this.#parts);
     if (isError(plan)) return plan;
     const deadlineMs = plan.deadlineMs - waitedMs;
     if (forwarded.operation === "write") {
@@ -156,7 +156,7 @@ type Attempted = Outcome | "not_taken" | "lost";
 class RequestRoute {
   readonly #asked: ForwardedRequest;
   readonly #plan: RequestPlan;
-  readonly #parts: CoordinatorParts;
+  readonly #parts: CoordinatorDeps;
   readonly #own: OwnAttempt;
   /** Nodes that can still be tried, best first. */
   readonly #candidates: NodeId[];
@@ -173,7 +173,7 @@ class RequestRoute {
   #finish: ((outcome: Outcome) => void) | undefined;
   #broken: ((error: unknown) => void) | undefined;
 
-  constructor(asked: ForwardedRequest, plan: RequestPlan, parts: CoordinatorParts, own: OwnAttempt) {
+  constructor(asked: ForwardedRequest, plan: RequestPlan, parts: CoordinatorDeps, own: OwnAttempt) {
     this.#asked = asked;
     this.#plan = plan;
     this.#parts = parts;
@@ -211,7 +211,7 @@ class RequestRoute {
 
   /** After two silences, this node trusts no other node to answer soon. */
   #pick(): NodeId | undefined {
-    const own = this.#silent.size < SILENCES_MAX ? -1 : this.#candidates.indexOf(this.#parts.self);
+    const own = this.#silent.size < MAX_SILENCES ? -1 : this.#candidates.indexOf(this.#parts.self);
     return own < 0 ? this.#candidates.shift() : this.#candidates.splice(own, 1)[0];
   }
 
@@ -255,7 +255,7 @@ class RequestRoute {
     const timeoutMs = Math.floor(remainingMs(this.#plan, this.#parts));
     if (timeoutMs <= 0) return "not_taken";
     // The coordinator gets less time than is left here. Its outcome may be late and must still travel back.
-    const returnMs = Math.min(RETURN_MS_MAX, Math.ceil(timeoutMs / 10));
+    const returnMs = Math.min(MAX_RETURN_MS, Math.ceil(timeoutMs / 10));
     const { operation, request } = this.#asked;
     const options = { ...request.options, timeoutMs: timeoutMs - returnMs };
     const delayMs = handOnDelayMs(this.#parts);
@@ -268,9 +268,9 @@ class RequestRoute {
     const result = await call;
     if (result.status !== "ok")
       return result.status !== "not_sent" && operation === "write" ? "lost" : "not_taken";
-    const { footprint } = this.#plan;
-    footprint?.grow(result.responseBytes);
-    return footprint?.isOver === true && operation !== "write" ? noRoom : result.response;
+    const { reservation } = this.#plan;
+    reservation?.grow(result.responseBytes);
+    return reservation?.isOver === true && operation !== "write" ? noRoom : result.response;
   }
 
   /**
@@ -285,7 +285,7 @@ class RequestRoute {
     const look = (): void => {
       if (isOver()) return;
       const isBusy = rpc.hasAnsweredSince(node, lookedMs);
-      if (isBusy && clock.monotonicMs() - waited.sentAtMs < BUSY_MS_MAX)
+      if (isBusy && clock.monotonicMs() - waited.sentAtMs < MAX_BUSY_MS)
         return this.#handOnLater(node, attempt, waited);
       this.#silent.add(node);
       if (this.#candidates.length === 0) return;
@@ -322,7 +322,7 @@ class RequestRoute {
       untilMs: Infinity,
       ...timestampsOf(request),
     };
-    const context = sealContext(shown, this.#plan, this.#parts.hash, request);
+    const context = signContext(shown, this.#plan, this.#parts.hash, request);
     return { ...known, maybeApplied: true, context };
   }
 }
@@ -331,7 +331,7 @@ class RequestRoute {
  * Nodes that can coordinate, best first: healthy owners, this node, the first other healthy fallback. If this
  * node has tried and failed, it is left out.
  */
-function candidates(plan: RequestPlan, parts: CoordinatorParts, own: OwnAttempt): NodeId[] {
+function candidates(plan: RequestPlan, parts: CoordinatorDeps, own: OwnAttempt): NodeId[] {
   const { owners, fallbacks } = plan.routes.read;
   const others = bestFirst(owners, plan, parts).filter((node) => node !== parts.self);
   if (own.failed === undefined) others.push(parts.self);
@@ -352,7 +352,7 @@ const DECISIVE: readonly FailureCode[] = [
   "key_not_found",
 ];
 
-const SILENCES_MAX = 2;
+const MAX_SILENCES = 2;
 /** Share of the hand-on delay after which a quiet node is pinged. Its answer has the rest to arrive. */
 const PROBE_AFTER = 0.6;
 /** A forwarded write can begin until this time after it was sent. The queue of a slow disk takes as long. */
@@ -362,9 +362,9 @@ export const MINT_WITHIN_MS = 600;
  * has not begun a write by then, it never will. If it has begun, the write has had a hedge delay and the
  * commit of a slow disk to end.
  */
-const BUSY_MS_MAX = MINT_WITHIN_MS + 300;
+const MAX_BUSY_MS = MINT_WITHIN_MS + 300;
 /** Time for the outcome of a forwarded request to travel back. */
-const RETURN_MS_MAX = 50;
+const MAX_RETURN_MS = 50;
 
 const nothing = new Uint8Array(0);
 
@@ -401,15 +401,15 @@ export interface ForwardTiming {
 /** `timeoutMs` in the options is what is left of the client's time. */
 export type ForwardedMessage = ForwardedRequest & { readonly timing: ForwardTiming };
 
-const NAME_BYTES_MAX = 64 * 1024;
+const MAX_NAME_BYTES = 64 * 1024;
 const payload = byteString(256 * 1024 * 1024);
 const optionalNumber = optional(varint);
 const timingShape = struct({ sentAtMs: varint, beginWithinMs: varint });
 
 const requestFields = {
-  bucket: byteString(NAME_BYTES_MAX),
-  key: byteString(NAME_BYTES_MAX),
-  requestId: text(NAME_BYTES_MAX),
+  bucket: byteString(MAX_NAME_BYTES),
+  key: byteString(MAX_NAME_BYTES),
+  requestId: text(MAX_NAME_BYTES),
   options: struct({
     r: optionalNumber,
     w: optionalNumber,
@@ -428,7 +428,7 @@ const writeShape = struct({
   timeToLive: optional(struct({ ttlMs: varint, maxAgeMs: varint })),
   seen: coverageShape,
   seenUntilMs: timeShape,
-  contentType: text(NAME_BYTES_MAX),
+  contentType: text(MAX_NAME_BYTES),
   value: payload,
 });
 
@@ -437,12 +437,12 @@ const messageShape = oneOf(
     get: struct({
       operation: literal("get"),
       timing: timingShape,
-      request: struct({ ...requestFields, isLatest: bool }),
+      request: struct({ ...requestFields, isLww: bool }),
     }),
     renew: struct({
       operation: literal("renew"),
       timing: timingShape,
-      request: struct({ ...requestFields, isLatest: bool, ttlMs: varint }),
+      request: struct({ ...requestFields, isLww: bool, ttlMs: varint }),
     }),
     write: struct({ operation: literal("write"), timing: timingShape, request: writeShape }),
   },
@@ -451,7 +451,7 @@ const messageShape = oneOf(
 
 const siblingShape = struct({
   dot: dotShape,
-  contentType: text(NAME_BYTES_MAX),
+  contentType: text(MAX_NAME_BYTES),
   modifiedMs: varint,
   value: payload,
   lifetime: struct({ expiresAtMs: timeShape }),
@@ -461,8 +461,8 @@ const outcomeShape = oneOf(
   {
     failed: struct({
       kind: literal("failed"),
-      code: text<FailureCode>(NAME_BYTES_MAX),
-      message: text(NAME_BYTES_MAX),
+      code: text<FailureCode>(MAX_NAME_BYTES),
+      message: text(MAX_NAME_BYTES),
       maybeApplied: bool,
       context: payload,
     }),

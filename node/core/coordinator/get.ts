@@ -1,13 +1,13 @@
 import type { NodeId } from "../node-id.ts";
-import { contextOfMiss, type KnownRecord, nothingSeen, sealContext } from "../version/context.ts";
+import { contextOfMiss, type KnownRecord, nothingSeen, signContext } from "../version/context.ts";
 import { compareBytes } from "../version/record.ts";
-import { type CoordinatorParts, failure, noRoom, ownersOf, type RequestPlan } from "./plan.ts";
+import { type CoordinatorDeps, failure, noRoom, ownersOf, type RequestPlan } from "./plan.ts";
 import { readReplicas, type ReadRoundResult } from "./quorum-read.ts";
-import { WriteTally } from "./quorum.ts";
+import { WriteQuorumTracker } from "./quorum.ts";
 import type { ReadRepair } from "./read-repair.ts";
-import type { Failure, GetRequest, KeyOfBucket, ReadOutcome } from "./types.ts";
+import type { Failure, GetRequest, KeyOfBucket, ReadResult } from "./types.ts";
 
-export type ReadParts = CoordinatorParts & { readonly readRepair: ReadRepair };
+export type ReadDeps = CoordinatorDeps & { readonly readRepair: ReadRepair };
 
 /**
  * Coordinates a get on this node (Dynamo §4.5). It asks R of the first N healthy nodes: one for the record,
@@ -18,16 +18,16 @@ export type ReadParts = CoordinatorParts & { readonly readRepair: ReadRepair };
 export async function coordinateGet(
   request: GetRequest,
   plan: RequestPlan,
-  parts: ReadParts,
-): Promise<ReadOutcome> {
+  parts: ReadDeps,
+): Promise<ReadResult> {
   const read = await readMerged(request, plan, parts);
   if (read.kind === "failed") return read;
-  const { isLatest = false } = request;
+  const { isLww = false } = request;
   const nowMs = parts.clusterTimeMs();
-  const shown = read.found?.show(plan, parts.hash, nowMs, isLatest);
+  const shown = read.found?.show(plan, parts.hash, nowMs, isLww);
   // With this context, a cache does not refill what was deleted after its read.
   const ofNothing = (): Uint8Array =>
-    isLatest ? sealContext(contextOfMiss(nothingSeen, nowMs), plan, parts.hash) : new Uint8Array(0);
+    isLww ? signContext(contextOfMiss(nothingSeen, nowMs), plan, parts.hash) : new Uint8Array(0);
   return {
     kind: "read",
     siblings: shown?.siblings ?? [],
@@ -60,7 +60,7 @@ export type MergedRead =
 export async function readMerged(
   request: KeyOfBucket,
   first: RequestPlan,
-  parts: ReadParts,
+  parts: ReadDeps,
 ): Promise<MergedRead> {
   let plan = first;
   let round = await readReplicas(request, plan, parts);
@@ -86,7 +86,7 @@ export async function readMerged(
  * received a newer value since.
  */
 export function isKept(holders: readonly Holder[], { quorum, routes }: RequestPlan): boolean {
-  const tally = new WriteTally(quorum, routes.writeSets);
+  const tally = new WriteQuorumTracker(quorum, routes.writeSets);
   for (const { node, hintFor } of holders) if (hintFor.length === 0) tally.acked(node);
   return tally.reached;
 }

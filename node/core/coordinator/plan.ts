@@ -1,7 +1,7 @@
-import type { Footprint } from "../memory-budget.ts";
+import type { Reservation } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
 import type { ReplicaStore } from "../ports/replica-store.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import type { PartitionRoutes, PlanningRing } from "../ring/preference-list.ts";
 import {
   type BucketSettings,
@@ -26,7 +26,7 @@ import type {
   TimeToLive,
 } from "./types.ts";
 
-export interface CoordinatorParts extends World {
+export interface CoordinatorDeps extends Runtime {
   readonly settings: NodeSettings;
   readonly ring: PlanningRing;
   readonly store: ReplicaStore;
@@ -51,7 +51,7 @@ export interface RequestPlan extends RingPart {
   readonly position: Uint8Array;
   readonly options: RequestOptions;
   /** See requests.ts. */
-  readonly footprint: Footprint | undefined;
+  readonly reservation: Reservation | undefined;
   /** On the coordinator's monotonic clock. */
   readonly deadlineMs: number;
   /** Nodes that got this very request and said nothing. They still seem connected, but may be gone. */
@@ -73,8 +73,8 @@ interface RingPart {
 const nobody: ReadonlySet<NodeId> = new Set();
 
 export function planRequest(
-  request: KeyOfBucket & { options: RequestOptions; footprint?: Footprint | undefined },
-  parts: CoordinatorParts,
+  request: KeyOfBucket & { options: RequestOptions; reservation?: Reservation | undefined },
+  parts: CoordinatorDeps,
 ): RequestPlan | Failure {
   const ring = parts.ring.current();
   if (ring === undefined) {
@@ -88,7 +88,7 @@ export function planRequest(
       "(`dynamokv members` names them)";
     return failure("no_ring", message);
   }
-  const { options, footprint } = request;
+  const { options, reservation } = request;
   const position = positionOf(request, parts.hash);
   const routes = parts.ring.routes(partitionOf(position, ring.parameters.partitions));
   const resolved = resolveQuorumFor(routes, options, parts.settings);
@@ -101,7 +101,7 @@ export function planRequest(
     clusterId: ring.clusterId,
     position,
     options,
-    footprint,
+    reservation,
     ring,
     routes,
     zoneOf: zonesOf(ring),
@@ -120,11 +120,11 @@ export function planRequest(
  * - There is no later ring.
  * - The later ring cannot give the copies that the client asked for.
  * - The later ring has given up this node's copies.
- * - The request was already planned again `REPLANS_MAX` times.
+ * - The request was already planned again `MAX_REPLANS` times.
  */
-export function replan(plan: RequestPlan, parts: CoordinatorParts): RequestPlan | undefined {
+export function replan(plan: RequestPlan, parts: CoordinatorDeps): RequestPlan | undefined {
   const ring = parts.ring.current();
-  if (ring === undefined || ring === plan.ring || plan.replans >= REPLANS_MAX) return undefined;
+  if (ring === undefined || ring === plan.ring || plan.replans >= MAX_REPLANS) return undefined;
   // This node's record may contain values that were deleted and forgotten since.
   if (isGivenUp(ring, parts.self)) return undefined;
   const { position, options, replans } = plan;
@@ -143,14 +143,14 @@ export function replan(plan: RequestPlan, parts: CoordinatorParts): RequestPlan 
 }
 
 /** A ring change refuses older plans at two steps: begin and flip. A request rarely meets both. */
-const REPLANS_MAX = 2;
+const MAX_REPLANS = 2;
 
 /**
  * True if this node, as a replica of its own request, would now refuse the request (ring/ring.ts). It
  * also refuses after it has left the ring. It may have said already that it keeps nothing, and its copies may
  * be given up.
  */
-export function isFencedHere({ ring }: Pick<RequestPlan, "ring">, parts: CoordinatorParts): boolean {
+export function isFencedHere({ ring }: Pick<RequestPlan, "ring">, parts: CoordinatorDeps): boolean {
   const current = parts.ring.current();
   if (current === undefined) return false;
   return !parts.ring.isMember() || (current !== ring && fence(current, ring) === "stale");
@@ -163,7 +163,7 @@ export function isFencedHere({ ring }: Pick<RequestPlan, "ring">, parts: Coordin
 export async function catchUpWithSender(
   sender: NodeId,
   planned: RingNumber,
-  { ring, clock }: CoordinatorParts,
+  { ring, clock }: CoordinatorDeps,
 ): Promise<number> {
   const current = ring.current();
   if (current !== undefined && compareRings(planned, current) <= 0) return 0;
@@ -178,7 +178,7 @@ function zonesOf({ members }: Ring): (node: NodeId) => string {
   return (node) => (zones ??= new Map(members.map(({ id, zone }) => [id, zone]))).get(node) ?? "";
 }
 
-export function remainingMs(plan: Pick<RequestPlan, "deadlineMs">, parts: CoordinatorParts): number {
+export function remainingMs(plan: Pick<RequestPlan, "deadlineMs">, parts: CoordinatorDeps): number {
   return plan.deadlineMs - parts.clock.monotonicMs();
 }
 
@@ -186,7 +186,7 @@ export function remainingMs(plan: Pick<RequestPlan, "deadlineMs">, parts: Coordi
 export function beforeDeadline<T>(
   promise: Promise<T>,
   plan: Pick<RequestPlan, "deadlineMs">,
-  parts: CoordinatorParts,
+  parts: CoordinatorDeps,
 ): Promise<T | undefined> {
   return withTimeout(promise, remainingMs(plan, parts), parts.timers, undefined);
 }
@@ -198,7 +198,7 @@ export function beforeDeadline<T>(
 export function bestFirst(
   nodes: readonly NodeId[],
   { silent }: Pick<RequestPlan, "silent">,
-  parts: Pick<CoordinatorParts, "self" | "isHealthy" | "isSlow">,
+  parts: Pick<CoordinatorDeps, "self" | "isHealthy" | "isSlow">,
 ): NodeId[] {
   const best: NodeId[] = [];
   let slow: NodeId[] | undefined;
@@ -215,21 +215,21 @@ export function bestFirst(
 }
 
 /** How long a silent replica is waited for before another one is asked too: a quantile, with bounds. */
-export function hedgeDelayMs(kind: "replicate" | "read", parts: CoordinatorParts): number {
+export function hedgeDelayMs(kind: "replicate" | "read", parts: CoordinatorDeps): number {
   const recent = parts.rpc.latencyMs(kind, kind === "replicate" ? 0.99 : 0.95) ?? 0;
-  return Math.min(parts.settings.hedgeDelayMsMax, Math.max(parts.settings.hedgeDelayMsMin, recent));
+  return Math.min(parts.settings.maxHedgeDelayMs, Math.max(parts.settings.minHedgeDelayMs, recent));
 }
 
 /**
  * How long a node that got a request may say nothing. This is longer than its own hedge delay. Otherwise it
  * would be called silent while it waits for a silent replica.
  */
-export function handOnDelayMs(parts: CoordinatorParts): number {
-  const { hedgeDelayMsMin, handOnDelayMsMax } = parts.settings;
+export function handOnDelayMs(parts: CoordinatorDeps): number {
+  const { minHedgeDelayMs, maxHandOnDelayMs } = parts.settings;
   // Before the first answer, everything is cold and the first request is slow.
-  const recentMs = parts.rpc.latencyMs("forward", 0.99) ?? handOnDelayMsMax;
-  const hedgedMs = hedgeDelayMs("replicate", parts) + hedgeDelayMsMin;
-  return Math.min(handOnDelayMsMax, Math.max(hedgedMs, recentMs));
+  const recentMs = parts.rpc.latencyMs("forward", 0.99) ?? maxHandOnDelayMs;
+  const hedgedMs = hedgeDelayMs("replicate", parts) + minHedgeDelayMs;
+  return Math.min(maxHandOnDelayMs, Math.max(hedgedMs, recentMs));
 }
 
 /** The record does not fit into this node's budget for clients. Another node's answer would not either. */

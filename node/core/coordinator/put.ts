@@ -2,29 +2,29 @@ import { isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
 import type { Merged, Stored, StoreError } from "../ports/replica-store.ts";
 import { type BucketSettings, isRedisBucket } from "../ring/ring.ts";
-import { decodeRecord, encodeCoverage } from "../version/codec.ts";
+import { decodeRecord, encodeVectorClock } from "../version/codec.ts";
 import {
   nothingSeen,
   openContext,
   type OpenedContext,
-  sealContext,
+  signContext,
   type Shown,
   shownBy,
 } from "../version/context.ts";
 import { boundOf, boundOfSibling, dotOfRetry, type NamedValue, siblingOfWrite } from "../version/record.ts";
 import {
-  type Coverage,
+  type VectorClock,
   covers,
   type Dot,
-  emptyCoverage,
+  emptyVectorClock,
   includes,
   sameDot,
   withDot,
 } from "../version/vector-clock.ts";
-import { isKept, type MergedRead, readMerged, type ReadParts } from "./get.ts";
+import { isKept, type MergedRead, readMerged, type ReadDeps } from "./get.ts";
 import {
   beforeDeadline,
-  type CoordinatorParts,
+  type CoordinatorDeps,
   failure,
   noRoom,
   ownersOf,
@@ -32,8 +32,8 @@ import {
   type RequestPlan,
   timeToLiveOf,
 } from "./plan.ts";
-import { type Quorum, WriteTally } from "./quorum.ts";
-import { replicate, type ReplicationParts } from "./replication.ts";
+import { type Quorum, WriteQuorumTracker } from "./quorum.ts";
+import { replicate, type ReplicationDeps } from "./replication.ts";
 import { type QuorumMember, writeTargets } from "./sloppy-quorum.ts";
 import type {
   DeleteRequest,
@@ -42,10 +42,10 @@ import type {
   PutRequest,
   RequestOptions,
   TimeToLive,
-  WriteOutcome,
+  WriteResult,
 } from "./types.ts";
 
-export type WriteParts = ReadParts & ReplicationParts;
+export type WriteDeps = ReadDeps & ReplicationDeps;
 
 /** A put or a delete as its client sent it. */
 export type WriteRequest = Omit<PutRequest, "context"> &
@@ -54,7 +54,7 @@ export type WriteRequest = Omit<PutRequest, "context"> &
 /** A put or a delete whose context is opened. */
 export interface Write extends KeyOfBucket {
   /** What the client was shown. The write replaces the siblings in it and no others. */
-  readonly seen: Coverage;
+  readonly seen: VectorClock;
   /** Until then another copy may show something that `seen` covers. */
   readonly seenUntilMs: number;
   readonly tombstone: boolean;
@@ -104,10 +104,10 @@ export async function prepareWrite(
   request: WriteRequest,
   settings: BucketSettings | undefined,
   plan: RequestPlan,
-  parts: WriteParts,
-): Promise<PreparedWrite | WriteOutcome> {
+  parts: WriteDeps,
+): Promise<PreparedWrite | WriteResult> {
   const { bucket, key, requestId, options, tombstone, value, contentType, attempt } = request;
-  const isLatest = settings?.conflicts === "latest";
+  const isLww = settings?.conflicts === "latest";
   const timeToLive = tombstone ? undefined : timeToLiveOf(request.timeToLive, settings, parts.ttlMarginMs());
   if (isError(timeToLive)) return timeToLive;
   const failedContext = verifyContext(request.failedContext ?? new Uint8Array(0), plan, parts);
@@ -115,10 +115,10 @@ export async function prepareWrite(
 
   // The retry of a delete without a context deletes what its first attempt read. In a last-write-wins bucket
   // that would also hide later puts, so there it reads again to find out whether it has been superseded.
-  const context = request.context ?? (isLatest ? undefined : request.failedContext);
-  const isBlind = context === undefined || (isLatest && !tombstone && context.length === 0);
+  const context = request.context ?? (isLww ? undefined : request.failedContext);
+  const isBlind = context === undefined || (isLww && !tombstone && context.length === 0);
   const superseded = isBlind
-    ? await readSuperseded(request, { isLatest, failedContext }, plan, parts)
+    ? await readSuperseded(request, { isLww, failedContext }, plan, parts)
     : verifyContext(context, plan, parts);
   if ("kind" in superseded) return superseded;
 
@@ -135,12 +135,12 @@ export async function prepareWrite(
     // A last-write-wins delete may defeat a write that its read could not see, such as a hint behind a network
     // partition. Then no expiry time is safe for the tombstone, and it is left to tombstone GC.
     seenUntilMs:
-      isLatest && tombstone && !quorumsOverlap(plan, settings.name) ? Infinity : superseded.untilMs,
+      isLww && tombstone && !quorumsOverlap(plan, settings.name) ? Infinity : superseded.untilMs,
     // The timestamp is chosen once, however many nodes execute the write.
-    stampMs: isLatest
+    stampMs: isLww
       ? (request.stampMs ?? Math.max(parts.clusterTimeMs(), superseded.newestMs + 1))
       : undefined,
-    originMs: isLatest && !isBlind && !tombstone ? superseded.originMs : undefined,
+    originMs: isLww && !isBlind && !tombstone ? superseded.originMs : undefined,
   };
   const seenFrom = isBlind ? "read" : request.context === undefined ? "failed_attempt" : "client";
   return { kind: "ready", write, attempt, failedContext, seenFrom };
@@ -149,7 +149,7 @@ export async function prepareWrite(
 function verifyContext(
   context: Uint8Array,
   plan: RequestPlan,
-  { hash }: CoordinatorParts,
+  { hash }: CoordinatorDeps,
 ): VerifiedContext | Failure {
   const opened = openContext(context, plan, hash);
   return opened.ok ? opened : failure(opened.code, opened.message);
@@ -174,9 +174,9 @@ function quorumsOverlap({ quorum: { n, r, w, pr, pw }, ring }: RequestPlan, buck
 export async function coordinatePut(
   write: Write,
   plan: RequestPlan,
-  parts: ReplicationParts,
-): Promise<WriteOutcome> {
-  if (parts.store.oldestWriteAgeMs() > storeQueueAgeMsMax(plan, parts)) return diskBehind;
+  parts: ReplicationDeps,
+): Promise<WriteResult> {
+  if (parts.store.oldestWriteAgeMs() > maxStoreQueueAgeMs(plan, parts)) return diskBehind;
   const members = healthyOf(plan, parts);
   const hintFor = ownerStoodInFor(parts.self, members, plan);
   const { bucket, key, tombstone, value, contentType, requestId, seenUntilMs, timeToLive, handed, stampMs } =
@@ -190,11 +190,11 @@ export async function coordinatePut(
     contentType,
     requestId,
     position: plan.position,
-    seen: encodeCoverage(write.seen),
+    seen: encodeVectorClock(write.seen),
     seenUntilMs,
     modifiedMs,
     originMs: write.originMs,
-    isLatest: stampMs !== undefined && write.keepsUnseen !== true,
+    isLww: stampMs !== undefined && write.keepsUnseen !== true,
     expiry: timeToLive && {
       expiresAtMs: modifiedMs + timeToLive.ttlMs,
       renewableUntilMs: modifiedMs + timeToLive.maxAgeMs,
@@ -210,7 +210,7 @@ export async function coordinatePut(
   }
   if (!local.ok) return refused(local);
   // The write is merged, so it is not refused for its size. But later requests must see these bytes.
-  plan.footprint?.grow(local.record.length);
+  plan.reservation?.grow(local.record.length);
   const replicated = replicate({ record: local.record, durable, members, hintFor }, plan, parts);
   const { expiresAtMs, untilMs } = lifeOf(write, local);
   const shown = {
@@ -218,11 +218,11 @@ export async function coordinatePut(
     untilMs: Math.max(seenUntilMs, untilMs),
     ...timestampsOf(write),
   };
-  const context = sealContext(shown, plan, parts.hash);
+  const context = signContext(shown, plan, parts.hash);
   const ended = await replicated;
-  const tally = ended instanceof WriteTally ? ended : await storeAndReplicate(local.record, ended, parts);
+  const tally = ended instanceof WriteQuorumTracker ? ended : await storeAndReplicate(local.record, ended, parts);
   if (tally.reached) return { kind: "written", context, expiresAtMs };
-  return unreached(tally, plan, sealContext(shown, plan, parts.hash, write));
+  return unreached(tally, plan, signContext(shown, plan, parts.hash, write));
 }
 
 /** The last-write-wins timestamps in the context that a write returns. Both are 0 in other buckets. */
@@ -233,7 +233,7 @@ export function timestampsOf({
   return { newestMs: Math.max(stampMs, originMs), originMs };
 }
 
-function unreached(tally: WriteTally, { quorum: { w, pw } }: RequestPlan, context: Uint8Array): Failure {
+function unreached(tally: WriteQuorumTracker, { quorum: { w, pw } }: RequestPlan, context: Uint8Array): Failure {
   return {
     kind: "failed",
     code: "quorum_unreachable",
@@ -270,27 +270,27 @@ function lifeOf(
 export async function storeAndReplicate(
   record: Uint8Array,
   first: RequestPlan,
-  parts: ReplicationParts,
-): Promise<WriteTally> {
+  parts: ReplicationDeps,
+): Promise<WriteQuorumTracker> {
   for (let plan = first; ;) {
     const members = healthyOf(plan, parts);
     const hintFor = ownerStoodInFor(parts.self, members, plan);
     const { position } = plan;
     const durable = parts.store.store({ position, record, hintFor: hintFor === undefined ? [] : [hintFor] });
     const ended = await replicate({ record, durable, members, hintFor }, plan, parts);
-    if (ended instanceof WriteTally) return ended;
+    if (ended instanceof WriteQuorumTracker) return ended;
     plan = ended;
   }
 }
 
 /** The nodes that get the write: healthy owners, and stand-ins for the others. */
-function healthyOf({ routes, zoneOf }: RequestPlan, { isHealthy }: ReplicationParts): QuorumMember[] {
+function healthyOf({ routes, zoneOf }: RequestPlan, { isHealthy }: ReplicationDeps): QuorumMember[] {
   return writeTargets(routes.writeSets, { zoneOf, isHealthy });
 }
 
 /** If a write would wait longer than it may, it is refused at once. Then its sender can go on. */
-function storeQueueAgeMsMax({ mintBeforeMs = Infinity }: RequestPlan, parts: ReplicationParts): number {
-  return Math.min(parts.settings.storeQueueAgeMsMax, mintBeforeMs - parts.clock.monotonicMs());
+function maxStoreQueueAgeMs({ mintBeforeMs = Infinity }: RequestPlan, parts: ReplicationDeps): number {
+  return Math.min(parts.settings.maxStoreQueueAgeMs, mintBeforeMs - parts.clock.monotonicMs());
 }
 
 const diskBehind = failure("overloaded", "this node's disk is behind with its writes: retry");
@@ -311,7 +311,7 @@ function ownerStoodInFor(
   { routes: { writeOwners: owners }, silent }: RequestPlan,
 ): NodeId | undefined {
   if (owners.includes(self)) return undefined;
-  const mine = members.find(({ node }) => node === self)?.standsInFor;
+  const mine = members.find(({ node }) => node === self)?.fallbackFor;
   return mine ?? owners.find((owner) => silent.has(owner)) ?? owners[0]!;
 }
 
@@ -319,7 +319,7 @@ function ownerStoodInFor(
 async function rememberOthers(
   late: { merged: Promise<Merged>; durable: Promise<Stored>; hintFor: NodeId | undefined },
   { position, routes }: RequestPlan,
-  { self, ownerMarks }: ReplicationParts,
+  { self, ownerMarks }: ReplicationDeps,
 ): Promise<void> {
   const local = await late.merged;
   if (!local.ok || !(await late.durable).ok) return;
@@ -345,13 +345,13 @@ function refused(merged: StoreError): Failure {
  */
 async function readSuperseded(
   request: WriteRequest,
-  { isLatest, failedContext }: { readonly isLatest: boolean; readonly failedContext: VerifiedContext },
+  { isLww, failedContext }: { readonly isLww: boolean; readonly failedContext: VerifiedContext },
   plan: RequestPlan,
-  parts: WriteParts,
-): Promise<Shown | WriteOutcome> {
-  if (!request.tombstone || (isLatest && failedContext.failed !== undefined))
+  parts: WriteDeps,
+): Promise<Shown | WriteResult> {
+  if (!request.tombstone || (isLww && failedContext.failed !== undefined))
     return readBeforeWrite(request, failedContext, plan, parts);
-  const read = await readBeforeDelete({ ...request, isLatest }, plan, parts);
+  const read = await readBeforeDelete({ ...request, isLww }, plan, parts);
   return read.kind === "seen" ? verifyContext(read.context, plan, parts) : read;
 }
 
@@ -374,8 +374,8 @@ async function readBeforeWrite(
   write: KeyOfBucket & NamedValue & Pick<PutRequest, "attempt">,
   failedContext: VerifiedContext,
   plan: RequestPlan,
-  parts: WriteParts,
-): Promise<Shown | WriteOutcome> {
+  parts: WriteDeps,
+): Promise<Shown | WriteResult> {
   const readFrom = (quorum: Quorum): Promise<MergedRead> => {
     const deadlineMs = parts.clock.monotonicMs() + remainingMs(plan, parts) * READ_SHARE;
     return readMerged(write, { ...plan, quorum, deadlineMs }, parts);
@@ -397,9 +397,9 @@ async function readBeforeWrite(
   const tally = await storeAndReplicate(read.found.bytes, plan, parts);
   const earlier = isFailedAttempt
     ? failedContext
-    : { ...shown, coverage: withDot(emptyCoverage, retry), originMs: 0 };
-  if (tally.reached) return { kind: "written", context: sealContext(earlier, plan, parts.hash) };
-  return unreached(tally, plan, sealContext(earlier, plan, parts.hash, write));
+    : { ...shown, coverage: withDot(emptyVectorClock, retry), originMs: 0 };
+  if (tally.reached) return { kind: "written", context: signContext(earlier, plan, parts.hash) };
+  return unreached(tally, plan, signContext(earlier, plan, parts.hash, write));
 }
 
 /** Share of the remaining time that a read may take. Most of it is for the write itself. */
@@ -423,20 +423,20 @@ const READ_SHARE = 0.25;
  * tombstone also defeats values that it has not seen.
  */
 async function readBeforeDelete(
-  request: KeyOfBucket & { readonly isLatest: boolean; readonly attempt: number },
+  request: KeyOfBucket & { readonly isLww: boolean; readonly attempt: number },
   first: RequestPlan,
-  parts: ReadParts,
-): Promise<{ readonly kind: "seen"; readonly context: Uint8Array } | WriteOutcome> {
+  parts: ReadDeps,
+): Promise<{ readonly kind: "seen"; readonly context: Uint8Array } | WriteResult> {
   const read = await readMerged(request, first, parts);
   if (read.kind === "failed") return read;
   const { found, holders, ownersAnswered, plan } = read;
   const restsOnOwners = ownersAnswered >= plan.quorum.r;
-  const alwaysWrites = request.isLatest || request.attempt > 1;
+  const alwaysWrites = request.isLww || request.attempt > 1;
   if (found === undefined) {
-    if (!restsOnOwners && !request.isLatest) return ownersMayHaveIt(ownersAnswered, plan);
+    if (!restsOnOwners && !request.isLww) return ownersMayHaveIt(ownersAnswered, plan);
     return { kind: alwaysWrites ? "seen" : "written", context: new Uint8Array(0) };
   }
-  const { context, isDeleted } = found.show(plan, parts.hash, parts.clusterTimeMs(), request.isLatest);
+  const { context, isDeleted } = found.show(plan, parts.hash, parts.clusterTimeMs(), request.isLww);
   // If the tombstone is on fewer, it may be lost with them, so it is written again.
   if (!alwaysWrites && isDeleted && restsOnOwners && isKept(holders, plan))
     return { kind: "written", context };

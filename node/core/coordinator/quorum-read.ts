@@ -9,14 +9,14 @@ import { compareBytes, merge } from "../version/record.ts";
 import {
   beforeDeadline,
   bestFirst,
-  type CoordinatorParts,
+  type CoordinatorDeps,
   hedgeDelayMs,
   isFencedHere,
   remainingMs,
   replan,
   type RequestPlan,
 } from "./plan.ts";
-import { ReadTally, type Vote } from "./quorum.ts";
+import { ReadQuorumTracker, type Vote } from "./quorum.ts";
 import { standIns } from "./sloppy-quorum.ts";
 import type { KeyOfBucket } from "./types.ts";
 
@@ -44,7 +44,7 @@ export interface ReadRoundResult {
 export async function readReplicas(
   key: KeyOfBucket,
   plan: RequestPlan,
-  parts: CoordinatorParts,
+  parts: CoordinatorDeps,
 ): Promise<ReadRoundResult> {
   const round = new ReadRound(key, plan, parts);
   for (;;) {
@@ -59,8 +59,8 @@ export async function readReplicas(
 class ReadRound {
   readonly #key: KeyOfBucket;
   readonly #plan: RequestPlan;
-  readonly #parts: CoordinatorParts;
-  readonly #tally: ReadTally;
+  readonly #parts: CoordinatorDeps;
+  readonly #tally: ReadQuorumTracker;
   /** Nodes to ask, in order: this node if it is an owner, healthy owners, a write's stand-ins, the rest. */
   readonly #candidates: NodeId[];
   /** True while the rest is not listed yet. It can be long, and is rarely asked if all owners are well. */
@@ -71,14 +71,14 @@ class ReadRound {
   #wake: ((reached: boolean) => void) | undefined;
   #replanned: RequestPlan | undefined;
 
-  constructor(key: KeyOfBucket, plan: RequestPlan, parts: CoordinatorParts) {
+  constructor(key: KeyOfBucket, plan: RequestPlan, parts: CoordinatorDeps) {
     this.#key = key;
     this.#plan = plan;
     this.#parts = parts;
     const { routes, zoneOf, quorum } = plan;
     const list = routes.read;
     const healthyOwners = list.owners.filter(parts.isHealthy);
-    this.#tally = new ReadTally(quorum, { owners: list.owners, healthyOwners });
+    this.#tally = new ReadQuorumTracker(quorum, { owners: list.owners, healthyOwners });
     const owners = bestFirst(partnerFirst(list.owners, parts.self), plan, parts);
     this.#candidates = owners;
     this.#lacksOthers = owners.length === list.owners.length;
@@ -123,8 +123,8 @@ class ReadRound {
     if (read.status === "stale") return this.#refused(node, read.theirs);
     if (node === this.#parts.self && isFencedHere(this.#plan, this.#parts))
       return this.#refused(node, this.#plan.ring);
-    const { footprint } = this.#plan;
-    if (read.status === "found" && read.record !== undefined) footprint?.grow(read.record.length);
+    const { reservation } = this.#plan;
+    if (read.status === "found" && read.record !== undefined) reservation?.grow(read.record.length);
     this.#count(node, read);
     return undefined;
   }
@@ -198,7 +198,7 @@ class ReadRound {
   }
 
   get #isTooMuch(): boolean {
-    return this.#plan.footprint?.isOver === true;
+    return this.#plan.reservation?.isOver === true;
   }
 
   #nextCandidate(): NodeId | undefined {
@@ -259,7 +259,7 @@ class ReadRound {
     const { clock, settings } = this.#parts;
     const leftMs = remainingMs(this.#plan, this.#parts);
     const areVoters = nodes.every((node) => this.#tally.votes.has(node));
-    const soonMs = clock.monotonicMs() + Math.min(settings.hedgeDelayMsMax, leftMs / 2);
+    const soonMs = clock.monotonicMs() + Math.min(settings.maxHedgeDelayMs, leftMs / 2);
     await beforeDeadline(Promise.all(fetched), areVoters ? { deadlineMs: soonMs } : this.#plan, this.#parts);
     for (const node of awaited) {
       this.#tally.lost(node);

@@ -103,7 +103,7 @@ function outOfRange(name: string, value: number | undefined, least: number, n: n
  * and may lack writes that it once acknowledged. The records that it does have are part of the answer. If it
  * has nothing and no other node has anything, the answer is unknown.
  */
-export class ReadTally {
+export class ReadQuorumTracker {
   readonly #quorum: Pick<Quorum, "r" | "pr">;
   readonly #owners: readonly NodeId[];
   #healthyOwners: readonly NodeId[];
@@ -240,7 +240,7 @@ type ReplicaSet = Pick<PreferenceList, "owners">;
  * (ring/preference-list.ts), because the change can still end with either. A set with fewer than W owners needs a copy
  * for each of them. That happens when a cluster grows from fewer members than N.
  */
-export class WriteTally {
+export class WriteQuorumTracker {
   readonly #quorum: Pick<Quorum, "w" | "pw">;
   readonly #sets: readonly ReplicaSet[];
   readonly #stored: Copy[] = [];

@@ -1,19 +1,19 @@
 import type { NodeId } from "../node-id.ts";
 import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
 import { compareBytes } from "../version/record.ts";
-import type { CoordinatorParts, RequestPlan } from "./plan.ts";
+import type { CoordinatorDeps, RequestPlan } from "./plan.ts";
 import type { ReadRoundResult } from "./quorum-read.ts";
 
 /**
  * Updates the copies that a get found stale or corrupt (Dynamo §5: read repair). It runs after the answer. It
- * merges and never overwrites. At most `readRepairsMax` repairs run at once. Others are dropped and counted;
+ * merges and never overwrites. At most `maxReadRepairs` repairs run at once. Others are dropped and counted;
  * anti-entropy finds those copies later.
  */
 export class ReadRepair {
-  readonly #parts: CoordinatorParts;
+  readonly #parts: CoordinatorDeps;
   #underWay = 0;
 
-  constructor(parts: CoordinatorParts) {
+  constructor(parts: CoordinatorDeps) {
     this.#parts = parts;
   }
 
@@ -34,7 +34,7 @@ export class ReadRepair {
   }
 
   #begin(node: NodeId, copy: Copy, plan: RequestPlan): void {
-    if (this.#underWay >= this.#parts.settings.readRepairsMax) {
+    if (this.#underWay >= this.#parts.settings.maxReadRepairs) {
       this.#parts.observer.event({ kind: "read_repair_dropped" });
       return;
     }

@@ -2,8 +2,8 @@ import { encodeRecord } from "../version/codec.ts";
 import { latestValue, renewed, visibleSiblings } from "../version/record.ts";
 import { isKept, readMerged } from "./get.ts";
 import { failure, ownersOf, type RequestPlan } from "./plan.ts";
-import { storeAndReplicate, type WriteParts } from "./put.ts";
-import type { RenewOutcome, RenewRequest, ShownSibling } from "./types.ts";
+import { storeAndReplicate, type WriteDeps } from "./put.ts";
+import type { RenewResult, RenewRequest, ShownSibling } from "./types.ts";
 
 /** A renewal whose time to live is decided. */
 export type Renewal = RenewRequest & { readonly ttlMs: number };
@@ -21,14 +21,14 @@ export type Renewal = RenewRequest & { readonly ttlMs: number };
 export async function coordinateRenewal(
   request: Renewal,
   first: RequestPlan,
-  parts: WriteParts,
-): Promise<RenewOutcome> {
+  parts: WriteDeps,
+): Promise<RenewResult> {
   const read = await readMerged(request, first, parts);
   if (read.kind === "failed") return read;
   const { found, holders, plan } = read;
   const record = found?.decode();
   const nowMs = parts.clusterTimeMs();
-  const visible = request.isLatest === true ? latestValue : visibleSiblings;
+  const visible = request.isLww === true ? latestValue : visibleSiblings;
   const shown = record === undefined ? [] : visible(record, nowMs);
   if (record === undefined || shown.length === 0) return notFound;
   const isLongEnough = earliestOf(shown) >= nowMs + request.ttlMs;
@@ -57,7 +57,7 @@ function earliestOf(siblings: readonly Pick<ShownSibling, "lifetime">[]): number
   return siblings.reduce((earliest, { lifetime }) => Math.min(earliest, lifetime.expiresAtMs), Infinity);
 }
 
-function renewedUntil(siblings: readonly ShownSibling[]): RenewOutcome {
+function renewedUntil(siblings: readonly ShownSibling[]): RenewResult {
   const expiresAtMs = earliestOf(siblings);
   return { kind: "renewed", expiresAtMs: expiresAtMs === Infinity ? undefined : expiresAtMs };
 }

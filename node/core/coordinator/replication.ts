@@ -6,14 +6,14 @@ import type { PreferenceList, RingNumber } from "../ring/ring.ts";
 import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
 import {
   bestFirst,
-  type CoordinatorParts,
+  type CoordinatorDeps,
   hedgeDelayMs,
   isFencedHere,
   remainingMs,
   replan,
   type RequestPlan,
 } from "./plan.ts";
-import { belongsTo, type Copy, matchCopies, WriteTally } from "./quorum.ts";
+import { belongsTo, type Copy, matchCopies, WriteQuorumTracker } from "./quorum.ts";
 import type { QuorumMember } from "./sloppy-quorum.ts";
 
 interface ReplicatedWrite {
@@ -45,12 +45,12 @@ interface ReplicatedWrite {
 export async function replicate(
   write: ReplicatedWrite,
   plan: RequestPlan,
-  parts: ReplicationParts,
-): Promise<WriteTally | RequestPlan> {
+  parts: ReplicationDeps,
+): Promise<WriteQuorumTracker | RequestPlan> {
   return new Replication(write, plan, parts).run();
 }
 
-export type ReplicationParts = CoordinatorParts & { readonly ownerMarks: OwnerMarks };
+export type ReplicationDeps = CoordinatorDeps & { readonly ownerMarks: MissedWrites };
 
 /** A request to one node to store the record for one owner. */
 interface Attempt extends Copy {
@@ -69,8 +69,8 @@ function isInFlight({ state }: Attempt): boolean {
 class Replication {
   readonly #write: ReplicatedWrite;
   readonly #plan: RequestPlan;
-  readonly #parts: ReplicationParts;
-  readonly #tally: WriteTally;
+  readonly #parts: ReplicationDeps;
+  readonly #tally: WriteQuorumTracker;
   /** The copy that this node began to store before the replication. */
   readonly #own: Attempt;
   /** At most one for each pair of node and owner. */
@@ -81,16 +81,16 @@ class Replication {
   /** The plan by a later ring. Once it is set, answers to the current plan do not count. */
   #replanned: RequestPlan | undefined;
 
-  constructor(write: ReplicatedWrite, plan: RequestPlan, parts: ReplicationParts) {
+  constructor(write: ReplicatedWrite, plan: RequestPlan, parts: ReplicationDeps) {
     this.#write = write;
     this.#plan = plan;
     this.#parts = parts;
-    this.#tally = new WriteTally(plan.quorum, plan.routes.writeSets);
+    this.#tally = new WriteQuorumTracker(plan.quorum, plan.routes.writeSets);
     this.#own = { node: parts.self, owner: write.hintFor ?? parts.self, state: "pending" };
     this.#attempts = [this.#own];
   }
 
-  run(): Promise<WriteTally | RequestPlan> {
+  run(): Promise<WriteQuorumTracker | RequestPlan> {
     return new Promise((resolve) => {
       this.#finish = () => {
         this.#timer?.();
@@ -99,7 +99,7 @@ class Replication {
         if (this.#replanned === undefined) this.#markMissed();
       };
       this.#awaitDisk(this.#own, this.#write.durable);
-      for (const { node, standsInFor } of this.#write.members) this.#start(node, standsInFor ?? node);
+      for (const { node, fallbackFor } of this.#write.members) this.#start(node, fallbackFor ?? node);
       const { silent } = this.#plan;
       if (silent.size > 0) this.#hedge((node) => silent.has(node));
       this.#hedgeLater();
@@ -258,10 +258,10 @@ function uncoveredOwners({ owners }: PreferenceList, matched: readonly Copy[]): 
  * marker. If it is a stand-in, it adds these owners to its hint. The handoff delivers the write when they are
  * back. So a cluster without spare nodes converges too.
  *
- * This happens after the client's answer, and a mark does not count as a copy. At most `MARKS_MAX` marks are
+ * This happens after the client's answer, and a mark does not count as a copy. At most `MAX_MARKS` marks are
  * written at once. Others are dropped and counted; anti-entropy finds those writes later.
  */
-export class OwnerMarks {
+export class MissedWrites {
   readonly #parts: { readonly store: ReplicaStore; readonly observer: Observer };
   #underWay = 0;
 
@@ -271,7 +271,7 @@ export class OwnerMarks {
 
   /** `kept`: the copy that this node has on stable storage; undefined if it has none. */
   remember(owners: readonly NodeId[], kept: KeptWrite | undefined): void {
-    if (kept === undefined || this.#underWay >= MARKS_MAX) return this.#tell(owners, "dropped");
+    if (kept === undefined || this.#underWay >= MAX_MARKS) return this.#tell(owners, "dropped");
     this.#underWay += 1;
     const { store } = this.#parts;
     const { position, record } = kept;
@@ -297,4 +297,4 @@ interface KeptWrite {
 }
 
 /** Enough for 10,000 writes a second on a disk that takes 100 ms for a commit. */
-const MARKS_MAX = 1_024;
+const MAX_MARKS = 1_024;

@@ -2,16 +2,16 @@ import { drawId, type Random } from "../ports/runtime.ts";
 import { dotOfRetry, type KeyRecord, namedAfterRetry, namedAnew, siblingOfWrite } from "../version/record.ts";
 import {
   type ActorId,
-  type Coverage,
+  type VectorClock,
   covers,
   type Dot,
   dotBeyond,
-  EPOCH_MAX,
-  isEmptyCoverage,
+  MAX_EPOCH,
+  isEmptyVectorClock,
   sameDot,
   withoutActor,
 } from "../version/vector-clock.ts";
-import { readMerged, type ReadParts } from "./get.ts";
+import { readMerged, type ReadDeps } from "./get.ts";
 import { failure, remainingMs, type RequestPlan } from "./plan.ts";
 import type { HandedWrite, PreparedWrite, Write } from "./put.ts";
 import type { Failure } from "./types.ts";
@@ -23,7 +23,7 @@ import type { Failure } from "./types.ts";
 export async function deduplicateRetry(
   prepared: PreparedWrite,
   plan: RequestPlan,
-  parts: ReadParts,
+  parts: ReadDeps,
 ): Promise<Write | Failure> {
   const { attempt, seenFrom } = prepared;
   // A write that reads first finds its own earlier attempts. Unlike a client that has seen them, it is still
@@ -57,13 +57,13 @@ async function namedRetry(
   write: Write,
   { attempt, failedContext, seenFrom }: PreparedWrite,
   plan: RequestPlan,
-  parts: ReadParts,
+  parts: ReadDeps,
 ): Promise<HandedWrite> {
   const dotOfAll = dotOfRetry(write);
   const isOfWrite = failedContext.failed !== undefined && sameDot(failedContext.failed, dotOfAll);
   const known = isOfWrite ? dotBeyond(write.seen, failedContext.coverage) : undefined;
   if (known !== undefined) return { ...write, handed: { dot: known, modifiedMs: parts.clusterTimeMs() } };
-  const mayGoOn = seenFrom === "client" && !isEmptyCoverage(write.seen);
+  const mayGoOn = seenFrom === "client" && !isEmptyVectorClock(write.seen);
   const found = attempt === 2 || mayGoOn ? await look(write, plan, parts) : undefined;
   const first = found && siblingOfWrite(found, write);
   const isUnseen = first !== undefined && !covers(write.seen, first.dot);
@@ -81,7 +81,7 @@ async function namedRetry(
 }
 
 /** What R nodes have under the key. Undefined if they have nothing, or do not answer in time. */
-async function look(write: Write, plan: RequestPlan, parts: ReadParts): Promise<KeyRecord | undefined> {
+async function look(write: Write, plan: RequestPlan, parts: ReadDeps): Promise<KeyRecord | undefined> {
   const lookMs = remainingMs(plan, parts) * LOOK_SHARE;
   const inTime = { ...plan, deadlineMs: parts.clock.monotonicMs() + lookMs };
   const read = await readMerged(write, inTime, parts);
@@ -103,11 +103,11 @@ const LOOK_SHARE = 0.25;
  * Only the latest 2^20 epochs can continue (4 bytes each). If a key was not written through this node for
  * longer than that, its vector grows by one entry. A seal round removes that entry later.
  */
-export class HandedDots {
+export class DotAllocator {
   readonly #random: Random;
   /** Drawn with the first epoch. */
   #process = "nobody";
-  #lastEpoch = EPOCH_MAX;
+  #lastEpoch = MAX_EPOCH;
   /** The latest counter of each epoch. The index is the epoch modulo the array's length. */
   #latest = new Uint32Array(1_024);
 
@@ -116,11 +116,11 @@ export class HandedDots {
   }
 
   /** Returns a new dot. `seen`, the coverage of the client's context, does not contain it. */
-  next(seen: Coverage): Dot {
+  next(seen: VectorClock): Dot {
     for (const [actor, n] of seen.vector) {
       if (!actor.startsWith(this.#process) || seen.loose.has(actor)) continue;
       const epoch = Number(actor.slice(this.#process.length + 1));
-      if (!this.#isKnown(epoch) || this.#latest[this.#slot(epoch)] !== n || n >= COUNTER_MAX) continue;
+      if (!this.#isKnown(epoch) || this.#latest[this.#slot(epoch)] !== n || n >= MAX_COUNTER) continue;
       this.#latest[this.#slot(epoch)] = n + 1;
       return { actor, n: n + 1 };
     }
@@ -128,12 +128,12 @@ export class HandedDots {
   }
 
   #newActor(): ActorId {
-    if (this.#lastEpoch === EPOCH_MAX) {
+    if (this.#lastEpoch === MAX_EPOCH) {
       this.#process = drawId(this.#random);
       this.#lastEpoch = 0;
     }
     const epoch = ++this.#lastEpoch;
-    if (epoch >= this.#latest.length && this.#latest.length < EPOCHS_KNOWN_MAX) this.#grow();
+    if (epoch >= this.#latest.length && this.#latest.length < MAX_EPOCHS_KNOWN) this.#grow();
     this.#latest[this.#slot(epoch)] = 1;
     return `${this.#process}#${epoch}` as ActorId;
   }
@@ -154,5 +154,5 @@ export class HandedDots {
   }
 }
 
-const EPOCHS_KNOWN_MAX = 2 ** 20;
-const COUNTER_MAX = 0xffff_ffff;
+const MAX_EPOCHS_KNOWN = 2 ** 20;
+const MAX_COUNTER = 0xffff_ffff;

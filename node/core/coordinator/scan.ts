@@ -6,11 +6,11 @@ import { BucketTable, endOfShare, partitionOf } from "../ring/ring.ts";
 import { isStale, PAGE } from "../rpc/replica-endpoints.ts";
 import { KnownRecord } from "../version/context.ts";
 import { compareBytes, latestValue, visibleSiblings } from "../version/record.ts";
-import { readMerged, type ReadParts } from "./get.ts";
+import { readMerged, type ReadDeps } from "./get.ts";
 import {
   beforeDeadline,
   bestFirst,
-  type CoordinatorParts,
+  type CoordinatorDeps,
   failure,
   isFencedHere,
   noRoom,
@@ -18,7 +18,7 @@ import {
   remainingMs,
   type RequestPlan,
 } from "./plan.ts";
-import type { Failure, KeyOfBucket, ListedRecord, PageOutcome, PageRequest } from "./types.ts";
+import type { Failure, KeyOfBucket, ListedRecord, PageResult, PageRequest } from "./types.ts";
 
 /**
  * Coordinates one page of a scan, in the order of positions. Any member can do it: R owners of each partition
@@ -28,20 +28,20 @@ import type { Failure, KeyOfBucket, ListedRecord, PageOutcome, PageRequest } fro
  * Positions never change. So a scan that goes on behind the last position misses no key, whatever happens to
  * the ring meanwhile.
  */
-export function readPage(request: PageRequest, parts: PageParts & ReadParts): Promise<PageOutcome> {
+export function readPage(request: PageRequest, parts: PageDeps & ReadDeps): Promise<PageResult> {
   return new PageReading(request, parts).run();
 }
 
-const ROUNDS_MAX = 4;
+const MAX_ROUNDS = 4;
 /** Of the records, or of their names if only keys are listed. The last one may exceed it. */
-const PAGE_BYTES_MAX = 1024 * 1024;
+const MAX_PAGE_BYTES = 1024 * 1024;
 const GETS_AT_ONCE = 16;
 /** After a turn of this length, the event loop handles the events that are waiting. */
-const TURN_MS_MAX = 2;
+const MAX_TURN_MS = 2;
 
 class PageReading {
   readonly #request: PageRequest;
-  readonly #parts: PageParts & ReadParts;
+  readonly #parts: PageDeps & ReadDeps;
   readonly #first: Uint8Array;
   readonly #through: Uint8Array;
   readonly #buckets = new BucketTable();
@@ -51,7 +51,7 @@ class PageReading {
   #bytes = 0;
   #turnSinceMs = 0;
 
-  constructor(request: PageRequest, parts: PageParts & ReadParts) {
+  constructor(request: PageRequest, parts: PageDeps & ReadDeps) {
     const { after, segment = { index: 0, of: 1 } } = request;
     this.#request = request;
     this.#parts = parts;
@@ -60,7 +60,7 @@ class PageReading {
     this.#through = endOfShare(segment.index, segment.of);
   }
 
-  async run(): Promise<PageOutcome> {
+  async run(): Promise<PageResult> {
     const { clock, ring, settings } = this.#parts;
     const timeoutMs = Math.min(
       this.#request.options.timeoutMs ?? settings.requestTimeoutMs,
@@ -68,7 +68,7 @@ class PageReading {
     );
     const startedMs = clock.monotonicMs();
     let failed: Failure | undefined;
-    for (let round = 1; round <= ROUNDS_MAX && !this.#isFull; round++) {
+    for (let round = 1; round <= MAX_ROUNDS && !this.#isFull; round++) {
       const leftMs = timeoutMs - (clock.monotonicMs() - startedMs);
       if (round > 1 && leftMs < timeoutMs / 2) break;
       const planned = ring.current();
@@ -87,25 +87,25 @@ class PageReading {
   }
 
   get #isFull(): boolean {
-    return this.#records.length >= this.#request.limit || this.#bytes >= PAGE_BYTES_MAX;
+    return this.#records.length >= this.#request.limit || this.#bytes >= MAX_PAGE_BYTES;
   }
 
   /** Goes on from `#after`. Returns why it could not go as far as it should. */
   async #round(timeoutMs: number): Promise<Failure | undefined> {
     const plan = this.#plan(anyKey, timeoutMs);
     if (isError(plan)) return plan;
-    const { bucket, prefix, limit, shows, footprint } = this.#request;
+    const { bucket, prefix, limit, shows, reservation } = this.#request;
     const span = {
       after: this.#after,
       through: this.#through,
       bucket,
       prefix,
       content: shows === "records" ? shows : "outlines",
-      rowsMax: limit - this.#records.length,
+      maxRows: limit - this.#records.length,
     } as const;
     const { lists, complete } = await askOwners(span, plan, this.#parts);
-    for (const { rows } of lists) for (const { record } of rows) footprint?.grow(record?.length ?? 0);
-    if (footprint?.isOver === true) return noRoom;
+    for (const { rows } of lists) for (const { record } of rows) reservation?.grow(record?.length ?? 0);
+    if (reservation?.isOver === true) return noRoom;
     const end = endOfPage(lists, complete);
     const failed = await this.#take(mergeLists(lists, { end, r: plan.quorum.r }), plan);
     if (failed !== undefined || this.#isFull) return failed;
@@ -145,28 +145,28 @@ class PageReading {
   #show({ bucket, key, position }: MergedRow, record: KnownRecord, { clusterId, ring }: RequestPlan): void {
     const { hash } = this.#parts;
     const nowMs = this.#parts.clusterTimeMs();
-    const isLatest = this.#buckets.find(bucket, ring.buckets)?.conflicts === "latest";
+    const isLww = this.#buckets.find(bucket, ring.buckets)?.conflicts === "latest";
     if (this.#request.shows === "keys") {
-      const visible = isLatest ? latestValue : visibleSiblings;
+      const visible = isLww ? latestValue : visibleSiblings;
       if (visible(record.decode(), nowMs).length === 0) return;
       this.#records.push({ bucket, key, siblings: [], context: nothing });
       this.#bytes += bucket.length + key.length;
       return;
     }
-    const { siblings, context } = record.show({ clusterId, position }, hash, nowMs, isLatest);
+    const { siblings, context } = record.show({ clusterId, position }, hash, nowMs, isLww);
     if (siblings.length === 0) return;
     this.#records.push({ bucket, key, siblings, context });
     this.#bytes += record.bytes.length;
   }
 
   #plan(key: KeyOfBucket, timeoutMs: number, pr?: number) {
-    const { footprint, options } = this.#request;
-    return planRequest({ ...key, options: { ...options, pr, timeoutMs }, footprint }, this.#parts);
+    const { reservation, options } = this.#request;
+    return planRequest({ ...key, options: { ...options, pr, timeoutMs }, reservation }, this.#parts);
   }
 
   async #giveWay(): Promise<void> {
     const { clock, timers } = this.#parts;
-    if (clock.monotonicMs() - this.#turnSinceMs < TURN_MS_MAX) return;
+    if (clock.monotonicMs() - this.#turnSinceMs < MAX_TURN_MS) return;
     await new Promise<void>((resolve) => timers.soon(resolve));
     this.#turnSinceMs = clock.monotonicMs();
   }
@@ -183,14 +183,14 @@ function tooFewOwners({ quorum: { r } }: RequestPlan): Failure {
   );
 }
 
-export type PageParts = CoordinatorParts & { readonly pages: PageStore };
+export type PageDeps = CoordinatorDeps & { readonly pages: PageStore };
 
 /** What is read: positions > `after` and <= `through`. */
 interface PageSpan extends Pick<PageQuery, "bucket" | "prefix"> {
   readonly after: Uint8Array;
   readonly through: Uint8Array;
   readonly content: Exclude<PageContent, "digests">;
-  readonly rowsMax: number;
+  readonly maxRows: number;
 }
 
 /** One partition, or the part of it that lies in the span. */
@@ -204,9 +204,9 @@ interface Part extends Pick<PageSpan, "after" | "through"> {
 }
 
 /** The nodes that one question goes to at most. So a page costs the same in a cluster of any size. */
-const NODES_MAX = 16;
-const PARTS_MAX = 4_096;
-const BYTES_MAX = 1024 * 1024;
+const MAX_NODES = 16;
+const MAX_PARTS = 4_096;
+const MAX_BYTES = 1024 * 1024;
 
 /**
  * Asks R owners of each partition, each owner once for all of its partitions. If one fails, the next owner is
@@ -216,7 +216,7 @@ const BYTES_MAX = 1024 * 1024;
 async function askOwners(
   span: PageSpan,
   plan: RequestPlan,
-  parts: PageParts,
+  parts: PageDeps,
 ): Promise<{ lists: OwnerList[]; complete: Uint8Array }> {
   const { r } = plan.quorum;
   const pending = partsOf(span, plan, parts);
@@ -232,8 +232,8 @@ async function askOwners(
     if (questions.size === 0) return { lists, complete };
     // Each node has its share of the rows. Twice that, because the shares are not quite equal.
     const share = Math.min(1, (2 * r) / questions.size);
-    const { bucket, prefix, rowsMax } = span;
-    const limits = { rowsMax: Math.ceil(rowsMax * share), bytesMax: Math.ceil(BYTES_MAX * share) };
+    const { bucket, prefix, maxRows } = span;
+    const limits = { maxRows: Math.ceil(maxRows * share), maxBytes: Math.ceil(MAX_BYTES * share) };
     const asked = [...questions].map(async ([node, question]) => {
       const query = { ranges: rangesOf(question), bucket, prefix, ...limits };
       const read = await askOwner(node, query, plan, parts);
@@ -248,7 +248,7 @@ async function askOwners(
   }
 }
 
-function partsOf({ after, through }: PageSpan, plan: RequestPlan, parts: PageParts): Part[] {
+function partsOf({ after, through }: PageSpan, plan: RequestPlan, parts: PageDeps): Part[] {
   const { partitions } = plan.ring.parameters;
   const found: Part[] = [];
   const nodes = new Set<NodeId>();
@@ -259,7 +259,7 @@ function partsOf({ after, through }: PageSpan, plan: RequestPlan, parts: PagePar
     const { owners } = parts.ring.routes(partition).read;
     const candidates = bestFirst(owners, plan, parts).filter(parts.isVoter);
     for (const node of candidates) nodes.add(node);
-    if (found.length > 0 && (nodes.size > NODES_MAX || found.length >= PARTS_MAX)) break;
+    if (found.length > 0 && (nodes.size > MAX_NODES || found.length >= MAX_PARTS)) break;
     const until = compareBytes(end, through) < 0 ? end : through;
     found.push({ after: from, through: until, candidates, answered: 0, isShown: false });
     from = until;
@@ -301,7 +301,7 @@ async function askOwner(
   node: NodeId,
   query: PageQuery,
   plan: RequestPlan,
-  parts: PageParts,
+  parts: PageDeps,
 ): Promise<PageRead> {
   const timeoutMs = remainingMs(plan, parts) / 2;
   const deadlineMs = parts.clock.monotonicMs() + timeoutMs;

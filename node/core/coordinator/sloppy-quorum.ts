@@ -7,7 +7,7 @@ import {
   type QuorumDefaults,
   type QuorumOverrides,
   resolveQuorumFor,
-  WriteTally,
+  WriteQuorumTracker,
 } from "./quorum.ts";
 
 /**
@@ -25,7 +25,7 @@ import {
 export interface QuorumMember {
   readonly node: NodeId;
   /** The owner for which this fallback keeps the record. Undefined if the node is an owner itself. */
-  readonly standsInFor: NodeId | undefined;
+  readonly fallbackFor: NodeId | undefined;
 }
 
 interface SloppyQuorumInput {
@@ -40,7 +40,7 @@ export function standIns({ list, isHealthy, zoneOf = () => "" }: SloppyQuorumInp
   const quorum: QuorumMember[] = [];
   const missing: NodeId[] = [];
   for (const owner of list.owners) {
-    if (isHealthy(owner)) quorum.push({ node: owner, standsInFor: undefined });
+    if (isHealthy(owner)) quorum.push({ node: owner, fallbackFor: undefined });
     else missing.push(owner);
   }
   if (missing.length === 0) return quorum;
@@ -53,7 +53,7 @@ export function standIns({ list, isHealthy, zoneOf = () => "" }: SloppyQuorumInp
     const [node] = available.splice(Math.max(apart, 0), 1);
     if (node === undefined) break;
     takenZones.add(zoneOf(node));
-    quorum.push({ node, standsInFor: owner });
+    quorum.push({ node, fallbackFor: owner });
   }
   return quorum;
 }
@@ -68,8 +68,8 @@ export function writeTargets(
 ): QuorumMember[] {
   const targets = standIns({ list: sets[0]!, ...health });
   if (sets.length === 1) return targets;
-  const isNew = ({ node, standsInFor }: QuorumMember): boolean =>
-    !targets.some((target) => target.node === node && target.standsInFor === standsInFor);
+  const isNew = ({ node, fallbackFor }: QuorumMember): boolean =>
+    !targets.some((target) => target.node === node && target.fallbackFor === fallbackFor);
   return [...targets, ...standIns({ list: sets[1]!, ...health }).filter(isNew)];
 }
 
@@ -99,8 +99,8 @@ export function predictWrites(
     const dryRun = (overrides: QuorumOverrides) => {
       const resolved = resolveQuorumFor(routes, overrides, defaults);
       invariant(resolved.ok, "a default or majority quorum is out of range");
-      const tally = new WriteTally(resolved.quorum, routes.writeSets);
-      for (const { node, standsInFor } of targets) tally.acked(node, standsInFor);
+      const tally = new WriteQuorumTracker(resolved.quorum, routes.writeSets);
+      for (const { node, fallbackFor } of targets) tally.acked(node, fallbackFor);
       return { w: resolved.quorum.w, succeeds: tally.reached };
     };
     const put = dryRun(NO_OVERRIDES);

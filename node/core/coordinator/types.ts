@@ -1,5 +1,5 @@
 import type { CoreError } from "../errors.ts";
-import type { Footprint } from "../memory-budget.ts";
+import type { Reservation } from "../memory-budget.ts";
 import type { Lifetime } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
 
@@ -39,9 +39,9 @@ interface ClientRequest extends KeyOfBucket {
   readonly requestId: string;
   readonly options: RequestOptions;
   /** Set by the node that the client asked: the bucket shows the latest value (version/record.ts). */
-  readonly isLatest?: boolean;
+  readonly isLww?: boolean;
   /** Counts what is read to answer the request. */
-  readonly footprint?: Footprint | undefined;
+  readonly reservation?: Reservation | undefined;
 }
 
 export interface PutRequest extends ClientRequest {
@@ -86,7 +86,7 @@ export interface PageRequest {
   readonly shows: "keys" | "outlines" | "records";
   readonly options: RequestOptions;
   /** As in a get. */
-  readonly footprint?: Footprint | undefined;
+  readonly reservation?: Reservation | undefined;
 }
 
 export interface DeleteRequest extends ClientRequest {
@@ -106,7 +106,7 @@ export interface ShownSibling {
   readonly lifetime: Pick<Lifetime, "expiresAtMs">;
 }
 
-export type WriteOutcome =
+export type WriteResult =
   | {
       readonly kind: "written";
       /** The client's context plus exactly this write's dot; empty if a delete found nothing to delete. */
@@ -116,7 +116,7 @@ export type WriteOutcome =
     }
   | Failure;
 
-export type ReadOutcome =
+export type ReadResult =
   | {
       /** One sibling: a value. Several: concurrent versions for the client to reconcile. None: not found. */
       readonly kind: "read";
@@ -136,7 +136,7 @@ export interface ListedRecord extends KeyOfBucket {
   readonly context: Uint8Array;
 }
 
-export type PageOutcome =
+export type PageResult =
   | {
       readonly kind: "page";
       /** In the order of positions. */
@@ -146,7 +146,7 @@ export type PageOutcome =
     }
   | Failure;
 
-export type RenewOutcome =
+export type RenewResult =
   | {
       readonly kind: "renewed";
       /** The earliest expiry of what is shown; undefined if nothing of it expires. */

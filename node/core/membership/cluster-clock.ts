@@ -1,5 +1,5 @@
 import type { NodeId } from "../node-id.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import type { RingState } from "../ring/preference-list.ts";
 import { sleep } from "../scheduling.ts";
 
@@ -10,7 +10,7 @@ import { sleep } from "../scheduling.ts";
  * For each member, this node keeps the difference between that member's wall clock and its own monotonic
  * clock. It hears the other clocks with every control message, the first ones when a peer connects.
  */
-interface ClusterClockParts extends World {
+interface ClusterClockDeps extends Runtime {
   readonly ring: Pick<RingState, "current">;
 }
 
@@ -28,12 +28,12 @@ const LATELY_MS = 300_000;
 const SETTLE_MS = 1_000;
 const LOOK_MS = 20;
 const ENOUGH_CLOCKS = 50;
-const MOVED_MS_MAX = 30_000;
+const MAX_MOVED_MS = 30_000;
 const MINUTE_MS = 60_000;
 const HOUR_MS = 3_600_000;
 
 export class ClusterClock {
-  readonly #parts: ClusterClockParts;
+  readonly #parts: ClusterClockDeps;
   readonly #heard = new Map<NodeId, HeardClock>();
   #differenceMs = 0;
   #measuredMs = Number.NEGATIVE_INFINITY;
@@ -42,7 +42,7 @@ export class ClusterClock {
   #isOff = false;
   #ttlMarginMs = 0;
 
-  constructor(parts: ClusterClockParts) {
+  constructor(parts: ClusterClockDeps) {
     this.#parts = parts;
   }
 
@@ -57,7 +57,7 @@ export class ClusterClock {
    * Resolves when this node has heard the clocks of all members, or after a second. Call it before the node
    * serves clients: until then its own clock counts, and if that is wrong, values would end at a wrong time.
    */
-  async settled(timers: Pick<World["timers"], "after">): Promise<void> {
+  async settled(timers: Pick<Runtime["timers"], "after">): Promise<void> {
     for (let looks = SETTLE_MS / LOOK_MS; looks > 0; looks--) {
       if (this.hasHeardAll()) return;
       await sleep(LOOK_MS, timers);
@@ -99,7 +99,7 @@ export class ClusterClock {
     const nowMs = this.#parts.clock.monotonicMs();
     this.#measure(nowMs);
     const moved = this.#hour.some(
-      ({ differenceMs }) => Math.abs(differenceMs - this.#differenceMs) > MOVED_MS_MAX,
+      ({ differenceMs }) => Math.abs(differenceMs - this.#differenceMs) > MAX_MOVED_MS,
     );
     return this.#isBacked(nowMs) && !moved;
   }
@@ -112,7 +112,7 @@ export class ClusterClock {
     this.#measuredMs = monotonicMs;
     const offsetMs = own - this.#differenceMs;
     const isTie = own === differences[differences.length >> 1];
-    this.#ttlMarginMs = isTie && offsetMs > MOVED_MS_MAX ? Math.ceil(offsetMs) : 0;
+    this.#ttlMarginMs = isTie && offsetMs > MAX_MOVED_MS ? Math.ceil(offsetMs) : 0;
     const isOff = Math.abs(offsetMs) > OFF_MS;
     if (isOff && !this.#isOff) this.#parts.observer.event({ kind: "clock_skew_detected", offsetMs });
     this.#isOff = isOff;

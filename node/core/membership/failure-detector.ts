@@ -93,7 +93,7 @@ interface Peer {
 
 const NONE = -1;
 
-interface DetectorParts {
+interface DetectorDeps {
   /** Monotonic. */
   readonly nowMs: () => number;
   /** Called by the event that changed the belief, before that event returns. */
@@ -101,7 +101,7 @@ interface DetectorParts {
 }
 
 export class FailureDetector implements CallWatch {
-  readonly #parts: DetectorParts;
+  readonly #parts: DetectorDeps;
   readonly #peers = new Map<NodeId, Peer>();
   /** How many peers are connected. */
   #connected = 0;
@@ -112,7 +112,7 @@ export class FailureDetector implements CallWatch {
   #startedMs: number | undefined;
   #stallEndMs = Number.NEGATIVE_INFINITY;
 
-  constructor(parts: DetectorParts) {
+  constructor(parts: DetectorDeps) {
     this.#parts = parts;
   }
 

@@ -2,7 +2,7 @@ import * as Type from "typebox/type";
 import { MalformedBytes } from "../codec/bytes.ts";
 import { type Infer, integer, nodeIdSchema } from "../codec/schema.ts";
 import type { NodeId } from "../node-id.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import type { PeerDirectory } from "../ports/transport.ts";
 import type { RingState } from "../ring/preference-list.ts";
 import { empty, endpoint, json } from "../rpc/endpoint.ts";
@@ -26,7 +26,7 @@ import {
  * No node is special: two nodes that hear of each other through a third one dial each other. The ring keeper
  * exchanges the rings. Gossip only notices that a peer serves another ring, and has the two compared.
  */
-interface GossipParts extends World {
+interface GossipDeps extends Runtime {
   readonly table: MemberTable;
   readonly detector: FailureDetector;
   readonly ring: RingState & { peerConnected(id: NodeId): void };
@@ -45,10 +45,10 @@ const JITTER = 0.2;
 const ROUNDS_PER_DOWN_PEER = 10;
 const CALL_OPTIONS = { timeoutMs: 1_000 };
 /** With the wanted IDs, a message stays below the 64 KiB of one frame. The rest follows in later rounds. */
-const ENTRIES_BYTES_MAX = 40 * 1024;
-const WANTED_MAX = 400;
+const MAX_ENTRIES_BYTES = 40 * 1024;
+const MAX_WANTED = 400;
 /** More than any cluster has. */
-const STAMPS_MAX = 12_000;
+const MAX_STAMPS = 12_000;
 const utf8 = new TextEncoder();
 
 const shortText = Type.String({ maxLength: 64 });
@@ -71,12 +71,12 @@ type RingSummary = Infer<typeof summarySchema>;
 
 const digestSchema = Type.Object({
   ring: Type.Optional(summarySchema),
-  stamps: Type.Array(stampSchema, { maxItems: STAMPS_MAX }),
+  stamps: Type.Array(stampSchema, { maxItems: MAX_STAMPS }),
 });
 const deltaSchema = Type.Object({
   ring: Type.Optional(summarySchema),
   entries: entriesSchema,
-  wanted: Type.Array(nodeIdSchema, { maxItems: STAMPS_MAX }),
+  wanted: Type.Array(nodeIdSchema, { maxItems: MAX_STAMPS }),
 });
 
 /**
@@ -94,10 +94,10 @@ export const GOSSIP_PUSH = endpoint(
 );
 
 export class Gossip {
-  readonly #parts: GossipParts;
+  readonly #parts: GossipDeps;
   #rounds = 0;
 
-  constructor(parts: GossipParts) {
+  constructor(parts: GossipDeps) {
     this.#parts = parts;
     parts.rpc.handle(GOSSIP_DIGEST, (digest, from) => this.#handleDigest(digest, from));
     parts.rpc.handle(GOSSIP_PUSH, ({ entries }) => this.#takeOver(entries));
@@ -173,7 +173,7 @@ export class Gossip {
     this.#compareRings(from, theirs);
     table.describeSelf(this.#parts.describeSelf());
     const { news, wanted } = table.compare(stamps);
-    return { ...(ring && { ring }), entries: fitting(news), wanted: wanted.slice(0, WANTED_MAX) };
+    return { ...(ring && { ring }), entries: fitting(news), wanted: wanted.slice(0, MAX_WANTED) };
   }
 
   /** The ring keeper finds out which node is behind, or that two rings have the same number. */
@@ -213,7 +213,7 @@ function fitting(entries: readonly MemberEntry[]): MemberEntry[] {
   let bytes = 0;
   for (const entry of entries) {
     bytes += utf8.encode(JSON.stringify(entry)).length;
-    if (bytes > ENTRIES_BYTES_MAX) break;
+    if (bytes > MAX_ENTRIES_BYTES) break;
     taken.push(entry);
   }
   return taken;

@@ -2,7 +2,7 @@ import * as Type from "typebox/type";
 import type { AccessVersion } from "../auth/acl.ts";
 import { integer, nodeIdSchema, stringWhere } from "../codec/schema.ts";
 import { isNodeName, type NodeId } from "../node-id.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import type { RingNumber } from "../ring/ring.ts";
 
 /**
@@ -29,11 +29,11 @@ export interface MemberEntry {
   readonly software: string;
   /** A MemberCondition, or one that a newer release knows. */
   readonly condition: string;
-  /** Members and departed nodes that it believes down, ascending; the first `DOWN_MAX`. */
+  /** Members and departed nodes that it believes down, ascending; the first `MAX_DOWN`. */
   readonly down: readonly NodeId[];
   /** What its release can do. */
   readonly features: readonly string[];
-  /** The ring store that votes for it; undefined if no ring may list it (`RingKeeper.ringStore`). */
+  /** The ring store that votes for it; undefined if no ring may list it (`RingManager.ringStore`). */
   readonly ringStore?: string | undefined;
   /** The ring that it serves and has on its disk; undefined if it serves none. */
   readonly ring?: RingNumber | undefined;
@@ -54,11 +54,11 @@ export type OwnDescription = Omit<MemberEntry, "id" | "incarnation" | "version" 
 /** Names one state of one entry: `[id, incarnation, version]`. */
 export type Stamp = readonly [id: NodeId, incarnation: number, version: number];
 
-export const DOWN_MAX = 32;
+export const MAX_DOWN = 32;
 /** In JSON. 200 entries of this size do not fit into one message, see gossip.ts. */
-const ENTRY_BYTES_MAX = 4_096;
+const MAX_ENTRY_BYTES = 4_096;
 /** No process reaches this by starting. A node that claims more is broken, and could never be exceeded. */
-const NUMBER_MAX = 2 ** 52;
+const MAX_NUMBER = 2 ** 52;
 
 /**
  * What this node knows about all nodes, itself included: one entry for each author, the latest that arrived.
@@ -69,10 +69,10 @@ const NUMBER_MAX = 2 ** 52;
  * state of it, from an earlier process whose clock was ahead. Then this process takes a higher number, and
  * never takes that state over.
  *
- * Bounded: the members of the ring, and up to `STRANGERS_MAX` other nodes. Of these, the latest to start are
+ * Bounded: the members of the ring, and up to `MAX_STRANGERS` other nodes. Of these, the latest to start are
  * kept.
  */
-interface MemberTableParts extends Pick<World, "self"> {
+interface MemberTableDeps extends Pick<Runtime, "self"> {
   /** The wall clock at this process start, at least 1. */
   readonly incarnation: number;
   readonly isMember: (id: NodeId) => boolean;
@@ -83,7 +83,7 @@ interface MemberTableParts extends Pick<World, "self"> {
  * (reconfig/plan.ts). Before a ring is formed, no node is a member, so its future members need
  * this room too. An entry usually has 200 to 400 bytes, and 4 KiB at most.
  */
-export const STRANGERS_MAX = 512;
+export const MAX_STRANGERS = 512;
 
 interface Differences {
   /** Entries that the peer lacks, or has in an older state. */
@@ -93,11 +93,11 @@ interface Differences {
 }
 
 export class MemberTable {
-  readonly #parts: MemberTableParts;
+  readonly #parts: MemberTableDeps;
   readonly #others = new Map<NodeId, MemberEntry>();
   #own: MemberEntry;
 
-  constructor(parts: MemberTableParts, about: OwnDescription) {
+  constructor(parts: MemberTableDeps, about: OwnDescription) {
     this.#parts = parts;
     const incarnation = Math.max(1, Math.floor(parts.incarnation));
     this.#own = { id: parts.self, incarnation, version: 1, ...about };
@@ -166,18 +166,18 @@ export class MemberTable {
 
   #goAbove(remembered: Stamp): void {
     if (compareStamps(remembered, stampOf(this.#own)) <= 0) return;
-    this.#own = { ...this.#own, incarnation: Math.min(remembered[1] + 1, NUMBER_MAX) };
+    this.#own = { ...this.#own, incarnation: Math.min(remembered[1] + 1, MAX_NUMBER) };
   }
 
   #hasRoomFor([id, incarnation]: Stamp): boolean {
     if (this.#parts.isMember(id)) return true;
     const strangers = this.#strangers();
-    return strangers.length < STRANGERS_MAX || strangers.some((entry) => entry.incarnation < incarnation);
+    return strangers.length < MAX_STRANGERS || strangers.some((entry) => entry.incarnation < incarnation);
   }
 
   #makeRoom(): void {
     const strangers = this.#strangers();
-    if (strangers.length <= STRANGERS_MAX) return;
+    if (strangers.length <= MAX_STRANGERS) return;
     const oldest = strangers.reduce((a, b) => (b.incarnation < a.incarnation ? b : a));
     this.#others.delete(oldest.id);
   }
@@ -196,7 +196,7 @@ export function compareStamps(a: Stamp, b: Stamp): number {
   return a[1] - b[1] || a[2] - b[2];
 }
 
-const counter = integer(1, NUMBER_MAX);
+const counter = integer(1, MAX_NUMBER);
 const shortText = Type.String({ maxLength: 256 });
 
 export const stampSchema = Type.Tuple([nodeIdSchema, counter, counter]);
@@ -213,7 +213,7 @@ export const entrySchema = Type.Unsafe<MemberEntry>(
       zone: shortText,
       software: shortText,
       condition: shortText,
-      down: Type.Array(nodeIdSchema, { maxItems: DOWN_MAX }),
+      down: Type.Array(nodeIdSchema, { maxItems: MAX_DOWN }),
       features: Type.Array(shortText, { maxItems: 32 }),
       ringStore: Type.Optional(shortText),
       ring: Type.Optional(Type.Object({ generation: integer(0), epoch: integer(0) })),
@@ -221,7 +221,7 @@ export const entrySchema = Type.Unsafe<MemberEntry>(
       access: Type.Optional(Type.Object({ version: counter, hash: shortText })),
     }),
     // Unknown fields are stored and relayed, so they need a bound too.
-    (entry) => JSON.stringify(entry).length <= ENTRY_BYTES_MAX,
-    () => `must not be longer than ${ENTRY_BYTES_MAX} characters`,
+    (entry) => JSON.stringify(entry).length <= MAX_ENTRY_BYTES,
+    () => `must not be longer than ${MAX_ENTRY_BYTES} characters`,
   ),
 );

@@ -1,6 +1,6 @@
 import type { AccessVersion } from "../auth/acl.ts";
 import type { NodeId } from "../node-id.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import type { PeerDirectory } from "../ports/transport.ts";
 import type { RingState } from "../ring/preference-list.ts";
 import { compareRings, departedOf, type Ring, type RingNumber } from "../ring/ring.ts";
@@ -16,7 +16,7 @@ import {
 } from "./failure-detector.ts";
 import { Gossip } from "./gossip.ts";
 import {
-  DOWN_MAX,
+  MAX_DOWN,
   type MemberCondition,
   type MemberEntry,
   MemberTable,
@@ -31,7 +31,7 @@ import {
  * asked now. What other nodes believe is shown to people and decides nothing here. So a wrong belief does not
  * spread.
  */
-interface MembershipParts extends World {
+interface MembershipDeps extends Runtime {
   /** The part of this node's description that comes from its configuration. */
   readonly about: Pick<OwnDescription, "name" | "address" | "clientAddress" | "zone" | "software">;
   /** This node's own state. Asked each time that the node describes itself. */
@@ -58,7 +58,7 @@ interface MemberView extends PeerHealth {
 }
 
 export class Membership {
-  readonly #parts: MembershipParts;
+  readonly #parts: MembershipDeps;
   readonly #table: MemberTable;
   readonly #gossip: Gossip;
   /** The ids of the members of `#membersOf`. */
@@ -66,7 +66,7 @@ export class Membership {
   #membersOf: Ring | undefined;
   readonly #startedMs: number;
 
-  constructor(parts: MembershipParts) {
+  constructor(parts: MembershipDeps) {
     this.#parts = parts;
     const { self, clock, health } = parts;
     this.#startedMs = clock.monotonicMs();
@@ -201,7 +201,7 @@ export class Membership {
     return {
       ...this.#parts.about,
       condition,
-      down: down.sort().slice(0, DOWN_MAX),
+      down: down.sort().slice(0, MAX_DOWN),
       features: [],
       ringStore: this.#parts.ring.ringStore(),
       ring: ring && { generation: ring.generation, epoch: ring.epoch },
@@ -230,12 +230,12 @@ const EVENT = { up: "peer_up", slow: "peer_slow", down: "peer_down" } as const s
  */
 export class HealthWatch {
   readonly detector: FailureDetector;
-  readonly #parts: World;
+  readonly #parts: Runtime;
   readonly #recoveredHandlers: ((peer: NodeId) => void)[] = [];
   /** Wall time at which the belief about a peer began, for people. */
   readonly #sinceWallMs = new Map<NodeId, number>();
 
-  constructor(parts: World) {
+  constructor(parts: Runtime) {
     this.#parts = parts;
     this.detector = new FailureDetector({
       nowMs: () => parts.clock.monotonicMs(),

@@ -74,8 +74,8 @@ export interface ReplacedTable {
   /** The entries that are in no page yet. */
   tail(): Uint8Array;
   writeTail(entries: Uint8Array): void;
-  /** Copies the entries. Also removes the oldest pages beyond `pagesMax`. */
-  addPage(page: ReplacedPage, pagesMax: number): void;
+  /** Copies the entries. Also removes the oldest pages beyond `maxPages`. */
+  addPage(page: ReplacedPage, maxPages: number): void;
   /** The entries of the pages with latestMs > `afterMs` that have the bytes of `name` somewhere. */
   pagesWith(name: Uint8Array, afterMs: number): Uint8Array[];
 }

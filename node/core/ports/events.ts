@@ -168,7 +168,7 @@ export type TransferEvent =
   | { readonly kind: "data_abandoned"; readonly keys: number; readonly hasHints: boolean };
 
 /** "sealed": the round succeeded, though maybe for no row. The others say why there was no round. */
-export type SealOutcome =
+export type SealResult =
   "sealed" | "changing" | "silent" | "declined" | "ring_mismatch" | "recovering" | "malformed" | "unsteady";
 
 export type SealEvent =
@@ -178,7 +178,7 @@ export type SealEvent =
    */
   | {
       readonly kind: "tombstone_gc_round_finished";
-      readonly outcome: SealOutcome;
+      readonly outcome: SealResult;
       readonly peerId: string;
       readonly asked: number;
       readonly sealed: number;

@@ -114,7 +114,7 @@ export interface MisplacedStore {
    *
    * Commands take effect in the order in which they are given. So a record that is stored after this call is
    * not removed by it. Resolves when it is on stable storage.
-   * @param rows at most ROWS_PER_DROP_MAX; an empty list only waits for the commands before it
+   * @param rows at most MAX_ROWS_PER_DROP; an empty list only waits for the commands before it
    */
   dropRows(rows: readonly DroppedRow[]): Promise<Stored>;
 }
@@ -125,7 +125,7 @@ export interface DroppedRow extends RowDigest {
 }
 
 /** Some milliseconds of the writer's time if records are small; see repair/rebalance/cleanup.ts. */
-export const ROWS_PER_DROP_MAX = 256;
+export const MAX_ROWS_PER_DROP = 256;
 
 /**
  * This node's rows as seal rounds see them (repair/gc-protocol.ts): which rows have something to forget,
@@ -133,7 +133,7 @@ export const ROWS_PER_DROP_MAX = 256;
  * is a value. Those of the writer wait for its disk, however long that takes.
  */
 export interface SealStore {
-  /** Reads the rows of data.db that are listed for seal rounds. Large rows may end it before `rowsMax`. */
+  /** Reads the rows of data.db that are listed for seal rounds. Large rows may end it before `maxRows`. */
   sealableRows(query: SealableQuery): Promise<SealableRead>;
   /**
    * Whether data.db and hints.db have nothing else of these keys. The writer answers after all writes that
@@ -160,7 +160,7 @@ export interface Sweep {
   /** In cluster time. What ended by then is over, from now on and for all later writes. */
   readonly overMs: number;
   /** Rows that this call looks at. */
-  readonly rowsMax: number;
+  readonly maxRows: number;
 }
 
 export type Swept =
@@ -178,7 +178,7 @@ export interface SealableQuery {
   readonly after: Uint8Array;
   /** Only positions < `before`. As in Database.digests, both may be shorter or longer than a position. */
   readonly before: Uint8Array;
-  readonly rowsMax: number;
+  readonly maxRows: number;
   /** In cluster time. Values that ended by then are over. */
   readonly overMs: number;
 }

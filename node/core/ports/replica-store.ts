@@ -55,7 +55,7 @@ export interface CoordinatedWrite {
   /** Undefined if the value does not expire. */
   readonly expiry?: Expiry | undefined;
   /** The bucket shows the latest value (version/record.ts). */
-  readonly isLatest?: boolean | undefined;
+  readonly isLww?: boolean | undefined;
   /** The write's dot, if another node may carry out the same write. If absent, the store makes one. */
   readonly dot?: Dot;
   /** Non-empty if this node coordinates as a stand-in: the write is kept in hints.db for these owners. */
@@ -172,7 +172,7 @@ export interface MerkleStore {
   recordsAt(query: RecordsQuery): Promise<RecordsRead>;
   /**
    * Reads rows and checks each of them, and the leaves whose end was passed. Calls that continue from `next`
-   * check every row and every leaf of the hash space once. Large rows may end a call before `rowsMax`.
+   * check every row and every leaf of the hash space once. Large rows may end a call before `maxRows`.
    */
   verifyRows(query: VerifyQuery): Promise<VerifyRead>;
   /**
@@ -194,7 +194,7 @@ export interface MerkleStore {
 export const LEAF_BITS = 18;
 export const LEAF_COUNT = 2 ** LEAF_BITS;
 /** Most leaves that one call reads. */
-export const LEAVES_PER_READ_MAX = 1_024;
+export const MAX_LEAVES_PER_READ = 1_024;
 
 export interface PartitionSummary {
   /** 16 bytes. */
@@ -208,7 +208,7 @@ export type RootsRead =
 export interface LeafRange {
   /** 0 … LEAF_COUNT - 1. */
   readonly first: number;
-  /** 1 … LEAVES_PER_READ_MAX. */
+  /** 1 … MAX_LEAVES_PER_READ. */
   readonly count: number;
 }
 
@@ -231,11 +231,11 @@ export type LeavesRead =
   | ReadError;
 
 export interface LeafRowsQuery {
-  /** Ascending, at most LEAVES_PER_READ_MAX. */
+  /** Ascending, at most MAX_LEAVES_PER_READ. */
   readonly leaves: readonly number[];
   /** Only positions > `after`. */
   readonly after: Uint8Array | undefined;
-  readonly rowsMax: number;
+  readonly maxRows: number;
 }
 
 export interface RowDigest {
@@ -255,7 +255,7 @@ export type LeafRowsRead =
 export interface RecordsQuery {
   readonly positions: readonly Uint8Array[];
   /** The answer ends before it would exceed this, but has at least one record if there is one. */
-  readonly bytesMax: number;
+  readonly maxBytes: number;
 }
 
 export interface RecordRow extends RowDigest {
@@ -267,7 +267,7 @@ export type RecordsRead =
       readonly status: "read";
       /** In the order of the positions asked for; absent and corrupt rows are left out. */
       readonly rows: readonly RecordRow[];
-      /** How many of the positions were read: fewer than asked if `bytesMax` ended the answer. */
+      /** How many of the positions were read: fewer than asked if `maxBytes` ended the answer. */
       readonly positionsRead: number;
       /** Positions of rows that failed their check. */
       readonly corrupt: readonly Uint8Array[];
@@ -277,7 +277,7 @@ export type RecordsRead =
 export interface VerifyQuery {
   /** Only positions > `after`; from the start of the hash space if undefined. */
   readonly after: Uint8Array | undefined;
-  readonly rowsMax: number;
+  readonly maxRows: number;
 }
 
 export type VerifyRead =

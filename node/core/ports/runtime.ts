@@ -48,7 +48,7 @@ export interface Timers {
 }
 
 /** The runtime of a node. Components receive all of it, and their collaborators by name (node.ts). */
-export interface World {
+export interface Runtime {
   /** This node's own id. */
   readonly self: NodeId;
   readonly clock: Clock;

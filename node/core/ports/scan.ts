@@ -15,11 +15,11 @@ import {
  * What a scan asks an owner, and the answer: the rows that it has in ranges of positions. A reader thread
  * gets the question as the coordinator wrote it.
  */
-const NAME_BYTES_MAX = 64 * 1024;
-const RECORD_BYTES_MAX = 256 * 1024 * 1024;
-const RANGES_MAX = 65_536;
+const MAX_NAME_BYTES = 64 * 1024;
+const MAX_RECORD_BYTES = 256 * 1024 * 1024;
+const MAX_RANGES = 65_536;
 
-const name = byteString(NAME_BYTES_MAX);
+const name = byteString(MAX_NAME_BYTES);
 
 /**
  * What is sent of each row, beside its names and its digest. An outline is the record with empty values:
@@ -33,14 +33,14 @@ export type PageContent = TypeOf<typeof content>;
 
 export const pageQueryShape = struct({
   // Ascending. A range has the positions that are > `after` and <= `through`.
-  ranges: list(struct({ after: md5, through: md5, content }), RANGES_MAX),
+  ranges: list(struct({ after: md5, through: md5, content }), MAX_RANGES),
   // Undefined for the keys of all buckets.
   bucket: optional(name),
   // Of the keys.
   prefix: name,
-  rowsMax: varint,
+  maxRows: varint,
   // The answer ends with the row that exceeds this.
-  bytesMax: varint,
+  maxBytes: varint,
 });
 export type PageQuery = TypeOf<typeof pageQueryShape>;
 export type PageRange = PageQuery["ranges"][number];
@@ -51,7 +51,7 @@ const rowShape = struct({
   bucket: name,
   key: name,
   // Undefined if only digests were asked for.
-  record: optional(byteString(RECORD_BYTES_MAX)),
+  record: optional(byteString(MAX_RECORD_BYTES)),
 });
 export type PageRow = TypeOf<typeof rowShape>;
 

@@ -1,6 +1,6 @@
 import { type CoreError, refuse } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import type { PeerDirectory } from "../ports/transport.ts";
 import { type Formation, formedRing, RingInvalid, withDigest } from "../ring/document.ts";
 import { compareRings, describe, FORMED, type NumberedRing, type Ring } from "../ring/ring.ts";
@@ -15,7 +15,7 @@ import {
   type RingReport,
   toReport,
 } from "./messages.ts";
-import { conflictMessage, type KeptRing, type RingRefusal, sameParameters } from "./ring-state.ts";
+import { conflictMessage, type RingState, type RingRefusal, sameParameters } from "./ring-state.ts";
 
 /**
  * Gives a cluster its first ring. A person or the operator asks one node, which proposes the ring:
@@ -35,7 +35,7 @@ import { conflictMessage, type KeptRing, type RingRefusal, sameParameters } from
  * For two rings with a common member, step 2 alone gives safety. A node accepts one proposal, ever
  * (ring-state.ts), and no node serves before all have accepted.
  */
-export type FormOutcome =
+export type FormResult =
   | {
       readonly kind: "formed";
       readonly ring: Ring;
@@ -54,10 +54,10 @@ interface FormRefusal extends CoreError<RingRefusal["code"] | "member_unreachabl
 }
 
 /** The proposer's own ring, which its keeper changes, and its means to reach the others. */
-interface Proposer extends World {
+interface Proposer extends Runtime {
   readonly rpc: Rpc;
   readonly directory: Pick<PeerDirectory, "peers">;
-  kept(): KeptRing;
+  kept(): RingState;
   /** Says whether this node would accept. Saves nothing. */
   wouldAccept(proposal: NumberedRing): Answer;
   accept(proposal: NumberedRing): Promise<Answer>;
@@ -65,7 +65,7 @@ interface Proposer extends World {
 }
 
 /** Takes at most `timeoutMs`. If it stops halfway, the same request completes it. */
-export function bootstrapRing(proposer: Proposer, request: Formation, timeoutMs: number): Promise<FormOutcome> {
+export function bootstrapRing(proposer: Proposer, request: Formation, timeoutMs: number): Promise<FormResult> {
   return new FormationRound(proposer, request, Math.floor(timeoutMs / 4)).form();
 }
 
@@ -86,7 +86,7 @@ class FormationRound {
     this.#phaseMs = phaseMs;
   }
 
-  async form(): Promise<FormOutcome> {
+  async form(): Promise<FormResult> {
     const { self } = this.#proposer;
     const kept = this.#proposer.kept();
     // An answer may have been lost, and the ring may have gone on since.
@@ -115,7 +115,7 @@ class FormationRound {
     }
   }
 
-  async #announce({ ring, digest }: NumberedRing): Promise<FormOutcome> {
+  async #announce({ ring, digest }: NumberedRing): Promise<FormResult> {
     const { self, rpc } = this.#proposer;
     const own = refusalIn([{ node: self, answer: await this.#proposer.commit({ ring, digest }) }]);
     if (own !== undefined) return own;

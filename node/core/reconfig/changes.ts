@@ -1,6 +1,6 @@
 import { type CoreError, refuse } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import type { RingState } from "../ring/preference-list.ts";
 import {
   type BucketSettings,
@@ -51,7 +51,7 @@ export interface DecidedRing {
   readonly hash: string;
 }
 
-export type ChangeOutcome =
+export type ChangeResult =
   | { readonly kind: "decided"; readonly decided: DecidedRing }
   | CoreError<SubmissionRefusalCode>
   /**
@@ -96,7 +96,7 @@ export type RecoveryAttempt =
  * Begins and cancels changes of the ring on request, and sets its bucket settings. It plans the step, then
  * has the epoch decided.
  */
-interface ChangeSubmissionsParts {
+interface ChangeSubmissionsDeps {
   readonly serving: () => ServingRing | undefined;
   readonly isMember: () => boolean;
   readonly reported: Reports;
@@ -104,13 +104,13 @@ interface ChangeSubmissionsParts {
 }
 
 export class ChangeSubmissions {
-  readonly #parts: ChangeSubmissionsParts;
+  readonly #parts: ChangeSubmissionsDeps;
 
-  constructor(parts: ChangeSubmissionsParts) {
+  constructor(parts: ChangeSubmissionsDeps) {
     this.#parts = parts;
   }
 
-  async submit(change: SubmittedChange): Promise<ChangeOutcome> {
+  async submit(change: SubmittedChange): Promise<ChangeResult> {
     const served = this.#parts.serving();
     if (served === undefined || !this.#parts.isMember()) return noRing;
     const { ring } = served;
@@ -128,14 +128,14 @@ export class ChangeSubmissions {
     return outcomeOf(await this.#parts.proposer.propose(step), `change ${changeId}`);
   }
 
-  async cancel(changeId: string): Promise<ChangeOutcome> {
+  async cancel(changeId: string): Promise<ChangeResult> {
     if (!this.#parts.isMember()) return noRing;
     const cancelled = await this.#parts.proposer.propose({ kind: "cancel", changeId });
     return outcomeOf(cancelled, `change ${changeId}`);
   }
 
   /** Also "decided" if the ring has these settings already, so the request can be sent again. */
-  async configure({ buckets, epoch }: SubmittedSettings): Promise<ChangeOutcome> {
+  async configure({ buckets, epoch }: SubmittedSettings): Promise<ChangeResult> {
     const served = this.#parts.serving();
     if (served === undefined || !this.#parts.isMember()) return noRing;
     const step = { kind: "configure", buckets } as const;
@@ -208,7 +208,7 @@ function mayBringBack(ring: Ring, id: NodeId, node: ReportedNode): string | unde
     : `${nodeName(id)} has not said yet whether it has data from an earlier membership. Retry in a few seconds.`;
 }
 
-function outcomeOf(decision: Decision, what: string): ChangeOutcome {
+function outcomeOf(decision: Decision, what: string): ChangeResult {
   switch (decision.kind) {
     case "decided":
       return { kind: "decided", decided: decidedOf(decision.ring) };
@@ -295,13 +295,13 @@ export type Reports = (id: NodeId) => ReportedNode | undefined;
  * The step that is due. Only reports of nodes that serve exactly this ring count. An older report may be from
  * an earlier life of the node.
  */
-export function upkeepDue(ring: Ring, reported: Reports, awayMsMax: number): Step | undefined {
+export function upkeepDue(ring: Ring, reported: Reports, maxAwayMs: number): Step | undefined {
   for (const { id, ringStore: listed } of ring.members) {
     const { isHealthy, ring: theirs, ringStore = listed } = reported(id) ?? UNHEARD;
     const isUpToDate = isHealthy && theirs !== undefined && compareRings(theirs, ring) === 0;
     if (isUpToDate && ringStore !== listed) return { kind: "admit", node: id, ringStore };
   }
-  const released = ring.change === null ? releasedOf(ring, reported, awayMsMax) : undefined;
+  const released = ring.change === null ? releasedOf(ring, reported, maxAwayMs) : undefined;
   return released && { kind: "release", node: released };
 }
 
@@ -318,12 +318,12 @@ export function isStoreLost(
   return compareRings(said.ring, ring) <= 0 && !isAdmitted(ring, id, said.ringStore);
 }
 
-/** The first departed node that keeps nothing, or has been away for at least `awayMsMax`. */
-function releasedOf(ring: Ring, reported: Reports, awayMsMax: number): NodeId | undefined {
+/** The first departed node that keeps nothing, or has been away for at least `maxAwayMs`. */
+function releasedOf(ring: Ring, reported: Reports, maxAwayMs: number): NodeId | undefined {
   return departedOf(ring).find((id) => {
     const node = reported(id);
     if (node === undefined) return false;
-    if (!node.isHealthy) return node.awayMs >= awayMsMax;
+    if (!node.isHealthy) return node.awayMs >= maxAwayMs;
     return node.keepsCopies === false && node.ring !== undefined && compareRings(node.ring, ring) === 0;
   });
 }
@@ -342,7 +342,7 @@ export function proposerRank(ring: Ring, self: NodeId, reported: Reports): numbe
   return rank < 0 ? undefined : rank;
 }
 
-interface RingUpkeepParts extends World {
+interface RingUpkeepDeps extends Runtime {
   readonly ring: RingState;
   readonly reported: Reports;
   /** A departed node that is away for longer is released (ring/ring.ts). */
@@ -358,10 +358,10 @@ const LOOK_INTERVAL_MS = 1_000;
 const LOOKS_A_RANK = 15;
 
 export class RingUpkeep {
-  readonly #parts: RingUpkeepParts;
+  readonly #parts: RingUpkeepDeps;
   #due: { readonly ring: Ring; looks: number } | undefined;
 
-  constructor(parts: RingUpkeepParts) {
+  constructor(parts: RingUpkeepDeps) {
     this.#parts = parts;
   }
 

@@ -1,6 +1,6 @@
 import { type CoreError, refuse } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import { withDigest } from "../ring/document.ts";
 import type { NumberedRing, Ring } from "../ring/ring.ts";
 import type { Rpc } from "../rpc/rpc.ts";
@@ -14,7 +14,7 @@ import { recoveredRing, type RingRefusal, type ServingRing, type Survivor } from
  * of them stores it, then all serve it. After a crash, the same request goes on with the ring that this node
  * has accepted.
  */
-interface RecoveryAgreementParts extends World {
+interface RecoveryAgreementDeps extends Runtime {
   readonly rpc: Rpc;
   readonly reported: Reports;
   readonly serving: () => ServingRing | undefined;
@@ -27,12 +27,12 @@ const PHASE_TIMEOUT_MS = 2_500;
  * Most generations to try. An earlier attempt, with other survivors, may have stopped halfway. Then some node
  * has accepted one generation more.
  */
-const GENERATIONS_TRIED_MAX = 8;
+const MAX_GENERATIONS_TRIED = 8;
 
 export class RecoveryAgreement {
-  readonly #parts: RecoveryAgreementParts;
+  readonly #parts: RecoveryAgreementDeps;
 
-  constructor(parts: RecoveryAgreementParts) {
+  constructor(parts: RecoveryAgreementDeps) {
     this.#parts = parts;
   }
 
@@ -63,7 +63,7 @@ export class RecoveryAgreement {
     const first =
       again !== undefined && this.#numbered(again).digest === recovery?.digest ? again.generation : from;
     let message = "";
-    for (let generation = first; generation < first + GENERATIONS_TRIED_MAX; generation++) {
+    for (let generation = first; generation < first + MAX_GENERATIONS_TRIED; generation++) {
       const proposal = this.#numbered({ ...recovered, generation });
       const refusal = await this.#propose(proposal);
       if (refusal === undefined) return this.#announce(proposal);

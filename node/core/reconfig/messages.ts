@@ -10,7 +10,7 @@ import type { NumberedRing, RingNumber } from "../ring/ring.ts";
 import { checkedJson, endpoint, json } from "../rpc/endpoint.ts";
 import type { CallResult } from "../rpc/rpc.ts";
 import type { Acceptance, PaxosAnswer, PaxosQuestion } from "./paxos.ts";
-import type { KeptRing, RefusalCode, RingRefusal } from "./ring-state.ts";
+import type { RingState, RefusalCode, RingRefusal } from "./ring-state.ts";
 
 const digestSchema = Type.String({ maxLength: 64 });
 
@@ -94,7 +94,7 @@ export type PeerRing =
     } & RingNumber);
 
 /** `withRing` adds the entire document, which has up to several hundred KiB. */
-export function toReport(kept: KeptRing, { withRing }: { withRing: boolean }): RingReport {
+export function toReport(kept: RingState, { withRing }: { withRing: boolean }): RingReport {
   if (kept.state === "none") return { state: "none", ringStore: kept.store };
   const { state, ring, digest } = kept;
   const { clusterId, generation, epoch } = ring;

@@ -225,12 +225,12 @@ export class Proposal {
    * Undefined in these cases:
    *
    * - The epoch is decided, or the ring has gone on.
-   * - There were ATTEMPTS_MAX ballots.
+   * - There were MAX_ATTEMPTS ballots.
    * - This node is not a member, or has lost its ring store. It may have used this ballot before, for another
    *   value. Then another member has to propose.
    */
   attempt(ballots: Ballots): { readonly next: Ballots; readonly message: PaxosMessage } | undefined {
-    if (this.#decided !== undefined || this.#attempts >= ATTEMPTS_MAX) return undefined;
+    if (this.#decided !== undefined || this.#attempts >= MAX_ATTEMPTS) return undefined;
     if (!sameBase(baseOf(ballots.served), this.#base)) return undefined;
     if (!isAdmitted(ballots.served.ring, this.#self, ballots.store)) return undefined;
     this.#attempts++;
@@ -322,7 +322,7 @@ export class Proposal {
 /**
  * Most ballots of one proposal. If it needs more, others overtake it again and again, or no majority answers.
  */
-export const ATTEMPTS_MAX = 16;
+export const MAX_ATTEMPTS = 16;
 
 function isAfter({ ring }: NumberedRing, base: Base): boolean {
   return (

@@ -89,7 +89,7 @@ export type ChangeRefusal = CoreError<
  * The largest number that was tried: a plan of 500 joins takes about a second (decision 3). For more nodes,
  * make one change after another.
  */
-export const CHANGED_NODES_MAX = 500;
+export const MAX_CHANGED_NODES = 500;
 
 /** The first reason why this request cannot be planned on this ring. Undefined if it can. */
 export function refusalOf(
@@ -125,10 +125,10 @@ function refusedByShape({ type, joining, leaving }: ChangeRequest): ChangeRefusa
   const twice = repeated([...joining.map(({ id }) => id), ...leaving]);
   if (twice !== undefined) return refuse("duplicate_node", `${nodeName(twice)} is named twice`);
   const changed = Math.max(joining.length, leaving.length);
-  if (changed > CHANGED_NODES_MAX) {
+  if (changed > MAX_CHANGED_NODES) {
     return refuse(
       "too_many_members",
-      `one change has at most ${CHANGED_NODES_MAX} nodes, not ${changed}: split it`,
+      `one change has at most ${MAX_CHANGED_NODES} nodes, not ${changed}: split it`,
     );
   }
   return undefined;

@@ -1,6 +1,6 @@
 import type { CoreError } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import { withDigest } from "../ring/document.ts";
 import type { NumberedRing } from "../ring/ring.ts";
 import type { Rpc } from "../rpc/rpc.ts";
@@ -16,7 +16,7 @@ import { type Step, type StepRefusalCode, takeStep } from "./transitions.ts";
  * two of them. Then it serves the decided ring and sends it to all members, before and after. A node that
  * misses it learns it by gossip.
  */
-interface EpochProposerParts extends World {
+interface EpochProposerDeps extends Runtime {
   readonly rpc: Rpc;
   readonly votes: RingVotes;
   /** The ring that this node serves. */
@@ -43,14 +43,14 @@ export type Decision =
 type Begun = Exclude<Decision, { kind: "failed" }>;
 
 const ANSWER_TIMEOUT_MS = 1_000;
-const PAUSE_MS_MIN = 50;
-const PAUSE_MS_MAX = 500;
+const MIN_PAUSE_MS = 50;
+const MAX_PAUSE_MS = 500;
 const PROPOSAL_TIMEOUT_MS = 10_000;
 
 export class EpochProposer {
-  readonly #parts: EpochProposerParts;
+  readonly #parts: EpochProposerDeps;
 
-  constructor(parts: EpochProposerParts) {
+  constructor(parts: EpochProposerDeps) {
     this.#parts = parts;
   }
 
@@ -89,9 +89,9 @@ export class EpochProposer {
     let ballots = 0;
     let failure: RingRefusal | undefined;
     for (
-      let pauseMs = PAUSE_MS_MIN;
+      let pauseMs = MIN_PAUSE_MS;
       clock.monotonicMs() < untilMs;
-      pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX)
+      pauseMs = Math.min(2 * pauseMs, MAX_PAUSE_MS)
     ) {
       const first = await votes.attempt(proposal);
       failure = first !== undefined && isRefusal(first) ? first : undefined;
@@ -99,7 +99,7 @@ export class EpochProposer {
       ballots++;
       await this.#runBallot(proposal, first);
       if (proposal.decided !== undefined) break;
-      await sleep(PAUSE_MS_MIN + random.below(pauseMs), timers);
+      await sleep(MIN_PAUSE_MS + random.below(pauseMs), timers);
     }
     return { decision: await this.#outcome(proposal, wanted, { ballots, failure }), ballots };
   }
@@ -129,7 +129,7 @@ export class EpochProposer {
   }
 
   #standstill({ voters, majority, abstained }: Proposal, { ring }: NumberedRing): string {
-    const reasons = [...abstained.values()].slice(0, REASONS_MAX).map((reason) => `; ${reason}`);
+    const reasons = [...abstained.values()].slice(0, MAX_REASONS).map((reason) => `; ${reason}`);
     return (
       `epoch ${ring.epoch} was not decided: ${majority} of ${voters.length} voters must answer${reasons.join("")}. ` +
       `Check that they run and reach each other, then retry.`
@@ -178,7 +178,7 @@ export class EpochProposer {
 }
 
 /** Most reasons of abstaining voters in one message. */
-const REASONS_MAX = 3;
+const MAX_REASONS = 3;
 
 function isQuestion(message: PaxosMessage): message is PaxosQuestion {
   return message.kind === "prepare" || message.kind === "accept";

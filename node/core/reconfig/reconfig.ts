@@ -1,8 +1,8 @@
 import type { NodeId } from "../node-id.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import {
-  type ChangeOutcome,
+  type ChangeResult,
   ChangeSubmissions,
   type RecoveryAttempt,
   type ReportedNode,
@@ -13,7 +13,7 @@ import {
 } from "./changes.ts";
 import { RecoveryAgreement } from "./force-recover.ts";
 import { type Decision, EpochProposer } from "./proposer.ts";
-import type { RingKeeper } from "./ring-manager.ts";
+import type { RingManager } from "./ring-manager.ts";
 import type { ServingRing } from "./ring-state.ts";
 import type { Step } from "./transitions.ts";
 
@@ -22,8 +22,8 @@ import type { Step } from "./transitions.ts";
  * operator. Each request proposes, and resolves when the outcome is known or the time is up. It never
  * rejects. Sending the same request again is safe.
  */
-interface RingChangesParts extends World {
-  readonly ring: RingKeeper;
+interface RingChangesDeps extends Runtime {
+  readonly ring: RingManager;
   readonly membership: {
     /** What the node reports about itself. Undefined if nothing has been heard of it. */
     entry(id: NodeId): Omit<ReportedNode, "isHealthy" | "awayMs"> | undefined;
@@ -41,7 +41,7 @@ export class RingChanges {
   readonly #submissions: ChangeSubmissions;
   readonly #agreement: RecoveryAgreement;
 
-  constructor(parts: RingChangesParts) {
+  constructor(parts: RingChangesDeps) {
     const { ring, membership } = parts;
     const serving = (): ServingRing | undefined => {
       const kept = ring.kept();
@@ -51,9 +51,9 @@ export class RingChanges {
       const entry = membership.entry(id) ?? { zone: "" };
       return { ...entry, isHealthy: membership.isHealthy(id), awayMs: membership.awayMs(id) };
     };
-    const serve: RingKeeper["serve"] = (decided, from) => ring.serve(decided, from);
+    const serve: RingManager["serve"] = (decided, from) => ring.serve(decided, from);
     this.#proposer = new EpochProposer({ ...parts, serving, serve, votes: ring.votes });
-    const accept: RingKeeper["accept"] = (proposal) => ring.accept(proposal);
+    const accept: RingManager["accept"] = (proposal) => ring.accept(proposal);
     this.#agreement = new RecoveryAgreement({ ...parts, serving, serve, accept, reported });
     this.#submissions = new ChangeSubmissions({
       serving,
@@ -82,7 +82,7 @@ export class RingChanges {
   /**
    * Begins a change. Also "decided" if an earlier submission of this changeId began it and it has not ended.
    */
-  submit(change: SubmittedChange): Promise<ChangeOutcome> {
+  submit(change: SubmittedChange): Promise<ChangeResult> {
     return this.#submissions.submit(change);
   }
 
@@ -94,12 +94,12 @@ export class RingChanges {
   }
 
   /** Returns to the previous owners. Refused once the change has flipped. */
-  cancel(changeId: string): Promise<ChangeOutcome> {
+  cancel(changeId: string): Promise<ChangeResult> {
     return this.#submissions.cancel(changeId);
   }
 
   /** Sets the whole list of bucket settings (ring/ring.ts). Refused while members change. */
-  configure(settings: SubmittedSettings): Promise<ChangeOutcome> {
+  configure(settings: SubmittedSettings): Promise<ChangeResult> {
     return this.#submissions.configure(settings);
   }
 }

@@ -1,7 +1,7 @@
 import { MalformedBytes } from "../codec/bytes.ts";
 import { invariant } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
-import type { RingStore, World } from "../ports/runtime.ts";
+import type { RingStore, Runtime } from "../ports/runtime.ts";
 import type { PeerDirectory } from "../ports/transport.ts";
 import { type Formation, withDigest } from "../ring/document.ts";
 import { type PartitionRoutes, type PlanningRing, routesOf } from "../ring/preference-list.ts";
@@ -18,7 +18,7 @@ import {
 } from "../ring/ring.ts";
 import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
 import type { Rpc } from "../rpc/rpc.ts";
-import { type FormOutcome, bootstrapRing } from "./bootstrap.ts";
+import { type FormResult, bootstrapRing } from "./bootstrap.ts";
 import {
   type Answer,
   fromReport,
@@ -39,7 +39,7 @@ import type { PaxosAnswer, PaxosQuestion } from "./paxos.ts";
 import {
   decideProposal,
   decideServing,
-  type KeptRing,
+  type RingState,
   refusalToServe,
   type RingRefusal,
   type ServingDecision,
@@ -56,7 +56,7 @@ import { RingVotes, StoredRing } from "./ring-store.ts";
  * served or accepted a ring, no other ring with the same number replaces it. A peer with such a ring is a
  * fork, reported as ring_conflict.
  */
-export interface RingKeeperOptions extends World {
+export interface RingKeeperOptions extends Runtime {
   /** Failure domain of this node, empty if it has none. */
   readonly zone: string;
   readonly store: RingStore;
@@ -72,7 +72,7 @@ export interface RingKeeperOptions extends World {
   readonly isStoreLost: (member: NodeId, ring: Ring) => boolean;
 }
 
-export class RingKeeper implements PlanningRing {
+export class RingManager implements PlanningRing {
   readonly #options: RingKeeperOptions;
   readonly #stored: StoredRing;
   readonly #exchange: RingExchange;
@@ -171,7 +171,7 @@ export class RingKeeper implements PlanningRing {
   }
 
   /** What is on this node's disk, for the admin API and later decisions. */
-  kept(): KeptRing {
+  kept(): RingState {
     return this.#stored.kept;
   }
 
@@ -220,7 +220,7 @@ export class RingKeeper implements PlanningRing {
   }
 
   /** Gives the listed members, also this node, their first ring. Never rejects. Takes at most `timeoutMs`. */
-  form(request: Formation, timeoutMs: number): Promise<FormOutcome> {
+  form(request: Formation, timeoutMs: number): Promise<FormResult> {
     const proposer = {
       ...this.#options,
       kept: () => this.#stored.kept,
@@ -299,10 +299,10 @@ function listingSender(ring: Ring, sender: NodeId): Ring {
  * Compares this node's ring with those of its peers. Nodes do this whenever they meet. The one that is behind
  * takes the later ring.
  */
-interface RingExchangeParts extends World {
+interface RingExchangeDeps extends Runtime {
   readonly rpc: Rpc;
   readonly directory: Pick<PeerDirectory, "peers">;
-  readonly kept: () => KeptRing;
+  readonly kept: () => RingState;
   /** Serves a ring that `from` serves, if it is later. Never rejects. */
   readonly serve: (ring: NumberedRing, from: NodeId) => Promise<unknown>;
 }
@@ -315,12 +315,12 @@ interface PeerWithRing {
 const EXCHANGE_CALL = { timeoutMs: 2_000, retries: 2 };
 
 class RingExchange {
-  readonly #parts: RingExchangeParts;
+  readonly #parts: RingExchangeDeps;
   /** What each peer reported last. Used only while the peer is connected. */
   readonly #peerRings = new Map<NodeId, PeerRing>();
   readonly #underWay = new Map<NodeId, Promise<void>>();
 
-  constructor(parts: RingExchangeParts) {
+  constructor(parts: RingExchangeDeps) {
     this.#parts = parts;
   }
 

@@ -27,7 +27,7 @@ import { type Ballots, serveDecided } from "./paxos.ts";
  * Invariant: from "proposed" a node goes to that ring, or to a later one of the same cluster. From "serving"
  * it goes only to later ones. So if two rings share a member, their members cannot all accept both.
  */
-export type KeptRing = NoRing | ProposedRing | ServingRing;
+export type RingState = NoRing | ProposedRing | ServingRing;
 
 interface Kept {
   /** The id of the ring store (ring.ts `RingMember`), drawn when it was created. */
@@ -76,7 +76,7 @@ type ProposalDecision =
  * had asked it, or after it had accepted the ring. An epoch after the first one admits the new store.
  */
 export function decideProposal(
-  kept: KeptRing,
+  kept: RingState,
   proposal: NumberedRing,
   { self, zone }: { self: NodeId; zone: string },
 ): ProposalDecision {
@@ -153,7 +153,7 @@ export type ServingDecision =
  * Decides what a node does with a ring that is ready to be served. Either it was decided, or a peer serves
  * it, or a peer says that all its members have accepted it.
  */
-export function decideServing(kept: KeptRing, theirs: NumberedRing, self: NodeId): ServingDecision {
+export function decideServing(kept: RingState, theirs: NumberedRing, self: NodeId): ServingDecision {
   const { ring, digest } = theirs;
   if (kept.state !== "none") {
     if (kept.ring.clusterId !== ring.clusterId) return { kind: "other_cluster", ours: kept };
@@ -204,7 +204,7 @@ export function refusalToServe(
  * True if the next ring tells this node that it has lost its ring store, and perhaps more: it lists the node
  * with another store. That is news unless the node was a member already.
  */
-export function showsLoss(kept: KeptRing, { ring }: NumberedRing, self: NodeId): boolean {
+export function showsLoss(kept: RingState, { ring }: NumberedRing, self: NodeId): boolean {
   if (kept.state === "serving" && memberOf(kept.ring, self) !== undefined) return false;
   return memberOf(ring, self) !== undefined && !isAdmitted(ring, self, kept.store);
 }
@@ -230,7 +230,7 @@ export function sameParameters(a: Pick<Ring, "parameters">, b: Pick<Ring, "param
  * for that. If most voters have lost their stores, no epoch can admit the new ones. Then all that are left
  * recover in this way too.
  */
-type RecoveryOutcome =
+type RecoveryResult =
   | { readonly kind: "recovered"; readonly ring: Ring }
   | CoreError<"majority_survives" | "unknown_node" | "invalid_document">;
 
@@ -240,7 +240,7 @@ export interface Survivor {
   readonly ringStore: string;
 }
 
-export function recoveredRing(ring: Ring, survivors: readonly Survivor[]): RecoveryOutcome {
+export function recoveredRing(ring: Ring, survivors: readonly Survivor[]): RecoveryResult {
   const stores = new Map(survivors.map(({ id, ringStore }) => [id, ringStore]));
   const unknown = survivors.find(({ id }) => !ring.members.some((listed) => listed.id === id));
   if (unknown !== undefined) {

@@ -1,7 +1,7 @@
 import * as Type from "typebox/type";
 import { parseDocument, randomIdSchema, taggedValidator, validator } from "../codec/schema.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
-import type { Digester, RingStore, World } from "../ports/runtime.ts";
+import type { Digester, RingStore, Runtime } from "../ports/runtime.ts";
 import { RingInvalid, ringSchema, withDigest } from "../ring/document.ts";
 import { acceptanceSchema, ballotSchema, fromAcceptanceJson, toAcceptanceJson } from "./messages.ts";
 import {
@@ -12,7 +12,7 @@ import {
   type PaxosQuestion,
   type Proposal,
 } from "./paxos.ts";
-import { type KeptRing, type RingRefusal, serving, type ServingRing } from "./ring-state.ts";
+import { type RingState, type RingRefusal, serving, type ServingRing } from "./ring-state.ts";
 
 /** The format of the file in which a node keeps its ring (ring-state.ts). */
 const VERSION = 1;
@@ -40,7 +40,7 @@ export function newRingStore(store: string): Uint8Array {
 }
 
 /** A JSON object. For a served ring it has what `ballotsToJson` returns. */
-export function encodeKept(kept: KeptRing): Uint8Array {
+export function encodeKept(kept: RingState): Uint8Array {
   const { state, store } = kept;
   const fields =
     state === "none" ? {} : state === "proposed" ? { ring: kept.ring } : ballotsToJson(kept.ballots);
@@ -48,7 +48,7 @@ export function encodeKept(kept: KeptRing): Uint8Array {
 }
 
 /** Throws RingInvalid. A node that cannot read its promises must not continue as if it had made none. */
-export function decodeKept(bytes: Uint8Array, hash: Digester): KeptRing {
+export function decodeKept(bytes: Uint8Array, hash: Digester): RingState {
   const document = parseDocument(bytes, Infinity, RingInvalid);
   checkVersion(document);
   const file = checkFile(document);
@@ -79,28 +79,28 @@ function ballotsToJson({ served, promised, accepted, recovery }: Ballots): objec
  *
  * Invariant: what `kept` shows is on stable storage.
  */
-interface StoredRingParts extends World {
+interface StoredRingDeps extends Runtime {
   readonly store: RingStore;
   /** Called at the same moment at which `kept` begins to show another served ring. */
   readonly onServed: (kept: ServingRing) => void;
 }
 
 /** Most changes that wait for the disk. Further ones are refused, and the caller tries again. */
-const WAITING_MAX = 64;
+const MAX_WAITING = 64;
 /** Before `load`. */
-const UNREAD: KeptRing = { state: "none", store: "" };
+const UNREAD: RingState = { state: "none", store: "" };
 
 export class StoredRing {
-  readonly #parts: StoredRingParts;
-  #kept: KeptRing = UNREAD;
+  readonly #parts: StoredRingDeps;
+  #kept: RingState = UNREAD;
   #lastChange: Promise<unknown> = Promise.resolve();
   #waiting = 0;
 
-  constructor(parts: StoredRingParts) {
+  constructor(parts: StoredRingDeps) {
     this.#parts = parts;
   }
 
-  get kept(): KeptRing {
+  get kept(): RingState {
     return this.#kept;
   }
 
@@ -112,8 +112,8 @@ export class StoredRing {
 
   /** Runs `change` after all earlier ones. Refused as "busy" if too many wait. */
   async oneByOne<T>(change: () => Promise<T>): Promise<T | RingRefusal> {
-    if (this.#waiting >= WAITING_MAX) {
-      const message = `${nodeName(this.#parts.self)} still has to store ${WAITING_MAX} ring changes. Retry in a few seconds.`;
+    if (this.#waiting >= MAX_WAITING) {
+      const message = `${nodeName(this.#parts.self)} still has to store ${MAX_WAITING} ring changes. Retry in a few seconds.`;
       return { kind: "failed", code: "busy", message };
     }
     this.#waiting++;
@@ -126,7 +126,7 @@ export class StoredRing {
   }
 
   /** Saves the state, then shows it. Only for use within `oneByOne`. Undefined if saved. Never rejects. */
-  async keep(next: KeptRing): Promise<RingRefusal | undefined> {
+  async keep(next: RingState): Promise<RingRefusal | undefined> {
     try {
       await this.#parts.store.save(encodeKept(next));
     } catch (error) {
@@ -141,7 +141,7 @@ export class StoredRing {
     return { kind: "failed", code: "storage_failed", message };
   }
 
-  #show(next: KeptRing): void {
+  #show(next: RingState): void {
     const before = this.#kept;
     this.#kept = next;
     const wasServed = before.state === "serving" && next.state === "serving" && before.digest === next.digest;

@@ -51,7 +51,7 @@ export interface Beginning {
   readonly nextOwners: readonly NodeId[];
 }
 
-type StepOutcome = { readonly kind: "stepped"; readonly ring: Ring } | CoreError<StepRefusalCode>;
+type StepResult = { readonly kind: "stepped"; readonly ring: Ring } | CoreError<StepRefusalCode>;
 
 export type StepRefusalCode =
   | NonNullable<ReturnType<typeof refusalOf>>["code"]
@@ -63,7 +63,7 @@ export type StepRefusalCode =
   | "nothing_to_configure"
   | "invalid_document";
 
-export function takeStep(ring: Ring, step: Step): StepOutcome {
+export function takeStep(ring: Ring, step: Step): StepResult {
   switch (step.kind) {
     case "begin":
       return begin(ring, step);
@@ -89,7 +89,7 @@ export function stepBetween(ring: Ring, next: Ring): Step | undefined {
     : undefined;
 }
 
-function begin(ring: Ring, { changeId, type, joining, leaving, nextOwners }: Beginning): StepOutcome {
+function begin(ring: Ring, { changeId, type, joining, leaving, nextOwners }: Beginning): StepResult {
   const refusal = refusalOf(ring, { type, joining, leaving });
   if (refusal !== undefined) return refusal;
   const gone = new Set(leaving);
@@ -116,7 +116,7 @@ function begin(ring: Ring, { changeId, type, joining, leaving, nextOwners }: Beg
 function proceed(
   ring: Ring,
   { kind, changeId }: { readonly kind: "flip" | "end" | "cancel"; readonly changeId: string },
-): StepOutcome {
+): StepResult {
   const { change } = ring;
   const epoch = ring.epoch + 1;
   if (change === null)
@@ -147,7 +147,7 @@ function proceed(
   }
 }
 
-function admit(ring: Ring, { node, ringStore }: { node: NodeId; ringStore: string }): StepOutcome {
+function admit(ring: Ring, { node, ringStore }: { node: NodeId; ringStore: string }): StepResult {
   const member = ring.members.find(({ id }) => id === node);
   if (member === undefined) return refuse("unknown_node", `${nodeName(node)} is not a member of this ring`);
   if (member.ringStore === ringStore)
@@ -162,7 +162,7 @@ function admit(ring: Ring, { node, ringStore }: { node: NodeId; ringStore: strin
 /**
  * Late messages of the released node are refused: it planned them by an earlier epoch than this ring accepts.
  */
-function release(ring: Ring, node: NodeId): StepOutcome {
+function release(ring: Ring, node: NodeId): StepResult {
   const { departed = [], ...rest } = ring;
   if (ring.change !== null)
     return refuse(
@@ -177,7 +177,7 @@ function release(ring: Ring, node: NodeId): StepOutcome {
 }
 
 /** Requests by earlier epochs go on: what they write has the settings of the moment when they began. */
-function configure(ring: Ring, asked: readonly BucketSettings[]): StepOutcome {
+function configure(ring: Ring, asked: readonly BucketSettings[]): StepResult {
   const buckets = asked.map(allowedSettings);
   const { buckets: _, ...rest } = ring;
   if (ring.change !== null)
@@ -196,7 +196,7 @@ function idsOf({ members }: Ring, state: RingMember["state"]): NodeId[] {
 }
 
 /** An inconsistent document is a refusal, not a broken invariant: the request for it came from outside. */
-function checked(ring: Ring): StepOutcome {
+function checked(ring: Ring): StepResult {
   try {
     return { kind: "stepped", ring: checkRing(ring) };
   } catch (error) {

@@ -1,5 +1,5 @@
 import type { SweepStore } from "../ports/node-store.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import type { Throttle } from "../scheduling.ts";
 import { SWEEP_DELAY_MS } from "../version/record.ts";
 
@@ -14,7 +14,7 @@ import { SWEEP_DELAY_MS } from "../version/record.ts";
  * A node forgets later than it hides: a minute later, and only if it is sure of the time. So no clock that is
  * a little ahead takes a record away while another node still shows what the record has replaced.
  */
-interface SweepsParts extends World {
+interface SweepsDeps extends Runtime {
   readonly clusterClock: { nowMs(): number; isSure(): boolean };
   /** It must go through this node's cache, if there is one. */
   readonly store: SweepStore;
@@ -27,10 +27,10 @@ const ROWS_PER_SWEEP = 256;
 const THROTTLED_FOR_MS = 15_000;
 
 export class Sweeps {
-  readonly #parts: SweepsParts;
+  readonly #parts: SweepsDeps;
   #overMs = 0;
 
-  constructor(parts: SweepsParts) {
+  constructor(parts: SweepsDeps) {
     this.#parts = parts;
   }
 
@@ -59,7 +59,7 @@ export class Sweeps {
       if (!clusterClock.isSure()) return this.#takeBack();
       const startMs = clock.monotonicMs();
       const overMs = this.#overByNow();
-      const swept = await store.sweep({ overMs, rowsMax: ROWS_PER_SWEEP });
+      const swept = await store.sweep({ overMs, maxRows: ROWS_PER_SWEEP });
       // The disk fails. The next minute tries again.
       if (swept.status === "failed") return;
       this.#overMs = overMs;
@@ -80,6 +80,6 @@ export class Sweeps {
    */
   async #takeBack(): Promise<void> {
     this.#overMs = 0;
-    await this.#parts.store.sweep({ overMs: 0, rowsMax: 1 });
+    await this.#parts.store.sweep({ overMs: 0, maxRows: 1 });
   }
 }

@@ -1,6 +1,6 @@
 import { bool, list, literal, oneOf, sentence, struct, text, type TypeOf, varint } from "../codec/codec.ts";
 import type { NodeId } from "../node-id.ts";
-import type { SealOutcome } from "../ports/events.ts";
+import type { SealResult } from "../ports/events.ts";
 import type { Ring } from "../ring/ring.ts";
 import { endpoint } from "../rpc/endpoint.ts";
 import type { NodeSettings } from "../settings.ts";
@@ -45,7 +45,7 @@ export interface PassQuestion {
   /** Nodes that have left and may still have copies are asked like members. */
   readonly ring: { readonly members: readonly { readonly id: NodeId }[]; readonly change: Ring["change"] };
   readonly digest: string;
-  /** Records asked about, at most SEALED_AT_ONCE_MAX. */
+  /** Records asked about, at most MAX_SEALED_AT_ONCE. */
   readonly records: number;
 }
 
@@ -54,10 +54,10 @@ export type Pass =
   | { readonly kind: "passed"; readonly covered: readonly number[] }
   | { readonly kind: "no_round"; readonly node: NodeId | undefined; readonly reason: NoRoundReason };
 
-export type NoRoundReason = Exclude<SealOutcome, "sealed">;
+export type NoRoundReason = Exclude<SealResult, "sealed">;
 
 /** Keeps a message and its answers small. A partition with more rows takes more rounds. */
-export const SEALED_AT_ONCE_MAX = 1_024;
+export const MAX_SEALED_AT_ONCE = 1_024;
 
 /**
  * The pause that a member with these settings needs, from the last answer of the first pass to the first
@@ -124,7 +124,7 @@ function noRound(reason: NoRoundReason, node: NodeId | undefined): Pass {
  * What members tell each other in a seal round: the requests and responses of the `SEAL` endpoint. A
  * release that does not know a request rejects it. Then there is no round.
  */
-const rows = list(sealedRowShape, SEALED_AT_ONCE_MAX);
+const rows = list(sealedRowShape, MAX_SEALED_AT_ONCE);
 
 export const sealRequestShape = oneOf(
   {
@@ -152,7 +152,7 @@ export const sealReplyShape = oneOf(
       steadyMs: varint,
       pauseMs: varint,
       mark: markShape,
-      covered: list(bool, SEALED_AT_ONCE_MAX),
+      covered: list(bool, MAX_SEALED_AT_ONCE),
     }),
     sealed: struct({ status: literal("sealed"), dropped: varint, pruned: varint }),
     // The member is busy, or its store cannot answer.

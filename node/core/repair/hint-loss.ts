@@ -1,7 +1,7 @@
 import type { NodeId } from "../node-id.ts";
 import type { HintsLoss, IdentityStore } from "../ports/database.ts";
 import { type HintPlace, NO_OWNER } from "../ports/node-store.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import type { RingState } from "../ring/preference-list.ts";
 import { partitionOf } from "../ring/ring.ts";
 import { empty, endpoint } from "../rpc/endpoint.ts";
@@ -16,7 +16,7 @@ import { sleep } from "../scheduling.ts";
  * Invariant: data.db remembers a lost hints.db until every member has been asked, also across restarts. A
  * member that is away compares with its co-owners by itself when it is back. It is asked all the same.
  */
-export interface HintLossesParts extends World {
+export interface HintLossesDeps extends Runtime {
   readonly ring: RingState;
   readonly store: Pick<IdentityStore, "opened" | "acceptHints">;
   readonly rpc: Rpc;
@@ -33,12 +33,12 @@ const AGAIN_MS = 10_000;
 const ANSWER_TIMEOUT_MS = 2_000;
 
 export class HintLosses {
-  readonly #parts: HintLossesParts;
+  readonly #parts: HintLossesDeps;
   readonly #untold = new Set<NodeId>();
   #loss: HintsLoss | undefined;
   #isRunning = false;
 
-  constructor(parts: HintLossesParts) {
+  constructor(parts: HintLossesDeps) {
     this.#parts = parts;
     parts.rpc.handle(COMPARE, () => parts.compareSoon());
   }

@@ -9,7 +9,7 @@ import {
   type RottenHint,
 } from "../ports/node-store.ts";
 import type { ReplicaStore, Stored, StoreFailureCode } from "../ports/replica-store.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import {
   keepersOf,
   type KeepersRing,
@@ -38,7 +38,7 @@ import type { NodeSettings } from "../settings.ts";
  * those owners are away, the others get these hints once. After that, the hints wait until all owners are
  * connected.
  */
-export interface HintedHandoffParts extends HintDeliveryParts {
+export interface HintedHandoffDeps extends HintDeliveryDeps {
   readonly settings: NodeSettings;
   readonly throttle: Throttle;
   /** Called when something was delivered to this owner, and nothing is left that could be. */
@@ -51,12 +51,12 @@ export interface HintedHandoffParts extends HintDeliveryParts {
 
 export const HANDOFF = {
   /** From a connection to its first batch. The bulk connection comes second, and not all begin at once. */
-  settleMsMin: 200,
-  settleMsMax: 700,
+  minSettleMs: 200,
+  maxSettleMs: 700,
   /** Size of one batch. Only one is in flight for each owner: far below a peer's window. */
   batchBytes: 1024 * 1024,
   /** Owners that are delivered to at once. The memory in use is this number of batches. */
-  ownersMax: 4,
+  maxOwners: 4,
   acknowledgeTimeoutMs: 10_000,
   /** How often a record is offered to a connection that is full, and the pause in between. */
   triesToSend: 10,
@@ -93,14 +93,14 @@ interface Round {
 type HintsRead = Extract<HintBatch, { status: "read" }>;
 
 export class HintedHandoff {
-  readonly #parts: HintedHandoffParts;
+  readonly #parts: HintedHandoffDeps;
   readonly #delivery: HintDelivery;
   readonly #owners = new Map<NodeId, OwnerState>();
-  /** Owners that get their hints as soon as fewer than `ownersMax` others do. */
+  /** Owners that get their hints as soon as fewer than `maxOwners` others do. */
   readonly #due = new Set<NodeId>();
   readonly #underWay = new Set<NodeId>();
 
-  constructor(parts: HintedHandoffParts) {
+  constructor(parts: HintedHandoffDeps) {
     this.#parts = parts;
     this.#delivery = new HintDelivery(parts);
   }
@@ -115,9 +115,9 @@ export class HintedHandoff {
    * nothing about the process that is there now.
    */
   deliverSoon(peer: NodeId): void {
-    const { settleMsMin, settleMsMax } = HANDOFF;
+    const { minSettleMs, maxSettleMs } = HANDOFF;
     const { timers, random } = this.#parts;
-    timers.after(settleMsMin + random.below(settleMsMax - settleMsMin), () => {
+    timers.after(minSettleMs + random.below(maxSettleMs - minSettleMs), () => {
       const owner = this.#owners.get(peer);
       if (owner !== undefined) Object.assign(owner, { failures: 0, notBeforeMs: 0 });
       this.#due.add(peer);
@@ -137,7 +137,7 @@ export class HintedHandoff {
 
   #beginDue(): void {
     for (const owner of this.#due) {
-      if (this.#underWay.size >= HANDOFF.ownersMax) return;
+      if (this.#underWay.size >= HANDOFF.maxOwners) return;
       this.#due.delete(owner);
       if (this.#underWay.has(owner) || !this.#mayBegin(owner)) continue;
       const state = this.#owners.get(owner) ?? {
@@ -245,7 +245,7 @@ export class HintedHandoff {
     state.notBeforeMs = this.#parts.clock.monotonicMs() + waitMs;
     if (!this.#isOrphaning(owner) && waitingFor.size === 0)
       return this.#parts.observer.event({ kind: "handoff_interrupted", peerId: owner, delivered });
-    const told = [...waitingFor].slice(0, TOLD_MAX);
+    const told = [...waitingFor].slice(0, MAX_TOLD);
     this.#parts.observer.event({ kind: "orphaned_hints_pending", peerId: owner, delivered, waitingFor: told });
   }
 
@@ -276,7 +276,7 @@ export class HintedHandoff {
 }
 
 /** How many members one log line names. */
-const TOLD_MAX = 8;
+const MAX_TOLD = 8;
 
 /** Returns how many were delivered. */
 function recordDeliveries(deliveries: readonly Delivery[], round: Round): number {
@@ -294,7 +294,7 @@ function recordDeliveries(deliveries: readonly Delivery[], round: Round): number
  * acknowledged exactly that record from stable storage. If the ring has changed meanwhile and names others,
  * the hint stays.
  */
-export interface HintDeliveryParts extends World {
+export interface HintDeliveryDeps extends Runtime {
   readonly ring: KeepersRing;
   readonly store: HintStore;
   /** Stores a record as this node's own: it may be a current owner of an orphan. Bounded in time. */
@@ -344,9 +344,9 @@ export interface Delivery {
 }
 
 export class HintDelivery {
-  readonly #parts: HintDeliveryParts;
+  readonly #parts: HintDeliveryDeps;
 
-  constructor(parts: HintDeliveryParts) {
+  constructor(parts: HintDeliveryDeps) {
     this.#parts = parts;
   }
 

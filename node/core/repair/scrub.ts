@@ -1,6 +1,6 @@
 import type { NodeId } from "../node-id.ts";
-import { LEAVES_PER_READ_MAX, type MerkleStore, type VerifyRead } from "../ports/replica-store.ts";
-import type { World } from "../ports/runtime.ts";
+import { MAX_LEAVES_PER_READ, type MerkleStore, type VerifyRead } from "../ports/replica-store.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import type { RingState } from "../ring/preference-list.ts";
 import { partitionOf } from "../ring/ring.ts";
 import { sleep, type Throttle } from "../scheduling.ts";
@@ -10,10 +10,10 @@ import {
   ExchangeStopped,
   noExchange,
   PeerQuestions,
-  type PeerQuestionsParts,
+  type PeerQuestionsDeps,
 } from "./anti-entropy/client.ts";
 import { areOwners } from "./anti-entropy/diff.ts";
-import { pullRecords, type RecordMovesParts } from "./anti-entropy/sync.ts";
+import { pullRecords, type RecordMovesDeps } from "./anti-entropy/sync.ts";
 
 /**
  * The slow full check. About once an interval, it reads all rows and leaves of this node's own data, a few
@@ -33,7 +33,7 @@ import { pullRecords, type RecordMovesParts } from "./anti-entropy/sync.ts";
  * If a place cannot be read twice, the scrub goes on at another random place. Once an hour at most, the
  * writer is asked to read such a place too. If an index has rotted, the writer builds it again.
  */
-interface ScrubParts extends World {
+interface ScrubDeps extends Runtime {
   readonly merkle: MerkleStore;
   readonly throttle: Throttle;
   readonly scrubIntervalMs: number;
@@ -49,12 +49,12 @@ const POSITION_BYTES = 16;
 const REREAD_PAUSE_MS = 3_600_000;
 
 export class Scrub {
-  readonly #parts: ScrubParts;
+  readonly #parts: ScrubDeps;
   #after: Uint8Array | undefined;
   #hasFailed = false;
   #rereadNotBeforeMs = 0;
 
-  constructor(parts: ScrubParts) {
+  constructor(parts: ScrubDeps) {
     this.#parts = parts;
   }
 
@@ -74,7 +74,7 @@ export class Scrub {
     const { merkle, clock, throttle, scrubIntervalMs } = this.#parts;
     const startMs = clock.monotonicMs();
     const after = this.#after;
-    const read = await merkle.verifyRows({ after, rowsMax: ROWS_PER_STEP });
+    const read = await merkle.verifyRows({ after, maxRows: ROWS_PER_STEP });
     if (read.status === "failed") {
       await this.#reread(after);
       return this.#failed(read.message);
@@ -95,8 +95,8 @@ export class Scrub {
       const relisted = await this.#parts.merkle.relistRows(mislisted);
       if (!relisted.ok) return relisted.message;
     }
-    for (let at = 0; at < leavesWrong.length; at += LEAVES_PER_READ_MAX) {
-      const rebuilt = await this.#parts.merkle.rebuildLeaves(leavesWrong.slice(at, at + LEAVES_PER_READ_MAX));
+    for (let at = 0; at < leavesWrong.length; at += MAX_LEAVES_PER_READ) {
+      const rebuilt = await this.#parts.merkle.rebuildLeaves(leavesWrong.slice(at, at + MAX_LEAVES_PER_READ));
       if (!rebuilt.ok) return rebuilt.message;
     }
     const counts = { rows: rowsChecked, corrupt: corrupt.length, leavesRebuilt: leavesWrong.length };
@@ -132,15 +132,15 @@ function placeOf(position: Uint8Array): number {
  * no co-owner has the row, the row is lost here, and that is reported. If a co-owner does not answer, it is
  * asked again later.
  */
-interface CorruptRowsParts extends PeerQuestionsParts, RecordMovesParts {
+interface CorruptRowsDeps extends PeerQuestionsDeps, RecordMovesDeps {
   readonly ring: RingState;
 }
 
 /** Further rows are dropped. The scrub finds them again. */
-const ROWS_MAX = 4_096;
+const MAX_ROWS = 4_096;
 const FIRST_TRY_MS = 200;
 const NEXT_TRY_MS = 15_000;
-const REPAIR_MS_MAX = 60_000;
+const MAX_REPAIR_MS = 60_000;
 
 interface CorruptRow {
   readonly position: Uint8Array;
@@ -149,19 +149,19 @@ interface CorruptRow {
 }
 
 export class CorruptRows {
-  readonly #parts: CorruptRowsParts;
+  readonly #parts: CorruptRowsDeps;
   readonly #rows = new Map<string, CorruptRow>();
   #disarm: () => void = () => undefined;
   #isRepairing = false;
   #isFoundMeanwhile = false;
 
-  constructor(parts: CorruptRowsParts) {
+  constructor(parts: CorruptRowsDeps) {
     this.#parts = parts;
   }
 
   found(position: Uint8Array): void {
     const name = position.join();
-    if (this.#rows.size >= ROWS_MAX || this.#rows.has(name)) return;
+    if (this.#rows.size >= MAX_ROWS || this.#rows.has(name)) return;
     // This is a copy, because positions are views of messages.
     this.#rows.set(name, { position: position.slice(), askedInVain: new Set() });
     // The first of several rows sets the timer. Those that follow at once are repaired with it. A row that
@@ -205,7 +205,7 @@ export class CorruptRows {
     const named = {
       peer,
       ring: { epoch, digest: ring.hash() },
-      deadlineMs: clock.monotonicMs() + REPAIR_MS_MAX,
+      deadlineMs: clock.monotonicMs() + MAX_REPAIR_MS,
       isWanted: () => true,
     };
     const questions = new PeerQuestions(named, noExchange(), this.#parts);

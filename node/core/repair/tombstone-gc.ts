@@ -1,9 +1,9 @@
 import { type NodeId, nodeName } from "../node-id.ts";
 import type { SealClock } from "../ports/database.ts";
-import type { SealOutcome } from "../ports/events.ts";
+import type { SealResult } from "../ports/events.ts";
 import type { SealableRead, SealStore } from "../ports/node-store.ts";
 import { LEAF_COUNT } from "../ports/replica-store.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import type { RingState } from "../ring/preference-list.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import { sleep, type Throttle, withTimeout } from "../scheduling.ts";
@@ -18,7 +18,7 @@ import {
   pauseOf,
   SEAL,
   type SealAnswer,
-  SEALED_AT_ONCE_MAX,
+  MAX_SEALED_AT_ONCE,
   tombstoneGcGraceMs,
   type SealReply,
   type SealRequest,
@@ -28,13 +28,13 @@ import {
 /**
  * The seal rounds of one node, which forget what the clock alone cannot. gc-protocol.ts says when that is
  * safe. Once an interval, the node walks over the partitions of which it is the first owner. It puts up to
- * `GROUPS_MAX` groups of rows through a round at once, because most of a round is its pause. While a member
+ * `MAX_GROUPS` groups of rows through a round at once, because most of a round is its pause. While a member
  * is away, no round begins.
  *
  * A round leaves nothing on disk but its number. If it ends early, or is lost with its process, a later sweep
  * begins again. Rows that some members have forgotten and others have not are garbage for that sweep.
  */
-export interface SealsParts extends Omit<SealServerParts, "store"> {
+export interface TombstoneGcDeps extends Omit<SealServerDeps, "store"> {
   readonly store: SealStore;
   readonly throttle: Throttle;
   /** In cluster time. Values that ended by then are over (expiry.ts). */
@@ -49,7 +49,7 @@ export interface SealsParts extends Omit<SealServerParts, "store"> {
 /** How the last round that this node began has ended. */
 export interface LastRound {
   readonly ageMs: number;
-  readonly outcome: SealOutcome;
+  readonly outcome: SealResult;
   /** The node that was the reason; undefined if there was no reason, or no single node. */
   readonly node: NodeId | undefined;
   /** Rows that were asked about, and rows that all members were told to forget. */
@@ -57,8 +57,8 @@ export interface LastRound {
   readonly sealed: number;
 }
 
-/** A round has at most this number of groups, each with at most `SEALED_AT_ONCE_MAX` rows. */
-const GROUPS_MAX = 8;
+/** A round has at most this number of groups, each with at most `MAX_SEALED_AT_ONCE` rows. */
+const MAX_GROUPS = 8;
 /** Clocks drift, so the pause is longer by this factor. */
 const PAUSE_MARGIN = 1.01;
 
@@ -69,12 +69,12 @@ interface Group {
   readonly marks: ReadonlyMap<NodeId, WatchMark>;
 }
 
-export class Seals {
-  readonly #parts: SealsParts;
+export class TombstoneGc {
+  readonly #parts: TombstoneGcDeps;
   readonly #calls: SealCalls;
   #last: (Ended & { readonly endedMs: number }) | undefined;
 
-  constructor(parts: SealsParts) {
+  constructor(parts: TombstoneGcDeps) {
     this.#parts = parts;
     const server = new SealServer(parts);
     parts.rpc.handle(SEAL, (request, from) => server.handle(request, from));
@@ -130,7 +130,7 @@ export class Seals {
   /** Undefined if rows cannot be read. The scrub reports why. */
   async #gather(sweep: SealableSweep): Promise<readonly SealedRow[][] | undefined> {
     const gathered = new SealGroups();
-    while (!sweep.isDone && gathered.groups.length < GROUPS_MAX) {
+    while (!sweep.isDone && gathered.groups.length < MAX_GROUPS) {
       const startMs = this.#nowMs();
       const read = await sweep.step();
       if (read.status === "failed") return undefined;
@@ -265,7 +265,7 @@ function orDeclined(pass: Pass, declined: ReadonlySet<NodeId>): Pass {
  * The side of a seal round that answers, also to this node's own questions. Between the passes, it keeps only
  * the writer's watch over the rows. It works on few requests at once and declines others.
  */
-export interface SealServerParts extends World {
+export interface SealServerDeps extends Runtime {
   readonly ring: RingState;
   readonly store: Pick<SealStore, "askSealed">;
   /** Forgets rows in the store and in any cache before it. */
@@ -281,13 +281,13 @@ export interface SealServerParts extends World {
 }
 
 /** Requests worked on at once. */
-const SERVED_MAX = 4;
+const MAX_SERVED = 4;
 
 export class SealServer {
-  readonly #parts: SealServerParts;
+  readonly #parts: SealServerDeps;
   #served = 0;
 
-  constructor(parts: SealServerParts) {
+  constructor(parts: SealServerDeps) {
     this.#parts = parts;
   }
 
@@ -300,10 +300,10 @@ export class SealServer {
   }
 
   async reply(request: SealRequest): Promise<SealReply> {
-    if (this.#served >= SERVED_MAX)
+    if (this.#served >= MAX_SERVED)
       return {
         status: "declined",
-        message: `${nodeName(this.#parts.self)} is busy with ${SERVED_MAX} questions of seal rounds`,
+        message: `${nodeName(this.#parts.self)} is busy with ${MAX_SERVED} questions of seal rounds`,
       };
     this.#served += 1;
     try {
@@ -349,26 +349,26 @@ export class SealServer {
 const noAnswer = { status: "failed", message: WRITE_TIMED_OUT } as const;
 
 /** Requests of a seal round to members, this node included, on the bulk lane. All can be repeated. */
-export interface SealCallsParts extends World {
+export interface SealCallsDeps extends Runtime {
   readonly rpc: Rpc;
   readonly server: SealServer;
 }
 
 const ANSWER_TIMEOUT_MS = 10_000;
-const ATTEMPTS_MAX = 3;
+const MAX_ATTEMPTS = 3;
 const AGAIN_MS = 500;
 
 export class SealCalls {
-  readonly #parts: SealCallsParts;
+  readonly #parts: SealCallsDeps;
 
-  constructor(parts: SealCallsParts) {
+  constructor(parts: SealCallsDeps) {
     this.#parts = parts;
   }
 
   /** Undefined if the member was silent. Takes half a minute at most. */
   async ask(member: NodeId, request: SealRequest): Promise<SealReply | undefined> {
     let reply: SealReply | undefined;
-    for (let attempt = 1; attempt <= ATTEMPTS_MAX; attempt++) {
+    for (let attempt = 1; attempt <= MAX_ATTEMPTS; attempt++) {
       if (attempt > 1) await sleep(AGAIN_MS, this.#parts.timers);
       reply = await this.#askOnce(member, request);
       if (reply !== undefined && reply.status !== "declined") return reply;
@@ -480,7 +480,7 @@ export class SealableSweep {
   async step(): Promise<SealableRead> {
     const range = this.#ranges[0];
     if (range === undefined) return { status: "read", rows: [], next: undefined };
-    const read = await this.#store.sealableRows({ ...range, rowsMax: ROWS_PER_STEP, overMs: this.#overMs });
+    const read = await this.#store.sealableRows({ ...range, maxRows: ROWS_PER_STEP, overMs: this.#overMs });
     if (read.status === "failed") return read;
     if (read.next === undefined) this.#ranges.shift();
     else range.after = read.next;
@@ -508,9 +508,9 @@ export class SealGroups {
   #bytes = Infinity;
 
   add(row: SealedRow): void {
-    const bytes = sealedRowShape.bytesMax(row);
+    const bytes = sealedRowShape.maxBytes(row);
     // A single row makes a group, whatever its size.
-    if (this.#bytes + bytes > BYTES_PER_GROUP || this.groups.at(-1)!.length >= SEALED_AT_ONCE_MAX) {
+    if (this.#bytes + bytes > BYTES_PER_GROUP || this.groups.at(-1)!.length >= MAX_SEALED_AT_ONCE) {
       this.groups.push([]);
       this.#bytes = 0;
     }

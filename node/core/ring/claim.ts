@@ -19,7 +19,7 @@ import type { RingMember } from "./ring.ts";
  * - There are no zones, and ceil(Q/S) ≤ floor(Q/N).
  * - There are at least N zones, and no quota of a zone is above floor(Q/N).
  *
- * After a change, exchanges of owners remove clashes, with at most `repairMovesMax` further moves.
+ * After a change, exchanges of owners remove clashes, with at most `maxRepairMoves` further moves.
  *
  * The result is deterministic: the order of `members` does not matter.
  */
@@ -32,7 +32,7 @@ interface ClaimInput {
   readonly members: readonly Pick<RingMember, "id" | "zone">[];
   /** The current owner of each partition. Ids that are not in `members` have left. */
   readonly previousOwners?: readonly NodeId[];
-  /** Most moves for repairs, as a fraction of the moves that the change needs. Default: `repairMovesMax`. */
+  /** Most moves for repairs, as a fraction of the moves that the change needs. Default: `maxRepairMoves`. */
   readonly repairPart?: number;
 }
 
@@ -54,7 +54,7 @@ export function claim({ partitions, replicas, members, previousOwners, repairPar
   else moveToQuotas(plan, quotas);
   removeClashes(
     plan,
-    repairPart === undefined ? repairMovesMax(plan) : Math.floor(repairPart * plan.moves()),
+    repairPart === undefined ? maxRepairMoves(plan) : Math.floor(repairPart * plan.moves()),
   );
   return plan.owners();
 }
@@ -387,12 +387,12 @@ function bitsIn(mask: number): number {
  * Removes clashes that a change left, and older ones. Two partitions exchange their owners if that reduces
  * the clashes. So the loads stay as they are.
  *
- * Partitions that move anyway are exchanged for free. Of the others, at most `movesMax` move. Each exchange
+ * Partitions that move anyway are exchanged for free. Of the others, at most `maxMoves` move. Each exchange
  * reduces the sum of clashes, so the loop ends.
  */
-function removeClashes(plan: ClaimPlan, movesMax: number): void {
+function removeClashes(plan: ClaimPlan, maxMoves: number): void {
   if (plan.memberCount <= plan.span) return;
-  const budget = { moves: movesMax, looks: LOOKS_MAX };
+  const budget = { moves: maxMoves, looks: MAX_LOOKS };
   for (let progress = true; progress;) {
     progress = false;
     for (let partition = 0; partition < plan.partitionCount; partition++) {
@@ -409,10 +409,10 @@ function removeClashes(plan: ClaimPlan, movesMax: number): void {
 /**
  * Most exchanges to consider: some hundred milliseconds. Only clashes that cannot be avoided take that long.
  */
-const LOOKS_MAX = 2_000_000;
+const MAX_LOOKS = 2_000_000;
 
 /** Usual limit of additional moves, beyond those of the change itself: one member's share of the ring. */
-function repairMovesMax(plan: Pick<ClaimPlan, "partitionCount" | "memberCount">): number {
+function maxRepairMoves(plan: Pick<ClaimPlan, "partitionCount" | "memberCount">): number {
   return Math.ceil(plan.partitionCount / plan.memberCount);
 }
 

@@ -14,7 +14,7 @@ import type { NodeId } from "../node-id.ts";
 import type { Digester } from "../ports/runtime.ts";
 import { claim } from "./claim.ts";
 import {
-  BUCKETS_MAX,
+  MAX_BUCKETS,
   type BucketSettings,
   FORMED,
   type NumberedRing,
@@ -62,7 +62,7 @@ const BUCKET = [
 ] as const satisfies readonly (keyof BucketSettings)[];
 
 /** Longer documents are refused unread. 65,536 partitions and 10,000 members take less than 2 MiB. */
-const RING_BYTES_MAX = 4 * 1024 * 1024;
+const MAX_RING_BYTES = 4 * 1024 * 1024;
 const utf8 = new TextEncoder();
 
 /** Canonical bytes: equal documents have equal bytes, in whatever order their fields came. */
@@ -79,7 +79,7 @@ export function ringBytes(ring: Ring): Uint8Array {
 
 /** Throws RingInvalid, which names the field, unless the bytes are a complete ring of a known format. */
 export function parseRing(bytes: Uint8Array): Ring {
-  return checkRing(parseDocument(bytes, RING_BYTES_MAX, RingInvalid));
+  return checkRing(parseDocument(bytes, MAX_RING_BYTES, RingInvalid));
 }
 
 /** Hex MD5 of the canonical bytes, 32 characters. */
@@ -154,10 +154,10 @@ export class RingInvalid extends InvalidField {
 }
 
 /** Larger rings were not tested. Preference lists grow with partitions times members. */
-const MEMBERS_MAX = 10_000;
+const MAX_MEMBERS = 10_000;
 /** As common/api/http.ts has them for clients. */
-export const BUCKET_BYTES_MAX = 255;
-export const TTL_SECONDS_MAX = 315_360_000;
+export const MAX_BUCKET_BYTES = 255;
+export const MAX_TTL_SECONDS = 315_360_000;
 
 const parametersSchema = Type.Object({
   partitions: Type.Refine(
@@ -186,12 +186,12 @@ const changeSchema = Type.Object({
 
 const bucketsSchema = Type.Array(
   Type.Object({
-    name: stringWhere(isBucketName, `1 to ${BUCKET_BYTES_MAX} bytes of UTF-8`),
+    name: stringWhere(isBucketName, `1 to ${MAX_BUCKET_BYTES} bytes of UTF-8`),
     conflicts: Type.Optional(Type.Literal("latest")),
-    ttlSeconds: Type.Optional(integer(1, TTL_SECONDS_MAX)),
-    maxAgeSeconds: Type.Optional(integer(1, TTL_SECONDS_MAX)),
+    ttlSeconds: Type.Optional(integer(1, MAX_TTL_SECONDS)),
+    maxAgeSeconds: Type.Optional(integer(1, MAX_TTL_SECONDS)),
   }),
-  { minItems: 1, maxItems: BUCKETS_MAX },
+  { minItems: 1, maxItems: MAX_BUCKETS },
 );
 
 const formatSchema = Type.Refine(
@@ -211,7 +211,7 @@ const checkRingFields = validator(
     epoch: integer(1),
     featureLevel: integer(1),
     parameters: parametersSchema,
-    members: Type.Array(memberSchema, { minItems: 1, maxItems: MEMBERS_MAX }),
+    members: Type.Array(memberSchema, { minItems: 1, maxItems: MAX_MEMBERS }),
     owners: Type.Array(integer(0)),
     minAcceptedEpoch: integer(1),
     change: Type.Union([changeSchema, Type.Null()]),
@@ -264,7 +264,7 @@ export function checkBuckets(value: unknown): readonly BucketSettings[] {
 
 /** True for 1 to 255 bytes of well-formed Unicode. */
 export function isBucketName(name: string): boolean {
-  return name !== "" && !/\p{Surrogate}/u.test(name) && utf8.encode(name).length <= BUCKET_BYTES_MAX;
+  return name !== "" && !/\p{Surrogate}/u.test(name) && utf8.encode(name).length <= MAX_BUCKET_BYTES;
 }
 
 function checkOwners({ parameters, members }: Ring, owners: readonly number[], field: string): void {

@@ -85,12 +85,12 @@ class Walk {
   readonly #ring: Assignment;
   readonly #order: Uint16Array;
   /** How many of the N owners can be in different zones. */
-  readonly #zonesMax: number;
+  readonly #maxZones: number;
 
   constructor(ring: Assignment) {
     this.#ring = ring;
     this.#order = Uint16Array.from(ring.members, (_, index) => index);
-    this.#zonesMax = Math.min(ring.parameters.replicas, new Set(ring.members.map(({ zone }) => zone)).size);
+    this.#maxZones = Math.min(ring.parameters.replicas, new Set(ring.members.map(({ zone }) => zone)).size);
     for (let partition = ring.owners.length - 1; partition >= 0; partition--) this.stepBackTo(partition);
   }
 
@@ -110,13 +110,13 @@ class Walk {
     const passedOver: NodeId[] = [];
     for (const index of this.#order) {
       const { id, zone } = members[index]!;
-      if (zones.length === this.#zonesMax || zones.includes(zone)) {
+      if (zones.length === this.#maxZones || zones.includes(zone)) {
         passedOver.push(id);
       } else {
         zones.push(zone);
         owners.push(id);
       }
-      const isWhole = owners.length === this.#zonesMax;
+      const isWhole = owners.length === this.#maxZones;
       if (isWhole && owners.length + passedOver.length >= parameters.replicas) break;
     }
     return owners.concat(passedOver.slice(0, parameters.replicas - owners.length));

@@ -281,7 +281,7 @@ export interface BucketSettings {
   readonly conflicts?: "latest";
 }
 
-export const BUCKETS_MAX = 256;
+export const MAX_BUCKETS = 256;
 
 /**
  * The databases of Redis clients. These clients cannot merge siblings, so the buckets always show the latest

@@ -65,11 +65,11 @@ export interface Codec<T> {
   /** Throws MalformedBytes. */
   readonly read: (reader: ByteReader) => T;
   /** The buffer size to allocate. The buffer grows if it is too small. */
-  readonly bytesMax: (value: T) => number;
+  readonly maxBytes: (value: T) => number;
 }
 
 /** A body of zero bytes. */
-export const empty: Codec<void> = { write: () => {}, read: () => {}, bytesMax: () => 0 };
+export const empty: Codec<void> = { write: () => {}, read: () => {}, maxBytes: () => 0 };
 
 /** A JSON body. Schemas should accept unknown fields, because the peer may run a newer version. */
 export function json<Schema extends Type.TSchema>(schema: Schema): Codec<Infer<Schema>> {
@@ -81,7 +81,7 @@ export function checkedJson<T>(check: (value: unknown) => T): Codec<T> {
   return {
     write: (writer, value) => writer.raw(utf8.encode(JSON.stringify(value))),
     read: (reader) => check(parseBoundedJson(reader.raw(reader.remaining))),
-    bytesMax: () => 0,
+    maxBytes: () => 0,
   };
 }
 

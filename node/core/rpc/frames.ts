@@ -11,13 +11,13 @@ import type { Lane } from "../ports/transport.ts";
  * A reader skips unknown types from 0x80 on.
  */
 const FRAME_HEADER_BYTES = 4;
-const FRAME_PAYLOAD_BYTES_MAX = 64 * 1024;
+const MAX_FRAME_PAYLOAD_BYTES = 64 * 1024;
 /** Sub-headers of the frames of a long message. */
 const FIRST_HEADER_BYTES = 8;
 const NEXT_HEADER_BYTES = 4;
 /** Most long messages under way at once on one connection. The receiver refuses more. */
-const PARTIAL_MESSAGES_MAX = 16;
-export const MESSAGE_BYTES_MAX = 256 * 1024 * 1024;
+const MAX_PARTIAL_MESSAGES = 16;
+export const MAX_MESSAGE_BYTES = 256 * 1024 * 1024;
 
 export const FRAME = {
   /** + lane code: a whole message. */
@@ -33,7 +33,7 @@ export const FRAME = {
   cluster: 0x44,
 } as const;
 
-const PING_BYTES_MAX = 64;
+const MAX_PING_BYTES = 64;
 const SKIPPED_FROM = 0x80;
 
 /** By lane code, 1–3. */
@@ -88,7 +88,7 @@ export interface FrameQueueLimits {
   readonly windowBytes: number;
   readonly controlWindowBytes: number;
   /** The smaller of both sides' limits. */
-  readonly messageBytesMax: number;
+  readonly maxMessageBytes: number;
 }
 
 interface LongMessage {
@@ -107,10 +107,10 @@ interface SmallMessage {
 const MESSAGE_OVERHEAD_BYTES = 64;
 const ROUND_BYTES = 64 * 1024;
 /** Longer messages are written as they are. Shorter ones are copied into the round's buffer. */
-const COPY_BYTES_MAX = 8 * 1024;
-/** Most long messages that take turns. The control lane may add more, up to PARTIAL_MESSAGES_MAX. */
+const MAX_COPY_BYTES = 8 * 1024;
+/** Most long messages that take turns. The control lane may add more, up to MAX_PARTIAL_MESSAGES. */
 const LONG_TURNS = 8;
-const LINK_FRAMES_MAX = 64;
+const MAX_LINK_FRAMES = 64;
 
 export class FrameQueue {
   readonly #limits: FrameQueueLimits;
@@ -142,9 +142,9 @@ export class FrameQueue {
   offer(bytes: Uint8Array, lane: Lane): boolean {
     const length = bytes.length;
     invariant(length > 0, "a peer message has at least one byte");
-    if (length > this.#limits.messageBytesMax) return false;
+    if (length > this.#limits.maxMessageBytes) return false;
     const cost = length + MESSAGE_OVERHEAD_BYTES;
-    const long = length > FRAME_PAYLOAD_BYTES_MAX;
+    const long = length > MAX_FRAME_PAYLOAD_BYTES;
     if (lane === "control") {
       if (!fits(this.#controlBytes, cost, this.#limits.controlWindowBytes)) return false;
       this.#controlBytes += cost;
@@ -164,7 +164,7 @@ export class FrameQueue {
 
   /** Queues a frame of the link itself, ahead of all messages. False, and dropped, if 64 already wait. */
   offerLinkFrame(whole: Uint8Array): boolean {
-    if (this.#linkFrames.length >= LINK_FRAMES_MAX) return false;
+    if (this.#linkFrames.length >= MAX_LINK_FRAMES) return false;
     this.#linkFrames.push(whole);
     return true;
   }
@@ -187,15 +187,15 @@ export class FrameQueue {
   }
 
   #admitToTurns(): void {
-    this.#admitFrom(this.#waitingControl, PARTIAL_MESSAGES_MAX);
+    this.#admitFrom(this.#waitingControl, MAX_PARTIAL_MESSAGES);
     if (this.#waitingControl.length === 0) this.#admitFrom(this.#waiting, LONG_TURNS);
   }
 
   /** The receiver limits the number and the total bytes of unfinished messages. So does the sender. */
-  #admitFrom(waiting: FrameFifo<LongMessage>, turnsMax: number): void {
+  #admitFrom(waiting: FrameFifo<LongMessage>, maxTurns: number): void {
     for (let next = waiting.peek(); next !== undefined; next = waiting.peek()) {
-      if (this.#turns.length >= turnsMax) return;
-      if (this.#turnBytes + next.bytes.length > this.#limits.messageBytesMax) return;
+      if (this.#turns.length >= maxTurns) return;
+      if (this.#turnBytes + next.bytes.length > this.#limits.maxMessageBytes) return;
       waiting.shift();
       this.#turns.push(next);
       this.#turnBytes += next.bytes.length;
@@ -208,7 +208,7 @@ export class FrameQueue {
     if (at < 0) at = this.#turn % this.#turns.length;
     const message = this.#turns[at]!;
     const header = message.sent === 0 ? FIRST_HEADER_BYTES : NEXT_HEADER_BYTES;
-    const count = Math.min(FRAME_PAYLOAD_BYTES_MAX - header, message.bytes.length - message.sent);
+    const count = Math.min(MAX_FRAME_PAYLOAD_BYTES - header, message.bytes.length - message.sent);
     const type = (header === FIRST_HEADER_BYTES ? FRAME.first : FRAME.next) | laneCode(message.lane);
     const head = new Uint8Array(FRAME_HEADER_BYTES + header);
     let behind = writeFrameHeader(head, 0, type, header + count);
@@ -272,7 +272,7 @@ class Round {
       const part = this.#parts[i]!;
       const type = this.#types[i]!;
       if (type >= 0) at = writeFrameHeader(buffer, at, type, part.length);
-      if (part.length <= COPY_BYTES_MAX) {
+      if (part.length <= MAX_COPY_BYTES) {
         buffer.set(part, at);
         at += part.length;
         continue;
@@ -288,7 +288,7 @@ class Round {
   #push(bytes: Uint8Array, type: number): void {
     this.#parts.push(bytes);
     this.#types.push(type);
-    if (bytes.length <= COPY_BYTES_MAX) this.#copied += bytes.length;
+    if (bytes.length <= MAX_COPY_BYTES) this.#copied += bytes.length;
   }
 }
 
@@ -343,12 +343,12 @@ interface PartialMessage {
  * Cuts frames out of the chunks of a byte stream and joins long messages.
  * Intuition: a small message inside one chunk is passed on as a view, without a copy. A frame that crosses
  * chunks is copied once, into its own buffer. A fragment is copied once, to its place in the whole message.
- * Invariant: a peer can make this reader hold at most one frame and PARTIAL_MESSAGES_MAX unfinished messages.
- * Together these messages have at most `messageBytesMax` bytes.
+ * Invariant: a peer can make this reader hold at most one frame and MAX_PARTIAL_MESSAGES unfinished messages.
+ * Together these messages have at most `maxMessageBytes` bytes.
  */
 export class FrameReader {
   readonly #sink: FrameSink;
-  readonly #messageBytesMax: number;
+  readonly #maxMessageBytes: number;
   readonly #partials = new Map<number, PartialMessage>();
   #partialBytes = 0;
   /** The payload of a frame that continues in the next chunk. */
@@ -358,9 +358,9 @@ export class FrameReader {
   #headerFilled = 0;
   #stopped = false;
 
-  constructor(sink: FrameSink, messageBytesMax: number) {
+  constructor(sink: FrameSink, maxMessageBytes: number) {
     this.#sink = sink;
-    this.#messageBytesMax = messageBytesMax;
+    this.#maxMessageBytes = maxMessageBytes;
   }
 
   /** Ignores all further bytes, also the rest of the current chunk. */
@@ -440,7 +440,7 @@ export class FrameReader {
     switch (type) {
       case FRAME.ping:
       case FRAME.pong:
-        if (payload.length > PING_BYTES_MAX) throw new MalformedBytes(`ping of ${payload.length} bytes`);
+        if (payload.length > MAX_PING_BYTES) throw new MalformedBytes(`ping of ${payload.length} bytes`);
         if (type === FRAME.ping) this.#sink.ping(payload);
         else this.#sink.pong(payload);
         return;
@@ -459,9 +459,9 @@ export class FrameReader {
     const number = readU32(payload, 0);
     const total = readU32(payload, 4);
     if (this.#partials.has(number)) throw new MalformedBytes(`message ${number} begins twice`);
-    if (this.#partials.size >= PARTIAL_MESSAGES_MAX) throw new MalformedBytes("too many unfinished messages");
-    if (this.#partialBytes + total > this.#messageBytesMax) {
-      throw new MalformedBytes(`message of ${total} bytes exceeds the limit of ${this.#messageBytesMax}`);
+    if (this.#partials.size >= MAX_PARTIAL_MESSAGES) throw new MalformedBytes("too many unfinished messages");
+    if (this.#partialBytes + total > this.#maxMessageBytes) {
+      throw new MalformedBytes(`message of ${total} bytes exceeds the limit of ${this.#maxMessageBytes}`);
     }
     const partial: PartialMessage = { lane, bytes: new Uint8Array(total), filled: 0 };
     this.#partials.set(number, partial);
@@ -497,6 +497,6 @@ function view(from: Uint8Array, at: number, length: number): Uint8Array {
 function frameLength(header: Uint8Array, at: number): number {
   const length = (header[at + 1]! << 16) | (header[at + 2]! << 8) | header[at + 3]!;
   if (length === 0) throw new MalformedBytes("empty frame");
-  if (length > FRAME_PAYLOAD_BYTES_MAX) throw new MalformedBytes(`frame of ${length} bytes`);
+  if (length > MAX_FRAME_PAYLOAD_BYTES) throw new MalformedBytes(`frame of ${length} bytes`);
   return length;
 }

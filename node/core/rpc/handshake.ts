@@ -5,12 +5,12 @@ import { isNodeName, type NodeId, parseNodeId } from "../node-id.ts";
  * What a node says of itself when a peer connection opens, before anything is proven.
  * Intuition: a list of tagged fields (u8 tag · u16 length · value). A reader skips tags that it does not
  * know. So a newer node can say more to an older one, for example during a rolling upgrade.
- * Invariant: a stranger can send at most HELLO_BYTES_MAX. The hello either decodes fully or is refused.
+ * Invariant: a stranger can send at most MAX_HELLO_BYTES. The hello either decodes fully or is refused.
  */
 export interface Hello {
   /** Versions of the link protocol that this node speaks, inclusive, 0–65535. */
-  readonly protocolMin: number;
-  readonly protocolMax: number;
+  readonly minProtocol: number;
+  readonly maxProtocol: number;
   /** Bit set of optional abilities, u32; both sides use what both have. */
   readonly features: number;
   /** Empty while the node is in no ring. */
@@ -31,17 +31,17 @@ export interface Hello {
   /** "foreground" carries the control lane as well. */
   readonly lane: LinkLane;
   /** Longest message that the node accepts on this connection. */
-  readonly messageBytesMax: number;
+  readonly maxMessageBytes: number;
 }
 
 export type LinkLane = "foreground" | "bulk";
 
 const PROTOCOL_VERSION = 1;
 export const AUTH_HMAC_SHA256 = "hmac-sha256";
-const HELLO_BYTES_MAX = 4096;
-const NONCE_BYTES_MIN = 16;
-const NONCE_BYTES_MAX = 64;
-const TEXT_BYTES_MAX = 512;
+const MAX_HELLO_BYTES = 4096;
+const MIN_NONCE_BYTES = 16;
+const MAX_NONCE_BYTES = 64;
+const MAX_TEXT_BYTES = 512;
 const utf8 = new TextEncoder();
 
 const TAG = {
@@ -56,24 +56,24 @@ const TAG = {
   authMethod: 9,
   nonce: 10,
   lane: 11,
-  messageBytesMax: 12,
+  maxMessageBytes: 12,
   clientAddress: 13,
   name: 14,
 } as const;
 
 /** The hello of this release, with the caller's fields. */
-export function currentHello(fields: Omit<Hello, "protocolMin" | "protocolMax" | "features">): {
+export function currentHello(fields: Omit<Hello, "minProtocol" | "maxProtocol" | "features">): {
   hello: Hello;
   body: Uint8Array;
 } {
-  const hello = { ...fields, protocolMin: PROTOCOL_VERSION, protocolMax: PROTOCOL_VERSION, features: 0 };
+  const hello = { ...fields, minProtocol: PROTOCOL_VERSION, maxProtocol: PROTOCOL_VERSION, features: 0 };
   return { hello, body: encodeHello(hello) };
 }
 
 /** Throws a RangeError if a field is too long: then the node's own configuration is wrong. */
 export function encodeHello(hello: Hello): Uint8Array {
   const writer = new ByteWriter(512);
-  field(writer, TAG.protocol, [...u16(hello.protocolMin), ...u16(hello.protocolMax)]);
+  field(writer, TAG.protocol, [...u16(hello.minProtocol), ...u16(hello.maxProtocol)]);
   field(writer, TAG.features, u32(hello.features));
   text(writer, TAG.clusterId, hello.clusterId);
   text(writer, TAG.nodeId, hello.nodeId);
@@ -84,11 +84,11 @@ export function encodeHello(hello: Hello): Uint8Array {
   text(writer, TAG.authMethod, hello.authMethod);
   field(writer, TAG.nonce, hello.nonce);
   field(writer, TAG.lane, [hello.lane === "bulk" ? 1 : 0]);
-  field(writer, TAG.messageBytesMax, u32(hello.messageBytesMax));
+  field(writer, TAG.maxMessageBytes, u32(hello.maxMessageBytes));
   text(writer, TAG.clientAddress, hello.clientAddress);
   text(writer, TAG.name, hello.name);
-  if (writer.length > HELLO_BYTES_MAX)
-    throw new RangeError(`hello of ${writer.length} bytes exceeds ${HELLO_BYTES_MAX}`);
+  if (writer.length > MAX_HELLO_BYTES)
+    throw new RangeError(`hello of ${writer.length} bytes exceeds ${MAX_HELLO_BYTES}`);
   return writer.finish();
 }
 
@@ -97,12 +97,12 @@ export function decodeHello(bytes: Uint8Array): Hello {
   const fields = readFields(bytes);
   const protocol = new ByteReader(need(fields, TAG.protocol, "protocol"));
   const nonce = need(fields, TAG.nonce, "nonce");
-  if (nonce.length < NONCE_BYTES_MIN || nonce.length > NONCE_BYTES_MAX) {
+  if (nonce.length < MIN_NONCE_BYTES || nonce.length > MAX_NONCE_BYTES) {
     throw new MalformedBytes(`nonce of ${nonce.length} bytes`);
   }
   const hello: Hello = {
-    protocolMin: readU16(protocol),
-    protocolMax: readU16(protocol),
+    minProtocol: readU16(protocol),
+    maxProtocol: readU16(protocol),
     features: optionalU32(fields, TAG.features),
     clusterId: optionalText(fields, TAG.clusterId),
     nodeId: nodeId(textOf(need(fields, TAG.nodeId, "node id"), TAG.nodeId)),
@@ -115,17 +115,17 @@ export function decodeHello(bytes: Uint8Array): Hello {
     authMethod: textOf(need(fields, TAG.authMethod, "auth method"), TAG.authMethod),
     nonce,
     lane: lane(need(fields, TAG.lane, "lane")),
-    messageBytesMax: new ByteReader(need(fields, TAG.messageBytesMax, "message limit")).u32(),
+    maxMessageBytes: new ByteReader(need(fields, TAG.maxMessageBytes, "message limit")).u32(),
   };
-  if (hello.protocolMin > hello.protocolMax) throw new MalformedBytes("protocol range is upside down");
+  if (hello.minProtocol > hello.maxProtocol) throw new MalformedBytes("protocol range is upside down");
   if (!isNodeName(hello.name)) throw new MalformedBytes("node name is malformed");
   if (hello.incarnation === "") throw new MalformedBytes("incarnation is empty");
-  if (hello.messageBytesMax === 0) throw new MalformedBytes("message limit is zero");
+  if (hello.maxMessageBytes === 0) throw new MalformedBytes("message limit is zero");
   return hello;
 }
 
 function readFields(bytes: Uint8Array): Map<number, Uint8Array> {
-  if (bytes.length > HELLO_BYTES_MAX) throw new MalformedBytes(`hello of ${bytes.length} bytes`);
+  if (bytes.length > MAX_HELLO_BYTES) throw new MalformedBytes(`hello of ${bytes.length} bytes`);
   const reader = new ByteReader(bytes);
   const fields = new Map<number, Uint8Array>();
   while (reader.remaining > 0) {
@@ -154,7 +154,7 @@ function optionalU32(fields: Map<number, Uint8Array>, tag: number): number {
 }
 
 function textOf(value: Uint8Array, tag: number): string {
-  if (value.length > TEXT_BYTES_MAX) throw new MalformedBytes(`hello field ${tag} of ${value.length} bytes`);
+  if (value.length > MAX_TEXT_BYTES) throw new MalformedBytes(`hello field ${tag} of ${value.length} bytes`);
   return decodeUtf8(value);
 }
 
@@ -182,7 +182,7 @@ function field(writer: ByteWriter, tag: number, value: ArrayLike<number>): void 
 
 function text(writer: ByteWriter, tag: number, value: string): void {
   const bytes = utf8.encode(value);
-  if (bytes.length > TEXT_BYTES_MAX) throw new RangeError(`hello field ${tag} of ${bytes.length} bytes`);
+  if (bytes.length > MAX_TEXT_BYTES) throw new RangeError(`hello field ${tag} of ${bytes.length} bytes`);
   field(writer, tag, bytes);
 }
 
@@ -243,7 +243,7 @@ const MAGIC = [0xdb, 0x4b, 0x56] as const;
 const LETTER = { hello: 0x48, proof: 0x50, accept: 0x41, refusal: 0x52 } as const;
 const HEADER_BYTES = 6;
 const MAC_BYTES = 32;
-const REASON_BYTES_MAX = 1024;
+const MAX_REASON_BYTES = 1024;
 
 /** `body` is the result of encodeHello: exactly the bytes that the proofs cover. */
 export function helloMessage(body: Uint8Array): Uint8Array {
@@ -281,8 +281,8 @@ export function proofInput(
 
 /** Why two nodes must not talk, judged by their hellos alone. The text addresses the other node as "you". */
 export function mismatch(mine: Hello, theirs: Hello): HandshakeRefusal | undefined {
-  if (mine.protocolMax < theirs.protocolMin || theirs.protocolMax < mine.protocolMin) {
-    const whom = theirs.protocolMax < mine.protocolMin ? "upgrade your node" : "this node has to be upgraded";
+  if (mine.maxProtocol < theirs.minProtocol || theirs.maxProtocol < mine.minProtocol) {
+    const whom = theirs.maxProtocol < mine.minProtocol ? "upgrade your node" : "this node has to be upgraded";
     const reason = `no common protocol: this node speaks ${range(mine)}, you speak ${range(theirs)}: ${whom}`;
     return { code: "protocol", reason };
   }
@@ -308,9 +308,9 @@ export function clustersDiffer(mine: string, theirs: string): boolean {
 }
 
 function range(hello: Hello): string {
-  return hello.protocolMin === hello.protocolMax
-    ? String(hello.protocolMax)
-    : `${hello.protocolMin}–${hello.protocolMax}`;
+  return hello.minProtocol === hello.maxProtocol
+    ? String(hello.maxProtocol)
+    : `${hello.minProtocol}–${hello.maxProtocol}`;
 }
 
 function wrap(letter: number, body: Uint8Array): Uint8Array {
@@ -351,7 +351,7 @@ export class HandshakeReader {
     }
     if (bytes.length < HEADER_BYTES) return undefined;
     const length = bytes[4]! * 256 + bytes[5]!;
-    if (length > HELLO_BYTES_MAX) throw new MalformedBytes(`handshake message of ${length} bytes`);
+    if (length > MAX_HELLO_BYTES) throw new MalformedBytes(`handshake message of ${length} bytes`);
     if (bytes.length < HEADER_BYTES + length) return undefined;
     this.#bytes = bytes.subarray(HEADER_BYTES + length);
     return decode(bytes[3]!, bytes.subarray(HEADER_BYTES, HEADER_BYTES + length));
@@ -372,7 +372,7 @@ function decode(letter: number, body: Uint8Array): HandshakeMessage {
       const reader = new ByteReader(body);
       const code = reader.text(64);
       const known = REFUSAL_CODES.find((each) => each === code) ?? "other";
-      return { kind: "refusal", refusal: { code: known, reason: reader.text(REASON_BYTES_MAX) } };
+      return { kind: "refusal", refusal: { code: known, reason: reader.text(MAX_REASON_BYTES) } };
     }
     default:
       throw new MalformedBytes(`unknown handshake message 0x${letter.toString(16)}`);

@@ -35,7 +35,7 @@ export function encodeRequest<Request, Response>(
   { call, remainingMs, clocks }: RequestHeader,
   request: Request,
 ): Uint8Array {
-  const writer = new ByteWriter((clocks === undefined ? 9 : 25) + endpoint.request.bytesMax(request));
+  const writer = new ByteWriter((clocks === undefined ? 9 : 25) + endpoint.request.maxBytes(request));
   writer.u8(KIND[endpoint.name]).u32(call).u32(wholeMs(remainingMs));
   if (clocks !== undefined) writer.varint(wholeMs(clocks.monotonicMs)).varint(wholeMs(clocks.wallMs));
   endpoint.request.write(writer, request);
@@ -47,7 +47,7 @@ export function encodeResponse<Response>(
   call: number,
   response: Response,
 ): Uint8Array {
-  const writer = new ByteWriter(RESPONSE_HEADER_BYTES + codec.bytesMax(response)).u8(KIND.reply).u32(call);
+  const writer = new ByteWriter(RESPONSE_HEADER_BYTES + codec.maxBytes(response)).u8(KIND.reply).u32(call);
   codec.write(writer, response);
   return writer.finish();
 }

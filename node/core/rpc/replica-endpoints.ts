@@ -70,7 +70,7 @@ const replicateRequest: Shape<ReplicateRequest> = {
       ? { position, hintFor, record, handedOver: true }
       : { position, hintFor, record };
   },
-  bytesMax: ({ hintFor, record }) => MD5_BYTES + 1 + (1 + NODE_ID_BYTES) * hintFor.length + record.length,
+  maxBytes: ({ hintFor, record }) => MD5_BYTES + 1 + (1 + NODE_ID_BYTES) * hintFor.length + record.length,
 };
 
 const replicateResponse: Shape<Stored> = {
@@ -85,9 +85,9 @@ const replicateResponse: Shape<Stored> = {
     const code = reader.text(MAX_TEXT_BYTES) as StoreFailureCode;
     return { ok: false, code, message: reader.text(MAX_TEXT_BYTES) };
   },
-  bytesMax: (stored) => {
+  maxBytes: (stored) => {
     if (!stored.ok) return 17 + stored.code.length + 3 * stored.message.length;
-    return stored.at === undefined ? 1 : 1 + pointShape.bytesMax(stored.at);
+    return stored.at === undefined ? 1 : 1 + pointShape.maxBytes(stored.at);
   },
 };
 
@@ -105,7 +105,7 @@ const readRequest: Shape<ReadRequest> = {
     if (reader.remaining > MAX_NAME_BYTES) throw new MalformedBytes(`a key of ${reader.remaining} bytes`);
     return { position, want, bucket, key: reader.raw(reader.remaining) };
   },
-  bytesMax: ({ bucket, key }) => MD5_BYTES + 4 + bucket.length + key.length,
+  maxBytes: ({ bucket, key }) => MD5_BYTES + 4 + bucket.length + key.length,
 };
 
 const readResponse: Shape<ReplicaRead> = {
@@ -141,7 +141,7 @@ const readResponse: Shape<ReplicaRead> = {
         throw new MalformedBytes(`unknown read status ${flags & ~RECOVERING}`);
     }
   },
-  bytesMax: (read) => {
+  maxBytes: (read) => {
     if (read.status !== "found") return read.status === "failed" ? 9 + 3 * read.message.length : 1;
     return 2 + MD5_BYTES + (1 + NODE_ID_BYTES) * read.hintFor.length + (read.record?.length ?? 0);
   },

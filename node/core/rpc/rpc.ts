@@ -1,9 +1,9 @@
 import { MalformedBytes } from "../codec/bytes.ts";
 import { sentence } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
-import type { ByteBudget, Footprint } from "../memory-budget.ts";
+import type { MemoryBudget, Reservation } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
-import type { World } from "../ports/runtime.ts";
+import type { Runtime } from "../ports/runtime.ts";
 import type { Lane, Transport } from "../ports/transport.ts";
 import type { Endpoint, EndpointName } from "./endpoint.ts";
 import {
@@ -19,10 +19,10 @@ import {
   type SenderClocks,
 } from "./messages.ts";
 
-export interface RpcParts extends World {
+export interface RpcDeps extends Runtime {
   readonly transport: Pick<Transport, "send" | "isConnected">;
   /** Responses count against it until the transport has taken them. */
-  readonly budget: ByteBudget;
+  readonly budget: MemoryBudget;
   readonly maxCallsPerPeer: number;
   /**
    * The stale-data gate (repair/recovery/stale-data.ts). While it is false for a peer, only control endpoints
@@ -60,12 +60,12 @@ interface Sent {
 
 /**
  * Returns the response to a request. It may throw MalformedBytes to reject the request; any other error is a
- * bug and ends the process. `footprint` is released once the response has left.
+ * bug and ends the process. `reservation` is released once the response has left.
  */
 type Handler<Request, Response> = (
   request: Request,
   from: NodeId,
-  footprint: Footprint,
+  reservation: Reservation,
 ) => Response | Promise<Response>;
 
 /** Observes calls for the failure detector. It runs for every call, so it must be cheap and must not throw. */
@@ -114,7 +114,7 @@ interface Route {
  * stale-data gate are handled here, so callers and handlers see only typed values.
  */
 export class Rpc {
-  readonly #parts: RpcParts;
+  readonly #parts: RpcDeps;
   /** By endpoint ID. */
   readonly #routes = new Map<number, Route>();
   readonly #responseListeners = new Map<EndpointName, ((response: unknown, from: NodeId) => void)[]>();
@@ -130,7 +130,7 @@ export class Rpc {
   #lastCall: number;
   #isSweepScheduled = false;
 
-  constructor(parts: RpcParts) {
+  constructor(parts: RpcDeps) {
     this.#parts = parts;
     // A random start keeps a late response to the previous process from matching a call of this one.
     this.#lastCall = parts.random.below(2 ** 32);
@@ -322,7 +322,7 @@ export class Rpc {
 
   async #serve(from: NodeId, envelope: Envelope, lane: Lane): Promise<void> {
     const { clock, budget, transport, onPeerClocks } = this.#parts;
-    let footprint: Footprint | undefined;
+    let reservation: Reservation | undefined;
     try {
       const route = this.#routes.get(envelope.kind);
       if (route === undefined) throw new MalformedBytes(`unknown endpoint ${envelope.kind}`);
@@ -332,15 +332,15 @@ export class Rpc {
       const deadlineMs = clock.monotonicMs() + remainingMs;
       if (clocks !== undefined) onPeerClocks?.(from, clocks);
 
-      footprint = budget.open();
-      const response = await handler(request, from, footprint);
+      reservation = budget.open();
+      const response = await handler(request, from, reservation);
       // This node may have learned in the meantime that its data is stale.
-      if (!this.#isOpen(from, endpoint)) return footprint.release();
+      if (!this.#isOpen(from, endpoint)) return reservation.release();
       const message = encodeResponse(endpoint.response, call, response);
       onResponded?.(request, response, from, message.length - RESPONSE_HEADER_BYTES);
-      this.#respond(from, message, lane, deadlineMs, footprint);
+      this.#respond(from, message, lane, deadlineMs, reservation);
     } catch (error) {
-      footprint?.release();
+      reservation?.release();
       transport.send(from, encodeError(envelope.call, this.#reportMalformed(from, error)), lane);
     }
   }
@@ -350,11 +350,11 @@ export class Rpc {
    * caller's deadline passes or the connection closes. The number of waiting responses is bounded by the
    * peers' `maxCallsPerPeer`, and their size by the memory budget.
    */
-  #respond(to: NodeId, message: Uint8Array, lane: Lane, deadlineMs: number, footprint: Footprint): void {
+  #respond(to: NodeId, message: Uint8Array, lane: Lane, deadlineMs: number, reservation: Reservation): void {
     const { clock, timers, transport } = this.#parts;
     if (clock.monotonicMs() > deadlineMs || transport.send(to, message, lane) || !transport.isConnected(to))
-      footprint.release();
-    else timers.after(FULL_WINDOW_RETRY_MS, () => this.#respond(to, message, lane, deadlineMs, footprint));
+      reservation.release();
+    else timers.after(FULL_WINDOW_RETRY_MS, () => this.#respond(to, message, lane, deadlineMs, reservation));
   }
 
   #isOpen(peer: NodeId, endpoint: AnyEndpoint): boolean {

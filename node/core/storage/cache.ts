@@ -45,7 +45,7 @@ import { compareBytes } from "../version/record.ts";
  */
 export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
   readonly #store: CachedStore;
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   /** The oldest comes first. */
   readonly #entries = new Map<string, CacheEntry>();
   /** Number of writes under way, by position. */
@@ -56,9 +56,9 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
   #hits = 0;
   #misses = 0;
 
-  constructor(store: CachedStore & CacheableStore, bytesMax: number) {
+  constructor(store: CachedStore & CacheableStore, maxBytes: number) {
     this.#store = store;
-    this.#bytesMax = bytesMax;
+    this.#maxBytes = maxBytes;
     store.onRowsRestored(() => this.#clear());
   }
 
@@ -120,7 +120,7 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
     }
     this.#misses += 1;
     const read = this.#store.read(query);
-    if (this.#bytesMax === 0 || this.#writes.has(place)) return read;
+    if (this.#maxBytes === 0 || this.#writes.has(place)) return read;
     const fill: Fill = { query, read: read.then((found) => this.#filled(place, fill, found)) };
     this.#fills.set(place, fill);
     return fill.read;
@@ -158,18 +158,18 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
 
   #keep(place: string, query: ReplicaQuery, found: ReplicaRead): void {
     if (found.status !== "found" || found.hintFor.length > 0) return;
-    if ((found.record?.length ?? 0) > RECORD_BYTES_MAX) return;
+    if ((found.record?.length ?? 0) > MAX_RECORD_BYTES) return;
     this.#drop(place);
     const entry = entryOf(query, found);
     this.#entries.set(place, entry);
     this.#bytes += costOf(entry);
-    if (this.#bytes > this.#bytesMax) this.#makeRoom();
+    if (this.#bytes > this.#maxBytes) this.#makeRoom();
   }
 
   /** Frees the room of many entries: to find its first key, a Map walks over all that were deleted lately. */
   #makeRoom(): void {
     for (const [place, entry] of this.#entries) {
-      if (this.#bytes <= FULL_SHARE * this.#bytesMax) break;
+      if (this.#bytes <= FULL_SHARE * this.#maxBytes) break;
       this.#entries.delete(place);
       if (entry.wasUsed) this.#entries.set(place, entry);
       else this.#bytes -= costOf(entry);
@@ -195,7 +195,7 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
 type CachedStore = ReplicaStore & MisplacedStore & Pick<SealStore, "seal"> & SweepStore;
 
 /** Larger records are not cached: for them the message to a reader is worth its cost. */
-const RECORD_BYTES_MAX = 64 * 1024;
+const MAX_RECORD_BYTES = 64 * 1024;
 const FULL_SHARE = 0.99;
 
 /** A read whose answer is on its way. */

@@ -39,7 +39,7 @@ import type {
   VerifyQuery,
   VerifyRead,
 } from "../ports/replica-store.ts";
-import type { MessagePipe, Timers, World } from "../ports/runtime.ts";
+import type { MessagePipe, Timers, Runtime } from "../ports/runtime.ts";
 import type { PageQuery, PageRead } from "../ports/scan.ts";
 import type { Throttle } from "../scheduling.ts";
 import type { SealedRow, WatchMark } from "../version/gc.ts";
@@ -48,7 +48,7 @@ import {
   type BulkAnswers,
   type BulkKind,
   type BulkQuery,
-  SEALED_ROWS_MAX,
+  MAX_SEALED_ROWS,
   sealedAnswerShape,
   sealingShape,
   sweptShape,
@@ -71,7 +71,7 @@ import { storedWithin } from "./timeouts.ts";
  * the readers, and answers come back as values. If the disk is full, writes are refused here, before they
  * cost anything. What the storage threads report becomes events here.
  */
-interface StoreClientParts extends Pick<World, "clock" | "timers" | "observer"> {
+interface StoreClientDeps extends Pick<Runtime, "clock" | "timers" | "observer"> {
   readonly writer: MessagePipe;
   /** One end per reader thread; at least one. */
   readonly readers: readonly MessagePipe[];
@@ -90,8 +90,8 @@ interface StoreClientLimits {
 }
 
 export const defaultStoreClientLimits: StoreClientLimits = {
-  writes: { writesMax: 16_384, bytesMax: 64 * 1024 * 1024, messagesMax: 2 },
-  reads: { queriesMax: 16_384, messagesPerReaderMax: 2, bulkWaitMsMax: 30_000 },
+  writes: { maxWrites: 16_384, maxBytes: 64 * 1024 * 1024, maxMessages: 2 },
+  reads: { maxQueries: 16_384, maxMessagesPerReader: 2, maxBulkWaitMs: 30_000 },
 };
 
 /** With a hundred million rows a leaf has some 400 of them: a millisecond of the writer's time. */
@@ -125,7 +125,7 @@ export class StoreClient implements NodeStore {
     rows = noRows,
     hintBytes = 0,
     opened,
-  }: StoreClientParts) {
+  }: StoreClientDeps) {
     this.#timers = timers;
     this.#observer = observer;
     this.#rows = rows;
@@ -249,8 +249,8 @@ export class StoreClient implements NodeStore {
   async askSealed({ rows, since }: SealedQuestion): Promise<SealedAnswer> {
     const covered: boolean[] = [];
     let mark: WatchMark = { life: "", at: 0 };
-    for (let i = 0; i < rows.length; i += SEALED_ROWS_MAX) {
-      const question = { rows: rows.slice(i, i + SEALED_ROWS_MAX), since };
+    for (let i = 0; i < rows.length; i += MAX_SEALED_ROWS) {
+      const question = { rows: rows.slice(i, i + MAX_SEALED_ROWS), since };
       const answered = await this.#answered({ kind: "ask_sealed", question }, sealedAnswerShape);
       if (answered.status === "failed") return answered;
       covered.push(...answered.answer.covered);
@@ -261,8 +261,8 @@ export class StoreClient implements NodeStore {
 
   async seal(rows: readonly SealedRow[]): Promise<Sealing> {
     const sum = { dropped: 0, pruned: 0 };
-    for (let i = 0; i < rows.length; i += SEALED_ROWS_MAX) {
-      const command = { kind: "seal", rows: rows.slice(i, i + SEALED_ROWS_MAX) } as const;
+    for (let i = 0; i < rows.length; i += MAX_SEALED_ROWS) {
+      const command = { kind: "seal", rows: rows.slice(i, i + MAX_SEALED_ROWS) } as const;
       const answered = await this.#answered(command, sealingShape);
       if (answered.status === "failed") return answered;
       sum.dropped += answered.answer.dropped;
@@ -403,17 +403,17 @@ export function corruptRows({ dataRowsCorrupt, hintRowsCorrupt }: CorruptRows): 
  * reader, and only half of its time while the node has other clients.
  */
 export class PacedPages implements PageStore {
-  readonly #parts: PacedPagesParts;
+  readonly #parts: PacedPagesDeps;
   /** Resolves when the next page may be read. */
   #turn: Promise<void> = Promise.resolve();
   #waiting = 0;
 
-  constructor(parts: PacedPagesParts) {
+  constructor(parts: PacedPagesDeps) {
     this.#parts = parts;
   }
 
   async readPage(query: PageQuery): Promise<PageRead> {
-    if (this.#waiting >= WAITING_MAX) return crowded;
+    if (this.#waiting >= MAX_WAITING) return crowded;
     const { store, clock, throttle } = this.#parts;
     this.#waiting += 1;
     const step = this.#turn.then(async () => ({
@@ -427,11 +427,11 @@ export class PacedPages implements PageStore {
   }
 }
 
-interface PacedPagesParts extends Pick<World, "clock"> {
+interface PacedPagesDeps extends Pick<Runtime, "clock"> {
   readonly store: PageStore;
   readonly throttle: Throttle;
 }
 
 /** Each of them takes up to 50 ms, and the rest. Who asks for more may ask another owner. */
-const WAITING_MAX = 16;
+const MAX_WAITING = 16;
 const crowded: PageRead = { status: "failed", message: "too many scans wait for this node's disk: retry" };

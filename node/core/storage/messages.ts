@@ -32,7 +32,7 @@ import type {
   VerifyRead,
 } from "../ports/replica-store.ts";
 import { pageQueryShape, type PageRead, pageReadShape } from "../ports/scan.ts";
-import { dotShape, readDot, RECORD_BYTES_MAX, writeDot } from "../version/codec.ts";
+import { dotShape, readDot, MAX_RECORD_BYTES, writeDot } from "../version/codec.ts";
 import { markShape, sealClockShape, sealedRowShape } from "../version/gc.ts";
 import { type Expiry, timeShape } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
@@ -45,13 +45,13 @@ import type { RowCounts, RowRecount } from "./rows.ts";
  *
  * Each value is copied once, into the message. The message itself is moved, not copied.
  */
-const TEXT_BYTES_MAX = 64 * 1024;
+const MAX_TEXT_BYTES = 64 * 1024;
 const FIXED_BYTES = 112;
 const OWNER_BYTES = 48;
 /** Stands for a missing `mintBeforeMs`: a clock in use never shows 0. */
 const UNLIMITED = 0;
 /** Most sealed rows of one command: they take some milliseconds of the writer's time. */
-export const SEALED_ROWS_MAX = 64;
+export const MAX_SEALED_ROWS = 64;
 
 const originShape = optional(varint);
 
@@ -61,7 +61,7 @@ const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: Coor
     writeOwners(writer.raw(write.position), write.hintFor);
     writer.bytes(write.bucket).bytes(write.key).bytes(write.seen);
     const kind = write.tombstone ? TOMBSTONE : write.expiry === undefined ? 0 : EXPIRES;
-    writer.u8(write.isLatest === true ? kind | LATEST : kind).bytes(write.value);
+    writer.u8(write.isLww === true ? kind | LATEST : kind).bytes(write.value);
     timeShape.write(writer, write.seenUntilMs ?? Infinity);
     if (write.expiry !== undefined && kind === EXPIRES) expiryShape.write(writer, write.expiry);
     writer.text(write.contentType).varint(write.modifiedMs).text(write.requestId);
@@ -72,9 +72,9 @@ const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: Coor
   read: (reader) => {
     const position = reader.raw(16);
     const hintFor = readOwners(reader);
-    const bucket = reader.bytes(TEXT_BYTES_MAX);
-    const key = reader.bytes(TEXT_BYTES_MAX);
-    const seen = reader.bytes(RECORD_BYTES_MAX);
+    const bucket = reader.bytes(MAX_TEXT_BYTES);
+    const key = reader.bytes(MAX_TEXT_BYTES);
+    const seen = reader.bytes(MAX_RECORD_BYTES);
     const flags = reader.u8();
     const kind = flags & ~LATEST;
     const write: CoordinatedWrite & { mintBeforeMs?: number; dot?: Dot } = {
@@ -83,14 +83,14 @@ const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: Coor
       bucket,
       key,
       seen,
-      isLatest: (flags & LATEST) !== 0,
+      isLww: (flags & LATEST) !== 0,
       tombstone: kind === TOMBSTONE,
-      value: reader.bytes(RECORD_BYTES_MAX),
+      value: reader.bytes(MAX_RECORD_BYTES),
       seenUntilMs: timeShape.read(reader),
       expiry: kind === EXPIRES ? expiryShape.read(reader) : undefined,
-      contentType: reader.text(TEXT_BYTES_MAX),
+      contentType: reader.text(MAX_TEXT_BYTES),
       modifiedMs: reader.varint(),
-      requestId: reader.text(TEXT_BYTES_MAX),
+      requestId: reader.text(MAX_TEXT_BYTES),
       originMs: originShape.read(reader),
     };
     const mintBeforeMs = reader.varint();
@@ -98,7 +98,7 @@ const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: Coor
     if (reader.u8() === 1) write.dot = readDot(reader);
     return { kind: "coordinate", write };
   },
-  bytesMax: ({ write: { bucket, key, seen, value, contentType, requestId, hintFor } }) => {
+  maxBytes: ({ write: { bucket, key, seen, value, contentType, requestId, hintFor } }) => {
     const texts = 3 * (contentType.length + requestId.length);
     const names = bucket.length + key.length;
     return FIXED_BYTES + hintFor.length * OWNER_BYTES + names + seen.length + value.length + texts;
@@ -114,10 +114,10 @@ const storeShape: Shape<{ readonly kind: "store"; readonly incoming: IncomingRec
     const position = reader.raw(16);
     const hintFor = readOwners(reader);
     const rewrite = reader.u8() === 1;
-    const incoming = { position, hintFor, record: reader.bytes(RECORD_BYTES_MAX) };
+    const incoming = { position, hintFor, record: reader.bytes(MAX_RECORD_BYTES) };
     return { kind: "store", incoming: rewrite ? { ...incoming, rewrite } : incoming };
   },
-  bytesMax: ({ incoming: { hintFor, record } }) => FIXED_BYTES + hintFor.length * OWNER_BYTES + record.length,
+  maxBytes: ({ incoming: { hintFor, record } }) => FIXED_BYTES + hintFor.length * OWNER_BYTES + record.length,
 };
 
 const TOMBSTONE = 1;
@@ -137,20 +137,20 @@ export function readOwners(reader: ByteReader): readonly NodeId[] {
   const count = reader.varint();
   if (count === 0) return noOwners;
   const owners: NodeId[] = [];
-  for (let i = 0; i < count; i++) owners.push(reader.text(TEXT_BYTES_MAX) as NodeId);
+  for (let i = 0; i < count; i++) owners.push(reader.text(MAX_TEXT_BYTES) as NodeId);
   return owners;
 }
 
-const ownerShape = text<NodeId>(TEXT_BYTES_MAX);
+const ownerShape = text<NodeId>(MAX_TEXT_BYTES);
 
-const storeId = text(TEXT_BYTES_MAX);
+const storeId = text(MAX_TEXT_BYTES);
 const identityShape = struct({
   storeId,
   lostStores: list(storeId, Infinity),
   recovering: bool,
   hasLocalEvidence: bool,
 });
-const sealedRows = list(sealedRowShape, SEALED_ROWS_MAX);
+const sealedRows = list(sealedRowShape, MAX_SEALED_ROWS);
 
 export type WriteCommand = TypeOf<typeof commandShape>;
 export const commandShape = oneOf(
@@ -181,7 +181,7 @@ export const commandShape = oneOf(
       question: struct({ rows: sealedRows, since: optional(markShape) }),
     }),
     seal: struct({ kind: literal("seal"), rows: sealedRows }),
-    sweep: struct({ kind: literal("sweep"), sweep: struct({ overMs: varint, rowsMax: varint }) }),
+    sweep: struct({ kind: literal("sweep"), sweep: struct({ overMs: varint, maxRows: varint }) }),
   },
   ({ kind }) => kind,
 );
@@ -211,12 +211,12 @@ const getsShape: Shape<{ readonly kind: "gets"; readonly queries: readonly Repli
     for (let left = reader.varint(); left > 0; left--) {
       const position = reader.raw(16);
       const want = reader.u8() === 1 ? "record" : "digest";
-      const bucket = reader.bytes(TEXT_BYTES_MAX);
-      queries.push({ position, want, bucket, key: reader.bytes(TEXT_BYTES_MAX) });
+      const bucket = reader.bytes(MAX_TEXT_BYTES);
+      queries.push({ position, want, bucket, key: reader.bytes(MAX_TEXT_BYTES) });
     }
     return { kind: "gets", queries };
   },
-  bytesMax: ({ queries }) => {
+  maxBytes: ({ queries }) => {
     let bytes = 8;
     for (const { bucket, key } of queries) bytes += 33 + bucket.length + key.length;
     return bytes;
@@ -236,12 +236,12 @@ export const questionShape = oneOf(
     }),
     roots: struct({ kind: literal("roots"), query: varint }),
     leaves: struct({ kind: literal("leaves"), query: struct({ first: varint, count: varint }) }),
-    rows: struct({ kind: literal("rows"), query: struct({ leaves: numbers, after, rowsMax: varint }) }),
-    records: struct({ kind: literal("records"), query: struct({ positions, bytesMax: varint }) }),
-    verify: struct({ kind: literal("verify"), query: struct({ after, rowsMax: varint }) }),
+    rows: struct({ kind: literal("rows"), query: struct({ leaves: numbers, after, maxRows: varint }) }),
+    records: struct({ kind: literal("records"), query: struct({ positions, maxBytes: varint }) }),
+    verify: struct({ kind: literal("verify"), query: struct({ after, maxRows: varint }) }),
     sealable: struct({
       kind: literal("sealable"),
-      query: struct({ after: byteString(64), before: byteString(64), rowsMax: varint, overMs: varint }),
+      query: struct({ after: byteString(64), before: byteString(64), maxRows: varint, overMs: varint }),
     }),
     page: struct({ kind: literal("page"), query: pageQueryShape }),
     tombstones: struct({ kind: literal("tombstones"), query: literal(undefined) }),
@@ -264,7 +264,7 @@ export interface BulkAnswers {
 export type BulkKind = keyof BulkAnswers;
 export type BulkQuery<K extends BulkKind> = Extract<ReaderQuestion, { kind: K }>["query"];
 
-const recordBytes = byteString(RECORD_BYTES_MAX);
+const recordBytes = byteString(MAX_RECORD_BYTES);
 const database = oneOf({ data: literal("data"), hints: literal("hints") }, (name) => name);
 
 export const bulkAnswerShapes: { readonly [K in BulkKind]: Shape<BulkAnswers[K]> } = {
@@ -382,12 +382,12 @@ function readRead(reader: ByteReader): ReplicaRead {
     case STATUS.corrupt:
       return corrupt;
     case STATUS.failed:
-      return { status: "failed", message: reader.text(TEXT_BYTES_MAX) };
+      return { status: "failed", message: reader.text(MAX_TEXT_BYTES) };
     case STATUS.found:
     case STATUS.digest: {
       const digest = reader.raw(16);
       const hintFor = readOwners(reader);
-      const record = status === STATUS.found ? reader.bytes(RECORD_BYTES_MAX) : undefined;
+      const record = status === STATUS.found ? reader.bytes(MAX_RECORD_BYTES) : undefined;
       return { status: "found", record, digest, hintFor };
     }
     default:
@@ -398,7 +398,7 @@ function readRead(reader: ByteReader): ReplicaRead {
 const refused = struct({
   ok: literal(false),
   code: text<StoreFailureCode>(64),
-  message: text(TEXT_BYTES_MAX),
+  message: text(MAX_TEXT_BYTES),
 });
 
 /** Whether the write is on stable storage; see `Stored`. The batch says at which point. */
@@ -409,7 +409,7 @@ const settled = oneOf({ stored: struct({ ok: literal(true) }), refused }, ({ ok 
 /** See `Merged`. */
 const merged = oneOf(
   {
-    accepted: struct({ ok: literal(true), dot: dotShape, record: byteString(RECORD_BYTES_MAX) }),
+    accepted: struct({ ok: literal(true), dot: dotShape, record: byteString(MAX_RECORD_BYTES) }),
     refused,
   },
   ({ ok }) => (ok ? "accepted" : "refused"),
@@ -422,16 +422,16 @@ const signed: Shape<number> = {
     const value = reader.varint();
     return value % 2 === 0 ? value / 2 : -(value + 1) / 2;
   },
-  bytesMax: varint.bytesMax,
+  maxBytes: varint.maxBytes,
 };
 
 const milliseconds: Shape<number> = {
   write: (writer, value) => writer.varint(Math.round(value * 1_000)),
   read: (reader) => reader.varint() / 1_000,
-  bytesMax: varint.bytesMax,
+  maxBytes: varint.maxBytes,
 };
 
-const ownerCounts = list(struct({ owner: text(TEXT_BYTES_MAX), count: signed }), Infinity);
+const ownerCounts = list(struct({ owner: text(MAX_TEXT_BYTES), count: signed }), Infinity);
 const countByOwner: Shape<ReadonlyMap<string, number>> = {
   write: (writer, counts) =>
     ownerCounts.write(
@@ -439,7 +439,7 @@ const countByOwner: Shape<ReadonlyMap<string, number>> = {
       [...counts].map(([owner, count]) => ({ owner, count })),
     ),
   read: (reader) => new Map(ownerCounts.read(reader).map(({ owner, count }) => [owner, count])),
-  bytesMax: (counts) => 8 + 64 * counts.size,
+  maxBytes: (counts) => 8 + 64 * counts.size,
 };
 
 const hintCounts = { hints: signed, markers: signed, hintsByOwner: countByOwner };
@@ -489,7 +489,7 @@ const batchShape: Shape<BatchFacts> = struct({
   retriesDropped: varint,
   hintsRefused: varint,
   hintBytes: optional(varint),
-  failure: optional(struct({ code: text(64), message: text(TEXT_BYTES_MAX) })),
+  failure: optional(struct({ code: text(64), message: text(MAX_TEXT_BYTES) })),
   at: pointShape,
 });
 
@@ -512,7 +512,7 @@ export const writerReplyShape = oneOf(
     }),
     answered: struct({
       kind: literal("answered"),
-      answers: list(struct({ call: varint, answer: byteString(TEXT_BYTES_MAX) }), Infinity),
+      answers: list(struct({ call: varint, answer: byteString(MAX_TEXT_BYTES) }), Infinity),
     }),
     settled: struct({ kind: literal("settled"), batch: batchShape, runs: list(runShape, Infinity) }),
   },

@@ -1,7 +1,7 @@
 import { decode, encode } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
 import type { Merged, ReplicaQuery, ReplicaRead, Stored } from "../ports/replica-store.ts";
-import type { MessagePipe, World } from "../ports/runtime.ts";
+import type { MessagePipe, Runtime } from "../ports/runtime.ts";
 import {
   type BatchFacts,
   type BulkAnswers,
@@ -26,14 +26,14 @@ import {
  * client waits for it. Questions about the tree and parts of scans take longest. Only one of them is under
  * way at a time, so that another reader is free for gets. All questions together are bounded.
  *
- * Queries that keep all readers busy go first only `PASSED_OVER_MAX` times. Otherwise no repair would run
+ * Queries that keep all readers busy go first only `MAX_PASSED_OVER` times. Otherwise no repair would run
  * under such a load.
  *
- * A bulk question fails after `bulkWaitMsMax`. Its caller works in turns, and a disk that does not answer
+ * A bulk question fails after `maxBulkWaitMs`. Its caller works in turns, and a disk that does not answer
  * must not hold a turn for ever. The reader still owes its answer. Until that comes, gets go to another
  * reader if there is one.
  */
-interface ReadLaneParts extends Pick<World, "timers"> {
+interface ReadLaneDeps extends Pick<Runtime, "timers"> {
   readonly pipes: readonly MessagePipe[];
   readonly limits: ReadLaneLimits;
   /** Called with each answer: the number of rows that failed their check. */
@@ -42,11 +42,11 @@ interface ReadLaneParts extends Pick<World, "timers"> {
 
 export interface ReadLaneLimits {
   /** Most unanswered queries and bulk questions; more fail as overloaded. */
-  readonly queriesMax: number;
+  readonly maxQueries: number;
   /** Most messages on their way to or in one reader at once. */
-  readonly messagesPerReaderMax: number;
+  readonly maxMessagesPerReader: number;
   /** Time until a bulk question fails, from the moment it is submitted. */
-  readonly bulkWaitMsMax: number;
+  readonly maxBulkWaitMs: number;
 }
 
 type Answer = (read: ReplicaRead) => void;
@@ -74,10 +74,10 @@ interface ReaderEnd {
 
 const overloaded = { status: "failed", message: "too many reads wait for this node's disk: retry" } as const;
 
-const PASSED_OVER_MAX = 16;
+const MAX_PASSED_OVER = 16;
 
 export class ReadLane {
-  readonly #parts: ReadLaneParts;
+  readonly #parts: ReadLaneDeps;
   readonly #readers: readonly ReaderEnd[];
   #asked: AskedRead[] = [];
   readonly #bulk: AskedBulk[] = [];
@@ -91,7 +91,7 @@ export class ReadLane {
     this.#flush();
   };
 
-  constructor(parts: ReadLaneParts) {
+  constructor(parts: ReadLaneDeps) {
     invariant(parts.pipes.length > 0, "a store needs at least one reader");
     this.#parts = parts;
     this.#readers = parts.pipes.map((pipe) => ({ pipe, unanswered: [] }));
@@ -103,7 +103,7 @@ export class ReadLane {
   }
 
   submit(query: ReplicaQuery, answer: Answer): void {
-    if (this.#pending >= this.#parts.limits.queriesMax) {
+    if (this.#pending >= this.#parts.limits.maxQueries) {
       answer(overloaded);
       return;
     }
@@ -113,13 +113,13 @@ export class ReadLane {
   }
 
   submitBulk(question: BulkQuestion): void {
-    if (this.#pending >= this.#parts.limits.queriesMax) {
+    if (this.#pending >= this.#parts.limits.maxQueries) {
       question.failed(overloaded.message);
       return;
     }
     this.#pending += 1;
     const { timers, limits } = this.#parts;
-    const cancel = timers.after(limits.bulkWaitMsMax, () => this.#overdue(asked));
+    const cancel = timers.after(limits.maxBulkWaitMs, () => this.#overdue(asked));
     const asked: AskedBulk = { question, cancel, isOverdue: false };
     this.#bulk.push(asked);
     this.#scheduleFlush();
@@ -149,7 +149,7 @@ export class ReadLane {
     const waitsAt = this.#bulk.indexOf(asked);
     if (waitsAt >= 0) this.#bulk.splice(waitsAt, 1);
     asked.question.failed(
-      `this node's disk did not answer in ${this.#parts.limits.bulkWaitMsMax / 1_000} s: check whether it hangs`,
+      `this node's disk did not answer in ${this.#parts.limits.maxBulkWaitMs / 1_000} s: check whether it hangs`,
     );
   }
 
@@ -160,7 +160,7 @@ export class ReadLane {
   }
 
   #flush(): void {
-    if (this.#passedOver >= PASSED_OVER_MAX) this.#sendBulk();
+    if (this.#passedOver >= MAX_PASSED_OVER) this.#sendBulk();
     if (this.#asked.length > 0) {
       const reader = this.#idlest();
       if (reader === undefined) return;
@@ -204,7 +204,7 @@ export class ReadLane {
       if (idlest === undefined || loadOf(reader) < loadOf(idlest)) idlest = reader;
     }
     this.#turn = (this.#turn + 1) % count;
-    return idlest!.unanswered.length < this.#parts.limits.messagesPerReaderMax ? idlest : undefined;
+    return idlest!.unanswered.length < this.#parts.limits.maxMessagesPerReader ? idlest : undefined;
   }
 
   #receive(reader: ReaderEnd, message: Uint8Array): void {
@@ -289,10 +289,10 @@ function corruptRowsOf(answer: BulkAnswers[BulkKind]): CorruptRows {
 
 /**
  * The network thread's end of the pipe to the writer thread. The writes of a tick leave in one message. While
- * `messagesMax` messages are unanswered, the next one gathers writes. So messages grow under load, as batches
+ * `maxMessages` messages are unanswered, the next one gathers writes. So messages grow under load, as batches
  * do. Writes and bytes are bounded, and so is the writer's queue at the other end.
  */
-interface WriteLaneParts extends Pick<World, "clock" | "timers"> {
+interface WriteLaneDeps extends Pick<Runtime, "clock" | "timers"> {
   readonly pipe: MessagePipe;
   readonly limits: WriteLaneLimits;
   onBatch(batch: BatchFacts): void;
@@ -300,11 +300,11 @@ interface WriteLaneParts extends Pick<World, "clock" | "timers"> {
 
 export interface WriteLaneLimits {
   /** Most unanswered writes; more are refused as overloaded. */
-  readonly writesMax: number;
+  readonly maxWrites: number;
   /** Most bytes of unanswered writes; more are refused as overloaded. */
-  readonly bytesMax: number;
+  readonly maxBytes: number;
   /** Most messages on their way or in the writer at once. */
-  readonly messagesMax: number;
+  readonly maxMessages: number;
 }
 
 interface PendingWrite {
@@ -349,7 +349,7 @@ export const TAKEN_READ_ONLY: ReadonlySet<WriteCommand["kind"]> = new Set([
 ]);
 
 export class WriteLane {
-  readonly #parts: WriteLaneParts;
+  readonly #parts: WriteLaneDeps;
   /** Writes that are not settled, by call number and so by age. */
   readonly #entries = new Map<number, Entry>();
   #gathered: Entry[] = [];
@@ -362,7 +362,7 @@ export class WriteLane {
     this.#flush();
   };
 
-  constructor(parts: WriteLaneParts) {
+  constructor(parts: WriteLaneDeps) {
     this.#parts = parts;
     parts.pipe.onMessage((message) => this.#receive(message));
   }
@@ -380,10 +380,10 @@ export class WriteLane {
   /** False if the lane is full: nothing was sent, and no callback will be called. */
   submit(write: PendingWrite): boolean {
     const { limits, clock } = this.#parts;
-    const bytes = commandShape.bytesMax(write.command);
-    if (this.#entries.size >= limits.writesMax) return false;
+    const bytes = commandShape.maxBytes(write.command);
+    if (this.#entries.size >= limits.maxWrites) return false;
     // A single write is accepted whatever its size: merged siblings may be larger than any one write.
-    if (this.#bytes > 0 && this.#bytes + bytes > limits.bytesMax) return false;
+    if (this.#bytes > 0 && this.#bytes + bytes > limits.maxBytes) return false;
     const entry: Entry = { ...write, bytes, sinceMs: clock.monotonicMs(), message: undefined };
     this.#entries.set(this.#nextCall + this.#gathered.length, entry);
     this.#gathered.push(entry);
@@ -406,13 +406,13 @@ export class WriteLane {
   }
 
   #scheduleFlush(): void {
-    if (this.#flushScheduled || this.#messages >= this.#parts.limits.messagesMax) return;
+    if (this.#flushScheduled || this.#messages >= this.#parts.limits.maxMessages) return;
     this.#flushScheduled = true;
     this.#parts.timers.soon(this.#flushNow);
   }
 
   #flush(): void {
-    if (this.#gathered.length === 0 || this.#messages >= this.#parts.limits.messagesMax) return;
+    if (this.#gathered.length === 0 || this.#messages >= this.#parts.limits.maxMessages) return;
     const message: SentMessage = { left: this.#gathered.length };
     const commands: WriteCommand[] = [];
     for (const entry of this.#gathered) {

@@ -9,7 +9,7 @@ import {
   type Sibling,
   type UnknownField,
 } from "./record.ts";
-import { type ActorId, compareDots, type Coverage, covers, type Dot, EPOCH_MAX } from "./vector-clock.ts";
+import { type ActorId, compareDots, type VectorClock, covers, type Dot, MAX_EPOCH } from "./vector-clock.ts";
 
 /**
  * The bytes of a record: on disk, between nodes, and as input of the Merkle leaves.
@@ -26,13 +26,13 @@ import { type ActorId, compareDots, type Coverage, covers, type Dot, EPOCH_MAX }
 export const RECORD_VERSION = 1;
 
 /** Hard limit of an encoded record. No configured limit is higher: repair and replication must always fit. */
-export const RECORD_BYTES_MAX = 256 * 1024 * 1024;
-const KEY_BYTES_MAX = 64 * 1024;
-const TEXT_BYTES_MAX = 64 * 1024;
+export const MAX_RECORD_BYTES = 256 * 1024 * 1024;
+const MAX_KEY_BYTES = 64 * 1024;
+const MAX_TEXT_BYTES = 64 * 1024;
 /** Each tag occurs once. So this also limits the number of fields, even after a merge of unknown ones. */
-const FIELD_TAG_MAX = 255;
+const MAX_FIELD_TAG = 255;
 /** Dot 10, count 1, and the four fields that every sibling has: 2 + 2 + 3 + 2. */
-const SIBLING_BYTES_MIN = 20;
+const MIN_SIBLING_BYTES = 20;
 
 /**
  * Every sibling has the first four, in this order. Only a newer version would write others between them.
@@ -61,7 +61,7 @@ export function encodeRecord(record: KeyRecord): Uint8Array {
   for (const sibling of record.siblings) size += 128 + sibling.value.length;
   const writer = new ByteWriter(size);
   writer.u8(RECORD_VERSION).bytes(record.bucket).bytes(record.key);
-  writeCoverage(writer, record.coverage);
+  writeVectorClock(writer, record.coverage);
   writer.varint(record.siblings.length);
   for (const sibling of record.siblings) writeSibling(writer, sibling);
   writer.varint(Number(record.replaced !== undefined) + record.unknownFields.length);
@@ -76,11 +76,11 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
   const version = reader.u8();
   if (version !== RECORD_VERSION)
     throw new MalformedBytes(`record format ${version} is not ${RECORD_VERSION}`);
-  const bucket = reader.bytes(KEY_BYTES_MAX);
-  const key = reader.bytes(KEY_BYTES_MAX);
-  const coverage = readCoverage(reader);
+  const bucket = reader.bytes(MAX_KEY_BYTES);
+  const key = reader.bytes(MAX_KEY_BYTES);
+  const coverage = readVectorClock(reader);
   const count = reader.varint();
-  if (count * SIBLING_BYTES_MIN > reader.remaining) {
+  if (count * MIN_SIBLING_BYTES > reader.remaining) {
     throw new MalformedBytes(`record of ${count} siblings in ${reader.remaining} bytes`);
   }
   const siblings: Sibling[] = [];
@@ -169,13 +169,13 @@ function readSibling(reader: ByteReader): Sibling {
   const count = reader.varint();
   if (count < TAG.requestId) throw new MalformedBytes("a sibling lacks a field");
   expectTag(reader, TAG.value);
-  const value = reader.bytes(RECORD_BYTES_MAX);
+  const value = reader.bytes(MAX_RECORD_BYTES);
   expectTag(reader, TAG.contentType);
-  const contentType = reader.text(TEXT_BYTES_MAX);
+  const contentType = reader.text(MAX_TEXT_BYTES);
   expectTag(reader, TAG.modifiedMs);
   const modifiedMs = readNumberField(reader);
   expectTag(reader, TAG.requestId);
-  const requestId = reader.text(TEXT_BYTES_MAX);
+  const requestId = reader.text(MAX_TEXT_BYTES);
   const { tombstone, lifetime, history, unknownFields } =
     count === TAG.requestId ? LIVE_FOR_EVER : readFurtherFields(reader, count - TAG.requestId);
   if (tombstone && value.length > 0) throw new MalformedBytes("a tombstone has a value");
@@ -202,7 +202,7 @@ function readFurtherFields(reader: ByteReader, count: number): FurtherFields {
     else if (tag === TAG.replacedUntilMs) times.replacedUntilMs = readNumberField(reader);
     else if (tag === TAG.originMs) history = { originMs: readNumberField(reader) };
     else if (tag === TAG.deletedMs) history = { ...history, deletedMs: readNumberField(reader) };
-    else unknownFields = [...unknownFields, { tag, bytes: reader.bytes(RECORD_BYTES_MAX) }];
+    else unknownFields = [...unknownFields, { tag, bytes: reader.bytes(MAX_RECORD_BYTES) }];
   }
   return { tombstone, lifetime: lifetimeIn(times, tombstone), history, unknownFields };
 }
@@ -242,7 +242,7 @@ function readFields(reader: ByteReader): readonly UnknownField[] {
   const fields: UnknownField[] = [];
   for (let i = 0, tag = 0; i < count; i++) {
     tag = readTag(reader, tag);
-    fields.push({ tag, bytes: reader.bytes(RECORD_BYTES_MAX) });
+    fields.push({ tag, bytes: reader.bytes(MAX_RECORD_BYTES) });
   }
   return fields;
 }
@@ -258,7 +258,7 @@ function expectTag(reader: ByteReader, tag: number): void {
 function readTag(reader: ByteReader, last: number): number {
   const tag = reader.varint();
   if (tag <= last) throw new MalformedBytes("field tags are not ascending");
-  if (tag > FIELD_TAG_MAX) throw new MalformedBytes(`field tag ${tag} exceeds ${FIELD_TAG_MAX}`);
+  if (tag > MAX_FIELD_TAG) throw new MalformedBytes(`field tag ${tag} exceeds ${MAX_FIELD_TAG}`);
   return tag;
 }
 
@@ -303,7 +303,7 @@ export function readDot(reader: ByteReader): Dot {
   const high = reader.u32();
   const low = reader.u32();
   const epoch = reader.varint();
-  if (epoch > EPOCH_MAX) throw new MalformedBytes("epoch of an actor exceeds 32 bits");
+  if (epoch > MAX_EPOCH) throw new MalformedBytes("epoch of an actor exceeds 32 bits");
   const n = reader.varint();
   if (n === 0) throw new MalformedBytes("counter of a dot is 0");
   return { actor: actorText(high, low, epoch), n };
@@ -338,10 +338,10 @@ function hexDigits(word: number): string {
 /**
  * A count is refused if the remaining bytes cannot hold that many entries, before any memory is used for it.
  */
-const ENTRY_BYTES_MIN = 10;
+const MIN_ENTRY_BYTES = 10;
 
 /** Canonical: actors ascending, each once; loose dots after the vector, ascending. */
-export function writeCoverage(writer: ByteWriter, coverage: Coverage): void {
+export function writeVectorClock(writer: ByteWriter, coverage: VectorClock): void {
   writer.varint(coverage.vector.size);
   for (const [actor, n] of inOrder(coverage.vector)) writeDot(writer, { actor, n });
   let looseCount = 0;
@@ -354,9 +354,9 @@ export function writeCoverage(writer: ByteWriter, coverage: Coverage): void {
 }
 
 /** A coverage on its own, for a message to a storage thread. */
-export function encodeCoverage(coverage: Coverage): Uint8Array {
+export function encodeVectorClock(coverage: VectorClock): Uint8Array {
   const writer = new ByteWriter(64);
-  writeCoverage(writer, coverage);
+  writeVectorClock(writer, coverage);
   return writer.finish();
 }
 
@@ -365,23 +365,23 @@ function inOrder<Value>(map: ReadonlyMap<ActorId, Value>): Iterable<readonly [Ac
   return map.size < 2 ? map : [...map].sort(([left], [right]) => (left < right ? -1 : 1));
 }
 
-const DOT_BYTES_MAX = 24;
+const MAX_DOT_BYTES = 24;
 
 /** Both are written by hand, because every record contains them. */
-export const dotShape: Shape<Dot> = { write: writeDot, read: readDot, bytesMax: () => DOT_BYTES_MAX };
+export const dotShape: Shape<Dot> = { write: writeDot, read: readDot, maxBytes: () => MAX_DOT_BYTES };
 
-export const coverageShape: Shape<Coverage> = {
-  write: writeCoverage,
-  read: readCoverage,
-  bytesMax: ({ vector, loose }) => {
+export const coverageShape: Shape<VectorClock> = {
+  write: writeVectorClock,
+  read: readVectorClock,
+  maxBytes: ({ vector, loose }) => {
     let dots = vector.size;
     for (const counters of loose.values()) dots += counters.length;
-    return 16 + DOT_BYTES_MAX * dots;
+    return 16 + MAX_DOT_BYTES * dots;
   },
 };
 
 /** Throws MalformedBytes unless the entries are canonical. */
-export function readCoverage(reader: ByteReader): Coverage {
+export function readVectorClock(reader: ByteReader): VectorClock {
   const vector = new Map<ActorId, number>();
   let last = "";
   for (let left = readCount(reader); left > 0; left--) {
@@ -393,7 +393,7 @@ export function readCoverage(reader: ByteReader): Coverage {
   return { vector, loose: readLoose(reader, vector) };
 }
 
-function readLoose(reader: ByteReader, vector: ReadonlyMap<ActorId, number>): Coverage["loose"] {
+function readLoose(reader: ByteReader, vector: ReadonlyMap<ActorId, number>): VectorClock["loose"] {
   const count = readCount(reader);
   if (count === 0) return noLooseDots;
   const loose = new Map<ActorId, number[]>();
@@ -414,11 +414,11 @@ function readLoose(reader: ByteReader, vector: ReadonlyMap<ActorId, number>): Co
   return loose;
 }
 
-const noLooseDots: Coverage["loose"] = new Map();
+const noLooseDots: VectorClock["loose"] = new Map();
 
 function readCount(reader: ByteReader): number {
   const count = reader.varint();
-  if (count * ENTRY_BYTES_MIN > reader.remaining) {
+  if (count * MIN_ENTRY_BYTES > reader.remaining) {
     throw new MalformedBytes(`coverage of ${count} entries in ${reader.remaining} bytes`);
   }
   return count;

@@ -1,6 +1,6 @@
 import { ByteReader, bytesOfLatin1, ByteWriter, latin1Of, MalformedBytes } from "../codec/bytes.ts";
 import type { Hash } from "../ports/runtime.ts";
-import { decodeRecord, readCoverage, readDot, writeCoverage, writeDot } from "./codec.ts";
+import { decodeRecord, readVectorClock, readDot, writeVectorClock, writeDot } from "./codec.ts";
 import {
   boundOf,
   dotOfRetry,
@@ -15,7 +15,7 @@ import {
   timeShape,
   visibleSiblings,
 } from "./record.ts";
-import { type Coverage, type Dot, emptyCoverage, withDot } from "./vector-clock.ts";
+import { type VectorClock, type Dot, emptyVectorClock, withDot } from "./vector-clock.ts";
 
 /**
  * The context of Dynamo §4.1: what a get showed or a put wrote. The client sends it back with its next put.
@@ -31,17 +31,17 @@ const TAG_BYTES = 16;
 const HEADER_BYTES = 2 + TAG_BYTES;
 
 /** Longer contexts are refused before they are decoded. */
-export const CONTEXT_BYTES_MAX = 12 * 1024;
+export const MAX_CONTEXT_BYTES = 12 * 1024;
 
 /**
- * Most dots that the context of a read has. Each takes 10 to 14 bytes. The rest of CONTEXT_BYTES_MAX is for
+ * Most dots that the context of a read has. Each takes 10 to 14 bytes. The rest of MAX_CONTEXT_BYTES is for
  * later writes without another read.
  */
-export const READ_DOTS_MAX = 512;
+export const MAX_READ_DOTS = 512;
 
 /** What a client was shown, directly or through other writers. */
 export interface Shown {
-  readonly coverage: Coverage;
+  readonly coverage: VectorClock;
   /** Until then another copy may show something of it (expiry.ts). */
   readonly untilMs: number;
   /** The greatest stamp in it, in a bucket that shows the latest value (latest.ts). 0 in all others. */
@@ -50,14 +50,14 @@ export interface Shown {
   readonly originMs: number;
 }
 
-export const nothingSeen: Shown = { coverage: emptyCoverage, untilMs: 0, newestMs: 0, originMs: 0 };
+export const nothingSeen: Shown = { coverage: emptyVectorClock, untilMs: 0, newestMs: 0, originMs: 0 };
 
-export function shownBy(record: KeyRecord, isLatest = false): Shown {
-  const originMs = isLatest ? newestOrigin(record) : 0;
+export function shownBy(record: KeyRecord, isLww = false): Shown {
+  const originMs = isLww ? newestOrigin(record) : 0;
   return {
     coverage: coverageOfRead(record),
     untilMs: boundOf(record),
-    newestMs: isLatest ? Math.max(newestStamp(record), originMs) : 0,
+    newestMs: isLww ? Math.max(newestStamp(record), originMs) : 0,
     originMs,
   };
 }
@@ -79,11 +79,11 @@ export function contextOfMiss(found: Shown, nowMs: number): Shown {
  * just these, so the key stays writable. But a replica may have missed what these siblings had replaced.
  * There the old values can appear beside the new one, until the replica meets the others.
  */
-export function coverageOfRead({ coverage, siblings }: KeyRecord): Coverage {
+export function coverageOfRead({ coverage, siblings }: KeyRecord): VectorClock {
   let dots = coverage.vector.size;
   for (const counters of coverage.loose.values()) dots += counters.length;
-  if (dots <= READ_DOTS_MAX) return coverage;
-  return siblings.reduce((covered, { dot }) => withDot(covered, dot), emptyCoverage);
+  if (dots <= MAX_READ_DOTS) return coverage;
+  return siblings.reduce((covered, { dot }) => withDot(covered, dot), emptyVectorClock);
 }
 
 export interface ContextScope {
@@ -92,7 +92,7 @@ export interface ContextScope {
 }
 
 /** Throws if there is no secret for the current key id: a node without one must not serve. */
-export function sealContext(
+export function signContext(
   { coverage, untilMs, newestMs, originMs }: Shown,
   scope: ContextScope,
   hash: Hash,
@@ -100,7 +100,7 @@ export function sealContext(
 ): Uint8Array {
   const writer = taggedHeader(scope, 64);
   const bodyAt = writer.length;
-  writeCoverage(writer, coverage);
+  writeVectorClock(writer, coverage);
   timeShape.write(writer, untilMs);
   writer.varint(newestMs);
   if (newestMs > 0) writer.varint(originMs);
@@ -124,7 +124,7 @@ export type OpenedContext =
 /** An empty or missing context gives an empty coverage. A put with it replaces nothing. */
 export function openContext(context: Uint8Array, scope: ContextScope, hash: Hash): OpenedContext {
   if (context.length === 0) return { ok: true, ...nothingSeen };
-  if (context.length > CONTEXT_BYTES_MAX) return invalid(`longer than ${CONTEXT_BYTES_MAX} bytes`);
+  if (context.length > MAX_CONTEXT_BYTES) return invalid(`longer than ${MAX_CONTEXT_BYTES} bytes`);
   if (context.length < HEADER_BYTES) return invalid("cut short");
   if (context[0] !== CONTEXT_VERSION) return invalid(`version ${context[0]} is not known`);
   const body = context.subarray(HEADER_BYTES);
@@ -140,7 +140,7 @@ export function openContext(context: Uint8Array, scope: ContextScope, hash: Hash
   }
   try {
     const reader = new ByteReader(body);
-    const coverage = readCoverage(reader);
+    const coverage = readVectorClock(reader);
     const untilMs = timeShape.read(reader);
     const newestMs = reader.varint();
     const originMs = newestMs > 0 ? reader.varint() : 0;
@@ -189,7 +189,7 @@ export class KnownRecord {
   #context = "";
   #keyId = 0;
   #clusterId = "";
-  #isLatest = false;
+  #isLww = false;
 
   /** `isKept`: it outlives its request, so it remembers its context. Then `bytes` has 64 KiB at most. */
   constructor(bytes: Uint8Array, { isKept = false } = {}) {
@@ -203,30 +203,30 @@ export class KnownRecord {
   }
 
   /**
-   * `scope` must be that of the record's key. `nowMs`: cluster time. `isLatest`: as a bucket with
+   * `scope` must be that of the record's key. `nowMs`: cluster time. `isLww`: as a bucket with
    * `conflicts: "latest"` shows it (latest.ts). Throws MalformedBytes.
    */
-  show(scope: ContextScope, hash: Hash, nowMs: number, isLatest = false): ShownRecord {
+  show(scope: ContextScope, hash: Hash, nowMs: number, isLww = false): ShownRecord {
     const record = this.decode();
-    const siblings = isLatest ? latestValue(record, nowMs) : visibleSiblings(record, nowMs);
+    const siblings = isLww ? latestValue(record, nowMs) : visibleSiblings(record, nowMs);
     const context =
-      isLatest && siblings.length === 0
-        ? sealContext(contextOfMiss(shownBy(record, true), nowMs), scope, hash)
-        : this.#contextOf(record, scope, hash, isLatest);
+      isLww && siblings.length === 0
+        ? signContext(contextOfMiss(shownBy(record, true), nowMs), scope, hash)
+        : this.#contextOf(record, scope, hash, isLww);
     return { siblings, context, isDeleted: isTombstone(record) };
   }
 
-  #contextOf(record: KeyRecord, scope: ContextScope, hash: Hash, isLatest: boolean): Uint8Array {
+  #contextOf(record: KeyRecord, scope: ContextScope, hash: Hash, isLww: boolean): Uint8Array {
     const keyId = hash.currentKeyId();
     const isSame =
-      this.#keyId === keyId && this.#clusterId === scope.clusterId && this.#isLatest === isLatest;
+      this.#keyId === keyId && this.#clusterId === scope.clusterId && this.#isLww === isLww;
     if (this.#context !== "" && isSame) return bytesOfLatin1(this.#context);
-    const context = sealContext(shownBy(record, isLatest), scope, hash);
+    const context = signContext(shownBy(record, isLww), scope, hash);
     if (!this.#isKept) return context;
     this.#context = latin1Of(context);
     this.#keyId = keyId;
     this.#clusterId = scope.clusterId;
-    this.#isLatest = isLatest;
+    this.#isLww = isLww;
     return context;
   }
 }

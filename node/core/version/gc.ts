@@ -2,7 +2,7 @@ import { byteString, list, md5, type Shape, struct, text, varint } from "../code
 import type { SealClock } from "../ports/database.ts";
 import { coverageShape, dotShape } from "./codec.ts";
 import { endsAt, goesByItself, type KeyRecord, timeShape } from "./record.ts";
-import { type Coverage, type Dot, includes, sameDot } from "./vector-clock.ts";
+import { type VectorClock, type Dot, includes, sameDot } from "./vector-clock.ts";
 
 /**
  * One key's record, as a seal round asks about it. Part of it can be forgotten once no node has an older
@@ -12,7 +12,7 @@ import { type Coverage, type Dot, includes, sameDot } from "./vector-clock.ts";
 export interface SealedRecord {
   readonly bucket: Uint8Array;
   readonly key: Uint8Array;
-  readonly coverage: Coverage;
+  readonly coverage: VectorClock;
   /** Of the siblings. */
   readonly dots: readonly Dot[];
   /** When the last value ended; 0 if all were deleted. Infinity if the record is live. */
@@ -27,7 +27,7 @@ export interface SealedRow extends SealedRecord {
 /**
  * Pruning removes at least this number of entries at once: fewer are not worth a round. Riak begins at 50.
  */
-export const PRUNED_ENTRIES_MIN = 32;
+export const MIN_PRUNED_ENTRIES = 32;
 
 /**
  * True if a seal round can forget something that the clock alone never removes, or not soon.
@@ -36,7 +36,7 @@ export const PRUNED_ENTRIES_MIN = 32;
 export function isSealable(record: KeyRecord, overMs: number): boolean {
   const { vector, loose } = record.coverage;
   if (endsAt(record) <= overMs && !goesByItself(record)) return true;
-  return vector.size + loose.size >= PRUNED_ENTRIES_MIN && idleActors(record) >= PRUNED_ENTRIES_MIN;
+  return vector.size + loose.size >= MIN_PRUNED_ENTRIES && idleActors(record) >= MIN_PRUNED_ENTRIES;
 }
 
 /** The record as a seal round asks about it. Undefined if it is not sealable. */
@@ -110,13 +110,13 @@ function idleActors({
   return actors.size;
 }
 
-const NAME_BYTES_MAX = 64 * 1024;
+const MAX_NAME_BYTES = 64 * 1024;
 
 /** Between threads and between nodes. */
 export const sealedRowShape: Shape<SealedRow> = struct({
   position: md5,
-  bucket: byteString(NAME_BYTES_MAX),
-  key: byteString(NAME_BYTES_MAX),
+  bucket: byteString(MAX_NAME_BYTES),
+  key: byteString(MAX_NAME_BYTES),
   coverage: coverageShape,
   dots: list(dotShape, Infinity),
   endedMs: timeShape,

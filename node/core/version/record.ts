@@ -4,11 +4,11 @@ import { invariant } from "../errors.ts";
 import {
   type ActorId,
   compareDots,
-  type Coverage,
+  type VectorClock,
   covers,
   type Dot,
-  emptyCoverage,
-  isEmptyCoverage,
+  emptyVectorClock,
+  isEmptyVectorClock,
   join,
   sameDot,
   withDot,
@@ -26,7 +26,7 @@ import {
 export interface KeyRecord {
   readonly bucket: Uint8Array;
   readonly key: Uint8Array;
-  readonly coverage: Coverage;
+  readonly coverage: VectorClock;
   /** Ascending by dot, each dot once and covered. */
   readonly siblings: readonly Sibling[];
   /** Only a hint has them, for its owners. `merge` and `put` leave them out. Never empty. */
@@ -73,7 +73,7 @@ export interface UnknownField {
 
 /** The record of an unknown key. The first put or merge starts from it. */
 export function emptyRecord({ bucket, key }: { bucket: Uint8Array; key: Uint8Array }): KeyRecord {
-  return { bucket, key, coverage: emptyCoverage, siblings: [], unknownFields: [] };
+  return { bucket, key, coverage: emptyVectorClock, siblings: [], unknownFields: [] };
 }
 
 /**
@@ -176,7 +176,7 @@ export interface NamedValue {
 
 export interface Put {
   /** The coverage of the client's context. Without a context it is empty, and nothing is replaced. */
-  readonly seen: Coverage;
+  readonly seen: VectorClock;
   /** Until then another copy may show something that `seen` covers. For ever if undefined. */
   readonly seenUntilMs?: number | undefined;
   readonly dot: Dot;
@@ -184,7 +184,7 @@ export interface Put {
   /** Siblings that were over by then are dropped too. None if undefined. */
   readonly overMs?: number | undefined;
   /** The bucket shows the latest value: older siblings are dropped too, also unseen ones (latest.ts). */
-  readonly isLatest?: boolean | undefined;
+  readonly isLww?: boolean | undefined;
 }
 
 /**
@@ -195,7 +195,7 @@ export interface Put {
  */
 export function put(
   record: KeyRecord,
-  { seen, seenUntilMs = Infinity, dot, value, overMs = 0, isLatest = false }: Put,
+  { seen, seenUntilMs = Infinity, dot, value, overMs = 0, isLww = false }: Put,
 ): KeyRecord {
   const before = join(record.coverage, seen);
   invariant(!covers(before, dot), `dot ${dot.actor}:${dot.n} is minted a second time`);
@@ -203,7 +203,7 @@ export function put(
   const unseen = unseenSiblings(record, seen);
   const { modifiedMs, originMs = modifiedMs, tombstone } = value;
   // A last-write-wins tombstone also deletes versions that it has not seen.
-  const replacesOthers = !isEmptyCoverage(seen) || (isLatest && tombstone);
+  const replacesOthers = !isEmptyVectorClock(seen) || (isLww && tombstone);
   const lifetime = lifetimeOf(value, replacesOthers ? seenUntilMs : 0);
   const written = withHistory(
     {
@@ -213,14 +213,14 @@ export function put(
       contentType: value.contentType,
       modifiedMs,
       requestId: value.requestId,
-      lifetime: isLatest && tombstone ? outliving(lifetime, record) : lifetime,
+      lifetime: isLww && tombstone ? outliving(lifetime, record) : lifetime,
       unknownFields: [],
     },
     originMs,
-    isLatest ? inheritedDeletedMs(record.siblings, unseen) : 0,
+    isLww ? inheritedDeletedMs(record.siblings, unseen) : 0,
   );
   // A first attempt that arrives after its retry was replaced is dropped below, so it must displace nothing.
-  const displaces = isLatest && withoutReplacedRetries([written], before).length > 0;
+  const displaces = isLww && withoutReplacedRetries([written], before).length > 0;
   const beside = displaces ? withAllAttempts(besideWrite(unseen, written), unseen) : unseen;
   const siblings = beside.filter((sibling) => boundOfSibling(sibling) > overMs);
   siblings.push(written);
@@ -252,7 +252,7 @@ function answeringFor(
 }
 
 /** Siblings whose write the client has not seen, under any of its dots. */
-function unseenSiblings(record: KeyRecord, seen: Coverage): Sibling[] {
+function unseenSiblings(record: KeyRecord, seen: VectorClock): Sibling[] {
   const unseen = record.siblings.filter((sibling) => !covers(seen, sibling.dot));
   if (unseen.length === 0 || unseen.length === record.siblings.length) return unseen;
   const shown = record.siblings.filter((sibling) => covers(seen, sibling.dot));
@@ -381,7 +381,7 @@ export function boundOfSibling({ lifetime }: Pick<Sibling, "lifetime">): number 
 /** From then on nothing that the record covers is shown anywhere. */
 export function boundOf({ siblings, coverage }: Pick<KeyRecord, "siblings" | "coverage">): number {
   // Without siblings nothing says what was replaced.
-  if (siblings.length === 0) return isEmptyCoverage(coverage) ? 0 : Infinity;
+  if (siblings.length === 0) return isEmptyVectorClock(coverage) ? 0 : Infinity;
   return siblings.reduce((latest, sibling) => Math.max(latest, boundOfSibling(sibling)), 0);
 }
 
@@ -437,7 +437,7 @@ export const timeShape: Shape<number> = {
     const code = reader.varint();
     return code === 0 ? Infinity : code - 1;
   },
-  bytesMax: () => 8,
+  maxBytes: () => 8,
 };
 
 export const lifetimeShape: Shape<Lifetime> = struct({
@@ -561,13 +561,13 @@ export function dotOfRetry(write: NamedValue): Dot {
  * them. Under the old name, a merge would take it for one of them and drop it. All retries of the new write
  * get the same name.
  */
-export function namedAnew<W extends NamedValue & { readonly seen: Coverage }>(write: W): W {
+export function namedAnew<W extends NamedValue & { readonly seen: VectorClock }>(write: W): W {
   if (!hasRetries(write.seen)) return write;
   return covers(write.seen, dotOfRetry(write)) ? namedAfterRetry(write) : write;
 }
 
 /** The name of a write whose client has seen an earlier write of the same name, and replaces it. */
-export function namedAfterRetry<W extends NamedValue & { readonly seen: Coverage }>(write: W): W {
+export function namedAfterRetry<W extends NamedValue & { readonly seen: VectorClock }>(write: W): W {
   return namedAnew({ ...write, requestId: dotOfRetry(write).actor });
 }
 
@@ -577,7 +577,7 @@ export function namedAfterRetry<W extends NamedValue & { readonly seen: Coverage
  *
  * The order of merges does not matter: a dot that is covered and has no sibling never gets one again.
  */
-function withoutReplacedRetries(siblings: Sibling[], coverage: Coverage): Sibling[] {
+function withoutReplacedRetries(siblings: Sibling[], coverage: VectorClock): Sibling[] {
   if (siblings.length === 0 || !hasRetries(coverage)) return siblings;
   return siblings.filter((sibling) => {
     if (sibling.requestId === "") return true;
@@ -592,7 +592,7 @@ export function isOfRetry({ actor }: Dot): boolean {
 }
 
 /** Nearly always the answer is no, and no value has to be hashed. */
-function hasRetries({ vector }: Coverage): boolean {
+function hasRetries({ vector }: VectorClock): boolean {
   for (const actor of vector.keys()) if (actor.endsWith(RETRIED)) return true;
   return false;
 }

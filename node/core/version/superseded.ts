@@ -22,7 +22,7 @@ import { type ActorId, sameDot } from "./vector-clock.ts";
  */
 
 /** A hint keeps the latest ones, 16 bytes each. */
-const HINT_ATTEMPTS_MAX = 128;
+const MAX_HINT_ATTEMPTS = 128;
 
 /**
  * What `copy` tells of replaced attempts: those that it carries, and its siblings that `after` lacks.
@@ -69,7 +69,7 @@ export function carrying(record: KeyRecord, attempts: readonly ReplacedAttempt[]
   }
   const replaced = [...latest.values()]
     .sort((a, b) => a.replacedMs - b.replacedMs || (a.retry < b.retry ? -1 : 1))
-    .slice(-HINT_ATTEMPTS_MAX);
+    .slice(-MAX_HINT_ATTEMPTS);
   return { ...record, replaced };
 }
 

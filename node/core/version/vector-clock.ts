@@ -13,11 +13,11 @@ export interface Dot {
 export type ActorId = string & { readonly __brand: "ActorId" };
 
 const ACTOR = /^[0-9a-f]{16}#(0|[1-9][0-9]{0,9})$/;
-export const EPOCH_MAX = 0xffff_ffff;
+export const MAX_EPOCH = 0xffff_ffff;
 
 /** Throws TypeError unless the text is 16 lower-case hex digits, `#` and an epoch of at most 32 bits. */
 export function parseActorId(text: string): ActorId {
-  if (!ACTOR.test(text) || Number(text.slice(17)) > EPOCH_MAX) {
+  if (!ACTOR.test(text) || Number(text.slice(17)) > MAX_EPOCH) {
     throw new TypeError(`not an actor id: ${JSON.stringify(text)}`);
   }
   return text as ActorId;
@@ -48,7 +48,7 @@ export function sameDot(left: Dot, right: Dot): boolean {
  * vector entry, writes would be lost (docs/explanation/decisions/0001). Values are immutable: functions
  * return new coverages or share old ones.
  */
-export interface Coverage {
+export interface VectorClock {
   /** Counters from 1; no entry is 0. */
   readonly vector: ReadonlyMap<ActorId, number>;
   /** Ascending counters per actor; no empty lists. */
@@ -57,44 +57,44 @@ export interface Coverage {
 
 const noLooseDots: ReadonlyMap<ActorId, readonly number[]> = new Map();
 
-export const emptyCoverage: Coverage = { vector: new Map(), loose: noLooseDots };
+export const emptyVectorClock: VectorClock = { vector: new Map(), loose: noLooseDots };
 
-export function isEmptyCoverage(coverage: Coverage): boolean {
+export function isEmptyVectorClock(coverage: VectorClock): boolean {
   return coverage.vector.size === 0 && coverage.loose.size === 0;
 }
 
-export function covers(coverage: Coverage, dot: Dot): boolean {
+export function covers(coverage: VectorClock, dot: Dot): boolean {
   if (dot.n <= (coverage.vector.get(dot.actor) ?? 0)) return true;
   return coverage.loose.size > 0 && (coverage.loose.get(dot.actor)?.includes(dot.n) ?? false);
 }
 
 /** The highest counter of this actor that the coverage knows, loose or not. 0 if it knows none. */
-export function highestOf(coverage: Coverage, actor: ActorId): number {
+export function highestOf(coverage: VectorClock, actor: ActorId): number {
   return coverage.loose.get(actor)?.at(-1) ?? coverage.vector.get(actor) ?? 0;
 }
 
 /** Adds exactly this dot. If it covered more, the writes in between would be lost. */
-export function withDot(coverage: Coverage, dot: Dot): Coverage {
+export function withDot(coverage: VectorClock, dot: Dot): VectorClock {
   const next = (coverage.vector.get(dot.actor) ?? 0) + 1;
   if (dot.n === next && !coverage.loose.has(dot.actor)) {
     return { vector: new Map(coverage.vector).set(dot.actor, dot.n), loose: coverage.loose };
   }
-  return join(coverage, { vector: emptyCoverage.vector, loose: new Map([[dot.actor, [dot.n]]]) });
+  return join(coverage, { vector: emptyVectorClock.vector, loose: new Map([[dot.actor, [dot.n]]]) });
 }
 
 /**
  * The one dot that `more` covers beyond `less`. Undefined if there are several, or `less` has a later one.
  */
-export function dotBeyond(less: Coverage, more: Coverage): Dot | undefined {
+export function dotBeyond(less: VectorClock, more: VectorClock): Dot | undefined {
   for (const actor of new Set([...more.vector.keys(), ...more.loose.keys()])) {
     const dot = { actor, n: highestOf(more, actor) };
-    if (!covers(less, dot)) return sameCoverage(withDot(less, dot), more) ? dot : undefined;
+    if (!covers(less, dot)) return sameVectorClock(withDot(less, dot), more) ? dot : undefined;
   }
   return undefined;
 }
 
 /** The coverage without the dots of this actor. */
-export function withoutActor(coverage: Coverage, actor: ActorId): Coverage {
+export function withoutActor(coverage: VectorClock, actor: ActorId): VectorClock {
   if (highestOf(coverage, actor) === 0) return coverage;
   const [vector, loose] = [new Map(coverage.vector), new Map(coverage.loose)];
   vector.delete(actor);
@@ -103,7 +103,7 @@ export function withoutActor(coverage: Coverage, actor: ActorId): Coverage {
 }
 
 /** The union of both sets. Commutative, associative, idempotent. */
-export function join(left: Coverage, right: Coverage): Coverage {
+export function join(left: VectorClock, right: VectorClock): VectorClock {
   if (includes(left, right)) return left;
   if (includes(right, left)) return right;
   const vector = new Map(left.vector);
@@ -135,7 +135,7 @@ function fold(vector: Map<ActorId, number>, actor: ActorId, counters: number[]):
  * True if every dot of `inner` is in `outer`. The vectors can be compared directly: by the invariant, a run
  * 1…n is always in the vector, never among the loose dots.
  */
-export function includes(outer: Coverage, inner: Coverage): boolean {
+export function includes(outer: VectorClock, inner: VectorClock): boolean {
   if (outer === inner) return true;
   for (const [actor, n] of inner.vector) if ((outer.vector.get(actor) ?? 0) < n) return false;
   if (inner.loose.size === 0) return true;
@@ -145,7 +145,7 @@ export function includes(outer: Coverage, inner: Coverage): boolean {
   return true;
 }
 
-export function sameCoverage(left: Coverage, right: Coverage): boolean {
+export function sameVectorClock(left: VectorClock, right: VectorClock): boolean {
   return includes(left, right) && includes(right, left);
 }
 
@@ -184,11 +184,11 @@ export class ActorMint {
    * The remembered actor is not used if the row's coverage lacks it. It is not used either if the client has
    * seen a later dot of it. In both cases the row has forgotten something.
    */
-  nextDot({ mine, coverage, seen }: { mine: string; coverage: Coverage; seen: Coverage }): Dot {
+  nextDot({ mine, coverage, seen }: { mine: string; coverage: VectorClock; seen: VectorClock }): Dot {
     if (mine.startsWith(`${this.#databaseActor}#`)) {
       const actor = mine as ActorId;
       const n = highestOf(coverage, actor);
-      if (n > 0 && n < COUNTER_MAX && highestOf(seen, actor) <= n) return { actor, n: n + 1 };
+      if (n > 0 && n < MAX_COUNTER && highestOf(seen, actor) <= n) return { actor, n: n + 1 };
     }
     for (;;) {
       this.#lastEpoch += 1;
@@ -200,4 +200,4 @@ export class ActorMint {
 }
 
 /** No real counter gets there. A higher one would not be a safe integer. */
-const COUNTER_MAX = Number.MAX_SAFE_INTEGER - 1;
+const MAX_COUNTER = Number.MAX_SAFE_INTEGER - 1;

@@ -126,17 +126,17 @@ const at = (schema: unknown, pointer: string): unknown =>
  * Reads a JSON body into `request.body`. It replaces `express.json`, which refuses a body that is too long
  * only after its end. A client can declare terabytes.
  */
-export function jsonBody(bytesMax: number) {
+export function jsonBody(maxBytes: number) {
   const tooLarge = (): HttpError =>
-    new HttpError(413, "body_too_large", `the body is longer than ${bytesMax} bytes`);
+    new HttpError(413, "body_too_large", `the body is longer than ${maxBytes} bytes`);
   return async (request: Request, response: Response, next: NextFunction): Promise<void> => {
     const { headers } = request;
     if (!JSON_TYPE.test(headers["content-type"] ?? ""))
       throw invalidBody("the body must be JSON, with Content-Type: application/json");
-    if (Number(headers["content-length"] ?? 0) > bytesMax) throw tooLarge();
+    if (Number(headers["content-length"] ?? 0) > maxBytes) throw tooLarge();
     // Other expectations have already been refused.
     if (headers.expect !== undefined && request.httpVersionMinor === 1) response.writeContinue();
-    const body = await readBody(request, { bytesMax, tooLarge });
+    const body = await readBody(request, { maxBytes, tooLarge });
     try {
       request.body = JSON.parse(Buffer.from(body).toString("utf8")) as unknown;
     } catch {

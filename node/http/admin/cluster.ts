@@ -23,7 +23,7 @@ import { parseBucketAndKey } from "../params.ts";
 import type { AdminRefusal } from "./bodies.ts";
 import type { NodeStatus } from "./status.ts";
 
-interface ClusterViewParts {
+interface ClusterViewDeps {
   readonly status: Pick<NodeStatus, "members">;
   readonly ring: Pick<PlanningRing, "current" | "hash" | "routes">;
   readonly change: () => RingChangeProgress | undefined;
@@ -35,16 +35,16 @@ interface ClusterViewParts {
 }
 
 /** A node answers from memory. So one that is silent for this long is in trouble, or very busy. */
-const ANSWER_MS_MAX = 800;
+const MAX_ANSWER_MS = 800;
 /** A question that a person has asked may read the disk. */
-const PASSED_MS_MAX = 5_000;
+const MAX_PASSED_MS = 5_000;
 
 /** The whole cluster, as this node sees it. It asks the others over the links that exist already. */
 export class ClusterView {
-  readonly #parts: ClusterViewParts;
+  readonly #parts: ClusterViewDeps;
   #last: { readonly atMs: number; readonly nodes: number; readonly seen: Promise<Seen> } | undefined;
 
-  constructor(parts: ClusterViewParts) {
+  constructor(parts: ClusterViewDeps) {
     this.#parts = parts;
   }
 
@@ -60,7 +60,7 @@ export class ClusterView {
       return refuse("unknown_node", `this node knows no ${node}: see /admin/v1/members`);
     const answer = found.self
       ? await this.#parts.answer(question)
-      : await this.#parts.questions.ask(found.id as NodeId, question, PASSED_MS_MAX);
+      : await this.#parts.questions.ask(found.id as NodeId, question, MAX_PASSED_MS);
     return answer ?? refuse("members_unreachable", `${names.of(found.id)} does not answer this node`);
   }
 
@@ -150,7 +150,7 @@ export class ClusterView {
   #tell({ id, self }: AdminMember, question: string): Promise<object | undefined> {
     return self
       ? this.#parts.answer(question)
-      : this.#parts.questions.ask(id as NodeId, question, ANSWER_MS_MAX);
+      : this.#parts.questions.ask(id as NodeId, question, MAX_ANSWER_MS);
   }
 
   async #ask(member: AdminMember): Promise<OwnReport | undefined> {
@@ -228,11 +228,11 @@ interface OwnReport {
   readonly report: NodeReport;
 }
 
-const OWNERS_MAX = 32;
-const UNEQUAL_MAX = 8;
+const MAX_OWNERS = 32;
+const MAX_UNEQUAL = 8;
 const MAX_PEERS_AHEAD = 8;
 /** Co-owners compare their copies every few minutes. */
-const EQUAL_AGO_MS_MAX = 60 * 60_000;
+const MAX_EQUAL_AGO_MS = 60 * 60_000;
 
 /** At most 4 KiB, however large the cluster is. */
 export function ownReport(status: AdminStatus, history: AdminHistory): OwnReport {
@@ -251,7 +251,7 @@ export function ownReport(status: AdminStatus, history: AdminHistory): OwnReport
   const kept = Object.entries(hints.pending).toSorted(([, a], [, b]) => b - a);
   const unequal = Object.entries(antiEntropy.lastExchange)
     .map(([other, { lastSyncAgeMs }]) => ({ with: other, ageMs: lastSyncAgeMs ?? uptimeSeconds * 1_000 }))
-    .filter(({ ageMs }) => ageMs > EQUAL_AGO_MS_MAX)
+    .filter(({ ageMs }) => ageMs > MAX_EQUAL_AGO_MS)
     .toSorted((a, b) => b.ageMs - a.ageMs);
   return {
     state,
@@ -264,9 +264,9 @@ export function ownReport(status: AdminStatus, history: AdminHistory): OwnReport
       tombstones,
       bytes: storage.bytes,
       freeBytes: storage.volumeFreeBytes,
-      hintFor: Object.fromEntries(kept.slice(0, OWNERS_MAX)),
+      hintFor: Object.fromEntries(kept.slice(0, MAX_OWNERS)),
       partitionsRemaining: recovery.recovering ? recovery.partitionsRemaining : 0,
-      unequal: unequal.slice(0, UNEQUAL_MAX),
+      unequal: unequal.slice(0, MAX_UNEQUAL),
       peersAhead: recovery.peersAhead.slice(0, MAX_PEERS_AHEAD),
       aclError: access.problem,
       trends: trendsOf(history),
@@ -277,13 +277,13 @@ export function ownReport(status: AdminStatus, history: AdminHistory): OwnReport
 
 const STEPS_OF_MINUTE = 6;
 /** A burst is no overload. */
-const REFUSING_STEPS_MIN = 4;
-const DISK_WATCHED_MS_MIN = 50 * 60_000;
+const MIN_REFUSING_STEPS = 4;
+const MIN_DISK_WATCHED_MS = 50 * 60_000;
 
 /** What only the past of a node shows. */
 export function trendsOf(history: AdminHistory): NodeTrends {
   const refused = lastMinute(history.refused);
-  const lasts = refused.filter((count) => count > 0).length >= REFUSING_STEPS_MIN;
+  const lasts = refused.filter((count) => count > 0).length >= MIN_REFUSING_STEPS;
   return {
     shedRatio: lasts ? Math.min(1, sum(refused) / sum(lastMinute(history.requests))) : 0,
     timeToFullMs: timeToFullMs(history),
@@ -296,7 +296,7 @@ export function trendsOf(history: AdminHistory): NodeTrends {
 /** The slower half of the history counts, so that one large import says nothing. */
 function timeToFullMs({ atMs, freeBytes }: AdminHistory): number | null {
   const last = atMs.length - 1;
-  if (last < 2 || atMs[last]! - atMs[0]! < DISK_WATCHED_MS_MIN) return null;
+  if (last < 2 || atMs[last]! - atMs[0]! < MIN_DISK_WATCHED_MS) return null;
   const middle = Math.floor(last / 2);
   const rate = (from: number, to: number): number =>
     (freeBytes[from]! - freeBytes[to]!) / (atMs[to]! - atMs[from]!);

@@ -18,7 +18,7 @@ import type { MerkleStore, PartitionSummary } from "../../core/ports/replica-sto
 import type { Timers } from "../../core/ports/runtime.ts";
 import type { PeerDescription } from "../../core/ports/transport.ts";
 import {
-  type ChangeOutcome,
+  type ChangeResult,
   type DecidedRing,
   noRing,
   type RecoveryAttempt,
@@ -43,7 +43,7 @@ import { knownNames, knownPeers, type PeerSources, withNames } from "./status.ts
 import { readInTime } from "./read-timeout.ts";
 
 /** What operators can do to an existing ring. ring.ts offers it over HTTP. */
-export interface RingAdminParts extends PeerSources {
+export interface RingAdminDeps extends PeerSources {
   readonly ring: RingState;
   readonly changes: Pick<RingChanges, "submit" | "cancel" | "configure" | "recover">;
   /** What the change under way waits for, as far as this node has heard. Empty if its next step is due. */
@@ -54,21 +54,21 @@ export interface RingAdminParts extends PeerSources {
 }
 
 export class RingAdmin {
-  readonly #parts: RingAdminParts;
+  readonly #parts: RingAdminDeps;
 
-  constructor(parts: RingAdminParts) {
+  constructor(parts: RingAdminDeps) {
     this.#parts = parts;
   }
 
-  async submit(change: SubmittedChange): Promise<ChangeOutcome> {
+  async submit(change: SubmittedChange): Promise<ChangeResult> {
     return withNames(await this.#parts.changes.submit(change), this.#parts);
   }
 
-  async cancel(changeId: string): Promise<ChangeOutcome> {
+  async cancel(changeId: string): Promise<ChangeResult> {
     return withNames(await this.#parts.changes.cancel(changeId), this.#parts);
   }
 
-  async configure(settings: SubmittedSettings): Promise<ChangeOutcome> {
+  async configure(settings: SubmittedSettings): Promise<ChangeResult> {
     return withNames(await this.#parts.changes.configure(settings), this.#parts);
   }
 
@@ -233,7 +233,7 @@ interface RingChangeRoutes {
   readonly ring: () => AdminRing | undefined;
 }
 
-const BODY_BYTES_MAX = 512 * 1024;
+const MAX_BODY_BYTES = 512 * 1024;
 
 export function addRingChangeRoutes(app: Express, { changes, ring }: RingChangeRoutes): void {
   addPost(app, "/admin/v1/ring/plan", PlanRingChangeRequest, async (body, response) =>
@@ -273,7 +273,7 @@ function addPost<Schema extends TSchema>(
   schema: Schema,
   handle: (body: Shape<Schema>, response: Response) => Promise<void>,
 ): void {
-  app.post(path, jsonBody(BODY_BYTES_MAX), (request: Request, response: Response) =>
+  app.post(path, jsonBody(MAX_BODY_BYTES), (request: Request, response: Response) =>
     handle(checkBody(schema, request.body), response),
   );
   app.all(path, methodNotAllowed("POST"));
@@ -282,7 +282,7 @@ function addPost<Schema extends TSchema>(
 type ShownRing = RingChangeRoutes["ring"];
 
 function sendChange(
-  outcome: ChangeOutcome,
+  outcome: ChangeResult,
   { changeId, response, ring }: { changeId: string; response: Response; ring: ShownRing },
 ): void {
   if (outcome.kind === "undecided") {

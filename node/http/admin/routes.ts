@@ -8,13 +8,13 @@ import {
 } from "../../../common/api/admin.ts";
 import type { AccessRules, AccessVersion } from "../../../common/api/auth.ts";
 import type { AdminRepair } from "../../../common/api/replicas.ts";
-import type { AccessKeeper } from "../../core/auth/acl-replicator.ts";
-import { ACCESS_BYTES_MAX, AccessInvalid, checkAccessRules } from "../../core/auth/acl.ts";
+import type { AclReplicator } from "../../core/auth/acl-replicator.ts";
+import { MAX_ACCESS_BYTES, AccessInvalid, checkAccessRules } from "../../core/auth/acl.ts";
 import { refuse } from "../../core/errors.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
 import type { PeerDirectory } from "../../core/ports/transport.ts";
 import type { SubmittedSettings } from "../../core/reconfig/changes.ts";
-import type { RingKeeper } from "../../core/reconfig/ring-manager.ts";
+import type { RingManager } from "../../core/reconfig/ring-manager.ts";
 import type { AntiEntropy } from "../../core/repair/anti-entropy/scheduler.ts";
 import type { Recovery } from "../../core/repair/recovery/recovery.ts";
 import { checkBuckets, RingInvalid } from "../../core/ring/document.ts";
@@ -24,8 +24,8 @@ import { type RingAdmin, type RingFormation, sendUndecided } from "./ring.ts";
 import { describeRepair, knownNames, knownPeers, noRingYet, type PeerSources, withNames } from "./status.ts";
 
 /** What operators can do to one node. ring.ts has what they can do to an existing ring. */
-interface AdminParts extends PeerSources {
-  readonly ring: RingKeeper;
+interface AdminDeps extends PeerSources {
+  readonly ring: RingManager;
   readonly antiEntropy: Pick<AntiEntropy, "compareNow">;
   readonly copies: Pick<Recovery["copies"], "keep">;
   /** Rows in both databases. */
@@ -40,9 +40,9 @@ type FormRingRefusal = AdminRefusal<"ring_exists" | "members_unreachable" | "inv
 const FORM_TIMEOUT_MS = 10_000;
 
 export class NodeAdmin {
-  readonly #parts: AdminParts;
+  readonly #parts: AdminDeps;
 
-  constructor(parts: AdminParts) {
+  constructor(parts: AdminDeps) {
     this.#parts = parts;
   }
 
@@ -126,7 +126,7 @@ export class NodeAdmin {
  */
 export interface AdoptionFacts {
   readonly self: NodeId;
-  readonly ring: RingKeeper;
+  readonly ring: RingManager;
   readonly directory: PeerDirectory;
   /** Rows in both databases. */
   readonly rows: number;
@@ -150,7 +150,7 @@ const ONLY_EMPTY = "only an empty node may take over an id";
 
 /** GET and PUT of users and their rights. Answers: common/api/auth.ts. */
 export interface AccessRoutes {
-  readonly access: Pick<AccessKeeper, "rules" | "stamp" | "replace">;
+  readonly access: Pick<AclReplicator, "rules" | "stamp" | "replace">;
   /** Lets only those pass who may see users' data. */
   readonly signedIn: RequestHandler;
 }
@@ -163,7 +163,7 @@ export function addAccessRoutes(app: Express, { access, signedIn }: AccessRoutes
     response.set("ETag", tagOf(access.stamp()?.version ?? 0));
     response.json({ anonymous: rules.anonymous, users: rules.users });
   });
-  app.put(ACCESS_PATH, jsonBody(ACCESS_BYTES_MAX), async (request: Request, response: Response) => {
+  app.put(ACCESS_PATH, jsonBody(MAX_ACCESS_BYTES), async (request: Request, response: Response) => {
     const seen = versionIn(request.headers["if-match"]);
     if (seen === undefined) {
       const message =
@@ -204,7 +204,7 @@ interface BucketRoutes {
 }
 
 /** 256 names of 255 bytes, each written as \u0000. */
-const BODY_BYTES_MAX = 512 * 1024;
+const MAX_BODY_BYTES = 512 * 1024;
 
 export function addBucketRoutes(app: Express, { changes, ring }: BucketRoutes): void {
   app.get("/admin/v1/buckets", (_request, response) => {
@@ -216,7 +216,7 @@ export function addBucketRoutes(app: Express, { changes, ring }: BucketRoutes): 
     const list: BucketList = { epoch: served.epoch, buckets: served.buckets };
     response.json(list);
   });
-  app.put("/admin/v1/buckets", jsonBody(BODY_BYTES_MAX), async (request: Request, response: Response) => {
+  app.put("/admin/v1/buckets", jsonBody(MAX_BODY_BYTES), async (request: Request, response: Response) => {
     const outcome = await changes.configure(parseBucketList(request.body));
     if (outcome.kind === "undecided") {
       sendUndecided(outcome.message, response, outcome.mayFollow);

@@ -122,7 +122,7 @@ export class AdminServer {
     const { pipeline } = connection;
     const place = pipeline.enter(isSafeMethod(request.method ?? ""));
     response.once("close", () => pipeline.leave(place));
-    if (pipeline.length > this.#options.limits.pipelinedRequestsMax)
+    if (pipeline.length > this.#options.limits.maxPipelinedRequests)
       refuseRequest(request, response, overloadedAnswer(new OverloadedError("pipeline")));
     else if (place.isFirst) this.#app(request, response);
     else place.begin = () => this.#app(request, response);
@@ -161,7 +161,7 @@ const TLS_REQUIRED = new HttpError(
   `without TLS this address serves only ${[...PROBED].join(", ")}: use the admin port that speaks TLS`,
 );
 
-const FORM_BODY_BYTES_MAX = 64 * 1024;
+const MAX_FORM_BODY_BYTES = 64 * 1024;
 
 function adminApp(options: AdminServerOptions): Express {
   const { status, admin, ringChanges, keys, metrics, observer } = options;
@@ -172,7 +172,7 @@ function adminApp(options: AdminServerOptions): Express {
   addConsole(app);
   addOpenApi(app, adminDocument);
   addMetrics(app, metrics);
-  const [lookGate, otherGate] = [readGate(LOOKS_AT_ONCE_MAX), readGate()];
+  const [lookGate, otherGate] = [readGate(MAX_LOOKS_AT_ONCE), readGate()];
   app.use(requireToken(keys), (request, response, next) =>
     (request.path === "/admin/v1/cluster" ? lookGate : otherGate)(request, response, next),
   );
@@ -201,7 +201,7 @@ function adminApp(options: AdminServerOptions): Express {
   app.all("/admin/v1/anti-entropy", methodNotAllowed("POST"));
   app.post(
     "/admin/v1/ring/bootstrap",
-    jsonBody(FORM_BODY_BYTES_MAX),
+    jsonBody(MAX_FORM_BODY_BYTES),
     async (request: Request, response: Response) => {
       answer(response, await admin.bootstrapRing(parseRingFormation(request.body)));
     },
@@ -224,7 +224,7 @@ function adminApp(options: AdminServerOptions): Express {
 function addIdentity(app: Express, admin: AdminServerOptions["admin"]): void {
   app.post(
     "/admin/v1/identity",
-    jsonBody(IDENTITY_BODY_BYTES_MAX),
+    jsonBody(MAX_IDENTITY_BODY_BYTES),
     (request: Request, response: Response) => {
       answer(response, admin.adoptIdentity(parseNodeId(checkBody(AdoptedIdentity, request.body).id)));
     },
@@ -232,7 +232,7 @@ function addIdentity(app: Express, admin: AdminServerOptions["admin"]): void {
   app.all("/admin/v1/identity", methodNotAllowed("POST"));
 }
 
-const IDENTITY_BODY_BYTES_MAX = 1_024;
+const MAX_IDENTITY_BODY_BYTES = 1_024;
 
 /** The probes come before the read gate, so they are answered however many other requests there are. */
 function addProbes(app: Express, status: AdminServerOptions["status"]): void {
@@ -307,19 +307,19 @@ function readsKey(handle: (key: KeyOfBucket, response: Response) => void | Promi
 }
 
 const REPAIR_TIMEOUT_MS = 60_000;
-const REPAIR_TIMEOUT_MS_MAX = 3_600_000;
-const BAD_TIMEOUT = `the query is all=true, or timeout_ms with a whole number from 1 to ${REPAIR_TIMEOUT_MS_MAX}`;
+const MAX_REPAIR_TIMEOUT_MS = 3_600_000;
+const BAD_TIMEOUT = `the query is all=true, or timeout_ms with a whole number from 1 to ${MAX_REPAIR_TIMEOUT_MS}`;
 
 /** Undefined for any other query. */
 function parseTimeoutMs(url: string): number | undefined {
   const mark = url.indexOf("?");
   if (mark === -1) return REPAIR_TIMEOUT_MS;
   const timeoutMs = Number(/^timeout_ms=(\d{1,7})$/.exec(url.slice(mark + 1))?.[1] ?? 0);
-  return timeoutMs >= 1 && timeoutMs <= REPAIR_TIMEOUT_MS_MAX ? timeoutMs : undefined;
+  return timeoutMs >= 1 && timeoutMs <= MAX_REPAIR_TIMEOUT_MS ? timeoutMs : undefined;
 }
 
 /** They share one collection, and all of them wait while a node is silent. So they have their own places. */
-const LOOKS_AT_ONCE_MAX = 128;
+const MAX_LOOKS_AT_ONCE = 128;
 
 /**
  * Every request that is not a read needs the cluster's token (common/api/credentials.ts). Over TLS, reads need

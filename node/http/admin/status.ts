@@ -21,7 +21,7 @@ import type {
   AdminReplica,
 } from "../../../common/api/replicas.ts";
 import { NodeNames } from "../../../common/format.ts";
-import type { AccessKeeper } from "../../core/auth/acl-replicator.ts";
+import type { AclReplicator } from "../../core/auth/acl-replicator.ts";
 import type { KeyOfBucket } from "../../core/coordinator/types.ts";
 import { refuse } from "../../core/errors.ts";
 import type { Membership } from "../../core/membership/membership.ts";
@@ -29,12 +29,12 @@ import { type NodeId, nodeName } from "../../core/node-id.ts";
 import type { MerkleStore, PartitionSummary, ReplicaStore } from "../../core/ports/replica-store.ts";
 import type { Hash, Timers } from "../../core/ports/runtime.ts";
 import type { PeerDescription, PeerDirectory } from "../../core/ports/transport.ts";
-import type { RingKeeper } from "../../core/reconfig/ring-manager.ts";
+import type { RingManager } from "../../core/reconfig/ring-manager.ts";
 import type { ExchangeReport } from "../../core/repair/anti-entropy/client.ts";
 import type { AntiEntropy, LastExchange } from "../../core/repair/anti-entropy/scheduler.ts";
 import type { MisplacedState } from "../../core/repair/rebalance/cleanup.ts";
 import type { Recovery } from "../../core/repair/recovery/recovery.ts";
-import type { LastRound, Seals } from "../../core/repair/tombstone-gc.ts";
+import type { LastRound, TombstoneGc } from "../../core/repair/tombstone-gc.ts";
 import type { RingState } from "../../core/ring/preference-list.ts";
 import { partitionOf, positionOf, type Ring } from "../../core/ring/ring.ts";
 import { decodeRecord } from "../../core/version/codec.ts";
@@ -43,8 +43,8 @@ import type { AdminRefusal } from "./bodies.ts";
 import { readInTime } from "./read-timeout.ts";
 
 /** What a running node tells about itself, for the admin API. Nothing here changes anything. */
-export interface StatusParts extends PeerSources {
-  readonly ring: RingKeeper;
+export interface StatusDeps extends PeerSources {
+  readonly ring: RingManager;
   readonly store: ReplicaStore & MerkleStore;
   readonly antiEntropy: Pick<AntiEntropy, "lastExchanges">;
   readonly hash: Hash;
@@ -63,8 +63,8 @@ export interface StatusParts extends PeerSources {
   readonly misplaced: () => MisplacedState;
   readonly hints: () => AdminStatus["hints"];
   readonly tombstones: () => number;
-  readonly access: Pick<AccessKeeper, "stamp" | "problem">;
-  readonly seals: Pick<Seals, "lastRound">;
+  readonly access: Pick<AclReplicator, "stamp" | "problem">;
+  readonly seals: Pick<TombstoneGc, "lastRound">;
   readonly secret: () => AdminStatus["secret"];
   readonly storage: () => AdminStatus["storage"];
   readonly timers: Pick<Timers, "after">;
@@ -87,9 +87,9 @@ export const noRingYet = refuse(
 );
 
 export class NodeStatus {
-  readonly #parts: StatusParts;
+  readonly #parts: StatusDeps;
 
-  constructor(parts: StatusParts) {
+  constructor(parts: StatusDeps) {
     this.#parts = parts;
   }
 
@@ -452,7 +452,7 @@ export function withNames<T extends object>(outcome: T, sources: PeerSources): T
 }
 
 export interface RoutingTableSources extends PeerSources {
-  readonly ring: Pick<RingKeeper, "current" | "hash" | "preferenceList">;
+  readonly ring: Pick<RingManager, "current" | "hash" | "preferenceList">;
 }
 
 /**

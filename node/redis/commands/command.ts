@@ -95,7 +95,7 @@ export async function forEachOf<I, O>(
 }
 
 /** Ten years. A longer life counts as this one. */
-const LIFE_MS_MAX = 315_360_000_000;
+const MAX_LIFE_MS = 315_360_000_000;
 
 /** For ever, whatever the default of the database is. */
 export const ETERNAL: AskedTimeToLive = { ttlMs: 0 };
@@ -105,8 +105,8 @@ export const ETERNAL: AskedTimeToLive = { ttlMs: 0 };
  * session that is touched again and again is written again only once in each `ttlMs`.
  */
 export function lifeOf(ttlMs: number): AskedTimeToLive {
-  const bounded = Math.min(ttlMs, LIFE_MS_MAX);
-  return { ttlMs: bounded, maxAgeMs: Math.min(2 * bounded, LIFE_MS_MAX) };
+  const bounded = Math.min(ttlMs, MAX_LIFE_MS);
+  return { ttlMs: bounded, maxAgeMs: Math.min(2 * bounded, MAX_LIFE_MS) };
 }
 
 /** The same life for a value that keeps its old stamp. Lives count from there. */

@@ -4,7 +4,7 @@ import { BUFFER_BYTES, RedisError, type Reply } from "../resp.ts";
 import { type Command, forEachOf, integerOf, syntaxError, wordOf } from "./command.ts";
 
 /** Each page asks other nodes. So it has some keys at least, however few the client asks for. */
-const PAGE_KEYS_MIN = 100;
+const MIN_PAGE_KEYS = 100;
 const PAGE_KEYS = 1_000;
 /** For a page or a delete of a long walk. One slow moment must not end it. */
 const STEP_MS = 5_000;
@@ -31,8 +31,8 @@ async function scan(keys: Keys, [start, ...options]: readonly Buffer[]): Promise
   const text = start!.toString("latin1");
   if (!/^\d{1,16}$/.test(text) || BigInt(text) >= CURSORS) throw new RedisError("ERR", "invalid cursor");
   const { pattern, count, isOtherType } = scanOptions(options);
-  const untilMs = performance.now() + keys.node.walkMsMax;
-  const limit = Math.max(PAGE_KEYS_MIN, Math.min(count, PAGE_KEYS));
+  const untilMs = performance.now() + keys.node.maxWalkMs;
+  const limit = Math.max(MIN_PAGE_KEYS, Math.min(count, PAGE_KEYS));
   const cursor = BigInt(text);
   const page = await keys.page(cursor === 0n ? undefined : positionAfter(cursor), limit, untilMs);
   const { found, next } = await endedBetweenCursors(keys, page, untilMs);
@@ -64,7 +64,7 @@ function scanOptions(options: readonly Buffer[]): {
   isOtherType: boolean;
 } {
   let pattern: Buffer | undefined;
-  let count = PAGE_KEYS_MIN;
+  let count = MIN_PAGE_KEYS;
   let isOtherType = false;
   if (options.length % 2 === 1) throw syntaxError();
   for (let at = 0; at < options.length; at += 2) {
@@ -86,7 +86,7 @@ async function walk(
   visit: (page: KeyPage) => Promise<void>,
   scope: WalkScope = {},
 ): Promise<void> {
-  const untilMs = performance.now() + keys.node.walkMsMax;
+  const untilMs = performance.now() + keys.node.maxWalkMs;
   const read = (after: Uint8Array | undefined): Promise<KeyPage> =>
     keys.briefly((own) => own.page(after, PAGE_KEYS, performance.now() + STEP_MS, scope));
   let page = await read(undefined);
@@ -97,7 +97,7 @@ async function walk(
     coming.catch(() => undefined);
     await visit(page);
     if (performance.now() >= untilMs)
-      throw busy(`${keys.node.walkMsMax} ms are not enough for this database: ${advice()}`);
+      throw busy(`${keys.node.maxWalkMs} ms are not enough for this database: ${advice()}`);
     page = await coming;
   }
   await visit(page);
@@ -169,8 +169,8 @@ export const WALK_COMMANDS: Readonly<Record<string, Command>> = {
 };
 
 /** As long as a key may be. */
-const PATTERN_BYTES_MAX = 1_024;
-const TURN_MS_MAX = 2;
+const MAX_PATTERN_BYTES = 1_024;
+const MAX_TURN_MS = 2;
 
 /** Undefined matches all. The longest patterns take a millisecond for each name, so others get their turn. */
 export async function matchingOf(
@@ -178,13 +178,13 @@ export async function matchingOf(
   pattern: Uint8Array | undefined,
 ): Promise<readonly Uint8Array[]> {
   if (pattern === undefined) return names;
-  if (pattern.length > PATTERN_BYTES_MAX)
-    throw new RedisError("TOOLARGE", `a pattern has at most ${PATTERN_BYTES_MAX} bytes`);
+  if (pattern.length > MAX_PATTERN_BYTES)
+    throw new RedisError("TOOLARGE", `a pattern has at most ${MAX_PATTERN_BYTES} bytes`);
   const found: Uint8Array[] = [];
   let sinceMs = performance.now();
   for (const name of names) {
     if (matches(pattern, name)) found.push(name);
-    if (performance.now() - sinceMs < TURN_MS_MAX) continue;
+    if (performance.now() - sinceMs < MAX_TURN_MS) continue;
     await turn();
     sinceMs = performance.now();
   }

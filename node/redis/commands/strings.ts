@@ -167,11 +167,11 @@ export const STRING_COMMANDS: Readonly<Record<string, Command>> = {
 
 const NOT_AN_INTEGER = "value is not an integer or out of range";
 const INTEGER = /^(?:0|-?[1-9]\d{0,18})$/;
-const INTEGER_BYTES_MAX = 20;
+const MAX_INTEGER_BYTES = 20;
 
 /** Whether INCR can add to this value. */
 export function isCounter(value: Uint8Array): boolean {
-  return value.length <= INTEGER_BYTES_MAX && INTEGER.test(textOf(value));
+  return value.length <= MAX_INTEGER_BYTES && INTEGER.test(textOf(value));
 }
 
 /** INCR and its like. `amountOf`: what the command adds, from its argument. */

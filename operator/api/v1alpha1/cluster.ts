@@ -91,7 +91,7 @@ const bucketsSchema = {
  */
 
 /** A request must cover ordinary load. A limit must also cover the peaks of large values. */
-const MEMORY_MIN = { requests: "256Mi", limits: "384Mi" } as const;
+const MIN_MEMORY = { requests: "256Mi", limits: "384Mi" } as const;
 
 const quantity = (description: string) =>
   ({
@@ -209,7 +209,7 @@ const IS_WITHIN = `!isQuantity(${REQUEST}) || !isQuantity(${LIMIT}) || quantity(
 /** The rule holds if the list names no memory, or enough of it. */
 const enoughMemory = (list: "requests" | "limits"): string => {
   const memory = `string(self.${list}['memory'])`;
-  const isEnough = `quantity(${memory}).compareTo(quantity('${MEMORY_MIN[list]}')) >= 0`;
+  const isEnough = `quantity(${memory}).compareTo(quantity('${MIN_MEMORY[list]}')) >= 0`;
   return `!has(self.${list}) || !('memory' in self.${list}) || !isQuantity(${memory}) || ${isEnough}`;
 };
 
@@ -221,11 +221,11 @@ const resources = {
   "x-kubernetes-validations": [
     {
       rule: enoughMemory("limits"),
-      message: `resources.limits.memory is below ${MEMORY_MIN.limits}, so the node would be killed under load. Use at least ${MEMORY_MIN.limits}`,
+      message: `resources.limits.memory is below ${MIN_MEMORY.limits}, so the node would be killed under load. Use at least ${MIN_MEMORY.limits}`,
     },
     {
       rule: enoughMemory("requests"),
-      message: `resources.requests.memory is below ${MEMORY_MIN.requests}, which is too little for a node. Use at least ${MEMORY_MIN.requests}`,
+      message: `resources.requests.memory is below ${MIN_MEMORY.requests}, which is too little for a node. Use at least ${MIN_MEMORY.requests}`,
     },
     {
       rule: `!has(self.requests) || !has(self.limits) || self.requests.all(name, !(name in self.limits) || ${IS_WITHIN})`,

@@ -2,10 +2,10 @@ import { once } from "node:events";
 import { type AddressInfo, createServer, type Server } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import { endAtOnce } from "../../faults/rig/node-signals.ts";
+import { endAtOnce } from "../../faults/harness/node-signals.ts";
 import { ScriptedServer } from "../../unit/client/scripted-server.ts";
 import { reservePorts } from "../free-ports.ts";
-import type { LocalClusterRig } from "../local-cluster-rig.ts";
+import type { LocalClusterHarness } from "../local-cluster-harness.ts";
 import { type Addresses, clientCases, type ClientRunner } from "./client-case.ts";
 
 const CASE_TIMEOUT_MS = 20_000;
@@ -13,10 +13,10 @@ const SILENT_TIMEOUT_MS = 300;
 /** Long enough for the first updates, so that the client has connections to the node that dies. */
 const KILL_AFTER_MS = 100;
 
-/** The tests that the client of every language must pass. `rig` runs three nodes. The last test kills one. */
-export function describeClientCases(rig: LocalClusterRig, startRunner: () => ClientRunner): void {
+/** The tests that the client of every language must pass. `harness` runs three nodes. The last test kills one. */
+export function describeClientCases(harness: LocalClusterHarness, startRunner: () => ClientRunner): void {
   describe("the cases for all clients", () => {
-    const nodes = rig.nodes(3);
+    const nodes = harness.nodes(3);
     const silent = createServer(() => {});
     let runner: ClientRunner;
     let addresses: Addresses;

@@ -5,16 +5,16 @@ import { readFile } from "node:fs/promises";
 
 import type { V1Secret } from "@kubernetes/client-node";
 
-import { readLog } from "../rig/api-reader.ts";
-import { testImage } from "../rig/installed-operator.ts";
-import { run, type RunOptions } from "../rig/kubectl.ts";
-import type { TestNamespace } from "../rig/test-namespace.ts";
-import { until } from "../rig/until.ts";
+import { readLog } from "../harness/api-reader.ts";
+import { testImage } from "../harness/installed-operator.ts";
+import { run, type RunOptions } from "../harness/kubectl.ts";
+import type { TestNamespace } from "../harness/test-namespace.ts";
+import { until } from "../harness/until.ts";
 import type { LoadReport } from "./steady-load.ts";
 
 const LOAD_DIRECTORY = "/app/dist/test/kubernetes/workload";
 const LOAD_PROGRAM = "steady-load.ts";
-const SERVICE_MS_MAX = 45_000;
+const MAX_SERVICE_MS = 45_000;
 /**
  * A Service without pods refuses. One without rules has no route, and the client gives up before it has sent.
  */
@@ -34,7 +34,7 @@ export class ShellPod {
    * `binding`: a Secret that programs in the pod find by `DynamoClient.fromBinding`. The pod waits for it.
    * `parts`: variables and volumes, in place of those of `binding`.
    */
-  async start({ binding, ...parts }: { readonly binding?: string } & MountedParts = {}): Promise<void> {
+  async start({ binding, ...parts }: { readonly binding?: string } & MountedDeps = {}): Promise<void> {
     this.#access.clear();
     const args = ["--eval", "setInterval(() => {}, 60_000)"];
     await this.#namespace.apply(
@@ -93,7 +93,7 @@ export class ShellPod {
   }
 
   async #untilConnected(attempt: () => Promise<string>): Promise<string> {
-    const deadlineMs = performance.now() + SERVICE_MS_MAX;
+    const deadlineMs = performance.now() + MAX_SERVICE_MS;
     for (;;) {
       try {
         return await attempt();
@@ -121,7 +121,7 @@ export class ShellPod {
 }
 
 /** As an operator of service bindings would do it. */
-function bound(secretName: string): Required<MountedParts> {
+function bound(secretName: string): Required<MountedDeps> {
   return {
     env: [{ name: "SERVICE_BINDING_ROOT", value: "/bindings" }],
     volumeMounts: [{ name: "binding", mountPath: "/bindings/cluster" }],
@@ -195,9 +195,9 @@ export class LoadPod {
   }
 }
 
-export type MountedParts = Pick<PodParts, "env" | "volumeMounts" | "volumes">;
+export type MountedDeps = Pick<PodDeps, "env" | "volumeMounts" | "volumes">;
 
-interface PodParts {
+interface PodDeps {
   readonly args: readonly string[];
   readonly env?: readonly object[];
   readonly volumeMounts?: readonly object[];
@@ -205,7 +205,7 @@ interface PodParts {
   readonly avoidHost?: string | undefined;
 }
 
-function pod(name: string, { args, env = [], volumeMounts = [], volumes = [], avoidHost }: PodParts): object {
+function pod(name: string, { args, env = [], volumeMounts = [], volumes = [], avoidHost }: PodDeps): object {
   const elsewhere = { key: "kubernetes.io/hostname", operator: "NotIn", values: [avoidHost] };
   const terms = { nodeSelectorTerms: [{ matchExpressions: [elsewhere] }] };
   return {

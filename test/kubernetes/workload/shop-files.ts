@@ -1,7 +1,7 @@
 /** What the image of an application would have: its programs, their packages, and a Python. */
 import { readFileSync } from "node:fs";
 
-import { fromEnvironment, projectFile } from "../rig/installed-operator.ts";
+import { fromEnvironment, projectFile } from "../harness/installed-operator.ts";
 import type { ShellPod } from "./pods.ts";
 
 export const SHOP = "/tmp/shop";

@@ -1,5 +1,5 @@
 import type { KeyRecord } from "../../../node/core/version/record.ts";
-import { covers, includes, isEmptyCoverage } from "../../../node/core/version/vector-clock.ts";
+import { covers, includes, isEmptyVectorClock } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
 import type { WriteOperation } from "../workload/history.ts";
@@ -26,7 +26,7 @@ export function checkAcknowledgement(
   const own = cluster.registry.dotsOf(id).filter(({ dot }) => covers(answered, dot));
   const wroteNothing = own.length === 0 && operation.kind === "delete";
   if (wroteNothing && promised !== undefined) checkNothingToDelete(cluster, { id, key, answered, promised });
-  if (wroteNothing && isEmptyCoverage(answered)) return;
+  if (wroteNothing && isEmptyVectorClock(answered)) return;
   // If a delete found only tombstones, these must be durable.
   const isKeptIn = ({ coverage }: KeyRecord): boolean =>
     wroteNothing ? includes(coverage, answered) : own.some(({ dot }) => covers(coverage, dot));

@@ -1,7 +1,7 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { CoreEvent } from "../../../node/core/ports/events.ts";
 import type { PreferenceList } from "../../../node/core/ring/ring.ts";
-import { type Coverage, emptyCoverage, includes } from "../../../node/core/version/vector-clock.ts";
+import { type VectorClock, emptyVectorClock, includes } from "../../../node/core/version/vector-clock.ts";
 import type { Changes } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { durableCopies, placeOfKey } from "./durable-copies.ts";
@@ -31,7 +31,7 @@ export class ComparisonLedger {
   /** By host and place: what the row covered, and from when on, in order of time. */
   readonly #durable = new Map<
     NodeId,
-    Map<string, { readonly atMs: number; readonly coverage: Coverage }[]>
+    Map<string, { readonly atMs: number; readonly coverage: VectorClock }[]>
   >();
 
   constructor(facts: ComparisonFacts) {
@@ -40,11 +40,11 @@ export class ComparisonLedger {
 
   /** These rows of data.db are on stable storage. */
   dataDurable({ id }: SimulatedHost, changes: Changes, nowMs: number): void {
-    const ofHost = this.#durable.get(id) ?? new Map<string, { atMs: number; coverage: Coverage }[]>();
+    const ofHost = this.#durable.get(id) ?? new Map<string, { atMs: number; coverage: VectorClock }[]>();
     this.#durable.set(id, ofHost);
     for (const [place, row] of changes) {
       const coverage = row === undefined ? undefined : soundRecord(row)?.coverage;
-      const entry = { atMs: nowMs, coverage: coverage ?? emptyCoverage };
+      const entry = { atMs: nowMs, coverage: coverage ?? emptyVectorClock };
       const entries = ofHost.get(place);
       if (entries === undefined) ofHost.set(place, [entry]);
       else entries.push(entry);
@@ -63,7 +63,7 @@ export class ComparisonLedger {
       const ours = this.#coverageAt(self, key, sinceMs);
       if (movedBothWays && !includes(ours, theirs) && !includes(theirs, ours)) this.#facts.concurrent();
       const copy = durableCopies(this.#facts.host(self), key).data;
-      if (includes(copy?.coverage ?? emptyCoverage, theirs)) continue;
+      if (includes(copy?.coverage ?? emptyVectorClock, theirs)) continue;
       const detail = `${self.slice(-2)} has compared all with ${peer.slice(-2)} (${outcome}) and lacks some of its ${key}`;
       this.#facts.violated("compared_and_left", detail);
     }
@@ -73,9 +73,9 @@ export class ComparisonLedger {
     return this.#facts.isSpoilt(self) || this.#facts.isSpoilt(peer);
   }
 
-  #coverageAt(node: NodeId, key: string, atMs: number): Coverage {
+  #coverageAt(node: NodeId, key: string, atMs: number): VectorClock {
     const entries = this.#durable.get(node)?.get(placeOfKey(key)) ?? [];
-    return entries.findLast((entry) => entry.atMs <= atMs)?.coverage ?? emptyCoverage;
+    return entries.findLast((entry) => entry.atMs <= atMs)?.coverage ?? emptyVectorClock;
   }
 }
 

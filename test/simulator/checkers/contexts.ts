@@ -1,8 +1,8 @@
 import { ByteReader } from "../../../node/core/codec/bytes.ts";
 import { positionOf } from "../../../node/core/ring/ring.ts";
-import { readCoverage } from "../../../node/core/version/codec.ts";
+import { readVectorClock } from "../../../node/core/version/codec.ts";
 import { openContext } from "../../../node/core/version/context.ts";
-import { type Coverage, covers, includes } from "../../../node/core/version/vector-clock.ts";
+import { type VectorClock, covers, includes } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import { BUCKET } from "../workload/bucket.ts";
 import { type KnownDot, nameOf } from "../workload/dot-registry.ts";
@@ -13,9 +13,9 @@ import { simulatedHash } from "../world/simulated-hash.ts";
 const CONTEXT_HEADER_BYTES = 18;
 
 /** What a context covers. Checking the tag is left to the cluster. */
-export function coverageOf(context: Uint8Array): Coverage {
+export function coverageOf(context: Uint8Array): VectorClock {
   if (context.length === 0) return { vector: new Map(), loose: new Map() };
-  return readCoverage(new ByteReader(context.subarray(CONTEXT_HEADER_BYTES)));
+  return readVectorClock(new ByteReader(context.subarray(CONTEXT_HEADER_BYTES)));
 }
 
 /** Whether a context is sealed for this key of this cluster. */
@@ -30,7 +30,7 @@ export function isSealedFor(key: string, context: Uint8Array, clusterId: string)
  */
 export function checkShownContext(
   cluster: Cluster,
-  { key, coverage, shown }: { key: string; coverage: Coverage; shown: ReadonlySet<string> },
+  { key, coverage, shown }: { key: string; coverage: VectorClock; shown: ReadonlySet<string> },
 ): void {
   const { registry } = cluster;
   const invented = registry.inventedBy(key, coverage);

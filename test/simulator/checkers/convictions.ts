@@ -29,7 +29,7 @@ export class ConvictionChecker {
   convicted(host: SimulatedHost, peer: NodeId): void {
     const silentMs = this.#silentMs(host, peer);
     const pauses = host.pauses - this.#link(host, peer).pausesWhenHeard;
-    if (silentMs >= SILENCE_MS_MIN - TICK_MS * Math.max(0, pauses - 1)) return;
+    if (silentMs >= MIN_SILENCE_MS - TICK_MS * Math.max(0, pauses - 1)) return;
     const detail = `${host.id.slice(-2)} convicts ${peer.slice(-2)} after running ${silentMs.toFixed(0)} ms in its silence`;
     this.#violated("convicted_too_early", detail);
   }
@@ -39,7 +39,7 @@ export class ConvictionChecker {
     const askedMs = (this.#link(host, peer).askedMs ??= host.runningMs);
     const silentMs = this.#silentMs(host, peer);
     const unansweredMs = host.runningMs - askedMs;
-    if (silentMs <= SILENCE_MS_MAX && unansweredMs <= UNANSWERED_MS_MAX) return;
+    if (silentMs <= MAX_SILENCE_MS && unansweredMs <= MAX_UNANSWERED_MS) return;
     if (host.node?.membership.isHealthy(peer) !== true) return;
     const detail =
       `${host.id.slice(-2)} believes ${peer.slice(-2)} up, of which it heard nothing for ` +
@@ -72,10 +72,10 @@ interface Link {
 /**
  * The promise is 600 ms, or four ticks. A tick that a short pause delayed still counts as one of the four.
  */
-const SILENCE_MS_MIN = 350;
+const MIN_SILENCE_MS = 350;
 /** The time that each further pause takes from this minimum. */
 const TICK_MS = 200;
 /** 2 s without traffic, then at most 0.8 s of suspicion, each rounded up to a tick. */
-const SILENCE_MS_MAX = 3_500;
+const MAX_SILENCE_MS = 3_500;
 /** These 0.8 s, and the same again for stalls, because ticks during a stall do not count. */
-const UNANSWERED_MS_MAX = 1_600;
+const MAX_UNANSWERED_MS = 1_600;

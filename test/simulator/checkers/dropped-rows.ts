@@ -1,6 +1,6 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { type Coverage, emptyCoverage, includes, join } from "../../../node/core/version/vector-clock.ts";
+import { type VectorClock, emptyVectorClock, includes, join } from "../../../node/core/version/vector-clock.ts";
 import type { Changes } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { soundRecord } from "./sound-record.ts";
@@ -38,14 +38,14 @@ export class DropLedger {
     }
   }
 
-  #dropped(dropper: NodeId, place: string, dropped: Coverage): void {
+  #dropped(dropper: NodeId, place: string, dropped: VectorClock): void {
     const { host, hasLost, ownersFor, violated } = this.#facts;
     const has = (node: NodeId): boolean => {
       if (hasLost(node)) return true;
       const { disk, forgotten } = host(node);
       // The file still has the removed row until this returns.
-      const copy = node === dropper ? emptyCoverage : coverageIn(disk.data.rows.get(place));
-      return includes(join(copy, forgotten.get(place) ?? emptyCoverage), dropped);
+      const copy = node === dropper ? emptyVectorClock : coverageIn(disk.data.rows.get(place));
+      return includes(join(copy, forgotten.get(place) ?? emptyVectorClock), dropped);
     };
     const sets = ownersFor(dropper, place);
     if (hasLost(dropper) || sets.length === 0 || sets.some((owners) => owners.every(has))) return;
@@ -57,6 +57,6 @@ export class DropLedger {
   }
 }
 
-function coverageIn(row: StoredRow | undefined): Coverage {
-  return (row && soundRecord(row)?.coverage) ?? emptyCoverage;
+function coverageIn(row: StoredRow | undefined): VectorClock {
+  return (row && soundRecord(row)?.coverage) ?? emptyVectorClock;
 }

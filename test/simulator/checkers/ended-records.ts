@@ -1,8 +1,8 @@
 import { forgetAt, type KeyRecord } from "../../../node/core/version/record.ts";
 import {
-  type Coverage,
+  type VectorClock,
   covers,
-  emptyCoverage,
+  emptyVectorClock,
   includes,
   join,
   sameDot,
@@ -32,7 +32,7 @@ export interface EndFacts {
  */
 export class EndLedger {
   readonly #facts: EndFacts;
-  readonly #ended = new Map<string, { readonly coverage: Coverage; readonly writes: ReadonlySet<string> }>();
+  readonly #ended = new Map<string, { readonly coverage: VectorClock; readonly writes: ReadonlySet<string> }>();
   #lookedMs = Number.NEGATIVE_INFINITY;
   #isTimeSound = true;
 
@@ -83,13 +83,13 @@ export class EndLedger {
     // Without an answer, nobody knows by which clock the expiry was set. A node that starts has only its own.
     const isOver =
       expiresAtMs === undefined
-        ? invokedMs + ttlMs <= this.#facts.nowMs() + TIME_ERROR_MS_MAX || this.#facts.hosts().some(isWrong)
-        : expiresAtMs <= this.timeMs + TIME_ERROR_MS_MAX;
+        ? invokedMs + ttlMs <= this.#facts.nowMs() + MAX_TIME_ERROR_MS || this.#facts.hosts().some(isWrong)
+        : expiresAtMs <= this.timeMs + MAX_TIME_ERROR_MS;
     return isOver || !this.isTimeSound;
   }
 
-  coverageAt(place: string): Coverage {
-    return this.#ended.get(place)?.coverage ?? emptyCoverage;
+  coverageAt(place: string): VectorClock {
+    return this.#ended.get(place)?.coverage ?? emptyVectorClock;
   }
 
   /** The writes that were there when their record ended. */
@@ -116,7 +116,7 @@ export class EndLedger {
     if (before !== undefined && includes(before.coverage, record.coverage)) {
       if (writes.size === before.writes.size) return;
     }
-    const coverage = join(before?.coverage ?? emptyCoverage, record.coverage);
+    const coverage = join(before?.coverage ?? emptyVectorClock, record.coverage);
     this.#ended.set(place, { coverage, writes });
     forgetEverywhere(this.#facts.hosts(), place, coverage);
     for (const { id, disk } of this.#facts.hosts())
@@ -146,19 +146,19 @@ export class EndLedger {
 
 /** Whether the wall clock of this host has jumped. */
 export function isWrong({ quartz }: SimulatedHost): boolean {
-  return Math.abs(quartz.wallOffsetMs) > WALL_ERROR_MS_MAX;
+  return Math.abs(quartz.wallOffsetMs) > MAX_WALL_ERROR_MS;
 }
 
 const LOOK_MS = 1_000;
 /** No clock begins with a larger error (cluster.ts). */
-const WALL_ERROR_MS_MAX = 5_000;
+const MAX_WALL_ERROR_MS = 5_000;
 /** Two nodes may disagree by this about the time. Messages that tell it can be late. */
-export const TIME_ERROR_MS_MAX = 10_000;
+export const MAX_TIME_ERROR_MS = 10_000;
 
 /** From now on, no disk needs to have this. */
-export function forgetEverywhere(hosts: readonly SimulatedHost[], place: string, coverage: Coverage): void {
+export function forgetEverywhere(hosts: readonly SimulatedHost[], place: string, coverage: VectorClock): void {
   for (const { forgotten } of hosts)
-    forgotten.set(place, join(forgotten.get(place) ?? emptyCoverage, coverage));
+    forgotten.set(place, join(forgotten.get(place) ?? emptyVectorClock, coverage));
 }
 
 /** The time on which the nodes should agree: the lower median of all wall clocks. */

@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { ETERNAL, type KeyRecord, type Sibling } from "../../../node/core/version/record.ts";
 import {
   type ActorId,
-  type Coverage,
+  type VectorClock,
   type Dot,
   parseActorId,
 } from "../../../node/core/version/vector-clock.ts";
@@ -12,7 +12,7 @@ import { lostWrites, resurrectedWrites } from "./final-state.ts";
 
 const ACTOR = parseActorId("00000000000000aa#1");
 const dot = (n: number): Dot => ({ actor: ACTOR, n });
-const upTo = (n: number): Coverage => ({
+const upTo = (n: number): VectorClock => ({
   vector: new Map<ActorId, number>(n > 0 ? [[ACTOR, n]] : []),
   loose: new Map(),
 });
@@ -114,7 +114,7 @@ describe("simulator: the checkers of what is left", () => {
   });
 
   it("see a value beside a write whose author was shown one that had seen it", () => {
-    const onlySecond: Coverage = { vector: new Map(), loose: new Map([[ACTOR, [2]]]) };
+    const onlySecond: VectorClock = { vector: new Map(), loose: new Map([[ACTOR, [2]]]) };
     const writes = [
       write(1),
       write(2, { saw: ["w1"], seen: upTo(1), outcome: "unknown" }),
@@ -136,7 +136,7 @@ describe("simulator: the checkers of what is left", () => {
       const writes = [write(1, first), write(2, { saw: ["w1"], seen: upTo(1) })];
       return kinds(resurrectedWrites(state(writes, [sibling(2), twice], { w1: [1, 5], w2: [2] })));
     };
-    const onlyOther: Coverage = { vector: new Map(), loose: new Map([[ACTOR, [5]]]) };
+    const onlyOther: VectorClock = { vector: new Map(), loose: new Map([[ACTOR, [5]]]) };
     expect(found({ attempts: 2, answered: onlyOther })).to.deep.equal([]);
     expect(found({ attempts: 2, answered: upTo(1) })).to.deep.equal(["superseded_value_resurrected"]);
     expect(found({ attempts: 1, answered: onlyOther })).to.deep.equal(["superseded_value_resurrected"]);
@@ -144,7 +144,7 @@ describe("simulator: the checkers of what is left", () => {
 
   it("judge a second dot by the time at which the value itself was read, not by later reads of its chain", () => {
     const twice = { ...sibling(1), dot: dot(5) };
-    const answered: Coverage = { vector: new Map(), loose: new Map([[ACTOR, [5]]]) };
+    const answered: VectorClock = { vector: new Map(), loose: new Map([[ACTOR, [5]]]) };
     const found = (readMs: number): string[] => {
       const writes = [
         write(1, { attempts: 2, answered, answeredMs: 10 }),

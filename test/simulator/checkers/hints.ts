@@ -2,7 +2,7 @@ import type { NodeId } from "../../../node/core/node-id.ts";
 import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { isMarker } from "../../../node/core/storage/rows.ts";
 import type { KeyRecord } from "../../../node/core/version/record.ts";
-import { emptyCoverage, includes, join } from "../../../node/core/version/vector-clock.ts";
+import { emptyVectorClock, includes, join } from "../../../node/core/version/vector-clock.ts";
 import type { Changes } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { soundRecord } from "./sound-record.ts";
@@ -79,8 +79,8 @@ export class HintLedger {
     if (this.#facts.hasLost(keeper.id)) return;
     const lacks = (id: NodeId): boolean => {
       const host = this.#facts.host(id);
-      const copy = copyAt(host, place)?.coverage ?? emptyCoverage;
-      const has = includes(join(copy, host.forgotten.get(place) ?? emptyCoverage), owed.coverage);
+      const copy = copyAt(host, place)?.coverage ?? emptyVectorClock;
+      const has = includes(join(copy, host.forgotten.get(place) ?? emptyVectorClock), owed.coverage);
       return !has && !this.#facts.hasLost(id);
     };
     const sets = this.#facts.setsLately(keeper.id, place);

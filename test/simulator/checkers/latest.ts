@@ -3,7 +3,7 @@ import { nameOf } from "../workload/dot-registry.ts";
 
 /** The bucket that shows the latest value. Only phases/latest.ts uses it. */
 export const LATEST_BUCKET = "latest";
-const SIBLINGS_MAX = 4;
+const MAX_SIBLINGS = 4;
 
 /** A write that a node coordinates leaves four siblings at most. Merges may leave more. */
 export class PileLedger {
@@ -20,7 +20,7 @@ export class PileLedger {
     const dots = siblings.map(({ dot }) => nameOf(dot));
     const isCoordinated = dots.some((dot) => !this.#stored.has(dot));
     for (const dot of dots) this.#stored.add(dot);
-    if (isCoordinated && siblings.length > SIBLINGS_MAX)
+    if (isCoordinated && siblings.length > MAX_SIBLINGS)
       this.#violated(`a write leaves ${siblings.length} siblings`);
   }
 }

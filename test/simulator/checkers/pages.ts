@@ -1,4 +1,4 @@
-import type { PageOutcome } from "../../../node/core/coordinator/types.ts";
+import type { PageResult } from "../../../node/core/coordinator/types.ts";
 import { positionOf } from "../../../node/core/ring/ring.ts";
 import { compareBytes } from "../../../node/core/version/record.ts";
 import { sameDot } from "../../../node/core/version/vector-clock.ts";
@@ -9,7 +9,7 @@ import { simulatedHash } from "../world/simulated-hash.ts";
 import { unionOfCopies } from "./durable-copies.ts";
 import { checkRead, ownerLostCopies, type Promised, promisedDots } from "./reads.ts";
 
-type Page = Extract<PageOutcome, { kind: "page" }>;
+type Page = Extract<PageResult, { kind: "page" }>;
 type PromisedKeys = ReadonlyMap<string, Promised>;
 
 /**

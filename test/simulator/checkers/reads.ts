@@ -1,15 +1,15 @@
-import type { ReadOutcome } from "../../../node/core/coordinator/types.ts";
+import type { ReadResult } from "../../../node/core/coordinator/types.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
-import { type Coverage, covers, type Dot, join } from "../../../node/core/version/vector-clock.ts";
+import { type VectorClock, covers, type Dot, join } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
 import type { GivenContext } from "../workload/history.ts";
 import { decodeValue } from "../workload/written-value.ts";
 import { checkShownContext, coverageOf, isSealedFor } from "./contexts.ts";
 import { durableCopies, placeOfKey } from "./durable-copies.ts";
-import { TIME_ERROR_MS_MAX } from "./ended-records.ts";
+import { MAX_TIME_ERROR_MS } from "./ended-records.ts";
 
-type Read = Extract<ReadOutcome, { kind: "read" }>;
+type Read = Extract<ReadResult, { kind: "read" }>;
 
 /** What a read may rely on. It is recorded before the read is sent. */
 export interface Promised {
@@ -111,7 +111,7 @@ function checkExpiries(
 ): void {
   const { ends, loop } = cluster;
   const askedMs = ends.timeMs - (loop.nowMs - promised.atMs);
-  const late = outcome.siblings.find(({ lifetime }) => lifetime.expiresAtMs + TIME_ERROR_MS_MAX < askedMs);
+  const late = outcome.siblings.find(({ lifetime }) => lifetime.expiresAtMs + MAX_TIME_ERROR_MS < askedMs);
   if (late === undefined || !ends.isTimeKnown) return;
   const lateMs = (askedMs - late.lifetime.expiresAtMs).toFixed(0);
   cluster.violated("expired_value_shown", `${key}: a value is shown ${lateMs} ms after its expiry`);
@@ -142,7 +142,7 @@ function checkPromise(
  */
 export function checkNothingToDelete(
   cluster: Cluster,
-  { id, key, answered, promised }: { id: string; key: string; answered: Coverage; promised: Promised },
+  { id, key, answered, promised }: { id: string; key: string; answered: VectorClock; promised: Promised },
 ): void {
   if (ownerLostCopies(cluster, key, promised) || hasNewRing(cluster, promised)) return;
   if (promised.dots.length > 0) cluster.marks.hit("delete that wrote nothing checked");
@@ -162,7 +162,7 @@ function hasNewRing(cluster: Cluster, { rings }: Promised): boolean {
   return cluster.servedRings().some(({ node }) => !rings.has(node!.ring.hash()));
 }
 
-function namesMissed(dots: readonly KnownDot[], coverage: Coverage): string {
+function namesMissed(dots: readonly KnownDot[], coverage: VectorClock): string {
   return dots
     .filter(({ dot }) => !covers(coverage, dot))
     .map(({ writeId }) => writeId)

@@ -4,9 +4,9 @@ import { decodeEnvelope, decodeRequest, KIND } from "../../../node/core/rpc/mess
 import { isOver } from "../../../node/core/version/gc.ts";
 import { endsAt, goesByItself, isTombstone, type KeyRecord } from "../../../node/core/version/record.ts";
 import {
-  type Coverage,
+  type VectorClock,
   covers,
-  emptyCoverage,
+  emptyVectorClock,
   includes,
   join,
 } from "../../../node/core/version/vector-clock.ts";
@@ -50,8 +50,8 @@ export class SealLedger {
   }
 
   /** What was forgotten of the key at this place. */
-  coverageAt(place: string): Coverage {
-    return this.#forgotten.get(place)?.coverage ?? emptyCoverage;
+  coverageAt(place: string): VectorClock {
+    return this.#forgotten.get(place)?.coverage ?? emptyVectorClock;
   }
 
   /** The deletes whose tombstones were forgotten. These tombstones existed until then. */
@@ -88,7 +88,7 @@ export class SealLedger {
     for (const [place, row] of changes) this.#look(host, place, row);
   }
 
-  #forget(place: string, coverage: Coverage, writes: Iterable<string>): void {
+  #forget(place: string, coverage: VectorClock, writes: Iterable<string>): void {
     const before = this.#forgotten.get(place);
     if (before !== undefined && includes(before.coverage, coverage)) return;
     const forgotten = {
@@ -136,12 +136,12 @@ export class SealLedger {
 const ORDERS_MS = 30_000;
 
 interface Forgotten {
-  readonly coverage: Coverage;
+  readonly coverage: VectorClock;
   readonly writes: ReadonlySet<string>;
 }
 
 /** A purged value that a read at `nowMs` would still return. */
-function deletedValue({ siblings }: KeyRecord, sealed: Coverage, nowMs: number): string | undefined {
+function deletedValue({ siblings }: KeyRecord, sealed: VectorClock, nowMs: number): string | undefined {
   const value = siblings.find(({ dot, lifetime }) => lifetime.expiresAtMs > nowMs && covers(sealed, dot));
   return value && `${value.requestId} (${nameOf(value.dot)})`;
 }

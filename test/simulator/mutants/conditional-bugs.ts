@@ -1,7 +1,7 @@
-import type { PlantedBug } from "./planted-bug.ts";
+import type { Mutant } from "./planted-bug.ts";
 
 /** Bugs in writes that depend on the value that is there. planted-bug.ts says what a planted bug is. */
-export const CONDITIONAL_BUGS: readonly PlantedBug[] = [
+export const CONDITIONAL_BUGS: readonly Mutant[] = [
   {
     name: "any_node_counts",
     breaks: "each node that a client asks adds by itself, and not the first owner for all",

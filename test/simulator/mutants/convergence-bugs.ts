@@ -1,7 +1,7 @@
-import type { PlantedBug } from "./planted-bug.ts";
+import type { Mutant } from "./planted-bug.ts";
 
 /** Bugs in what makes copies equal again: Merkle trees, anti-entropy, markers, hint limits, gossip. */
-export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
+export const CONVERGENCE_BUGS: readonly Mutant[] = [
   {
     name: "value_not_in_merkle_leaf",
     breaks: "a Merkle leaf depends on the keys of its rows, but not on their values",
@@ -99,8 +99,8 @@ export const CONVERGENCE_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/repair/scrub.ts",
-        search: "for (let at = 0; at < leavesWrong.length; at += LEAVES_PER_READ_MAX) {",
-        replace: "for (let at = leavesWrong.length; at < leavesWrong.length; at += LEAVES_PER_READ_MAX) {",
+        search: "for (let at = 0; at < leavesWrong.length; at += MAX_LEAVES_PER_READ) {",
+        replace: "for (let at = leavesWrong.length; at < leavesWrong.length; at += MAX_LEAVES_PER_READ) {",
       },
     ],
   },

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { type Detection, mergedDetections, readDetections } from "./detection.ts";
-import { PLANTED_BUGS } from "./planted-bugs.ts";
+import { MUTANTS } from "./planted-bugs.ts";
 
 describe("simulator: what is published of planted bugs", () => {
   const found = (name: string, seed: number | null): Detection => ({
@@ -23,7 +23,7 @@ describe("simulator: what is published of planted bugs", () => {
 
   it("has a line for each planted bug, and for no other", () => {
     const lines = readDetections().map(({ name }) => name);
-    const bugs = PLANTED_BUGS.map(({ name }) => name);
+    const bugs = MUTANTS.map(({ name }) => name);
     const missing = bugs.filter((name) => !lines.includes(name));
     const mend = `npm run sim -- --mutants --write --jobs 2 --only ${missing.join(",")}`;
     expect(missing, `planted, but not in detections.json; hunt them: ${mend}`).to.deep.equal([]);

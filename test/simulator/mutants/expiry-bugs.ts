@@ -1,7 +1,7 @@
-import type { PlantedBug } from "./planted-bug.ts";
+import type { Mutant } from "./planted-bug.ts";
 
 /** Bugs in what the clock hides and removes. planted-bug.ts says what a planted bug is. */
-export const EXPIRY_BUGS: readonly PlantedBug[] = [
+export const EXPIRY_BUGS: readonly Mutant[] = [
   {
     name: "time_from_one_clock",
     breaks: "a node hides values by its own wall clock, and not by the median of all clocks",

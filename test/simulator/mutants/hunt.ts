@@ -3,8 +3,8 @@ import { treeCommit } from "../../tree-commit.ts";
 import { exploreInChild } from "../child-exploration.ts";
 import { type Detection, mergedDetections, readDetections, writeDetections } from "./detection.ts";
 import { buildMutant, ROOT } from "./mutated-build.ts";
-import type { PlantedBug } from "./planted-bug.ts";
-import { PLANTED_BUGS } from "./planted-bugs.ts";
+import type { Mutant } from "./planted-bug.ts";
+import { MUTANTS } from "./planted-bugs.ts";
 
 /** The simulator without a bug. */
 const SOUND = fileURLToPath(new URL("../main.ts", import.meta.url));
@@ -22,14 +22,14 @@ export interface Catch {
  * bug last time is the first, because it mostly does so again. The others are 1, 2, … Without the bug, the
  * same seed must be clean. Otherwise it proves nothing.
  */
-export async function huntMutant(bug: PlantedBug, seedsMax: number, signal?: AbortSignal): Promise<Catch> {
+export async function huntMutant(bug: Mutant, maxSeeds: number, signal?: AbortSignal): Promise<Catch> {
   const build = await buildMutant(bug);
   try {
     const run = (from: number, count: number): ReturnType<typeof exploreInChild> =>
       exploreInChild(build.main, { from, count, stopAtFirst: true, signal });
     const known = readDetections().find(({ name }) => name === bug.name)?.seed ?? undefined;
-    let result = await run(known ?? 1, known === undefined ? seedsMax : 1);
-    if (known !== undefined && result.failed.length === 0) result = await run(1, seedsMax);
+    let result = await run(known ?? 1, known === undefined ? maxSeeds : 1);
+    if (known !== undefined && result.failed.length === 0) result = await run(1, maxSeeds);
     const failed = result.failed[0];
     const first = failed?.violations[0];
     if (failed !== undefined) await mustBeClean(failed.seed, bug);
@@ -44,7 +44,7 @@ export async function huntMutant(bug: PlantedBug, seedsMax: number, signal?: Abo
   }
 }
 
-async function mustBeClean(seed: number, { name }: PlantedBug): Promise<void> {
+async function mustBeClean(seed: number, { name }: Mutant): Promise<void> {
   const { failed } = await exploreInChild(SOUND, { from: seed, count: 1, stopAtFirst: true });
   const violation = failed[0]?.violations[0];
   if (violation !== undefined) {
@@ -69,12 +69,12 @@ export interface HuntOptions {
  * or not hunted.
  */
 export async function huntMutants({ seeds, only, jobs, write, signal }: HuntOptions): Promise<number> {
-  const unknown = (only ?? []).filter((name) => !PLANTED_BUGS.some((bug) => bug.name === name));
+  const unknown = (only ?? []).filter((name) => !MUTANTS.some((bug) => bug.name === name));
   if (unknown.length > 0) {
     process.stderr.write(`no planted bug is named ${unknown.join(", ")}\n`);
     return 2;
   }
-  const bugs = PLANTED_BUGS.filter(({ name }) => only === undefined || only.includes(name));
+  const bugs = MUTANTS.filter(({ name }) => only === undefined || only.includes(name));
   const commit = treeCommit(ROOT);
   const waiting = [...bugs];
   let [ended, caught] = [0, 0];
@@ -95,7 +95,7 @@ export async function huntMutants({ seeds, only, jobs, write, signal }: HuntOpti
       tell(bug.name, fateOf(found));
       if (write) {
         const detection = detectionOf(bug, found, commit);
-        writeDetections(mergedDetections(readDetections(), [detection], PLANTED_BUGS));
+        writeDetections(mergedDetections(readDetections(), [detection], MUTANTS));
       }
     }
   };
@@ -109,7 +109,7 @@ function fateOf({ seed, seedsTried, caughtBy }: Catch): string {
   return seed === undefined ? `NOT CAUGHT in ${seedsTried} seeds` : `seed ${seed}, ${caughtBy}`;
 }
 
-function detectionOf({ name }: PlantedBug, found: Catch, commit: string): Detection {
+function detectionOf({ name }: Mutant, found: Catch, commit: string): Detection {
   const { seed, caughtBy, seedsTried } = found;
   return { name, seed: seed ?? null, caughtBy, seedsTried, commit };
 }

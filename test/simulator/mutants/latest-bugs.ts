@@ -1,9 +1,9 @@
-import type { PlantedBug } from "./planted-bug.ts";
+import type { Mutant } from "./planted-bug.ts";
 
 /**
  * Bugs in bucket settings and in last-write-wins buckets. planted-bug.ts says what a planted bug is.
  */
-export const LATEST_BUGS: readonly PlantedBug[] = [
+export const LATEST_BUGS: readonly Mutant[] = [
   {
     name: "settings_set_while_members_change",
     breaks: "the settings of buckets can be set while nodes join or leave",
@@ -66,7 +66,7 @@ export const LATEST_BUGS: readonly PlantedBug[] = [
     edits: [
       {
         file: "node/core/coordinator/put.ts",
-        search: "isLatest && !isBlind && !tombstone ? superseded.originMs : undefined",
+        search: "isLww && !isBlind && !tombstone ? superseded.originMs : undefined",
         replace: "undefined",
       },
     ],

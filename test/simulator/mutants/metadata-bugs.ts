@@ -1,9 +1,9 @@
-import type { PlantedBug } from "./planted-bug.ts";
+import type { Mutant } from "./planted-bug.ts";
 
 const OBSOLETE_COPIES = "node/core/repair/recovery/stale-data.ts";
 
 /** Bugs in how a node weighs the claims of its peers. planted-bug.ts says what a planted bug is. */
-export const METADATA_BUGS: readonly PlantedBug[] = [
+export const METADATA_BUGS: readonly Mutant[] = [
   {
     name: "one_gc_clock_believed",
     breaks: "a node takes its data for stale on the word of a single peer",

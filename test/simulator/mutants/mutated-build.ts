@@ -3,7 +3,7 @@ import { rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { applyEdit, type PlantedBug } from "./planted-bug.ts";
+import { applyEdit, type Mutant } from "./planted-bug.ts";
 
 export const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
 
@@ -14,7 +14,7 @@ export interface MutatedBuild {
   remove(): void;
 }
 
-export async function buildMutant(bug: Pick<PlantedBug, "edits">): Promise<MutatedBuild> {
+export async function buildMutant(bug: Pick<Mutant, "edits">): Promise<MutatedBuild> {
   const folder = await mkdtemp(join(tmpdir(), "dynamokv-mutant-"));
   for (const path of ["node/core", "test/simulator", "test/tree-commit.ts", "package.json"])
     await cp(join(ROOT, path), join(folder, path), { recursive: true });

@@ -3,7 +3,7 @@
  * bug must make one fail. The text of an edit must occur exactly once in its file. Otherwise a test fails,
  * and the bug must be planted again in the current code.
  */
-export interface PlantedBug {
+export interface Mutant {
   readonly name: string;
   /** What it breaks, for the table. */
   readonly breaks: string;

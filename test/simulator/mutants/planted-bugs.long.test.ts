@@ -4,7 +4,7 @@ import { expect } from "chai";
 import { readRegression } from "../regression.ts";
 import { huntMutant } from "./hunt.ts";
 import { buildMutant, ROOT } from "./mutated-build.ts";
-import { PLANTED_BUGS } from "./planted-bugs.ts";
+import { MUTANTS } from "./planted-bugs.ts";
 
 /** Few seeds show these bugs. Small stored runs catch them, whatever a seed means in the current code. */
 const BUGS_WITH_SMALL_RUNS = [
@@ -23,7 +23,7 @@ const BUGS_WITH_SMALL_RUNS = [
 
 describe("simulator: the hunt for planted bugs", () => {
   it("catches an acknowledgement before the commit within a few seeds", async () => {
-    const bug = PLANTED_BUGS.find(({ name }) => name === "ack_before_sync")!;
+    const bug = MUTANTS.find(({ name }) => name === "ack_before_sync")!;
     const caught = await huntMutant(bug, 10);
     expect(caught.seed, caught.detail).to.be.within(1, 10);
     expect(caught.caughtBy).to.be.oneOf(["acknowledged_before_durable", "acknowledged_write_lost"]);
@@ -31,7 +31,7 @@ describe("simulator: the hunt for planted bugs", () => {
 
   for (const name of BUGS_WITH_SMALL_RUNS) {
     it(`catches ${name} by the small run that was kept of it`, async () => {
-      const build = await buildMutant(PLANTED_BUGS.find((bug) => bug.name === name)!);
+      const build = await buildMutant(MUTANTS.find((bug) => bug.name === name)!);
       try {
         const run = join(ROOT, "test/simulator/regressions", `${name}.json`);
         const { status, stdout } = spawnSync(process.execPath, [build.main, "--replay", run, "--quiet"], {

@@ -3,12 +3,12 @@ import { join } from "node:path";
 import { expect } from "chai";
 import { ROOT } from "./mutated-build.ts";
 import { applyEdit } from "./planted-bug.ts";
-import { PLANTED_BUGS } from "./planted-bugs.ts";
+import { MUTANTS } from "./planted-bugs.ts";
 
 describe("simulator: planted bugs", () => {
   it("still fit the sources that they are to be planted in", () => {
-    expect(PLANTED_BUGS.length).to.be.at.least(12);
-    for (const { name, edits } of PLANTED_BUGS) {
+    expect(MUTANTS.length).to.be.at.least(12);
+    for (const { name, edits } of MUTANTS) {
       expect(edits, name).to.not.be.empty;
       for (const edit of edits) {
         const source = readFileSync(join(ROOT, edit.file), "utf8");

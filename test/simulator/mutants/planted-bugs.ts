@@ -1,7 +1,7 @@
 import { CONDITIONAL_BUGS } from "./conditional-bugs.ts";
 import { CONVERGENCE_BUGS } from "./convergence-bugs.ts";
 import { EXPIRY_BUGS } from "./expiry-bugs.ts";
-import type { PlantedBug } from "./planted-bug.ts";
+import type { Mutant } from "./planted-bug.ts";
 import { LATEST_BUGS } from "./latest-bugs.ts";
 import { RING_BUGS } from "./ring-bugs.ts";
 import { SCAN_BUGS } from "./scan-bugs.ts";
@@ -9,7 +9,7 @@ import { METADATA_BUGS } from "./metadata-bugs.ts";
 import { SEAL_BUGS } from "./seal-bugs.ts";
 
 /** The bugs that every exploration must be able to find. planted-bug.ts says what a planted bug is. */
-export const PLANTED_BUGS: readonly PlantedBug[] = [
+export const MUTANTS: readonly Mutant[] = [
   {
     name: "ack_before_sync",
     breaks: "the writer acknowledges a write before its commit",
@@ -21,8 +21,8 @@ export const PLANTED_BUGS: readonly PlantedBug[] = [
       },
       {
         file: "node/core/storage/writer/group-commit.ts",
-        search: "    this.#writesMax *= 2;\n    this.#release(batch, undefined);\n",
-        replace: "    this.#writesMax *= 2;\n",
+        search: "    this.#maxWrites *= 2;\n    this.#release(batch, undefined);\n",
+        replace: "    this.#maxWrites *= 2;\n",
       },
     ],
   },

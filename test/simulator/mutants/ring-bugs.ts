@@ -1,7 +1,7 @@
-import type { PlantedBug } from "./planted-bug.ts";
+import type { Mutant } from "./planted-bug.ts";
 
 /** Bugs in ring changes. planted-bug.ts says what a planted bug is. */
-export const RING_BUGS: readonly PlantedBug[] = [
+export const RING_BUGS: readonly Mutant[] = [
   {
     name: "accepted_first_ring_passed_over",
     breaks: "a repeated request for a first ring does not go on with the ring that a member has accepted",

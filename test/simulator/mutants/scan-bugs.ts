@@ -1,7 +1,7 @@
-import type { PlantedBug } from "./planted-bug.ts";
+import type { Mutant } from "./planted-bug.ts";
 
 /** Bugs in scans and their pages. planted-bug.ts says what a planted bug is. */
-export const SCAN_BUGS: readonly PlantedBug[] = [
+export const SCAN_BUGS: readonly Mutant[] = [
   {
     name: "page_ends_at_the_greatest_end",
     breaks: "a page goes as far as the owner that listed most, though another one has not come so far",

@@ -1,7 +1,7 @@
-import type { PlantedBug } from "./planted-bug.ts";
+import type { Mutant } from "./planted-bug.ts";
 
 /** Bugs in what seal rounds forget. planted-bug.ts says what a planted bug is. */
-export const SEAL_BUGS: readonly PlantedBug[] = [
+export const SEAL_BUGS: readonly Mutant[] = [
   {
     name: "tombstone_collected_with_a_hint_outstanding",
     breaks: "a member looks for deleted values in its own data, but not in its hints",

@@ -25,19 +25,19 @@ const COLLECT_LOOK_MS = 500;
 /** One round may be in progress when the last fault ends, one succeeds, and one repeats lost orders. */
 const ROUNDS_TO_COLLECT = 3;
 /** The longest time of a round without its pause, including repeated questions. */
-const ROUND_MS_MAX = 30_000;
+const MAX_ROUND_MS = 30_000;
 
 /** The longest pause after a failed handoff, after a rotten row without a sound copy, and of an exchange. */
-const PAUSES_MS_MAX = 60_000 + 15_000 + 15_000;
+const MAX_PAUSES_MS = 60_000 + 15_000 + 15_000;
 
 /** For a ring change that is in progress when all is healed, and for the copies that it leaves misplaced. */
-const CHANGE_MS_MAX = 120_000;
+const MAX_CHANGE_MS = 120_000;
 
 /** The longest time for a healed cluster: two rounds of each mechanism, after the longest of their pauses. */
 export function convergenceLimitMs({ settings, spares }: Scenario): number {
   const { handoffIntervalMs, antiEntropyIntervalMs, scrubIntervalMs } = settings;
-  const changeMs = spares === undefined ? 0 : CHANGE_MS_MAX;
-  return changeMs + PAUSES_MS_MAX + 2 * (handoffIntervalMs + antiEntropyIntervalMs + scrubIntervalMs);
+  const changeMs = spares === undefined ? 0 : MAX_CHANGE_MS;
+  return changeMs + MAX_PAUSES_MS + 2 * (handoffIntervalMs + antiEntropyIntervalMs + scrubIntervalMs);
 }
 
 /**
@@ -79,10 +79,10 @@ export async function converge(cluster: Cluster): Promise<number> {
  * Whether hints alone must make the owners equal. This is so if nothing was lost and the hints had enough
  * space. Then another node remembers every owner that missed a put.
  */
-function mustConvergeByHints({ faults, settings, lateSealsMsMax }: Scenario): boolean {
+function mustConvergeByHints({ faults, settings, maxLateSealsMs }: Scenario): boolean {
   return (
     // A node that forgets a tombstone after a new write keeps more of the old vector until it compares.
-    lateSealsMsMax === undefined &&
+    maxLateSealsMs === undefined &&
     !faults.has("ring_change") &&
     settings.maxHintBytes >= ROOM_FOR_ALL_HINTS &&
     [...faults].every((kind) => HARMLESS_FAULTS.has(kind))
@@ -99,7 +99,7 @@ function checkNobodyLeftBehind(cluster: Cluster): void {
 async function collect(cluster: Cluster): Promise<void> {
   const { loop, hosts, scenario } = cluster;
   const { tombstoneGcIntervalMs = 0, tombstoneGcGraceMs = 0 } = scenario.settings;
-  const untilMs = loop.nowMs + ROUNDS_TO_COLLECT * (2 * tombstoneGcIntervalMs + 1.1 * tombstoneGcGraceMs + ROUND_MS_MAX);
+  const untilMs = loop.nowMs + ROUNDS_TO_COLLECT * (2 * tombstoneGcIntervalMs + 1.1 * tombstoneGcGraceMs + MAX_ROUND_MS);
   const isCollected = (): boolean => tombstonesLeft(hosts) === undefined && divergence(cluster) === undefined;
   while (!isCollected() && loop.nowMs < untilMs) await loop.runUntil(loop.nowMs + COLLECT_LOOK_MS);
   const left = tombstonesLeft(hosts) ?? divergence(cluster);

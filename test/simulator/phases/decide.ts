@@ -1,11 +1,11 @@
-import type { Change, ChangeOutcome } from "../../../node/core/coordinator/conditional-write.ts";
+import type { Change, ChangeResult } from "../../../node/core/coordinator/conditional-write.ts";
 import { redisBucket } from "../../../node/core/ring/ring.ts";
 import type { Cluster } from "../cluster.ts";
 import { callNode } from "../workload/client-link.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 
 const TIMEOUT_MS = 2_000;
-const PHASE_MS_MAX = 120_000;
+const MAX_PHASE_MS = 120_000;
 const WINDOW_MS = 60;
 const RACES = 4;
 const RACERS = 3;
@@ -20,7 +20,7 @@ export async function decide(cluster: Cluster): Promise<void> {
   const luck = random.fork("decide");
   let isDone = false;
   void run(cluster, luck).finally(() => (isDone = true));
-  await loop.runUntil(loop.nowMs + PHASE_MS_MAX, () => isDone);
+  await loop.runUntil(loop.nowMs + MAX_PHASE_MS, () => isDone);
 }
 
 async function run(cluster: Cluster, luck: SeededRandom): Promise<void> {
@@ -81,7 +81,7 @@ async function change(
   key: string,
   what: Change,
   luck: SeededRandom,
-): Promise<ChangeOutcome | undefined> {
+): Promise<ChangeResult | undefined> {
   const host = luck.pick(cluster.hosts.filter(({ node }) => node?.ring.isMember() === true));
   const asked = {
     bucket: utf8.encode(redisBucket(0)),

@@ -1,6 +1,6 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { forgetAt } from "../../../node/core/version/record.ts";
-import { TIME_ERROR_MS_MAX } from "../checkers/ended-records.ts";
+import { MAX_TIME_ERROR_MS } from "../checkers/ended-records.ts";
 import { soundRecord } from "../checkers/sound-record.ts";
 import type { Cluster } from "../cluster.ts";
 import { BUCKET } from "../workload/bucket.ts";
@@ -12,7 +12,7 @@ import { treeOnDisk } from "../world/simulated-tree.ts";
 const LEAVES_WITHIN_MS = 180_000;
 const MINUTE_MS = 60_000;
 /** A node that has heard only its own wrong clock may write an end that is weeks away (seed 15141). */
-const AWAITED_MS_MAX = 60 * MINUTE_MS;
+const MAX_AWAITED_MS = 60 * MINUTE_MS;
 
 const SESSION = {
   bucket: BUCKET,
@@ -46,7 +46,7 @@ export async function expire(cluster: Cluster): Promise<void> {
     await endSessionInNetsplit(cluster);
   }
   const endsMs = hosts.flatMap(({ disk }) => rowsOf(disk).map(endOf));
-  const latestMs = Math.max(0, ...endsMs.filter((endMs) => endMs < ends.timeMs + AWAITED_MS_MAX));
+  const latestMs = Math.max(0, ...endsMs.filter((endMs) => endMs < ends.timeMs + MAX_AWAITED_MS));
   const full = hosts.find(({ disk }) => rowsOf(disk).some((row) => endOf(row) > 0));
   full?.setReadOnly(true);
   await loop.runUntil(loop.nowMs + Math.max(0, latestMs + LEAVES_WITHIN_MS - ends.timeMs));
@@ -95,7 +95,7 @@ async function keepSession(cluster: Cluster): Promise<void> {
   const [written, renewed] = await Promise.all([put, renewal]);
   if (written.kind !== "written" || renewed.kind !== "renewed") return;
   for (const isShown of [true, false]) {
-    const aheadMs = isShown ? -TIME_ERROR_MS_MAX - ANSWERED_WITHIN_MS : TIME_ERROR_MS_MAX;
+    const aheadMs = isShown ? -MAX_TIME_ERROR_MS - ANSWERED_WITHIN_MS : MAX_TIME_ERROR_MS;
     await loop.runUntil(loop.nowMs + renewed.expiresAtMs! + aheadMs - ends.timeMs);
     const reads = nodes.map((node) => node.get(SESSION));
     await loop.runUntil(loop.nowMs + ANSWERED_WITHIN_MS);

@@ -6,7 +6,7 @@ import { decodeValue, encodeValue } from "../workload/written-value.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 
 const TIMEOUT_MS = 10_000;
-const PHASE_MS_MAX = 120_000;
+const MAX_PHASE_MS = 120_000;
 const WINDOW_MS = 400;
 /** In one of this many seeds, an import follows. */
 const IMPORTING_SEEDS = 50;
@@ -25,7 +25,7 @@ export async function storm(cluster: Cluster): Promise<void> {
   const luck = random.fork("latest");
   let isDone = false;
   void run(cluster, luck).finally(() => (isDone = true));
-  await loop.runUntil(loop.nowMs + PHASE_MS_MAX, () => isDone);
+  await loop.runUntil(loop.nowMs + MAX_PHASE_MS, () => isDone);
 }
 
 async function run(cluster: Cluster, luck: SeededRandom): Promise<void> {

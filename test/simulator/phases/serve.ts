@@ -5,7 +5,7 @@ import { callNode } from "../workload/client-link.ts";
 import { reconnect } from "./settle.ts";
 
 const SERVE_LIMIT_MS = 600_000;
-const ATTEMPTS_MAX = 5;
+const MAX_ATTEMPTS = 5;
 
 /** All nodes are up and connected. So every key must now be read, written and read again, at each node. */
 export async function checkServes(cluster: Cluster, clients: readonly Client[]): Promise<void> {
@@ -48,7 +48,7 @@ async function serveOnce(
       }),
   };
   let refusal = "";
-  for (let attempt = 1; attempt <= ATTEMPTS_MAX; attempt++) {
+  for (let attempt = 1; attempt <= MAX_ATTEMPTS; attempt++) {
     const luck = cluster.random.fork("last", key, host.id, attempt);
     const answer = await callNode(cluster, host, call, luck);
     const outcome = answer.kind === "answer" ? answer.outcome : undefined;

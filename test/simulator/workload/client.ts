@@ -1,9 +1,9 @@
 import type {
   PutRequest,
-  ReadOutcome,
+  ReadResult,
   RequestOptions,
   TimeToLive,
-  WriteOutcome,
+  WriteResult,
 } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { includes } from "../../../node/core/version/vector-clock.ts";
@@ -21,19 +21,19 @@ import { encodeValue } from "./written-value.ts";
 
 type Attempt = Pick<PutRequest, "attempt" | "failedContext">;
 
-const ATTEMPTS_MAX = 3;
+const MAX_ATTEMPTS = 3;
 const KINDS = ["get", "get", "get", "put", "put", "put", "put", "delete"] as const;
 /** In seeds with expiry: the share of operations that renew, and of puts that expire, drawn for each key. */
 const RENEWS = 0.2;
 /** In seeds with scans: the share of operations that scan, and the questions of one scan at most. */
 const SCANS = 0.08;
-const PAGES_MAX = 20;
+const MAX_PAGES = 20;
 const EXPIRES = [1 / 3, 1] as const;
 const NO_OPTIONS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
 const utf8 = new TextEncoder();
 
-function timeToLiveOf(luck: SeededRandom, { ttlMsMax }: ExpiryScenario): TimeToLive {
-  const ttlMs = 1_000 + luck.below(ttlMsMax);
+function timeToLiveOf(luck: SeededRandom, { maxTtlMs }: ExpiryScenario): TimeToLive {
+  const ttlMs = 1_000 + luck.below(maxTtlMs);
   return { ttlMs, maxAgeMs: ttlMs * luck.pick([1, 3]) };
 }
 
@@ -68,14 +68,14 @@ export class Client {
       }
       return;
     }
-    const { operationsPerClient, thinkMsMax, keys, expiry, scans } = this.#cluster.scenario;
+    const { operationsPerClient, maxThinkMs, keys, expiry, scans } = this.#cluster.scenario;
     const { restMs } = this.#cluster.scenario;
     const pauseMs = restMs ?? expiry?.restMs;
     const half = Math.ceil(operationsPerClient / 2);
     for (let n = 1; n <= operationsPerClient; n++) {
       const luck = this.#random.fork(n);
       if (pauseMs !== undefined && n === half) await this.#sleep(pauseMs);
-      await this.#sleep(luck.between(0, thinkMsMax));
+      await this.#sleep(luck.between(0, maxThinkMs));
       const left = (n < half ? half - 1 : operationsPerClient) - n;
       if (restMs !== undefined && left < 2 * keys.length) await this.#do(n, this.#deleting(left));
       else {
@@ -109,7 +109,7 @@ export class Client {
   }
 
   /** Undefined if the key could not be read. */
-  async get(key: string, luck: SeededRandom): Promise<ReadOutcome | undefined> {
+  async get(key: string, luck: SeededRandom): Promise<ReadResult | undefined> {
     const { history, scenario, trace, loop } = this.#cluster;
     history.reads += 1;
     const options = this.#options(luck, "get");
@@ -169,7 +169,7 @@ export class Client {
     const { r } = this.#options(luck, "get");
     const check = new ScanCheck(this.#cluster, r ?? scenario.readQuorum);
     let after: Uint8Array | undefined;
-    for (let question = 1; question <= PAGES_MAX; question++) {
+    for (let question = 1; question <= MAX_PAGES; question++) {
       const drawn = luck.fork("page", question);
       const promised = check.promised();
       const asked = { bucket: BUCKET, prefix: new Uint8Array(0), after, limit: 1 + drawn.below(3) };
@@ -218,10 +218,10 @@ export class Client {
       ttlMs: timeToLive?.ttlMs,
     };
     history.wrote(operation);
-    const value = encodeValue({ id, key, saw }, luck.below(scenario.paddingMax + 1));
+    const value = encodeValue({ id, key, saw }, luck.below(scenario.maxPadding + 1));
     const options = this.#options(luck, "put");
     const common = { bucket: BUCKET, key: utf8.encode(key), requestId: id, options };
-    const invoke = (node: DynamoNode, attempt: Attempt): Promise<WriteOutcome> =>
+    const invoke = (node: DynamoNode, attempt: Attempt): Promise<WriteResult> =>
       kind === "delete"
         ? node.delete({ ...common, ...attempt, context: context?.bytes })
         : node.put({
@@ -243,7 +243,7 @@ export class Client {
     operation: WriteOperation,
     call: {
       luck: SeededRandom;
-      invoke: (node: DynamoNode, attempt: Attempt) => Promise<WriteOutcome>;
+      invoke: (node: DynamoNode, attempt: Attempt) => Promise<WriteResult>;
       w: number;
     },
   ): Promise<void> {
@@ -251,7 +251,7 @@ export class Client {
     const { kind, id, key } = operation;
     let maybeApplied = false;
     let failedContext: Uint8Array | undefined;
-    for (let attempt = 1; attempt <= ATTEMPTS_MAX; attempt++) {
+    for (let attempt = 1; attempt <= MAX_ATTEMPTS; attempt++) {
       const luck = call.luck.fork("attempt", attempt);
       if (attempt > 1) {
         marks.hit("request retried");
@@ -261,7 +261,7 @@ export class Client {
       // A delete without a context reads first.
       const reads = operation.seen === undefined;
       const promised = reads ? promisedDots(this.#cluster, key, scenario.readQuorum) : undefined;
-      const invoke = (node: DynamoNode): Promise<WriteOutcome> =>
+      const invoke = (node: DynamoNode): Promise<WriteResult> =>
         call.invoke(node, { attempt, failedContext });
       const answer = await this.#call(luck, `${kind} ${id}`, invoke, operation);
       const outcome = answer.kind === "answer" ? answer.outcome : undefined;

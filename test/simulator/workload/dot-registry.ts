@@ -3,7 +3,7 @@ import { decodeEnvelope, decodeRequest, KIND } from "../../../node/core/rpc/mess
 import { REPLICATE } from "../../../node/core/rpc/replica-endpoints.ts";
 import { decodeRecord } from "../../../node/core/version/codec.ts";
 import { dotOfRetry, isOfRetry, type KeyRecord, type Sibling } from "../../../node/core/version/record.ts";
-import { type ActorId, type Coverage, covers, type Dot } from "../../../node/core/version/vector-clock.ts";
+import { type ActorId, type VectorClock, covers, type Dot } from "../../../node/core/version/vector-clock.ts";
 import type { Violation } from "../violation.ts";
 
 /** A dot as a node stored or sent it. */
@@ -77,18 +77,18 @@ export class DotRegistry {
     return [...(this.#dots.get(key)?.values() ?? [])];
   }
 
-  covered(key: string, coverage: Coverage): KnownDot[] {
+  covered(key: string, coverage: VectorClock): KnownDot[] {
     return this.all(key).filter(({ dot }) => covers(coverage, dot));
   }
 
   /** A write that perhaps no node has carried out. Its answer names the one dot that it would have. */
-  named(key: string, answered: Coverage): void {
+  named(key: string, answered: VectorClock): void {
     const [name, ...others] = this.inventedBy(key, answered);
     if (name !== undefined && others.length === 0) this.#named.add(`${key} ${name}`);
   }
 
   /** Dots of a coverage that no node ever minted for this key. */
-  inventedBy(key: string, coverage: Coverage): string[] {
+  inventedBy(key: string, coverage: VectorClock): string[] {
     const known = this.#dots.get(key);
     const invented: string[] = [];
     const check = (actor: ActorId, n: number): void => {

@@ -1,5 +1,5 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
-import type { Coverage } from "../../../node/core/version/vector-clock.ts";
+import type { VectorClock } from "../../../node/core/version/vector-clock.ts";
 
 /** What the clients did, and what they were told. Checkers judge the cluster by this alone. */
 export interface WriteOperation {
@@ -11,7 +11,7 @@ export interface WriteOperation {
   /**
    * What the sent context covers. Undefined for a delete without one, because the node then reads by itself.
    */
-  readonly seen: Coverage | undefined;
+  readonly seen: VectorClock | undefined;
   /** The writes that the client was shown with the context that it sent. Empty without a context. */
   readonly saw: readonly string[];
   /** When the read began that gave the client its context. */
@@ -29,7 +29,7 @@ export interface WriteOperation {
   answeredMs?: number;
   outcome: "pending" | "ok" | "refused" | "unknown";
   /** What the acknowledgement's context covers. */
-  answered: Coverage | undefined;
+  answered: VectorClock | undefined;
   /** Undefined if the value does not expire. */
   readonly ttlMs?: number | undefined;
   /** When the value expires, as its clients were told last. In cluster time. */
@@ -40,7 +40,7 @@ export interface WriteOperation {
 export interface GivenContext {
   readonly key: string;
   readonly bytes: Uint8Array;
-  readonly coverage: Coverage;
+  readonly coverage: VectorClock;
   readonly saw: readonly string[];
   /** When the read began that showed it. Undefined if a write answered with it. */
   readonly askedMs?: number;

@@ -1,4 +1,4 @@
-import type { RequestOptions, WriteOutcome } from "../../../node/core/coordinator/types.ts";
+import type { RequestOptions, WriteResult } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { checkLwwKey, type LwwContext, type LwwHistory, type LwwWrite } from "../checkers/lww.ts";
 import type { Cluster } from "../cluster.ts";
@@ -101,7 +101,7 @@ export class LwwClients {
     const ttlMs = kind === "put" && random.chance(0.25) ? 1_000 + random.below(10_000) : undefined;
     const write: LwwWrite = { ...what, ttlMs, startMs: loop.nowMs, ackedMs: Infinity, lastRunMs: 0 };
     writes.push(write);
-    const send = async (attempt: number, failedContext?: Uint8Array): Promise<WriteOutcome | undefined> => {
+    const send = async (attempt: number, failedContext?: Uint8Array): Promise<WriteResult | undefined> => {
       if (attempt > 1) this.#cluster.registry.retried(id);
       const request = { ...bucketAndKey(key), requestId: id, options: this.#options, attempt, failedContext };
       const response = await this.#call(`${kind} ${id}`, random.fork("attempt", attempt), (node) => {

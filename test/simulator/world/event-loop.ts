@@ -16,7 +16,7 @@ export interface EventOwner {
 }
 
 /** A run has about 10,000 events. One with this many never ends. Large clusters ask for more (scale/). */
-const EVENTS_MAX = 5_000_000;
+const MAX_EVENTS = 5_000_000;
 /** After this many events, the process checks for signals and messages from outside. */
 const EVENTS_PER_TURN = 50_000;
 
@@ -36,11 +36,11 @@ export class EventLoop {
   #events = 0;
   readonly #heap: Scheduled[] = [];
   readonly #ties: SeededRandom;
-  readonly #eventsMax: number;
+  readonly #maxEvents: number;
 
-  constructor(random: SeededRandom, eventsMax = EVENTS_MAX) {
+  constructor(random: SeededRandom, maxEvents = MAX_EVENTS) {
     this.#ties = random.fork("ties");
-    this.#eventsMax = eventsMax;
+    this.#maxEvents = maxEvents;
   }
 
   get nowMs(): number {
@@ -96,8 +96,8 @@ export class EventLoop {
       if (!this.#ready(event)) continue;
       this.#nowMs = event.timeMs;
       this.#events += 1;
-      if (this.#events > this.#eventsMax)
-        throw new Error(`${this.#eventsMax} events and no end: something runs in circles`);
+      if (this.#events > this.#maxEvents)
+        throw new Error(`${this.#maxEvents} events and no end: something runs in circles`);
       event.run();
       settlePromises();
       if (stop()) return true;

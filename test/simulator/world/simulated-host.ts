@@ -8,7 +8,7 @@ import { StoreClient } from "../../../node/core/storage/client.ts";
 import { ReplicaReader } from "../../../node/core/storage/reader/reader.ts";
 import type { RowCounts } from "../../../node/core/storage/rows.ts";
 import { GroupCommit } from "../../../node/core/storage/writer/group-commit.ts";
-import type { Coverage } from "../../../node/core/version/vector-clock.ts";
+import type { VectorClock } from "../../../node/core/version/vector-clock.ts";
 import type { EventLoop } from "./event-loop.ts";
 import { Incarnation } from "./incarnation.ts";
 import { countKeptIn } from "./kept-counts.ts";
@@ -28,7 +28,7 @@ import { VirtualThread } from "./virtual-thread.ts";
 
 const READER_THREADS = 2;
 
-export interface HostParts {
+export interface HostDeps {
   readonly id: NodeId;
   readonly zone: string;
   readonly loop: EventLoop;
@@ -38,7 +38,7 @@ export interface HostParts {
   readonly changesPerFold: number | undefined;
   readonly quartz: Quartz;
   /** The longest time that a message between threads takes. */
-  readonly pipeDelayMsMax: number;
+  readonly maxPipeDelayMs: number;
   readonly observer: Observer;
   readonly hooks: DatabaseHooks;
   /** These three let unit tests (test/unit/node/core/cluster-harness.ts) adapt the wiring. */
@@ -56,12 +56,12 @@ export class SimulatedHost {
   quarantines = 0;
   readonly disk = new SimulatedDisk();
   /** What seals made the cluster forget, by place. No disk needs to have it now. */
-  readonly forgotten = new Map<string, Coverage>();
+  readonly forgotten = new Map<string, VectorClock>();
   readonly quartz: Quartz;
   readonly id: NodeId;
   /** A change takes effect at the next start. */
   settings: NodeSettings;
-  readonly #parts: Required<HostParts>;
+  readonly #parts: Required<HostDeps>;
   #incarnation: Incarnation | undefined;
   #node: DynamoNode | undefined;
   #store: StoreClient | undefined;
@@ -70,7 +70,7 @@ export class SimulatedHost {
   #pauses = 0;
   readonly #mourners = new Set<() => void>();
 
-  constructor(parts: HostParts) {
+  constructor(parts: HostDeps) {
     this.#parts = {
       hash: simulatedHash,
       wrapWriter: (pipe) => pipe,
@@ -269,13 +269,13 @@ export class SimulatedHost {
     random: SeededRandom,
     far: VirtualThread,
   ): { near: MessagePipe; far: MessagePipe } {
-    const { loop, pipeDelayMsMax: delayMsMax } = this.#parts;
+    const { loop, maxPipeDelayMs: maxDelayMs } = this.#parts;
     const near = {
       get localMs() {
         return loop.nowMs;
       },
       run: (job: () => void) => job(),
     };
-    return simulatedPipe({ loop, owner, random, near, far, delayMsMax });
+    return simulatedPipe({ loop, owner, random, near, far, maxDelayMs });
   }
 }

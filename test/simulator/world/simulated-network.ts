@@ -20,9 +20,9 @@ export interface NetworkWeather {
    * The core must be safe there too.
    */
   readonly kind: "connections" | "datagrams";
-  readonly latencyMsMin: number;
-  readonly latencyMsMax: number;
-  /** The probability that a message takes up to `latencyMsMax`. All others take about the minimum. */
+  readonly minLatencyMs: number;
+  readonly maxLatencyMs: number;
+  /** The probability that a message takes up to `maxLatencyMs`. All others take about the minimum. */
   readonly jitter: number;
   readonly lossRate: number;
   readonly duplicateRate: number;
@@ -103,7 +103,7 @@ export class SimulatedNetwork {
 
   /** From now on, no message is delayed by more than this beyond the minimum latency. */
   limitLatency(maxMs: number): void {
-    this.#weather = { ...this.#weather, latencyMsMax: Math.min(this.#weather.latencyMsMax, maxMs) };
+    this.#weather = { ...this.#weather, maxLatencyMs: Math.min(this.#weather.maxLatencyMs, maxMs) };
   }
 
   get isStormy(): boolean {
@@ -222,7 +222,7 @@ export class SimulatedNetwork {
     const copies = luck.chance(this.#weather.lossRate) ? 0 : isDoubled ? 2 : 1;
     if (copies !== 1) this.#hooks.disturbed("message lost or doubled", [from, to]);
     const flow = connection.flow(to, lane);
-    flow.leaving.push({ atMs: this.#loop.nowMs + this.#weather.latencyMsMin, bytes: copy.length });
+    flow.leaving.push({ atMs: this.#loop.nowMs + this.#weather.minLatencyMs, bytes: copy.length });
     for (let i = 0; i < copies; i++) {
       this.#loop.at(this.#arrival(from, to, luck), () => {
         if (!this.isSplit(from, to)) this.#deliver(connection, { from, to, lane, copy: copy.slice() });
@@ -231,10 +231,10 @@ export class SimulatedNetwork {
   }
 
   #arrival(from: NodeId, to: NodeId, luck: SeededRandom): number {
-    const { latencyMsMin, latencyMsMax, jitter } = this.#weather;
-    const spread = luck.chance(jitter) ? luck.between(0, latencyMsMax) : luck.between(0, latencyMsMin);
+    const { minLatencyMs, maxLatencyMs, jitter } = this.#weather;
+    const spread = luck.chance(jitter) ? luck.between(0, maxLatencyMs) : luck.between(0, minLatencyMs);
     const cloggedUntilMs = this.#clogged.get(linkName(from, to)) ?? 0;
-    const arrivalMs = Math.max(this.#loop.nowMs, cloggedUntilMs) + latencyMsMin + spread;
+    const arrivalMs = Math.max(this.#loop.nowMs, cloggedUntilMs) + minLatencyMs + spread;
     this.#latestArrivalMs = Math.max(this.#latestArrivalMs, arrivalMs);
     return arrivalMs;
   }
@@ -319,7 +319,7 @@ export class SimulatedNetwork {
     const connection = new Connection(ends[0]!, ends[1]!);
     this.#connections.set(pairName(left, right), connection);
     this.#greet(connection, left, right, 0);
-    this.#greet(connection, right, left, this.#weather.latencyMsMin);
+    this.#greet(connection, right, left, this.#weather.minLatencyMs);
   }
 
   #greet(connection: Connection, node: NodeId, peer: NodeId, delayMs: number): void {

@@ -5,7 +5,7 @@ import type { Incarnation } from "./incarnation.ts";
 import type { SeededRandom } from "./seeded-random.ts";
 
 /** If more messages than this are on their way, a bound is missing in the code. */
-const UNDER_WAY_MAX = 100_000;
+const MAX_UNDER_WAY = 100_000;
 
 /**
  * What a pipe needs of the thread at each end (virtual-thread.ts). Jobs of the network thread take no time.
@@ -31,7 +31,7 @@ export function simulatedPipe(options: {
   random: SeededRandom;
   near: PipeThread;
   far: PipeThread;
-  delayMsMax: number;
+  maxDelayMs: number;
 }): { near: MessagePipe; far: MessagePipe } {
   const near = new PipeEnd(options, options.near);
   const far = new PipeEnd(options, options.far);
@@ -44,7 +44,7 @@ class PipeEnd implements MessagePipe {
   readonly #loop: EventLoop;
   readonly #owner: Incarnation;
   readonly #random: SeededRandom;
-  readonly #delayMsMax: number;
+  readonly #maxDelayMs: number;
   readonly #thread: PipeThread;
   #peer: PipeEnd | undefined;
   #handler: ((message: Uint8Array) => void) | undefined;
@@ -53,13 +53,13 @@ class PipeEnd implements MessagePipe {
   #posted = 0;
 
   constructor(
-    options: { loop: EventLoop; owner: Incarnation; random: SeededRandom; delayMsMax: number },
+    options: { loop: EventLoop; owner: Incarnation; random: SeededRandom; maxDelayMs: number },
     thread: PipeThread,
   ) {
     this.#loop = options.loop;
     this.#owner = options.owner;
     this.#random = options.random;
-    this.#delayMsMax = options.delayMsMax;
+    this.#maxDelayMs = options.maxDelayMs;
     this.#thread = thread;
   }
 
@@ -70,8 +70,8 @@ class PipeEnd implements MessagePipe {
   post(message: Uint8Array): void {
     const peer = this.#peer!;
     const bytes = ++this.#posted % TAKEN_EVERY === 0 ? takenFrom(message) : message;
-    invariant(++this.#underWay <= UNDER_WAY_MAX, `${UNDER_WAY_MAX} messages under way in one pipe`);
-    const arrival = this.#thread.localMs + this.#random.skewed(0.001, this.#delayMsMax);
+    invariant(++this.#underWay <= MAX_UNDER_WAY, `${MAX_UNDER_WAY} messages under way in one pipe`);
+    const arrival = this.#thread.localMs + this.#random.skewed(0.001, this.#maxDelayMs);
     this.#lastArrivalMs = Math.max(arrival, this.#lastArrivalMs + 1e-6);
     this.#loop.at(
       this.#lastArrivalMs,

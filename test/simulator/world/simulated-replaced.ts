@@ -20,10 +20,10 @@ export class SimulatedReplaced implements ReplacedTable {
     this.#tree.write(NAME, { kind: "replaced", pages: this.#log().pages, tail: entries.slice() });
   }
 
-  addPage({ latestMs, entries }: ReplacedPage, pagesMax: number): void {
+  addPage({ latestMs, entries }: ReplacedPage, maxPages: number): void {
     const { tail, pages } = this.#log();
     const all = [...pages, { latestMs, entries: entries.slice() }];
-    this.#tree.write(NAME, { kind: "replaced", tail, pages: all.slice(-pagesMax) });
+    this.#tree.write(NAME, { kind: "replaced", tail, pages: all.slice(-maxPages) });
   }
 
   pagesWith(name: Uint8Array, afterMs: number): Uint8Array[] {

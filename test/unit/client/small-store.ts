@@ -30,7 +30,7 @@ export class SmallStore {
   /** Answers instead of the store where it returns something. */
   refuse: (request: SeenRequest) => ScriptedAnswer | undefined = () => undefined;
   /** Keys in a page at most, whatever the client asks for. */
-  pageMax = 3;
+  maxPage = 3;
   /** Gives every key a context, as a bucket that shows the latest value alone. */
   alwaysHasContext = false;
   server!: ScriptedServer;
@@ -97,7 +97,7 @@ export class SmallStore {
       .filter(({ at }) => segments === 0 || Number.parseInt(at.slice(0, 4), 16) % segments === segment)
       .sort((a, b) => (a.at < b.at ? -1 : 1));
     const left = places.filter(({ at }) => at > (query.get("after") ?? ""));
-    const passed = left.slice(0, this.pageMax);
+    const passed = left.slice(0, this.maxPage);
     const rows = passed
       .map(({ row }) => row)
       .filter((row) => row.siblings.length > 0 && (bucket === null || String(nameOf(row.bucket)) === bucket));

@@ -26,7 +26,7 @@ export interface Resizing {
   /** Claims that are marked as those of nodes that have left. */
   readonly marked?: readonly number[];
   /** The number of claims, if there are more claims than pods. */
-  readonly claimsMax?: number;
+  readonly maxClaims?: number;
   readonly sketches?: Readonly<Record<number, SketchedNode>>;
   readonly spec?: Partial<DynamoClusterSpec>;
   readonly freeBytes?: number;
@@ -44,7 +44,7 @@ export function resizing(given: Resizing): ObservedState {
     })),
   );
   const names = Array.from(
-    { length: Math.max(pods, given.claimsMax ?? 0) },
+    { length: Math.max(pods, given.maxClaims ?? 0) },
     (_, i) => made.claims[i]?.metadata?.name ?? `data-demo-${i}`,
   );
   const ring = ringOf(

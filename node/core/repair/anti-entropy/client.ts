@@ -1,5 +1,5 @@
 import type { NodeId } from "../../node-id.ts";
-import type { World } from "../../ports/runtime.ts";
+import type { Runtime } from "../../ports/runtime.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { backoffMs, sleep } from "../../scheduling.ts";
 import {
@@ -95,7 +95,7 @@ export function readOrStop<T extends { readonly status: "read" }>(
  * asked again, with a longer timeout each time. It is also asked again if the peer was too busy in the middle
  * of an exchange.
  */
-export interface PeerQuestionsParts extends World {
+export interface PeerQuestionsDeps extends Runtime {
   readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
 }
@@ -107,8 +107,8 @@ export type Asked<K extends AnswerKind = AnswerKind> = K extends AnswerKind
 
 /** Timeout of the first attempt. It doubles with each further attempt, up to the bound. */
 const ANSWER_TIMEOUT_MS = 2_000;
-const ANSWER_TIMEOUT_MS_MAX = 8_000;
-const ATTEMPTS_MAX = 4;
+const MAX_ANSWER_TIMEOUT_MS = 8_000;
+const MAX_ATTEMPTS = 4;
 /** Longer each time, and with a random part, so that two nodes do not ask in step. */
 const BUSY_PAUSE_MS = 200;
 
@@ -117,12 +117,12 @@ export class PeerQuestions {
   readonly ring: RingName;
   readonly tally: ExchangeTally;
   readonly #allowed: TimeAllowed;
-  readonly #parts: PeerQuestionsParts;
+  readonly #parts: PeerQuestionsDeps;
 
   constructor(
     { peer, ring, ...allowed }: { peer: NodeId; ring: RingName } & TimeAllowed,
     tally: ExchangeTally,
-    parts: PeerQuestionsParts,
+    parts: PeerQuestionsDeps,
   ) {
     this.peer = peer;
     this.ring = ring;
@@ -144,7 +144,7 @@ export class PeerQuestions {
     const leftMs = this.#allowed.deadlineMs - this.#parts.clock.monotonicMs();
     if (leftMs <= 0)
       throw new ExchangeStopped("failed", "the time for this exchange is up; the next exchange continues");
-    return Math.min(backoffMs(attempt, ANSWER_TIMEOUT_MS, ANSWER_TIMEOUT_MS_MAX), leftMs);
+    return Math.min(backoffMs(attempt, ANSWER_TIMEOUT_MS, MAX_ANSWER_TIMEOUT_MS), leftMs);
   }
 
   /** Throws ExchangeStopped if there is no answer. */
@@ -154,7 +154,7 @@ export class PeerQuestions {
       const answer = await this.#askOnce(question, asked.kind, attempt);
       if (answer.status === "ok") return answer.body;
       stopUnlessWorthwhile(answer, asked.kind);
-      if (attempt === ATTEMPTS_MAX || !this.#parts.isReachable(this.peer))
+      if (attempt === MAX_ATTEMPTS || !this.#parts.isReachable(this.peer))
         throw new ExchangeStopped("failed", answer.message);
       if (answer.status !== "lost")
         await sleep(BUSY_PAUSE_MS * attempt + this.#parts.random.below(BUSY_PAUSE_MS), this.#parts.timers);

@@ -1,8 +1,8 @@
 import type { NodeId } from "../../node-id.ts";
-import { LEAF_COUNT, type LeafHash, type LeafRange, LEAVES_PER_READ_MAX } from "../../ports/replica-store.ts";
+import { LEAF_COUNT, type LeafHash, type LeafRange, MAX_LEAVES_PER_READ } from "../../ports/replica-store.ts";
 import type { RingState } from "../../ring/preference-list.ts";
 import { compareBytes, isWithin, type Sibling } from "../../version/record.ts";
-import { type Coverage, covers, includes, sameDot } from "../../version/vector-clock.ts";
+import { type VectorClock, covers, includes, sameDot } from "../../version/vector-clock.ts";
 
 /** What differs between two copies of the same range: decisions on values, without I/O (Dynamo §4.7). */
 
@@ -31,7 +31,7 @@ export function inBoth(first: readonly number[], second: readonly number[]): num
 
 /** What a copy of a key says about its versions, without the values. */
 export interface Versions {
-  readonly coverage: Coverage;
+  readonly coverage: VectorClock;
   /** In any order. */
   readonly siblings: readonly Pick<Sibling, "dot" | "lifetime">[];
 }
@@ -105,7 +105,7 @@ export function partitionOfLeaf(leaf: number, partitions: number): number {
 
 /**
  * The leaves of these partitions (ascending), in groups. One question can ask for one group. A group has at
- * most LEAVES_PER_READ_MAX leaves, and neighbours are joined to one range.
+ * most MAX_LEAVES_PER_READ leaves, and neighbours are joined to one range.
  */
 export function leafGroups(partitions: readonly number[], partitionCount: number): LeafRange[][] {
   const leavesOfOne = LEAF_COUNT / partitionCount;
@@ -116,7 +116,7 @@ export function leafGroups(partitions: readonly number[], partitionCount: number
     for (let first = partition * leavesOfOne; first < end;) {
       if (room === 0) {
         groups.push([]);
-        room = LEAVES_PER_READ_MAX;
+        room = MAX_LEAVES_PER_READ;
       }
       const count = Math.min(room, end - first);
       append(groups.at(-1)!, { first, count });

@@ -1,6 +1,6 @@
 import type { NodeId } from "../../node-id.ts";
 import type { LeafHash, LeafRange, MerkleStore, ReplicaStore, Stored } from "../../ports/replica-store.ts";
-import type { World } from "../../ports/runtime.ts";
+import type { Runtime } from "../../ports/runtime.ts";
 import type { RingState } from "../../ring/preference-list.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { sleep, type Throttle } from "../../scheduling.ts";
@@ -22,7 +22,7 @@ import {
   partitionOfLeaf,
   sharedPartitions,
 } from "./diff.ts";
-import { POSITIONS_MAX, ROWS_PER_ANSWER_MAX } from "./messages.ts";
+import { MAX_POSITIONS, MAX_ROWS_PER_ANSWER } from "./messages.ts";
 import { type DifferingRow, directionsOf, pullRecords, pushRecords, RowComparison } from "./sync.ts";
 
 /**
@@ -39,7 +39,7 @@ import { type DifferingRow, directionsOf, pullRecords, pushRecords, RowCompariso
  * - Each of its leaves was equal at some moment since the exchange began.
  * - Every sound row that the peer had in it is in this node's store.
  */
-export interface ExchangeParts extends World {
+export interface ExchangeDeps extends Runtime {
   readonly ring: RingState;
   readonly merkle: MerkleStore;
   readonly store: Pick<ReplicaStore, "store">;
@@ -64,17 +64,17 @@ interface DifferingRoots {
 }
 
 /** The leaves of this many rows are compared sooner than the roots could be once more. */
-const CHEAP_KEYS_MAX = 2_048;
-const ROOT_LOOKS_MAX = 20;
+const MAX_CHEAP_KEYS = 2_048;
+const MAX_ROOT_LOOKS = 20;
 const ROOT_LOOK_PAUSE_MS = 250;
 /** Leaves whose rows are compared together. With 10 million rows on a node, these are about 10,000 rows. */
 const LEAVES_PER_STEP = 256;
 /** If leaves differ and their rows do not, at most this number of leaves are computed again. */
-const REBUILT_LEAVES_MAX = 16;
+const MAX_REBUILT_LEAVES = 16;
 
 export class Exchange {
   readonly peer: NodeId;
-  readonly #parts: ExchangeParts;
+  readonly #parts: ExchangeDeps;
   readonly #limits: ExchangeLimits;
   readonly #tally = noExchange();
   /** Partitions that are not covered yet. */
@@ -91,7 +91,7 @@ export class Exchange {
   #found = false;
 
   /** @param partitions what to compare, ascending, of what both keep; undefined: all that both own */
-  constructor(peer: NodeId, limits: ExchangeLimits, parts: ExchangeParts, partitions?: readonly number[]) {
+  constructor(peer: NodeId, limits: ExchangeLimits, parts: ExchangeDeps, partitions?: readonly number[]) {
     this.peer = peer;
     this.#asked = partitions;
     this.#limits = limits;
@@ -179,7 +179,7 @@ export class Exchange {
   async #lastingOf(first: DifferingRoots, look: () => Promise<DifferingRoots>): Promise<readonly number[]> {
     let left = first;
     if (this.#limits.recheckMs === undefined) return left.partitions;
-    for (let looks = 1; looks < ROOT_LOOKS_MAX && left.keys > CHEAP_KEYS_MAX; looks++) {
+    for (let looks = 1; looks < MAX_ROOT_LOOKS && left.keys > MAX_CHEAP_KEYS; looks++) {
       const before = left.partitions.length;
       await sleep(ROOT_LOOK_PAUSE_MS, this.#parts.timers);
       left = await look();
@@ -208,7 +208,7 @@ export class Exchange {
       alike.push(...(await this.#repairLeaves(step, partitions, questions)));
       for (const leaf of step) this.#leafDone(partitionOfLeaf(leaf, partitions));
     }
-    if (alike.length > 0) await this.#rebuild(alike.slice(0, REBUILT_LEAVES_MAX));
+    if (alike.length > 0) await this.#rebuild(alike.slice(0, MAX_REBUILT_LEAVES));
     if (this.#rootsWrong.size === 0) return;
     const rebuilt = await this.#parts.onRootsWrong([...this.#rootsWrong]);
     if (!rebuilt.ok) this.#reason = `a root of this node's tree is wrong and stays so: ${rebuilt.message}`;
@@ -244,12 +244,12 @@ export class Exchange {
     const asked = new Set(leaves);
     const alike = new Set(leaves);
     const rows = new RowComparison(
-      async (after) => readOrStop(await merkle.rowsOfLeaves({ leaves, after, rowsMax: ROWS_PER_ANSWER_MAX })),
+      async (after) => readOrStop(await merkle.rowsOfLeaves({ leaves, after, maxRows: MAX_ROWS_PER_ANSWER })),
       (after) => questions.ask({ kind: "rows", leaves, after }),
     );
     for (;;) {
       const startMs = this.#parts.clock.monotonicMs();
-      const differing = await rows.next(POSITIONS_MAX);
+      const differing = await rows.next(MAX_POSITIONS);
       for (const { position } of differing) {
         if (!asked.has(leafOf(position)))
           throw new ExchangeStopped("failed", "the peer listed a row of another partition");
@@ -258,7 +258,7 @@ export class Exchange {
       this.#tally.rowsDiffering += differing.length;
       await this.#repairRows(differing, partitions, questions);
       await this.#parts.throttle.afterStep(startMs);
-      if (differing.length < POSITIONS_MAX) break;
+      if (differing.length < MAX_POSITIONS) break;
     }
     this.#tally.rowsCompared += rows.rowsCompared;
     return alike;
@@ -284,7 +284,7 @@ export class Exchange {
     if (pushed.refused.length === 0) return;
     this.#reason = `the peer refused ${pushed.refused.length} records for good`;
     // These rows may lie at a wrong place here (storage/writer/batch.ts).
-    const leaves = [...new Set(pushed.refused.map(leafOf))].slice(0, REBUILT_LEAVES_MAX);
+    const leaves = [...new Set(pushed.refused.map(leafOf))].slice(0, MAX_REBUILT_LEAVES);
     await this.#rebuild(leaves);
   }
 

@@ -14,9 +14,9 @@ import {
   type TypeOf,
   varint,
 } from "../../codec/codec.ts";
-import { LEAF_COUNT, type LeafRange, LEAVES_PER_READ_MAX } from "../../ports/replica-store.ts";
+import { LEAF_COUNT, type LeafRange, MAX_LEAVES_PER_READ } from "../../ports/replica-store.ts";
 import { type Endpoint, endpoint } from "../../rpc/endpoint.ts";
-import { coverageShape, dotShape, RECORD_BYTES_MAX } from "../../version/codec.ts";
+import { coverageShape, dotShape, MAX_RECORD_BYTES } from "../../version/codec.ts";
 import { compareBytes, lifetimeShape } from "../../version/record.ts";
 
 /**
@@ -25,10 +25,10 @@ import { compareBytes, lifetimeShape } from "../../version/record.ts";
  */
 
 /** The most positions that one question names. */
-export const POSITIONS_MAX = 256;
+export const MAX_POSITIONS = 256;
 /** The most rows that one answer has: 256 KiB. */
-export const ROWS_PER_ANSWER_MAX = 8_192;
-const PARTITIONS_MAX = 65_536;
+export const MAX_ROWS_PER_ANSWER = 8_192;
+const MAX_PARTITIONS = 65_536;
 
 /** Nodes with different rings disagree about what they share. */
 export interface RingName {
@@ -38,9 +38,9 @@ export interface RingName {
 }
 const ring: Shape<RingName> = struct({ epoch: varint, digest: text(64) });
 
-const roots = list(md5, PARTITIONS_MAX);
+const roots = list(md5, MAX_PARTITIONS);
 const positions = checked(
-  list(md5, POSITIONS_MAX),
+  list(md5, MAX_POSITIONS),
   (all) => all.length > 0 && isAscending(all),
   "positions of a question are missing or not ascending",
 );
@@ -54,7 +54,7 @@ export const questionShape = oneOf(
       kind: literal("leaves"),
       ring,
       ranges: checked(
-        list(struct({ first: varint, count: varint }), LEAVES_PER_READ_MAX),
+        list(struct({ first: varint, count: varint }), MAX_LEAVES_PER_READ),
         areReadable,
         "ranges of leaves overlap, are empty or too long, or lie beyond the last leaf",
       ),
@@ -63,7 +63,7 @@ export const questionShape = oneOf(
       kind: literal("rows"),
       ring,
       leaves: checked(
-        ascending(LEAF_COUNT, LEAVES_PER_READ_MAX),
+        ascending(LEAF_COUNT, MAX_LEAVES_PER_READ),
         (leaves) => leaves.length > 0,
         "a question for the rows of no leaf",
       ),
@@ -74,7 +74,7 @@ export const questionShape = oneOf(
     records: struct({ kind: literal("records"), ring, positions }),
     /** Of partitions that a ring change moves to the asking node. */
     rootsOfSome: checked(
-      struct({ kind: literal("roots"), ring, partitions: ascending(PARTITIONS_MAX), roots }),
+      struct({ kind: literal("roots"), ring, partitions: ascending(MAX_PARTITIONS), roots }),
       (question) => question.partitions.length > 0 && question.partitions.length === question.roots.length,
       "not one root for each partition",
     ),
@@ -91,20 +91,20 @@ const siblingShape = struct({ dot: dotShape, lifetime: lifetimeShape });
  */
 const bodies = {
   /** Indexes into the list of roots that was sent. */
-  roots: struct({ differing: ascending(PARTITIONS_MAX) }),
+  roots: struct({ differing: ascending(MAX_PARTITIONS) }),
   leaves: struct({
-    leaves: numbered("leaf", ascending(LEAF_COUNT, LEAVES_PER_READ_MAX), struct({ hash: md5 })),
+    leaves: numbered("leaf", ascending(LEAF_COUNT, MAX_LEAVES_PER_READ), struct({ hash: md5 })),
   }),
   rows: struct({
     rows: checked(
-      list(struct({ position: md5, digest: md5 }), ROWS_PER_ANSWER_MAX),
+      list(struct({ position: md5, digest: md5 }), MAX_ROWS_PER_ANSWER),
       (rows) => isAscending(rows.map(({ position }) => position)),
       "rows of an answer are not ascending",
     ),
     next: optional(md5),
   }),
   versions: lookedAt(struct({ coverage: coverageShape, siblings: list(siblingShape, Infinity) })),
-  records: lookedAt(struct({ digest: md5, record: byteString(RECORD_BYTES_MAX) })),
+  records: lookedAt(struct({ digest: md5, record: byteString(MAX_RECORD_BYTES) })),
 };
 export type AnswerKind = keyof typeof bodies;
 export type Answers = { readonly [K in AnswerKind]: TypeOf<(typeof bodies)[K]> };
@@ -159,12 +159,12 @@ function lookedAt<T extends object>(found: Shape<T>) {
   return checked(
     struct({
       positionsRead: varint,
-      corrupt: ascending(POSITIONS_MAX),
-      found: numbered("index", ascending(POSITIONS_MAX), found),
+      corrupt: ascending(MAX_POSITIONS),
+      found: numbered("index", ascending(MAX_POSITIONS), found),
     }),
     (body) =>
       body.positionsRead > 0 &&
-      body.positionsRead <= POSITIONS_MAX &&
+      body.positionsRead <= MAX_POSITIONS &&
       [...body.corrupt, ...body.found.map(({ index }) => index)].every((index) => index < body.positionsRead),
     "an answer about positions that were not looked at",
   );
@@ -187,7 +187,7 @@ function ascending(below: number, most = below): Shape<readonly number[]> {
         return next;
       });
     },
-    bytesMax: distances.bytesMax,
+    maxBytes: distances.maxBytes,
   };
 }
 
@@ -209,7 +209,7 @@ function numbered<K extends string, T extends object>(
       numbers
         .read(reader)
         .map((number) => ({ [name]: number, ...rest.read(reader) }) as { [P in K]: number } & T),
-    bytesMax: (items) => items.reduce((sum, item) => sum + 8 + rest.bytesMax(item), 8),
+    maxBytes: (items) => items.reduce((sum, item) => sum + 8 + rest.maxBytes(item), 8),
   };
 }
 
@@ -224,6 +224,6 @@ function areReadable(ranges: readonly LeafRange[]): boolean {
     const isApart = first >= end && count > 0;
     end = first + count;
     leaves += count;
-    return isApart && end <= LEAF_COUNT && leaves <= LEAVES_PER_READ_MAX;
+    return isApart && end <= LEAF_COUNT && leaves <= MAX_LEAVES_PER_READ;
   });
 }

@@ -6,7 +6,7 @@ import type { NodeSettings } from "../../settings.ts";
 import { CorruptRows, Scrub } from "../scrub.ts";
 import { type ExchangeReport, noExchange, type TimeAllowed } from "./client.ts";
 import { coOwners } from "./diff.ts";
-import { Exchange, type ExchangeLimits, type ExchangeParts } from "./exchange.ts";
+import { Exchange, type ExchangeLimits, type ExchangeDeps } from "./exchange.ts";
 import { ExchangeServer } from "./server.ts";
 
 /**
@@ -15,10 +15,10 @@ import { ExchangeServer } from "./server.ts";
  * exchange at a time begins here. Meanwhile this node also serves exchanges that others begin. But while
  * records may move for its own exchange, it serves no other, because the same records would arrive twice.
  */
-export interface AntiEntropyParts extends Omit<ExchangeParts, "ring" | "onCorrupt" | "onRootsWrong"> {
+export interface AntiEntropyDeps extends Omit<ExchangeDeps, "ring" | "onCorrupt" | "onRootsWrong"> {
   readonly ring: KeepersRing;
   readonly merkle: MerkleStore;
-  /** See ExchangeServerParts. */
+  /** See ExchangeServerDeps. */
   readonly lacksOwnCopies: () => boolean;
   readonly settings: NodeSettings;
 }
@@ -48,10 +48,10 @@ export type ComparedHandler = (peer: NodeId, partitions: readonly number[]) => v
 /** From a connection to the first exchange. Both connections must be up, and hints can go first. */
 const SOON_MS = 2_000;
 /** A longer exchange is cut off. The next one finds less to do. */
-const EXCHANGE_MS_MAX = 600_000;
+const MAX_EXCHANGE_MS = 600_000;
 /** Pause before peers that postponed an exchange are asked again. It doubles each time, up to the bound. */
 const POSTPONED_PAUSE_MS = 500;
-const POSTPONED_PAUSE_MS_MAX = 8_000;
+const MAX_POSTPONED_PAUSE_MS = 8_000;
 
 interface Kept {
   readonly endedMs: number;
@@ -62,8 +62,8 @@ interface Kept {
 }
 
 export class AntiEntropy {
-  readonly #parts: AntiEntropyParts;
-  readonly #exchangeParts: ExchangeParts;
+  readonly #parts: AntiEntropyDeps;
+  readonly #exchangeParts: ExchangeDeps;
   readonly #schedule: ExchangeSchedule;
   readonly #corruptRows: CorruptRows;
   readonly #scrub: Scrub;
@@ -76,7 +76,7 @@ export class AntiEntropy {
   #comingBackTo: readonly NodeId[] | undefined;
   #disarm: () => void = () => undefined;
 
-  constructor(parts: AntiEntropyParts) {
+  constructor(parts: AntiEntropyDeps) {
     this.#parts = parts;
     const onCorrupt = (position: Uint8Array): void => this.corruptRowFound(position);
     const onRootsWrong = (leaves: readonly number[]): Promise<Stored> => this.#rebuildRoots(leaves);
@@ -168,7 +168,7 @@ export class AntiEntropy {
     let peers: readonly NodeId[] = coOwners(ring, self);
     this.#comingBackTo = peers;
     for (let attempt = 1; ; attempt++) {
-      const pauseMs = backoffMs(attempt, POSTPONED_PAUSE_MS, POSTPONED_PAUSE_MS_MAX);
+      const pauseMs = backoffMs(attempt, POSTPONED_PAUSE_MS, MAX_POSTPONED_PAUSE_MS);
       for (const peer of peers) await this.#compareWith(peer, limits, reports);
       peers = peers.filter((peer) => reports.get(peer)?.outcome === "postponed");
       if (peers.length === 0 || !isWanted() || limits.deadlineMs - this.#nowMs() <= pauseMs) break;
@@ -225,7 +225,7 @@ export class AntiEntropy {
       // The exchange under way sets the timer again when it ends.
       if (this.#underWay !== undefined) return;
       if (!isReachable(first.peer)) return this.#arm();
-      void this.#exchange(first.peer, { deadlineMs: this.#nowMs() + EXCHANGE_MS_MAX, isWanted: () => true });
+      void this.#exchange(first.peer, { deadlineMs: this.#nowMs() + MAX_EXCHANGE_MS, isWanted: () => true });
     });
   }
 

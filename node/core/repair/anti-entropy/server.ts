@@ -1,7 +1,7 @@
 import { MalformedBytes } from "../../codec/bytes.ts";
 import { type NodeId, nodeName } from "../../node-id.ts";
 import type { LeafHash, LeafRange, MerkleStore } from "../../ports/replica-store.ts";
-import type { World } from "../../ports/runtime.ts";
+import type { Runtime } from "../../ports/runtime.ts";
 import { keepersOf, type KeepersRing } from "../../ring/preference-list.ts";
 import { partitionOf } from "../../ring/ring.ts";
 import type { Endpoint } from "../../rpc/endpoint.ts";
@@ -15,7 +15,7 @@ import {
   ANTI_ENTROPY,
   type Declined,
   type Question,
-  ROWS_PER_ANSWER_MAX,
+  MAX_ROWS_PER_ANSWER,
 } from "./messages.ts";
 
 /**
@@ -26,7 +26,7 @@ import {
  * Between two questions, it keeps nothing but the places of `TransfersOut`. The cost of one question is
  * bounded. So is the number of questions that it works on at once: it answers others with "busy".
  */
-export interface ExchangeServerParts extends World {
+export interface ExchangeServerDeps extends Runtime {
   readonly rpc: Rpc;
   readonly ring: KeepersRing;
   readonly merkle: MerkleStore;
@@ -47,17 +47,17 @@ export interface ExchangeServerParts extends World {
 }
 
 /** Questions worked on at once. One peer can have two, because it may have given up the first. */
-const SERVED_MAX = 4;
-const SERVED_PER_PEER_MAX = 2;
+const MAX_SERVED = 4;
+const MAX_SERVED_PER_PEER = 2;
 /** Bytes of records. An answer ends before it would exceed this. */
-const ANSWER_BYTES_MAX = 1024 * 1024;
+const MAX_ANSWER_BYTES = 1024 * 1024;
 
 export class ExchangeServer {
-  readonly #parts: ExchangeServerParts;
+  readonly #parts: ExchangeServerDeps;
   readonly #served: NodeId[] = [];
   readonly #transfers = new TransfersOut();
 
-  constructor(parts: ExchangeServerParts) {
+  constructor(parts: ExchangeServerDeps) {
     this.#parts = parts;
     for (const endpoint of Object.values(ANTI_ENTROPY) as Endpoint<Question, Answer<AnswerKind>>[]) {
       parts.rpc.handle(
@@ -93,7 +93,7 @@ export class ExchangeServer {
         message: `${nodeName(from)} asked ${nodeName(self)} for partitions that it does not own`,
       };
     const ofPeer = this.#served.filter((peer) => peer === from).length;
-    if (this.#served.length >= SERVED_MAX || ofPeer >= SERVED_PER_PEER_MAX)
+    if (this.#served.length >= MAX_SERVED || ofPeer >= MAX_SERVED_PER_PEER)
       return {
         status: "busy",
         message: `${nodeName(self)} is busy with ${this.#served.length} questions of other nodes`,
@@ -104,7 +104,7 @@ export class ExchangeServer {
       if (!this.#transfers.admit(from, nowMs))
         return {
           status: "busy",
-          message: `${nodeName(self)} is busy giving copies to ${TRANSFERS_OUT_MAX} other nodes`,
+          message: `${nodeName(self)} is busy giving copies to ${MAX_TRANSFERS_OUT} other nodes`,
         };
     } else if (question.kind === "roots" && !mayBegin(from)) {
       return { status: "busy", message: `${nodeName(self)} is comparing its copies with another node` };
@@ -183,12 +183,12 @@ export class ExchangeServer {
   }
 
   async #rows(leaves: readonly number[], after: Uint8Array | undefined): Promise<Answer<AnswerKind>> {
-    const read = await this.#parts.merkle.rowsOfLeaves({ leaves, after, rowsMax: ROWS_PER_ANSWER_MAX });
+    const read = await this.#parts.merkle.rowsOfLeaves({ leaves, after, maxRows: MAX_ROWS_PER_ANSWER });
     return read.status === "failed" ? read : { status: "ok", body: read };
   }
 
   async #versions(positions: readonly Uint8Array[]): Promise<Answer<AnswerKind>> {
-    const read = await this.#parts.merkle.recordsAt({ positions, bytesMax: ANSWER_BYTES_MAX });
+    const read = await this.#parts.merkle.recordsAt({ positions, maxBytes: MAX_ANSWER_BYTES });
     if (read.status === "failed") return read;
     for (const position of read.corrupt) this.#parts.onCorrupt(position);
     const indexOf = indexIn(positions);
@@ -204,7 +204,7 @@ export class ExchangeServer {
   }
 
   async #records(positions: readonly Uint8Array[]): Promise<Answer<AnswerKind>> {
-    const read = await this.#parts.merkle.recordsAt({ positions, bytesMax: ANSWER_BYTES_MAX });
+    const read = await this.#parts.merkle.recordsAt({ positions, maxBytes: MAX_ANSWER_BYTES });
     if (read.status === "failed") return read;
     for (const position of read.corrupt) this.#parts.onCorrupt(position);
     const indexOf = indexIn(positions);
@@ -242,7 +242,7 @@ function partitionsOf({ first, count }: LeafRange, partitions: number): number[]
  * keep nothing between them. So an admitted node holds a place until it has not asked for some time, or was
  * told that all is equal.
  */
-const TRANSFERS_OUT_MAX = 2;
+const MAX_TRANSFERS_OUT = 2;
 /** Longer than the pause between two steps of an exchange. */
 const SILENCE_MS = 10_000;
 
@@ -253,7 +253,7 @@ export class TransfersOut {
   admit(peer: NodeId, nowMs: number): boolean {
     for (const [other, askedMs] of this.#askedMs)
       if (nowMs - askedMs > SILENCE_MS) this.#askedMs.delete(other);
-    if (!this.#askedMs.has(peer) && this.#askedMs.size >= TRANSFERS_OUT_MAX) return false;
+    if (!this.#askedMs.has(peer) && this.#askedMs.size >= MAX_TRANSFERS_OUT) return false;
     this.#askedMs.set(peer, nowMs);
     return true;
   }

@@ -1,6 +1,6 @@
 import type { NodeId } from "../../node-id.ts";
 import type { MerkleStore, RecordRow, ReplicaStore, RowDigest, Stored } from "../../ports/replica-store.ts";
-import type { World } from "../../ports/runtime.ts";
+import type { Runtime } from "../../ports/runtime.ts";
 import type { RingState } from "../../ring/preference-list.ts";
 import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
@@ -10,7 +10,7 @@ import { compareBytes } from "../../version/record.ts";
 import { fateOfAnswer } from "../hinted-handoff.ts";
 import { ExchangeStopped, type PeerQuestions, readOrStop } from "./client.ts";
 import { type Direction, directionOf, type Versions } from "./diff.ts";
-import { POSITIONS_MAX } from "./messages.ts";
+import { MAX_POSITIONS } from "./messages.ts";
 import { versionsOf } from "./server.ts";
 
 /**
@@ -19,7 +19,7 @@ import { versionsOf } from "./server.ts";
  *
  * Invariant: a record counts as moved only after the receiving side has acknowledged it from stable storage.
  */
-export interface RecordMovesParts extends World {
+export interface RecordMovesDeps extends Runtime {
   /** For writing. What it gets must go through this node's cache, if there is one. */
   readonly store: Pick<ReplicaStore, "store">;
   readonly ring: Pick<RingState, "current">;
@@ -51,7 +51,7 @@ export interface Pushed {
 const BATCH_BYTES = 1024 * 1024;
 /** Kind, call, time, ring, position and count of owners of a message that carries a record. */
 const REPLICATE_HEADER_BYTES = 28;
-const PUSH_ATTEMPTS_MAX = 4;
+const MAX_PUSH_ATTEMPTS = 4;
 const PUSH_PAUSE_MS = 50;
 
 /**
@@ -61,14 +61,14 @@ const PUSH_PAUSE_MS = 50;
 export async function pullRecords(
   positions: readonly Uint8Array[],
   questions: PeerQuestions,
-  parts: RecordMovesParts,
+  parts: RecordMovesDeps,
   how: { readonly rewrite?: true } = {},
 ): Promise<Pulled> {
   const stored: Uint8Array[] = [];
   const missing: Uint8Array[] = [];
   const refused: Uint8Array[] = [];
   for (let at = 0; at < positions.length;) {
-    const asked = positions.slice(at, at + POSITIONS_MAX);
+    const asked = positions.slice(at, at + MAX_POSITIONS);
     const { found, positionsRead } = await questions.ask({ kind: "records", positions: asked });
     const looked = asked.slice(0, positionsRead);
     const fates = await Promise.all(
@@ -100,14 +100,14 @@ export async function pullRecords(
 export async function pushRecords(
   positions: readonly Uint8Array[],
   questions: PeerQuestions,
-  parts: RecordMovesParts,
+  parts: RecordMovesDeps,
 ): Promise<Pushed> {
   const corrupt: Uint8Array[] = [];
   const absent: Uint8Array[] = [];
   const refused: Uint8Array[] = [];
   for (let at = 0; at < positions.length;) {
-    const asked = positions.slice(at, at + POSITIONS_MAX);
-    const read = readOrStop(await parts.merkle.recordsAt({ positions: asked, bytesMax: BATCH_BYTES }));
+    const asked = positions.slice(at, at + MAX_POSITIONS);
+    const read = readOrStop(await parts.merkle.recordsAt({ positions: asked, maxBytes: BATCH_BYTES }));
     const fates = await Promise.all(read.rows.map((row) => pushRecord(row, questions, parts)));
     const failed = fates.find(({ answer }) => fateOfAnswer(answer) === "failed");
     if (failed !== undefined && !failed.answer.ok)
@@ -125,7 +125,7 @@ export async function pushRecords(
 async function pushRecord(
   { position, record }: RecordRow,
   questions: PeerQuestions,
-  parts: RecordMovesParts,
+  parts: RecordMovesDeps,
 ) {
   for (let attempt = 1; ; attempt++) {
     const planned = parts.ring.current()!;
@@ -139,7 +139,7 @@ async function pushRecord(
         : response;
     if (answer.ok) questions.tally.recordsPushed += 1;
     const isSilence = status === "lost" || status === "not_sent";
-    if (!isSilence || attempt === PUSH_ATTEMPTS_MAX || !parts.isReachable(questions.peer))
+    if (!isSilence || attempt === MAX_PUSH_ATTEMPTS || !parts.isReachable(questions.peer))
       return { position, answer };
     await sleep(PUSH_PAUSE_MS * attempt, parts.timers);
   }
@@ -262,7 +262,7 @@ export interface RowDirections {
 }
 
 /** Bytes of this node's own records that are in memory while their versions are read. */
-const READ_BYTES_MAX = 4 * 1024 * 1024;
+const MAX_READ_BYTES = 4 * 1024 * 1024;
 
 /** @param positions ascending. Throws ExchangeStopped. */
 export async function directionsOf(
@@ -274,7 +274,7 @@ export async function directionsOf(
   const unreadable: Uint8Array[] = [];
   const ownUnreadable: Uint8Array[] = [];
   while (directions.length < positions.length) {
-    const asked = positions.slice(directions.length, directions.length + POSITIONS_MAX);
+    const asked = positions.slice(directions.length, directions.length + MAX_POSITIONS);
     const theirs = await questions.ask({ kind: "versions", positions: asked });
     const looked = asked.slice(0, theirs.positionsRead);
     const found = new Map(theirs.found.map((each) => [each.index, each]));
@@ -299,7 +299,7 @@ async function ownVersions(
   const versions = new Map<string, Versions | undefined>();
   for (let at = 0; at < positions.length;) {
     const asked = positions.slice(at);
-    const read = readOrStop(await merkle.recordsAt({ positions: asked, bytesMax: READ_BYTES_MAX }));
+    const read = readOrStop(await merkle.recordsAt({ positions: asked, maxBytes: MAX_READ_BYTES }));
     for (const { position, record } of read.rows) versions.set(position.join(), versionsOf(record));
     at += Math.max(1, read.positionsRead);
   }

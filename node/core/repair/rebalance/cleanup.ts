@@ -1,7 +1,7 @@
 import type { NodeId } from "../../node-id.ts";
-import { type DroppedRow, type MisplacedStore, ROWS_PER_DROP_MAX } from "../../ports/node-store.ts";
+import { type DroppedRow, type MisplacedStore, MAX_ROWS_PER_DROP } from "../../ports/node-store.ts";
 import {
-  LEAVES_PER_READ_MAX,
+  MAX_LEAVES_PER_READ,
   type MerkleStore,
   type PartitionSummary,
   type ReplicaStore,
@@ -18,11 +18,11 @@ import {
   ExchangeStopped,
   noExchange,
   PeerQuestions,
-  type PeerQuestionsParts,
+  type PeerQuestionsDeps,
 } from "../anti-entropy/client.ts";
 import { leafGroups } from "../anti-entropy/diff.ts";
-import { POSITIONS_MAX } from "../anti-entropy/messages.ts";
-import { directionsOf, pushRecords, type RecordMovesParts, RowComparison } from "../anti-entropy/sync.ts";
+import { MAX_POSITIONS } from "../anti-entropy/messages.ts";
+import { directionsOf, pushRecords, type RecordMovesDeps, RowComparison } from "../anti-entropy/sync.ts";
 
 /**
  * Handles rows in partitions that this node does not own. A ring change has moved them elsewhere, or was
@@ -35,7 +35,7 @@ import { directionsOf, pushRecords, type RecordMovesParts, RowComparison } from 
  * under the ring that names these owners and not this node. That is checked in the same turn in which the
  * command leaves. Commands keep their order, so what arrives under a later ring stays.
  */
-export interface MisplacedCopiesParts extends PageParts, PeerQuestionsParts {
+export interface MisplacedCopiesDeps extends PageDeps, PeerQuestionsDeps {
   readonly ring: KeepersRing;
   /** For writing and removing. Both must go through this node's cache, if there is one. */
   readonly store: Pick<ReplicaStore, "store"> & MisplacedStore;
@@ -56,14 +56,14 @@ export interface MisplacedState {
 
 /** Pause after a new ring. Hints and transfers can go first. */
 const SETTLE_MS = 2_000;
-const PAGE_MS_MAX = 60_000;
+const MAX_PAGE_MS = 60_000;
 /** Leaves of one page. The next walk comes to the others. */
-const REFILED_LEAVES_MAX = 16;
+const MAX_REFILED_LEAVES = 16;
 
 export class MisplacedCopies {
-  readonly #parts: MisplacedCopiesParts;
+  readonly #parts: MisplacedCopiesDeps;
   readonly #drops = new Set<Promise<unknown>>();
-  #rowsPerDrop = ROWS_PER_DROP_MIN;
+  #rowsPerDrop = MIN_ROWS_PER_DROP;
   /** Partitions that were offered to all connected owners under `#ring`. */
   readonly #offered = new Set<number>();
   #ring: Ring | undefined;
@@ -72,7 +72,7 @@ export class MisplacedCopies {
   #disarm: () => void = () => undefined;
   #isWalking = false;
 
-  constructor(parts: MisplacedCopiesParts) {
+  constructor(parts: MisplacedCopiesDeps) {
     this.#parts = parts;
   }
 
@@ -176,8 +176,8 @@ export class MisplacedCopies {
     if (occupied === undefined) return;
     let rowsDropped = 0;
     let isOffered = true;
-    for (let at = 0; at < occupied.length; at += LEAVES_PER_READ_MAX) {
-      const leaves = occupied.slice(at, at + LEAVES_PER_READ_MAX);
+    for (let at = 0; at < occupied.length; at += MAX_LEAVES_PER_READ) {
+      const leaves = occupied.slice(at, at + MAX_LEAVES_PER_READ);
       const handed = await this.#handOverLeaves(leaves, owners, ring);
       if (handed === undefined) return;
       rowsDropped += handed.rowsDropped;
@@ -216,7 +216,7 @@ export class MisplacedCopies {
     let rowsDropped = 0;
     for (let after: Uint8Array | undefined; ;) {
       const startMs = clock.monotonicMs();
-      const read = await merkle.rowsOfLeaves({ leaves, after, rowsMax: ROWS_PER_DROP_MAX });
+      const read = await merkle.rowsOfLeaves({ leaves, after, maxRows: MAX_ROWS_PER_DROP });
       if (read.status === "failed") return undefined;
       if (read.rows.length > 0) {
         const taken = await this.#offer({ rows: read.rows, after }, owners, ring);
@@ -259,14 +259,14 @@ export class MisplacedCopies {
   #questionsTo(peer: NodeId, ring: Ring): PeerQuestions {
     const { clock } = this.#parts;
     const named = { peer, ring: { epoch: ring.epoch, digest: this.#parts.ring.hash() } };
-    const deadlineMs = clock.monotonicMs() + PAGE_MS_MAX;
+    const deadlineMs = clock.monotonicMs() + MAX_PAGE_MS;
     const allowed = { deadlineMs, isWanted: () => this.#isCurrent(ring) };
     return new PeerQuestions({ ...named, ...allowed }, noExchange(), this.#parts);
   }
 
   /** If an owner will never take a row, the row may lie at a wrong place here (storage/writer/batch.ts). */
   async #refile(refused: readonly Uint8Array[]): Promise<void> {
-    const leaves = [...new Set(refused.map(leafOf))].sort((a, b) => a - b).slice(0, REFILED_LEAVES_MAX);
+    const leaves = [...new Set(refused.map(leafOf))].sort((a, b) => a - b).slice(0, MAX_REFILED_LEAVES);
     if (leaves.length > 0) await this.#parts.merkle.rebuildLeaves(leaves);
   }
 
@@ -304,13 +304,13 @@ export class MisplacedCopies {
  * it, while clients' writes wait. A record can have some bytes or a megabyte. So after a slow command, the
  * next one is smaller.
  */
-export const ROWS_PER_DROP_MIN = 16;
+export const MIN_ROWS_PER_DROP = 16;
 const SLOW_MS = 50;
 const QUICK_MS = 20;
 
 export function rowsOfNextDrop(rows: number, tookMs: number): number {
-  if (tookMs > SLOW_MS) return Math.max(ROWS_PER_DROP_MIN, Math.floor(rows / 2));
-  return tookMs < QUICK_MS ? Math.min(ROWS_PER_DROP_MAX, rows * 2) : rows;
+  if (tookMs > SLOW_MS) return Math.max(MIN_ROWS_PER_DROP, Math.floor(rows / 2));
+  return tookMs < QUICK_MS ? Math.min(MAX_ROWS_PER_DROP, rows * 2) : rows;
 }
 
 function isEmpty({ root, keys }: PartitionSummary): boolean {
@@ -326,7 +326,7 @@ export interface MisplacedPage {
   readonly after: Uint8Array | undefined;
 }
 
-export interface PageParts extends RecordMovesParts {
+export interface PageDeps extends RecordMovesDeps {
   /** Called for each row of this node that failed its check. */
   readonly onCorrupt: (position: Uint8Array) => void;
 }
@@ -341,7 +341,7 @@ export interface PageParts extends RecordMovesParts {
 export async function givePage(
   { rows, after }: MisplacedPage,
   questions: PeerQuestions,
-  parts: PageParts,
+  parts: PageDeps,
 ): Promise<PageTaken> {
   const leaves = [...new Set(rows.map(({ position }) => leafOf(position)))];
   const comparison = new RowComparison(
@@ -351,7 +351,7 @@ export async function givePage(
   const refused: Uint8Array[] = [];
   const unread: Uint8Array[] = [];
   for (;;) {
-    const differing = await comparison.next(POSITIONS_MAX);
+    const differing = await comparison.next(MAX_POSITIONS);
     const onBoth = differing.flatMap(({ side, position }) => (side === "both" ? [position] : []));
     const { directions, ownUnreadable } = await directionsOf(onBoth, questions, parts.merkle);
     const lacking = differing.flatMap(({ side, position }) => (side === "ours" ? [position] : []));
@@ -360,7 +360,7 @@ export async function givePage(
     for (const position of [...ownUnreadable, ...pushed.corrupt]) parts.onCorrupt(position);
     unread.push(...ownUnreadable, ...pushed.corrupt, ...pushed.absent);
     refused.push(...pushed.refused);
-    if (differing.length < POSITIONS_MAX) return { refused, unread };
+    if (differing.length < MAX_POSITIONS) return { refused, unread };
   }
 }
 

@@ -1,7 +1,7 @@
 import * as Type from "typebox/type";
 import { type Infer, stringWhere } from "../../codec/schema.ts";
 import type { NodeId } from "../../node-id.ts";
-import type { World } from "../../ports/runtime.ts";
+import type { Runtime } from "../../ports/runtime.ts";
 import {
   type Blocker,
   copiesMoved,
@@ -17,8 +17,8 @@ import { empty, endpoint, json } from "../../rpc/endpoint.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { sleep } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
-import { MisplacedCopies, type MisplacedCopiesParts, type MisplacedState } from "./cleanup.ts";
-import { Transfer, type TransferParts } from "./transfer.ts";
+import { MisplacedCopies, type MisplacedCopiesDeps, type MisplacedState } from "./cleanup.ts";
+import { Transfer, type TransferDeps } from "./transfer.ts";
 
 /**
  * Leads a ring change to its end. It asks the gaining nodes how far they are. If nothing is lacking, it
@@ -29,7 +29,7 @@ import { Transfer, type TransferParts } from "./transfer.ts";
  * Joining nodes and nodes that have left look too, so that they can answer how far the change is. But they
  * propose nothing.
  */
-export interface ChangeDriverParts extends World {
+export interface ChangeDriverDeps extends Runtime {
   readonly ring: RingState & {
     /** The id of this node's ring store. */
     ringStore(): string | undefined;
@@ -62,7 +62,7 @@ interface UnderWay {
 }
 
 export class ChangeDriver {
-  readonly #parts: ChangeDriverParts;
+  readonly #parts: ChangeDriverDeps;
   #change: UnderWay | undefined;
   #blockers: readonly Blocker[] = [];
   #lookedMs = -Infinity;
@@ -72,7 +72,7 @@ export class ChangeDriver {
   #isTicking = false;
   #isLooking = false;
 
-  constructor(parts: ChangeDriverParts) {
+  constructor(parts: ChangeDriverDeps) {
     this.#parts = parts;
     parts.rpc.handle(REPORT, () => this.#ownReport());
   }
@@ -283,16 +283,16 @@ export function parseReport(
 }
 
 /** What a node does with copies when the ring changes: gets them, reports its progress, gives them away. */
-export type RingTransfersParts = Omit<TransferParts, "dropsSettled"> &
-  MisplacedCopiesParts &
-  Omit<ChangeDriverParts, "equalWith">;
+export type RingTransfersDeps = Omit<TransferDeps, "dropsSettled"> &
+  MisplacedCopiesDeps &
+  Omit<ChangeDriverDeps, "equalWith">;
 
 export class RingTransfers {
   readonly #transfer: Transfer;
   readonly #misplaced: MisplacedCopies;
   readonly #driver: ChangeDriver;
 
-  constructor(parts: RingTransfersParts) {
+  constructor(parts: RingTransfersDeps) {
     this.#misplaced = new MisplacedCopies(parts);
     this.#transfer = new Transfer({ ...parts, dropsSettled: () => this.#misplaced.settled() });
     this.#driver = new ChangeDriver({

@@ -1,5 +1,5 @@
 import type { NodeId } from "../../node-id.ts";
-import type { World } from "../../ports/runtime.ts";
+import type { Runtime } from "../../ports/runtime.ts";
 import { barrierOf, movesOf, type PartitionMove, transferSources } from "../../reconfig/transitions.ts";
 import type { RingState } from "../../ring/preference-list.ts";
 import type { Ring } from "../../ring/ring.ts";
@@ -20,7 +20,7 @@ import type { ExchangeLimits } from "../anti-entropy/exchange.ts";
  * that source and as many owners as the barrier needs had taken over the begin. The source was connected all
  * the time. And no row of this node was being removed.
  */
-export interface TransferParts extends World {
+export interface TransferDeps extends Runtime {
   readonly ring: RingState;
   readonly settings: NodeSettings;
   /** True if the node durably serves the begin of the change under way, or a later epoch. */
@@ -37,14 +37,14 @@ export interface TransferParts extends World {
   readonly dropsSettled: () => Promise<void>;
 }
 
-export const TRANSFERS_IN_MAX = 2;
+export const MAX_TRANSFERS_IN = 2;
 /** This node learns by gossip which nodes fence. There is no event to wait for. */
 const LOOK_MS = 500;
 /** If an exchange is cut off, the next one continues there, because what has arrived is equal. */
-const TRANSFER_MS_MAX = 120_000;
+const MAX_TRANSFER_MS = 120_000;
 const POSTPONED_MS = 1_000;
 const BACKOFF_MS = 500;
-const BACKOFF_MS_MAX = 30_000;
+const MAX_BACKOFF_MS = 30_000;
 
 interface Backoff {
   readonly failures: number;
@@ -56,7 +56,7 @@ interface UnderWay extends NextTransfer {
 }
 
 export class Transfer {
-  readonly #parts: TransferParts;
+  readonly #parts: TransferDeps;
   readonly #ledger = new TransferLedger();
   readonly #underWay = new Set<UnderWay>();
   readonly #backoffs = new Map<NodeId, Backoff>();
@@ -67,7 +67,7 @@ export class Transfer {
   #turn = 0;
   #isLooking = false;
 
-  constructor(parts: TransferParts) {
+  constructor(parts: TransferDeps) {
     this.#parts = parts;
   }
 
@@ -113,7 +113,7 @@ export class Transfer {
   }
 
   #begin(): void {
-    while (this.#underWay.size < TRANSFERS_IN_MAX) {
+    while (this.#underWay.size < MAX_TRANSFERS_IN) {
       const next = nextTransfer({
         moves: this.#moves,
         w: this.#parts.settings.writeQuorum,
@@ -141,7 +141,7 @@ export class Transfer {
     const proving = partitions.filter((partition) => this.#isSource(source, partition));
     if (proving.length === 0) return this.#failed(source);
     const report = await exchange(source, proving, {
-      deadlineMs: clock.monotonicMs() + TRANSFER_MS_MAX,
+      deadlineMs: clock.monotonicMs() + MAX_TRANSFER_MS,
       isWanted: () => !transfer.isBroken && this.#moves.length > 0 && this.#change === change,
       recheckMs: undefined,
     });
@@ -185,7 +185,7 @@ export class Transfer {
 
   #failed(source: NodeId): void {
     const failures = (this.#backoffs.get(source)?.failures ?? 0) + 1;
-    const waitMs = backoffMs(failures, BACKOFF_MS, BACKOFF_MS_MAX);
+    const waitMs = backoffMs(failures, BACKOFF_MS, MAX_BACKOFF_MS);
     const notBeforeMs = this.#parts.clock.monotonicMs() + waitMs * (0.5 + this.#chance());
     this.#backoffs.set(source, { failures, notBeforeMs });
   }

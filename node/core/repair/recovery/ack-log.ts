@@ -65,13 +65,13 @@ export class Acknowledgements {
     const known = points.find((point) => isSameRun(point, at));
     if (known === undefined) points.push({ storeId: at.storeId, runId: at.runId, sequence: at.sequence });
     else known.sequence = Math.max(known.sequence, at.sequence);
-    if (points.length > POINTS_MAX) points.splice(indexOfLeast(points), 1);
+    if (points.length > MAX_POINTS) points.splice(indexOfLeast(points), 1);
     this.#points.set(node, points);
     this.#changes += 1;
   }
 }
 
-const POINTS_MAX = 8;
+const MAX_POINTS = 8;
 
 interface RememberedPoint {
   readonly storeId: string;

@@ -2,7 +2,7 @@ import type { StorePoint } from "../../codec/codec.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { IdentityStore, KeptIdentity, OpenedStore } from "../../ports/database.ts";
 import type { LossReason } from "../../ports/events.ts";
-import { drawId, type World } from "../../ports/runtime.ts";
+import { drawId, type Runtime } from "../../ports/runtime.ts";
 import { keepersOf, type KeepersRing } from "../../ring/preference-list.ts";
 
 /**
@@ -14,7 +14,7 @@ import { keepersOf, type KeepersRing } from "../../ring/preference-list.ts";
  * everything does. A node that told of the loss tells it again until this node says that it is whole. So a
  * crash before data.db is written loses nothing.
  */
-export interface OwnRecoveryParts extends World {
+export interface OwnRecoveryDeps extends Runtime {
   readonly store: IdentityStore;
   readonly ring: KeepersRing;
   /** Asks anti-entropy to compare with this co-owner soon. */
@@ -28,7 +28,7 @@ const RETRY_MS = 1_000;
 const KEPT_WITHIN_MS = 2_000;
 
 export class OwnRecovery {
-  readonly #parts: OwnRecoveryParts;
+  readonly #parts: OwnRecoveryDeps;
   readonly #left: PartitionsLeft;
   #identity: KeptIdentity;
   /** True if data.db says that it is new, and nothing was written yet that says more. */
@@ -37,7 +37,7 @@ export class OwnRecovery {
   #isKept = true;
   readonly #waiting = new Set<(isKept: boolean) => void>();
 
-  constructor(parts: OwnRecoveryParts) {
+  constructor(parts: OwnRecoveryDeps) {
     this.#parts = parts;
     this.#left = new PartitionsLeft(parts.self);
     const { storeId, lostStores, recovering, hasLocalEvidence, isNew } = parts.store.opened();
@@ -209,14 +209,14 @@ export function lossToldBy(
 }
 
 /** If there are more, the oldest are forgotten. No node remembers a disk that was replaced this often. */
-const LOST_STORES_MAX = 64;
+const MAX_LOST_STORES = 64;
 
 export function afterLoss(
   identity: KeptIdentity,
   { stores, isRolledBack }: Loss,
   newStoreId: () => string,
 ): KeptIdentity {
-  const lostStores = [...new Set([...identity.lostStores, ...stores])].slice(-LOST_STORES_MAX);
+  const lostStores = [...new Set([...identity.lostStores, ...stores])].slice(-MAX_LOST_STORES);
   const storeId = isRolledBack ? newStoreId() : identity.storeId;
   return { storeId, lostStores, recovering: true, hasLocalEvidence: identity.hasLocalEvidence };
 }

@@ -2,7 +2,7 @@ import * as Type from "typebox/type";
 import type { StorePoint } from "../../codec/codec.ts";
 import type { Infer } from "../../codec/schema.ts";
 import type { NodeId } from "../../node-id.ts";
-import type { AcknowledgementStore, World } from "../../ports/runtime.ts";
+import type { AcknowledgementStore, Runtime } from "../../ports/runtime.ts";
 import { endpoint, json } from "../../rpc/endpoint.ts";
 import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
@@ -13,11 +13,11 @@ import {
   storePointSchema,
   storePointsSchema,
 } from "./ack-log.ts";
-import { OwnRecovery, type OwnRecoveryParts } from "./data-loss.ts";
+import { OwnRecovery, type OwnRecoveryDeps } from "./data-loss.ts";
 import {
   type ClockReport,
   ObsoleteCopies,
-  type ObsoleteCopiesParts,
+  type ObsoleteCopiesDeps,
   parseClockReport,
 } from "./stale-data.ts";
 
@@ -29,8 +29,8 @@ import {
  *
  * A crash can lose the last second of the file. Then the node remembers less, but nothing wrong.
  */
-export interface RecoveryParts extends OwnRecoveryParts, Omit<ObsoleteCopiesParts, "recovery"> {
-  readonly store: OwnRecoveryParts["store"] & ObsoleteCopiesParts["store"];
+export interface RecoveryDeps extends OwnRecoveryDeps, Omit<ObsoleteCopiesDeps, "recovery"> {
+  readonly store: OwnRecoveryDeps["store"] & ObsoleteCopiesDeps["store"];
   readonly acknowledgements: AcknowledgementStore;
   readonly isConnected: (peer: NodeId) => boolean;
 }
@@ -53,7 +53,7 @@ export const SEEN = endpoint("recovery.seen", json(seenRequestSchema), json(seen
 export class Recovery {
   /** Finds databases that were restored from copies that are too old to count. */
   readonly copies: ObsoleteCopies;
-  readonly #parts: RecoveryParts;
+  readonly #parts: RecoveryDeps;
   readonly #own: OwnRecovery;
   readonly #peers: PeerStores;
   /** Peers whose record of this node's acknowledgements this process has checked. */
@@ -62,7 +62,7 @@ export class Recovery {
   #saved = 0;
   #saving: Promise<void> = Promise.resolve();
 
-  constructor(parts: RecoveryParts) {
+  constructor(parts: RecoveryDeps) {
     this.#parts = parts;
     this.#own = new OwnRecovery(parts);
     this.copies = new ObsoleteCopies({ ...parts, recovery: this.#own });
@@ -223,7 +223,7 @@ export class Recovery {
  * it is asked until it is whole. If it is whole, it is asked now and then. What it coordinates itself, it
  * acknowledges to no peer. If its disk went back in time, that would be missed.
  */
-export interface PeerStoresParts extends World {
+export interface PeerStoresDeps extends Runtime {
   readonly rpc: Rpc;
   readonly acknowledgements: () => Acknowledgements;
   readonly isConnected: (peer: NodeId) => boolean;
@@ -242,13 +242,13 @@ const WHOLE_AGAIN_MS = 5_000;
 type Standing = "unasked" | "unknown" | "recovering" | "whole";
 
 export class PeerStores {
-  readonly #parts: PeerStoresParts;
+  readonly #parts: PeerStoresDeps;
   readonly #standings = new Map<NodeId, Standing>();
   readonly #ownCopiesIn = new Map<NodeId, string | undefined>();
   /** The connection on which each peer is asked. A later one makes the earlier question useless. */
   readonly #connections = new Map<NodeId, symbol>();
 
-  constructor(parts: PeerStoresParts) {
+  constructor(parts: PeerStoresDeps) {
     this.#parts = parts;
   }
 

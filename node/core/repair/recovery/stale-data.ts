@@ -9,7 +9,7 @@ import {
   type SealClock,
   type VolumePart,
 } from "../../ports/database.ts";
-import type { World } from "../../ports/runtime.ts";
+import type { Runtime } from "../../ports/runtime.ts";
 import type { KeepersRing } from "../../ring/preference-list.ts";
 import { departedOf, standingOf } from "../../ring/ring.ts";
 import { endpoint, json } from "../../rpc/endpoint.ts";
@@ -35,7 +35,7 @@ import { sleep } from "../../scheduling.ts";
  * Invariants: no row goes to a peer or comes from it before its clock was received and this node is not
  * behind it. A witness never takes `passed` from a single peer, so one wrong clock does not become two.
  */
-export interface ObsoleteCopiesParts extends World {
+export interface ObsoleteCopiesDeps extends Runtime {
   readonly store: Pick<IdentityStore, "opened" | "rows" | "reachSeals">;
   readonly ring: KeepersRing;
   readonly rpc: Rpc;
@@ -95,7 +95,7 @@ const CONFIRM_RETRY_MS = 500;
 const DATABASES: readonly DatabaseName[] = ["data", "hints"];
 
 export class ObsoleteCopies {
-  readonly #parts: ObsoleteCopiesParts;
+  readonly #parts: ObsoleteCopiesDeps;
   /** The last report of each peer, also of those that have disconnected since. */
   readonly #reports = new Map<NodeId, ClockReport>();
   readonly #open = new Set<NodeId>();
@@ -111,7 +111,7 @@ export class ObsoleteCopies {
   #waitingFor: readonly NodeId[] = [];
   #onHeard: (peer: NodeId) => void = () => undefined;
 
-  constructor(parts: ObsoleteCopiesParts) {
+  constructor(parts: ObsoleteCopiesDeps) {
     this.#parts = parts;
     this.#clocks = parts.store.opened().seals;
     this.#accepted = laterSeals(this.#clocks.data, this.#clocks.hints);

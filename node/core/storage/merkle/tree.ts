@@ -208,8 +208,8 @@ export class TreeWriter {
     this.#database.tree.writeChanges({ seq, changes: state.open.bytes() });
     if (state.seqs.at(-1) !== seq) state.seqs.push(seq);
     const turns = Math.floor(state.open.count / this.#changesPerFold);
-    const turnsMin = this.#doubtfulBlocks.size > 0 ? 1 : 0;
-    if (Math.max(turns, turnsMin) > 0) this.#close(state, Math.max(turns, turnsMin));
+    const minTurns = this.#doubtfulBlocks.size > 0 ? 1 : 0;
+    if (Math.max(turns, minTurns) > 0) this.#close(state, Math.max(turns, minTurns));
   }
 
   /** The transaction failed. Its changes are void, and what it read from the disk may no longer be there. */

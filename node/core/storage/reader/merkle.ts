@@ -60,15 +60,15 @@ function readRoots(partitions: number, data: Database): RootsRead {
   return { status: "read", partitions: sound };
 }
 
-function readRows({ leaves, after, rowsMax }: LeafRowsQuery, data: Database): LeafRowsRead {
+function readRows({ leaves, after, maxRows }: LeafRowsQuery, data: Database): LeafRowsRead {
   const rows: RowDigest[] = [];
   for (const { first, end } of rangesOf(leaves)) {
     const start = boundOf(first);
     const from = after !== undefined && compareBytes(after, start) > 0 ? after : start;
     // Reads one row more than wanted, to learn whether more rows follow.
-    rows.push(...data.digests(from, boundOf(end), rowsMax + 1 - rows.length));
-    if (rows.length <= rowsMax) continue;
-    rows.length = rowsMax;
+    rows.push(...data.digests(from, boundOf(end), maxRows + 1 - rows.length));
+    if (rows.length <= maxRows) continue;
+    rows.length = maxRows;
     return { status: "read", rows, next: rows.at(-1)!.position };
   }
   return { status: "read", rows, next: undefined };
@@ -85,14 +85,14 @@ function rangesOf(leaves: readonly number[]): { first: number; end: number }[] {
   return ranges;
 }
 
-function readRecords({ positions, bytesMax }: RecordsQuery, data: Database, hash: Digester): RecordsRead {
+function readRecords({ positions, maxBytes }: RecordsQuery, data: Database, hash: Digester): RecordsRead {
   const rows: RecordRow[] = [];
   const corrupt: Uint8Array[] = [];
   let positionsRead = 0;
   let bytes = 0;
   for (const position of positions) {
     const row = data.read(position);
-    if (row !== undefined && rows.length > 0 && bytes + row.record.length > bytesMax) break;
+    if (row !== undefined && rows.length > 0 && bytes + row.record.length > maxBytes) break;
     positionsRead += 1;
     if (row === undefined) continue;
     if (!hasSoundDigest(row, hash)) {
@@ -110,15 +110,15 @@ const BYTES_PER_STEP = 4 * 1024 * 1024;
 
 /** The sound rows of a range that are listed for seal rounds. The scrub takes care of the damaged ones. */
 function readSealableRows(
-  { after, before, rowsMax, overMs }: SealableQuery,
+  { after, before, maxRows, overMs }: SealableQuery,
   data: Database,
   hash: Digester,
 ): SealableRead {
-  const wanted = data.due.forSeals(after, before, rowsMax + 1);
+  const wanted = data.due.forSeals(after, before, maxRows + 1);
   const rows: SealedRow[] = [];
   let bytes = 0;
   let rowsRead = 0;
-  for (const position of wanted.slice(0, rowsMax)) {
+  for (const position of wanted.slice(0, maxRows)) {
     if (bytes > BYTES_PER_STEP) break;
     rowsRead += 1;
     const row = data.read(position);

@@ -31,7 +31,7 @@ import { answerMerkle } from "./merkle.ts";
  * may be in both databases: as this node's own copy, and as a copy for other owners. Then the answer is their
  * merge.
  */
-interface ReplicaReaderParts {
+interface ReplicaReaderDeps {
   readonly data: Database;
   readonly hints: Database;
   readonly pipe: MessagePipe;
@@ -43,21 +43,21 @@ interface ReplicaReaderParts {
  * Limit for the records that are read for one message, even if only their digests are sent. Queries that then
  * have no answer are asked again. A single record may be larger.
  */
-const MESSAGE_BYTES_MAX = 1024 * 1024;
+const MAX_MESSAGE_BYTES = 1024 * 1024;
 
-type Tables = Pick<ReplicaReaderParts, "data" | "hints">;
+type Tables = Pick<ReplicaReaderDeps, "data" | "hints">;
 
 type FoundRow = StoredRow | "absent" | "corrupt" | "collision";
 
 const COLLISION = "another key with the same MD5 is stored";
 
 export class ReplicaReader {
-  readonly #parts: ReplicaReaderParts;
+  readonly #parts: ReplicaReaderDeps;
   #dataRowsCorrupt = 0;
   #hintRowsCorrupt = 0;
   #bytesRead = 0;
 
-  constructor(parts: ReplicaReaderParts) {
+  constructor(parts: ReplicaReaderDeps) {
     this.#parts = parts;
     parts.pipe.onMessage((message) => this.#receive(message));
   }
@@ -102,7 +102,7 @@ export class ReplicaReader {
       const reads: ReplicaRead[] = [];
       for (const query of queries) {
         reads.push(this.#read(query, anyHints));
-        if (this.#bytesRead >= MESSAGE_BYTES_MAX) break;
+        if (this.#bytesRead >= MAX_MESSAGE_BYTES) break;
       }
       return reads;
     });
@@ -228,9 +228,9 @@ function positionsFor({ owner, after, limits }: HintQuery, hints: Database): Uin
   }
 }
 
-const ROWS_READ_MAX = 10_000;
-const READ_MS_MAX = 50;
-const BYTES_MAX = 1024 * 1024;
+const MAX_ROWS_READ = 10_000;
+const MAX_READ_MS = 50;
+const MAX_BYTES = 1024 * 1024;
 const POSITIONS_PER_READ = 256;
 
 /**
@@ -241,10 +241,10 @@ const POSITIONS_PER_READ = 256;
 export function readPage(
   query: PageQuery,
   tables: Tables,
-  { hash, clock }: Pick<ReplicaReaderParts, "hash" | "clock">,
+  { hash, clock }: Pick<ReplicaReaderDeps, "hash" | "clock">,
 ): PageRead {
-  const untilMs = clock.monotonicMs() + READ_MS_MAX;
-  const bytesMax = Math.min(BYTES_MAX, query.bytesMax);
+  const untilMs = clock.monotonicMs() + MAX_READ_MS;
+  const maxBytes = Math.min(MAX_BYTES, query.maxBytes);
   const rows: PageRow[] = [];
   const corrupt: Uint8Array[] = [];
   let rowsRead = 0;
@@ -252,8 +252,8 @@ export function readPage(
   let through: Uint8Array | undefined;
   for (const range of query.ranges) {
     for (const place of placesOf(range, tables)) {
-      const isFull = rows.length >= query.rowsMax || bytes >= bytesMax;
-      if (rowsRead > 0 && (isFull || rowsRead >= ROWS_READ_MAX || clock.monotonicMs() >= untilMs))
+      const isFull = rows.length >= query.maxRows || bytes >= maxBytes;
+      if (rowsRead > 0 && (isFull || rowsRead >= MAX_ROWS_READ || clock.monotonicMs() >= untilMs))
         return { status: "read", rows, through, corrupt };
       rowsRead += 1;
       through = place.position;

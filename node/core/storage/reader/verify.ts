@@ -19,11 +19,11 @@ import { minutesOf } from "../writer/gc.ts";
  * A leaf belongs to the step that passes its end. So every leaf is checked once in each pass, whatever the
  * length of the steps.
  */
-export function verifyRows({ after, rowsMax }: VerifyQuery, data: Database, hash: Digester): VerifyRead {
+export function verifyRows({ after, maxRows }: VerifyQuery, data: Database, hash: Digester): VerifyRead {
   const from = after ?? boundOf(0);
-  const wanted = data.digests(from, boundOf(LEAF_COUNT), rowsMax + 1);
+  const wanted = data.digests(from, boundOf(LEAF_COUNT), maxRows + 1);
   const due = new DueCheck(data);
-  const { rowsChecked, corrupt, misplaced } = checkRecords(wanted.slice(0, rowsMax), { data, due }, hash);
+  const { rowsChecked, corrupt, misplaced } = checkRecords(wanted.slice(0, maxRows), { data, due }, hash);
   const rows = wanted.slice(0, rowsChecked);
   const next = rowsChecked < wanted.length ? rows.at(-1)!.position : undefined;
   const first = after === undefined ? 0 : leafOf(after);
@@ -35,7 +35,7 @@ export function verifyRows({ after, rowsMax }: VerifyQuery, data: Database, hash
   const earlier = after === undefined ? [] : rowsUpTo(after, first, data);
   const wrong = new Set([...wrongLeaves([...earlier, ...rows], passed), ...misplaced]);
   const leavesWrong = [...wrong].sort((a, b) => a - b);
-  const mislisted = due.mislisted(from, next ?? boundOf(LEAF_COUNT), rowsMax);
+  const mislisted = due.mislisted(from, next ?? boundOf(LEAF_COUNT), maxRows);
   return { status: "read", rowsChecked, corrupt, leavesWrong, mislisted, next };
 }
 
@@ -156,8 +156,8 @@ class DueCheck {
   }
 
   /** Also names what is listed for seal rounds, between these positions, without a row for them. */
-  mislisted(after: Uint8Array, before: Uint8Array, rowsMax: number): Uint8Array[] {
-    const listed = this.#data.due.forSeals(after, before, rowsMax);
+  mislisted(after: Uint8Array, before: Uint8Array, maxRows: number): Uint8Array[] {
+    const listed = this.#data.due.forSeals(after, before, maxRows);
     return [...this.#mislisted, ...listed.filter((position) => !this.#sealable.has(position.join()))];
   }
 }

@@ -8,7 +8,7 @@ import type {
 } from "../../ports/replica-store.ts";
 import type { Digester } from "../../ports/runtime.ts";
 import { positionOf } from "../../ring/ring.ts";
-import { decodeRecord, encodeRecord, readCoverage } from "../../version/codec.ts";
+import { decodeRecord, encodeRecord, readVectorClock } from "../../version/codec.ts";
 import {
   compareBytes,
   emptyRecord,
@@ -32,10 +32,10 @@ import {
 import {
   type ActorId,
   type ActorMint,
-  type Coverage,
+  type VectorClock,
   covers,
   type Dot,
-  emptyCoverage,
+  emptyVectorClock,
   highestOf,
   sameDot,
 } from "../../version/vector-clock.ts";
@@ -117,9 +117,9 @@ export function applyCoordinated(
   }
   const mine = before.state === "sound" ? latin1Of(before.row.mine) : "";
   const dot = write.dot ?? tools.mint.nextDot({ mine, coverage: record.coverage, seen });
-  const { seenUntilMs, isLatest } = write;
+  const { seenUntilMs, isLww } = write;
   const { overMs } = tools.due;
-  const written = put(record, { seen, seenUntilMs, dot, value: write, overMs, isLatest });
+  const written = put(record, { seen, seenUntilMs, dot, value: write, overMs, isLww });
   const { after, retries } = settleRetries(written, { row: write, before: record, dot }, tools);
   const siblings = after.siblings.length;
   if (siblings > tools.limits.maxSiblings) return tooManySiblings(siblings, tools.limits);
@@ -148,7 +148,7 @@ export function applyCoordinated(
  *   client that replaces one of the two must cover both.
  * - It came with another dot, and its client has already seen the first attempt.
  */
-function knownDot(record: KeyRecord, seen: Coverage, write: CoordinatedWrite): Dot | undefined {
+function knownDot(record: KeyRecord, seen: VectorClock, write: CoordinatedWrite): Dot | undefined {
   if (write.dot !== undefined && covers(record.coverage, write.dot)) return write.dot;
   if (write.dot !== undefined && isOfRetry(write.dot)) return undefined;
   const earlier = siblingOfWrite(record, write)?.dot;
@@ -160,7 +160,7 @@ function knownDot(record: KeyRecord, seen: Coverage, write: CoordinatedWrite): D
  * If it replaces other siblings too, it is more than a retry: a delete that read the key again and found
  * newer siblings.
  */
-function supersedesNothingElse({ siblings }: KeyRecord, seen: Coverage, earlier: Dot): boolean {
+function supersedesNothingElse({ siblings }: KeyRecord, seen: VectorClock, earlier: Dot): boolean {
   return siblings.every(({ dot }) => sameDot(dot, earlier) || !covers(seen, dot));
 }
 
@@ -229,11 +229,11 @@ function ownersBefore(before: CheckedRow): readonly string[] {
   return before.state === "absent" ? [] : before.row.hintFor;
 }
 
-function decodeSeen(bytes: Uint8Array): Coverage | undefined {
-  if (bytes.length === 0) return emptyCoverage;
+function decodeSeen(bytes: Uint8Array): VectorClock | undefined {
+  if (bytes.length === 0) return emptyVectorClock;
   return unlessMalformed(() => {
     const reader = new ByteReader(bytes);
-    const seen = readCoverage(reader);
+    const seen = readVectorClock(reader);
     reader.end();
     return seen;
   });
@@ -271,7 +271,7 @@ interface HiddenRetryTools {
   /** `overMs`: the cluster time up to which values count as expired, as of the last sweep (gc.ts). */
   readonly due: { readonly overMs: number };
   /** Asks the log of data.db (superseded-log.ts `has`). */
-  readonly wasReplaced: (position: Uint8Array, retry: Sibling, coverage: Coverage) => boolean;
+  readonly wasReplaced: (position: Uint8Array, retry: Sibling, coverage: VectorClock) => boolean;
 }
 
 interface SettledRetries {

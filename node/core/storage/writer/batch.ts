@@ -3,7 +3,7 @@ import { LEAF_COUNT, type Stored } from "../../ports/replica-store.ts";
 import type { Digester } from "../../ports/runtime.ts";
 import { positionOf } from "../../ring/ring.ts";
 import { compareBytes, type KeyRecord, type Sibling } from "../../version/record.ts";
-import type { Coverage } from "../../version/vector-clock.ts";
+import type { VectorClock } from "../../version/vector-clock.ts";
 import { boundOf, leafOf } from "../merkle/leaves.ts";
 import type { TreeWriter } from "../merkle/tree.ts";
 import type { RowsDisplaced, SettledRun, WriteCommand } from "../messages.ts";
@@ -198,7 +198,7 @@ export class BatchTable {
   }
 
   /** See superseded-log.ts `has`. Call this after `read`. */
-  wasReplaced(position: Uint8Array, retry: Sibling, coverage: Coverage): boolean {
+  wasReplaced(position: Uint8Array, retry: Sibling, coverage: VectorClock): boolean {
     return this.#replaced.has(position, retry, coverage);
   }
 

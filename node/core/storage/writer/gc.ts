@@ -136,7 +136,7 @@ export class DueRows {
   }
 
   /** Removes rows, and answers with their positions for the read cache; see storage/messages.ts. */
-  sweep({ overMs, rowsMax }: Sweep, tables: SealTables): Uint8Array {
+  sweep({ overMs, maxRows }: Sweep, tables: SealTables): Uint8Array {
     this.#overMs = overMs;
     if (this.#lookingAt !== undefined) {
       this.#passedOver.add(this.#lookingAt);
@@ -145,7 +145,7 @@ export class DueRows {
     }
     const minute = Math.floor(overMs / MINUTE_MS);
     const removed: Uint8Array[] = [];
-    let rowsLeft = rowsMax;
+    let rowsLeft = maxRows;
     let bytesLeft = BYTES_PER_SWEEP;
     for (const table of [tables.data, tables.hints])
       for (const entry of table.dueThrough(minute, rowsLeft)) {

@@ -54,7 +54,7 @@ import { RowWatch } from "./row-watch.ts";
  * The caller owns the thread. It lets all waiting messages in, then calls `apply` and `commit`, until `apply`
  * finds nothing. The sender limits the queue (storage/client.ts).
  */
-interface GroupCommitParts {
+interface GroupCommitDeps {
   /** The node's own keys. */
   readonly data: Database;
   /** Keys kept for other owners. Each record that arrives goes to exactly one of the two databases. */
@@ -73,10 +73,10 @@ interface GroupCommitParts {
  * short write to a key with many siblings makes a long row. The rows stay in memory until the merged records
  * are handed out.
  */
-const BATCH_BYTES_MAX = 4 * 1024 * 1024;
+const MAX_BATCH_BYTES = 4 * 1024 * 1024;
 
 export class GroupCommit {
-  readonly #parts: GroupCommitParts;
+  readonly #parts: GroupCommitDeps;
   readonly #mint: ActorMint;
   readonly #tools: CoordinationTools;
   readonly #tree: TreeWriter;
@@ -84,16 +84,16 @@ export class GroupCommit {
   readonly #life: StoreLife;
   readonly #watch: RowWatch;
   readonly #due = new DueRows();
-  readonly #commandParts: CommandParts;
+  readonly #commandParts: CommandDeps;
   /** Most writes of the next batch; below Infinity after a batch that met damage. */
-  #writesMax = Infinity;
+  #maxWrites = Infinity;
   /** The write that met damage while it was alone in its batch. */
   #triedAlone: QueuedWrite | undefined;
   #queue: QueuedWrite[] = [];
   #next = 0;
   #open: Batch | undefined;
 
-  constructor(parts: GroupCommitParts) {
+  constructor(parts: GroupCommitDeps) {
     this.#parts = parts;
     this.#mint = new ActorMint(drawId(parts.random));
     this.#tree = new TreeWriter(parts.data, parts.changesPerFold);
@@ -162,7 +162,7 @@ export class GroupCommit {
       this.#fail(batch, error);
       return;
     }
-    this.#writesMax *= 2;
+    this.#maxWrites *= 2;
     this.#release(batch, undefined);
   }
 
@@ -175,8 +175,8 @@ export class GroupCommit {
   #cut(): Batch {
     let bytes = 0;
     let end = this.#next;
-    const last = Math.min(this.#queue.length, this.#next + this.#writesMax);
-    while (end < last && bytes < BATCH_BYTES_MAX) bytes += commandShape.bytesMax(this.#queue[end++]!.command);
+    const last = Math.min(this.#queue.length, this.#next + this.#maxWrites);
+    while (end < last && bytes < MAX_BATCH_BYTES) bytes += commandShape.maxBytes(this.#queue[end++]!.command);
     const writes = this.#queue.slice(this.#next, end);
     this.#next = end;
     if (end === this.#queue.length) {
@@ -199,9 +199,9 @@ export class GroupCommit {
     const merged: { call: number; result: Merged }[] = [];
     let rowBytes = 0;
     for (const { call, command } of batch.writes) {
-      if (rowBytes >= BATCH_BYTES_MAX) {
+      if (rowBytes >= MAX_BATCH_BYTES) {
         const left = batch.writes.splice(batch.results.length);
-        for (const { command: later } of left) batch.bytes -= commandShape.bytesMax(later);
+        for (const { command: later } of left) batch.bytes -= commandShape.maxBytes(later);
         this.#putBack(left);
         break;
       }
@@ -320,7 +320,7 @@ export class GroupCommit {
     this.#rollback(batch);
     if (batch.writes.length === 1) this.#triedAlone = batch.writes[0];
     this.#putBack(batch.writes);
-    this.#writesMax = Math.ceil(batch.writes.length / 2);
+    this.#maxWrites = Math.ceil(batch.writes.length / 2);
   }
 
   #putBack(writes: readonly QueuedWrite[]): void {
@@ -383,7 +383,7 @@ function handedOut(applied: Coordinated): Merged {
 }
 
 /** What commands use besides the rows of their batch. */
-interface CommandParts extends Omit<SealTables, "data" | "hints"> {
+interface CommandDeps extends Omit<SealTables, "data" | "hints"> {
   readonly life: StoreLife;
   readonly hintChanges: HintChanges;
 }
@@ -394,7 +394,7 @@ interface QueuedCommand {
   readonly command: Exclude<WriteCommand, { kind: "coordinate" | "store" }>;
 }
 
-function applyCommand({ call, command }: QueuedCommand, batch: Batch, parts: CommandParts): Stored {
+function applyCommand({ call, command }: QueuedCommand, batch: Batch, parts: CommandDeps): Stored {
   const { data, hints, answers } = batch;
   const { life, hintChanges, hash } = parts;
   switch (command.kind) {

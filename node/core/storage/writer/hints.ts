@@ -123,13 +123,13 @@ export function mendedHint(
  */
 export class HintBudget {
   readonly #hints: Database;
-  readonly #bytesMax: number;
+  readonly #maxBytes: number;
   #usedBytes: number | undefined;
   #refusal: StoreError | undefined;
 
-  constructor(hints: Database, bytesMax: number) {
+  constructor(hints: Database, maxBytes: number) {
     this.#hints = hints;
-    this.#bytesMax = bytesMax;
+    this.#maxBytes = maxBytes;
   }
 
   startBatch(): void {
@@ -146,7 +146,7 @@ export class HintBudget {
     const growth = bytesOf(after) - (before === undefined ? 0 : bytesOf(before));
     if (growth <= 0) return undefined;
     this.#usedBytes ??= this.#hints.usedBytes();
-    if (this.#usedBytes + growth > (kind === "marker" ? MARKER_SHARE : 1) * this.#bytesMax)
+    if (this.#usedBytes + growth > (kind === "marker" ? MARKER_SHARE : 1) * this.#maxBytes)
       return this.#full();
     this.#usedBytes += growth;
     return undefined;
@@ -155,7 +155,7 @@ export class HintBudget {
   /** One object for each batch, so that neighbours with it become one run. */
   #full(): StoreError {
     const message =
-      `this node keeps ${this.#usedBytes ?? 0} of at most ${this.#bytesMax} bytes for absent owners. ` +
+      `this node keeps ${this.#usedBytes ?? 0} of at most ${this.#maxBytes} bytes for absent owners. ` +
       "Start those nodes again, or raise max-hint-bytes.";
     this.#refusal ??= { ok: false, code: "hints_full", message };
     return this.#refusal;

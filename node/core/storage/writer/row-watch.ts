@@ -59,9 +59,9 @@ export class RowWatch {
   }
 
   #hasRoom(nowMs: number): boolean {
-    if (this.#places.size < PLACES_MAX) return true;
+    if (this.#places.size < MAX_PLACES) return true;
     const [oldest] = this.#places;
-    if (oldest === undefined || nowMs - oldest[1].askedMs < WATCHED_MS_MIN) return false;
+    if (oldest === undefined || nowMs - oldest[1].askedMs < MIN_WATCHED_MS) return false;
     this.#places.delete(oldest[0]);
     return true;
   }
@@ -74,6 +74,6 @@ interface Watched {
 }
 
 /** About 10 MiB. */
-const PLACES_MAX = 65_536;
+const MAX_PLACES = 65_536;
 /** Longer than a round takes. When the table is full, older entries make room for new ones. */
-const WATCHED_MS_MIN = 900_000;
+const MIN_WATCHED_MS = 900_000;

@@ -1,6 +1,6 @@
 import type { ReplacedTable } from "../../ports/database.ts";
 import type { ReplacedAttempt, Sibling } from "../../version/record.ts";
-import { type ActorId, type Coverage, covers, type Dot } from "../../version/vector-clock.ts";
+import { type ActorId, type VectorClock, covers, type Dot } from "../../version/vector-clock.ts";
 
 export interface LoggedAttempt extends Omit<ReplacedAttempt, "dot"> {
   /** A dot that the row covered after the replacement. */
@@ -43,7 +43,7 @@ export class ReplacedLog {
     tail.length += ENTRY_BYTES;
     this.#isChanged = true;
     if (tail.length < PAGE_BYTES) return;
-    this.#table.addPage({ entries: tail.page, latestMs: latestMsOf(tail.page, () => true) }, PAGES_MAX);
+    this.#table.addPage({ entries: tail.page, latestMs: latestMsOf(tail.page, () => true) }, MAX_PAGES);
     tail.length = 0;
   }
 
@@ -51,7 +51,7 @@ export class ReplacedLog {
    * True if the first attempt of this retry was replaced after the retry was written. `coverage` is that of
    * the row now.
    */
-  has(position: Uint8Array, { dot, modifiedMs }: Sibling, coverage: Coverage): boolean {
+  has(position: Uint8Array, { dot, modifiedMs }: Sibling, coverage: VectorClock): boolean {
     const name = new Uint8Array(NAME_BYTES);
     writeName(viewOf(name), 0, position, dot.actor);
     const counts = (entry: DataView, at: number): boolean =>
@@ -89,7 +89,7 @@ const ENTRY_BYTES = 24;
 const PAGE_ENTRIES = 167;
 const PAGE_BYTES = PAGE_ENTRIES * ENTRY_BYTES;
 /** A million entries, in 24 MiB. */
-const PAGES_MAX = 5_989;
+const MAX_PAGES = 5_989;
 
 function writeName(view: DataView, at: number, position: Uint8Array, retry: ActorId): void {
   view.setUint32(at, Number.parseInt(retry.slice(0, 8), 16));
@@ -102,7 +102,7 @@ function shortOf(actor: ActorId): number {
   return Number.parseInt(actor.slice(0, 8), 16) ^ Number.parseInt(actor.slice(actor.indexOf("#") + 1), 10);
 }
 
-function coversWitness(coverage: Coverage, entries: DataView, at: number): boolean {
+function coversWitness(coverage: VectorClock, entries: DataView, at: number): boolean {
   const [short, n] = [entries.getInt32(at + ACTOR_AT), entries.getUint32(at + COUNTER_AT)];
   const actors = [...coverage.vector.keys(), ...coverage.loose.keys()];
   return actors.some((actor) => shortOf(actor) === short && covers(coverage, { actor, n }));

@@ -102,6 +102,6 @@ describe("writes that wait for their owners", () => {
 
   it("are named if they stay", async () => {
     const look = async (): Promise<AdminCluster> => clusterOf({ a: { "id-b": 2 }, b: {} });
-    expect(await awaitHints(look, { waitMsMax: 5, pauseMs: 1 })).to.deep.equal(["a keeps writes for b"]);
+    expect(await awaitHints(look, { maxWaitMs: 5, pauseMs: 1 })).to.deep.equal(["a keeps writes for b"]);
   });
 });

@@ -211,7 +211,7 @@ describe("node config", () => {
         hostName: "box",
         memoryBytes: mebibytes * 1024 ** 2,
       });
-      return outcome.ok && outcome.config.writeQueueBytesMax;
+      return outcome.ok && outcome.config.maxWriteQueueBytes;
     };
     expect([queueAt(640), queueAt(65_536)]).to.deep.equal([32 * 1024 ** 2, 64 * 1024 ** 2]);
   });

@@ -2,7 +2,7 @@ import { expect } from "chai";
 import type { ClusterNode } from "../../../../common/api/cluster.ts";
 import {
   nodeColours,
-  NODES_APART_MAX,
+  MAX_NODES_APART,
   stateShown,
   troubledFirst,
   unreachedGroups,
@@ -62,7 +62,7 @@ describe("colours of nodes", () => {
     Array.from({ length: count }, (_, i) => ({ zone: `zone-${i % 3}` }));
 
   it("are all different as long as there are enough, and those of the zones above", () => {
-    expect(new Set(nodeColours(nodesIn(NODES_APART_MAX))).size).to.equal(NODES_APART_MAX);
+    expect(new Set(nodeColours(nodesIn(MAX_NODES_APART))).size).to.equal(MAX_NODES_APART);
     const many = nodeColours(nodesIn(40));
     expect(new Set(many).size).to.equal(3);
     expect(many[0]).to.equal(many[3]);

@@ -74,8 +74,8 @@ export interface InterceptedCall<Request, Response> extends Pick<Message, "from"
 
 const NETWORK: NetworkWeather = {
   kind: "connections",
-  latencyMsMin: 0.05,
-  latencyMsMax: 0.05,
+  minLatencyMs: 0.05,
+  maxLatencyMs: 0.05,
   jitter: 0,
   lossRate: 0,
   duplicateRate: 0,
@@ -258,7 +258,7 @@ export class TestNode {
       settings: { ...defaultSettings, ...options.settings },
       changesPerFold: undefined,
       quartz: { rate: 1, wallOffsetMs: 0 },
-      pipeDelayMsMax: 0.01,
+      maxPipeDelayMs: 0.01,
       observer: { event: (event) => void this.events.push(event) },
       hooks: { wrote: ignore, committing: ignore, commitFailed: ignore },
       hash,

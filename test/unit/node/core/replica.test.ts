@@ -1,11 +1,11 @@
 import { expect } from "chai";
-import { ByteBudget } from "../../../../node/core/memory-budget.ts";
+import { MemoryBudget } from "../../../../node/core/memory-budget.ts";
 import type { CoreEvent } from "../../../../node/core/ports/events.ts";
 import type { ReplicaRead, ReplicaStore, Stored } from "../../../../node/core/ports/replica-store.ts";
 import { Replica } from "../../../../node/core/replica.ts";
 import { FORMED, type Ring, type RingNumber } from "../../../../node/core/ring/ring.ts";
 import { PAGE, READ, REPLICATE } from "../../../../node/core/rpc/replica-endpoints.ts";
-import { emptyPage } from "./coordinator/coordinator-rig.ts";
+import { emptyPage } from "./coordinator/coordinator-harness.ts";
 import { join } from "./reconfig/change-scenes.ts";
 import { changed } from "./reconfig/changed-rings.ts";
 import { member, membersOf, nodeId, ringOf } from "./reconfig/made-ring.ts";
@@ -24,7 +24,7 @@ const query = {
 } as const;
 
 /** A replica that serves a ring. The test plays its disk and the peers that have a later ring. */
-class ReplicaRig implements Pick<ReplicaStore, "store" | "read"> {
+class ReplicaHarness implements Pick<ReplicaStore, "store" | "read"> {
   readonly events: CoreEvent[] = [];
   readonly stored: unknown[] = [];
   readonly asked: string[] = [];
@@ -36,7 +36,7 @@ class ReplicaRig implements Pick<ReplicaStore, "store" | "read"> {
   onDisk: () => void = () => undefined;
   ring: Ring | undefined;
   found: ReplicaRead = { status: "not_found" };
-  readonly rpc = new DirectRpc(undefined, { budget: new ByteBudget(1_000) });
+  readonly rpc = new DirectRpc(undefined, { budget: new MemoryBudget(1_000) });
 
   constructor(ring: Ring | undefined) {
     this.ring = ring;
@@ -94,90 +94,90 @@ function stale({ generation, epoch }: RingNumber): unknown[] {
 
 describe("replica", () => {
   it("serves what was planned by its own ring, or by an older one that goes to the same owners", async () => {
-    expect(await new ReplicaRig(settled).answers(FORMED)).to.deep.equal(SERVED);
-    expect(await new ReplicaRig(transfer).answers(transfer)).to.deep.equal(SERVED);
-    expect(await new ReplicaRig(ended).answers(flipped)).to.deep.equal(SERVED);
+    expect(await new ReplicaHarness(settled).answers(FORMED)).to.deep.equal(SERVED);
+    expect(await new ReplicaHarness(transfer).answers(transfer)).to.deep.equal(SERVED);
+    expect(await new ReplicaHarness(ended).answers(flipped)).to.deep.equal(SERVED);
   });
 
   it("refuses what was planned before a begin or a flip, stores nothing of it and says which ring it has", async () => {
-    const rig = new ReplicaRig(transfer);
-    expect(await rig.answers(settled)).to.deep.equal(stale(transfer));
-    expect(rig.stored).to.deep.equal([]);
-    expect(rig.events).to.deep.include({ kind: "stale_epoch_rejected", peerId: FROM });
-    expect(await new ReplicaRig(flipped).answers(transfer)).to.deep.equal(stale(flipped));
+    const harness = new ReplicaHarness(transfer);
+    expect(await harness.answers(settled)).to.deep.equal(stale(transfer));
+    expect(harness.stored).to.deep.equal([]);
+    expect(harness.events).to.deep.include({ kind: "stale_epoch_rejected", peerId: FROM });
+    expect(await new ReplicaHarness(flipped).answers(transfer)).to.deep.equal(stale(flipped));
   });
 
   it("refuses what an older generation planned", async () => {
-    expect(await new ReplicaRig({ ...settled, generation: 1, epoch: 1 }).answers(settled)).to.deep.equal(
+    expect(await new ReplicaHarness({ ...settled, generation: 1, epoch: 1 }).answers(settled)).to.deep.equal(
       stale({ generation: 1, epoch: 1 }),
     );
   });
 
   it("takes a later ring over from who planned by it, before it answers", async () => {
-    const rig = new ReplicaRig(settled);
-    rig.later = transfer;
-    expect(await rig.answers(transfer)).to.deep.equal(SERVED);
-    expect(rig.asked).to.deep.equal([FROM]);
+    const harness = new ReplicaHarness(settled);
+    harness.later = transfer;
+    expect(await harness.answers(transfer)).to.deep.equal(SERVED);
+    expect(harness.asked).to.deep.equal([FROM]);
   });
 
   it("fails where that ring is not to be had: it may own nothing by it", async () => {
-    const rig = new ReplicaRig(settled);
-    const [toWrite, toRead] = await rig.answers(transfer);
+    const harness = new ReplicaHarness(settled);
+    const [toWrite, toRead] = await harness.answers(transfer);
     expect(toWrite).to.include({ ok: false, code: "storage_failed" });
     expect(toRead).to.include({ status: "failed" });
-    expect(rig.stored).to.deep.equal([]);
+    expect(harness.stored).to.deep.equal([]);
   });
 
   it("acknowledges and shows nothing by a ring that it stopped to accept while the disk was busy", async () => {
-    const rig = new ReplicaRig(settled);
-    rig.onDisk = () => (rig.ring = transfer);
-    expect(await rig.toWrite(settled)).to.deep.equal(stale(transfer)[0]);
-    rig.onDisk = () => (rig.ring = flipped);
-    expect(await rig.toRead(transfer)).to.deep.equal(stale(flipped)[0]);
+    const harness = new ReplicaHarness(settled);
+    harness.onDisk = () => (harness.ring = transfer);
+    expect(await harness.toWrite(settled)).to.deep.equal(stale(transfer)[0]);
+    harness.onDisk = () => (harness.ring = flipped);
+    expect(await harness.toRead(transfer)).to.deep.equal(stale(flipped)[0]);
   });
 
   it("lists rows for a scan by the same rules, and none while it recovers", async () => {
-    const rig = new ReplicaRig(transfer);
-    const asked = { ranges: [], bucket: undefined, prefix: new Uint8Array(0), rowsMax: 1, bytesMax: 1 };
+    const harness = new ReplicaHarness(transfer);
+    const asked = { ranges: [], bucket: undefined, prefix: new Uint8Array(0), maxRows: 1, maxBytes: 1 };
     const list = async (planned: Ring) =>
-      (await rig.rpc.serve(FROM, PAGE, { planned, body: asked })).response;
+      (await harness.rpc.serve(FROM, PAGE, { planned, body: asked })).response;
     expect(await list(settled)).to.deep.equal(stale(transfer)[0]);
     expect(await list(transfer)).to.deep.equal(emptyPage);
-    rig.isVoter = false;
+    harness.isVoter = false;
     expect(await list(transfer)).to.include({ status: "failed" });
   });
 
   it("gives no record for which it has no room until the reply has left", async () => {
-    const rig = new ReplicaRig(settled);
-    rig.found = { status: "found", record: new Uint8Array(300), digest: new Uint8Array(16), hintFor: [] };
-    const read = async () => (await rig.toRead(FORMED))?.status;
+    const harness = new ReplicaHarness(settled);
+    harness.found = { status: "found", record: new Uint8Array(300), digest: new Uint8Array(16), hintFor: [] };
+    const read = async () => (await harness.toRead(FORMED))?.status;
     const answers = await Promise.all(Array.from({ length: 5 }, read));
     expect(answers).to.deep.equal(["found", "found", "found", "failed", "failed"]);
     expect(await read()).to.equal("found");
   });
 
   it("refuses once it has left the ring", async () => {
-    const rig = new ReplicaRig(ended);
-    rig.isMember = false;
-    expect(await rig.answers(flipped)).to.deep.equal(stale(ended));
+    const harness = new ReplicaHarness(ended);
+    harness.isMember = false;
+    expect(await harness.answers(flipped)).to.deep.equal(stale(ended));
   });
 
   it("acknowledges no write while its ring store is another than the one that is listed", async () => {
-    const rig = new ReplicaRig(settled);
-    rig.mayAcknowledge = false;
-    const [toWrite, toRead] = await rig.answers(settled);
+    const harness = new ReplicaHarness(settled);
+    harness.mayAcknowledge = false;
+    const [toWrite, toRead] = await harness.answers(settled);
     expect(toWrite).to.include({ ok: false, code: "storage_failed" });
-    expect(rig.stored).to.deep.equal([]);
+    expect(harness.stored).to.deep.equal([]);
     expect(toRead, "who asks is told that it recovers").to.deep.equal({ status: "not_found" });
   });
 
   it("gets its first ring before it answers", async () => {
-    const rig = new ReplicaRig(undefined);
-    const [toWrite, toRead] = await rig.answers(settled);
+    const harness = new ReplicaHarness(undefined);
+    const [toWrite, toRead] = await harness.answers(settled);
     expect(toWrite).to.include({ ok: false, code: "storage_failed" });
     expect(toRead).to.include({ status: "failed" });
-    expect(rig.stored).to.deep.equal([]);
-    rig.later = settled;
-    expect(await rig.answers(settled)).to.deep.equal(SERVED);
+    expect(harness.stored).to.deep.equal([]);
+    harness.later = settled;
+    expect(await harness.answers(settled)).to.deep.equal(SERVED);
   });
 });

@@ -8,7 +8,7 @@ import { errorCode, exchange, type RawAnswer, RawConnection, type RawTarget, req
  * the callers, because they need other limits.
  */
 const NAME = "/v1/kv/bad-input/";
-const VALUE_BYTES_MAX = 1024 * 1024;
+const MAX_VALUE_BYTES = 1024 * 1024;
 
 export function describeBadInput(target: () => RawTarget): void {
   const send = (data: string | Uint8Array): Promise<RawAnswer> => exchange(target(), data);
@@ -328,7 +328,7 @@ function describeContexts(send: Send, refuses: Refuses): void {
 function describeBodies(target: () => RawTarget, send: Send, refuses: Refuses): void {
   it("row 8: a body declared too long is 413 at once, before it is sent, and the connection is closed", async () => {
     const connection = new RawConnection(target());
-    connection.write(request("PUT", `${NAME}big`, [`Content-Length: ${VALUE_BYTES_MAX + 1}`]));
+    connection.write(request("PUT", `${NAME}big`, [`Content-Length: ${MAX_VALUE_BYTES + 1}`]));
     const answer = await connection.answer();
     expect([answer.status, errorCode(answer)]).to.deep.equal([413, "value_too_large"]);
     expect(answer.headers.get("connection")).to.equal("close");
@@ -339,8 +339,8 @@ function describeBodies(target: () => RawTarget, send: Send, refuses: Refuses): 
 
   it("row 8: a client that is still sending can read its 413", async () => {
     const connection = new RawConnection(target());
-    connection.write(request("PUT", `${NAME}big`, [`Content-Length: ${VALUE_BYTES_MAX * 2}`]));
-    connection.write(Buffer.alloc(VALUE_BYTES_MAX / 2));
+    connection.write(request("PUT", `${NAME}big`, [`Content-Length: ${MAX_VALUE_BYTES * 2}`]));
+    connection.write(Buffer.alloc(MAX_VALUE_BYTES / 2));
     expect((await connection.answer()).status).to.equal(413);
     connection.destroy();
   });
@@ -398,7 +398,7 @@ function describeBodies(target: () => RawTarget, send: Send, refuses: Refuses): 
     wanted.write("ok");
     expect((await wanted.answer()).status).to.equal(204);
     wanted.destroy();
-    const big = [`Content-Length: ${VALUE_BYTES_MAX + 1}`, "Expect: 100-continue"];
+    const big = [`Content-Length: ${MAX_VALUE_BYTES + 1}`, "Expect: 100-continue"];
     await refuses(request("PUT", `${NAME}continue`, big), 413, "value_too_large");
     await refuses(
       request("PUT", `${NAME}continue`, ["Content-Length: 1", "Expect: miracles"]),

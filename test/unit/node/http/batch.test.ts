@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { HttpRig } from "./http-rig.ts";
+import { HttpHarness } from "./http-harness.ts";
 import { failed } from "./memory-key-value-service.ts";
 import { errorCode, exchange, type RawAnswer, request } from "./raw-http.ts";
 
@@ -11,15 +11,15 @@ interface Result {
 }
 
 describe("a batch", () => {
-  let rig: HttpRig;
+  let harness: HttpHarness;
   beforeEach(async () => {
-    rig = new HttpRig({ maxValueBytes: 6 * 1024 * 1024 });
-    await rig.start();
+    harness = new HttpHarness({ maxValueBytes: 6 * 1024 * 1024 });
+    await harness.start();
   });
-  afterEach(() => rig.stop());
+  afterEach(() => harness.stop());
 
   const post = (operations: unknown, headers: string[] = [], target = "/v1/batch"): Promise<RawAnswer> =>
-    exchange(rig, request("POST", target, headers, JSON.stringify({ operations })));
+    exchange(harness, request("POST", target, headers, JSON.stringify({ operations })));
 
   async function resultsOf(operations: readonly unknown[], headers?: string[]): Promise<readonly Result[]> {
     const answer = await post(operations, headers);
@@ -46,7 +46,7 @@ describe("a batch", () => {
       { op: "put", ...at("br%65ad%2F"), value: base64("2"), ttlSeconds: 60 },
     ]);
     expect([milk!.status, bread!.status]).to.deep.equal([204, 204]);
-    expect(rig.service.puts.map(({ timeToLive }) => timeToLive?.ttlMs)).to.deep.equal([undefined, 60_000]);
+    expect(harness.service.puts.map(({ timeToLive }) => timeToLive?.ttlMs)).to.deep.equal([undefined, 60_000]);
     const results = await resultsOf(
       [
         { op: "get", ...at("none") },
@@ -71,12 +71,12 @@ describe("a batch", () => {
     const origin = "Origin: https://evil.example";
     for (const type of [[], ["Content-Type: text/plain"], ["Content-Type: text/plain; application/json"]])
       expect(errorCode(await post(put, [origin, ...type]))).to.equal("forbidden");
-    expect(rig.service.puts).to.have.length(0);
+    expect(harness.service.puts).to.have.length(0);
     await resultsOf(put, [origin, "Content-Type: application/json; charset=utf-8"]);
   });
 
   it("is refused as a whole if it is not UTF-8", async () => {
-    // The rig sends one byte for each character.
+    // The harness sends one byte for each character.
     const answer = await post([{ op: "get", ...at("ä") }]);
     expect(errorCode(answer)).to.equal("invalid_batch");
     expect(answer.body.toString()).to.include("UTF-8");
@@ -114,7 +114,7 @@ describe("a batch", () => {
       "invalid_content_type",
       "invalid_ttl",
     ]);
-    expect(rig.service.puts).to.have.length(0);
+    expect(harness.service.puts).to.have.length(0);
   });
 
   it("begins nothing if two operations have one key, or there are too many", async () => {
@@ -127,18 +127,18 @@ describe("a batch", () => {
     expect(errorCode(await post([put], [`X-Dynamo-Request-Id: ${"i".repeat(62)}`]))).to.equal(
       "invalid_request_id",
     );
-    expect((await exchange(rig, request("GET", "/v1/batch"))).headers.get("allow")).to.equal("POST");
+    expect((await exchange(harness, request("GET", "/v1/batch"))).headers.get("allow")).to.equal("POST");
     const length = 8 * 1024 * 1024 + 1;
     const long = `POST /v1/batch HTTP/1.1\r\nHost: localhost\r\nContent-Length: ${length}\r\n\r\n`;
-    expect(errorCode(await exchange(rig, long))).to.equal("batch_too_large");
-    expect(rig.service.puts).to.have.length(0);
+    expect(errorCode(await exchange(harness, long))).to.equal("batch_too_large");
+    expect(harness.service.puts).to.have.length(0);
   });
 
   it("gives each write a request id that stays the same if the batch is sent again", async () => {
     const puts = ["x", "y"].map((key) => ({ op: "put", ...at(key), value: "" }));
     await resultsOf(puts, ["X-Dynamo-Request-Id: once"]);
     await resultsOf(puts, ["X-Dynamo-Request-Id: once", "X-Dynamo-Attempt: 2"]);
-    expect(rig.service.puts.map(({ requestId, attempt }) => [requestId, attempt])).to.deep.equal([
+    expect(harness.service.puts.map(({ requestId, attempt }) => [requestId, attempt])).to.deep.equal([
       ["once.0", 1],
       ["once.1", 1],
       ["once.0", 2],
@@ -148,19 +148,19 @@ describe("a batch", () => {
 
   it("works on 16 operations at once, and lets each fail alone", async () => {
     let open!: () => void;
-    rig.service.gate = new Promise((resolve) => (open = resolve));
+    harness.service.gate = new Promise((resolve) => (open = resolve));
     const answered = resultsOf(Array.from({ length: 20 }, (_, i) => ({ op: "get", ...at(String(i)) })));
-    while (rig.service.gets.length < 16) await new Promise(setImmediate);
+    while (harness.service.gets.length < 16) await new Promise(setImmediate);
     await new Promise((resolve) => setTimeout(resolve, 20));
-    expect(rig.service.gets).to.have.length(16);
-    expect(rig.admission.load().requests).to.equal(16);
-    rig.service.failure = failed("quorum_unreachable", "1 of 2");
+    expect(harness.service.gets).to.have.length(16);
+    expect(harness.admission.load().requests).to.equal(16);
+    harness.service.failure = failed("quorum_unreachable", "1 of 2");
     open();
     const results = await answered;
     expect(results.map(({ error }) => error)).to.deep.equal(
       results.map(() => ({ code: "quorum_unreachable", message: "1 of 2", maybeApplied: false })),
     );
-    expect([rig.admission.load().requests, rig.admission.load().heldBytes]).to.deep.equal([0, 0]);
+    expect([harness.admission.load().requests, harness.admission.load().heldBytes]).to.deep.equal([0, 0]);
   });
 
   it("leaves out values beyond 8 MiB, which a further batch gets", async () => {
@@ -169,7 +169,7 @@ describe("a batch", () => {
     // Such an answer comes in chunks.
     const get = async (...keys: string[]): Promise<readonly Result[]> => {
       const body = JSON.stringify({ operations: keys.map((key) => ({ op: "get", ...at(key) })) });
-      const answer = await fetch(`http://${rig.host}:${rig.port}/v1/batch`, { method: "POST", body });
+      const answer = await fetch(`http://${harness.host}:${harness.port}/v1/batch`, { method: "POST", body });
       return ((await answer.json()) as { results: readonly Result[] }).results;
     };
     const [first, second] = await get("one", "two");

@@ -4,27 +4,27 @@ import { expect } from "chai";
 import { ParserTurns } from "../../../../node/http/connections.ts";
 import type { HttpLimits } from "../../../../node/http/limits.ts";
 import { until } from "../../until.ts";
-import { HttpRig } from "./http-rig.ts";
+import { HttpHarness } from "./http-harness.ts";
 import { exchange, RawConnection, request } from "./raw-http.ts";
 
 const GET = request("GET", "/v1/kv/b/k");
 
 describe("connections of a port", () => {
-  let rig: HttpRig | undefined;
+  let harness: HttpHarness | undefined;
 
-  async function start(limits: Partial<HttpLimits>): Promise<HttpRig> {
-    rig = new HttpRig(limits);
-    await rig.start();
-    return rig;
+  async function start(limits: Partial<HttpLimits>): Promise<HttpHarness> {
+    harness = new HttpHarness(limits);
+    await harness.start();
+    return harness;
   }
 
   afterEach(async () => {
-    await rig?.stop();
-    rig = undefined;
+    await harness?.stop();
+    harness = undefined;
   });
 
   /** A client that requests more than the kernel can buffer for it, and reads nothing. */
-  async function deafClient(of: HttpRig): Promise<RawConnection> {
+  async function deafClient(of: HttpHarness): Promise<RawConnection> {
     const answeredBefore = of.observed.length;
     const client = new RawConnection(of);
     client.socket.pause();
@@ -33,7 +33,7 @@ describe("connections of a port", () => {
     return client;
   }
 
-  async function storeLongValue(on: HttpRig): Promise<void> {
+  async function storeLongValue(on: HttpHarness): Promise<void> {
     const put = request("PUT", "/v1/kv/b/k", [], "v".repeat(1024 * 1024));
     expect((await exchange(on, put)).status).to.equal(204);
   }
@@ -151,16 +151,16 @@ const FLOOD = `
   parentPort.once("message", () => sockets.forEach((socket) => socket.write(text, count)));`;
 
 describe("clients that send much more than the node can read", () => {
-  let rig: HttpRig;
-  beforeEach(() => (rig = new HttpRig()).start());
-  afterEach(() => rig.stop());
+  let harness: HttpHarness;
+  beforeEach(() => (harness = new HttpHarness()).start());
+  afterEach(() => harness.stop());
 
   it("keep no turn of the event loop busy for long", async () => {
     const connected: unknown[] = [];
-    rig.server.listener.server.on("connection", (socket) => connected.push(socket));
+    harness.server.listener.server.on("connection", (socket) => connected.push(socket));
     const written = new Int32Array(new SharedArrayBuffer(4));
     const text = request("GET", "/v1/kv/b/flood").repeat(SENT_AHEAD);
-    const client = new Worker(FLOOD, { eval: true, workerData: { port: rig.port, text, written } });
+    const client = new Worker(FLOOD, { eval: true, workerData: { port: harness.port, text, written } });
     while (connected.length < FLOODING) await turn();
     client.postMessage("now");
     for (let seen = 0; seen < FLOODING; seen = Atomics.load(written, 0))
@@ -168,15 +168,15 @@ describe("clients that send much more than the node can read", () => {
     let inOneTurn = 0;
     for (let answered = 0; answered < (FLOODING * SENT_AHEAD) / 8;) {
       await turn();
-      inOneTurn = Math.max(inOneTurn, rig.observed.length - answered);
-      answered = rig.observed.length;
+      inOneTurn = Math.max(inOneTurn, harness.observed.length - answered);
+      answered = harness.observed.length;
     }
     await client.terminate();
     expect(inOneTurn).to.be.below((FLOODING * SENT_AHEAD) / 10);
   });
 
   it("get an answer to each request, in order", async () => {
-    const connection = new RawConnection(rig);
+    const connection = new RawConnection(harness);
     const ids = Array.from({ length: SENT_AHEAD }, (_, i) => `n${i}`);
     connection.write(
       ids.map((id) => request("GET", "/v1/kv/b/none", [`X-Dynamo-Request-Id: ${id}`])).join(""),

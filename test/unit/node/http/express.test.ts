@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { expect } from "chai";
-import { createApp, readGate, READS_AT_ONCE_MAX } from "../../../../node/http/express.ts";
+import { createApp, readGate, MAX_READS_AT_ONCE } from "../../../../node/http/express.ts";
 import { errorCode, exchange, request } from "./raw-http.ts";
 
 describe("read gate", () => {
@@ -18,8 +18,8 @@ describe("read gate", () => {
   it("lets 16 reads in at once, 503 to more, and changes all the same", async () => {
     const target = { host: "127.0.0.1", port: (server.address() as AddressInfo).port };
     const get = () => exchange(target, request("GET", "/document"));
-    const answers = Array.from({ length: READS_AT_ONCE_MAX }, get);
-    while (waiting.length < READS_AT_ONCE_MAX) await new Promise((resolve) => setTimeout(resolve, 5));
+    const answers = Array.from({ length: MAX_READS_AT_ONCE }, get);
+    while (waiting.length < MAX_READS_AT_ONCE) await new Promise((resolve) => setTimeout(resolve, 5));
     const refused = await get();
     expect([refused.status, errorCode(refused)]).to.deep.equal([503, "overloaded"]);
     expect(refused.headers.has("retry-after")).to.equal(true);

@@ -7,7 +7,7 @@ import { SIBLINGS_TYPE } from "../../../../common/api/http.ts";
 import { plainRequest } from "../../../../node/http/fast-path.ts";
 import { scaled } from "../../../property-defaults.ts";
 import { until } from "../../until.ts";
-import { HttpRig } from "./http-rig.ts";
+import { HttpHarness } from "./http-harness.ts";
 import { errorCode, exchange, RawConnection, request } from "./raw-http.ts";
 
 const unusedSocket = new Socket();
@@ -136,25 +136,25 @@ const get = request("GET", "/v1/kv/b/k");
 const openPut = request("PUT", "/v1/kv/b/k", [`Content-Length: ${get.length}`]);
 
 describe("plain connection", () => {
-  let rig: HttpRig;
+  let harness: HttpHarness;
   let connection: RawConnection;
   /** Requests that Node's parser has found. */
   let parsed: number;
   /** The server's end of the last connection. */
   let served: Socket;
 
-  async function start(limits: ConstructorParameters<typeof HttpRig>[0] = {}): Promise<void> {
-    rig = new HttpRig(limits);
-    await rig.start();
+  async function start(limits: ConstructorParameters<typeof HttpHarness>[0] = {}): Promise<void> {
+    harness = new HttpHarness(limits);
+    await harness.start();
     parsed = 0;
-    rig.server.listener.server.on("connection", (socket) => (served = socket));
-    rig.server.listener.server.on("request", ({ url }) => (parsed += Number(url?.startsWith("/v1/kv/"))));
-    connection = new RawConnection(rig);
+    harness.server.listener.server.on("connection", (socket) => (served = socket));
+    harness.server.listener.server.on("request", ({ url }) => (parsed += Number(url?.startsWith("/v1/kv/"))));
+    connection = new RawConnection(harness);
   }
 
   afterEach(async () => {
     connection.destroy();
-    await rig.stop();
+    await harness.stop();
   });
 
   /** Sends a request and returns its status, and who has read it. */
@@ -174,7 +174,7 @@ describe("plain connection", () => {
 
   function holdStore(): () => void {
     let open = (): void => {};
-    rig.service.gate = new Promise((resolve) => (open = resolve));
+    harness.service.gate = new Promise((resolve) => (open = resolve));
     return open;
   }
 
@@ -185,8 +185,8 @@ describe("plain connection", () => {
     expect(await send(request("DELETE", "/v1/kv/b/k"))).to.deep.equal([204, "parser"]);
     expect(await send(get), "the parser may be in the middle of something").to.deep.equal([404, "parser"]);
     expect(await send(get)).to.deep.equal([404, "plain"]);
-    expect(rig.observed).to.deep.equal(["PUT 204", "GET 200", "DELETE 204", "GET 404", "GET 404"]);
-    expect(rig.admission.load()).to.include({ requests: 0, heldBytes: 0 });
+    expect(harness.observed).to.deep.equal(["PUT 204", "GET 200", "DELETE 204", "GET 404", "GET 404"]);
+    expect(harness.admission.load()).to.include({ requests: 0, heldBytes: 0 });
   });
 
   it("refuses what the parser's path refuses", async () => {
@@ -201,9 +201,9 @@ describe("plain connection", () => {
   it("sheds requests while as many as the limit are under way", async () => {
     await start({ maxRequests: 1 });
     const open = holdStore();
-    const other = new RawConnection(rig);
+    const other = new RawConnection(harness);
     other.write(get);
-    await until(() => rig.admission.load().requests >= 1);
+    await until(() => harness.admission.load().requests >= 1);
     connection.write(request("GET", "/v1/kv/b/k?timeout_ms=20"));
     const shed = await connection.answer();
     expect([shed.status, errorCode(shed), parsed]).to.deep.equal([503, "overloaded", 0]);
@@ -220,7 +220,7 @@ describe("plain connection", () => {
     await sendPiece(openPut);
     connection.write(get);
     expect((await connection.answer()).status).to.equal(204);
-    expect(Buffer.from(rig.service.puts.at(-1)!.value).toString()).to.equal(get);
+    expect(Buffer.from(harness.service.puts.at(-1)!.value).toString()).to.equal(get);
   });
 
   it("takes no header's value for a request, wherever the network cuts the bytes", async () => {
@@ -254,7 +254,7 @@ describe("plain connection", () => {
     const open = holdStore();
     const ids = ["1", "2", "3", "4"];
     for (const id of ids) await sendPiece(request("GET", "/v1/kv/b/k", [`X-Dynamo-Request-Id: ${id}`]));
-    expect(rig.service.gets.length).to.equal(1);
+    expect(harness.service.gets.length).to.equal(1);
     open();
     const seen: (string | undefined)[] = [];
     for (const _ of ids) seen.push((await connection.answer()).headers.get("x-dynamo-request-id"));
@@ -266,15 +266,15 @@ describe("plain connection", () => {
     await send(put);
     const open = holdStore();
     connection.write(get);
-    await until(() => rig.service.gets.length > 0);
-    expect(rig.admission.load().heldBytes).to.equal(0);
+    await until(() => harness.service.gets.length > 0);
+    expect(harness.admission.load().heldBytes).to.equal(0);
     connection.write("x".repeat(1_000_000));
-    await until(() => rig.admission.load().heldBytes >= 64 * 1024);
+    await until(() => harness.admission.load().heldBytes >= 64 * 1024);
     await pause(20);
-    expect(served.readableLength).to.be.at.most(rig.admission.load().heldBytes);
+    expect(served.readableLength).to.be.at.most(harness.admission.load().heldBytes);
     open();
     expect((await connection.answer()).status).to.equal(200);
-    await until(() => rig.admission.load().heldBytes === 0);
+    await until(() => harness.admission.load().heldBytes === 0);
   });
 
   it("answers a client that has ended its side, and closes then", async () => {
@@ -282,7 +282,7 @@ describe("plain connection", () => {
     await send(put);
     const open = holdStore();
     connection.socket.end(get);
-    await until(() => rig.service.gets.length > 0);
+    await until(() => harness.service.gets.length > 0);
     await pause(20);
     open();
     expect((await connection.answer()).body.toString()).to.equal("value");
@@ -307,14 +307,14 @@ describe("plain connection", () => {
     await start({ maxValueBytes: valueBytes, answerTimeoutMs: 200 });
     await send(request("PUT", "/v1/kv/b/k", [], "v".repeat(valueBytes)));
     for (const text of [get, get + get, get + request("CONNECT", "elsewhere:443")]) {
-      rig.observed.length = 0;
-      const deaf = new RawConnection(rig);
+      harness.observed.length = 0;
+      const deaf = new RawConnection(harness);
       deaf.write(request("GET", "/v1/kv/b/none"));
       expect((await deaf.answer()).status).to.equal(404);
       deaf.socket.pause();
       deaf.write(text);
-      await until(() => rig.observed.includes("refused response_unread"));
-      await until(() => rig.admission.load().heldBytes === 0);
+      await until(() => harness.observed.includes("refused response_unread"));
+      await until(() => harness.admission.load().heldBytes === 0);
       deaf.destroy();
     }
   });
@@ -323,10 +323,10 @@ describe("plain connection", () => {
     await start();
     await send(put);
     const open = holdStore();
-    const busy = new RawConnection(rig);
+    const busy = new RawConnection(harness);
     busy.write(get);
-    await until(() => rig.service.gets.length > 0);
-    const stopped = rig.server.stop(600_000);
+    await until(() => harness.service.gets.length > 0);
+    const stopped = harness.server.stop(600_000);
     await connection.closed();
     open();
     expect((await busy.answer()).status).to.equal(200);
@@ -337,8 +337,8 @@ describe("plain connection", () => {
     await start();
     const open = holdStore();
     connection.write(get);
-    await until(() => rig.service.gets.length > 0);
-    await rig.server.stop(100);
+    await until(() => harness.service.gets.length > 0);
+    await harness.server.stop(100);
     await connection.closed();
     expect([connection.unread, parsed]).to.deep.equal(["", 0]);
     open();
@@ -349,7 +349,7 @@ describe("plain connection", () => {
     await send(get);
     connection.socket.resetAndDestroy();
     await until(() => served.destroyed);
-    expect(rig.observed).to.deep.equal(["GET 404", "refused ECONNRESET"]);
+    expect(harness.observed).to.deep.equal(["GET 404", "refused ECONNRESET"]);
   });
 
   it("outlives a client that leaves before its answer", async () => {
@@ -357,12 +357,12 @@ describe("plain connection", () => {
     await send(put);
     const open = holdStore();
     connection.write(get);
-    await until(() => rig.service.gets.length > 0);
+    await until(() => harness.service.gets.length > 0);
     connection.destroy();
     await pause(20);
     open();
-    await until(() => rig.admission.load().requests === 0 && rig.admission.load().heldBytes === 0);
-    connection = new RawConnection(rig);
+    await until(() => harness.admission.load().requests === 0 && harness.admission.load().heldBytes === 0);
+    connection = new RawConnection(harness);
     expect((await send(get))[0]).to.equal(200);
   });
 
@@ -371,8 +371,8 @@ describe("plain connection", () => {
     await send(put);
     const open = holdStore();
     connection.write(get);
-    await until(() => rig.service.gets.length > 0);
-    const stopped = rig.server.stop(600_000);
+    await until(() => harness.service.gets.length > 0);
+    const stopped = harness.server.stop(600_000);
     await pause(50);
     open();
     const answer = await connection.answer();
@@ -387,7 +387,7 @@ describe("plain connection", () => {
     await send(put);
     connection.write(request("CONNECT", "elsewhere:443"));
     expect((await connection.answer()).status).to.equal(405);
-    const later = new RawConnection(rig);
+    const later = new RawConnection(harness);
     later.write(get);
     expect((await later.answer()).status).to.equal(200);
     connection.write(get);
@@ -404,17 +404,17 @@ describe("plain connection", () => {
     await start();
     const open = holdStore();
     connection.write(get + request("CONNECT", "elsewhere:443"));
-    await until(() => rig.observed.includes("refused CONNECT"));
+    await until(() => harness.observed.includes("refused CONNECT"));
     connection.socket.resetAndDestroy();
     await until(() => served.destroyed);
     open();
-    connection = new RawConnection(rig);
+    connection = new RawConnection(harness);
     expect(await send(get)).to.deep.equal([404, "plain"]);
   });
 
   it("gives every answer that Node's parser alone gives, wherever the network cuts the bytes", async function () {
     await start();
-    const reference = new HttpRig();
+    const reference = new HttpHarness();
     await reference.start();
     // With Node's own listener for connections instead of ours, the parser gets everything.
     const { server } = reference.server.listener;
@@ -468,7 +468,7 @@ describe("plain connection", () => {
             if (messages.some(([text]) => text === openPut)) pieces.push("x".repeat(get.length));
             const [expected, given] = [
               await answersOf(reference, [...pieces, end]),
-              await answersOf(rig, [...pieces, end]),
+              await answersOf(harness, [...pieces, end]),
             ];
             expect(given).to.equal(expected);
           },
@@ -478,13 +478,13 @@ describe("plain connection", () => {
     } finally {
       await reference.stop();
     }
-    const answered = rig.observed.filter((each) => /^[A-Z]+ \d/.test(each)).length;
+    const answered = harness.observed.filter((each) => /^[A-Z]+ \d/.test(each)).length;
     expect(answered - parsed, "plain requests").to.be.above(30);
   });
 });
 
 /** All bytes that come back until the server closes, without what differs from time to time. */
-async function answersOf({ host, port }: HttpRig, pieces: readonly string[]): Promise<string> {
+async function answersOf({ host, port }: HttpHarness, pieces: readonly string[]): Promise<string> {
   const socket = connect({ host, port, allowHalfOpen: true, noDelay: true });
   let received = "";
   const closed = new Promise<void>((resolve) => {
@@ -511,34 +511,34 @@ const VARYING =
 const VALUE_BYTES = 12 * 1024 * 1024;
 
 describe("plain answer", () => {
-  let rig: HttpRig;
+  let harness: HttpHarness;
   let connection: RawConnection;
   /** The server's end of it. */
   let serverSide: Socket;
 
   /** The first request of a connection is the parser's, so this sends one. */
-  async function start(limits: ConstructorParameters<typeof HttpRig>[0] = {}): Promise<void> {
-    rig = new HttpRig({ maxValueBytes: VALUE_BYTES, ...limits });
-    await rig.start();
-    rig.server.listener.server.once("connection", (socket) => (serverSide = socket));
-    connection = new RawConnection(rig);
+  async function start(limits: ConstructorParameters<typeof HttpHarness>[0] = {}): Promise<void> {
+    harness = new HttpHarness({ maxValueBytes: VALUE_BYTES, ...limits });
+    await harness.start();
+    harness.server.listener.server.once("connection", (socket) => (serverSide = socket));
+    connection = new RawConnection(harness);
     connection.write(request("GET", "/v1/kv/b/none"));
     await connection.answer();
   }
 
   afterEach(async () => {
     connection.destroy();
-    await rig.stop();
+    await harness.stop();
   });
 
   async function storeLongValues(number = 1): Promise<void> {
     const longPut = request("PUT", "/v1/kv/b/k", [], "v".repeat(VALUE_BYTES));
-    for (let i = 0; i < number; i++) expect((await exchange(rig, longPut)).status).to.equal(204);
+    for (let i = 0; i < number; i++) expect((await exchange(harness, longPut)).status).to.equal(204);
   }
 
   function holdStore(): () => void {
     let open = (): void => {};
-    rig.service.gate = new Promise((resolve) => (open = resolve));
+    harness.service.gate = new Promise((resolve) => (open = resolve));
     return open;
   }
 
@@ -547,7 +547,7 @@ describe("plain answer", () => {
     await storeLongValues();
     const open = holdStore();
     connection.socket.end(get);
-    await until(() => rig.service.gets.length === 2);
+    await until(() => harness.service.gets.length === 2);
     await pause(20);
     open();
     expect((await connection.answer()).body.length).to.equal(VALUE_BYTES);
@@ -559,8 +559,8 @@ describe("plain answer", () => {
     await storeLongValues();
     const open = holdStore();
     connection.write(get);
-    await until(() => rig.service.gets.length === 2);
-    const stopped = rig.server.stop(600_000);
+    await until(() => harness.service.gets.length === 2);
+    const stopped = harness.server.stop(600_000);
     open();
     const answer = await connection.answer();
     expect([answer.headers.get("connection"), answer.body.length]).to.deep.equal(["close", VALUE_BYTES]);
@@ -573,11 +573,11 @@ describe("plain answer", () => {
     await storeLongValues();
     const open = holdStore();
     connection.write(get);
-    await until(() => rig.service.gets.length === 2);
+    await until(() => harness.service.gets.length === 2);
     connection.write(request("PUT", "/v1/kv/b/early", [], "v"));
     await pause(20);
     connection.socket.pause();
-    const stopped = rig.server.stop(600_000);
+    const stopped = harness.server.stop(600_000);
     open();
     await pause(50);
     connection.write(request("PUT", "/v1/kv/b/late", [], "v"));
@@ -586,7 +586,7 @@ describe("plain answer", () => {
     expect((await connection.answer()).body.length).to.equal(VALUE_BYTES);
     await connection.closed();
     await stopped;
-    expect(rig.service.puts.length).to.equal(1);
+    expect(harness.service.puts.length).to.equal(1);
   });
 
   it("counts until it has left, also when it is written piece by piece", async () => {
@@ -594,9 +594,9 @@ describe("plain answer", () => {
     await storeLongValues(3);
     connection.socket.pause();
     connection.write(get);
-    await until(() => rig.service.gets.length === 2);
-    await until(() => rig.admission.load().requests === 0);
-    expect(rig.admission.load().heldBytes).to.equal(3 * VALUE_BYTES);
+    await until(() => harness.service.gets.length === 2);
+    await until(() => harness.admission.load().requests === 0);
+    expect(harness.admission.load().heldBytes).to.equal(3 * VALUE_BYTES);
     // Takes the first sibling and some of the second.
     let taken = 0;
     connection.socket.on("data", (chunk: Buffer) => {
@@ -606,9 +606,9 @@ describe("plain answer", () => {
     connection.socket.resume();
     await until(() => connection.socket.isPaused());
     await pause(50);
-    expect(rig.admission.load().heldBytes).to.equal(3 * VALUE_BYTES);
+    expect(harness.admission.load().heldBytes).to.equal(3 * VALUE_BYTES);
     connection.destroy();
-    await until(() => rig.admission.load().heldBytes === 0);
+    await until(() => harness.admission.load().heldBytes === 0);
   });
 
   it("ends its connection if the client takes nothing of it for too long", async () => {
@@ -616,27 +616,27 @@ describe("plain answer", () => {
     await storeLongValues();
     connection.socket.pause();
     connection.write(get);
-    await until(() => rig.observed.includes("refused response_unread"));
+    await until(() => harness.observed.includes("refused response_unread"));
   });
 
   it("touches no parser that a later connection has got since", async () => {
     await start();
     const open = holdStore();
     connection.socket.end(get);
-    await until(() => rig.service.gets.length === 2);
+    await until(() => harness.service.gets.length === 2);
     await pause(20);
     serverSide.destroy();
     await connection.closed();
     let accepted: Socket | undefined;
-    rig.server.listener.server.once("connection", (socket) => (accepted = socket));
-    const later = new RawConnection(rig);
+    harness.server.listener.server.once("connection", (socket) => (accepted = socket));
+    const later = new RawConnection(harness);
     later.write("GET /v1/kv/b/none HTTP/1.1\r\nHost: lo");
     await until(() => Number(accepted?.bytesRead) > 0);
     open();
     await pause(20);
     later.write("calhost\r\n\r\n");
     expect((await later.answer()).status).to.equal(404);
-    expect(rig.observed.filter((each) => each.startsWith("refused"))).to.deep.equal([]);
+    expect(harness.observed.filter((each) => each.startsWith("refused"))).to.deep.equal([]);
     later.destroy();
   });
 
@@ -645,14 +645,14 @@ describe("plain answer", () => {
     // As if the kernel had no room left for this client.
     serverSide.cork();
     connection.write(request("GET", "/v1/kv/b/k?r=x"));
-    await until(() => rig.observed.includes("refused response_unread"));
+    await until(() => harness.observed.includes("refused response_unread"));
   });
 
   it("makes room for a new client if nobody takes it", async () => {
     await start({ maxConnections: 1 });
     serverSide.cork();
     connection.write(request("GET", "/v1/kv/b/k?r=x"));
-    await until(() => rig.observed.includes("GET 400"));
-    expect((await exchange(rig, get)).status).to.equal(404);
+    await until(() => harness.observed.includes("GET 400"));
+    expect((await exchange(harness, get)).status).to.equal(404);
   });
 });

@@ -9,7 +9,7 @@ import { closeGracefully, listen, shutDownGracefully } from "../../../../node/ht
 import { Listener } from "../../../../node/server/listener.ts";
 import { FakeClock } from "../../fake-clock.ts";
 import { startNode, stopAll } from "../adapters/peers/peer-fixture.ts";
-import { HttpRig } from "./http-rig.ts";
+import { HttpHarness } from "./http-harness.ts";
 import { exchange, RawConnection, request } from "./raw-http.ts";
 
 /** Addresses of IPv4 and IPv6, if the machine has both. */
@@ -42,8 +42,8 @@ describe("listening on [::]", () => {
 describe("graceful shutdown", () => {
   const clock = new FakeClock();
   it("turns unready, serves on for a while, stops accepting, and only then closes the rest", async () => {
-    const rig = new HttpRig();
-    await rig.start();
+    const harness = new HttpHarness();
+    await harness.start();
     const steps: string[] = [];
     clock.freeze();
     const done = shutDownGracefully({
@@ -51,32 +51,32 @@ describe("graceful shutdown", () => {
       serveMs: 200,
       stopClients: async () => {
         steps.push("stopping");
-        await rig.server.stop(600_000);
+        await harness.server.stop(600_000);
         steps.push("stopped");
       },
       closeRest: () => Promise.resolve(void steps.push("rest")),
     });
     await clock.advance(199);
-    expect((await exchange(rig, request("PUT", "/v1/kv/b/k", [], "still served"))).status).to.equal(204);
+    expect((await exchange(harness, request("PUT", "/v1/kv/b/k", [], "still served"))).status).to.equal(204);
     expect(steps).to.deep.equal(["unready"]);
     while (!steps.includes("rest")) await clock.advance(1);
     await done;
     expect(steps).to.deep.equal(["unready", "stopping", "stopped", "rest"]);
-    const late = new RawConnection(rig);
+    const late = new RawConnection(harness);
     late.write(request("GET", "/v1/kv/b/k"));
     await late.closed();
     expect(late.unread).to.equal("");
   });
 
   it("tells the client of a request under way that its connection ends with the answer", async () => {
-    const rig = new HttpRig();
-    await rig.start();
+    const harness = new HttpHarness();
+    await harness.start();
     let open = (): void => {};
-    rig.service.gate = new Promise((resolve) => (open = resolve));
-    const connection = new RawConnection(rig);
+    harness.service.gate = new Promise((resolve) => (open = resolve));
+    const connection = new RawConnection(harness);
     connection.write(request("PUT", "/v1/kv/b/k", [], "under way"));
-    while (rig.service.puts.length === 0) await new Promise((resolve) => setImmediate(resolve));
-    const stopped = rig.server.stop(600_000);
+    while (harness.service.puts.length === 0) await new Promise((resolve) => setImmediate(resolve));
+    const stopped = harness.server.stop(600_000);
     open();
     const answer = await connection.answer();
     expect([answer.status, answer.headers.get("connection")]).to.deep.equal([204, "close"]);

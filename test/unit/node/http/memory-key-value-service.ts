@@ -6,23 +6,23 @@ import type {
   Failure,
   GetRequest,
   KeyOfBucket,
-  PageOutcome,
+  PageResult,
   PageRequest,
   PutRequest,
-  ReadOutcome,
-  RenewOutcome,
+  ReadResult,
+  RenewResult,
   RenewRequest,
-  WriteOutcome,
+  WriteResult,
 } from "../../../../node/core/coordinator/types.ts";
 import { positionOf } from "../../../../node/core/ring/ring.ts";
 import {
   type ContextScope,
   openContext,
-  sealContext,
+  signContext,
   shownBy,
 } from "../../../../node/core/version/context.ts";
 import { type KeyRecord, put, renewed, visibleSiblings } from "../../../../node/core/version/record.ts";
-import { emptyCoverage, parseActorId, withDot } from "../../../../node/core/version/vector-clock.ts";
+import { emptyVectorClock, parseActorId, withDot } from "../../../../node/core/version/vector-clock.ts";
 import type { KeyValueService } from "../../../../node/server/service.ts";
 
 /**
@@ -31,7 +31,7 @@ import type { KeyValueService } from "../../../../node/server/service.ts";
  * always answer.
  */
 const N = 3;
-const SIBLINGS_MAX = 100;
+const MAX_SIBLINGS = 100;
 const NOW_MS = 1_700_000_000_123;
 const ACTOR = parseActorId("00000000000000aa#1");
 
@@ -56,7 +56,7 @@ export class MemoryKeyValueService implements KeyValueService {
     this.#hash = new KeyedHash(new ClusterSecret([key], () => 0));
   }
 
-  async put(request: PutRequest): Promise<WriteOutcome> {
+  async put(request: PutRequest): Promise<WriteResult> {
     this.puts.push(request);
     await this.gate;
     const { r, w, pr, pw } = request.options;
@@ -65,14 +65,14 @@ export class MemoryKeyValueService implements KeyValueService {
     return this.#write(request, request.context, { tombstone: false, value: request.value });
   }
 
-  async get(request: GetRequest): Promise<ReadOutcome> {
+  async get(request: GetRequest): Promise<ReadResult> {
     this.gets.push(request);
     await this.gate;
     if (this.failure !== undefined) return this.failure;
     if ((request.options.r ?? 0) > N) return failed("invalid_quorum", `more than N=${N}`);
     const record = this.#records.get(nameOf(request));
-    for (const { value } of record?.siblings ?? []) request.footprint?.grow(value.length);
-    if (request.footprint?.isOver === true) return failed("overloaded", "no room for the record");
+    for (const { value } of record?.siblings ?? []) request.reservation?.grow(value.length);
+    if (request.reservation?.isOver === true) return failed("overloaded", "no room for the record");
     return {
       kind: "read",
       siblings: record === undefined ? [] : visibleSiblings(record, 0),
@@ -83,7 +83,7 @@ export class MemoryKeyValueService implements KeyValueService {
   }
 
   /** All records, in the order in which they were written. */
-  async page(request: PageRequest): Promise<PageOutcome> {
+  async page(request: PageRequest): Promise<PageResult> {
     this.pages.push(request);
     await this.gate;
     if (this.failure !== undefined) return this.failure;
@@ -98,7 +98,7 @@ export class MemoryKeyValueService implements KeyValueService {
     return { kind: "page", records: shown.slice(0, request.limit), next };
   }
 
-  async renew({ ttlMs: askedMs, ...request }: RenewRequest): Promise<RenewOutcome> {
+  async renew({ ttlMs: askedMs, ...request }: RenewRequest): Promise<RenewResult> {
     const ttlMs = ttlMsOf(askedMs, undefined);
     if (ttlMs === 0) return ttlMissing;
     const record = this.#records.get(nameOf(request));
@@ -108,7 +108,7 @@ export class MemoryKeyValueService implements KeyValueService {
     return { kind: "renewed", expiresAtMs: siblings[0]!.lifetime.expiresAtMs };
   }
 
-  async delete(request: DeleteRequest): Promise<WriteOutcome> {
+  async delete(request: DeleteRequest): Promise<WriteResult> {
     this.deletes.push(request);
     await this.gate;
     if (this.failure !== undefined) return this.failure;
@@ -124,7 +124,7 @@ export class MemoryKeyValueService implements KeyValueService {
     request: PutRequest | DeleteRequest,
     context: Uint8Array,
     { tombstone, value }: { tombstone: boolean; value: Uint8Array },
-  ): WriteOutcome {
+  ): WriteResult {
     const opened = openContext(context, this.#scope(request), this.#hash);
     if (!opened.ok) return failed(opened.code, opened.message);
     const dot = { actor: ACTOR, n: ++this.#n };
@@ -141,17 +141,17 @@ export class MemoryKeyValueService implements KeyValueService {
       dot,
       value: { tombstone, value: value.slice(), contentType, modifiedMs: NOW_MS, requestId, expiry },
     });
-    if (record.siblings.length > SIBLINGS_MAX) return failed("too_many_siblings", "read and resolve them");
+    if (record.siblings.length > MAX_SIBLINGS) return failed("too_many_siblings", "read and resolve them");
     this.#records.set(nameOf(request), record);
     const shown = { coverage: withDot(opened.coverage, dot), untilMs: Infinity, newestMs: 0, originMs: 0 };
-    const sealed = sealContext(shown, this.#scope(request), this.#hash);
+    const sealed = signContext(shown, this.#scope(request), this.#hash);
     return { kind: "written", context: sealed, expiresAtMs: expiry?.expiresAtMs };
   }
 
   #contextOf(name: KeyOfBucket, record: KeyRecord | undefined): Uint8Array {
     return record === undefined
       ? new Uint8Array(0)
-      : sealContext(shownBy(record), this.#scope(name), this.#hash);
+      : signContext(shownBy(record), this.#scope(name), this.#hash);
   }
 
   #scope(name: KeyOfBucket): ContextScope {
@@ -168,5 +168,5 @@ function nameOf({ bucket, key }: KeyOfBucket): string {
 }
 
 function emptyRecord(bucket: Uint8Array, key: Uint8Array): KeyRecord {
-  return { bucket, key, coverage: emptyCoverage, siblings: [], unknownFields: [] };
+  return { bucket, key, coverage: emptyVectorClock, siblings: [], unknownFields: [] };
 }

@@ -5,32 +5,32 @@ import { Access } from "../../../../node/core/auth/acl.ts";
 import { FakeClock } from "../../fake-clock.ts";
 import { until } from "../../until.ts";
 import { PASSWORD, rulesFor } from "../core/auth/acl-fixtures.ts";
-import { HttpRig, PATIENT_LIMITS, type RigLimits } from "./http-rig.ts";
+import { HttpHarness, PATIENT_LIMITS, type HarnessLimits } from "./http-harness.ts";
 import { errorCode, exchange, RawConnection, request } from "./raw-http.ts";
 
 describe("client port: overload and slow clients", () => {
   const clock = new FakeClock();
-  let rig: HttpRig | undefined;
+  let harness: HttpHarness | undefined;
 
-  async function start(limits: RigLimits, maxInflightBytes?: number): Promise<HttpRig> {
-    rig = new HttpRig(limits, { maxInflightBytes });
-    await rig.start();
-    return rig;
+  async function start(limits: HarnessLimits, maxInflightBytes?: number): Promise<HttpHarness> {
+    harness = new HttpHarness(limits, { maxInflightBytes });
+    await harness.start();
+    return harness;
   }
 
   afterEach(async () => {
-    await rig?.stop();
-    rig = undefined;
+    await harness?.stop();
+    harness = undefined;
   });
 
-  function hold(of: HttpRig): () => void {
+  function hold(of: HttpHarness): () => void {
     let open = (): void => {};
     of.service.gate = new Promise((resolve) => (open = resolve));
     return open;
   }
 
   /** Sends `count` requests at once, with a timeout that a slow test machine cannot reach. */
-  function burst(to: HttpRig, count: number, method: "GET" | "PUT", headers: string[] = []) {
+  function burst(to: HttpHarness, count: number, method: "GET" | "PUT", headers: string[] = []) {
     const body = method === "PUT" ? "v" : undefined;
     return Promise.all(
       Array.from({ length: count }, async (_, i) => {
@@ -310,7 +310,7 @@ describe("client port: overload and slow clients", () => {
   });
 
   it("row 21: one connection cannot take more than its share of the requests under way", async () => {
-    const served = await start({ pipelinedRequestsMax: 4 });
+    const served = await start({ maxPipelinedRequests: 4 });
     const open = hold(served);
     const connection = new RawConnection(served);
     for (let i = 0; i < 10; i++) connection.write(request("GET", `/v1/kv/b/${i}`));

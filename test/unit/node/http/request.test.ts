@@ -2,7 +2,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import type { HttpError } from "../../../../node/http/errors.ts";
 import { Pipeline, type Place, ServedHosts } from "../../../../node/http/request.ts";
-import { HttpRig } from "./http-rig.ts";
+import { HttpHarness } from "./http-harness.ts";
 import { errorCode, RawConnection, request } from "./raw-http.ts";
 
 describe("a connection's pipeline", () => {
@@ -54,17 +54,17 @@ describe("a connection's pipeline", () => {
 });
 
 describe("pipelined requests that wait", () => {
-  const rig = new HttpRig();
-  before(() => rig.start());
-  after(() => rig.stop());
+  const harness = new HttpHarness();
+  before(() => harness.start());
+  after(() => harness.stop());
 
   it("end when their own time is over, and are not applied", async () => {
     let open = (): void => undefined;
-    rig.service.gate = new Promise((resolve) => (open = resolve));
-    const connection = new RawConnection(rig);
+    harness.service.gate = new Promise((resolve) => (open = resolve));
+    const connection = new RawConnection(harness);
     const put = (query: string): string => request("PUT", `/v1/kv/b/k${query}`, [], "v");
     connection.write(put("") + put("?timeout_ms=20") + put("?timeout_ms=60000").repeat(2));
-    while (rig.service.puts.length === 0) await pause(5);
+    while (harness.service.puts.length === 0) await pause(5);
     await pause(100);
     open();
     const statuses: number[] = [];
@@ -76,14 +76,14 @@ describe("pipelined requests that wait", () => {
       expect(answer.body.toString()).to.include('"maybeApplied":false');
     }
     expect(statuses).to.deep.equal([204, 503, 204, 204]);
-    expect(rig.service.puts[1]!.options.timeoutMs, "what is left of it").to.be.within(1, 59_950);
-    expect(rig.service.puts.length).to.equal(3);
+    expect(harness.service.puts[1]!.options.timeoutMs, "what is left of it").to.be.within(1, 59_950);
+    expect(harness.service.puts.length).to.equal(3);
     connection.destroy();
   });
 
   it("are answered to a client that has closed its sending half", async () => {
-    rig.service.gate = new Promise((resolve) => setTimeout(resolve, 100));
-    const connection = new RawConnection(rig);
+    harness.service.gate = new Promise((resolve) => setTimeout(resolve, 100));
+    const connection = new RawConnection(harness);
     connection.write(request("PUT", "/v1/kv/b/half", [], "v") + request("GET", "/v1/kv/b/half"));
     connection.socket.end();
     expect((await connection.answer()).status).to.equal(204);
@@ -92,27 +92,27 @@ describe("pipelined requests that wait", () => {
   });
 
   it("hold nothing once the body of the last one was cut", async () => {
-    rig.service.gate = undefined;
-    const connection = new RawConnection(rig);
+    harness.service.gate = undefined;
+    const connection = new RawConnection(harness);
     const whole = request("PUT", "/v1/kv/b/whole", [], "v");
     connection.write(`${whole}${request("PUT", "/v1/kv/b/cut", ["Content-Length: 9"])}only`);
     expect((await connection.answer()).status).to.equal(204);
     connection.socket.end();
     expect((await connection.answer()).status).to.equal(400);
-    expect(rig.admission.load().requests).to.equal(0);
-    while (rig.admission.load().heldBytes > 0) await new Promise((resolve) => setTimeout(resolve, 1));
+    expect(harness.admission.load().requests).to.equal(0);
+    while (harness.admission.load().heldBytes > 0) await new Promise((resolve) => setTimeout(resolve, 1));
   });
 
   it("hold nothing once their client has gone", async () => {
     let open = (): void => {};
-    rig.service.gate = new Promise((resolve) => (open = resolve));
-    const connection = new RawConnection(rig);
+    harness.service.gate = new Promise((resolve) => (open = resolve));
+    const connection = new RawConnection(harness);
     for (let i = 0; i < 5; i++) connection.write(request("PUT", `/v1/kv/b/gone-${i}`, [], "v"));
-    while (rig.admission.load().heldBytes < 4 * 4096) await new Promise((resolve) => setTimeout(resolve, 1));
+    while (harness.admission.load().heldBytes < 4 * 4096) await new Promise((resolve) => setTimeout(resolve, 1));
     connection.socket.resetAndDestroy();
     open();
-    while (rig.admission.load().requests > 0) await new Promise((resolve) => setTimeout(resolve, 1));
-    while (rig.admission.load().heldBytes > 0) await new Promise((resolve) => setTimeout(resolve, 1));
+    while (harness.admission.load().requests > 0) await new Promise((resolve) => setTimeout(resolve, 1));
+    while (harness.admission.load().heldBytes > 0) await new Promise((resolve) => setTimeout(resolve, 1));
   });
 });
 

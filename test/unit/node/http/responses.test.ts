@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { SIBLINGS_TYPE } from "../../../../common/api/http.ts";
-import { HttpRig } from "./http-rig.ts";
+import { HttpHarness } from "./http-harness.ts";
 import { errorCode, exchange, type RawAnswer, request } from "./raw-http.ts";
 
 interface Shown {
@@ -18,18 +18,18 @@ interface Shown {
 const ONE_SHAPE = `Accept: ${SIBLINGS_TYPE}`;
 
 describe("answers to a read", () => {
-  const rig = new HttpRig();
-  before(() => rig.start());
-  after(() => rig.stop());
+  const harness = new HttpHarness();
+  before(() => harness.start());
+  after(() => harness.stop());
 
-  const send = (data: string): Promise<RawAnswer> => exchange(rig, data);
+  const send = (data: string): Promise<RawAnswer> => exchange(harness, data);
   const get = (key: string, ...headers: string[]): Promise<RawAnswer> =>
     send(request("GET", `/v1/kv/b/${key}`, headers));
   const put = (key: string, value: string, ...headers: string[]): Promise<RawAnswer> =>
     send(request("PUT", `/v1/kv/b/${key}`, headers, value));
   const show = async (key: string): Promise<Shown> => {
     // A long body comes in chunks.
-    const answer = await fetch(`http://127.0.0.1:${rig.port}/v1/kv/b/${key}`, {
+    const answer = await fetch(`http://127.0.0.1:${harness.port}/v1/kv/b/${key}`, {
       headers: { Accept: SIBLINGS_TYPE },
     });
     expect([answer.status, answer.headers.get("content-type")]).to.deep.equal([200, SIBLINGS_TYPE]);
@@ -97,7 +97,7 @@ describe("answers to a read", () => {
       );
       expect([refused.status, errorCode(refused)]).to.deep.equal([400, "unmerged_siblings"]);
     }
-    expect(rig.admission.load()).to.include({ requests: 0, heldBytes: 0 });
+    expect(harness.admission.load()).to.include({ requests: 0, heldBytes: 0 });
     for (const text of ["{", '{"dynamokv":"sibling"}', '{"dynamokv":1}', ' {"dynamokv":"siblings"}'])
       expect((await put("no-wrapper", text)).status, text).to.equal(204);
   });

@@ -2,17 +2,17 @@ import { expect } from "chai";
 import { SIBLINGS_TYPE } from "../../../../common/api/http.ts";
 import type { FailureCode } from "../../../../node/core/coordinator/types.ts";
 import { describeBadInput } from "./bad-input-catalogue.ts";
-import { HttpRig } from "./http-rig.ts";
+import { HttpHarness } from "./http-harness.ts";
 import { failed } from "./memory-key-value-service.ts";
 import { errorCode, exchange, type RawAnswer, RawConnection, request } from "./raw-http.ts";
 
 describe("client port", () => {
-  const rig = new HttpRig();
-  before(() => rig.start());
-  after(() => rig.stop());
-  afterEach(() => (rig.service.failure = undefined));
+  const harness = new HttpHarness();
+  before(() => harness.start());
+  after(() => harness.stop());
+  afterEach(() => (harness.service.failure = undefined));
 
-  const send = (data: string): Promise<RawAnswer> => exchange(rig, data);
+  const send = (data: string): Promise<RawAnswer> => exchange(harness, data);
 
   it("stores a value with its content type and gives it back with context, owners and time", async () => {
     const written = await send(
@@ -34,7 +34,7 @@ describe("client port", () => {
   });
 
   it("lists the keys of a bucket, written as in a path", async () => {
-    const lister = new HttpRig();
+    const lister = new HttpHarness();
     await lister.start();
     const ask = (method: string, path: string, body?: string): Promise<RawAnswer> =>
       exchange(lister, request(method, path, [], body));
@@ -63,7 +63,7 @@ describe("client port", () => {
     await send(request("PUT", "/v1/kv/scanned/k?ttl_s=60", ["Content-Type: text/a"], "value"));
     const context = (await send(request("GET", "/v1/kv/scanned/k"))).headers.get("x-dynamo-context");
     const scan = async (query: string) => {
-      const answer = await fetch(`http://${rig.host}:${rig.port}/v1/scan${query}`);
+      const answer = await fetch(`http://${harness.host}:${harness.port}/v1/scan${query}`);
       const { records } = (await answer.json()) as { records: { bucket: string }[] };
       return records.filter(({ bucket }) => bucket === "scanned");
     };
@@ -77,7 +77,7 @@ describe("client port", () => {
     expect(await scan("")).to.deep.equal([{ ...record, siblings: [{ value, ...sibling }] }]);
     expect(await scan("?values=false&limit=10000")).to.deep.equal([{ ...record, siblings: [sibling] }]);
     await scan("?bucket=carts&segment=15&segments=16&after=".concat("ff".repeat(16)));
-    const asked = rig.service.pages.at(-1)!;
+    const asked = harness.service.pages.at(-1)!;
     expect(asked).to.deep.include({ segment: { index: 15, of: 16 }, shows: "records" });
     expect(Buffer.from(asked.bucket!).toString()).to.equal("carts");
   });
@@ -163,7 +163,7 @@ describe("client port", () => {
       send(request("PUT", `/v1/kv/b/old?modified_ms=${time}`, headers, "v"));
     expect((await put("1000", [])).status, "it would replace whatever is there").to.equal(400);
     for (const time of ["1000", "999999999999999"]) await put(time);
-    expect(rig.service.puts.slice(-2).map(({ stampMs }) => stampMs)).to.deep.equal([1_000, rig.nowMs]);
+    expect(harness.service.puts.slice(-2).map(({ stampMs }) => stampMs)).to.deep.equal([1_000, harness.nowMs]);
     for (const time of ["", "0", "-1", "1&modified_ms=1"]) expect((await put(time)).status).to.equal(400);
   });
 
@@ -191,7 +191,7 @@ describe("client port", () => {
 
   it("answers HEAD with the head of GET and nothing after it", async () => {
     await send(request("PUT", "/v1/kv/b/head", [], "twelve bytes"));
-    const connection = new RawConnection(rig);
+    const connection = new RawConnection(harness);
     connection.write(request("HEAD", "/v1/kv/b/head"));
     const head = await connection.answer({ bodyless: true });
     expect([head.status, head.headers.get("content-length")]).to.deep.equal([200, "12"]);
@@ -205,12 +205,12 @@ describe("client port", () => {
   it("hands the coordinator exactly what the request says", async () => {
     const line = "/v1/kv/%ff%00/a%2Fb?r=1&w=2&pr=1&pw=3&timeout_ms=90000";
     await send(request("PUT", line, ["X-Dynamo-Request-Id: mine"], "v"));
-    const { bucket, key, options, requestId, contentType, context } = rig.service.puts.at(-1)!;
+    const { bucket, key, options, requestId, contentType, context } = harness.service.puts.at(-1)!;
     expect([...bucket, ...key]).to.deep.equal([0xff, 0, 0x61, 0x2f, 0x62]);
     expect(options).to.deep.equal({ r: 1, w: 2, pr: 1, pw: 3, timeoutMs: 60_000 });
     expect([requestId, contentType, context.length]).to.deep.equal(["mine", "application/octet-stream", 0]);
     await send(request("DELETE", "/v1/kv/b/k"));
-    expect(rig.service.deletes.at(-1)!.context).to.equal(undefined);
+    expect(harness.service.deletes.at(-1)!.context).to.equal(undefined);
   });
 
   it("puts chunked bodies together, and bodies up to the limit", async () => {
@@ -241,7 +241,7 @@ describe("client port", () => {
       storage_failed: 503,
     };
     for (const [code, status] of Object.entries(statuses) as [FailureCode, number][]) {
-      rig.service.failure = { ...failed(code, "why", true), context: new Uint8Array([1, 2, 3]) };
+      harness.service.failure = { ...failed(code, "why", true), context: new Uint8Array([1, 2, 3]) };
       const put = await send(request("PUT", "/v1/kv/b/k", [], "v"));
       expect([put.status, errorCode(put)]).to.deep.equal([status, code]);
       expect(put.headers.get("x-dynamo-context")).to.equal("AQID");
@@ -255,15 +255,15 @@ describe("client port", () => {
   });
 
   it("answers 500 with maybeApplied, and lives on, when the coordinator breaks its promise", async () => {
-    rig.service.gate = Promise.reject(new Error("planted"));
-    rig.service.gate.catch(() => {});
+    harness.service.gate = Promise.reject(new Error("planted"));
+    harness.service.gate.catch(() => {});
     const put = await send(request("PUT", "/v1/kv/b/k", [], "v"));
-    rig.service.gate = undefined;
+    harness.service.gate = undefined;
     expect([put.status, errorCode(put)]).to.deep.equal([500, "internal_error"]);
     expect(put.body.toString()).to.include('"maybeApplied":true').and.not.include("planted");
-    expect(rig.observed).to.include("failed Error: planted");
+    expect(harness.observed).to.include("failed Error: planted");
     expect((await send(request("PUT", "/v1/kv/b/k", [], "v"))).status).to.equal(204);
-    expect(rig.admission.load()).to.include({ requests: 0, heldBytes: 0 });
+    expect(harness.admission.load()).to.include({ requests: 0, heldBytes: 0 });
   });
 
   it("serves the routing table, 503 without a ring, 405 for other methods", async () => {
@@ -277,7 +277,7 @@ describe("client port", () => {
       members: [],
       owners: [],
     };
-    rig.routingTable = table;
+    harness.routingTable = table;
     const answer = await send(request("GET", "/v1/ring"));
     expect(answer.status).to.equal(200);
     expect(JSON.parse(answer.body.toString())).to.deep.equal(table);
@@ -301,16 +301,16 @@ describe("client port", () => {
   };
   for (const [kind, text] of Object.entries(requestsByKind))
     it(`closes the connection after a ${kind} once the node has left the ring`, async () => {
-      const connection = new RawConnection(rig);
+      const connection = new RawConnection(harness);
       connection.write(text);
       expect((await connection.answer()).headers.get("connection")).not.to.equal("close");
-      rig.hasLeft = true;
+      harness.hasLeft = true;
       connection.write(text);
       const response = await connection.answer();
-      rig.hasLeft = false;
+      harness.hasLeft = false;
       expect(response.headers.get("connection")).to.equal("close");
       await connection.closed();
     });
 
-  describe("bad input", () => describeBadInput(() => rig));
+  describe("bad input", () => describeBadInput(() => harness));
 });

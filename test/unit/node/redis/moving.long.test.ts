@@ -4,7 +4,7 @@ import { expect } from "chai";
 import { createClient } from "redis";
 import { certificate } from "../../../certificates.ts";
 import { until } from "../../until.ts";
-import { RedisRig } from "./redis-rig.ts";
+import { RedisHarness } from "./redis-harness.ts";
 
 describe("node-redis that has moved", () => {
   for (const scheme of ["redis", "rediss"])
@@ -17,7 +17,7 @@ describe("node-redis that has moved", () => {
       });
       await once(balancer.listen(0, "127.0.0.1"), "listening");
       const address = `localhost:${(balancer.address() as AddressInfo).port}`;
-      const [stopping, staying] = [new RedisRig({ address }), new RedisRig({ address })];
+      const [stopping, staying] = [new RedisHarness({ address }), new RedisHarness({ address })];
       const pair = certificate("first");
       await Promise.all([stopping.start(pair), staying.start(pair)]);
       const tls = scheme === "rediss" ? { socket: { tls: true as const, ca: pair.ca } } : {};

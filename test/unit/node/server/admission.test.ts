@@ -1,6 +1,6 @@
 import { setImmediate } from "node:timers/promises";
 import { expect } from "chai";
-import { ByteBudget } from "../../../../node/core/memory-budget.ts";
+import { MemoryBudget } from "../../../../node/core/memory-budget.ts";
 import {
   Admission,
   type OverloadedError,
@@ -15,7 +15,7 @@ describe("admission control", () => {
 
   beforeEach(() => {
     clock.freeze();
-    admission = new Admission(16, new ByteBudget(1_000_000));
+    admission = new Admission(16, new MemoryBudget(1_000_000));
   });
 
   interface Request {

@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { clusterPassword } from "../../../../common/api/credentials.ts";
 import { Access } from "../../../../node/core/auth/acl.ts";
 import { OTHER_PASSWORD, PASSWORD, rulesFor, sha256 } from "../core/auth/acl-fixtures.ts";
-import { CLUSTER_KEY, HttpRig } from "../http/http-rig.ts";
+import { CLUSTER_KEY, HttpHarness } from "../http/http-harness.ts";
 import { errorCode, exchange, type RawAnswer, RawConnection, request } from "../http/raw-http.ts";
 
 const basic = (name: string, password: string): string =>
@@ -42,19 +42,19 @@ const FORMS: Readonly<Record<string, (head: string[]) => string>> = {
 };
 
 describe("sign-ins", () => {
-  const rig = new HttpRig();
-  before(() => rig.start());
-  after(() => rig.stop());
+  const harness = new HttpHarness();
+  before(() => harness.start());
+  after(() => harness.stop());
   beforeEach(() => {
-    rig.access = new Access(rules);
-    rig.observed.length = 0;
+    harness.access = new Access(rules);
+    harness.observed.length = 0;
   });
 
-  const send = (text: string): Promise<RawAnswer> => exchange(rig, text);
+  const send = (text: string): Promise<RawAnswer> => exchange(harness, text);
   const get = async (bucket: string, ...head: string[]): Promise<number> =>
     (await send(request("GET", `/v1/kv/${bucket}/a`, head))).status;
   const calls = (): number => {
-    const { gets, puts, deletes, pages } = rig.service;
+    const { gets, puts, deletes, pages } = harness.service;
     return gets.length + puts.length + deletes.length + pages.length;
   };
 
@@ -70,7 +70,7 @@ describe("sign-ins", () => {
       expect((await send(textOf([SHOP]))).status).to.equal(403);
       expect(calls()).to.equal(before);
       // The form itself is fine: who may do it gets an answer.
-      rig.access = new Access(rulesFor([{ name: "*", can: ["read", "write"] }]));
+      harness.access = new Access(rulesFor([{ name: "*", can: ["read", "write"] }]));
       expect((await send(textOf([SHOP]))).status).to.be.oneOf([200, 204, 300, 304, 404]);
     });
   }
@@ -81,11 +81,11 @@ describe("sign-ins", () => {
     expect((await post([])).status).to.equal(401);
     const { results } = JSON.parse((await post([SHOP])).body.toString()) as { results: { status: number }[] };
     expect(results.map(({ status }) => status)).to.deep.equal([200, 204, 200, 403, 403, 403]);
-    expect(rig.observed.filter((line) => line === "denied forbidden")).to.have.lengthOf(3);
+    expect(harness.observed.filter((line) => line === "denied forbidden")).to.have.lengthOf(3);
   });
 
   it("shows ring and API document to any user, and to nobody else", async () => {
-    rig.routingTable = { epoch: 1 } as never;
+    harness.routingTable = { epoch: 1 } as never;
     for (const path of ["/v1/ring", "/openapi.json", "/nothing"]) {
       expect(errorCode(await send(request("GET", path))), path).to.equal("unauthenticated");
       expect((await send(request("GET", path, [SHOP]))).status, path).to.equal(
@@ -96,7 +96,7 @@ describe("sign-ins", () => {
 
   it("answers before the body comes, and does not ask for it", async () => {
     for (const head of [[], [SHOP]]) {
-      const connection = new RawConnection(rig);
+      const connection = new RawConnection(harness);
       const lines = ["Expect: 100-continue", "Content-Length: 900000", ...head].join("\r\n");
       connection.write(`PUT /v1/kv/prices/a HTTP/1.1\r\nHost: localhost\r\n${lines}\r\n\r\n`);
       expect((await connection.answer()).status).to.equal(head.length === 0 ? 401 : 403);
@@ -107,7 +107,7 @@ describe("sign-ins", () => {
   it("judges each request of a connection by its own credentials, in whatever way it is read", async () => {
     const good = request("GET", "/v1/kv/carts-1/a", [SHOP]);
     const bad = request("GET", "/v1/kv/carts-1/a");
-    const connection = new RawConnection(rig);
+    const connection = new RawConnection(harness);
     const expected: number[] = [];
     for (const text of [good, bad, good]) {
       connection.write(text);
@@ -121,40 +121,40 @@ describe("sign-ins", () => {
   });
 
   it("forgets good credentials as soon as the document changes, or they end", async () => {
-    const connection = new RawConnection(rig);
+    const connection = new RawConnection(harness);
     const status = async (): Promise<number> => {
       connection.write(request("GET", "/v1/kv/carts-1/a", [SHOP]));
       return (await connection.answer()).status;
     };
     expect([await status(), await status()]).to.deep.equal([404, 404]);
-    rig.access = new Access({ anonymous: "write", users: {} });
+    harness.access = new Access({ anonymous: "write", users: {} });
     expect(await status()).to.equal(401);
-    const end = new Date(rig.nowMs + 200).toISOString();
+    const end = new Date(harness.nowMs + 200).toISOString();
     const shop = { ...rules.users["shop"]!, passwords: [{ sha256: sha256(PASSWORD), until: end }] };
-    rig.access = new Access({ anonymous: "none", users: { shop } });
+    harness.access = new Access({ anonymous: "none", users: { shop } });
     expect(await status()).to.equal(404);
-    rig.nowMs += 200;
+    harness.nowMs += 200;
     let latest = await status();
     while (latest === 404) latest = await status();
     expect(latest).to.equal(401);
     connection.destroy();
-    rig.nowMs -= 200;
+    harness.nowMs -= 200;
   });
 
   it("knows the user of the cluster without a document, and takes no short password", async () => {
-    rig.access = new Access({ anonymous: "none", users: {} });
+    harness.access = new Access({ anonymous: "none", users: {} });
     expect(await get("elsewhere", basic("cluster", clusterPassword(CLUSTER_KEY)))).to.equal(404);
     expect(await get("elsewhere", basic("cluster", PASSWORD))).to.equal(401);
     const short = {
       buckets: [{ name: "*", can: ["read"] }],
       passwords: [{ sha256: sha256("short") }],
     } as const;
-    rig.access = new Access({ anonymous: "none", users: { short } });
+    harness.access = new Access({ anonymous: "none", users: { short } });
     expect(await get("elsewhere", basic("short", "short"))).to.equal(401);
   });
 
   it("lets anonymous requests do what the document says", async () => {
-    rig.access = new Access({ ...rules, anonymous: "read" });
+    harness.access = new Access({ ...rules, anonymous: "read" });
     expect(await get("elsewhere")).to.equal(404);
     expect((await send(request("PUT", "/v1/kv/elsewhere/a", [], "v"))).status).to.equal(403);
     // This is for a proxy on the way.

@@ -5,7 +5,7 @@ import type { AddressInfo } from "node:net";
 import { expect } from "chai";
 import { copyListeners, Listener } from "../../../../node/server/listener.ts";
 import { until } from "../../until.ts";
-import { HttpRig } from "../http/http-rig.ts";
+import { HttpHarness } from "../http/http-harness.ts";
 import { exchange, RawConnection, request } from "../http/raw-http.ts";
 
 /** The most connections that one turn of a busy event loop accepted, while others waited. */
@@ -32,16 +32,16 @@ async function takenInATurn(listeners: number): Promise<number> {
 }
 
 describe("copies of a listener", () => {
-  let rig: HttpRig | undefined;
+  let harness: HttpHarness | undefined;
 
-  async function start(listeners: number, maxConnections = 1_000): Promise<HttpRig> {
-    rig = new HttpRig({ maxConnections });
-    await rig.start();
-    await copyListeners([rig.server.listener], listeners - 1);
-    return rig;
+  async function start(listeners: number, maxConnections = 1_000): Promise<HttpHarness> {
+    harness = new HttpHarness({ maxConnections });
+    await harness.start();
+    await copyListeners([harness.server.listener], listeners - 1);
+    return harness;
   }
 
-  afterEach(() => rig?.stop());
+  afterEach(() => harness?.stop());
 
   it("take in as many connections a turn as there are listeners; one alone takes one", async () => {
     expect(await takenInATurn(1)).to.equal(1);

@@ -2,21 +2,21 @@ import { hash } from "node:crypto";
 import { expect } from "chai";
 import fc from "fast-check";
 import { withRoundEnd } from "../../../../node/server/scan-cursor.ts";
-import type { PageOutcome } from "../../../../node/core/coordinator/types.ts";
+import type { PageResult } from "../../../../node/core/coordinator/types.ts";
 import { until } from "../../until.ts";
-import { RedisRig } from "../redis/redis-rig.ts";
+import { RedisHarness } from "../redis/redis-harness.ts";
 
 const bucket = Buffer.from("own");
 const positionOf = (name: string, key: string): Buffer =>
   hash("md5", Buffer.concat([Buffer.of(name.length), Buffer.from(name + key)]), "buffer");
 
-function pageOf(keys: readonly string[], next: Uint8Array): PageOutcome {
+function pageOf(keys: readonly string[], next: Uint8Array): PageResult {
   const records = keys.map((key) => ({ bucket, key: Buffer.from(key), siblings: [], context: Buffer.of() }));
   return { kind: "page", records, next };
 }
 
-function endOf(outcome: PageOutcome): Buffer {
-  return Buffer.from((outcome as Extract<PageOutcome, { kind: "page" }>).next!);
+function endOf(outcome: PageResult): Buffer {
+  return Buffer.from((outcome as Extract<PageResult, { kind: "page" }>).next!);
 }
 
 describe("the end of a page of one bucket", () => {
@@ -37,21 +37,21 @@ describe("the end of a page of one bucket", () => {
 
   it("tells no client the position of a key of another bucket", async () => {
     const foreign = positionOf("other", "ada@example.com");
-    const rig = new RedisRig();
-    rig.http.service.page = ({ after }) =>
+    const harness = new RedisHarness();
+    harness.http.service.page = ({ after }) =>
       Promise.resolve(pageOf([], after === undefined ? foreign : Buffer.alloc(16, 0xff)));
-    await rig.start();
+    await harness.start();
     try {
       for (const path of ["/v1/kv/own", "/v1/scan?bucket=own"]) {
-        const answer = await fetch(`http://${rig.http.host}:${rig.http.port}${path}`);
+        const answer = await fetch(`http://${harness.http.host}:${harness.http.port}${path}`);
         expect(await answer.text(), path).to.match(/"next":"[0-9a-f]{4}0{28}"/);
       }
-      const client = await rig.connect();
+      const client = await harness.connect();
       client.send(["SCAN", "0"]);
       await until("the answer", () => client.text.endsWith("*0\r\n"));
       expect(BigInt(client.text.split("\r\n")[2]!) % 2n ** 37n).to.equal(0n);
     } finally {
-      await rig.stop();
+      await harness.stop();
     }
   });
 });

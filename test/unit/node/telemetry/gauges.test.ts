@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { Registry } from "prom-client";
-import { type GaugeParts, registerGauges } from "../../../../node/telemetry/gauges.ts";
+import { type GaugeDeps, registerGauges } from "../../../../node/telemetry/gauges.ts";
 
 const PEER = "11111111-1111-4111-8111-111111111111";
 
@@ -42,7 +42,7 @@ describe("gauges", () => {
     };
     const registry = new Registry();
     // Only what a scrape reads.
-    registerGauges(registry, parts as unknown as GaugeParts);
+    registerGauges(registry, parts as unknown as GaugeDeps);
     expect((await registry.metrics()).split("\n")).to.include("dynamokv_handoff_hints_pending 0");
     stats.hintRows = 6;
     expect((await registry.metrics()).split("\n")).to.include.members([

@@ -3,36 +3,36 @@ import { expect } from "chai";
 import type { AccessRules } from "../../../../common/api/auth.ts";
 import { parseAccess } from "../../../../node/core/auth/acl.ts";
 import { Refused, type StoredObject } from "../double/object-store.ts";
-import { OperatorRig } from "../double/operator-rig.ts";
+import { OperatorHarness } from "../double/operator-harness.ts";
 
 const HOUR_MS = 3_600_000;
 
 describe("operator: users of a cluster", () => {
-  let rig: OperatorRig;
+  let harness: OperatorHarness;
 
   beforeEach(async () => {
-    rig = new OperatorRig();
-    rig.create({ access: { anonymous: "none", plaintext: false, app: true, namespaces: ["shop", "till"] } });
-    await rig.startOperator();
-    await rig.untilReady();
+    harness = new OperatorHarness();
+    harness.create({ access: { anonymous: "none", plaintext: false, app: true, namespaces: ["shop", "till"] } });
+    await harness.startOperator();
+    await harness.untilReady();
   });
 
-  afterEach(() => rig.stop());
+  afterEach(() => harness.stop());
 
   const fieldsOf = (namespace: string, name: string): Record<string, string> | undefined => {
-    const data = rig.api.objects.find("Secret", namespace, name)?.["data"] as Record<string, string>;
+    const data = harness.api.objects.find("Secret", namespace, name)?.["data"] as Record<string, string>;
     const text = ([field, value]: [string, string]) => [field, Buffer.from(value, "base64").toString()];
     return data && (Object.fromEntries(Object.entries(data).map(text)) as Record<string, string>);
   };
   const hashOf = (password: string): string => createHash("sha256").update(password).digest("hex");
-  const rules = (): AccessRules => rig.pods.access.rules;
+  const rules = (): AccessRules => harness.pods.access.rules;
   const user = (namespace: string, name: string): StoredObject | undefined =>
-    rig.api.objects.find("DynamoUser", namespace, name);
+    harness.api.objects.find("DynamoUser", namespace, name);
   const reasonOf = (namespace: string, name: string): unknown =>
     (user(namespace, name)?.status?.["conditions"] as { reason: string }[] | undefined)?.[0]?.reason;
 
   function ask(namespace: string, name: string, cluster = "demo"): void {
-    rig.api.objects.create({
+    harness.api.objects.create({
       apiVersion: "dynamokv.io/v1alpha1",
       kind: "DynamoUser",
       metadata: { name, namespace },
@@ -56,16 +56,16 @@ describe("operator: users of a cluster", () => {
         },
       },
     });
-    expect(rig.condition("Secured")).to.include({ status: "True", reason: "Closed" });
+    expect(harness.condition("Secured")).to.include({ status: "True", reason: "Closed" });
   });
 
   it("get their Secret in the namespace of the application, once the nodes know the password", async () => {
     let known: unknown;
-    rig.api.beforeWrite = (what) => {
+    harness.api.beforeWrite = (what) => {
       if (what.includes("/till/secrets")) known = rules().users["checkout.till"];
     };
     ask("till", "checkout");
-    await rig.until("it is told", () => reasonOf("till", "checkout") === "Applied");
+    await harness.until("it is told", () => reasonOf("till", "checkout") === "Applied");
     const { username, password } = fieldsOf("till", "checkout")!;
     expect(username).to.equal("checkout.till");
     expect(known).to.deep.equal({
@@ -73,8 +73,8 @@ describe("operator: users of a cluster", () => {
       buckets: [{ name: "carts-*", can: ["read"] }],
     });
     expect(user("till", "checkout")!.status!["binding"]).to.deep.equal({ name: "checkout" });
-    rig.api.objects.delete("DynamoUser", "till", "checkout");
-    await rig.until("the nodes forget the user", () => rules().users["checkout.till"] === undefined);
+    harness.api.objects.delete("DynamoUser", "till", "checkout");
+    await harness.until("the nodes forget the user", () => rules().users["checkout.till"] === undefined);
   });
 
   const bucketsOf = (names: readonly string[]): object[] => names.map((name) => ({ name, can: ["read"] }));
@@ -85,50 +85,50 @@ describe("operator: users of a cluster", () => {
       { name, namespace: "shop" },
       { cluster: { name: "demo" }, buckets: bucketsOf(names) },
     ];
-    rig.api.objects.create({ apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata, spec });
+    harness.api.objects.create({ apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata, spec });
   }
 
   it("keep their place when an older one grows beyond the room that is left", async () => {
     askFor("older", ["carts"]);
     for (let i = 10; i <= 22; i++) askFor(`wide-${i}`, many);
-    await rig.until("all are served", () => reasonOf("shop", "wide-22") === "Applied");
-    rig.api.objects.mergePatch("DynamoUser", "shop", "older", { spec: { buckets: bucketsOf(many) } });
-    await rig.until("one is left out", () => Object.keys(rules().users).length === 14);
+    await harness.until("all are served", () => reasonOf("shop", "wide-22") === "Applied");
+    harness.api.objects.mergePatch("DynamoUser", "shop", "older", { spec: { buckets: bucketsOf(many) } });
+    await harness.until("one is left out", () => Object.keys(rules().users).length === 14);
     expect(rules().users).to.include.keys("wide-22.shop");
-    await rig.until("it is told", () => reasonOf("shop", "older") === "Failed");
+    await harness.until("it is told", () => reasonOf("shop", "older") === "Failed");
     // Nor does it get the place of one whose rights change later.
-    rig.api.objects.mergePatch("DynamoUser", "shop", "wide-22", {
+    harness.api.objects.mergePatch("DynamoUser", "shop", "wide-22", {
       spec: { buckets: bucketsOf(many.slice(1)) },
     });
-    await rig.until("the nodes know that", () => rules().users["wide-22.shop"]?.buckets.length !== 256);
+    await harness.until("the nodes know that", () => rules().users["wide-22.shop"]?.buckets.length !== 256);
     expect(rules().users).to.include.keys("wide-22.shop");
   });
 
   it("are removed also if the node that is asked first cannot store that", async () => {
     let full: string | undefined;
-    rig.pods.storesAccess = (pod) => (full ??= pod) !== pod;
-    rig.change({ access: { anonymous: "none", app: false } });
-    await rig.until("the nodes forget the user", () => rules().users["app"] === undefined);
+    harness.pods.storesAccess = (pod) => (full ??= pod) !== pod;
+    harness.change({ access: { anonymous: "none", app: false } });
+    await harness.until("the nodes forget the user", () => rules().users["app"] === undefined);
   });
 
   it("of another namespace do not trouble the cluster, even if their status cannot be written", async () => {
     let refusals = 0;
-    rig.api.beforeWrite = (what) => {
+    harness.api.beforeWrite = (what) => {
       if (!what.includes("/office/")) return;
       refusals += 1;
       throw new Refused(413, "RequestEntityTooLarge", "request is too large");
     };
     ask("office", "stranger");
-    await rig.until("the API server has refused it", () => refusals > 0);
-    await rig.later(60_000);
-    expect(rig.condition("Secured")).to.include({ status: "True" });
+    await harness.until("the API server has refused it", () => refusals > 0);
+    await harness.later(60_000);
+    expect(harness.condition("Secured")).to.include({ status: "True" });
   });
 
   it("are left out one by one if nodes would refuse the whole document for them", async () => {
     askFor("umlauts", ["ä".repeat(200)]);
     for (let i = 10; i <= 25; i++) askFor(`wide-${i}`, many);
     ask("till", "checkout");
-    await rig.until("another one is served", () => reasonOf("till", "checkout") === "Applied");
+    await harness.until("another one is served", () => reasonOf("till", "checkout") === "Applied");
     const reasons = ["umlauts", "wide-10", "wide-25"].map((name) => reasonOf("shop", name));
     expect(reasons).to.deep.equal(["Failed", "Applied", "Failed"]);
     const taken = parseAccess(Buffer.from(JSON.stringify({ version: 1, ...rules() })));
@@ -138,10 +138,10 @@ describe("operator: users of a cluster", () => {
   it("get one URL for a Redis client, if the cluster serves those", async () => {
     const spec = { cluster: { name: "demo", namespace: "shop" }, redis: { database: 3 } };
     const metadata = { name: "sessions", namespace: "till" };
-    rig.api.objects.create({ apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata, spec });
-    await rig.until("it is told", () => reasonOf("till", "sessions") === "RedisDisabled");
-    rig.change({ redis: { enabled: true } });
-    await rig.until("it has a Secret", () => reasonOf("till", "sessions") === "Applied");
+    harness.api.objects.create({ apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata, spec });
+    await harness.until("it is told", () => reasonOf("till", "sessions") === "RedisDisabled");
+    harness.change({ redis: { enabled: true } });
+    await harness.until("it has a Secret", () => reasonOf("till", "sessions") === "Applied");
     const { uri, type, password } = fieldsOf("till", "sessions")!;
     expect([type, uri]).to.deep.equal(["redis", `rediss://sessions.till:${password}@demo.shop.svc:6379/3`]);
     expect(rules().users["sessions.till"]!.buckets).to.deep.equal([
@@ -151,11 +151,11 @@ describe("operator: users of a cluster", () => {
 
   it("get another password when a person deletes the Secret, and the old one is good for a day more", async () => {
     const before = fieldsOf("shop", "demo-app")!["password"]!;
-    rig.api.objects.delete("Secret", "shop", "demo-app");
-    rig.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
+    harness.api.objects.delete("Secret", "shop", "demo-app");
+    harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
       metadata: { annotations: { "dynamokv.io/rotate": "1" } },
     });
-    await rig.until("there is another Secret", () => fieldsOf("shop", "demo-app") !== undefined);
+    await harness.until("there is another Secret", () => fieldsOf("shop", "demo-app") !== undefined);
     const [first, second] = rules().users["app"]!.passwords;
     expect(first).to.deep.equal({ sha256: hashOf(fieldsOf("shop", "demo-app")!["password"]!) });
     expect(second!.sha256).to.equal(hashOf(before)).and.to.not.equal(first!.sha256);
@@ -163,36 +163,36 @@ describe("operator: users of a cluster", () => {
   });
 
   it("keep their passwords when another operator takes over, and when the API server is in trouble", async () => {
-    const before = structuredClone(rig.pods.access);
-    await rig.stopOperator();
-    await rig.startOperator();
-    await rig.later(60_000);
-    expect(rig.pods.access).to.deep.equal(before);
+    const before = structuredClone(harness.pods.access);
+    await harness.stopOperator();
+    await harness.startOperator();
+    await harness.later(60_000);
+    expect(harness.pods.access).to.deep.equal(before);
     let refusals = 0;
-    rig.api.beforeRead = (isWatch) => {
+    harness.api.beforeRead = (isWatch) => {
       if (isWatch) return;
       refusals += 1;
       throw new Refused(500, "InternalError", "busy");
     };
     // A change of the cluster has the Secrets looked at.
-    rig.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
+    harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
       metadata: { annotations: { "dynamokv.io/rotate": "1" } },
     });
-    await rig.until("the API server has refused it", () => refusals > 1);
-    await rig.later(60_000);
-    expect(rig.pods.access).to.deep.equal(before);
+    await harness.until("the API server has refused it", () => refusals > 1);
+    await harness.later(60_000);
+    expect(harness.pods.access).to.deep.equal(before);
   });
 
   it("get a Secret of their own when a cluster of the same name was deleted a moment ago", async () => {
     const former = { kind: "DynamoCluster", name: "demo", uid: "former" };
-    rig.api.objects.mergePatch("Secret", "shop", "demo-app", { metadata: { ownerReferences: [former] } });
+    harness.api.objects.mergePatch("Secret", "shop", "demo-app", { metadata: { ownerReferences: [former] } });
     const before = fieldsOf("shop", "demo-app")!["password"]!;
-    rig.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
+    harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
       metadata: { annotations: { "dynamokv.io/rotate": "1" } },
     });
-    await rig.until("the nodes know another password", () => rules().users["app"]!.passwords.length === 2);
-    rig.api.objects.delete("Secret", "shop", "demo-app");
-    await rig.until("there is another Secret", () => fieldsOf("shop", "demo-app") !== undefined);
+    await harness.until("the nodes know another password", () => rules().users["app"]!.passwords.length === 2);
+    harness.api.objects.delete("Secret", "shop", "demo-app");
+    await harness.until("there is another Secret", () => fieldsOf("shop", "demo-app") !== undefined);
     const [first, second] = rules().users["app"]!.passwords;
     expect(first).to.deep.equal({ sha256: hashOf(fieldsOf("shop", "demo-app")!["password"]!) });
     expect(second!.sha256).to.equal(hashOf(before));
@@ -200,29 +200,29 @@ describe("operator: users of a cluster", () => {
 
   it("are told that their Secret is of an earlier cluster, and get another one", async () => {
     ask("till", "checkout");
-    await rig.until("it is ready", () => reasonOf("till", "checkout") === "Applied");
-    await rig.stopOperator();
-    rig.api.objects.mergePatch("Secret", "till", "checkout", { data: { "ca.crt": btoa("earlier") } });
-    await rig.startOperator();
-    await rig.until("it is told", () => reasonOf("till", "checkout") === "CAChanged");
-    rig.api.objects.delete("Secret", "till", "checkout");
+    await harness.until("it is ready", () => reasonOf("till", "checkout") === "Applied");
+    await harness.stopOperator();
+    harness.api.objects.mergePatch("Secret", "till", "checkout", { data: { "ca.crt": btoa("earlier") } });
+    await harness.startOperator();
+    await harness.until("it is told", () => reasonOf("till", "checkout") === "CAChanged");
+    harness.api.objects.delete("Secret", "till", "checkout");
     const metadata = { annotations: { "dynamokv.io/rotate": "1" } };
-    rig.api.objects.mergePatch("DynamoUser", "till", "checkout", { metadata });
-    await rig.until("it is ready again", () => reasonOf("till", "checkout") === "Applied");
+    harness.api.objects.mergePatch("DynamoUser", "till", "checkout", { metadata });
+    await harness.until("it is ready again", () => reasonOf("till", "checkout") === "Applied");
     expect(fieldsOf("till", "checkout")!["ca.crt"]).to.equal(fieldsOf("shop", "demo-ca")!["ca.crt"]);
   });
 
   it("are not ready before the nodes show their new rights, and keep their Secret meanwhile", async () => {
     ask("till", "checkout");
-    await rig.until("it is ready", () => reasonOf("till", "checkout") === "Applied");
+    await harness.until("it is ready", () => reasonOf("till", "checkout") === "Applied");
     let pending: StoredObject["status"];
-    rig.api.beforeWrite = () => {
+    harness.api.beforeWrite = () => {
       if (reasonOf("till", "checkout") === "Pending")
         pending = structuredClone(user("till", "checkout")!.status);
     };
     const spec = { buckets: [{ name: "prices", can: ["read"] }] };
-    rig.api.objects.mergePatch("DynamoUser", "till", "checkout", { spec });
-    await rig.until(
+    harness.api.objects.mergePatch("DynamoUser", "till", "checkout", { spec });
+    await harness.until(
       "it was pending",
       () => pending !== undefined && reasonOf("till", "checkout") === "Applied",
     );
@@ -230,14 +230,14 @@ describe("operator: users of a cluster", () => {
   });
 
   it("are as the operator says, also after a person has changed them at a node", async () => {
-    const { version } = rig.pods.access;
-    rig.pods.access = { version: version + 1, rules: { anonymous: "write", users: {} } };
-    await rig.until("it is changed back", () => rules().anonymous === "none");
+    const { version } = harness.pods.access;
+    harness.pods.access = { version: version + 1, rules: { anonymous: "write", users: {} } };
+    await harness.until("it is changed back", () => rules().anonymous === "none");
     expect(rules().users).to.have.all.keys("app");
   });
 
   it("are told why they have no Secret", async () => {
-    rig.api.objects.create({
+    harness.api.objects.create({
       apiVersion: "v1",
       kind: "Secret",
       metadata: { name: "taken", namespace: "till" },
@@ -246,7 +246,7 @@ describe("operator: users of a cluster", () => {
     ask("till", "taken");
     ask("office", "stranger");
     ask("till", "lost", "nowhere");
-    await rig.until("all are told", () =>
+    await harness.until("all are told", () =>
       [reasonOf("till", "taken"), reasonOf("office", "stranger"), reasonOf("till", "lost")].every(Boolean),
     );
     expect(reasonOf("till", "taken")).to.equal("NameConflict");
@@ -254,17 +254,17 @@ describe("operator: users of a cluster", () => {
     expect(reasonOf("till", "lost")).to.equal("ClusterNotFound");
     expect(rules().users).to.have.all.keys("app");
     // A person says that the Secret has a password for this user.
-    rig.api.objects.mergePatch("Secret", "till", "taken", {
+    harness.api.objects.mergePatch("Secret", "till", "taken", {
       metadata: { labels: { "dynamokv.io/user": "taken" } },
     });
-    await rig.until("it is used", () => reasonOf("till", "taken") === "Applied");
+    await harness.until("it is used", () => reasonOf("till", "taken") === "Applied");
     expect(rules().users).to.include.keys("taken.till");
   });
 
   it("are not needed where the spec opens the cluster, which a condition tells", async () => {
-    rig.change({ access: { anonymous: "write", app: false } });
-    await rig.until("it is open", () => rules().anonymous === "write");
-    await rig.until("it is told", () => rig.condition("Secured")?.reason === "AnonymousAccess");
+    harness.change({ access: { anonymous: "write", app: false } });
+    await harness.until("it is open", () => rules().anonymous === "write");
+    await harness.until("it is told", () => harness.condition("Secured")?.reason === "AnonymousAccess");
     expect(rules().users).to.deep.equal({});
   });
 });

@@ -1,7 +1,7 @@
 import { createServer } from "node:net";
 import { once } from "node:events";
 import { expect } from "chai";
-import { OperatorRig } from "../double/operator-rig.ts";
+import { OperatorHarness } from "../double/operator-harness.ts";
 
 const OTHER_CLUSTER = {
   apiVersion: "dynamokv.io/v1alpha1",
@@ -11,13 +11,13 @@ const OTHER_CLUSTER = {
 };
 
 describe("operator: names that are somebody else's", () => {
-  let rig: OperatorRig;
+  let harness: OperatorHarness;
 
   beforeEach(() => {
-    rig = new OperatorRig();
+    harness = new OperatorHarness();
   });
 
-  afterEach(() => rig.stop());
+  afterEach(() => harness.stop());
 
   const foreign = (kind: string, name: string, metadata: object = {}) => ({
     apiVersion: kind === "PodDisruptionBudget" ? "policy/v1" : kind === "StatefulSet" ? "apps/v1" : "v1",
@@ -36,52 +36,52 @@ describe("operator: names that are somebody else's", () => {
     ["that of another DynamoCluster", foreign("Service", "demo-nodes", { ownerReferences: [OTHER_CLUSTER] })],
   ] as const) {
     it(`makes nothing at all where ${whose} has a name that it needs, and says so`, async () => {
-      const before = structuredClone(rig.api.objects.create(object));
-      rig.create();
-      await rig.startOperator();
-      await rig.until("it is told", () => rig.condition("Reconciled")?.reason === "NameConflict");
+      const before = structuredClone(harness.api.objects.create(object));
+      harness.create();
+      await harness.startOperator();
+      await harness.until("it is told", () => harness.condition("Reconciled")?.reason === "NameConflict");
       const { kind, metadata } = object;
-      expect(rig.condition("Reconciled")?.message).to.contain(`${kind} ${metadata.name} exists`);
-      expect(rig.api.objects.get(kind, "shop", metadata.name)).to.deep.equal(before);
-      const made = rig.api.objects.changes.map((change) => change.object.kind);
+      expect(harness.condition("Reconciled")?.message).to.contain(`${kind} ${metadata.name} exists`);
+      expect(harness.api.objects.get(kind, "shop", metadata.name)).to.deep.equal(before);
+      const made = harness.api.objects.changes.map((change) => change.object.kind);
       expect(new Set(made)).to.deep.equal(new Set([kind, "DynamoCluster", "Event"]));
-      rig.api.objects.delete(kind, "shop", metadata.name);
-      rig.change({ settings: { logLevel: "warn" } });
-      await rig.untilReady();
+      harness.api.objects.delete(kind, "shop", metadata.name);
+      harness.change({ settings: { logLevel: "warn" } });
+      await harness.untilReady();
     });
   }
 
   it("goes on with what a cluster of this name left behind, by its labels", async () => {
-    rig.create();
-    await rig.startOperator();
-    await rig.untilReady();
-    await rig.stopOperator();
-    rig.api.objects.delete("DynamoCluster", "shop", "demo");
+    harness.create();
+    await harness.startOperator();
+    await harness.untilReady();
+    await harness.stopOperator();
+    harness.api.objects.delete("DynamoCluster", "shop", "demo");
     // `kubectl delete --cascade=orphan` leaves them like this.
     for (const [kind, name] of [
       ["Service", "demo"],
       ["Secret", "demo-app"],
     ] as const)
-      rig.api.objects.mergePatch(kind, "shop", name, { metadata: { ownerReferences: null } });
-    rig.create();
-    await rig.startOperator();
-    await rig.untilReady();
+      harness.api.objects.mergePatch(kind, "shop", name, { metadata: { ownerReferences: null } });
+    harness.create();
+    await harness.startOperator();
+    await harness.untilReady();
   });
 
   it("takes a volume that a person made for it, once its labels say so", async () => {
-    rig.create();
-    await rig.startOperator();
-    await rig.untilReady();
-    rig.api.objects.create(foreign("PersistentVolumeClaim", "data-demo-3"));
-    rig.change({ size: 4 });
-    await rig.until("it is told", () => rig.condition("Reconciled")?.reason === "NameConflict");
+    harness.create();
+    await harness.startOperator();
+    await harness.untilReady();
+    harness.api.objects.create(foreign("PersistentVolumeClaim", "data-demo-3"));
+    harness.change({ size: 4 });
+    await harness.until("it is told", () => harness.condition("Reconciled")?.reason === "NameConflict");
     const [, labels = ""] =
-      /label PersistentVolumeClaim data-demo-3 ([^`]+)`/.exec(rig.condition("Reconciled")!.message) ?? [];
+      /label PersistentVolumeClaim data-demo-3 ([^`]+)`/.exec(harness.condition("Reconciled")!.message) ?? [];
     const said = Object.fromEntries(labels.split(" ").map((label) => label.split("=")));
-    rig.api.objects.mergePatch("PersistentVolumeClaim", "shop", "data-demo-3", {
+    harness.api.objects.mergePatch("PersistentVolumeClaim", "shop", "data-demo-3", {
       metadata: { labels: said },
     });
-    await rig.until("it goes on", () => rig.condition("Reconciled")?.status === "True");
+    await harness.until("it goes on", () => harness.condition("Reconciled")?.status === "True");
   });
 
   it("gives the token that opens nodes to no pod but those of its StatefulSets", async () => {
@@ -91,20 +91,20 @@ describe("operator: names that are somebody else's", () => {
       socket.destroy();
     });
     const podIP = "10.0.0.250";
-    rig.pods.serversByAddress.set(podIP, stranger.listen(0, "127.0.0.1"));
+    harness.pods.serversByAddress.set(podIP, stranger.listen(0, "127.0.0.1"));
     await once(stranger, "listening");
     try {
-      rig.create();
-      await rig.startOperator();
-      await rig.untilReady();
+      harness.create();
+      await harness.startOperator();
+      await harness.untilReady();
       // The labels and the name of this pod are right, but another object controls it.
-      rig.api.objects.mergePatch("Pod", "shop", "demo-2", {
+      harness.api.objects.mergePatch("Pod", "shop", "demo-2", {
         metadata: { ownerReferences: [{ kind: "ReplicaSet", name: "x", uid: "uid-of-x", controller: true }] },
         status: { podIP },
       });
-      await rig.until(
+      await harness.until(
         "it says why it waits",
-        () => rig.status?.message?.includes("it is not asked") === true,
+        () => harness.status?.message?.includes("it is not asked") === true,
       );
       expect(heard).to.deep.equal([]);
     } finally {

@@ -1,6 +1,6 @@
 import { createHash } from "node:crypto";
 import { expect } from "chai";
-import { OperatorRig } from "../double/operator-rig.ts";
+import { OperatorHarness } from "../double/operator-harness.ts";
 import { Refused } from "../double/object-store.ts";
 import { PROPERTY_SEED, scaled } from "../../../property-defaults.ts";
 
@@ -12,8 +12,8 @@ import { PROPERTY_SEED, scaled } from "../../../property-defaults.ts";
 interface Stage {
   readonly name: string;
   /** Begins the stage on a ready cluster. Undefined if the stage is the creation of the cluster. */
-  readonly begin?: (rig: OperatorRig) => void;
-  readonly isDone: (rig: OperatorRig) => boolean;
+  readonly begin?: (harness: OperatorHarness) => void;
+  readonly isDone: (harness: OperatorHarness) => boolean;
   /** The size of the new cluster; 3 if missing. */
   readonly size?: number;
   /** The new cluster is restored from a backup. */
@@ -28,51 +28,51 @@ const LATE_MS = 800;
 /** Each crash point costs a whole cluster, so every fourth is tried. PROPERTY_SCALE=4 tries them all. */
 const STRIDE = Math.ceil(4 / scaled(1));
 
-const pods = (rig: OperatorRig) => rig.api.objects.list("Pod");
+const pods = (harness: OperatorHarness) => harness.api.objects.list("Pod");
 
 const STAGES: readonly Stage[] = [
   { name: "the making of a cluster", isDone: () => true },
   {
     name: "the making of a cluster from a backup",
     isRestored: true,
-    isDone: (rig) => rig.condition("Restored")?.status === "True",
+    isDone: (harness) => harness.condition("Restored")?.status === "True",
   },
   {
     name: "a rollout",
-    begin: (rig) => rig.change({ settings: { logLevel: "debug" } }),
-    isDone: (rig) => rig.status?.nodes?.every(({ upToDate }) => upToDate) === true && isApplied(rig),
+    begin: (harness) => harness.change({ settings: { logLevel: "debug" } }),
+    isDone: (harness) => harness.status?.nodes?.every(({ upToDate }) => upToDate) === true && isApplied(harness),
   },
   {
     name: "the growth of volumes",
-    begin: (rig) => rig.change({ storage: { size: "20Gi", reclaimPolicy: "Retain", whenScaled: "Delete" } }),
-    isDone: (rig) => claimSizes(rig).every((size) => size === "20Gi") && templateSize(rig) === "20Gi",
+    begin: (harness) => harness.change({ storage: { size: "20Gi", reclaimPolicy: "Retain", whenScaled: "Delete" } }),
+    isDone: (harness) => claimSizes(harness).every((size) => size === "20Gi") && templateSize(harness) === "20Gi",
   },
   {
     name: "the return of a lost volume",
-    begin: (rig) => {
-      rig.pods.volumes.get("demo-1")!.ring = undefined;
-      rig.api.objects.delete("PersistentVolumeClaim", "shop", "data-demo-1");
-      rig.api.objects.delete("Pod", "shop", "demo-1");
+    begin: (harness) => {
+      harness.pods.volumes.get("demo-1")!.ring = undefined;
+      harness.api.objects.delete("PersistentVolumeClaim", "shop", "data-demo-1");
+      harness.api.objects.delete("Pod", "shop", "demo-1");
     },
-    isDone: (rig) => rig.pods.volumes.get("demo-1")?.ring !== undefined,
+    isDone: (harness) => harness.pods.volumes.get("demo-1")?.ring !== undefined,
   },
   {
     name: "a larger size",
-    begin: (rig) => rig.change({ size: 5 }),
-    isDone: (rig) => rig.status?.ring?.members === 5 && pods(rig).length === 5,
+    begin: (harness) => harness.change({ size: 5 }),
+    isDone: (harness) => harness.status?.ring?.members === 5 && pods(harness).length === 5,
     claims: 5,
   },
   {
     name: "a smaller size",
     size: 5,
-    begin: (rig) => rig.change({ size: 3 }),
-    isDone: (rig) => rig.status?.ring?.members === 3 && claimSizes(rig).length === 3,
+    begin: (harness) => harness.change({ size: 3 }),
+    isDone: (harness) => harness.status?.ring?.members === 3 && claimSizes(harness).length === 3,
   },
   {
     name: "a change of who owns the volumes",
-    begin: (rig) => rig.change({ storage: { size: "10Gi", reclaimPolicy: "Delete", whenScaled: "Delete" } }),
-    isDone: (rig) =>
-      rig.api.objects
+    begin: (harness) => harness.change({ storage: { size: "10Gi", reclaimPolicy: "Delete", whenScaled: "Delete" } }),
+    isDone: (harness) =>
+      harness.api.objects
         .list("PersistentVolumeClaim")
         .every(({ metadata }) => metadata.ownerReferences?.[0]?.kind === "DynamoCluster"),
   },
@@ -92,70 +92,70 @@ describe("operator: crashes", () => {
 
 /** Resolves with false if the stage ended before it had made that many writes. */
 async function survivesCrashAfter(stage: Stage, last: number): Promise<boolean> {
-  const rig = new OperatorRig();
+  const harness = new OperatorHarness();
   try {
-    rig.create({
+    harness.create({
       size: stage.size ?? 3,
       ...(stage.isRestored === true ? { restoreFrom: { volumeClaim: "nas" } } : {}),
     });
-    endJobs(rig);
+    endJobs(harness);
     if (stage.begin !== undefined) {
-      await rig.startOperator();
-      await rig.untilReady();
+      await harness.startOperator();
+      await harness.untilReady();
     }
-    const before = rig.api.writes;
+    const before = harness.api.writes;
     let crashed = false;
-    rig.api.afterWrite = (count) => {
+    harness.api.afterWrite = (count) => {
       if (count < before + last) return;
       crashed = true;
       throw new Refused(503, "ServiceUnavailable", "planted");
     };
-    const fewest = watchPods(rig);
-    stage.begin?.(rig);
-    if (stage.begin === undefined) await rig.startOperator();
-    await rig.until("a crash or the end", () => crashed || (isReady(rig) && stage.isDone(rig)));
-    await rig.stopOperator();
-    rig.api.afterWrite = () => undefined;
-    await rig.startOperator();
-    await rig.until(`${stage.name}, crashed after write ${last}`, () => isReady(rig) && stage.isDone(rig));
-    await rig.untilReady();
-    expectWhole(rig, `${stage.name}, crashed after write ${last}`, stage);
+    const fewest = watchPods(harness);
+    stage.begin?.(harness);
+    if (stage.begin === undefined) await harness.startOperator();
+    await harness.until("a crash or the end", () => crashed || (isReady(harness) && stage.isDone(harness)));
+    await harness.stopOperator();
+    harness.api.afterWrite = () => undefined;
+    await harness.startOperator();
+    await harness.until(`${stage.name}, crashed after write ${last}`, () => isReady(harness) && stage.isDone(harness));
+    await harness.untilReady();
+    expectWhole(harness, `${stage.name}, crashed after write ${last}`, stage);
     if (stage.begin !== undefined) expect(fewest(), "pods at the worst moment").to.be.at.least(2);
     return crashed;
   } finally {
-    await rig.stop();
+    await harness.stop();
   }
 }
 
 describe("operator: a picture that is old", () => {
   for (const stage of STAGES.filter(({ begin }) => begin !== undefined)) {
     it(`does no harm to ${stage.name}`, async function () {
-      const rig = new OperatorRig();
+      const harness = new OperatorHarness();
       try {
-        rig.create({ size: stage.size ?? 3 });
-        await rig.startOperator();
-        await rig.untilReady();
-        const fewest = watchPods(rig);
-        rig.api.watchesHeld = true;
-        stage.begin!(rig);
+        harness.create({ size: stage.size ?? 3 });
+        await harness.startOperator();
+        await harness.untilReady();
+        const fewest = watchPods(harness);
+        harness.api.watchesHeld = true;
+        stage.begin!(harness);
         // Watches hear of all changes late and together. So most passes see the state before the last step.
         const stutter = (): void => {
-          rig.api.releaseWatches();
-          rig.api.watchesHeld = true;
-          cancel = rig.clock.after(LATE_MS, stutter);
+          harness.api.releaseWatches();
+          harness.api.watchesHeld = true;
+          cancel = harness.clock.after(LATE_MS, stutter);
         };
-        let cancel = rig.clock.after(LATE_MS, stutter);
+        let cancel = harness.clock.after(LATE_MS, stutter);
         try {
-          await rig.until(stage.name, () => isReady(rig) && stage.isDone(rig));
+          await harness.until(stage.name, () => isReady(harness) && stage.isDone(harness));
         } finally {
           cancel();
-          rig.api.releaseWatches();
+          harness.api.releaseWatches();
         }
-        await rig.untilReady();
-        expectWhole(rig, stage.name, stage);
+        await harness.untilReady();
+        expectWhole(harness, stage.name, stage);
         expect(fewest(), "pods at the worst moment").to.be.at.least(2);
       } finally {
-        await rig.stop();
+        await harness.stop();
       }
     });
   }
@@ -165,32 +165,32 @@ describe("operator: a picture that is old", () => {
  * What holds after every fault: one ring, formed once, on the expected number of volumes, and one key of each
  * kind.
  */
-function expectWhole(rig: OperatorRig, what: string, { claims = 3, isRestored = false }: Stage): void {
-  const rings = new Set([...rig.pods.volumes.values()].map(({ ring }) => JSON.stringify(ring)));
+function expectWhole(harness: OperatorHarness, what: string, { claims = 3, isRestored = false }: Stage): void {
+  const rings = new Set([...harness.pods.volumes.values()].map(({ ring }) => JSON.stringify(ring)));
   expect(rings.size, what).to.equal(1);
-  expect(rig.pods.formations.length, `formations: ${what}`).to.be.at.most(2);
-  expect(new Set(rig.pods.formations.map((members) => members.toSorted().join())).size, what).to.equal(1);
-  expect(claimSizes(rig), what).to.have.length(claims);
-  expect(rig.pods.changes.length, `ring changes: ${what}`).to.be.at.most(1);
-  const made = rig.api.objects.changes.filter(
+  expect(harness.pods.formations.length, `formations: ${what}`).to.be.at.most(2);
+  expect(new Set(harness.pods.formations.map((members) => members.toSorted().join())).size, what).to.equal(1);
+  expect(claimSizes(harness), what).to.have.length(claims);
+  expect(harness.pods.changes.length, `ring changes: ${what}`).to.be.at.most(1);
+  const made = harness.api.objects.changes.filter(
     ({ type, object }) => object.kind === "Secret" && type === "ADDED",
   );
   const names = made.map(({ object }) => object.metadata.name);
   expect(names, what).to.have.members(["demo-secret", "demo-ca", "demo-app"]);
   // An application can use its Secret, whatever has happened between the nodes and the API server.
-  const { password = "" } = rig.api.objects.find("Secret", "shop", "demo-app")!["data"] as {
+  const { password = "" } = harness.api.objects.find("Secret", "shop", "demo-app")!["data"] as {
     password?: string;
   };
   const sha256 = createHash("sha256").update(Buffer.from(password, "base64")).digest("hex");
-  expect(rig.pods.access.rules.users["app"]?.passwords[0], what).to.deep.equal({ sha256 });
-  const jobs = rig.api.objects.changes.filter(
+  expect(harness.pods.access.rules.users["app"]?.passwords[0], what).to.deep.equal({ sha256 });
+  const jobs = harness.api.objects.changes.filter(
     ({ type, object }) => object.kind === "Job" && type === "ADDED",
   );
   expect(jobs, `restores: ${what}`).to.have.length(isRestored ? 1 : 0);
 }
 
 /** As Kubernetes does with each Job. */
-function endJobs({ api }: OperatorRig): void {
+function endJobs({ api }: OperatorHarness): void {
   api.objects.onChange(({ type, object: { kind, metadata } }) => {
     if (kind !== "Job" || type !== "ADDED") return;
     const status = { conditions: [{ type: "Complete", status: "True" }] };
@@ -198,40 +198,40 @@ function endJobs({ api }: OperatorRig): void {
   });
 }
 
-function watchPods(rig: OperatorRig): () => number {
+function watchPods(harness: OperatorHarness): () => number {
   let fewest = Infinity;
-  rig.api.objects.onChange(() => {
-    fewest = Math.min(fewest, pods(rig).length);
+  harness.api.objects.onChange(() => {
+    fewest = Math.min(fewest, pods(harness).length);
   });
   return () => fewest;
 }
 
-function isReady(rig: OperatorRig): boolean {
-  return rig.condition("Ready")?.status === "True";
+function isReady(harness: OperatorHarness): boolean {
+  return harness.condition("Ready")?.status === "True";
 }
 
-function claimSizes(rig: OperatorRig): unknown[] {
-  return rig.api.objects
+function claimSizes(harness: OperatorHarness): unknown[] {
+  return harness.api.objects
     .list("PersistentVolumeClaim")
     .map(({ spec }) => (spec!["resources"] as { requests: { storage: string } }).requests.storage);
 }
 
-function templateSize(rig: OperatorRig): string | undefined {
-  const [template] = (rig.api.objects.find("StatefulSet", "shop", "demo")?.spec?.["volumeClaimTemplates"] ??
+function templateSize(harness: OperatorHarness): string | undefined {
+  const [template] = (harness.api.objects.find("StatefulSet", "shop", "demo")?.spec?.["volumeClaimTemplates"] ??
     []) as { spec: { resources: { requests: { storage: string } } } }[];
   return template?.spec.resources.requests.storage;
 }
 
 /** True if the settings have reached all pods: none has the previous template. */
-function isApplied(rig: OperatorRig): boolean {
-  const data = rig.api.objects.get("ConfigMap", "shop", "demo-nodes")["data"] as Record<string, string>;
-  const set = rig.api.objects.find("StatefulSet", "shop", "demo");
+function isApplied(harness: OperatorHarness): boolean {
+  const data = harness.api.objects.get("ConfigMap", "shop", "demo-nodes")["data"] as Record<string, string>;
+  const set = harness.api.objects.find("StatefulSet", "shop", "demo");
   const template = set?.spec?.["template"] as
     { metadata: { annotations: Record<string, string> } } | undefined;
   const hash = template?.metadata.annotations["dynamokv.io/template-hash"];
   return (
     data["DYNAMOKV_LOG_LEVEL"] === "debug" &&
-    pods(rig).length === 3 &&
-    pods(rig).every(({ metadata }) => metadata.annotations?.["dynamokv.io/template-hash"] === hash)
+    pods(harness).length === 3 &&
+    pods(harness).every(({ metadata }) => metadata.annotations?.["dynamokv.io/template-hash"] === hash)
   );
 }

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import type { DynamoRestoreStatus } from "../../../../operator/api/v1alpha1/restore.ts";
 import { Refused } from "../double/object-store.ts";
-import { OperatorRig } from "../double/operator-rig.ts";
+import { OperatorHarness } from "../double/operator-harness.ts";
 
 const NAS = { volumeClaim: "nas" };
 const SUMMARY = {
@@ -16,15 +16,15 @@ const SUMMARY = {
 };
 
 describe("operator: restores", () => {
-  let rig: OperatorRig;
+  let harness: OperatorHarness;
 
   beforeEach(() => {
-    rig = new OperatorRig();
+    harness = new OperatorHarness();
   });
-  afterEach(() => rig.stop());
+  afterEach(() => harness.stop());
 
   function make(name: string, spec: Record<string, unknown> = {}): void {
-    rig.api.objects.create({
+    harness.api.objects.create({
       apiVersion: "dynamokv.io/v1alpha1",
       kind: "DynamoRestore",
       metadata: { name, namespace: "shop" },
@@ -33,11 +33,11 @@ describe("operator: restores", () => {
   }
 
   function statusOf(name: string): DynamoRestoreStatus | undefined {
-    return rig.api.objects.find("DynamoRestore", "shop", name)?.status;
+    return harness.api.objects.find("DynamoRestore", "shop", name)?.status;
   }
 
   async function untilPhase(name: string, phase: string): Promise<DynamoRestoreStatus> {
-    await rig.until(`${name} is ${phase}`, () => statusOf(name)?.phase === phase);
+    await harness.until(`${name} is ${phase}`, () => statusOf(name)?.phase === phase);
     return statusOf(name)!;
   }
 
@@ -45,7 +45,7 @@ describe("operator: restores", () => {
   function endJob(name: string, { exitCode, message }: { exitCode: number; message: string }): void {
     const finishedAt = "2026-01-01T03:00:00Z";
     const state = { terminated: { exitCode, message, finishedAt } };
-    rig.api.objects.create({
+    harness.api.objects.create({
       apiVersion: "v1",
       kind: "Pod",
       metadata: { name: `${name}-x`, namespace: "shop", labels: {} },
@@ -53,161 +53,161 @@ describe("operator: restores", () => {
       status: { phase: "Succeeded", containerStatuses: [{ name: "restore", state }] },
     });
     const conditions = [{ type: exitCode === 0 ? "Complete" : "Failed", status: "True" }];
-    rig.api.objects.mergePatch("Job", "shop", name, { status: { conditions } });
+    harness.api.objects.mergePatch("Job", "shop", name, { status: { conditions } });
   }
 
   function selectorOfClients(): unknown {
-    return rig.api.objects.get("Service", "shop", "demo").spec?.["selector"];
+    return harness.api.objects.get("Service", "shop", "demo").spec?.["selector"];
   }
 
   it("fill a new cluster before its clients are admitted, and never again", async () => {
-    rig.create({ restoreFrom: NAS, backup: { schedule: "0 3 * * *", keep: 1, to: NAS } });
-    await rig.startOperator();
-    await rig.until(
+    harness.create({ restoreFrom: NAS, backup: { schedule: "0 3 * * *", keep: 1, to: NAS } });
+    await harness.startOperator();
+    await harness.until(
       "the Job is there",
-      () => rig.api.objects.find("Job", "shop", "demo-restore") !== undefined,
+      () => harness.api.objects.find("Job", "shop", "demo-restore") !== undefined,
     );
-    await rig.until("the phase", () => rig.status?.phase === "Restoring");
+    await harness.until("the phase", () => harness.status?.phase === "Restoring");
     expect(selectorOfClients()).to.include({ "dynamokv.io/restoring": "true" });
-    expect(rig.api.objects.get("CronJob", "shop", "demo-backup").spec).to.include({ suspend: true });
-    expect(rig.condition("Ready")).to.include({ status: "False", reason: "Restoring" });
+    expect(harness.api.objects.get("CronJob", "shop", "demo-backup").spec).to.include({ suspend: true });
+    expect(harness.condition("Ready")).to.include({ status: "False", reason: "Restoring" });
 
     endJob("demo-restore", { exitCode: 0, message: JSON.stringify(SUMMARY) });
-    await rig.untilReady();
+    await harness.untilReady();
     expect(selectorOfClients()).not.to.have.property("dynamokv.io/restoring");
-    expect(rig.api.objects.get("CronJob", "shop", "demo-backup").spec).not.to.have.property("suspend");
-    expect(rig.condition("Restored")?.status).to.equal("True");
+    expect(harness.api.objects.get("CronJob", "shop", "demo-backup").spec).not.to.have.property("suspend");
+    expect(harness.condition("Restored")?.status).to.equal("True");
     expect(statusOf("demo-restore")).to.include({
       phase: "Succeeded",
       backup: "one",
       keys: 20,
       unchanged: 3,
     });
-    expect(rig.events).to.include.members(["RestoreStarted", "RestoreCompleted", "ClientsAdmitted"]);
+    expect(harness.events).to.include.members(["RestoreStarted", "RestoreCompleted", "ClientsAdmitted"]);
 
-    rig.api.objects.delete("Job", "shop", "demo-restore");
-    rig.api.objects.delete("DynamoRestore", "shop", "demo-restore");
-    await rig.later(60_000);
-    expect(rig.api.objects.list("Job")).to.deep.equal([]);
-    expect(rig.status?.phase).to.equal("Ready");
+    harness.api.objects.delete("Job", "shop", "demo-restore");
+    harness.api.objects.delete("DynamoRestore", "shop", "demo-restore");
+    await harness.later(60_000);
+    expect(harness.api.objects.list("Job")).to.deep.equal([]);
+    expect(harness.status?.phase).to.equal("Ready");
   });
 
   it("of a new cluster that fail keep clients waiting, until a person decides", async () => {
-    rig.create({ restoreFrom: NAS });
-    await rig.startOperator();
-    await rig.until(
+    harness.create({ restoreFrom: NAS });
+    await harness.startOperator();
+    await harness.until(
       "the Job is there",
-      () => rig.api.objects.find("Job", "shop", "demo-restore") !== undefined,
+      () => harness.api.objects.find("Job", "shop", "demo-restore") !== undefined,
     );
     endJob("demo-restore", { exitCode: 2, message: "dynamokv: wrong key" });
-    await rig.until("the failure is told", () => rig.condition("Restored")?.reason === "RestoreFailed");
-    expect(rig.condition("Restored")?.message).to.include("wrong key").and.include("delete dynamorestore");
+    await harness.until("the failure is told", () => harness.condition("Restored")?.reason === "RestoreFailed");
+    expect(harness.condition("Restored")?.message).to.include("wrong key").and.include("delete dynamorestore");
     expect(selectorOfClients()).to.include({ "dynamokv.io/restoring": "true" });
 
-    rig.change({ restoreFrom: null });
-    await rig.untilReady();
+    harness.change({ restoreFrom: null });
+    await harness.untilReady();
     expect(selectorOfClients()).not.to.have.property("dynamokv.io/restoring");
   });
 
   it("of a new cluster mix no two backups: if keys are there, a corrected spec waits for a person", async () => {
-    rig.create({ restoreFrom: { volumeClaim: "wrong" } });
-    await rig.startOperator();
+    harness.create({ restoreFrom: { volumeClaim: "wrong" } });
+    await harness.startOperator();
     await untilPhase("demo-restore", "Running");
-    rig.change({ restoreFrom: NAS });
-    const status = () => JSON.stringify(rig.api.objects.find("DynamoCluster", "shop", "demo")?.status);
-    await rig.until("it says why it waits", () => status().includes("keys are restored already"));
-    expect(rig.api.objects.find("DynamoRestore", "shop", "demo-restore")?.spec).to.include({
+    harness.change({ restoreFrom: NAS });
+    const status = () => JSON.stringify(harness.api.objects.find("DynamoCluster", "shop", "demo")?.status);
+    await harness.until("it says why it waits", () => status().includes("keys are restored already"));
+    expect(harness.api.objects.find("DynamoRestore", "shop", "demo-restore")?.spec).to.include({
       volumeClaim: "wrong",
     });
     expect(selectorOfClients()).to.include({ "dynamokv.io/restoring": "true" });
   });
 
   it("of a new cluster begin again when the spec is corrected", async () => {
-    rig.pods.keysOfMember = 0;
-    rig.create({ restoreFrom: { volumeClaim: "typo" } });
-    await rig.startOperator();
+    harness.pods.keysOfMember = 0;
+    harness.create({ restoreFrom: { volumeClaim: "typo" } });
+    await harness.startOperator();
     const { conditions } = await untilPhase("demo-restore", "Running");
     expect(conditions?.find(({ type }) => type === "Ready")?.status).to.equal("Unknown");
-    rig.change({ restoreFrom: NAS });
-    const restore = () => rig.api.objects.find("DynamoRestore", "shop", "demo-restore");
-    await rig.until("it reads the other place", () => restore()?.spec?.["volumeClaim"] === "nas");
+    harness.change({ restoreFrom: NAS });
+    const restore = () => harness.api.objects.find("DynamoRestore", "shop", "demo-restore");
+    await harness.until("it reads the other place", () => restore()?.spec?.["volumeClaim"] === "nas");
     expect(selectorOfClients()).to.include({ "dynamokv.io/restoring": "true" });
   });
 
   it("go on where they were when the operator restarts, with one Job", async () => {
-    rig.create({});
-    await rig.startOperator();
-    await rig.untilReady();
+    harness.create({});
+    await harness.startOperator();
+    await harness.untilReady();
     make("again");
     await untilPhase("again", "Running");
-    await rig.stopOperator();
+    await harness.stopOperator();
     endJob("again", { exitCode: 0, message: JSON.stringify(SUMMARY) });
-    await rig.startOperator();
+    await harness.startOperator();
     expect((await untilPhase("again", "Succeeded")).message).to.equal("20 keys were written");
-    expect(rig.api.objects.list("Job")).to.have.length(1);
+    expect(harness.api.objects.list("Job")).to.have.length(1);
   });
 
   it("get no late report that was meant for an earlier restore of the same name", async () => {
-    rig.create({});
-    await rig.startOperator();
-    await rig.untilReady();
+    harness.create({});
+    await harness.startOperator();
+    await harness.untilReady();
     make("again");
     await untilPhase("again", "Running");
-    rig.api.beforeWrite = (what) => {
+    harness.api.beforeWrite = (what) => {
       if (!what.endsWith("/dynamorestores/again/status")) return;
-      rig.api.beforeWrite = () => undefined;
-      rig.api.objects.delete("DynamoRestore", "shop", "again");
+      harness.api.beforeWrite = () => undefined;
+      harness.api.objects.delete("DynamoRestore", "shop", "again");
       make("again", { cluster: "other" });
     };
     endJob("again", { exitCode: 0, message: JSON.stringify(SUMMARY) });
-    const spec = () => rig.api.objects.find("DynamoRestore", "shop", "again")?.spec;
-    await rig.until(
+    const spec = () => harness.api.objects.find("DynamoRestore", "shop", "again")?.spec;
+    await harness.until(
       "the new one has a status",
       () => spec()?.["cluster"] === "other" && statusOf("again") !== undefined,
     );
     expect(statusOf("again")?.phase).to.equal("Pending");
-    expect(rig.events).not.to.include("RestoreCompleted");
+    expect(harness.events).not.to.include("RestoreCompleted");
   });
 
   it("say why the API server refuses their Job or its pod", async () => {
-    rig.create({});
-    await rig.startOperator();
-    await rig.untilReady();
-    rig.api.beforeWrite = (what) => {
+    harness.create({});
+    await harness.startOperator();
+    await harness.untilReady();
+    harness.api.beforeWrite = (what) => {
       if (what.includes("/jobs")) throw new Refused(403, "Forbidden", "exceeded quota: jobs");
     };
     make("again");
     expect((await untilPhase("again", "Pending")).message).to.include("exceeded quota: jobs");
-    rig.api.beforeWrite = () => undefined;
+    harness.api.beforeWrite = () => undefined;
     await untilPhase("again", "Running");
-    rig.api.objects.create({
+    harness.api.objects.create({
       apiVersion: "events.k8s.io/v1",
       kind: "Event",
       metadata: { name: "refusal", namespace: "shop" },
       reason: "FailedCreate",
       note: "must specify limits.cpu",
     });
-    await rig.until("it is told", () => statusOf("again")?.message?.includes("limits.cpu") === true);
+    await harness.until("it is told", () => statusOf("again")?.message?.includes("limits.cpu") === true);
   });
 
   it("let no backup begin meanwhile: it would have half of the keys, and could replace the one that is read", async () => {
-    rig.create({ backup: { schedule: "0 3 * * *", keep: 1, to: NAS } });
-    await rig.startOperator();
-    await rig.untilReady();
+    harness.create({ backup: { schedule: "0 3 * * *", keep: 1, to: NAS } });
+    await harness.startOperator();
+    await harness.untilReady();
     const isSuspended = (): boolean =>
-      rig.api.objects.get("CronJob", "shop", "demo-backup").spec?.["suspend"] === true;
+      harness.api.objects.get("CronJob", "shop", "demo-backup").spec?.["suspend"] === true;
     expect(isSuspended()).to.equal(false);
     make("again");
-    await rig.until("backups wait", isSuspended);
+    await harness.until("backups wait", isSuspended);
     endJob("again", { exitCode: 0, message: JSON.stringify(SUMMARY) });
-    await rig.until("backups go on", () => !isSuspended());
+    await harness.until("backups go on", () => !isSuspended());
   });
 
   it("wait for their cluster, and say so", async () => {
     make("early");
-    await rig.startOperator();
+    await harness.startOperator();
     expect((await untilPhase("early", "Pending")).message).to.include("no DynamoCluster demo");
-    rig.create({});
+    harness.create({});
     await untilPhase("early", "Running");
   });
 });

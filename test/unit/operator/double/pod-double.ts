@@ -358,7 +358,7 @@ export class PodsDouble {
         count: Object.values(this.hints).reduce((sum, count) => sum + count, 0),
         markers: 0,
         bytes: 0,
-        bytesMax: 1,
+        maxBytes: 1,
       },
       storage: { keys: ring === undefined ? 0 : this.keysOfMember, bytes: 10_000, volumeFreeBytes: 2 ** 33 },
       access: { ...this.#stamp, problem: "" },

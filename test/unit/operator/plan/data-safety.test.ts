@@ -89,7 +89,7 @@ function observe(scenario: Scenario): ObservedState {
   const base = resizing({
     size,
     pods,
-    claimsMax: slots.length,
+    maxClaims: slots.length,
     members: indexes.slice(0, members),
     marked: areOthersMarked ? indexes.slice(members) : [],
     unheard: indexes.filter((index) => !slots[index]!.isRemembered),

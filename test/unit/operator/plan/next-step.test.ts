@@ -308,14 +308,14 @@ describe("operator: a lost volume", () => {
         ["two strangers", { size: 4, pods: 4, sketches: { 1: stranger, 3: spare } }],
         ["two members", { members: [0, 1, 2, 7] }],
         ["a silent pod", { size: 4, pods: 4, sketches: { 1: stranger, 3: SILENT } }],
-        ["a claim without a pod", { claimsMax: 4 }],
+        ["a claim without a pod", { maxClaims: 4 }],
         ["a change under way", { size: 4, pods: 4, members: [0, 1, 2, 3], joining: [3] }],
       ];
       for (const [why, given] of cases)
         expect(nextStep(forgotten(given)).kind, why).to.not.equal("adopt_identity");
-      expect(nextStep(forgotten({ claimsMax: 4, marked: [3] })).kind).to.equal("adopt_identity");
+      expect(nextStep(forgotten({ maxClaims: 4, marked: [3] })).kind).to.equal("adopt_identity");
       // The mark is out of date: the node of this claim has joined since then, and is the missing one.
-      const noted = forgotten({ members: [0, 2, 3], claimsMax: 4, marked: [3] });
+      const noted = forgotten({ members: [0, 2, 3], maxClaims: 4, marked: [3] });
       expect(nextStep(noted).kind).to.not.equal("adopt_identity");
     });
 

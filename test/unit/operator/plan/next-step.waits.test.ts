@@ -88,7 +88,7 @@ describe("operator: what a step waits for can come without it", () => {
     expect(waits).to.include({ reason: "Decommissioning" });
     expect(waits.message).to.include("storage.size").and.include("more than 5");
     expect(nextStep(resizing({ ...given, size: 7 }))).to.include({ kind: "scale_stateful_set", to: 7 });
-    const names = resizing({ ...given, size: 7, pods: 4, left: { 3: 500 }, claimsMax: 5, marked: [4] });
+    const names = resizing({ ...given, size: 7, pods: 4, left: { 3: 500 }, maxClaims: 5, marked: [4] });
     expect(nextStep(names)).to.include({ kind: "delete_claim", claim: "data-demo-4" });
     const joining = [nodeIdOf(5), nodeIdOf(6)];
     expect(nextStep(resizing({ ...given, size: 7, pods: 7 }))).to.deep.include({

@@ -213,7 +213,7 @@ describe("operator: a smaller size", () => {
   });
 
   it("deletes the claim of a node that left where the policy says so, after its pod is gone, and no other claim", () => {
-    const gone = { size: 3, pods: 3, members: [0, 1, 2], claimsMax: 5 };
+    const gone = { size: 3, pods: 3, members: [0, 1, 2], maxClaims: 5 };
     expect(nextStep(resizing(gone)).kind, "not noted").to.equal("none");
     expect(nextStep(resizing({ ...gone, marked: [4] }))).to.include({
       kind: "delete_claim",
@@ -278,7 +278,7 @@ describe("operator: a change of mind about the size", () => {
       kind: "scale_stateful_set",
       message: "StatefulSet demo goes from 5 to 3 pods",
     });
-    const names = { size: 5, pods: 3, members: [0, 1, 2], claimsMax: 4, marked: [3] };
+    const names = { size: 5, pods: 3, members: [0, 1, 2], maxClaims: 4, marked: [3] };
     expect(nextStep(resizing(names))).to.include({ kind: "delete_claim", claim: "data-demo-3" });
     expect(nextStep(resizing({ ...names, marked: [] }))).to.include({ kind: "scale_stateful_set", to: 5 });
   });
@@ -307,7 +307,7 @@ describe("operator: a change of mind about the size", () => {
   });
 
   it("says what to do where the claim of a node that left was kept and its name is needed again", () => {
-    const kept = resizing({ size: 5, pods: 3, members: [0, 1, 2], claimsMax: 4, marked: [3], spec: KEPT });
+    const kept = resizing({ size: 5, pods: 3, members: [0, 1, 2], maxClaims: 4, marked: [3], spec: KEPT });
     expect(nextStep(kept).kind).to.equal("none");
     const obstacle = sizeObstacle(kept, views(kept));
     expect(obstacle?.reason).to.equal("ClaimRetained");
@@ -325,7 +325,7 @@ describe("operator: a change of mind about the size", () => {
   });
 
   it("deletes a claim that never had a volume with the pod that never came up, and none that is asked for", () => {
-    const gone = { size: 3, pods: 3, members: [0, 1, 2], claimsMax: 4 };
+    const gone = { size: 3, pods: 3, members: [0, 1, 2], maxClaims: 4 };
     expect(nextStep(withoutVolume(resizing(gone)))).to.include({
       kind: "delete_claim",
       claim: "data-demo-3",

@@ -159,7 +159,7 @@ describe("operator: status", () => {
       pods: 3,
       members: [0, 1, 7],
       sketches: { 2: stranger },
-      claimsMax: 4,
+      maxClaims: 4,
     });
     expect(statusOf(missing).phase).to.equal("Degraded");
     expect(condition(missing, "Ready").status).to.equal("False");

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { defaultPeerLimits, type PeerLimits } from "../../../../../node/adapters/peers/connection.ts";
 import {
-  type DialOutcome,
+  type DialResult,
   parsePeerAddress,
   type PeerAddress,
   PeerDialer,
@@ -18,7 +18,7 @@ const TWO: PeerAddress = { host: "127.0.0.1", port: 2 };
 describe("peer dialer", () => {
   const clock = new FakeClock();
   let dialer: PeerDialer;
-  let dials: { address: string; atMs: number; done: (outcome: DialOutcome) => void }[];
+  let dials: { address: string; atMs: number; done: (outcome: DialResult) => void }[];
   let connected: Set<NodeId>;
   let members: Set<NodeId>;
   let events: string[];
@@ -31,7 +31,7 @@ describe("peer dialer", () => {
     members = new Set();
     dialer = new PeerDialer(
       {
-        limits: { ...defaultPeerLimits, backoffMsMin: 10, backoffMsMax: 80, ...limits },
+        limits: { ...defaultPeerLimits, minBackoffMs: 10, maxBackoffMs: 80, ...limits },
         log: ({ event }) => events.push(event),
         dial: ({ address }, done) =>
           dials.push({ address: formatHostAndPort(address), atMs: performance.now(), done }),
@@ -90,7 +90,7 @@ describe("peer dialer", () => {
   });
 
   it("forgets a learnt address that leads back here or is out of date, but no seed", async () => {
-    start([ONE], { backoffMsMax: 20 });
+    start([ONE], { maxBackoffMs: 20 });
     const peer = newNodeId();
     dialer.learn(peer, TWO);
     await advanceToDial(2);
@@ -105,7 +105,7 @@ describe("peer dialer", () => {
   });
 
   it("comes back only after the longest pause to a peer that refused it", async () => {
-    start([ONE], { backoffMsMax: 300 });
+    start([ONE], { maxBackoffMs: 300 });
     await advanceToDial(1);
     dials[0]!.done({ kind: "refused" });
     await quiet(150);
@@ -113,7 +113,7 @@ describe("peer dialer", () => {
   });
 
   it("bounds the addresses that it remembers, and says so", async () => {
-    start([], { addressesMax: 3 });
+    start([], { maxAddresses: 3 });
     for (let port = 1; port <= 5; port++) dialer.learn(newNodeId(), { host: "127.0.0.1", port });
     await advanceToDial(3);
     await quiet(50);

@@ -80,7 +80,7 @@ describe("peer handshake", () => {
   it("refuses a protocol that it does not speak, saying which it does", async () => {
     const node = await startNode();
     const { socket, received } = await openTls(node.transport.listening);
-    socket.write(exchange.helloMessage(encodeHello({ ...hello(), protocolMin: 7, protocolMax: 9 })));
+    socket.write(exchange.helloMessage(encodeHello({ ...hello(), minProtocol: 7, maxProtocol: 9 })));
     await once(socket, "close");
     expect(parse(received())).to.deep.equal([
       {
@@ -181,7 +181,7 @@ describe("peer handshake", () => {
   });
 
   it("takes a peer in while strangers hold as many connections as it has room for", async () => {
-    const node = await startNode({ limits: { strangersMax: 3, firstByteMs: 60_000, handshakeMs: 60_000 } });
+    const node = await startNode({ limits: { maxStrangers: 3, firstByteMs: 60_000, handshakeMs: 60_000 } });
     const speaking = await openTls(node.transport.listening);
     speaking.socket.write(exchange.helloMessage(encodeHello(hello())));
     await until("it is answered", () => parse(speaking.received()).length === 2);
@@ -195,7 +195,7 @@ describe("peer handshake", () => {
   });
 
   it("counts those that were refused and do not go among them", async () => {
-    const node = await startNode({ limits: { strangersMax: 2 } });
+    const node = await startNode({ limits: { maxStrangers: 2 } });
     const malformed = exchange.helloMessage(encodeHello({ ...hello(), nonce: new Uint8Array(8) }));
     for (let i = 0; i < 6; i++) {
       const { socket } = await openTls(node.transport.listening);
@@ -279,8 +279,8 @@ function refusals(node: TestNode, code: string): number {
 
 function hello(nodeId: NodeId = newNodeId(), incarnation = "by-hand"): Hello {
   return {
-    protocolMin: 1,
-    protocolMax: 1,
+    minProtocol: 1,
+    maxProtocol: 1,
     features: 0,
     clusterId: "",
     nodeId,
@@ -293,7 +293,7 @@ function hello(nodeId: NodeId = newNodeId(), incarnation = "by-hand"): Hello {
     authMethod: "hmac-sha256",
     nonce: new Uint8Array(16).fill(3),
     lane: "foreground",
-    messageBytesMax: 1_000_000,
+    maxMessageBytes: 1_000_000,
   };
 }
 

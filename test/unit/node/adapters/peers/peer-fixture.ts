@@ -39,8 +39,8 @@ export function secretOf(fill: number, id = 1): ClusterSecret {
 export const QUICK = {
   pingIntervalMs: 100,
   silenceMs: 600,
-  backoffMsMin: 20,
-  backoffMsMax: 200,
+  minBackoffMs: 20,
+  maxBackoffMs: 200,
 };
 
 /** Longer times than in a deployment: both sides of a handshake are in this process, which may stall. */

@@ -183,7 +183,7 @@ describe("peer transport", () => {
   it("refuses to send where the peer is not connected or takes no message of that length", async () => {
     const a = await startNode();
     expect(a.transport.send(newNodeId(), Uint8Array.of(1), "foreground")).to.equal(false);
-    const b = await startNode({ seeds: [a.address], limits: { messageBytesMax: 100_000 } });
+    const b = await startNode({ seeds: [a.address], limits: { maxMessageBytes: 100_000 } });
     await until("they met", () => a.transport.isConnected(b.id));
     expect(a.transport.send(b.id, new Uint8Array(100_001), "foreground")).to.equal(false);
     expect(a.transport.send(b.id, new Uint8Array(100_000), "foreground")).to.equal(true);
@@ -206,7 +206,7 @@ describe("peer transport", () => {
 
   it("forgets who came once and went without joining, and takes others in in its place", async () => {
     const members = new Set<NodeId>();
-    const limits = { peersMax: 2, forgetAfterMs: 200 };
+    const limits = { maxPeers: 2, forgetAfterMs: 200 };
     const node = await startNode({ limits, isMember: (id) => members.has(id) });
     const [member, passing] = [
       await startNode({ seeds: [node.address] }),

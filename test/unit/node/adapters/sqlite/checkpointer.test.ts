@@ -8,7 +8,7 @@ import { Checkpointer } from "../../../../../node/adapters/sqlite/checkpointer.t
 import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
 import type { StoredRow } from "../../../../../node/core/ports/database.ts";
 
-const PAGES_MIN = 200;
+const MIN_PAGES = 200;
 const PAGE_BYTES = 4_096;
 
 describe("Checkpointer", () => {
@@ -27,7 +27,7 @@ describe("Checkpointer", () => {
     checkpointer = new Checkpointer({
       path,
       descriptor,
-      pagesMin: PAGES_MIN,
+      minPages: MIN_PAGES,
       askForRestart: () => (restarts += 1),
     });
   });
@@ -79,11 +79,11 @@ describe("Checkpointer", () => {
   }
 
   it("keeps the log bounded under writes and reads that never pause", () => {
-    expect(underLoad({ mayRestart: true })).to.be.lessThan(4 * PAGES_MIN);
+    expect(underLoad({ mayRestart: true })).to.be.lessThan(4 * MIN_PAGES);
   });
 
   it("would see the log grow without end if the writer never restarted it", () => {
-    expect(underLoad({ mayRestart: false })).to.be.greaterThan(10 * PAGES_MIN);
+    expect(underLoad({ mayRestart: false })).to.be.greaterThan(10 * MIN_PAGES);
     expect(restarts).to.be.greaterThan(0);
   });
 
@@ -103,7 +103,7 @@ describe("Checkpointer", () => {
       const shrinking = new Checkpointer({
         path,
         descriptor: 1_000_000,
-        pagesMin: PAGES_MIN,
+        minPages: MIN_PAGES,
         askForRestart: () => undefined,
       });
       const kept = fill(hints, 4_000);

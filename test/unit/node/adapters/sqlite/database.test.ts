@@ -65,8 +65,8 @@ describe("SqliteDatabase", () => {
     rmSync(dir, { recursive: true });
   });
 
-  function openDatabase(role: "write" | "read" = "write", fileBytesMax?: number): SqliteDatabase {
-    const database = new SqliteDatabase({ path, role, cacheBytes, fileBytesMax });
+  function openDatabase(role: "write" | "read" = "write", maxFileBytes?: number): SqliteDatabase {
+    const database = new SqliteDatabase({ path, role, cacheBytes, maxFileBytes });
     open.push(database);
     return database;
   }

@@ -31,7 +31,7 @@ describe("DiskWatermark", () => {
       dataDir: dir,
       ballastPath,
       ballastBytes: 50_000,
-      freeBytesMin: 100_000,
+      minFreeBytes: 100_000,
       clock: { monotonicMs: () => nowMs, wallMs: () => 0 },
       timers: {
         after: (_delayMs, run) => {
@@ -129,17 +129,17 @@ describe("DiskWatermark", () => {
 });
 
 const MEBIBYTE = 1024 * 1024;
-const BYTES_MAX = 4 * 1024 * MEBIBYTE;
+const MAX_BYTES = 4 * 1024 * MEBIBYTE;
 
 describe("the room for hints", () => {
   it("is a quarter of a small volume, and bounded on a large one", () => {
-    expect(hintRoom(64 * MEBIBYTE, BYTES_MAX)).to.equal(16 * MEBIBYTE);
-    expect(hintRoom(10 * 1024 * MEBIBYTE, BYTES_MAX)).to.equal(2560 * MEBIBYTE);
-    expect(hintRoom(1024 ** 4, BYTES_MAX)).to.equal(BYTES_MAX);
+    expect(hintRoom(64 * MEBIBYTE, MAX_BYTES)).to.equal(16 * MEBIBYTE);
+    expect(hintRoom(10 * 1024 * MEBIBYTE, MAX_BYTES)).to.equal(2560 * MEBIBYTE);
+    expect(hintRoom(1024 ** 4, MAX_BYTES)).to.equal(MAX_BYTES);
   });
 
   it("is measured where the data lies, and has its bound where that cannot be asked", async () => {
-    expect(await hintRoomIn(tmpdir(), BYTES_MAX)).to.be.within(1, BYTES_MAX);
-    expect(await hintRoomIn("/no/such/directory", BYTES_MAX)).to.equal(BYTES_MAX);
+    expect(await hintRoomIn(tmpdir(), MAX_BYTES)).to.be.within(1, MAX_BYTES);
+    expect(await hintRoomIn("/no/such/directory", MAX_BYTES)).to.equal(MAX_BYTES);
   });
 });

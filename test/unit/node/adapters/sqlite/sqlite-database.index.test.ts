@@ -6,7 +6,7 @@ import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts"
 import type { HintBatch, KeptHint } from "../../../../../node/core/ports/node-store.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { keyNamed, OWNER_A, OWNER_B, writeOf } from "../../core/storage/sample-writes.ts";
-import { StoreRig } from "../../core/storage/store-rig.ts";
+import { StoreHarness } from "../../core/storage/store-harness.ts";
 import { flipBit, placeIn } from "./flip-bit.ts";
 
 const NAMES = ["first", "cart", "third"];
@@ -20,7 +20,7 @@ const COPIES = { row: 0, places: 1, owners: 2 } as const;
 describe("SqliteDatabase: an index that rots", () => {
   let directory: string;
   let databases: SqliteDatabase[];
-  let rig: StoreRig;
+  let harness: StoreHarness;
 
   beforeEach(() => {
     directory = mkdtempSync(join(tmpdir(), "dynamokv-index-"));
@@ -37,7 +37,7 @@ describe("SqliteDatabase: an index that rots", () => {
     const [data, hints] = ["data.db", "hints.db"].map((name) => connection(name, "write"));
     const [readerData, readerHints] = ["data.db", "hints.db"].map((name) => connection(name, "read"));
     databases = [readerData!, readerHints!, data!, hints!];
-    rig = new StoreRig({ data: data!, hints: hints!, readerData: readerData!, readerHints: readerHints! });
+    harness = new StoreHarness({ data: data!, hints: hints!, readerData: readerData!, readerHints: readerHints! });
   }
 
   /** The writers close last. They then move the rest of the log into the file. */
@@ -46,7 +46,7 @@ describe("SqliteDatabase: an index that rots", () => {
   }
 
   async function put(name: string, value: string, ...hintFor: (typeof OWNER_A)[]): Promise<string> {
-    const durable = await rig.until(rig.store.coordinate(writeOf(name, value, { hintFor })).durable);
+    const durable = await harness.until(harness.store.coordinate(writeOf(name, value, { hintFor })).durable);
     return durable.ok ? "ok" : durable.code;
   }
 
@@ -76,11 +76,11 @@ describe("SqliteDatabase: an index that rots", () => {
   }
 
   async function statusOf(name: string): Promise<string> {
-    return (await rig.until(rig.store.read({ ...keyNamed(name), want: "record" }))).status;
+    return (await harness.until(harness.store.read({ ...keyNamed(name), want: "record" }))).status;
   }
 
   async function batchFor(owner: typeof OWNER_A): Promise<Extract<HintBatch, { status: "read" }>> {
-    const batch = await rig.until(rig.store.hintsFor({ owner, after: undefined, limits }));
+    const batch = await harness.until(harness.store.hintsFor({ owner, after: undefined, limits }));
     if (batch.status !== "read") throw new Error(batch.message);
     return batch;
   }
@@ -99,7 +99,7 @@ describe("SqliteDatabase: an index that rots", () => {
     for (let rounds = 0; rounds < 3; rounds++) {
       const { hints, rotten } = await batchFor(owner);
       for (const { position } of rotten) {
-        const mended = await rig.until(rig.store.mendHint({ position, owner }));
+        const mended = await harness.until(harness.store.mendHint({ position, owner }));
         if (!mended.ok && mended.code === "hint_lost") lost += 1;
         else expect(mended.ok, JSON.stringify(mended)).to.equal(true);
       }
@@ -107,14 +107,14 @@ describe("SqliteDatabase: an index that rots", () => {
         expect(hint.position).to.deep.equal(keyNamed(nameOf(hint)).position);
         given.push(nameOf(hint));
         const { position, digest } = hint;
-        expect((await rig.until(rig.store.forgetHint({ position, digest, owner }))).ok).to.equal(true);
+        expect((await harness.until(harness.store.forgetHint({ position, digest, owner }))).ok).to.equal(true);
       }
     }
     return { given: [...new Set(given)].sort(), lost };
   }
 
   function eventsOf(kind: string) {
-    return rig.events.filter((event) => event.kind === kind);
+    return harness.events.filter((event) => event.kind === kind);
   }
 
   const cases = [
@@ -133,9 +133,9 @@ describe("SqliteDatabase: an index that rots", () => {
       await keepThree(OWNER_A, OWNER_B);
       rot("hints.db", copy, at, mask);
       expect(await deliverAll(OWNER_A)).to.deep.equal({ given: [...NAMES].sort(), lost: 0 });
-      expect([...rig.store.rows().hintsByOwner]).to.deep.equal([[OWNER_B, 3]]);
+      expect([...harness.store.rows().hintsByOwner]).to.deep.equal([[OWNER_B, 3]]);
       expect(await deliverAll(OWNER_B)).to.deep.equal({ given: [...NAMES].sort(), lost: 0 });
-      expect(rig.store.rows()).to.deep.include({ hints: 0, markers: 0, hintsByOwner: new Map() });
+      expect(harness.store.rows()).to.deep.include({ hints: 0, markers: 0, hintsByOwner: new Map() });
     });
   }
 
@@ -144,7 +144,7 @@ describe("SqliteDatabase: an index that rots", () => {
     // Before the position: 46 bytes of owners with their checksum, and the types of position and row number.
     rot("hints.db", "owners", -48, 2);
     expect(await deliverAll(OWNER_A)).to.deep.equal({ given: [...NAMES].sort(), lost: 0 });
-    expect(rig.store.rows().hints).to.equal(0);
+    expect(harness.store.rows().hints).to.equal(0);
   });
 
   for (const at of [0, 15]) {
@@ -164,7 +164,7 @@ describe("SqliteDatabase: an index that rots", () => {
     await keepThree(OWNER_A);
     for (const name of ["not", "kept"]) {
       const { position } = keyNamed(name);
-      expect((await rig.until(rig.store.mendHint({ position, owner: OWNER_A }))).ok).to.equal(true);
+      expect((await harness.until(harness.store.mendHint({ position, owner: OWNER_A }))).ok).to.equal(true);
     }
     expect(eventsOf("indexes_rebuilt")).to.have.length(1);
   });
@@ -179,7 +179,7 @@ describe("SqliteDatabase: an index that rots", () => {
     hints.takeRebuilt();
     expect((await batchFor(OWNER_A)).rotten).to.have.length(1);
     expect(await deliverAll(OWNER_A)).to.deep.equal({ given: [...NAMES].sort(), lost: 0 });
-    expect(rig.store.rows().hints).to.equal(0);
+    expect(harness.store.rows().hints).to.equal(0);
   });
 
   for (const file of ["data.db", "hints.db"]) {
@@ -190,7 +190,7 @@ describe("SqliteDatabase: an index that rots", () => {
         rot(file, "places", 16, mask);
         expect(await put("cart", "newer", ...hintFor)).to.equal("ok");
         for (const name of NAMES) {
-          const read = await rig.until(rig.store.read({ ...keyNamed(name), want: "record" }));
+          const read = await harness.until(harness.store.read({ ...keyNamed(name), want: "record" }));
           if (read.status !== "found") throw new Error(`${name}: ${read.status}`);
           const values = decodeRecord(read.record!).siblings.map(({ value }) =>
             Buffer.from(value).toString(),
@@ -205,7 +205,7 @@ describe("SqliteDatabase: an index that rots", () => {
   for (const rewrite of [undefined, true] as const) {
     it(`does not have another row overwritten that rotted as well: ${rewrite ? "fetched" : "put"}`, async () => {
       await keepThree();
-      const cart = await rig.until(rig.store.read({ ...keyNamed("cart"), want: "record" }));
+      const cart = await harness.until(harness.store.read({ ...keyNamed("cart"), want: "record" }));
       if (cart.status !== "found") throw new Error(cart.status);
       const record = cart.record!.slice();
       rot("data.db", "places", 16);
@@ -214,11 +214,11 @@ describe("SqliteDatabase: an index that rots", () => {
       const { position } = keyNamed("cart");
       if (rewrite === undefined) expect(await put("cart", "newer")).to.equal("ok");
       else {
-        const stored = await rig.until(rig.store.store({ position, record, hintFor: [], rewrite }));
+        const stored = await harness.until(harness.store.store({ position, record, hintFor: [], rewrite }));
         expect(stored.ok).to.equal(true);
       }
       expect([await statusOf("cart"), await statusOf("third")]).to.deep.equal(["found", "corrupt"]);
-      expect(rig.store.rows().data).to.equal(3);
+      expect(harness.store.rows().data).to.equal(3);
       expect(eventsOf("indexes_rebuilt")).to.have.length(1);
     });
   }
@@ -227,7 +227,7 @@ describe("SqliteDatabase: an index that rots", () => {
     await keepThree(OWNER_A);
     rot("hints.db", "places", 16);
     const { position } = keyNamed("cart");
-    expect((await rig.until(rig.store.mark({ position, owners: [OWNER_B] }))).ok).to.equal(true);
+    expect((await harness.until(harness.store.mark({ position, owners: [OWNER_B] }))).ok).to.equal(true);
     expect((await deliverAll(OWNER_B)).given).to.deep.equal(["cart"]);
     expect((await deliverAll(OWNER_A)).given).to.deep.equal([...NAMES].sort());
   });
@@ -239,7 +239,7 @@ describe("SqliteDatabase: an index that rots", () => {
     flipBit(path, placeIn(path, OWNER_A, placeIn(path, keyNamed("cart").position)));
     open();
     expect((await deliverAll(OWNER_A)).lost).to.equal(1);
-    expect([...rig.store.rows().hintsByOwner]).to.deep.equal([[OWNER_B, 2]]);
-    expect(rig.store.rows().hints).to.equal(2);
+    expect([...harness.store.rows().hintsByOwner]).to.deep.equal([[OWNER_B, 2]]);
+    expect(harness.store.rows().hints).to.equal(2);
   });
 });

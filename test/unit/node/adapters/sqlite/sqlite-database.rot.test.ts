@@ -9,7 +9,7 @@ import type { ReplicaStore } from "../../../../../node/core/ports/replica-store.
 import { RecordCache } from "../../../../../node/core/storage/cache.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { keyNamed, writeOf } from "../../core/storage/sample-writes.ts";
-import { StoreRig } from "../../core/storage/store-rig.ts";
+import { StoreHarness } from "../../core/storage/store-harness.ts";
 import { flipBit, placeIn } from "./flip-bit.ts";
 
 const cacheBytes = 1 << 20;
@@ -20,15 +20,15 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
   let directory: string;
   let path: string;
   let databases: SqliteDatabase[];
-  let rig: StoreRig;
+  let harness: StoreHarness;
   let record: Uint8Array;
 
   beforeEach(async () => {
     directory = mkdtempSync(join(tmpdir(), "dynamokv-rot-"));
     path = join(directory, "data.db");
     reopen();
-    const written = rig.store.coordinate(writeOf("cart", VALUE));
-    const [merged] = await rig.until(Promise.all([written.merged, written.durable]));
+    const written = harness.store.coordinate(writeOf("cart", VALUE));
+    const [merged] = await harness.until(Promise.all([written.merged, written.durable]));
     if (!merged.ok) throw new Error(merged.message);
     record = merged.record.slice();
     checkpoint();
@@ -51,7 +51,7 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
 
   function reopen(): void {
     databases = (["write", "read"] as const).map((role) => new SqliteDatabase({ path, role, cacheBytes }));
-    rig = new StoreRig({ data: databases[0]!, readerData: databases[1]! });
+    harness = new StoreHarness({ data: databases[0]!, readerData: databases[1]! });
   }
 
   /** @param what occurs in the file once */
@@ -65,18 +65,18 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
   }
 
   async function statusOfRead(): Promise<string> {
-    return (await rig.until(rig.store.read({ ...keyNamed("cart"), want: "record" }))).status;
+    return (await harness.until(harness.store.read({ ...keyNamed("cart"), want: "record" }))).status;
   }
 
-  async function siblings(from: Pick<ReplicaStore, "read"> = rig.store): Promise<string[]> {
-    const read = await rig.until(from.read({ ...keyNamed("cart"), want: "record" }));
+  async function siblings(from: Pick<ReplicaStore, "read"> = harness.store): Promise<string[]> {
+    const read = await harness.until(from.read({ ...keyNamed("cart"), want: "record" }));
     if (read.status !== "found" || read.record === undefined) throw new Error(`the read was ${read.status}`);
     return decodeRecord(read.record).siblings.map(({ value }) => Buffer.from(value).toString());
   }
 
   async function store(how: { rewrite?: true }): Promise<boolean> {
     const { position } = keyNamed("cart");
-    return (await rig.until(rig.store.store({ position, record, hintFor: [], ...how }))).ok;
+    return (await harness.until(harness.store.store({ position, record, hintFor: [], ...how }))).ok;
   }
 
   it("stays rotten where its record only arrives again: the writer has it already", async () => {
@@ -87,18 +87,18 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
   });
 
   it("is sound again where it is written anew, and the tree is as it was", async () => {
-    const before = await rig.until(rig.store.partitionRoots(8));
+    const before = await harness.until(harness.store.partitionRoots(8));
     rot("somewhere");
     expect(await statusOfRead()).to.equal("corrupt");
     expect(await store({ rewrite: true })).to.equal(true);
     expect(await statusOfRead()).to.equal("found");
-    expect(await rig.until(rig.store.partitionRoots(8))).to.deep.equal(before);
+    expect(await harness.until(harness.store.partitionRoots(8))).to.deep.equal(before);
   });
 
   it("is kept where what should be written in its place is refused", async () => {
     const { position } = keyNamed("cart");
-    const refused = await rig.until(
-      rig.store.store({ position, record: record.subarray(1), hintFor: [], rewrite: true }),
+    const refused = await harness.until(
+      harness.store.store({ position, record: record.subarray(1), hintFor: [], rewrite: true }),
     );
     expect(refused).to.include({ ok: false, code: "invalid_record" });
     expect(databases[0]!.count()).to.equal(1);
@@ -109,14 +109,14 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
     expect(await statusOfRead()).to.equal("corrupt");
     const { position } = keyNamed("cart");
     const digest = md5Digester.md5(record);
-    expect((await rig.until(rig.store.dropRows([{ position, digest, isUnread: true }]))).ok).to.equal(true);
+    expect((await harness.until(harness.store.dropRows([{ position, digest, isUnread: true }]))).ok).to.equal(true);
     expect(await siblings()).to.deep.equal([VALUE]);
   });
 
   async function expectRepaired(): Promise<void> {
     reopen();
     expect(await statusOfRead()).to.equal("corrupt");
-    const verified = await rig.until(rig.store.verifyRows({ after: undefined, rowsMax: 10 }));
+    const verified = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }));
     expect(verified).to.include({ status: "read", rowsChecked: 1 });
     expect(await store({})).to.equal(true);
     expect(await statusOfRead()).to.equal("found");
@@ -151,31 +151,31 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
   }
 
   async function scrub(): Promise<number> {
-    const verified = await rig.until(rig.store.verifyRows({ after: undefined, rowsMax: 10 }));
+    const verified = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }));
     if (verified.status !== "read") throw new Error(verified.message);
-    const rebuilt = await rig.until(rig.store.rebuildLeaves(verified.leavesWrong));
+    const rebuilt = await harness.until(harness.store.rebuildLeaves(verified.leavesWrong));
     expect(rebuilt.ok).to.equal(true);
     return verified.leavesWrong.length;
   }
 
   for (const byte of [0, 15]) {
     it(`is found again by the scrub where bit 0 of byte ${byte} of its place in the index rotted`, async () => {
-      const before = await rig.until(rig.store.partitionRoots(256));
+      const before = await harness.until(harness.store.partitionRoots(256));
       rotPlace("index", byte);
       expect(await statusOfRead()).to.equal("not_found");
       expect(await scrub()).to.be.greaterThan(0);
       expect(await statusOfRead()).to.equal("found");
-      expect(await rig.until(rig.store.partitionRoots(256))).to.deep.equal(before);
+      expect(await harness.until(harness.store.partitionRoots(256))).to.deep.equal(before);
       expect(await scrub()).to.equal(0);
     });
 
     it(`is one row again, and the tree as it was, where it was written anew meanwhile: byte ${byte}`, async () => {
-      const before = await rig.until(rig.store.partitionRoots(256));
+      const before = await harness.until(harness.store.partitionRoots(256));
       rotPlace("index", byte);
       expect(await store({})).to.equal(true);
-      expect(await rig.until(rig.store.partitionRoots(256))).not.to.deep.equal(before);
+      expect(await harness.until(harness.store.partitionRoots(256))).not.to.deep.equal(before);
       expect(await scrub()).to.be.greaterThan(0);
-      expect(await rig.until(rig.store.partitionRoots(256))).to.deep.equal(before);
+      expect(await harness.until(harness.store.partitionRoots(256))).to.deep.equal(before);
       expect(await statusOfRead()).to.equal("found");
       expect(databases[0]!.count()).to.equal(1);
       expect(await scrub()).to.equal(0);
@@ -196,40 +196,40 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
   }
 
   async function statusOfScrub(): Promise<string> {
-    return (await rig.until(rig.store.verifyRows({ after: undefined, rowsMax: 10 }))).status;
+    return (await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }))).status;
   }
 
   it("is found again where the index names no row, which the writer remembers better: writes never meet that", async () => {
     rotRowNumber();
     expect([await statusOfRead(), await statusOfScrub()]).to.deep.equal(["corrupt", "failed"]);
-    expect((await rig.until(rig.store.coordinate(writeOf("cart", "newer")).durable)).ok).to.equal(true);
+    expect((await harness.until(harness.store.coordinate(writeOf("cart", "newer")).durable)).ok).to.equal(true);
     expect(await statusOfScrub()).to.equal("failed");
-    expect((await rig.until(rig.store.rereadRows(0))).ok).to.equal(true);
+    expect((await harness.until(harness.store.rereadRows(0))).ok).to.equal(true);
     expect([await statusOfRead(), await statusOfScrub()]).to.deep.equal(["found", "read"]);
     expect(await siblings()).to.have.members(["newer", VALUE]);
   });
 
   it("is merged with what was written in its place while nobody could find it", async () => {
     rotPlace("index", 0);
-    const rowsBefore = rig.store.rows().data;
-    const written = rig.store.coordinate(writeOf("cart", "newer"));
-    expect((await rig.until(written.durable)).ok).to.equal(true);
+    const rowsBefore = harness.store.rows().data;
+    const written = harness.store.coordinate(writeOf("cart", "newer"));
+    expect((await harness.until(written.durable)).ok).to.equal(true);
     expect(await siblings()).to.deep.equal(["newer"]);
     expect(await scrub()).to.be.greaterThan(0);
     expect(await siblings()).to.have.members(["newer", VALUE]);
     expect(databases[0]!.count()).to.equal(1);
-    expect(rig.store.rows().data).to.equal(rowsBefore);
+    expect(harness.store.rows().data).to.equal(rowsBefore);
     expect(await scrub()).to.equal(0);
   });
 
   it("is dropped where it rotted as well and was written anew meanwhile: nobody could ever give it", async () => {
     rotPlace("index", 15);
     rot("somewhere");
-    expect((await rig.until(rig.store.coordinate(writeOf("cart", "newer")).durable)).ok).to.equal(true);
+    expect((await harness.until(harness.store.coordinate(writeOf("cart", "newer")).durable)).ok).to.equal(true);
     expect(await scrub()).to.be.greaterThan(0);
     expect(await siblings()).to.deep.equal(["newer"]);
     expect(databases[0]!.count()).to.equal(1);
-    expect(await rig.until(rig.store.verifyRows({ after: undefined, rowsMax: 10 }))).to.deep.include({
+    expect(await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }))).to.deep.include({
       rowsChecked: 1,
       corrupt: [],
       leavesWrong: [],
@@ -239,16 +239,16 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
   it("is asked for under its own place, and lies there, where it rotted as well", async () => {
     rotPlace("index", 15);
     rot("somewhere");
-    const verified = await rig.until(rig.store.verifyRows({ after: undefined, rowsMax: 10 }));
+    const verified = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }));
     if (verified.status !== "read") throw new Error(verified.message);
     expect(verified.corrupt).to.deep.equal([keyNamed("cart").position]);
-    expect((await rig.until(rig.store.rebuildLeaves(verified.leavesWrong))).ok).to.equal(true);
+    expect((await harness.until(harness.store.rebuildLeaves(verified.leavesWrong))).ok).to.equal(true);
     expect(await statusOfRead()).to.equal("corrupt");
     expect(await scrub()).to.equal(0);
   });
 
   it("is not taken for another key's, whose name it bears since a bit of it rotted", async () => {
-    expect((await rig.until(rig.store.coordinate(writeOf("caru", VALUE)).durable)).ok).to.equal(true);
+    expect((await harness.until(harness.store.coordinate(writeOf("caru", VALUE)).durable)).ok).to.equal(true);
     closeAll();
     rot("\u0004cart", { offset: 4 });
     reopen();
@@ -259,8 +259,8 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
 
   it("is merged also for who had read what was written in its place, and remembers it", async () => {
     rotPlace("index", 0);
-    const cache = new RecordCache(rig.store, 1 << 20);
-    expect((await rig.until(cache.coordinate(writeOf("cart", "newer")).durable)).ok).to.equal(true);
+    const cache = new RecordCache(harness.store, 1 << 20);
+    expect((await harness.until(cache.coordinate(writeOf("cart", "newer")).durable)).ok).to.equal(true);
     expect(await siblings(cache)).to.deep.equal(["newer"]);
     expect(await scrub()).to.be.greaterThan(0);
     expect(await siblings(cache)).to.have.members(["newer", VALUE]);
@@ -268,8 +268,8 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
 
   it("is merged also where a write of another key found the index damaged", async () => {
     rotPlace("index", 0);
-    const cache = new RecordCache(rig.store, 1 << 20);
-    expect((await rig.until(cache.coordinate(writeOf("cart", "newer")).durable)).ok).to.equal(true);
+    const cache = new RecordCache(harness.store, 1 << 20);
+    expect((await harness.until(cache.coordinate(writeOf("cart", "newer")).durable)).ok).to.equal(true);
     expect(await siblings(cache)).to.deep.equal(["newer"]);
     const rebuild = databases[0]!.rebuildIndexes.bind(databases[0]!);
     const write = databases[0]!.write.bind(databases[0]!);
@@ -277,12 +277,12 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
       rebuild();
       write(row);
     };
-    expect((await rig.until(cache.coordinate(writeOf("other", "x")).durable)).ok).to.equal(true);
+    expect((await harness.until(cache.coordinate(writeOf("other", "x")).durable)).ok).to.equal(true);
     expect(await siblings(cache)).to.have.members(["newer", VALUE]);
   });
 
   it("is written under its own place where the row's rotted and the indexes are made anew", async () => {
-    const before = await rig.until(rig.store.partitionRoots(256));
+    const before = await harness.until(harness.store.partitionRoots(256));
     rotPlace("row", 15);
     databases[0]!.begin();
     databases[0]!.rebuildIndexes();
@@ -290,13 +290,13 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
     expect(await statusOfRead()).to.equal("not_found");
     expect(await scrub()).to.be.greaterThan(0);
     expect(await statusOfRead()).to.equal("found");
-    expect(await rig.until(rig.store.partitionRoots(256))).to.deep.equal(before);
+    expect(await harness.until(harness.store.partitionRoots(256))).to.deep.equal(before);
   });
 
   it("is said and counted where the indexes are made anew", async () => {
     rotPlace("index", 0);
     await scrub();
-    const rebuilt = rig.events.filter(({ kind }) => kind === "indexes_rebuilt");
+    const rebuilt = harness.events.filter(({ kind }) => kind === "indexes_rebuilt");
     expect(rebuilt).to.deep.equal([{ kind: "indexes_rebuilt", database: "data", rowsDisplaced: 0 }]);
   });
 

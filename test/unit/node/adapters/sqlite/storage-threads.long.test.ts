@@ -87,8 +87,8 @@ describe("startStorage, under load and across restarts", () => {
   });
 
   it("keeps the logs bounded under a steady load of writes and reads", async function () {
-    const pagesMin = 500;
-    const storage = await start({ checkpointPagesMin: pagesMin });
+    const minPages = 500;
+    const storage = await start({ minCheckpointPages: minPages });
     const value = new Uint8Array(2_000).fill(7);
     let largest = 0;
     const worker = async (first: number): Promise<void> => {
@@ -109,7 +109,7 @@ describe("startStorage, under load and across restarts", () => {
   it("takes writes again once the hints that filled the disk are delivered", async () => {
     const volumeBytes = 24 * MEBIBYTE;
     const measureFreeBytes = async (): Promise<number> => volumeBytes - bytesIn(dataDir());
-    const room = { freeBytesMin: 8 * MEBIBYTE, checkpointPagesMin: 256, measureFreeBytes };
+    const room = { minFreeBytes: 8 * MEBIBYTE, minCheckpointPages: 256, measureFreeBytes };
     const storage = await start(room);
     await put(storage, "own", "a");
     const value = new Uint8Array(64 * 1024);
@@ -140,7 +140,7 @@ describe("startStorage, under load and across restarts", () => {
   it("takes writes again once the sessions that filled the disk have expired", async () => {
     let freeBytes = 10 * MEBIBYTE;
     const storage = await start({
-      freeBytesMin: MEBIBYTE,
+      minFreeBytes: MEBIBYTE,
       ballastBytes: 0,
       measureFreeBytes: async () => freeBytes,
     });
@@ -152,7 +152,7 @@ describe("startStorage, under load and across restarts", () => {
     };
     freeBytes = MEBIBYTE - 1;
     await turned("read_only");
-    expect(await storage.store.sweep({ overMs: 60_000, rowsMax: 1 })).to.include({ status: "swept" });
+    expect(await storage.store.sweep({ overMs: 60_000, maxRows: 1 })).to.include({ status: "swept" });
     await turned("read_write");
   });
 
@@ -166,7 +166,7 @@ describe("startStorage, under load and across restarts", () => {
     storage = await start();
     const { store } = storage;
     const pass = async () => {
-      const read = await store.verifyRows({ after: undefined, rowsMax: 1_000 });
+      const read = await store.verifyRows({ after: undefined, maxRows: 1_000 });
       if (read.status === "failed") throw new Error(read.message);
       return read;
     };

@@ -9,7 +9,7 @@ import { LEAF_COUNT } from "../../../../../node/core/ports/replica-store.ts";
 import { leafOf } from "../../../../../node/core/storage/merkle/leaves.ts";
 import { treeAsStored, treeOfRows } from "../../core/storage/merkle/tree-model.ts";
 import { keyNamed, writeOf } from "../../core/storage/sample-writes.ts";
-import { StoreRig } from "../../core/storage/store-rig.ts";
+import { StoreHarness } from "../../core/storage/store-harness.ts";
 
 const at = (first: number): Uint8Array => new Uint8Array(16).fill(first);
 const entry = (minute: number, first: number) => ({ minute, position: at(first) });
@@ -91,8 +91,8 @@ describe("SqliteDatabase whose list of due rows is damaged", () => {
   ] as const)
     it(`takes writes, and lists its rows again with the next scrub: ${what}`, async () => {
       let database = open();
-      let rig = new StoreRig({ data: database });
-      expect((await rig.until(rig.store.coordinate(session("old")).durable)).ok).to.equal(true);
+      let harness = new StoreHarness({ data: database });
+      expect((await harness.until(harness.store.coordinate(session("old")).durable)).ok).to.equal(true);
       database.begin();
       for (let i = 1; i < entries; i++)
         database.due.add({ minute: 9, position: new Uint8Array(16).fill(i % 251).fill(i >> 8, 0, 1) });
@@ -105,14 +105,14 @@ describe("SqliteDatabase whose list of due rows is damaged", () => {
       rotPage(page);
       database = open();
       const reader = open("read");
-      rig = new StoreRig({ data: database, readerData: reader });
-      expect((await rig.until(rig.store.coordinate(session("new")).durable)).ok).to.equal(true);
-      const swept = async () => rig.until(rig.store.sweep({ overMs: 60_000, rowsMax: 256 }));
+      harness = new StoreHarness({ data: database, readerData: reader });
+      expect((await harness.until(harness.store.coordinate(session("new")).durable)).ok).to.equal(true);
+      const swept = async () => harness.until(harness.store.sweep({ overMs: 60_000, maxRows: 256 }));
       expect(await swept()).to.deep.include({ removed: [keyNamed("new").position] });
-      const verified = await rig.until(rig.store.verifyRows({ after: undefined, rowsMax: 256 }));
+      const verified = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 256 }));
       if (verified.status === "failed") throw new Error(verified.message);
       expect(verified.mislisted).to.deep.equal([keyNamed("old").position]);
-      expect((await rig.until(rig.store.relistRows(verified.mislisted))).ok).to.equal(true);
+      expect((await harness.until(harness.store.relistRows(verified.mislisted))).ok).to.equal(true);
       expect(await swept()).to.deep.include({ removed: [keyNamed("old").position] });
       reader.close();
       database.close();
@@ -143,8 +143,8 @@ describe("SqliteDatabase with a Merkle tree", () => {
     rmSync(dir, { recursive: true });
   });
 
-  function openDatabase(role: "write" | "read" = "write", fileBytesMax?: number): SqliteDatabase {
-    const database = new SqliteDatabase({ path, role, cacheBytes: 1 << 20, fileBytesMax });
+  function openDatabase(role: "write" | "read" = "write", maxFileBytes?: number): SqliteDatabase {
+    const database = new SqliteDatabase({ path, role, cacheBytes: 1 << 20, maxFileBytes });
     open.push(database);
     return database;
   }
@@ -155,23 +155,23 @@ describe("SqliteDatabase with a Merkle tree", () => {
   }
 
   /** The writer and the reader each have their own connection, as in a node. */
-  function startRig(changesPerFold?: number): {
-    rig: StoreRig;
+  function startHarness(changesPerFold?: number): {
+    harness: StoreHarness;
     data: SqliteDatabase;
     reader: SqliteDatabase;
   } {
     const data = openDatabase();
     const reader = openDatabase("read");
     const more = changesPerFold === undefined ? {} : { changesPerFold };
-    return { rig: new StoreRig({ data, readerData: reader, ...more }), data, reader };
+    return { harness: new StoreHarness({ data, readerData: reader, ...more }), data, reader };
   }
 
-  async function putMany(rig: StoreRig, count: number, text: string, batch = 50): Promise<void> {
+  async function putMany(harness: StoreHarness, count: number, text: string, batch = 50): Promise<void> {
     for (let i = 0; i < count; i++) {
-      rig.store.coordinate(writeOf(`key-${i}`, `${text}-${i}`));
-      if (i % batch === batch - 1) await rig.run();
+      harness.store.coordinate(writeOf(`key-${i}`, `${text}-${i}`));
+      if (i % batch === batch - 1) await harness.run();
     }
-    await rig.run();
+    await harness.run();
   }
 
   function expectSound(database: SqliteDatabase, partitions = 256): void {
@@ -180,12 +180,12 @@ describe("SqliteDatabase with a Merkle tree", () => {
 
   it("keeps leaves and roots right over many folds, restarts and overwritten rows, for readers too", async () => {
     for (const text of ["first", "second"]) {
-      const { rig, data, reader } = startRig(2);
-      await putMany(rig, 420, text, 7);
+      const { harness, data, reader } = startHarness(2);
+      await putMany(harness, 420, text, 7);
       expectSound(data);
       expectSound(reader, 16);
       expect(data.tree.changes(0).length).to.be.within(1, 257);
-      const read = await rig.until(rig.store.partitionRoots(64));
+      const read = await harness.until(harness.store.partitionRoots(64));
       if (read.status === "failed") throw new Error(read.message);
       const roots = read.partitions.map(({ root, keys }) => ({
         root: Buffer.from(root).toString("hex"),
@@ -197,22 +197,22 @@ describe("SqliteDatabase with a Merkle tree", () => {
   });
 
   it("gives two databases with the same records the same roots, however these came", async () => {
-    const { rig, data } = startRig();
-    await putMany(rig, 120, "value");
+    const { harness, data } = startHarness();
+    await putMany(harness, 120, "value");
     path = join(dir, "other.db");
-    const other = startRig(5);
+    const other = startHarness(5);
     for (const { position, record } of data.scan(undefined, 1_000).toReversed()) {
-      void other.rig.store.store({
+      void other.harness.store.store({
         position: new Uint8Array(position),
         record: new Uint8Array(record),
         hintFor: [],
       });
-      if (position[15]! % 8 === 0) await other.rig.run();
+      if (position[15]! % 8 === 0) await other.harness.run();
     }
-    await other.rig.run();
+    await other.harness.run();
     expect(treeAsStored(other.data, 256)).to.deep.equal(treeAsStored(data, 256));
-    other.rig.store.coordinate(writeOf("key-7", "another value"));
-    await other.rig.run();
+    other.harness.store.coordinate(writeOf("key-7", "another value"));
+    await other.harness.run();
     const [ours, theirs] = [treeAsStored(data, 256), treeAsStored(other.data, 256)];
     const differing = [...theirs.leaves].filter(([leaf, hash]) => ours.leaves.get(leaf) !== hash);
     expect(differing.map(([leaf]) => leaf)).to.deep.equal([leafOf(keyNamed("key-7").position)]);
@@ -220,12 +220,12 @@ describe("SqliteDatabase with a Merkle tree", () => {
 
   it("takes the tree back with the rows where a transaction fails, and goes on from there", async () => {
     const data = openDatabase("write", 400 * 1024);
-    const rig = new StoreRig({ data, changesPerFold: 2 });
+    const harness = new StoreHarness({ data, changesPerFold: 2 });
     const outcomes = new Set<boolean>();
     for (let i = 0; i < 60; i++) {
       const value = new Uint8Array(i % 10 === 9 ? 90_000 : 500);
-      const { durable } = rig.store.coordinate(writeOf(`key-${i}`, "", { value }));
-      await rig.run();
+      const { durable } = harness.store.coordinate(writeOf(`key-${i}`, "", { value }));
+      await harness.run();
       outcomes.add((await durable).ok);
       expectSound(data);
     }
@@ -278,21 +278,21 @@ describe("SqliteDatabase with a Merkle tree", () => {
   });
 
   it("notices a block whose root rotted in the file", async () => {
-    const { rig, data } = startRig(1);
-    await putMany(rig, 300, "value", 10);
+    const { harness, data } = startHarness(1);
+    await putMany(harness, 300, "value", 10);
     const [head] = data.tree.heads();
     const raw = new Sqlite(path);
     raw.prepare("UPDATE merkle_block SET root = zeroblob(16) WHERE block = ?").run(head!.block);
     raw.close();
     const verify = async () => {
-      const read = await rig.until(rig.store.verifyRows({ after: undefined, rowsMax: 10_000 }));
+      const read = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10_000 }));
       if (read.status === "failed") throw new Error(read.message);
       return read;
     };
     const found = await verify();
     expect(found).to.deep.include({ rowsChecked: 300, corrupt: [], next: undefined });
     expect(found.leavesWrong).to.deep.equal([(head!.block + 1) * (LEAF_COUNT / 256) - 1]);
-    await rig.until(rig.store.rebuildLeaves(found.leavesWrong));
+    await harness.until(harness.store.rebuildLeaves(found.leavesWrong));
     expect((await verify()).leavesWrong).to.deep.equal([]);
     expectSound(data);
   });

@@ -43,7 +43,7 @@ export function threadedStorage() {
         throw error;
       },
       ballastBytes: MEBIBYTE,
-      freeBytesMin: 0,
+      minFreeBytes: 0,
       ...more,
     });
     open.push(storage);

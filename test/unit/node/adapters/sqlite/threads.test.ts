@@ -50,7 +50,7 @@ describe("startStorage", () => {
 
   it("turns read-only on a full disk with a message that says what to do, and serves reads", async () => {
     const modes: string[] = [];
-    const storage = await start({ fileBytesMax: MEBIBYTE, onMode: (mode) => modes.push(mode) });
+    const storage = await start({ maxFileBytes: MEBIBYTE, onMode: (mode) => modes.push(mode) });
     await put(storage, "cart", "a");
     const big = storage.store.coordinate(writeOf("big", "", { value: new Uint8Array(2 * MEBIBYTE) }));
     const failed = await big.durable;

@@ -1,5 +1,5 @@
 import { createHash } from "node:crypto";
-import { AccessKeeper } from "../../../../../node/core/auth/acl-replicator.ts";
+import { AclReplicator } from "../../../../../node/core/auth/acl-replicator.ts";
 import type { AccessRules, Anonymous } from "../../../../../node/core/auth/acl.ts";
 import { createRpc, idleWorld } from "../rpc/rpc-fixtures.ts";
 
@@ -17,8 +17,8 @@ export function rulesFor(
 }
 
 /** The ACL of a node without peers, for tests that run in real time. */
-export function standaloneAccess(anonymous: Anonymous): AccessKeeper {
-  return new AccessKeeper({
+export function standaloneAccess(anonymous: Anonymous): AclReplicator {
+  return new AclReplicator({
     ...idleWorld,
     anonymous,
     store: { load: () => undefined, save: () => Promise.resolve() },

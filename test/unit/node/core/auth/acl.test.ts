@@ -2,7 +2,7 @@ import { expect } from "chai";
 import fc from "fast-check";
 import {
   Access,
-  ACCESS_BYTES_MAX,
+  MAX_ACCESS_BYTES,
   accessBytes,
   AccessInvalid,
   Caller,
@@ -159,7 +159,7 @@ describe("access-check", () => {
     const document = { version: 7, ...rulesFor([{ name: "carts-*", can: ["read", "write"] }]) };
     expect(parseAccess(accessBytes(document))).to.deep.equal(document);
     expect(() => parseAccess(new TextEncoder().encode("{"))).to.throw(AccessInvalid, "not JSON");
-    expect(() => parseAccess(new Uint8Array(ACCESS_BYTES_MAX + 1))).to.throw(AccessInvalid, "exceed");
+    expect(() => parseAccess(new Uint8Array(MAX_ACCESS_BYTES + 1))).to.throw(AccessInvalid, "exceed");
     for (const version of [0, 1.5, "1", 2 ** 53])
       expect(() => checkAccess({ ...document, version }), String(version)).to.throw(AccessInvalid, "version");
   });

@@ -12,7 +12,7 @@ import {
 } from "../../../../../node/core/codec/bytes.ts";
 import { anyText } from "./any-text.ts";
 
-const BYTES_MAX = 1_000;
+const MAX_BYTES = 1_000;
 
 function reading(...bytes: readonly number[]): ByteReader {
   return new ByteReader(new Uint8Array(bytes));
@@ -72,7 +72,7 @@ describe("ByteReader", () => {
     fc.assert(
       fc.property(texts, (text) => {
         const reader = new ByteReader(new ByteWriter(1).text(text).finish());
-        expect(reader.text(BYTES_MAX)).to.equal(text);
+        expect(reader.text(MAX_BYTES)).to.equal(text);
         reader.end();
       }),
     );
@@ -84,7 +84,7 @@ describe("ByteReader", () => {
         const bytes = new Uint8Array(length).fill(97);
         bytes[at] = 0xff;
         const written = new ByteWriter().bytes(bytes).finish();
-        expect(() => new ByteReader(written).text(BYTES_MAX)).to.throw(MalformedBytes, "not UTF-8");
+        expect(() => new ByteReader(written).text(MAX_BYTES)).to.throw(MalformedBytes, "not UTF-8");
         expect(() => decodeUtf8(bytes)).to.throw(MalformedBytes, "not UTF-8");
       }
     }
@@ -102,7 +102,7 @@ describe("ByteReader", () => {
     const reads: ((reader: ByteReader) => unknown)[] = [
       (reader) => reader.u32(),
       (reader) => reader.raw(4),
-      (reader) => (reader.u8(), reader.u8(), reader.text(BYTES_MAX)),
+      (reader) => (reader.u8(), reader.u8(), reader.text(MAX_BYTES)),
       (reader) => (reader.u8(), reader.u8(), reader.u8(), reader.u8()),
     ];
     for (const read of reads)
@@ -129,7 +129,7 @@ describe("ByteReader", () => {
 
   it("gives views, not copies", () => {
     const buffer = new Uint8Array([3, 1, 2, 3]);
-    const view = new ByteReader(buffer).bytes(BYTES_MAX);
+    const view = new ByteReader(buffer).bytes(MAX_BYTES);
     buffer[1] = 9;
     expect([...view]).to.deep.equal([9, 2, 3]);
   });

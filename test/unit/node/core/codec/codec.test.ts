@@ -21,19 +21,19 @@ import {
 import { scaled } from "../../../../property-defaults.ts";
 import { anyText } from "./any-text.ts";
 
-const NAME_BYTES_MAX = 40;
-const ITEMS_MAX = 5;
+const MAX_NAME_BYTES = 40;
+const MAX_ITEMS = 5;
 
 const noteShape = oneOf(
   {
     gone: struct({ kind: literal("gone") }),
     kept: struct({
       kind: literal("kept"),
-      name: text(NAME_BYTES_MAX),
+      name: text(MAX_NAME_BYTES),
       value: byteString(100),
       digest: md5,
       isRead: bool,
-      places: list(struct({ first: varint, last: optional(varint) }), ITEMS_MAX),
+      places: list(struct({ first: varint, last: optional(varint) }), MAX_ITEMS),
     }),
   },
   ({ kind }) => kind,
@@ -44,13 +44,13 @@ const note: fc.Arbitrary<Note> = fc.oneof(
   fc.record({ kind: fc.constant("gone" as const) }),
   fc.record({
     kind: fc.constant("kept" as const),
-    name: anyText(NAME_BYTES_MAX / 4),
+    name: anyText(MAX_NAME_BYTES / 4),
     value: fc.uint8Array({ maxLength: 100 }),
     digest: fc.uint8Array({ minLength: 16, maxLength: 16 }),
     isRead: fc.boolean(),
     places: fc.array(
       fc.record({ first: fc.maxSafeNat(), last: fc.option(fc.maxSafeNat(), { nil: undefined }) }),
-      { maxLength: ITEMS_MAX },
+      { maxLength: MAX_ITEMS },
     ),
   }),
 );
@@ -62,7 +62,7 @@ describe("message shapes", () => {
     fc.assert(
       fc.property(note, (sent) => {
         const bytes = encode(noteShape, sent);
-        expect(bytes.buffer.byteLength, "the buffer never grew").to.equal(noteShape.bytesMax(sent));
+        expect(bytes.buffer.byteLength, "the buffer never grew").to.equal(noteShape.maxBytes(sent));
         expect(decode(noteShape, bytes)).to.deep.equal(sent);
         refuses(() => decode(noteShape, bytes.subarray(0, -1)), "cut short");
         refuses(() => decode(noteShape, Uint8Array.of(...bytes, 0)), "1 bytes too many");

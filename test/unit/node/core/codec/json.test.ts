@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
-import { JSON_DEPTH_MAX, parseBoundedJson } from "../../../../../node/core/codec/json.ts";
+import { MAX_JSON_DEPTH, parseBoundedJson } from "../../../../../node/core/codec/json.ts";
 
 const parse = (text: string): unknown => parseBoundedJson(new TextEncoder().encode(text));
 
@@ -16,8 +16,8 @@ describe("bounded JSON", () => {
       ['{"a":', "}"],
     ]) {
       const nested = (depth: number): string => `${open!.repeat(depth)}1${close!.repeat(depth)}`;
-      expect(() => parse(nested(JSON_DEPTH_MAX))).to.not.throw();
-      expect(() => parse(nested(JSON_DEPTH_MAX + 1))).to.throw(MalformedBytes, "nested");
+      expect(() => parse(nested(MAX_JSON_DEPTH))).to.not.throw();
+      expect(() => parse(nested(MAX_JSON_DEPTH + 1))).to.throw(MalformedBytes, "nested");
       expect(() => parse(nested(1_000_000))).to.throw(MalformedBytes, "nested");
     }
   });

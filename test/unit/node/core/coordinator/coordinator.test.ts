@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import type { Failure, FailureCode } from "../../../../../node/core/coordinator/types.ts";
 import { membersOf } from "../reconfig/made-ring.ts";
-import { CART, CoordinatorRig, type SentRequest } from "./coordinator-rig.ts";
+import { CART, CoordinatorHarness, type SentRequest } from "./coordinator-harness.ts";
 
 function failed(code: FailureCode, maybeApplied = false): Failure {
   return { kind: "failed", code, message: code, maybeApplied, context: new Uint8Array(0) };
@@ -20,64 +20,64 @@ function forwardBody({ request }: SentRequest) {
 describe("coordinator", () => {
   it("hands a write on to the next owner where one fails for reasons of its own", async () => {
     for (const code of ["read_only", "storage_failed", "overloaded", "no_ring"] as const) {
-      const rig = new CoordinatorRig({ at: 4, members: membersOf(5) });
-      const put = rig.put("v");
-      const [first] = await rig.sent();
-      await rig.reply(first!, failed(code));
-      const [second] = await rig.sent();
-      expect([first!.to, second?.to], code).to.deep.equal([rig.node(0), rig.node(1)]);
-      await rig.reply(second!, { kind: "written", context: new Uint8Array(0) });
+      const harness = new CoordinatorHarness({ at: 4, members: membersOf(5) });
+      const put = harness.put("v");
+      const [first] = await harness.sent();
+      await harness.reply(first!, failed(code));
+      const [second] = await harness.sent();
+      expect([first!.to, second?.to], code).to.deep.equal([harness.node(0), harness.node(1)]);
+      await harness.reply(second!, { kind: "written", context: new Uint8Array(0) });
       expect((await put).kind).to.equal("written");
     }
   });
 
   it("hands a write on though it may be applied: the next owner does the same", async () => {
-    const rig = new CoordinatorRig({ at: 4, members: membersOf(5) });
-    const put = rig.put("v");
-    const [first] = await rig.sent();
-    await rig.reply(first!, failed("storage_failed", true));
-    const [second] = await rig.sent();
-    expect(second?.to).to.equal(rig.node(1));
-    await rig.reply(second!, { kind: "written", context: new Uint8Array(0) });
+    const harness = new CoordinatorHarness({ at: 4, members: membersOf(5) });
+    const put = harness.put("v");
+    const [first] = await harness.sent();
+    await harness.reply(first!, failed("storage_failed", true));
+    const [second] = await harness.sent();
+    expect(second?.to).to.equal(harness.node(1));
+    await harness.reply(second!, { kind: "written", context: new Uint8Array(0) });
     expect((await put).kind).to.equal("written");
   });
 
   it("hands a write on to nobody where another node would fail alike", async () => {
-    const rig = new CoordinatorRig({ at: 4, members: membersOf(5) });
-    const put = rig.put("v");
-    const [first] = await rig.sent();
+    const harness = new CoordinatorHarness({ at: 4, members: membersOf(5) });
+    const put = harness.put("v");
+    const [first] = await harness.sent();
     const outcome = failed("too_many_siblings");
-    await rig.reply(first!, outcome);
+    await harness.reply(first!, outcome);
     expect(await put).to.deep.equal(outcome);
-    expect(await rig.sent()).to.deep.equal([]);
+    expect(await harness.sent()).to.deep.equal([]);
   });
 
   it("leaves a write to a stand-in where the only owner in reach cannot take it", async () => {
-    const rig = new CoordinatorRig({ at: 0, members: membersOf(5) });
-    rig.unreachable.add(rig.node(1)).add(rig.node(2));
+    const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
+    harness.unreachable.add(harness.node(1)).add(harness.node(2));
     const refused = { ok: false, code: "read_only", message: "the disk is full" } as const;
-    rig.ownWrite = () => ({ merged: Promise.resolve(refused), durable: Promise.resolve(refused) });
-    void rig.put("v");
-    const [sent] = await rig.sent();
-    expect(sent).to.include({ to: rig.node(3) });
+    harness.ownWrite = () => ({ merged: Promise.resolve(refused), durable: Promise.resolve(refused) });
+    void harness.put("v");
+    const [sent] = await harness.sent();
+    expect(sent).to.include({ to: harness.node(3) });
     expect(forwarded(sent!).operation).to.equal("write");
   });
 
   it("gives a forwarded request less time than it has, so that a late outcome still travels back", async () => {
-    const rig = new CoordinatorRig({ at: 4, members: membersOf(5) });
-    const put = rig.put("v", { timeoutMs: 1_000 });
-    const [sent] = await rig.sent();
+    const harness = new CoordinatorHarness({ at: 4, members: membersOf(5) });
+    const put = harness.put("v", { timeoutMs: 1_000 });
+    const [sent] = await harness.sent();
     expect(forwarded(sent!).request.options.timeoutMs).to.equal(950);
-    await rig.advance(951);
-    await rig.reply(sent!, failed("too_many_siblings"));
+    await harness.advance(951);
+    await harness.reply(sent!, failed("too_many_siblings"));
     expect(await put).to.include({ code: "too_many_siblings" });
   });
 
   it("refuses what it was handed too late: its sender has gone on to another node", async () => {
-    const asked = new CoordinatorRig({ at: 4, members: membersOf(5) });
+    const asked = new CoordinatorHarness({ at: 4, members: membersOf(5) });
     void asked.put("v");
     const [sent] = await asked.sent();
-    const owner = new CoordinatorRig({ at: 0, members: membersOf(5) });
+    const owner = new CoordinatorHarness({ at: 0, members: membersOf(5) });
     const from = asked.self;
     expect(owner.coordinator.forwarder.heard(from, asked.nowMs)).to.equal(0);
     await owner.advance(10_000);
@@ -99,7 +99,7 @@ describe("coordinator", () => {
       { lateMs: 949, isBegun: true },
       { lateMs: 950, isBegun: false },
     ]) {
-      const owner = new CoordinatorRig({ at: 0, members: membersOf(5) });
+      const owner = new CoordinatorHarness({ at: 0, members: membersOf(5) });
       const from = owner.node(4);
       owner.coordinator.forwarder.heard(from, 0);
       await owner.advance(lateMs);
@@ -115,10 +115,10 @@ describe("coordinator", () => {
   });
 
   it("gives a write that it was handed 600 ms from its sending to be begun, and its own no such time", async () => {
-    const asked = new CoordinatorRig({ at: 4, members: membersOf(5) });
+    const asked = new CoordinatorHarness({ at: 4, members: membersOf(5) });
     void asked.put("v");
     const [sent] = await asked.sent();
-    const owner = new CoordinatorRig({ at: 0, members: membersOf(5) });
+    const owner = new CoordinatorHarness({ at: 0, members: membersOf(5) });
     const limits: (number | undefined)[] = [];
     const { ownWrite } = owner;
     owner.ownWrite = (write) => {
@@ -134,10 +134,10 @@ describe("coordinator", () => {
   });
 
   it("hands a write on that the disk let in too late: it is certainly not begun", async () => {
-    const owner = new CoordinatorRig({ at: 0, members: membersOf(5) });
+    const owner = new CoordinatorHarness({ at: 0, members: membersOf(5) });
     const late = { ok: false, code: "deadline_exceeded", message: "too late" } as const;
     owner.ownWrite = () => ({ merged: Promise.resolve(late), durable: Promise.resolve(late) });
-    const asked = new CoordinatorRig({ at: 4, members: membersOf(5) });
+    const asked = new CoordinatorHarness({ at: 4, members: membersOf(5) });
     const put = asked.put("v");
     const [sent] = await asked.sent();
     const answer = await owner.accept(asked.self, forwardBody(sent!));
@@ -150,11 +150,11 @@ describe("coordinator", () => {
   });
 
   it("does not call a peer late whose clock began anew", async () => {
-    const owner = new CoordinatorRig({ at: 0, members: membersOf(5) });
+    const owner = new CoordinatorHarness({ at: 0, members: membersOf(5) });
     const from = owner.node(4);
     owner.coordinator.forwarder.heard(from, 1_000_000);
     owner.coordinator.forwarder.disconnected(from);
-    const asked = new CoordinatorRig({ at: 4, members: membersOf(5) });
+    const asked = new CoordinatorHarness({ at: 4, members: membersOf(5) });
     void asked.put("v");
     const [sent] = await asked.sent();
     void owner.accept(from, forwardBody(sent!));
@@ -162,20 +162,20 @@ describe("coordinator", () => {
   });
 
   it("does not know what became of a write that the storage thread took with it", async () => {
-    const rig = new CoordinatorRig({ at: 0, members: membersOf(5) });
+    const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
     const lost = { ok: false, code: "storage_lost", message: "the writer crashed" } as const;
-    rig.ownWrite = () => ({ merged: Promise.resolve(lost), durable: Promise.resolve(lost) });
-    expect(await rig.put("v")).to.include({ code: "storage_failed", maybeApplied: true });
-    expect(await rig.sent()).to.deep.equal([]);
+    harness.ownWrite = () => ({ merged: Promise.resolve(lost), durable: Promise.resolve(lost) });
+    expect(await harness.put("v")).to.include({ code: "storage_failed", maybeApplied: true });
+    expect(await harness.sent()).to.deep.equal([]);
   });
 
   it("hands coordination on where writes wait too long for the disk, and refuses what it was handed", async () => {
-    const rig = new CoordinatorRig({ at: 0, members: membersOf(5) });
-    rig.oldestWriteMs = 60_000;
-    void rig.put("v");
-    const [sent] = await rig.sent();
-    expect(sent).to.include({ to: rig.node(1) });
-    const refused = await rig.accept(rig.node(4), forwardBody(sent!));
+    const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
+    harness.oldestWriteMs = 60_000;
+    void harness.put("v");
+    const [sent] = await harness.sent();
+    expect(sent).to.include({ to: harness.node(1) });
+    const refused = await harness.accept(harness.node(4), forwardBody(sent!));
     expect(refused).to.include({ code: "overloaded", maybeApplied: false });
   });
 });

@@ -21,13 +21,13 @@ import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { openContext } from "../../../../../node/core/version/context.ts";
 import {
   covers,
-  emptyCoverage,
+  emptyVectorClock,
   parseActorId,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
 import { membersOf } from "../reconfig/made-ring.ts";
 import { requestOf } from "../rpc/rpc-fixtures.ts";
-import { CART, CoordinatorRig, forwardedPut, hash, type SentRequest, shownCopy } from "./coordinator-rig.ts";
+import { CART, CoordinatorHarness, forwardedPut, hash, type SentRequest, shownCopy } from "./coordinator-harness.ts";
 
 const written: Outcome = { kind: "written", context: new Uint8Array(0) };
 
@@ -51,41 +51,41 @@ function handedOf({ request }: SentRequest): HandedName {
 }
 
 /** The last of seven nodes is asked: there are three owners and four fallbacks. Recent answers were quick. */
-async function rigOutside(): Promise<CoordinatorRig> {
-  const rig = new CoordinatorRig({ at: 6, members: membersOf(7) });
-  await forwardAnswered(rig);
-  return rig;
+async function harnessOutside(): Promise<CoordinatorHarness> {
+  const harness = new CoordinatorHarness({ at: 6, members: membersOf(7) });
+  await forwardAnswered(harness);
+  return harness;
 }
 
-async function forwardAnswered(rig: CoordinatorRig): Promise<void> {
-  void rig.rpc.call(rig.node(0), FORWARD, { planned: FORMED, body: forwardedPut("v") }, { timeoutMs: 1_000 });
-  for (const sent of await rig.sent()) await rig.reply(sent, written);
+async function forwardAnswered(harness: CoordinatorHarness): Promise<void> {
+  void harness.rpc.call(harness.node(0), FORWARD, { planned: FORMED, body: forwardedPut("v") }, { timeoutMs: 1_000 });
+  for (const sent of await harness.sent()) await harness.reply(sent, written);
 }
 
 describe("request route", () => {
   it("hands a write that its owner is silent about on to the next owner, under the same request id", async () => {
-    const rig = await rigOutside();
-    const put = rig.put("v");
-    const [first] = await rig.sent();
-    await rig.advance(39);
-    expect(await rig.sent(), "the owner has the hand-on delay").to.deep.equal([]);
-    await rig.advance(1);
-    const [second] = await rig.sent();
-    expect([first!.to, second!.to]).to.deep.equal([rig.node(0), rig.node(1)]);
+    const harness = await harnessOutside();
+    const put = harness.put("v");
+    const [first] = await harness.sent();
+    await harness.advance(39);
+    expect(await harness.sent(), "the owner has the hand-on delay").to.deep.equal([]);
+    await harness.advance(1);
+    const [second] = await harness.sent();
+    expect([first!.to, second!.to]).to.deep.equal([harness.node(0), harness.node(1)]);
     expect(requestIdOf(second!)).to.equal(requestIdOf(first!));
-    await rig.reply(second!, written);
+    await harness.reply(second!, written);
     expect((await put).kind).to.equal("written");
   });
 
   it("gives the same dot and time to every node that may carry a write out", async () => {
-    const rig = await rigOutside();
-    void rig.put("v");
-    const [first] = await rig.sent();
-    await rig.advance(40);
-    const [second] = await rig.sent();
-    rig.nowMs += 5;
-    await rig.advance(40);
-    const own = (await rig.sent()).find(({ request }) => request.kind === "replicate");
+    const harness = await harnessOutside();
+    void harness.put("v");
+    const [first] = await harness.sent();
+    await harness.advance(40);
+    const [second] = await harness.sent();
+    harness.nowMs += 5;
+    await harness.advance(40);
+    const own = (await harness.sent()).find(({ request }) => request.kind === "replicate");
     if (own?.request.kind !== "replicate") throw new Error("not replicated");
     const [sibling] = decodeRecord(own.request.body.record).siblings;
     const names = [
@@ -98,10 +98,10 @@ describe("request route", () => {
   });
 
   it("names the write in the answer where nobody says what became of it", async () => {
-    const rig = await rigOutside();
-    const put = rig.put("v", { timeoutMs: 100 });
-    const [first] = await rig.sent();
-    await rig.advance(100);
+    const harness = await harnessOutside();
+    const put = harness.put("v", { timeoutMs: 100 });
+    const [first] = await harness.sent();
+    await harness.advance(100);
     const outcome = await put;
     expect(outcome).to.include({ kind: "failed", maybeApplied: true });
     const opened = openContext(
@@ -113,147 +113,147 @@ describe("request route", () => {
   });
 
   it("waits longest before anything was answered: everything is cold then", async () => {
-    const rig = new CoordinatorRig({ at: 6, members: membersOf(7) });
-    void rig.put("v");
-    await rig.advance(74);
-    expect(forwards(await rig.sent()).length).to.equal(1);
-    await rig.advance(1);
-    expect(forwards(await rig.sent()).length).to.equal(1);
+    const harness = new CoordinatorHarness({ at: 6, members: membersOf(7) });
+    void harness.put("v");
+    await harness.advance(74);
+    expect(forwards(await harness.sent()).length).to.equal(1);
+    await harness.advance(1);
+    expect(forwards(await harness.sent()).length).to.equal(1);
   });
 
   it("takes the first owner's late answer as well as the second one's", async () => {
-    const rig = await rigOutside();
-    const put = rig.put("v");
-    const [first] = await rig.sent();
-    await rig.advance(40);
-    await rig.sent();
-    await rig.reply(first!, written);
+    const harness = await harnessOutside();
+    const put = harness.put("v");
+    const [first] = await harness.sent();
+    await harness.advance(40);
+    await harness.sent();
+    await harness.reply(first!, written);
     expect((await put).kind).to.equal("written");
   });
 
   it("coordinates here after two silences, and gives the silent owners' copies to stand-ins at once", async () => {
-    const rig = await rigOutside();
-    const put = rig.put("v");
-    await rig.advance(79);
-    await rig.sent();
-    await rig.advance(1);
-    const replicated = (await rig.sent()).filter(({ request }) => request.kind === "replicate");
+    const harness = await harnessOutside();
+    const put = harness.put("v");
+    await harness.advance(79);
+    await harness.sent();
+    await harness.advance(1);
+    const replicated = (await harness.sent()).filter(({ request }) => request.kind === "replicate");
     const hintFor = replicated.map(({ to, request }) =>
       request.kind === "replicate" ? [to, ...request.body.hintFor] : [],
     );
     // This node keeps the copy of the first silent owner itself.
-    expect(hintFor).to.deep.equal([[rig.node(0)], [rig.node(1)], [rig.node(2)], [rig.node(3), rig.node(1)]]);
-    await rig.ack(replicated[3]!);
+    expect(hintFor).to.deep.equal([[harness.node(0)], [harness.node(1)], [harness.node(2)], [harness.node(3), harness.node(1)]]);
+    await harness.ack(replicated[3]!);
     expect((await put).kind, "without any owner").to.equal("written");
-    expect(rig.nowMs).to.be.below(100);
+    expect(harness.nowMs).to.be.below(100);
   });
 
   it("answers within 500 ms when every owner and a stand-in drop what they get, at the longest delays", async () => {
-    const rig = await rigOutside();
+    const harness = await harnessOutside();
     // Recent answers were slow, so all delays are at their maximum.
     const bytes = new Uint8Array(16);
     const limits = { timeoutMs: 60_000, lane: "foreground" } as const;
     const body = { position: bytes, record: bytes, hintFor: [] };
-    void rig.rpc.call(rig.node(0), REPLICATE, { body, planned: FORMED }, limits);
-    void rig.rpc.call(rig.node(0), FORWARD, { body: forwardedPut("v"), planned: FORMED }, limits);
-    const slow = await rig.sent();
-    await rig.advance(2_000);
-    await rig.ack(slow[0]!);
-    await rig.reply(slow[1]!, written);
+    void harness.rpc.call(harness.node(0), REPLICATE, { body, planned: FORMED }, limits);
+    void harness.rpc.call(harness.node(0), FORWARD, { body: forwardedPut("v"), planned: FORMED }, limits);
+    const slow = await harness.sent();
+    await harness.advance(2_000);
+    await harness.ack(slow[0]!);
+    await harness.reply(slow[1]!, written);
 
-    const startMs = rig.nowMs;
+    const startMs = harness.nowMs;
     let endMs = Infinity;
-    void rig.put("v").then(({ kind }) => {
-      if (kind === "written") endMs = rig.nowMs;
+    void harness.put("v").then(({ kind }) => {
+      if (kind === "written") endMs = harness.nowMs;
     });
-    const dropping = new Set([0, 1, 2, 3].map((i) => rig.node(i)));
+    const dropping = new Set([0, 1, 2, 3].map((i) => harness.node(i)));
     for (let ms = 0; ms < 600; ms += 5) {
-      for (const request of await rig.sent()) {
-        if (request.request.kind === "replicate" && !dropping.has(request.to)) await rig.ack(request);
+      for (const request of await harness.sent()) {
+        if (request.request.kind === "replicate" && !dropping.has(request.to)) await harness.ack(request);
       }
-      await rig.advance(5);
+      await harness.advance(5);
     }
     expect(endMs - startMs, "delays were at their bounds").to.be.above(375);
     expect(endMs - startMs).to.be.below(480);
   });
 
   it("waits longer for an owner that answers others: it is busy, not gone", async () => {
-    const rig = await rigOutside();
-    void rig.get({ r: 1 });
-    void rig.put("v");
-    const [get] = await rig.sent();
-    await rig.advance(30);
-    await rig.reply(get!, failed("quorum_unreachable"));
-    await rig.advance(35);
-    expect(forwards(await rig.sent()), "40 ms have passed").to.deep.equal([]);
-    await rig.advance(20);
-    expect(forwards(await rig.sent()).map(({ to }) => to)).to.deep.equal([rig.node(1)]);
+    const harness = await harnessOutside();
+    void harness.get({ r: 1 });
+    void harness.put("v");
+    const [get] = await harness.sent();
+    await harness.advance(30);
+    await harness.reply(get!, failed("quorum_unreachable"));
+    await harness.advance(35);
+    expect(forwards(await harness.sent()), "40 ms have passed").to.deep.equal([]);
+    await harness.advance(20);
+    expect(forwards(await harness.sent()).map(({ to }) => to)).to.deep.equal([harness.node(1)]);
   });
 
   it("asks for a sign of life before it calls an owner silent, and waits while there is one, up to 900 ms", async () => {
-    const rig = await rigOutside();
+    const harness = await harnessOutside();
     const bytes = new Uint8Array(16);
-    void rig.put("v");
-    await rig.sent();
-    await rig.advance(25);
-    expect(rig.probed).to.deep.equal([rig.node(0)]);
+    void harness.put("v");
+    await harness.sent();
+    await harness.advance(25);
+    expect(harness.probed).to.deep.equal([harness.node(0)]);
     for (let ms = 25; ms < 885; ms += 20) {
       const body = { position: bytes, record: bytes, hintFor: [] };
-      void rig.rpc.call(
-        rig.node(0),
+      void harness.rpc.call(
+        harness.node(0),
         REPLICATE,
         { body, planned: FORMED },
         { timeoutMs: 60_000, lane: "foreground" },
       );
-      const asked = await rig.sent();
+      const asked = await harness.sent();
       expect(forwards(asked), `after ${ms} ms`).to.deep.equal([]);
-      await rig.ack(asked[0]!);
-      await rig.advance(20);
+      await harness.ack(asked[0]!);
+      await harness.advance(20);
     }
-    expect(rig.probed.length, "it has answered others since").to.be.below(3);
-    await rig.advance(60);
-    expect(forwards(await rig.sent()).map(({ to }) => to)).to.deep.equal([rig.node(1)]);
+    expect(harness.probed.length, "it has answered others since").to.be.below(3);
+    await harness.advance(60);
+    expect(forwards(await harness.sent()).map(({ to }) => to)).to.deep.equal([harness.node(1)]);
   });
 
   it("asks for no sign of life for a get, which may be done twice", async () => {
-    const rig = await rigOutside();
-    void rig.get({ r: 1 });
-    await rig.advance(39);
-    expect(rig.probed).to.deep.equal([]);
+    const harness = await harnessOutside();
+    void harness.get({ r: 1 });
+    await harness.advance(39);
+    expect(harness.probed).to.deep.equal([]);
   });
 
   it("asks slow owners after the others", async () => {
-    const rig = await rigOutside();
-    rig.slow.add(rig.node(0));
-    void rig.put("v");
-    expect((await rig.sent())[0]!.to).to.equal(rig.node(1));
+    const harness = await harnessOutside();
+    harness.slow.add(harness.node(0));
+    void harness.put("v");
+    expect((await harness.sent())[0]!.to).to.equal(harness.node(1));
   });
 
   it("goes on at once where an owner is lost or its window is full", async () => {
-    const rig = await rigOutside();
-    rig.full.add(rig.node(0));
-    const put = rig.put("v");
-    const [second] = await rig.sent();
-    expect(second!.to).to.equal(rig.node(1));
-    rig.rpc.disconnected(rig.node(1));
-    const [third] = await rig.sent();
-    expect(third!.to).to.equal(rig.node(2));
-    await rig.reply(third!, written);
+    const harness = await harnessOutside();
+    harness.full.add(harness.node(0));
+    const put = harness.put("v");
+    const [second] = await harness.sent();
+    expect(second!.to).to.equal(harness.node(1));
+    harness.rpc.disconnected(harness.node(1));
+    const [third] = await harness.sent();
+    expect(third!.to).to.equal(harness.node(2));
+    await harness.reply(third!, written);
     expect((await put).kind).to.equal("written");
   });
 
   it("fails only when all have failed, and knows that a lost node may have applied the write", async () => {
-    const rig = new CoordinatorRig({ at: 4, members: membersOf(5) });
-    await forwardAnswered(rig);
-    rig.unreachable.add(rig.node(2)).add(rig.node(3));
+    const harness = new CoordinatorHarness({ at: 4, members: membersOf(5) });
+    await forwardAnswered(harness);
+    harness.unreachable.add(harness.node(2)).add(harness.node(3));
     const readOnly = { ok: false, code: "read_only", message: "the disk is full" } as const;
-    rig.ownWrite = () => ({ merged: Promise.resolve(readOnly), durable: Promise.resolve(readOnly) });
-    const put = rig.put("v");
-    const [first] = await rig.sent();
-    await rig.advance(40);
-    const [second] = await rig.sent();
-    await rig.reply(second!, failed("read_only"));
-    rig.rpc.disconnected(first!.to);
+    harness.ownWrite = () => ({ merged: Promise.resolve(readOnly), durable: Promise.resolve(readOnly) });
+    const put = harness.put("v");
+    const [first] = await harness.sent();
+    await harness.advance(40);
+    const [second] = await harness.sent();
+    await harness.reply(second!, failed("read_only"));
+    harness.rpc.disconnected(first!.to);
     expect(await put).to.include({ code: "coordinator_lost", maybeApplied: true });
   });
 
@@ -262,62 +262,62 @@ describe("request route", () => {
       ["read_only", 6],
       ["overloaded", 3],
     ] as const) {
-      const rig = new CoordinatorRig({ at: 0, members: membersOf(7) });
+      const harness = new CoordinatorHarness({ at: 0, members: membersOf(7) });
       const readOnly = { ok: false, code: "read_only", message: "the disk is full" } as const;
-      rig.ownWrite = () => ({ merged: Promise.resolve(readOnly), durable: Promise.resolve(readOnly) });
-      const put = rig.put("v");
+      harness.ownWrite = () => ({ merged: Promise.resolve(readOnly), durable: Promise.resolve(readOnly) });
+      const put = harness.put("v");
       const receivers = [];
-      for (let [request] = await rig.sent(); request !== undefined; [request] = await rig.sent()) {
+      for (let [request] = await harness.sent(); request !== undefined; [request] = await harness.sent()) {
         receivers.push(request.to);
-        await rig.reply(request, failed(code));
+        await harness.reply(request, failed(code));
       }
-      expect(receivers).to.deep.equal(Array.from({ length: tried }, (_, i) => rig.node(i + 1)));
+      expect(receivers).to.deep.equal(Array.from({ length: tried }, (_, i) => harness.node(i + 1)));
       expect(await put).to.include({ code });
     }
   });
 
   it("does not call a write refused that a silent owner may be applying", async () => {
-    const rig = await rigOutside();
-    const put = rig.put("v");
-    await rig.sent();
-    await rig.advance(40);
-    const [second] = await rig.sent();
-    await rig.reply(second!, failed("too_many_siblings"));
+    const harness = await harnessOutside();
+    const put = harness.put("v");
+    await harness.sent();
+    await harness.advance(40);
+    const [second] = await harness.sent();
+    await harness.reply(second!, failed("too_many_siblings"));
     expect(await put).to.include({ code: "too_many_siblings", maybeApplied: true });
   });
 
   it("nor one that another owner began and could not end: the first to refuse it answered last", async () => {
-    const rig = await rigOutside();
-    const put = rig.put("v");
-    const [first] = await rig.sent();
-    await rig.advance(40);
-    const [second] = await rig.sent();
-    await rig.reply(second!, failed("quorum_unreachable", true));
-    await rig.reply(first!, failed("too_many_siblings"));
+    const harness = await harnessOutside();
+    const put = harness.put("v");
+    const [first] = await harness.sent();
+    await harness.advance(40);
+    const [second] = await harness.sent();
+    await harness.reply(second!, failed("quorum_unreachable", true));
+    await harness.reply(first!, failed("too_many_siblings"));
     expect(await put).to.include({ code: "too_many_siblings", maybeApplied: true });
   });
 
   it("hands a get on like a put, and reads the replicas itself after two silences", async () => {
-    const rig = await rigOutside();
-    const get = rig.get({ r: 1 });
-    await rig.advance(40);
-    expect(forwards(await rig.sent()).map(({ to }) => to)).to.deep.equal([rig.node(0), rig.node(1)]);
-    await rig.advance(40);
-    const [read] = await rig.sent();
-    expect(read!.to, "not one of those that are silent").to.equal(rig.node(2));
-    await rig.show(read!, shownCopy({ text: "v" }, "record"));
+    const harness = await harnessOutside();
+    const get = harness.get({ r: 1 });
+    await harness.advance(40);
+    expect(forwards(await harness.sent()).map(({ to }) => to)).to.deep.equal([harness.node(0), harness.node(1)]);
+    await harness.advance(40);
+    const [read] = await harness.sent();
+    expect(read!.to, "not one of those that are silent").to.equal(harness.node(2));
+    await harness.show(read!, shownCopy({ text: "v" }, "record"));
     expect(await get).to.include({ kind: "read", ownersAnswered: 1 });
   });
 
   it("reads before it hands a delete on, so that no second coordinator deletes what came meanwhile", async () => {
-    const rig = await rigOutside();
-    void rig.delete("d", { r: 1 });
-    const [read] = await rig.sent();
+    const harness = await harnessOutside();
+    void harness.delete("d", { r: 1 });
+    const [read] = await harness.sent();
     expect(read!.request.kind).to.equal("read");
-    await rig.show(read!, shownCopy({ text: "v" }, "record"));
-    const [first] = await rig.sent();
-    await rig.advance(40);
-    const [second] = await rig.sent();
+    await harness.show(read!, shownCopy({ text: "v" }, "record"));
+    const [first] = await harness.sent();
+    await harness.advance(40);
+    const [second] = await harness.sent();
     for (const sent of [first!, second!]) {
       if (sent.request.kind !== "forward") throw new Error("not forwarded");
       const asked = sent.request.body;
@@ -336,7 +336,7 @@ const timing = { sentAtMs: 123_456_789_012, beginWithinMs: 40 };
 
 const write = {
   ...common,
-  seen: emptyCoverage,
+  seen: emptyVectorClock,
   seenUntilMs: 0,
   timeToLive: undefined,
   stampMs: undefined,
@@ -346,11 +346,11 @@ const write = {
   contentType: "text/plain",
   value: bytes("v"),
 };
-const seen = withDot(emptyCoverage, { actor: parseActorId("00000000000000bb#1"), n: 2 });
+const seen = withDot(emptyVectorClock, { actor: parseActorId("00000000000000bb#1"), n: 2 });
 
 const requests: ForwardedRequest[] = [
-  { operation: "get", request: { ...common, isLatest: false } },
-  { operation: "renew", request: { ...common, isLatest: true, ttlMs: 1_800_000 } },
+  { operation: "get", request: { ...common, isLww: false } },
+  { operation: "renew", request: { ...common, isLww: true, ttlMs: 1_800_000 } },
   { operation: "write", request: write },
   { operation: "write", request: { ...write, timeToLive: { ttlMs: 60_000, maxAgeMs: 3_600_000 } } },
   {

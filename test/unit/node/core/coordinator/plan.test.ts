@@ -1,10 +1,10 @@
 import { expect } from "chai";
-import { TTL_SECONDS_MAX as TTL_SECONDS_MAX_OF_CLIENTS } from "../../../../../common/api/http.ts";
+import { MAX_TTL_SECONDS as TTL_SECONDS_MAX_OF_CLIENTS } from "../../../../../common/api/http.ts";
 import { timeToLiveOf } from "../../../../../node/core/coordinator/plan.ts";
 import type { AskedTimeToLive, TimeToLive } from "../../../../../node/core/coordinator/types.ts";
-import { TTL_SECONDS_MAX } from "../../../../../node/core/ring/document.ts";
+import { MAX_TTL_SECONDS } from "../../../../../node/core/ring/document.ts";
 import { membersOf, ringOf } from "../reconfig/made-ring.ts";
-import { CoordinatorRig, NOW_MS } from "./coordinator-rig.ts";
+import { CoordinatorHarness, NOW_MS } from "./coordinator-harness.ts";
 
 describe("the time to live of a value", () => {
   const sessions = { name: "sessions", ttlSeconds: 60, maxAgeSeconds: 600 };
@@ -39,16 +39,16 @@ describe("the time to live of a value", () => {
 
   it("is decided by the ring of the node that the client asked, for puts and for renewals", async () => {
     const ring = ringOf({ members: membersOf(5) });
-    const rig = new CoordinatorRig({ at: 0, ring });
+    const harness = new CoordinatorHarness({ at: 0, ring });
     const endOfPut = async (): Promise<number | undefined> => {
-      const put = rig.put("v");
-      for (const sent of await rig.sent()) await rig.ack(sent);
+      const put = harness.put("v");
+      for (const sent of await harness.sent()) await harness.ack(sent);
       const outcome = await put;
       return outcome.kind === "written" ? outcome.expiresAtMs : NaN;
     };
-    expect(await rig.renew()).to.include({ code: "invalid_ttl" });
+    expect(await harness.renew()).to.include({ code: "invalid_ttl" });
     expect(await endOfPut()).to.equal(undefined);
-    rig.install({
+    harness.install({
       ...ring,
       epoch: 2,
       buckets: [
@@ -57,13 +57,13 @@ describe("the time to live of a value", () => {
       ],
     });
     expect(await endOfPut()).to.equal(NOW_MS + 60_000);
-    rig.install({ ...ring, epoch: 3, buckets: [{ name: "carts", ttlSeconds: 90 }] });
+    harness.install({ ...ring, epoch: 3, buckets: [{ name: "carts", ttlSeconds: 90 }] });
     expect(await endOfPut()).to.equal(NOW_MS + 90_000);
-    void rig.renew();
-    expect(await rig.sent(), "it reads what is there").to.not.deep.equal([]);
+    void harness.renew();
+    expect(await harness.sent(), "it reads what is there").to.not.deep.equal([]);
   });
 
   it("has the same bound for clients and for settings", () => {
-    expect(TTL_SECONDS_MAX).to.equal(TTL_SECONDS_MAX_OF_CLIENTS);
+    expect(MAX_TTL_SECONDS).to.equal(TTL_SECONDS_MAX_OF_CLIENTS);
   });
 });

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import {
   type FoundVote,
-  ReadTally,
+  ReadQuorumTracker,
   resolveQuorum,
   type Vote,
 } from "../../../../../node/core/coordinator/quorum.ts";
@@ -52,7 +52,7 @@ const notFound: Vote = { kind: "not_found" };
 
 describe("read tally", () => {
   it("counts an owner's record and an owner's not-found", () => {
-    const tally = new ReadTally({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b, c] });
+    const tally = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b, c] });
     tally.voted(a, found);
     expect(tally.reached).to.equal(false);
     tally.voted(b, notFound);
@@ -61,14 +61,14 @@ describe("read tally", () => {
   });
 
   it("counts a stand-in's record at once", () => {
-    const tally = new ReadTally({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
+    const tally = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
     tally.voted(standIn, hint);
     tally.voted(a, notFound);
     expect(tally.reached).to.equal(true);
   });
 
   it("counts what an owner of before a ring change has left no sooner than a not-found", () => {
-    const tally = new ReadTally({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b, c] });
+    const tally = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b, c] });
     tally.voted(a, found);
     tally.voted(other, found);
     expect(tally.reached, "it gets no writes any more").to.equal(false);
@@ -77,7 +77,7 @@ describe("read tally", () => {
   });
 
   it("counts a stand-in's not-found only after every healthy owner has answered or is believed down", () => {
-    const tally = new ReadTally({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a] });
+    const tally = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a] });
     tally.voted(standIn, notFound);
     tally.voted(other, notFound);
     expect(tally.reached, "two stand-ins must not outvote the owner that has it").to.equal(false);
@@ -89,7 +89,7 @@ describe("read tally", () => {
   });
 
   it("waits for no owner that is believed down meanwhile, and counts it if it answers all the same", () => {
-    const tally = new ReadTally({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
+    const tally = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
     tally.voted(a, found);
     tally.voted(standIn, notFound);
     tally.dropUnhealthyOwners(() => true);
@@ -101,7 +101,7 @@ describe("read tally", () => {
   });
 
   it("does not count a stand-in for PR", () => {
-    const tally = new ReadTally({ r: 2, pr: 2 }, { owners: [a, b, c], healthyOwners: [a, b] });
+    const tally = new ReadQuorumTracker({ r: 2, pr: 2 }, { owners: [a, b, c], healthyOwners: [a, b] });
     tally.voted(a, found);
     tally.voted(standIn, hint);
     expect(tally.reached).to.equal(false);
@@ -110,14 +110,14 @@ describe("read tally", () => {
   });
 
   it("takes a vote back when nothing is behind it", () => {
-    const tally = new ReadTally({ r: 1, pr: 0 }, { owners: [a], healthyOwners: [a] });
+    const tally = new ReadQuorumTracker({ r: 1, pr: 0 }, { owners: [a], healthyOwners: [a] });
     tally.voted(a, found);
     tally.lost(a);
     expect(tally.reached).to.equal(false);
   });
 
   it("shows what a recovering owner has, and counts neither that nor its not-found", () => {
-    const tally = new ReadTally({ r: 1, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
+    const tally = new ReadQuorumTracker({ r: 1, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
     tally.voted(standIn, notFound);
     tally.shown(a, found);
     expect(tally.reached).to.equal(false);
@@ -131,7 +131,7 @@ describe("read tally", () => {
   });
 
   it("counts no stand-in's not-found beside an owner whose digest had nothing behind it", () => {
-    const tally = new ReadTally({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
+    const tally = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
     tally.voted(a, notFound);
     tally.voted(b, found);
     tally.lost(b);
@@ -142,7 +142,7 @@ describe("read tally", () => {
   });
 
   it("does not say not found where the only owners that are there have lost their data", () => {
-    const tally = new ReadTally({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a] });
+    const tally = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a] });
     tally.shown(a, undefined);
     tally.voted(standIn, notFound);
     tally.voted(other, notFound);

@@ -1,19 +1,19 @@
 import { expect } from "chai";
 import type { ReplicaRead } from "../../../../../node/core/ports/replica-store.ts";
 import { membersOf } from "../reconfig/made-ring.ts";
-import { CoordinatorRig, type SentRequest, shownCopy } from "./coordinator-rig.ts";
+import { CoordinatorHarness, type SentRequest, shownCopy } from "./coordinator-harness.ts";
 
 /** The repairs of a get if the second owner answers `read`: where they go, and for which owners. */
 async function repairsAfter(read: ReplicaRead): Promise<{ to: string; hintFor: readonly string[] }[]> {
-  const rig = new CoordinatorRig({ at: 0, members: membersOf(5) });
-  rig.ownRead = async ({ want }) => shownCopy({ text: "v" }, want);
-  const get = rig.get();
+  const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
+  harness.ownRead = async ({ want }) => shownCopy({ text: "v" }, want);
+  const get = harness.get();
   const repairs: { to: string; hintFor: readonly string[] }[] = [];
   const look = async (): Promise<void> => {
-    for (const sent of await rig.sent()) {
+    for (const sent of await harness.sent()) {
       const { to, request } = sent;
       if (request.kind === "replicate") repairs.push({ to, hintFor: request.body.hintFor });
-      if (request.kind === "read") await answerRead(rig, sent, to === rig.node(1) ? read : undefined);
+      if (request.kind === "read") await answerRead(harness, sent, to === harness.node(1) ? read : undefined);
     }
   };
   for (let i = 0; i < 4; i++) await look();
@@ -22,16 +22,16 @@ async function repairsAfter(read: ReplicaRead): Promise<{ to: string; hintFor: r
 }
 
 async function answerRead(
-  rig: CoordinatorRig,
+  harness: CoordinatorHarness,
   sent: SentRequest,
   read: ReplicaRead | undefined,
 ): Promise<void> {
   if (sent.request.kind !== "read") throw new Error(`a ${sent.request.kind} request`);
-  await rig.show(sent, read ?? shownCopy({ text: "v" }, sent.request.body.want));
+  await harness.show(sent, read ?? shownCopy({ text: "v" }, sent.request.body.want));
 }
 
 describe("read repair", () => {
-  const second = new CoordinatorRig({ at: 0, members: membersOf(5) }).node(1);
+  const second = new CoordinatorHarness({ at: 0, members: membersOf(5) }).node(1);
 
   it("sends the record to an owner that lacks it, and to none that has it", async () => {
     expect(await repairsAfter({ status: "not_found" })).to.deep.equal([{ to: second, hintFor: [] }]);

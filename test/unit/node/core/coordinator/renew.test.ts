@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { membersOf, ringOf } from "../reconfig/made-ring.ts";
-import { CoordinatorRig, NOW_MS, type SentRequest, shownCopy } from "./coordinator-rig.ts";
+import { CoordinatorHarness, NOW_MS, type SentRequest, shownCopy } from "./coordinator-harness.ts";
 
 const TTL_MS = 1_800_000;
 const MAX_MS = 12 * 3_600_000;
@@ -19,42 +19,42 @@ function lifeIn({ request }: SentRequest): number[] {
 
 describe("a renewal", () => {
   it("raises the expiry on W owners, a sixteenth further than asked", async () => {
-    const rig = new CoordinatorRig({ at: 0, members: membersOf(5) });
-    rig.ownRead = async ({ want }) => shownCopy(session(60_000), want);
-    const outcome = rig.renew(TTL_MS);
-    const [digest] = await rig.sent();
-    await rig.show(digest!, shownCopy(session(60_000), "digest"));
-    const replicated = await rig.sent();
+    const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
+    harness.ownRead = async ({ want }) => shownCopy(session(60_000), want);
+    const outcome = harness.renew(TTL_MS);
+    const [digest] = await harness.sent();
+    await harness.show(digest!, shownCopy(session(60_000), "digest"));
+    const replicated = await harness.sent();
     expect(replicated.map(lifeIn)).to.deep.equal([[(TTL_MS / 16) * 17], [(TTL_MS / 16) * 17]]);
-    await rig.ack(replicated[0]!);
+    await harness.ack(replicated[0]!);
     expect(await outcome).to.deep.equal({ kind: "renewed", expiresAtMs: NOW_MS + (TTL_MS / 16) * 17 });
   });
 
   it("writes nothing where enough time is left on W owners", async () => {
-    const rig = new CoordinatorRig({ at: 0, members: membersOf(5) });
-    rig.ownRead = async ({ want }) => shownCopy(session(TTL_MS + 1), want);
-    const outcome = rig.renew(TTL_MS);
-    const [digest] = await rig.sent();
-    await rig.show(digest!, shownCopy(session(TTL_MS + 1), "digest"));
+    const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
+    harness.ownRead = async ({ want }) => shownCopy(session(TTL_MS + 1), want);
+    const outcome = harness.renew(TTL_MS);
+    const [digest] = await harness.sent();
+    await harness.show(digest!, shownCopy(session(TTL_MS + 1), "digest"));
     expect(await outcome).to.deep.equal({ kind: "renewed", expiresAtMs: NOW_MS + TTL_MS + 1 });
-    expect(await rig.sent()).to.deep.equal([]);
+    expect(await harness.sent()).to.deep.equal([]);
   });
 
   it("is built on the merged record: another owner may know a later expiry", async () => {
-    const rig = new CoordinatorRig({ at: 0, members: membersOf(5) });
-    rig.ownRead = async ({ want }) => shownCopy(session(60_000), want);
-    void rig.renew(TTL_MS);
-    const [digest] = await rig.sent();
-    await rig.show(digest!, shownCopy(session(2 * TTL_MS), "digest"));
-    const [record] = await rig.sent();
-    await rig.show(record!, shownCopy(session(2 * TTL_MS), "record"));
-    const lives = (await rig.sent()).map(lifeIn).filter(({ length }) => length > 0);
+    const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
+    harness.ownRead = async ({ want }) => shownCopy(session(60_000), want);
+    void harness.renew(TTL_MS);
+    const [digest] = await harness.sent();
+    await harness.show(digest!, shownCopy(session(2 * TTL_MS), "digest"));
+    const [record] = await harness.sent();
+    await harness.show(record!, shownCopy(session(2 * TTL_MS), "record"));
+    const lives = (await harness.sent()).map(lifeIn).filter(({ length }) => length > 0);
     expect(lives).to.not.deep.equal([]);
     for (const life of lives) expect(life).to.deep.equal([2 * TTL_MS]);
   });
 
   it("goes as far as the put allows, and says how far that is", async () => {
-    const rig = new CoordinatorRig({ at: 0, members: membersOf(5) });
+    const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
     for (const [copy, outcome] of [
       [session(60_000, 90_000), { kind: "renewed", expiresAtMs: NOW_MS + 90_000 }],
       [session(60_000, 60_000), { kind: "renewed", expiresAtMs: NOW_MS + 60_000 }],
@@ -65,11 +65,11 @@ describe("a renewal", () => {
       ],
       [{ text: "for ever" }, { kind: "renewed", expiresAtMs: undefined }],
     ] as const) {
-      rig.ownRead = async ({ want }) => shownCopy(copy, want);
-      const renewal = rig.renew(TTL_MS);
-      const [digest] = await rig.sent();
-      await rig.show(digest!, shownCopy(copy, "digest"));
-      for (const sent of await rig.sent()) await rig.ack(sent);
+      harness.ownRead = async ({ want }) => shownCopy(copy, want);
+      const renewal = harness.renew(TTL_MS);
+      const [digest] = await harness.sent();
+      await harness.show(digest!, shownCopy(copy, "digest"));
+      for (const sent of await harness.sent()) await harness.ack(sent);
       expect(await renewal).to.include(outcome);
     }
   });
@@ -79,25 +79,25 @@ describe("a renewal", () => {
       ...ringOf({ members: membersOf(5) }),
       buckets: [{ name: "carts", conflicts: "latest" as const }],
     };
-    const rig = new CoordinatorRig({ at: 0, ring });
+    const harness = new CoordinatorHarness({ at: 0, ring });
     const hidden = { ...session(60_000), actor: "00000000000000cc" };
     const shown = { ...session(60_000, 60_000), text: "newer", modifiedMs: 2 };
-    rig.ownRead = async ({ want }) => shownCopy(hidden, want);
-    const renewal = rig.renew(TTL_MS);
+    harness.ownRead = async ({ want }) => shownCopy(hidden, want);
+    const renewal = harness.renew(TTL_MS);
     for (const want of ["digest", "record"] as const)
-      await rig.show((await rig.sent())[0]!, shownCopy(shown, want));
-    for (const sent of await rig.sent()) await rig.ack(sent);
+      await harness.show((await harness.sent())[0]!, shownCopy(shown, want));
+    for (const sent of await harness.sent()) await harness.ack(sent);
     expect(await renewal).to.deep.equal({ kind: "renewed", expiresAtMs: NOW_MS + 60_000 });
   });
 
   it("is handed to an owner, and to the next one if that is lost", async () => {
-    const rig = new CoordinatorRig({ at: 3, members: membersOf(5) });
-    void rig.renew(TTL_MS);
-    const [first] = await rig.sent();
-    expect(first).to.deep.include({ to: rig.node(0) });
+    const harness = new CoordinatorHarness({ at: 3, members: membersOf(5) });
+    void harness.renew(TTL_MS);
+    const [first] = await harness.sent();
+    expect(first).to.deep.include({ to: harness.node(0) });
     expect(first!.request.kind).to.equal("forward");
-    rig.rpc.disconnected(rig.node(0));
-    const [second] = await rig.sent();
-    expect(second).to.deep.include({ to: rig.node(1) });
+    harness.rpc.disconnected(harness.node(0));
+    const [second] = await harness.sent();
+    expect(second).to.deep.include({ to: harness.node(1) });
   });
 });

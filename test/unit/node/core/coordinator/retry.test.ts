@@ -1,22 +1,22 @@
 import { expect } from "chai";
 import type { HandedWrite } from "../../../../../node/core/coordinator/put.ts";
-import { HandedDots } from "../../../../../node/core/coordinator/retry.ts";
+import { DotAllocator } from "../../../../../node/core/coordinator/retry.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { dotOfRetry, isOfRetry } from "../../../../../node/core/version/record.ts";
 import {
-  type Coverage,
+  type VectorClock,
   covers,
   type Dot,
-  emptyCoverage,
+  emptyVectorClock,
   join,
   parseActorId,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
 import { membersOf } from "../reconfig/made-ring.ts";
-import { CoordinatorRig, type SentRequest, shownCopy } from "./coordinator-rig.ts";
+import { CoordinatorHarness, type SentRequest, shownCopy } from "./coordinator-harness.ts";
 
 /** The node that is asked does not own the key. So it hands the write on, and the test can read the dot. */
-const startOutside = (): CoordinatorRig => new CoordinatorRig({ at: 4, members: membersOf(5) });
+const startOutside = (): CoordinatorHarness => new CoordinatorHarness({ at: 4, members: membersOf(5) });
 
 function writeHandedOn(sent: readonly SentRequest[]): HandedWrite {
   const forwards = sent.flatMap(({ request }) => (request.kind === "forward" ? [request.body] : []));
@@ -27,32 +27,32 @@ function writeHandedOn(sent: readonly SentRequest[]): HandedWrite {
 }
 
 async function showAll(
-  rig: CoordinatorRig,
+  harness: CoordinatorHarness,
   reads: readonly SentRequest[],
   copy: Parameters<typeof shownCopy>[0],
 ): Promise<void> {
   for (const read of reads) {
     if (read.request.kind !== "read") throw new Error(`a ${read.request.kind} request`);
-    await rig.show(read, shownCopy(copy, read.request.body.want));
+    await harness.show(read, shownCopy(copy, read.request.body.want));
   }
 }
 
 describe("a write that its client sends again", () => {
   it("is carried out under the dot of its first attempt where R nodes show that", async () => {
-    const rig = startOutside();
-    void rig.put("v", {}, { attempt: 2 });
-    const reads = await rig.sent();
+    const harness = startOutside();
+    void harness.put("v", {}, { attempt: 2 });
+    const reads = await harness.sent();
     expect(reads.map(({ request }) => request.kind)).to.include("read");
-    await showAll(rig, reads, { text: "v", contentType: "text/plain" });
-    const { handed } = writeHandedOn(await rig.sent());
+    await showAll(harness, reads, { text: "v", contentType: "text/plain" });
+    const { handed } = writeHandedOn(await harness.sent());
     expect(handed).to.deep.equal({ dot: { actor: "00000000000000bb#1", n: 1 }, modifiedMs: 1 });
   });
 
   it("keeps the dot that a failed attempt was answered with, whoever is asked next and however often", async () => {
-    const rig = startOutside();
-    const first = rig.put("v", { timeoutMs: 400 });
-    const { handed } = writeHandedOn((await rig.sent()).slice(0, 1));
-    await rig.advance(400);
+    const harness = startOutside();
+    const first = harness.put("v", { timeoutMs: 400 });
+    const { handed } = writeHandedOn((await harness.sent()).slice(0, 1));
+    await harness.advance(400);
     const failed = await first;
     if (failed.kind !== "failed") throw new Error("written");
     expect(failed.maybeApplied).to.equal(true);
@@ -88,15 +88,15 @@ describe("a write that its client sends again", () => {
   });
 
   it("is another write where the same id comes with another value", async () => {
-    const rig = startOutside();
-    void rig.put("v", {}, { attempt: 2 });
-    await showAll(rig, await rig.sent(), { text: "w", requestId: "v", contentType: "text/plain" });
-    const write = writeHandedOn(await rig.sent());
+    const harness = startOutside();
+    void harness.put("v", {}, { attempt: 2 });
+    await showAll(harness, await harness.sent(), { text: "w", requestId: "v", contentType: "text/plain" });
+    const write = writeHandedOn(await harness.sent());
     expect(write.handed.dot).to.deep.equal(dotOfRetry(write));
   });
 
   it("gets no dot from a context that another write was answered with", async () => {
-    const [outside, owner] = [startOutside(), new CoordinatorRig({ at: 0, members: membersOf(5) })];
+    const [outside, owner] = [startOutside(), new CoordinatorHarness({ at: 0, members: membersOf(5) })];
     const failed = outside.put("v", { timeoutMs: 400 });
     await outside.advance(400);
     const written = owner.put("v");
@@ -115,7 +115,7 @@ describe("a write that its client sends again", () => {
     const failed = outside.put("v", { timeoutMs: 400 }, { attempt: 3 });
     await outside.advance(400);
     const { context } = await failed;
-    const owner = new CoordinatorRig({ at: 0, members: membersOf(5) });
+    const owner = new CoordinatorHarness({ at: 0, members: membersOf(5) });
     void owner.put("v", {}, { attempt: 1, context });
     const [sent] = await owner.sent();
     if (sent?.request.kind !== "replicate") throw new Error(`a ${sent?.request.kind} request`);
@@ -124,17 +124,17 @@ describe("a write that its client sends again", () => {
 
   it("gets another name where its client was shown the first attempt, so that it is not dropped as a late retry", async () => {
     const first = { text: "v", requestId: "v", contentType: "text/plain" };
-    const reader = new CoordinatorRig({ at: 0, members: membersOf(5) });
+    const reader = new CoordinatorHarness({ at: 0, members: membersOf(5) });
     reader.ownRead = async ({ want }) => shownCopy(first, want);
     const read = await reader.get({ r: 1 });
     if (read.kind !== "read") throw new Error(read.kind);
     const { context } = read;
     const dots = [];
     for (const attempt of [2, 3]) {
-      const rig = startOutside();
-      void rig.put("v", {}, { attempt, context });
-      await showAll(rig, await rig.sent(), first);
-      const write = writeHandedOn(await rig.sent());
+      const harness = startOutside();
+      void harness.put("v", {}, { attempt, context });
+      await showAll(harness, await harness.sent(), first);
+      const write = writeHandedOn(await harness.sent());
       expect(write.handed.dot).to.deep.equal(dotOfRetry(write));
       expect(write.handed.dot).to.not.deep.equal(dotOfRetry({ ...write, requestId: "v" }));
       dots.push(write.handed.dot);
@@ -143,15 +143,15 @@ describe("a write that its client sends again", () => {
   });
 
   it("is written at an owner too under the dot that all its retries have", async () => {
-    const rig = new CoordinatorRig({ at: 0, members: membersOf(5) });
+    const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
     const dots: unknown[] = [];
-    const { ownWrite } = rig;
-    rig.ownWrite = (write) => {
+    const { ownWrite } = harness;
+    harness.ownWrite = (write) => {
       dots.push(write.dot);
       return ownWrite(write);
     };
-    const put = rig.put("v", {}, { attempt: 3 });
-    for (const sent of await rig.sent()) await rig.ack(sent);
+    const put = harness.put("v", {}, { attempt: 3 });
+    for (const sent of await harness.sent()) await harness.ack(sent);
     expect((await put).kind).to.equal("written");
     const outside = startOutside();
     const same = outside.put("v", {}, { attempt: 3 });
@@ -168,16 +168,16 @@ const nameOf = ({ actor, n }: Dot): string => `${actor}:${n}`;
 
 describe("dots of writes that are handed on", () => {
   it("follow what the client has seen, so that a key's vector stays short", () => {
-    const dots = new HandedDots(random);
-    let seen = emptyCoverage;
+    const dots = new DotAllocator(random);
+    let seen = emptyVectorClock;
     for (let i = 0; i < 50; i++) seen = withDot(seen, dots.next(seen));
     expect([...seen.vector.values()]).to.deep.equal([50]);
     expect(seen.loose.size).to.equal(0);
   });
 
   it("are never given out twice, whatever contexts come back", () => {
-    const dots = new HandedDots(random);
-    const contexts: Coverage[] = [emptyCoverage];
+    const dots = new DotAllocator(random);
+    const contexts: VectorClock[] = [emptyVectorClock];
     const names = new Set<string>();
     for (let i = 0; i < 5_000; i++) {
       const [one, other] = [contexts[(i * 7) % contexts.length]!, contexts[(i * 13) % contexts.length]!];
@@ -192,11 +192,11 @@ describe("dots of writes that are handed on", () => {
   });
 
   it("begin anew where another process gave the dot, or where the latest is not known any more", () => {
-    const dots = new HandedDots(random);
+    const dots = new DotAllocator(random);
     const stranger = { actor: parseActorId("00000000000000ff#1"), n: 4 };
-    expect(dots.next(withDot(emptyCoverage, stranger)).n).to.equal(1);
-    const first = dots.next(emptyCoverage);
-    for (let epoch = 0; epoch < 2 ** 20; epoch++) dots.next(emptyCoverage);
-    expect(dots.next(withDot(emptyCoverage, first))).to.include({ n: 1 });
+    expect(dots.next(withDot(emptyVectorClock, stranger)).n).to.equal(1);
+    const first = dots.next(emptyVectorClock);
+    for (let epoch = 0; epoch < 2 ** 20; epoch++) dots.next(emptyVectorClock);
+    expect(dots.next(withDot(emptyVectorClock, first))).to.include({ n: 1 });
   });
 });

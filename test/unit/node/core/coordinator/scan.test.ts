@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { endOfPage, mergeLists, type OwnerList } from "../../../../../node/core/coordinator/scan.ts";
-import type { PageOutcome, PageRequest, ReadOutcome } from "../../../../../node/core/coordinator/types.ts";
+import type { PageResult, PageRequest, ReadResult } from "../../../../../node/core/coordinator/types.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { StoredRow } from "../../../../../node/core/ports/database.ts";
 import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-store.ts";
@@ -17,7 +17,7 @@ import { membersOf, ringOf } from "../reconfig/made-ring.ts";
 import { mulberry } from "../ring/seeded.ts";
 import { MemoryDatabase } from "../storage/memory-database.ts";
 import { keyNamed, writeOf } from "../storage/sample-writes.ts";
-import { CART, CoordinatorRig, hash, noOptions, type SentRequest } from "./coordinator-rig.ts";
+import { CART, CoordinatorHarness, hash, noOptions, type SentRequest } from "./coordinator-harness.ts";
 
 const clock = { monotonicMs: () => 0 };
 const NAMES = ["a", "b", "c", "d", "e", "f", "g", "h"];
@@ -35,7 +35,7 @@ function rowOf(name: string, value: string, more: Partial<CoordinatedWrite> = {}
 }
 
 /** Three owners of everything. The coordinator is the first, and the test answers for the others. */
-class PageRig extends CoordinatorRig {
+class PageHarness extends CoordinatorHarness {
   readonly disks = new Map<NodeId, MemoryDatabase>();
   readonly silent = new Set<NodeId>();
   asked: SentRequest[] = [];
@@ -51,10 +51,10 @@ class PageRig extends CoordinatorRig {
     for (const i of at) this.disks.get(this.node(i))!.plant(row);
   }
 
-  async page(request: Partial<PageRequest> = {}): Promise<PageOutcome> {
+  async page(request: Partial<PageRequest> = {}): Promise<PageResult> {
     const asked = { bucket: undefined, prefix: new Uint8Array(0), after: undefined, limit: 99 } as const;
     const answer = this.coordinator.page({ ...asked, shows: "keys", options: noOptions, ...request });
-    let outcome: PageOutcome | undefined;
+    let outcome: PageResult | undefined;
     void answer.then((page) => (outcome = page));
     for (;;) {
       const sent = await this.sent();
@@ -86,7 +86,7 @@ class PageRig extends CoordinatorRig {
   }
 }
 
-function keysOf(outcome: PageOutcome): string[] {
+function keysOf(outcome: PageResult): string[] {
   if (outcome.kind === "failed") throw new Error(outcome.message);
   return outcome.records.map(({ key }) => new TextDecoder().decode(key));
 }
@@ -94,51 +94,51 @@ function keysOf(outcome: PageOutcome): string[] {
 describe("a page of a scan", () => {
   const place = (name: string): string => Buffer.from(keyNamed(name).position).toString("hex");
   const inOrder = [...NAMES].sort((a, b) => (place(a) < place(b) ? -1 : 1));
-  let rig: PageRig;
-  beforeEach(() => (rig = new PageRig()));
+  let harness: PageHarness;
+  beforeEach(() => (harness = new PageHarness()));
 
   it("walks through all keys in the order of positions, each of them once", async () => {
-    for (const name of NAMES) rig.plant(rowOf(name, name), 0, 1, 2);
+    for (const name of NAMES) harness.plant(rowOf(name, name), 0, 1, 2);
     const found: string[] = [];
     let after: Uint8Array | undefined;
     do {
-      const page = await rig.page({ limit: 3, after });
+      const page = await harness.page({ limit: 3, after });
       found.push(...keysOf(page));
       after = page.kind === "page" ? page.next : undefined;
     } while (after !== undefined);
     expect(found).to.deep.equal(inOrder);
     expect(
-      rig.asked.every(({ request }) => request.kind === "page"),
+      harness.asked.every(({ request }) => request.kind === "page"),
       "no gets",
     ).to.equal(true);
   });
 
   it("reads a record by a get where owners differ, so it shows no deleted one", async () => {
-    rig.plant(rowOf("a", "one"), 0, 1, 2);
-    rig.plant(rowOf("b", "missed by the first"), 1, 2);
-    rig.plant(rowOf("c", "", { tombstone: true }), 0, 1, 2);
-    expect(keysOf(await rig.page())).to.deep.equal(inOrder.filter((name) => "ab".includes(name)));
-    expect(rig.ownStored.length, "the get repaired it").to.equal(1);
+    harness.plant(rowOf("a", "one"), 0, 1, 2);
+    harness.plant(rowOf("b", "missed by the first"), 1, 2);
+    harness.plant(rowOf("c", "", { tombstone: true }), 0, 1, 2);
+    expect(keysOf(await harness.page())).to.deep.equal(inOrder.filter((name) => "ab".includes(name)));
+    expect(harness.ownStored.length, "the get repaired it").to.equal(1);
   });
 
   it("asks the next owner if one is silent, and fails if R cannot answer", async () => {
-    for (const name of NAMES) rig.plant(rowOf(name, name), 0, 1, 2);
-    rig.silent.add(rig.node(1));
-    expect(keysOf(await rig.page())).to.deep.equal(inOrder);
-    rig.silent.add(rig.node(2));
-    expect(await rig.page()).to.include({ kind: "failed", code: "quorum_unreachable" });
-    expect(keysOf(await rig.page({ options: { ...noOptions, r: 1 } }))).to.deep.equal(inOrder);
+    for (const name of NAMES) harness.plant(rowOf(name, name), 0, 1, 2);
+    harness.silent.add(harness.node(1));
+    expect(keysOf(await harness.page())).to.deep.equal(inOrder);
+    harness.silent.add(harness.node(2));
+    expect(await harness.page()).to.include({ kind: "failed", code: "quorum_unreachable" });
+    expect(keysOf(await harness.page({ options: { ...noOptions, r: 1 } }))).to.deep.equal(inOrder);
   });
 
   it("shows a record as a get does, and keeps a segment apart from the others", async () => {
-    for (const name of NAMES) rig.plant(rowOf(name, name), 0, 1, 2);
+    for (const name of NAMES) harness.plant(rowOf(name, name), 0, 1, 2);
     const parts: string[] = [];
     for (const index of [0, 1, 2]) {
-      const page = await rig.page({ shows: "records", segment: { index, of: 3 } });
+      const page = await harness.page({ shows: "records", segment: { index, of: 3 } });
       parts.push(...keysOf(page));
       if (page.kind === "page")
         for (const { key, context, siblings } of page.records) {
-          const got = await rig.page({ shows: "records", prefix: key });
+          const got = await harness.page({ shows: "records", prefix: key });
           expect(got).to.deep.include({
             records: [{ bucket: keyNamed("a").bucket, key, context, siblings }],
           });
@@ -148,7 +148,7 @@ describe("a page of a scan", () => {
   });
 
   it("shows what a get shows in a bucket with the latest value: one, or none beside a delete", async () => {
-    rig = new PageRig([{ name: "carts", conflicts: "latest" }]);
+    harness = new PageHarness([{ name: "carts", conflicts: "latest" }]);
     const cart = new TextDecoder().decode(CART.key);
     const rows = ["older", "newer", ""].map((text, i) =>
       rowOf(cart, text, { tombstone: text === "", modifiedMs: i + 1 }),
@@ -159,16 +159,16 @@ describe("a page of a scan", () => {
     ] as const) {
       const records = rows.slice(0, count).map(({ record }) => decodeRecord(record));
       const record = encodeRecord(records.reduce(merge));
-      rig.plant({ ...rows[0]!, record, digest: hash.md5(record) }, 0, 1, 2);
-      const page = await rig.page({ shows: "records" });
-      const got = rig.get();
-      for (const sent of await rig.sent())
-        await rig.show(sent, { status: "found", record: undefined, digest: hash.md5(record), hintFor: [] });
-      const { siblings, context } = (await got) as Extract<ReadOutcome, { kind: "read" }>;
+      harness.plant({ ...rows[0]!, record, digest: hash.md5(record) }, 0, 1, 2);
+      const page = await harness.page({ shows: "records" });
+      const got = harness.get();
+      for (const sent of await harness.sent())
+        await harness.show(sent, { status: "found", record: undefined, digest: hash.md5(record), hintFor: [] });
+      const { siblings, context } = (await got) as Extract<ReadResult, { kind: "read" }>;
       expect(siblings.map(({ value }) => new TextDecoder().decode(value))).to.deep.equal(expected);
       const shown = expected.length === 0 ? [] : [{ ...CART, siblings, context }];
       expect(page).to.deep.include({ records: shown });
-      expect(keysOf(await rig.page())).to.have.length(expected.length);
+      expect(keysOf(await harness.page())).to.have.length(expected.length);
     }
   });
 });

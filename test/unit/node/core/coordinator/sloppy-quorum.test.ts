@@ -20,21 +20,21 @@ const allBut = (...down: number[]) => {
 describe("standIns", () => {
   it("is the owners where all are healthy", () => {
     expect(standIns({ list, isHealthy: () => true })).to.deep.equal(
-      list.owners.map((node) => ({ node, standsInFor: undefined })),
+      list.owners.map((node) => ({ node, fallbackFor: undefined })),
     );
   });
 
   it("names for each fallback the owner it stands in for", () => {
     expect(standIns({ list, isHealthy: allBut(1, 2, 3) })).to.deep.equal([
-      { node: nodeId(0), standsInFor: undefined },
-      { node: nodeId(4), standsInFor: nodeId(1) },
-      { node: nodeId(5), standsInFor: nodeId(2) },
+      { node: nodeId(0), fallbackFor: undefined },
+      { node: nodeId(4), fallbackFor: nodeId(1) },
+      { node: nodeId(5), fallbackFor: nodeId(2) },
     ]);
   });
 
   it("is shorter where fewer nodes are healthy, and empty where none is", () => {
     expect(standIns({ list, isHealthy: allBut(0, 1, 2, 4, 5) })).to.deep.equal([
-      { node: nodeId(3), standsInFor: nodeId(0) },
+      { node: nodeId(3), fallbackFor: nodeId(0) },
     ]);
     expect(standIns({ list, isHealthy: () => false })).to.deep.equal([]);
   });
@@ -44,13 +44,13 @@ describe("standIns", () => {
     const zoneOf = (node: string): string => zones[Number(node.slice(-1))]!;
     const standInFor1 = (...down: number[]) =>
       standIns({ list, zoneOf, isHealthy: allBut(1, ...down) }).find(
-        ({ standsInFor }) => standsInFor !== undefined,
+        ({ fallbackFor }) => fallbackFor !== undefined,
       );
-    expect(standInFor1()).to.deep.equal({ node: nodeId(4), standsInFor: nodeId(1) });
-    expect(standInFor1(4)).to.deep.equal({ node: nodeId(3), standsInFor: nodeId(1) });
+    expect(standInFor1()).to.deep.equal({ node: nodeId(4), fallbackFor: nodeId(1) });
+    expect(standInFor1(4)).to.deep.equal({ node: nodeId(3), fallbackFor: nodeId(1) });
     const withFourthZone = (node: string): string => (node === nodeId(5) ? "d" : zoneOf(node));
     const [, , unused] = standIns({ list, zoneOf: withFourthZone, isHealthy: allBut(1, 4) });
-    expect(unused).to.deep.equal({ node: nodeId(5), standsInFor: nodeId(1) });
+    expect(unused).to.deep.equal({ node: nodeId(5), fallbackFor: nodeId(1) });
   });
 
   it("without zones is the first N healthy nodes of the list, for any failures and any ring", () => {
@@ -70,7 +70,7 @@ describe("standIns", () => {
         expect(quorum.map(({ node }) => node)).to.deep.equal(healthy);
         const missing = walked.owners.filter((owner) => !isHealthy(owner));
         const stoodInFor = quorum
-          .map(({ standsInFor }) => standsInFor)
+          .map(({ fallbackFor }) => fallbackFor)
           .filter((owner) => owner !== undefined);
         expect(stoodInFor).to.deep.equal(missing.slice(0, stoodInFor.length));
       }),

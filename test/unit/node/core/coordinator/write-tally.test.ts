@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { WriteTally } from "../../../../../node/core/coordinator/quorum.ts";
+import { WriteQuorumTracker } from "../../../../../node/core/coordinator/quorum.ts";
 import { type NodeId, parseNodeId } from "../../../../../node/core/node-id.ts";
 
 const [a, b, c, standIn, joins] = [1, 2, 3, 4, 5].map((i) =>
@@ -12,8 +12,8 @@ const [a, b, c, standIn, joins] = [1, 2, 3, 4, 5].map((i) =>
   ReturnType<typeof parseNodeId>,
 ];
 
-function tallyOf(quorum: { w: number; pw: number }, sets: readonly (readonly NodeId[])[]): WriteTally {
-  return new WriteTally(
+function tallyOf(quorum: { w: number; pw: number }, sets: readonly (readonly NodeId[])[]): WriteQuorumTracker {
+  return new WriteQuorumTracker(
     quorum,
     sets.map((owners) => ({ owners })),
   );

@@ -12,7 +12,7 @@ const peer = nodeId(1);
 const other = nodeId(2);
 
 /** A failure detector with a clock that the test moves. Ticks are on time unless the test stops the node. */
-class DetectorRig {
+class DetectorHarness {
   readonly changes: BeliefChange[] = [];
   readonly probes: { atMs: number; peer: string }[] = [];
   readonly detector: FailureDetector;
@@ -81,144 +81,144 @@ describe("failure detector", () => {
 
   it("convicts a peer that was asked and stays silent, within 800 ms, not before 600 and not unprobed", () => {
     for (let phase = 0; phase < DETECTOR.tickMs; phase += 50) {
-      const rig = new DetectorRig();
-      rig.run(phase);
-      const sentMs = rig.nowMs;
-      rig.detector.sent(peer);
-      rig.run(550);
-      expect(rig.detector.isHealthy(peer), `after 550 ms, phase ${phase}`).to.equal(true);
-      rig.run(250);
-      expect(rig.probes.filter(({ atMs }) => atMs < rig.changes[0]!.sinceMs)).to.have.lengthOf(2);
-      expect(rig.reasons()).to.deep.equal(["down silent"]);
-      expect(rig.changes[0]!.sinceMs - sentMs).to.be.within(600, 800);
+      const harness = new DetectorHarness();
+      harness.run(phase);
+      const sentMs = harness.nowMs;
+      harness.detector.sent(peer);
+      harness.run(550);
+      expect(harness.detector.isHealthy(peer), `after 550 ms, phase ${phase}`).to.equal(true);
+      harness.run(250);
+      expect(harness.probes.filter(({ atMs }) => atMs < harness.changes[0]!.sinceMs)).to.have.lengthOf(2);
+      expect(harness.reasons()).to.deep.equal(["down silent"]);
+      expect(harness.changes[0]!.sinceMs - sentMs).to.be.within(600, 800);
     }
   });
 
   it("leaves a peer alone whose answers wait for its disk, as long as it answers probes", () => {
-    const rig = new DetectorRig();
-    rig.answers = () => true;
-    rig.detector.sent(peer);
-    rig.run(10_000);
-    expect(rig.changes).to.deep.equal([]);
+    const harness = new DetectorHarness();
+    harness.answers = () => true;
+    harness.detector.sent(peer);
+    harness.run(10_000);
+    expect(harness.changes).to.deep.equal([]);
   });
 
   it("takes back a verdict of silence at the first thing heard", () => {
-    const rig = new DetectorRig();
-    rig.answers = (each) => each === other;
-    rig.detector.sent(peer);
-    rig.run(5_000);
-    rig.answers = () => true;
-    rig.detector.heard(peer);
-    expect(rig.reasons()).to.deep.equal(["down silent", "up heard"]);
-    rig.run(10_000);
-    expect(rig.changes, "old calls stay unanswered, and say nothing").to.have.lengthOf(2);
+    const harness = new DetectorHarness();
+    harness.answers = (each) => each === other;
+    harness.detector.sent(peer);
+    harness.run(5_000);
+    harness.answers = () => true;
+    harness.detector.heard(peer);
+    expect(harness.reasons()).to.deep.equal(["down silent", "up heard"]);
+    harness.run(10_000);
+    expect(harness.changes, "old calls stay unanswered, and say nothing").to.have.lengthOf(2);
   });
 
   it("lets a peer that is heard, but does not hear, come back for a moment only once", () => {
-    const rig = new DetectorRig();
-    rig.answers = (each) => each === other;
-    rig.detector.sent(peer);
+    const harness = new DetectorHarness();
+    harness.answers = (each) => each === other;
+    harness.detector.sent(peer);
     // The peer believes this node down. It probes with the pauses that this node would make.
     for (const pauseMs of [1_000, 2_000, 4_000, 8_000, 10_000]) {
-      rig.run(pauseMs);
-      rig.detector.heard(peer);
-      rig.run(200);
-      rig.detector.heard(peer);
+      harness.run(pauseMs);
+      harness.detector.heard(peer);
+      harness.run(200);
+      harness.detector.heard(peer);
     }
-    expect(rig.reasons().slice(0, 2)).to.deep.equal(["down silent", "up heard"]);
-    expect(rig.changes.filter(({ belief }) => belief === "up").length).to.be.at.most(2);
-    expect(rig.detector.isHealthy(peer)).to.equal(false);
+    expect(harness.reasons().slice(0, 2)).to.deep.equal(["down silent", "up heard"]);
+    expect(harness.changes.filter(({ belief }) => belief === "up").length).to.be.at.most(2);
+    expect(harness.detector.isHealthy(peer)).to.equal(false);
   });
 
   it("asks a deaf peer again, a second after it is heard, and not before", () => {
-    const rig = new DetectorRig();
-    rig.answers = (each) => each === other;
-    rig.detector.sent(peer);
-    rig.run(30_000, () => rig.detector.heard(peer));
-    rig.probes.length = 0;
-    rig.run(5_000, () => rig.detector.heard(peer));
-    expect(rig.probes.filter((probe) => probe.peer === peer)).to.have.lengthOf(5);
-    rig.answers = () => true;
-    rig.run(1_000, () => rig.detector.heard(peer));
-    expect(rig.detector.isHealthy(peer)).to.equal(true);
+    const harness = new DetectorHarness();
+    harness.answers = (each) => each === other;
+    harness.detector.sent(peer);
+    harness.run(30_000, () => harness.detector.heard(peer));
+    harness.probes.length = 0;
+    harness.run(5_000, () => harness.detector.heard(peer));
+    expect(harness.probes.filter((probe) => probe.peer === peer)).to.have.lengthOf(5);
+    harness.answers = () => true;
+    harness.run(1_000, () => harness.detector.heard(peer));
+    expect(harness.detector.isHealthy(peer)).to.equal(true);
   });
 
   it("probes a silent peer after 1, 2, 4, 8 and then every 10 seconds", () => {
-    const rig = new DetectorRig();
-    rig.detector.sent(peer);
-    rig.run(1_000);
-    const downMs = rig.changes[0]!.sinceMs;
-    rig.probes.length = 0;
-    rig.answers = (each) => each === other;
-    rig.run(40_000);
-    const atSeconds = rig.probes
+    const harness = new DetectorHarness();
+    harness.detector.sent(peer);
+    harness.run(1_000);
+    const downMs = harness.changes[0]!.sinceMs;
+    harness.probes.length = 0;
+    harness.answers = (each) => each === other;
+    harness.run(40_000);
+    const atSeconds = harness.probes
       .filter((each) => each.peer === peer)
       .map(({ atMs }) => (atMs - downMs) / 1_000);
     expect(atSeconds).to.deep.equal([1, 3, 7, 15, 25, 35]);
   });
 
   it("finds a peer frozen within 3 seconds though nobody wants anything of it", () => {
-    const rig = new DetectorRig();
-    rig.answers = (each) => each !== peer || rig.nowMs < 5_000;
-    rig.run(20_000);
-    const [change] = rig.changes;
-    expect(rig.reasons()).to.deep.equal(["down silent"]);
+    const harness = new DetectorHarness();
+    harness.answers = (each) => each !== peer || harness.nowMs < 5_000;
+    harness.run(20_000);
+    const [change] = harness.changes;
+    expect(harness.reasons()).to.deep.equal(["down silent"]);
     expect(change!.peer).to.equal(peer);
     expect(change!.sinceMs).to.be.within(5_000, 8_000);
   });
 
   it("tells slow from dead: three late writes in a row make a peer slow, a prompt one clears it", () => {
-    const rig = new DetectorRig();
-    rig.answers = () => true;
-    rig.detector.late(peer, rig.nowMs, "replicate");
-    rig.detector.late(peer, rig.nowMs, "replicate");
-    rig.answer(peer, 900, "replicate");
-    expect(rig.detector.isSlow(peer), "two are not enough").to.equal(false);
-    rig.detector.late(peer, rig.nowMs, "replicate");
-    expect(rig.detector.isSlow(peer)).to.equal(true);
-    expect(rig.detector.isHealthy(peer)).to.equal(true);
-    rig.answer(peer, 3, "read");
-    expect(rig.detector.isSlow(peer), "its reads are another matter").to.equal(true);
-    rig.answer(peer, 20, "replicate");
-    expect(rig.reasons()).to.deep.equal(["slow late", "up heard"]);
+    const harness = new DetectorHarness();
+    harness.answers = () => true;
+    harness.detector.late(peer, harness.nowMs, "replicate");
+    harness.detector.late(peer, harness.nowMs, "replicate");
+    harness.answer(peer, 900, "replicate");
+    expect(harness.detector.isSlow(peer), "two are not enough").to.equal(false);
+    harness.detector.late(peer, harness.nowMs, "replicate");
+    expect(harness.detector.isSlow(peer)).to.equal(true);
+    expect(harness.detector.isHealthy(peer)).to.equal(true);
+    harness.answer(peer, 3, "read");
+    expect(harness.detector.isSlow(peer), "its reads are another matter").to.equal(true);
+    harness.answer(peer, 20, "replicate");
+    expect(harness.reasons()).to.deep.equal(["slow late", "up heard"]);
   });
 
   it("gives a slow peer its place back after 10 s without another late answer", () => {
-    const rig = new DetectorRig();
-    rig.answers = () => true;
-    for (let i = 0; i < 3; i++) rig.detector.late(peer, rig.nowMs, "read");
-    rig.run(9_800);
-    expect(rig.detector.isSlow(peer)).to.equal(true);
-    rig.run(400);
-    expect(rig.detector.isSlow(peer)).to.equal(false);
-    rig.detector.late(peer, rig.nowMs, "read");
-    expect(rig.detector.isSlow(peer), "it starts anew").to.equal(false);
+    const harness = new DetectorHarness();
+    harness.answers = () => true;
+    for (let i = 0; i < 3; i++) harness.detector.late(peer, harness.nowMs, "read");
+    harness.run(9_800);
+    expect(harness.detector.isSlow(peer)).to.equal(true);
+    harness.run(400);
+    expect(harness.detector.isSlow(peer)).to.equal(false);
+    harness.detector.late(peer, harness.nowMs, "read");
+    expect(harness.detector.isSlow(peer), "it starts anew").to.equal(false);
   });
 
   it("convicts a peer that is heard all the while and answers nothing, until it answers", () => {
-    const rig = new DetectorRig();
-    rig.detector.sent(peer);
-    rig.run(4_000, () => {
-      rig.detector.heard(peer);
-      rig.answer(other);
+    const harness = new DetectorHarness();
+    harness.detector.sent(peer);
+    harness.run(4_000, () => {
+      harness.detector.heard(peer);
+      harness.answer(other);
     });
-    expect(rig.reasons()).to.deep.equal(["down deaf"]);
-    expect(rig.probes.length, "not on the strength of a disk that takes its time").to.be.within(2, 4);
-    rig.detector.heard(peer);
-    expect(rig.detector.isHealthy(peer), "being heard is not news").to.equal(false);
-    rig.answer();
-    expect(rig.detector.isHealthy(peer)).to.equal(true);
+    expect(harness.reasons()).to.deep.equal(["down deaf"]);
+    expect(harness.probes.length, "not on the strength of a disk that takes its time").to.be.within(2, 4);
+    harness.detector.heard(peer);
+    expect(harness.detector.isHealthy(peer), "being heard is not news").to.equal(false);
+    harness.answer();
+    expect(harness.detector.isHealthy(peer)).to.equal(true);
   });
 
   it("sends no more probes to a thousand idle peers than to a hundred, and every peer gets its own", () => {
     const probesOf = (count: number): Map<string, number> => {
-      const rig = new DetectorRig();
+      const harness = new DetectorHarness();
       const peers = Array.from({ length: count }, (_, n) => nodeId(n + 1));
-      for (const each of peers) rig.detector.connected(each);
-      rig.answers = () => true;
-      rig.run(60_000);
+      for (const each of peers) harness.detector.connected(each);
+      harness.answers = () => true;
+      harness.run(60_000);
       const counts = new Map(peers.map((each): [string, number] => [each, 0]));
-      for (const probe of rig.probes) counts.set(probe.peer, counts.get(probe.peer)! + 1);
+      for (const probe of harness.probes) counts.set(probe.peer, counts.get(probe.peer)! + 1);
       return counts;
     };
     const sum = (counts: Map<string, number>): number => [...counts.values()].reduce((all, n) => all + n, 0);
@@ -231,33 +231,33 @@ describe("failure detector", () => {
 
   it("convicts nobody for the time in which this node itself was stopped", () => {
     for (const stallMs of [750, 3_000, 60_000]) {
-      const rig = new DetectorRig();
-      rig.detector.sent(peer);
-      rig.run(150);
-      rig.stall(stallMs);
-      expect(rig.stalls).to.equal(1);
-      expect(rig.changes, `stopped for ${stallMs} ms`).to.deep.equal([]);
+      const harness = new DetectorHarness();
+      harness.detector.sent(peer);
+      harness.run(150);
+      harness.stall(stallMs);
+      expect(harness.stalls).to.equal(1);
+      expect(harness.changes, `stopped for ${stallMs} ms`).to.deep.equal([]);
       // What the peers sent during the stall is still in the socket, and is read now.
-      rig.answer();
-      rig.answer(other);
-      rig.answers = () => true;
-      rig.run(2_000);
-      expect(rig.changes).to.deep.equal([]);
+      harness.answer();
+      harness.answer(other);
+      harness.answers = () => true;
+      harness.run(2_000);
+      expect(harness.changes).to.deep.equal([]);
     }
   });
 
   it("notices that it was stopped before its first tick, too", () => {
-    const rig = new DetectorRig();
-    rig.stall(1_500);
-    expect(rig.stalls).to.equal(1);
+    const harness = new DetectorHarness();
+    harness.stall(1_500);
+    expect(harness.stalls).to.equal(1);
   });
 
   it("does not call a peer slow for answers that this node could not read while it was stopped", () => {
-    const rig = new DetectorRig();
-    const sentMs = rig.nowMs;
-    rig.stall(2_000);
-    for (let i = 0; i < 5; i++) rig.detector.late(peer, sentMs, "replicate");
-    expect(rig.changes).to.deep.equal([]);
+    const harness = new DetectorHarness();
+    const sentMs = harness.nowMs;
+    harness.stall(2_000);
+    for (let i = 0; i < 5; i++) harness.detector.late(peer, sentMs, "replicate");
+    expect(harness.changes).to.deep.equal([]);
   });
 
   it("does not flap under overload: a peer whose event loop stops for up to 500 ms at a time stays up", () => {
@@ -267,18 +267,18 @@ describe("failure detector", () => {
     });
     fc.assert(
       fc.property(stops, (episodes) => {
-        const rig = new DetectorRig();
+        const harness = new DetectorHarness();
         for (const [stoppedMs, runningMs] of episodes) {
-          rig.run(stoppedMs, () => {
-            rig.detector.sent(peer);
-            rig.answer(other);
+          harness.run(stoppedMs, () => {
+            harness.detector.sent(peer);
+            harness.answer(other);
           });
-          rig.run(runningMs, () => {
-            rig.answer(peer, stoppedMs, "replicate");
-            rig.answer(other);
+          harness.run(runningMs, () => {
+            harness.answer(peer, stoppedMs, "replicate");
+            harness.answer(other);
           });
         }
-        expect(rig.changes).to.deep.equal([]);
+        expect(harness.changes).to.deep.equal([]);
       }),
       { numRuns: scaled(100) },
     );
@@ -294,24 +294,24 @@ describe("failure detector", () => {
     );
     fc.assert(
       fc.property(facts, (steps) => {
-        const rig = new DetectorRig();
+        const harness = new DetectorHarness();
         let connected = true;
         for (const { kind, ms } of steps) {
-          if (kind === "sent") rig.detector.sent(peer);
-          if (kind === "heard" && connected) rig.detector.heard(peer);
-          if (kind === "answered" && connected) rig.answer();
-          if (kind === "pass") rig.run(ms, () => rig.answer(other));
-          if (kind === "stall") rig.stall(Math.max(ms, 750));
-          if (kind === "disconnect") rig.detector.disconnected(peer);
-          if (kind === "connect") rig.detector.connected(peer);
+          if (kind === "sent") harness.detector.sent(peer);
+          if (kind === "heard" && connected) harness.detector.heard(peer);
+          if (kind === "answered" && connected) harness.answer();
+          if (kind === "pass") harness.run(ms, () => harness.answer(other));
+          if (kind === "stall") harness.stall(Math.max(ms, 750));
+          if (kind === "disconnect") harness.detector.disconnected(peer);
+          if (kind === "connect") harness.detector.connected(peer);
           if (kind === "disconnect") connected = false;
           if (kind === "connect") connected = true;
-          const { belief, reason } = rig.detector.health(peer);
+          const { belief, reason } = harness.detector.health(peer);
           if (!connected) expect(reason).to.equal("disconnected");
           else if (kind === "answered" || kind === "connect") expect(belief).to.not.equal("down");
           else if (kind === "heard") expect(reason).to.not.equal("silent");
         }
-        for (const change of rig.changes) if (change.peer === other) expect(change.belief).to.equal("up");
+        for (const change of harness.changes) if (change.peer === other) expect(change.belief).to.equal("up");
       }),
     );
   });

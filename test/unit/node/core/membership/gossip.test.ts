@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { GOSSIP_DIGEST, GOSSIP_PUSH } from "../../../../../node/core/membership/gossip.ts";
-import { DOWN_MAX } from "../../../../../node/core/membership/member-table.ts";
+import { MAX_DOWN } from "../../../../../node/core/membership/member-table.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { ClusterHarness, type ClusterOptions, type TestNode } from "../cluster-harness.ts";
 import { membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
@@ -172,7 +172,7 @@ describe("gossip", () => {
   it("keeps every message below 64 KiB for 200 nodes at their worst, and completes in a few rounds", async () => {
     const [full, empty, source] = create({ nodes: 3, ring: ringOf({ members: membersOf(200) }) });
     await cluster.start([full, source]);
-    const down = Array.from({ length: DOWN_MAX }, (_, i) => nodeId(i));
+    const down = Array.from({ length: MAX_DOWN }, (_, i) => nodeId(i));
     const hostName = `node-000.cluster-nodes.some-rather-long-namespace.svc.cluster.local`;
     const entries = Array.from({ length: 197 }, (_, i) =>
       entryOf(i + 3, {

@@ -7,9 +7,9 @@ import {
   MemberTable,
   entrySchema,
   stampOf,
-  STRANGERS_MAX,
+  MAX_STRANGERS,
 } from "../../../../../node/core/membership/member-table.ts";
-import { CHANGED_NODES_MAX } from "../../../../../node/core/reconfig/plan.ts";
+import { MAX_CHANGED_NODES } from "../../../../../node/core/reconfig/plan.ts";
 import { scaled } from "../../../../property-defaults.ts";
 import { nodeId } from "../reconfig/made-ring.ts";
 import { aboutNode, entryOf, tableOf } from "./member-entries.ts";
@@ -155,13 +155,13 @@ describe("member table", () => {
   it("keeps every member, and of the others only the latest to start", () => {
     const table = tableOf(0, { isMember: (id) => id < nodeId(10) });
     const members = Array.from({ length: 9 }, (_, i) => entryOf(i + 1));
-    const strangers = Array.from({ length: STRANGERS_MAX + 20 }, (_, i) =>
+    const strangers = Array.from({ length: MAX_STRANGERS + 20 }, (_, i) =>
       entryOf(100 + i, { incarnation: 1_000 + i }),
     );
     table.merge([...strangers, ...members]);
     table.merge(strangers);
     const ids = table.entries().map(({ id }) => id);
-    expect(ids).to.have.lengthOf(1 + members.length + STRANGERS_MAX);
+    expect(ids).to.have.lengthOf(1 + members.length + MAX_STRANGERS);
     expect(ids).to.include(members[8]!.id).and.to.include(strangers.at(-1)!.id);
     expect(ids).to.not.include(strangers[0]!.id);
     expect(table.compare([stampOf(strangers[0]!)]).wanted, "nor asks for it again").to.deep.equal([]);
@@ -170,7 +170,7 @@ describe("member table", () => {
 
 describe("room in a member table", () => {
   it("is there for as many nodes as one change of the ring can name", () => {
-    expect(STRANGERS_MAX).to.be.at.least(CHANGED_NODES_MAX);
+    expect(MAX_STRANGERS).to.be.at.least(MAX_CHANGED_NODES);
   });
 });
 

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { CHANGED_NODES_MAX, refusalOf } from "../../../../../node/core/reconfig/plan.ts";
+import { MAX_CHANGED_NODES, refusalOf } from "../../../../../node/core/reconfig/plan.ts";
 import type { RingChange } from "../../../../../node/core/ring/ring.ts";
 import { join, leave, replace } from "./change-scenes.ts";
 import { member, membersOf, ringOf } from "./made-ring.ts";
@@ -23,7 +23,7 @@ describe("change request", () => {
     expect(refusalOf(small, leave(a!))).to.include({ code: "too_few_members" });
   });
 
-  const many = Array.from({ length: CHANGED_NODES_MAX + 1 }, (_, n) => member(1_000 + n));
+  const many = Array.from({ length: MAX_CHANGED_NODES + 1 }, (_, n) => member(1_000 + n));
   const cases = [
     [
       "another change is under way",

@@ -7,7 +7,7 @@ import { type Edit, mutatedPaxos } from "./mutated-paxos.ts";
 
 const SCHEDULES = scaled(500);
 /** The search for a planted bug stops at the first seed that shows it. */
-const SEARCH_SEEDS_MAX = 2_000;
+const MAX_SEARCH_SEEDS = 2_000;
 
 describe("paxos schedules", () => {
   it("decide one ring a number and generation, whatever fails, and go on when all is quiet", function () {
@@ -76,12 +76,12 @@ describe("paxos schedules", () => {
   };
 
   it("catch what is sent before it is saved", () => {
-    expect(seedsToCatch({ ...PAXOS, savesFirst: false })).to.be.at.most(SEARCH_SEEDS_MAX);
+    expect(seedsToCatch({ ...PAXOS, savesFirst: false })).to.be.at.most(MAX_SEARCH_SEEDS);
   });
 
   for (const [name, edit] of Object.entries(bugs)) {
     it(`catch the bug: ${name}`, async function () {
-      expect(seedsToCatch(await mutatedPaxos(edit))).to.be.at.most(SEARCH_SEEDS_MAX);
+      expect(seedsToCatch(await mutatedPaxos(edit))).to.be.at.most(MAX_SEARCH_SEEDS);
     });
   }
 });
@@ -91,7 +91,7 @@ describe("paxos schedules", () => {
  * if there is no such seed.
  */
 function seedsToCatch(paxos: Paxos): number {
-  for (let seed = 1; seed <= SEARCH_SEEDS_MAX; seed++) {
+  for (let seed = 1; seed <= MAX_SEARCH_SEEDS; seed++) {
     const { violation, decidedWhenQuiet } = runSchedule(seed, paxos);
     if (violation === undefined && decidedWhenQuiet !== false) continue;
     const real = runSchedule(seed, PAXOS);

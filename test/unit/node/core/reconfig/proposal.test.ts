@@ -3,7 +3,7 @@ import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import {
   type Acceptance,
-  ATTEMPTS_MAX,
+  MAX_ATTEMPTS,
   type Ballots,
   baseOf,
   type PaxosAnswer,
@@ -105,7 +105,7 @@ describe("proposal", () => {
     const { proposal, ballot } = begun();
     proposal.answered(b, { kind: "abstained", base, ballot, reason: "its store is new" });
     expect([...proposal.abstained]).to.deep.equal([[b, "its store is new"]]);
-    for (let attempt = 1; attempt < ATTEMPTS_MAX; attempt++)
+    for (let attempt = 1; attempt < MAX_ATTEMPTS; attempt++)
       expect(proposal.attempt(ballots)).to.not.equal(undefined);
     expect(proposal.attempt(ballots)).to.equal(undefined);
   });

@@ -1,10 +1,10 @@
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import { Membership } from "../../../../../node/core/membership/membership.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import type { FormOutcome } from "../../../../../node/core/reconfig/bootstrap.ts";
+import type { FormResult } from "../../../../../node/core/reconfig/bootstrap.ts";
 import type { RingChanges } from "../../../../../node/core/reconfig/reconfig.ts";
-import { RingKeeper } from "../../../../../node/core/reconfig/ring-manager.ts";
-import type { KeptRing } from "../../../../../node/core/reconfig/ring-state.ts";
+import { RingManager } from "../../../../../node/core/reconfig/ring-manager.ts";
+import type { RingState } from "../../../../../node/core/reconfig/ring-state.ts";
 import { decodeKept } from "../../../../../node/core/reconfig/ring-store.ts";
 import type { Formation } from "../../../../../node/core/ring/document.ts";
 import { decodeEnvelope } from "../../../../../node/core/rpc/messages.ts";
@@ -60,7 +60,7 @@ export class ReconfigHarness extends ClusterHarness {
     }
   }
 
-  keeper(n: number): RingKeeper {
+  keeper(n: number): RingManager {
     return this.nodes[n]!.core.ring;
   }
 
@@ -77,7 +77,7 @@ export class ReconfigHarness extends ClusterHarness {
   }
 
   /** Undefined if the node crashed before it had a result. */
-  async form(n: number, request: Formation): Promise<FormOutcome | undefined> {
+  async form(n: number, request: Formation): Promise<FormResult | undefined> {
     await this.connected();
     return this.unlessCrashed(n, this.keeper(n).form(request, 1_000));
   }
@@ -115,7 +115,7 @@ export class ReconfigHarness extends ClusterHarness {
 
   /** Node `n` begins to compare its ring with a peer's. */
   meet(n: number, peer: NodeId): void {
-    RingKeeper.prototype.peerConnected.call(this.keeper(n), peer);
+    RingManager.prototype.peerConnected.call(this.keeper(n), peer);
   }
 
   async meetAll(): Promise<void> {
@@ -149,11 +149,11 @@ export class ReconfigHarness extends ClusterHarness {
     return new Map(this.nodes.map(({ id, core }) => [id, core.ring.kept().store]));
   }
 
-  states(): (KeptRing["state"] | "down")[] {
+  states(): (RingState["state"] | "down")[] {
     return this.nodes.map((node) => (node.isUp ? node.core.ring.kept().state : "down"));
   }
 
-  storedState(n: number): KeptRing["state"] {
+  storedState(n: number): RingState["state"] {
     return decodeKept(this.nodes[n]!.disk.ring!, md5Digester).state;
   }
 

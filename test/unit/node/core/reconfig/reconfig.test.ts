@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import type { ChangeOutcome, SubmittedChange } from "../../../../../node/core/reconfig/changes.ts";
+import type { ChangeResult, SubmittedChange } from "../../../../../node/core/reconfig/changes.ts";
 import { departedOf } from "../../../../../node/core/ring/ring.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { ReconfigHarness } from "./reconfig-helpers.ts";
@@ -29,7 +29,7 @@ function change(
 
 const epochs = (cluster: ReconfigHarness): (number | undefined)[] =>
   cluster.ids.map((_, n) => (cluster.nodes[n]!.isUp ? cluster.keeper(n).current()?.epoch : undefined));
-const codeOf = (outcome: ChangeOutcome): string => (outcome.kind === "failed" ? outcome.code : outcome.kind);
+const codeOf = (outcome: ChangeResult): string => (outcome.kind === "failed" ? outcome.code : outcome.kind);
 
 /** Waits for the promise, and then for everything that follows from it. */
 async function settled<T>(cluster: ReconfigHarness, promise: Promise<T>): Promise<T> {

@@ -39,7 +39,7 @@ async function send<Request, Response>(
   return cluster.nodes[1]!.call(cluster.nodes[0]!, endpoint, request as Request);
 }
 
-describe("RingKeeper", () => {
+describe("RingManager", () => {
   it("serves nothing and has an empty hash before there is a ring", () => {
     const keeper = new ReconfigHarness(1).keeper(0);
     expect(keeper.current()).to.equal(undefined);

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
-import { type KeptRing, serving } from "../../../../../node/core/reconfig/ring-state.ts";
+import { type RingState, serving } from "../../../../../node/core/reconfig/ring-state.ts";
 import { decodeKept, encodeKept, newRingStore } from "../../../../../node/core/reconfig/ring-store.ts";
 import { ringDigest, RingInvalid } from "../../../../../node/core/ring/document.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
@@ -26,14 +26,14 @@ const voted = serving({
 });
 const promised = serving({ ...voted.ballots, accepted: undefined });
 const recovering = serving({ ...promised.ballots, recovery: numbered({ ...settled, generation: 1 }) });
-const proposed: KeptRing = { state: "proposed", store: own, ...numbered(settled) };
-const none: KeptRing = { state: "none", store: own };
+const proposed: RingState = { state: "proposed", store: own, ...numbered(settled) };
+const none: RingState = { state: "none", store: own };
 
 const bytesOf = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value));
 const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
-const fieldsOf = (kept: KeptRing): Record<string, unknown> =>
+const fieldsOf = (kept: RingState): Record<string, unknown> =>
   JSON.parse(textOf(encodeKept(kept))) as Record<string, unknown>;
-const decoded = (bytes: Uint8Array): KeptRing => decodeKept(bytes, md5Digester);
+const decoded = (bytes: Uint8Array): RingState => decodeKept(bytes, md5Digester);
 
 describe("kept ring codec", () => {
   it("brings back what a node accepted, promised and voted for, and its ring store", () => {

@@ -2,7 +2,7 @@ import { expect } from "chai";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { Sweep, Swept } from "../../../../../node/core/ports/node-store.ts";
 import { Sweeps } from "../../../../../node/core/repair/expiry.ts";
-import type { World } from "../../../../../node/core/ports/runtime.ts";
+import type { Runtime } from "../../../../../node/core/ports/runtime.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
 import { idleWorld } from "../rpc/rpc-fixtures.ts";
 
@@ -13,13 +13,13 @@ function sweeping(startMs = 10 * MINUTE_MS + 20_000) {
   const asked: Sweep[] = [];
   const events: CoreEvent[] = [];
   const due: { atMs: number; run: () => void }[] = [];
-  const rig = { nowMs: startMs, isSure: true, earlyMs: 0, stepMs: 0, answers: [] as Swept[] };
-  const runtime: World = {
+  const harness = { nowMs: startMs, isSure: true, earlyMs: 0, stepMs: 0, answers: [] as Swept[] };
+  const runtime: Runtime = {
     ...idleWorld,
-    clock: { monotonicMs: () => rig.nowMs, wallMs: () => 0 },
+    clock: { monotonicMs: () => harness.nowMs, wallMs: () => 0 },
     timers: {
       after: (delayMs, run) => {
-        due.push({ atMs: rig.nowMs + Math.max(1, delayMs - rig.earlyMs), run });
+        due.push({ atMs: harness.nowMs + Math.max(1, delayMs - harness.earlyMs), run });
         return () => undefined;
       },
       soon: (run) => run(),
@@ -29,31 +29,31 @@ function sweeping(startMs = 10 * MINUTE_MS + 20_000) {
   const sweeps = new Sweeps({
     ...runtime,
     throttle,
-    clusterClock: { nowMs: () => rig.nowMs, isSure: () => rig.isSure },
+    clusterClock: { nowMs: () => harness.nowMs, isSure: () => harness.isSure },
     observer: { event: (event) => void events.push(event) },
     store: {
       sweep: async (sweep) => {
         asked.push(sweep);
-        rig.nowMs += rig.stepMs;
+        harness.nowMs += harness.stepMs;
         throttle.recordRequest();
-        return rig.answers.shift() ?? { status: "swept", removed: [], isDone: true };
+        return harness.answers.shift() ?? { status: "swept", removed: [], isDone: true };
       },
     },
   });
   const pass = async (ms: number): Promise<void> => {
-    const untilMs = rig.nowMs + ms;
+    const untilMs = harness.nowMs + ms;
     for (;;) {
       await new Promise((resolve) => void setImmediate(resolve));
       due.sort((a, b) => a.atMs - b.atMs);
       if (due.length === 0 || due[0]!.atMs > untilMs) break;
       const { atMs, run } = due.shift()!;
-      rig.nowMs = Math.max(rig.nowMs, atMs);
+      harness.nowMs = Math.max(harness.nowMs, atMs);
       run();
     }
-    rig.nowMs = Math.max(rig.nowMs, untilMs);
+    harness.nowMs = Math.max(harness.nowMs, untilMs);
   };
   sweeps.start();
-  return { rig, sweeps, asked, events, pass };
+  return { harness, sweeps, asked, events, pass };
 }
 
 describe("sweeps", () => {
@@ -69,26 +69,26 @@ describe("sweeps", () => {
   });
 
   it("miss no minute if a timer comes a moment early", async () => {
-    const { rig, asked, pass } = sweeping();
-    rig.earlyMs = 2;
+    const { harness, asked, pass } = sweeping();
+    harness.earlyMs = 2;
     await pass(MINUTE_MS);
     await pass(MINUTE_MS);
     expect(asked.map(({ overMs }) => overMs)).to.deep.equal([10 * MINUTE_MS, 11 * MINUTE_MS]);
   });
 
   it("go on until nothing is due, and say how many rows went", async () => {
-    const { rig, asked, events, pass } = sweeping();
+    const { harness, asked, events, pass } = sweeping();
     const removed = [new Uint8Array(16), new Uint8Array(16)];
-    rig.answers = [{ status: "swept", removed, isDone: false }];
+    harness.answers = [{ status: "swept", removed, isDone: false }];
     await pass(MINUTE_MS);
     expect(asked).to.have.length(2);
     expect(events).to.deep.equal([{ kind: "rows_expired", rows: 2 }]);
   });
 
   it("rest on a busy node, but not for so long that they fall behind", async () => {
-    const { rig, asked, pass } = sweeping(11 * MINUTE_MS - 1);
-    rig.stepMs = 500;
-    rig.answers = Array.from({ length: 40 }, () => ({ status: "swept", removed: [], isDone: false }));
+    const { harness, asked, pass } = sweeping(11 * MINUTE_MS - 1);
+    harness.stepMs = 500;
+    harness.answers = Array.from({ length: 40 }, () => ({ status: "swept", removed: [], isDone: false }));
     await pass(10_000);
     expect(asked).to.have.length(10);
     await pass(10_000);
@@ -96,23 +96,23 @@ describe("sweeps", () => {
   });
 
   it("take the next minute too if it begins before they are done", async () => {
-    const { rig, asked, pass } = sweeping(11 * MINUTE_MS - 1);
-    rig.stepMs = 500;
+    const { harness, asked, pass } = sweeping(11 * MINUTE_MS - 1);
+    harness.stepMs = 500;
     await pass(1);
     // The process stands still during the rest.
-    rig.nowMs += MINUTE_MS;
+    harness.nowMs += MINUTE_MS;
     await pass(1_000);
     expect(asked.map(({ overMs }) => overMs)).to.deep.equal([10 * MINUTE_MS, 11 * MINUTE_MS]);
   });
 
   it("forget nothing while the node is not sure of the time, and take back what was over", async () => {
-    const { rig, sweeps, asked, pass } = sweeping();
+    const { harness, sweeps, asked, pass } = sweeping();
     await pass(MINUTE_MS);
-    rig.isSure = false;
+    harness.isSure = false;
     await pass(2 * MINUTE_MS);
     expect(asked.map(({ overMs }) => overMs)).to.deep.equal([10 * MINUTE_MS, 0, 0]);
     expect(sweeps.overMs).to.equal(0);
-    rig.isSure = true;
+    harness.isSure = true;
     await pass(MINUTE_MS);
     expect(sweeps.overMs).to.equal(13 * MINUTE_MS);
   });
@@ -124,8 +124,8 @@ describe("sweeps", () => {
   });
 
   it("wait for the next minute if the disk fails", async () => {
-    const { rig, asked, pass } = sweeping();
-    rig.answers = [{ status: "failed", message: "disk I/O error" }];
+    const { harness, asked, pass } = sweeping();
+    harness.answers = [{ status: "failed", message: "disk I/O error" }];
     await pass(MINUTE_MS);
     expect(asked).to.have.length(1);
     await pass(MINUTE_MS);

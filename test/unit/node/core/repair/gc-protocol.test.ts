@@ -9,7 +9,7 @@ import {
   type PassQuestion,
   pauseOf,
   type SealAnswer,
-  SEALED_AT_ONCE_MAX,
+  MAX_SEALED_AT_ONCE,
   tombstoneGcGraceMs,
   type SealReply,
   sealReplyShape,
@@ -183,7 +183,7 @@ describe("messages of a seal round", () => {
 
   it("ask about a bounded number of rows", () => {
     const [row] = fc.sample(sealedRow, 1);
-    const many = Array.from({ length: SEALED_AT_ONCE_MAX + 1 }, () => row!);
+    const many = Array.from({ length: MAX_SEALED_AT_ONCE + 1 }, () => row!);
     const body = encode(sealRequestShape, { kind: "seal", rows: many });
     expect(refusedOr(() => decode(sealRequestShape, body))).to.equal("refused");
   });

@@ -11,7 +11,7 @@ import { at, unsealed } from "./recovery/store-points.ts";
 const settle = (): Promise<void> => new Promise((resolve) => void setImmediate(resolve));
 
 /** Node 0 of a ring of five. The test plays its peers, its data.db and the clock. */
-class Rig {
+class Harness {
   readonly connected = new Set<NodeId>();
   readonly asked: NodeId[] = [];
   readonly events: CoreEvent[] = [];
@@ -71,45 +71,45 @@ class Rig {
 
 describe("HintLosses", () => {
   it("asks every member to compare after hints.db was lost, each once, the absent when they are back", async () => {
-    const rig = new Rig("replaced");
-    expect(rig.events).to.deep.equal([{ kind: "hints_database_lost", reason: "replaced" }]);
-    for (const n of [1, 2, 3]) rig.connected.add(nodeId(n));
-    await rig.pass();
-    await rig.pass();
-    expect([rig.asked, rig.comparedItself]).to.deep.equal([[1, 2, 3].map(nodeId), 1]);
-    expect([rig.losses.databaseLoss, rig.accepted]).to.deep.equal(["replaced", 0]);
-    rig.connected.add(nodeId(4));
-    await rig.pass();
-    expect(rig.asked.at(-1)).to.equal(nodeId(4));
-    expect([rig.losses.databaseLoss, rig.accepted]).to.deep.equal([undefined, 1]);
+    const harness = new Harness("replaced");
+    expect(harness.events).to.deep.equal([{ kind: "hints_database_lost", reason: "replaced" }]);
+    for (const n of [1, 2, 3]) harness.connected.add(nodeId(n));
+    await harness.pass();
+    await harness.pass();
+    expect([harness.asked, harness.comparedItself]).to.deep.equal([[1, 2, 3].map(nodeId), 1]);
+    expect([harness.losses.databaseLoss, harness.accepted]).to.deep.equal(["replaced", 0]);
+    harness.connected.add(nodeId(4));
+    await harness.pass();
+    expect(harness.asked.at(-1)).to.equal(nodeId(4));
+    expect([harness.losses.databaseLoss, harness.accepted]).to.deep.equal([undefined, 1]);
   });
 
   it("takes a hints.db that is new without a ring for a first start", () => {
-    const rig = new Rig("missing", { hasRing: false });
-    expect([rig.accepted, rig.events, rig.losses.databaseLoss]).to.deep.equal([1, [], undefined]);
+    const harness = new Harness("missing", { hasRing: false });
+    expect([harness.accepted, harness.events, harness.losses.databaseLoss]).to.deep.equal([1, [], undefined]);
   });
 
   it("says so at a first start as soon as the disk has room, or the next start would find a loss", async () => {
-    const rig = new Rig("missing", { hasRing: false, isDiskFull: true });
+    const harness = new Harness("missing", { hasRing: false, isDiskFull: true });
     await settle();
-    await rig.pass();
-    expect(rig.accepted).to.equal(0);
-    rig.isDiskFull = false;
-    await rig.pass();
-    await rig.pass();
-    expect([rig.accepted, rig.events]).to.deep.equal([1, []]);
+    await harness.pass();
+    expect(harness.accepted).to.equal(0);
+    harness.isDiskFull = false;
+    await harness.pass();
+    await harness.pass();
+    expect([harness.accepted, harness.events]).to.deep.equal([1, []]);
   });
 
   it("asks the owners of a hint that rotted, once for many, and names whom it was kept for", async () => {
-    const rig = new Rig(undefined);
-    for (const n of [1, 2, 3, 4]) rig.connected.add(nodeId(n));
+    const harness = new Harness(undefined);
+    for (const n of [1, 2, 3, 4]) harness.connected.add(nodeId(n));
     const place = { position: new Uint8Array(16).fill(9), owner: nodeId(2) };
-    for (let i = 0; i < 50; i++) rig.losses.lost(place);
-    expect(rig.events).to.have.length(50);
-    expect(rig.events[0]).to.deep.include({ kind: "hint_lost", peerId: nodeId(2) });
-    await rig.pass();
-    await rig.pass();
-    expect(rig.asked.length + rig.comparedItself).to.equal(3);
-    expect(rig.accepted).to.equal(0);
+    for (let i = 0; i < 50; i++) harness.losses.lost(place);
+    expect(harness.events).to.have.length(50);
+    expect(harness.events[0]).to.deep.include({ kind: "hint_lost", peerId: nodeId(2) });
+    await harness.pass();
+    await harness.pass();
+    expect(harness.asked.length + harness.comparedItself).to.equal(3);
+    expect(harness.accepted).to.equal(0);
   });
 });

@@ -10,7 +10,7 @@ import { member, membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
 import { keyNamed } from "../storage/sample-writes.ts";
 import { type Handoff, INTERVAL_MS, startHandoff } from "./handoff-helpers.ts";
 
-const PAUSE_MS_MAX = 5_000;
+const MAX_PAUSE_MS = 5_000;
 const SELF = nodeId(0);
 const before = ringOf({ members: membersOf(8), partitions: 64 });
 const { transfer, ended } = changed(before, join(member(8), member(9)));
@@ -149,7 +149,7 @@ describe("HintedHandoff to a member that owns the partition no more", () => {
     await handoff.keep(behind, "b", owner);
     await connectAll();
     for (let batch = 0; batch < 2; batch++) {
-      const sent = await handoff.sent(batch === 0 ? INTERVAL_MS + 1_000 : PAUSE_MS_MAX);
+      const sent = await handoff.sent(batch === 0 ? INTERVAL_MS + 1_000 : MAX_PAUSE_MS);
       expect(sent.map(({ to }) => to.id)).to.include(owner);
       for (const hint of sent) {
         const cannot = gaining.includes(hint.to.id);

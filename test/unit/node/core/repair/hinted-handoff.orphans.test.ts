@@ -153,7 +153,7 @@ describe("HintedHandoff of orphans", () => {
     for (const hint of sent) await handoff.respond(hint);
     expect(handoff.pending()).to.deep.equal({ [GONE]: 1 });
     await handoff.connect(GONE);
-    const [hint] = await handoff.sent(HANDOFF.settleMsMax);
+    const [hint] = await handoff.sent(HANDOFF.maxSettleMs);
     expect(hint!.to.id).to.equal(GONE);
     await handoff.respond(hint!);
     expect(handoff.pending()).to.deep.equal({});

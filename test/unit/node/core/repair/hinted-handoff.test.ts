@@ -10,7 +10,7 @@ import { type Handoff, INTERVAL_MS, startHandoff } from "./handoff-helpers.ts";
 
 const OWNER = nodeId(1);
 const OTHER = nodeId(2);
-const PAUSE_MS_MAX = 5_000;
+const MAX_PAUSE_MS = 5_000;
 const STRANGER = nodeId(9);
 
 /** Node 0 owns nothing. The seven others own every key, so node 0 is a fallback for any of them. */
@@ -32,14 +32,14 @@ describe("HintedHandoff", () => {
     await handoff.cluster.install(transfer!, [handoff.node]);
     await handoff.keep("cart", "a", OWNER);
     await handoff.connect(OWNER);
-    await handoff.cluster.advance(HANDOFF.settleMsMax);
+    await handoff.cluster.advance(HANDOFF.maxSettleMs);
     const [hint] = await handoff.sent();
     expect(hint!.request.planned).to.deep.equal({ generation: 0, epoch: 2 });
     await handoff.respond(hint!, { status: "stale", theirs: flipped! });
     expect(handoff.pending()).to.deep.equal({ [OWNER]: 1 });
     await handoff.cluster.install(flipped!, [handoff.node]);
     await handoff.cluster.node(OWNER).restart();
-    await handoff.cluster.advance(HANDOFF.settleMsMax);
+    await handoff.cluster.advance(HANDOFF.maxSettleMs);
     const [again] = await handoff.sent();
     expect(again!.request.planned).to.deep.equal({ generation: 0, epoch: 3 });
     await handoff.respond(again!);
@@ -50,7 +50,7 @@ describe("HintedHandoff", () => {
     await handoff.keep("cart", "a", OWNER);
     await handoff.connect(OWNER);
     expect(await handoff.sent()).to.deep.equal([]);
-    await handoff.cluster.advance(HANDOFF.settleMsMax);
+    await handoff.cluster.advance(HANDOFF.maxSettleMs);
     const [hint, ...more] = await handoff.sent();
     expect(more).to.deep.equal([]);
     expect([hint!.to.id, hint!.lane]).to.deep.equal([OWNER, "bulk"]);
@@ -87,7 +87,7 @@ describe("HintedHandoff", () => {
     await handoff.keep("cart", "b", OWNER);
     await handoff.respond(hint!);
     expect(handoff.pending()).to.deep.equal({ [OWNER]: 1 });
-    await handoff.cluster.advance(HANDOFF.settleMsMax);
+    await handoff.cluster.advance(HANDOFF.maxSettleMs);
     const [again] = await handoff.sent();
     expect(valuesOf(again!.request.body.record)).to.have.members(["a", "b"]);
     await handoff.respond(again!);
@@ -140,7 +140,7 @@ describe("HintedHandoff", () => {
     handoff = await startHandoff(ring, 4);
     for (let i = 0; i < 10; i++) await handoff.keep(`key-${i}`, "v", OWNER);
     await handoff.connect(OWNER);
-    await handoff.cluster.advance(HANDOFF.settleMsMax);
+    await handoff.cluster.advance(HANDOFF.maxSettleMs);
     const sizes: number[] = [];
     for (let round = 0; round < 4; round++) {
       const batch = await handoff.sent();
@@ -153,7 +153,7 @@ describe("HintedHandoff", () => {
         .call(handoff.node, READ, { planned: ring, body: { ...keyNamed("other"), want: "digest" } });
       for (const hint of batch) await handoff.respond(hint);
       expect(await handoff.sent(), "no pause").to.deep.equal([]);
-      await handoff.cluster.advance(PAUSE_MS_MAX);
+      await handoff.cluster.advance(MAX_PAUSE_MS);
     }
     expect(sizes).to.deep.equal([4, 4, 2, 0]);
     expect(handoff.node.disk.hints.rows.size).to.equal(0);
@@ -187,7 +187,7 @@ describe("HintedHandoff", () => {
     const gaps = attempts.slice(1).map((atMs, i) => Math.round((atMs - attempts[i]!) / 10_000) * 10);
     expect(gaps.slice(0, 4)).to.deep.equal([20, 30, 50, 80]);
     await handoff.cluster.node(OWNER).restart();
-    await handoff.cluster.advance(HANDOFF.settleMsMax);
+    await handoff.cluster.advance(HANDOFF.maxSettleMs);
     expect(await handoff.sent()).to.have.length(1);
     // The pauses are short again. The first batch after a return can fail, because the bulk connection may
     // not be up yet.
@@ -202,7 +202,7 @@ describe("HintedHandoff", () => {
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
     await handoff.respond((await handoff.sent())[0]!, { ok: false, code: "key_collision", message: "taken" });
-    await handoff.cluster.advance(PAUSE_MS_MAX);
+    await handoff.cluster.advance(MAX_PAUSE_MS);
     await handoff.respond((await handoff.sent())[0]!);
     expect([handoff.node.disk.hints.rows.size, handoff.node.eventsOf("handoff_interrupted")]).to.deep.equal([
       1,
@@ -274,7 +274,7 @@ describe("HintedHandoff", () => {
     await handoff.connect(...owners);
     await handoff.cluster.advance(1_000);
     const first = await handoff.sent();
-    expect(first).to.have.length(HANDOFF.ownersMax);
+    expect(first).to.have.length(HANDOFF.maxOwners);
     await handoff.respond(first[0]!);
     const next = await handoff.sent();
     expect(next).to.have.length(1);

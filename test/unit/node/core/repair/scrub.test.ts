@@ -9,7 +9,7 @@ import { idleWorld } from "../rpc/rpc-fixtures.ts";
 const HOUR_MS = 3_600_000;
 
 /** A scrub with a store and a clock that the test controls. */
-class ScrubRig {
+class ScrubHarness {
   readonly asked: { atMs: number; after: string }[] = [];
   readonly rebuilt: number[][] = [];
   readonly relisted: Uint8Array[] = [];
@@ -87,59 +87,59 @@ function read(more: Partial<VerifyRead & { status: "read" }>): VerifyRead {
 
 describe("the scrub", () => {
   it("begins somewhere, goes round, and takes an interval for it however many steps there are", async () => {
-    const rig = new ScrubRig();
-    rig.answer = ({ after }) => {
+    const harness = new ScrubHarness();
+    harness.answer = ({ after }) => {
       const next = (after === undefined ? 0 : after[0]!) + 32;
       return read({ next: next < 256 ? new Uint8Array(16).fill(next, 0, 1) : undefined });
     };
-    await rig.steps(9);
-    const afters = rig.asked.map(({ after }) => after);
+    await harness.steps(9);
+    const afters = harness.asked.map(({ after }) => after);
     expect(afters).to.deep.equal(["128", "160", "192", "224", "start", "32", "64", "96", "128"]);
-    const roundMs = rig.asked[8]!.atMs - rig.asked[0]!.atMs;
+    const roundMs = harness.asked[8]!.atMs - harness.asked[0]!.atMs;
     expect(roundMs).to.be.within(HOUR_MS * 0.99, HOUR_MS);
   });
 
   it("reports corrupt rows, has wrong leaves computed anew, and says what it did", async () => {
-    const rig = new ScrubRig();
+    const harness = new ScrubHarness();
     const position = new Uint8Array(16).fill(3);
     const mislisted = [new Uint8Array(16)];
-    rig.answer = () => read({ rowsChecked: 7, corrupt: [position], leavesWrong: [5, 9], mislisted });
-    await rig.steps(1);
-    expect(rig.corrupt).to.deep.equal([position]);
-    expect(rig.rebuilt).to.deep.equal([[5, 9]]);
-    expect(rig.relisted).to.deep.equal(mislisted);
-    expect(rig.events).to.deep.equal([{ kind: "scrub_batch_finished", rows: 7, corrupt: 1, leavesRebuilt: 2 }]);
+    harness.answer = () => read({ rowsChecked: 7, corrupt: [position], leavesWrong: [5, 9], mislisted });
+    await harness.steps(1);
+    expect(harness.corrupt).to.deep.equal([position]);
+    expect(harness.rebuilt).to.deep.equal([[5, 9]]);
+    expect(harness.relisted).to.deep.equal(mislisted);
+    expect(harness.events).to.deep.equal([{ kind: "scrub_batch_finished", rows: 7, corrupt: 1, leavesRebuilt: 2 }]);
   });
 
   it("says that the disk refused, and tries the same rows again", async () => {
-    const rig = new ScrubRig();
-    rig.answer = () => ({ status: "failed", message: "disk" });
-    await rig.steps(2);
-    expect(rig.events).to.deep.equal([
+    const harness = new ScrubHarness();
+    harness.answer = () => ({ status: "failed", message: "disk" });
+    await harness.steps(2);
+    expect(harness.events).to.deep.equal([
       { kind: "scrub_failed", message: "disk" },
       { kind: "scrub_failed", message: "disk" },
     ]);
-    expect(rig.asked.map(({ after }) => after)).to.deep.equal(["128", "128"]);
-    expect(rig.asked[1]!.atMs - rig.asked[0]!.atMs).to.equal(10_000);
+    expect(harness.asked.map(({ after }) => after)).to.deep.equal(["128", "128"]);
+    expect(harness.asked[1]!.atMs - harness.asked[0]!.atMs).to.equal(10_000);
   });
 
   it("has the writer read what it cannot read itself, once an hour", async () => {
-    const rig = new ScrubRig();
-    rig.answer = () => ({ status: "failed", message: "malformed" });
-    await rig.steps(400);
-    expect(rig.reread.map(({ leaf }) => leaf)).to.deep.equal([131_586, 131_586]);
-    expect(rig.reread[1]!.atMs - rig.reread[0]!.atMs).to.equal(HOUR_MS);
+    const harness = new ScrubHarness();
+    harness.answer = () => ({ status: "failed", message: "malformed" });
+    await harness.steps(400);
+    expect(harness.reread.map(({ leaf }) => leaf)).to.deep.equal([131_586, 131_586]);
+    expect(harness.reread[1]!.atMs - harness.reread[0]!.atMs).to.equal(HOUR_MS);
   });
 
   it("leaves a place that it cannot read, and goes on elsewhere", async () => {
-    const rig = new ScrubRig();
+    const harness = new ScrubHarness();
     const isBroken = (after: Uint8Array | undefined): boolean => after?.[0] === 128;
-    rig.answer = ({ after }) =>
+    harness.answer = ({ after }) =>
       isBroken(after)
         ? { status: "failed", message: "disk" }
         : read({ next: new Uint8Array(16).fill(128, 0, 1) });
-    rig.random = 7;
-    await rig.steps(4);
-    expect(rig.asked.map(({ after }) => after)).to.deep.equal(["128", "128", "7", "128"]);
+    harness.random = 7;
+    await harness.steps(4);
+    expect(harness.asked.map(({ after }) => after)).to.deep.equal(["128", "128", "7", "128"]);
   });
 });

@@ -2,7 +2,7 @@ import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { SealClock } from "../../../../../node/core/ports/database.ts";
 import { LEAF_COUNT } from "../../../../../node/core/ports/replica-store.ts";
-import { SEAL, SEALED_AT_ONCE_MAX, type SealRequest } from "../../../../../node/core/repair/gc-protocol.ts";
+import { SEAL, MAX_SEALED_AT_ONCE, type SealRequest } from "../../../../../node/core/repair/gc-protocol.ts";
 import {
   passRound,
   reachRound,
@@ -12,7 +12,7 @@ import {
 } from "../../../../../node/core/repair/tombstone-gc.ts";
 import { boundOf } from "../../../../../node/core/storage/merkle/leaves.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
-import { emptyCoverage } from "../../../../../node/core/version/vector-clock.ts";
+import { emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
 import { leave } from "../reconfig/change-scenes.ts";
 import { changed, stepped } from "../reconfig/changed-rings.ts";
@@ -182,11 +182,11 @@ describe("seals", () => {
 
   it("ask about groups of a bounded size, whatever the rows", async () => {
     const groups = new SealGroups();
-    const row = { ...keyNamed("a"), coverage: emptyCoverage, dots: [], endedMs: 0 };
-    for (let n = 0; n <= SEALED_AT_ONCE_MAX; n++) groups.add(row);
+    const row = { ...keyNamed("a"), coverage: emptyVectorClock, dots: [], endedMs: 0 };
+    for (let n = 0; n <= MAX_SEALED_AT_ONCE; n++) groups.add(row);
     groups.add({ ...row, key: new Uint8Array(600_000) });
     groups.add(row);
-    expect(groups.groups.map(({ length }) => length)).to.deep.equal([SEALED_AT_ONCE_MAX, 1, 1, 1]);
+    expect(groups.groups.map(({ length }) => length)).to.deep.equal([MAX_SEALED_AT_ONCE, 1, 1, 1]);
   });
 
   it("walk over the partitions of which the node is the first owner, and no others", async () => {

@@ -7,7 +7,7 @@ import { type ChangeRules, RULES, runChange } from "./change-model.ts";
 
 const SEEDS = scaled(500);
 /** The search for a planted bug stops at the first seed that shows it. */
-const SEARCH_SEEDS_MAX = 2_000;
+const MAX_SEARCH_SEEDS = 2_000;
 
 describe("change rules", () => {
   it("let no read miss what was acknowledged before it, whatever node is in whatever epoch", () => {
@@ -48,8 +48,8 @@ describe("change rules", () => {
   for (const [name, bug] of Object.entries(bugs)) {
     it(`are each needed: ${name}`, () => {
       let seed = 1;
-      while (seed <= SEARCH_SEEDS_MAX && runChange(seed, { ...RULES, ...bug }).missed === undefined) seed++;
-      expect(seed).to.be.at.most(SEARCH_SEEDS_MAX);
+      while (seed <= MAX_SEARCH_SEEDS && runChange(seed, { ...RULES, ...bug }).missed === undefined) seed++;
+      expect(seed).to.be.at.most(MAX_SEARCH_SEEDS);
       expect(runChange(seed).missed, `seed ${seed} without the bug`).to.equal(undefined);
     });
   }

@@ -17,7 +17,7 @@ import { RecordingSink } from "./recording-sink.ts";
 const LIMITS: FrameQueueLimits = {
   windowBytes: 1024 * 1024,
   controlWindowBytes: 1024 * 1024,
-  messageBytesMax: 64 * 1024 * 1024,
+  maxMessageBytes: 64 * 1024 * 1024,
 };
 
 describe("frame queue", () => {
@@ -56,7 +56,7 @@ describe("frame queue", () => {
     queue.offer(Uint8Array.of(1), "foreground");
     const sink = new RecordingSink();
     const round = Buffer.concat(queue.take());
-    new FrameReader(sink, LIMITS.messageBytesMax).push(round.subarray(0, 5));
+    new FrameReader(sink, LIMITS.maxMessageBytes).push(round.subarray(0, 5));
     expect(sink.said()).to.deep.equal(["foreground hex:01"]);
   });
 
@@ -64,7 +64,7 @@ describe("frame queue", () => {
     const queue = newQueue();
     queue.offer(new Uint8Array(1_000_000), "foreground");
     const sink = new RecordingSink();
-    const reader = new FrameReader(sink, LIMITS.messageBytesMax);
+    const reader = new FrameReader(sink, LIMITS.maxMessageBytes);
     let rounds = 0;
     while (!sink.messages.some((each) => each.bytes.length === 1_000_000)) {
       expect(++rounds).to.be.lessThan(20);
@@ -87,7 +87,7 @@ describe("frame queue", () => {
     const queue = newQueue({
       windowBytes: 64 * 1024 * 1024,
       controlWindowBytes: 64 * 1024 * 1024,
-      messageBytesMax: 4_000_000,
+      maxMessageBytes: 4_000_000,
     });
     for (let i = 0; i < 40; i++)
       expect(queue.offer(new Uint8Array(700_000), i % 2 === 0 ? "bulk" : "control")).to.equal(true);
@@ -111,7 +111,7 @@ describe("frame queue", () => {
   });
 
   it("takes one message larger than its window where nothing else waits, none beyond the peer's limit", () => {
-    const queue = newQueue({ windowBytes: 1_000, messageBytesMax: 200_000 });
+    const queue = newQueue({ windowBytes: 1_000, maxMessageBytes: 200_000 });
     expect(queue.offer(new Uint8Array(150_000), "bulk")).to.equal(true);
     expect(queue.offer(new Uint8Array(150_000), "bulk")).to.equal(false);
     expect(queue.offer(new Uint8Array(200_001), "control")).to.equal(false);
@@ -150,8 +150,8 @@ function bytesOf(pieces: readonly Uint8Array[]): number {
   return pieces.reduce((sum, piece) => sum + piece.length, 0);
 }
 
-function drainInto(queue: FrameQueue, sink: RecordingSink, messageBytesMax = LIMITS.messageBytesMax): void {
-  const reader = new FrameReader(sink, messageBytesMax);
+function drainInto(queue: FrameQueue, sink: RecordingSink, maxMessageBytes = LIMITS.maxMessageBytes): void {
+  const reader = new FrameReader(sink, maxMessageBytes);
   for (let round = queue.take(); round.length > 0; round = queue.take()) {
     for (const piece of round) reader.push(piece);
   }
@@ -285,7 +285,7 @@ describe("frame reader", () => {
 
 /** The stream that a frame queue makes of these messages. All are offered before the first is taken. */
 function streamOf(messages: readonly (readonly [Lane, Uint8Array])[]): Uint8Array {
-  const limits = { windowBytes: 1e9, controlWindowBytes: 1e9, messageBytesMax: LIMIT };
+  const limits = { windowBytes: 1e9, controlWindowBytes: 1e9, maxMessageBytes: LIMIT };
   const queue = new FrameQueue(limits, (length) => new Uint8Array(length));
   for (const [lane, bytes] of messages) queue.offer(bytes, lane);
   const pieces: Uint8Array[] = [];

@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync } from "node:fs";
 import type { KeyRecord, Sibling, UnknownField } from "../../../../../node/core/version/record.ts";
-import { type Coverage, type Dot, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
+import { type VectorClock, type Dot, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 
 /**
  * Golden files pin formats. `<name>.bin` holds bytes that a released node can have on its disk, and
@@ -77,7 +77,7 @@ export function recordOf(meaning: RecordMeaning): KeyRecord {
   };
 }
 
-export function coverageOf({ vector, loose }: CoverageMeaning): Coverage {
+export function coverageOf({ vector, loose }: CoverageMeaning): VectorClock {
   return {
     vector: new Map(Object.entries(vector).map(([actor, n]) => [parseActorId(actor), n])),
     loose: new Map(Object.entries(loose).map(([actor, counters]) => [parseActorId(actor), counters])),

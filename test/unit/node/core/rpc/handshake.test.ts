@@ -10,8 +10,8 @@ import { bytesOf, goldenFiles } from "./golden-files.ts";
 type HelloMeaning = Omit<Hello, "nonce"> & { about: string; nonce: string; exact: boolean };
 
 const HELLO: Hello = {
-  protocolMin: 1,
-  protocolMax: 3,
+  minProtocol: 1,
+  maxProtocol: 3,
   features: 0x80000001,
   clusterId: "cluster-one",
   nodeId: parseNodeId("00000000-0000-4000-8000-000000000001"),
@@ -24,7 +24,7 @@ const HELLO: Hello = {
   authMethod: "hmac-sha256",
   nonce: new Uint8Array(32).fill(5),
   lane: "bulk",
-  messageBytesMax: 0xffffffff,
+  maxMessageBytes: 0xffffffff,
 };
 
 describe("hello", () => {
@@ -71,7 +71,7 @@ describe("hello", () => {
     );
     for (const name of ["", "two words", "\u001b[2J", "n".repeat(65)])
       expect(() => decodeHello(encodeHello({ ...HELLO, name })), name).to.throw("node name is malformed");
-    expect(() => decodeHello(encodeHello({ ...HELLO, protocolMin: 4 }))).to.throw("upside down");
+    expect(() => decodeHello(encodeHello({ ...HELLO, minProtocol: 4 }))).to.throw("upside down");
     const rest = encodeHello({ ...HELLO, zone: "" });
     const at = Buffer.from(rest).indexOf(Buffer.from("060000", "hex"));
     const long = [
@@ -107,8 +107,8 @@ interface HandshakeMeaning {
 }
 
 const ONE: Hello = {
-  protocolMin: 1,
-  protocolMax: 1,
+  minProtocol: 1,
+  maxProtocol: 1,
   features: 0,
   clusterId: "",
   nodeId: parseNodeId("00000000-0000-4000-8000-000000000001"),
@@ -121,7 +121,7 @@ const ONE: Hello = {
   authMethod: "hmac-sha256",
   nonce: new Uint8Array(16),
   lane: "foreground",
-  messageBytesMax: 1_000,
+  maxMessageBytes: 1_000,
 };
 const TWO: Hello = {
   ...ONE,
@@ -182,9 +182,9 @@ describe("hello exchange", () => {
     const code = (mine: Partial<Hello>, theirs: Partial<Hello>): string | undefined =>
       exchange.mismatch({ ...ONE, ...mine }, { ...TWO, ...theirs })?.code;
     expect(code({}, {})).to.equal(undefined);
-    expect(code({ protocolMax: 4 }, { protocolMin: 4, protocolMax: 9 })).to.equal(undefined);
-    expect(code({ protocolMax: 3 }, { protocolMin: 4, protocolMax: 9 })).to.equal("protocol");
-    expect(code({ protocolMin: 4, protocolMax: 9 }, { protocolMax: 3 })).to.equal("protocol");
+    expect(code({ maxProtocol: 4 }, { minProtocol: 4, maxProtocol: 9 })).to.equal(undefined);
+    expect(code({ maxProtocol: 3 }, { minProtocol: 4, maxProtocol: 9 })).to.equal("protocol");
+    expect(code({ minProtocol: 4, maxProtocol: 9 }, { maxProtocol: 3 })).to.equal("protocol");
     expect(code({ clusterId: "a" }, { clusterId: "a" })).to.equal(undefined);
     expect(code({ clusterId: "a" }, { clusterId: "" })).to.equal(undefined);
     expect(code({ clusterId: "a" }, { clusterId: "b" })).to.equal("cluster");

@@ -1,15 +1,15 @@
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
-import { ByteBudget } from "../../../../../node/core/memory-budget.ts";
+import { MemoryBudget } from "../../../../../node/core/memory-budget.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import type { World } from "../../../../../node/core/ports/runtime.ts";
+import type { Runtime } from "../../../../../node/core/ports/runtime.ts";
 import { ENDPOINT_IDS, type Endpoint, type EndpointName } from "../../../../../node/core/rpc/endpoint.ts";
 import { decodeEnvelope, decodeRequest, KIND } from "../../../../../node/core/rpc/messages.ts";
-import { type CallResult, Rpc, type RpcParts } from "../../../../../node/core/rpc/rpc.ts";
+import { type CallResult, Rpc, type RpcDeps } from "../../../../../node/core/rpc/rpc.ts";
 import { simulatedHash } from "../../../../simulator/world/simulated-hash.ts";
 import { nodeId } from "../reconfig/made-ring.ts";
 
 /** A runtime in which time stands still. Tests override the parts that they observe. */
-export const idleWorld: World = {
+export const idleWorld: Runtime = {
   self: nodeId(0),
   clock: { monotonicMs: () => 0, wallMs: () => 0 },
   timers: { after: () => () => undefined, soon: (run) => run() },
@@ -18,13 +18,13 @@ export const idleWorld: World = {
   observer: { event: () => undefined },
 };
 
-function withDefaults(parts: Partial<RpcParts>): RpcParts {
+function withDefaults(parts: Partial<RpcDeps>): RpcDeps {
   const transport = { send: () => false, isConnected: () => false };
-  const budget = new ByteBudget(2 ** 30);
+  const budget = new MemoryBudget(2 ** 30);
   return { ...idleWorld, transport, budget, maxCallsPerPeer: 1_000, mayExchangeData: () => true, ...parts };
 }
 
-export function createRpc(parts: Partial<RpcParts> = {}): Rpc {
+export function createRpc(parts: Partial<RpcDeps> = {}): Rpc {
   return new Rpc(withDefaults(parts));
 }
 
@@ -50,7 +50,7 @@ export class DirectRpc extends Rpc {
 
   constructor(
     respond: (to: NodeId) => CallResult<unknown> | undefined = () => undefined,
-    parts: Partial<RpcParts> = {},
+    parts: Partial<RpcDeps> = {},
   ) {
     const client = createRpc({ transport: loopback(() => this) });
     super(withDefaults({ ...parts, transport: loopback(() => client) }));
@@ -74,7 +74,7 @@ export class DirectRpc extends Rpc {
   }
 }
 
-function loopback(receiver: () => Rpc): RpcParts["transport"] {
+function loopback(receiver: () => Rpc): RpcDeps["transport"] {
   return {
     isConnected: () => true,
     send: (peer, message, lane) => {

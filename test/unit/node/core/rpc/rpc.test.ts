@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { varint } from "../../../../../node/core/codec/codec.ts";
-import { ByteBudget } from "../../../../../node/core/memory-budget.ts";
+import { MemoryBudget } from "../../../../../node/core/memory-budget.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import { endpoint } from "../../../../../node/core/rpc/endpoint.ts";
 import {
@@ -10,7 +10,7 @@ import {
   encodeResponse,
   KIND,
 } from "../../../../../node/core/rpc/messages.ts";
-import type { RpcParts } from "../../../../../node/core/rpc/rpc.ts";
+import type { RpcDeps } from "../../../../../node/core/rpc/rpc.ts";
 import { nodeId } from "../reconfig/made-ring.ts";
 import { EventLoop } from "../../../../simulator/world/event-loop.ts";
 import { SeededRandom } from "../../../../simulator/world/seeded-random.ts";
@@ -26,13 +26,13 @@ class Node {
   readonly loop = new EventLoop(SeededRandom.ofSeed(1));
   readonly sent: Uint8Array[] = [];
   readonly events: CoreEvent[] = [];
-  readonly budget = new ByteBudget(1_000);
+  readonly budget = new MemoryBudget(1_000);
   readonly rpc;
   isWindowFull = false;
   isConnected = true;
   isGateOpen = true;
 
-  constructor(parts: Partial<RpcParts> = {}) {
+  constructor(parts: Partial<RpcDeps> = {}) {
     this.rpc = createRpc({
       clock: { monotonicMs: () => this.loop.nowMs, wallMs: () => 5_000 + this.loop.nowMs },
       timers: { after: (delayMs, run) => this.loop.after(delayMs, run), soon: (run) => run() },
@@ -188,9 +188,9 @@ describe("rpc handlers", () => {
     node = new Node();
     handled = 0;
     whileHandling = () => undefined;
-    node.rpc.handle(DATA, (value, _from, footprint) => {
+    node.rpc.handle(DATA, (value, _from, reservation) => {
       handled++;
-      footprint.grow(300);
+      reservation.grow(300);
       whileHandling();
       return value + 1;
     });

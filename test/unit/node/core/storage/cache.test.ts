@@ -231,7 +231,7 @@ describe("record cache", () => {
   it("forgets a key that a sweep has removed, and an answer of before that is still on its way", async () => {
     await fill("k", "v1");
     store.swept = [positionOf("k"), positionOf("late")];
-    const swept = cache.sweep({ overMs: 1, rowsMax: 256 });
+    const swept = cache.sweep({ overMs: 1, maxRows: 256 });
     const late = cache.read(query("late"));
     store.writes[0]!({ ok: true });
     await swept;

@@ -38,7 +38,7 @@ const batch = {
 
 const kept = { ok: true, at: batch.at } as const;
 
-class Rig {
+class Harness {
   readonly writer = new PipePair();
   readonly readers = [new PipePair(), new PipePair()];
   readonly events: CoreEvent[] = [];
@@ -67,8 +67,8 @@ class Rig {
         seals: unsealed,
       },
       limits: {
-        writes: { writesMax: 4, bytesMax: 10_000, messagesMax: 2 },
-        reads: { queriesMax: 4, messagesPerReaderMax: 1, bulkWaitMsMax: 30_000 },
+        writes: { maxWrites: 4, maxBytes: 10_000, maxMessages: 2 },
+        reads: { maxQueries: 4, maxMessagesPerReader: 1, maxBulkWaitMs: 30_000 },
       },
     });
     this.writer.far.onMessage((message) => this.writes.push(decode(writesShape, message)));
@@ -107,37 +107,37 @@ class Rig {
 }
 
 describe("StoreClient", () => {
-  let rig: Rig;
+  let harness: Harness;
 
   beforeEach(() => {
-    rig = new Rig();
+    harness = new Harness();
   });
 
   it("sends the writes of a tick in one message and matches both waves of answers", async () => {
-    const first = rig.client.coordinate(writeOf("a", "1"));
-    const second = rig.client.coordinate(writeOf("b", "2"));
-    rig.tick();
-    expect(rig.writes.map(({ commands }) => commands.length)).to.deep.equal([2]);
+    const first = harness.client.coordinate(writeOf("a", "1"));
+    const second = harness.client.coordinate(writeOf("b", "2"));
+    harness.tick();
+    expect(harness.writes.map(({ commands }) => commands.length)).to.deep.equal([2]);
     const dot = { actor: parseActorId("00000000000000aa#1"), n: 1 };
     const record = new Uint8Array([7]);
-    rig.writer.far.post(
+    harness.writer.far.post(
       encode(writerReplyShape, { kind: "merged", merged: [{ call: 1, result: { ok: true, dot, record } }] }),
     );
-    rig.writer.near.deliver();
+    harness.writer.near.deliver();
     expect(await second.merged).to.deep.equal({ ok: true, dot, record });
-    rig.settle(0, 2);
+    harness.settle(0, 2);
     expect([await first.durable, await second.durable]).to.deep.equal([kept, kept]);
   });
 
   it("gathers while two messages are unanswered, and sends the gathered as one", () => {
     for (let i = 0; i < 4; i++) {
-      void rig.client.coordinate(writeOf("a", `${i}`));
-      rig.tick();
+      void harness.client.coordinate(writeOf("a", `${i}`));
+      harness.tick();
     }
-    expect(rig.writes.map(({ commands }) => commands.length)).to.deep.equal([1, 1]);
-    rig.settle(0, 1);
-    rig.tick();
-    expect(rig.writes.map(({ firstCall, commands }) => [firstCall, commands.length])).to.deep.equal([
+    expect(harness.writes.map(({ commands }) => commands.length)).to.deep.equal([1, 1]);
+    harness.settle(0, 1);
+    harness.tick();
+    expect(harness.writes.map(({ firstCall, commands }) => [firstCall, commands.length])).to.deep.equal([
       [0, 1],
       [1, 1],
       [2, 2],
@@ -145,157 +145,157 @@ describe("StoreClient", () => {
   });
 
   it("refuses writes beyond its bounds as overloaded, without sending them", async () => {
-    for (let i = 0; i < 4; i++) void rig.client.coordinate(writeOf("a", `${i}`));
-    const { merged, durable } = rig.client.coordinate(writeOf("a", "one more"));
+    for (let i = 0; i < 4; i++) void harness.client.coordinate(writeOf("a", `${i}`));
+    const { merged, durable } = harness.client.coordinate(writeOf("a", "one more"));
     expect(await merged).to.include({ ok: false, code: "overloaded" });
     expect(await durable).to.include({ ok: false, code: "overloaded" });
-    rig.tick();
-    expect(rig.writes[0]!.commands).to.have.length(4);
-    rig.settle(0, 4);
-    const alone = rig.client.coordinate(writeOf("a", "x".repeat(10_000)));
-    const behind = rig.client.coordinate(writeOf("a", "x".repeat(10_000)));
+    harness.tick();
+    expect(harness.writes[0]!.commands).to.have.length(4);
+    harness.settle(0, 4);
+    const alone = harness.client.coordinate(writeOf("a", "x".repeat(10_000)));
+    const behind = harness.client.coordinate(writeOf("a", "x".repeat(10_000)));
     expect(await behind.durable, "a second one beyond the bound").to.include({ code: "overloaded" });
-    rig.tick();
-    rig.settle(4, 1);
+    harness.tick();
+    harness.settle(4, 1);
     expect(await alone.durable, "whatever its size, one is taken").to.deep.equal(kept);
   });
 
   it("answers both waves of a batch that failed before its records were merged", async () => {
-    const { merged, durable } = rig.client.coordinate(writeOf("a", "1"));
-    rig.tick();
+    const { merged, durable } = harness.client.coordinate(writeOf("a", "1"));
+    harness.tick();
     const failed = { ok: false, code: "read_only", message: "no space" } as const;
-    rig.settle(0, 1, failed, { ...batch, failure: { code: "disk_full", message: "no space" } } as never);
+    harness.settle(0, 1, failed, { ...batch, failure: { code: "disk_full", message: "no space" } } as never);
     expect([await merged, await durable]).to.deep.equal([failed, failed]);
-    expect(rig.events).to.deep.equal([{ kind: "commit_failed", code: "disk_full", message: "no space" }]);
+    expect(harness.events).to.deep.equal([{ kind: "commit_failed", code: "disk_full", message: "no space" }]);
   });
 
   it("tells the age of the oldest unanswered write", () => {
-    expect(rig.client.oldestWriteAgeMs()).to.equal(0);
-    void rig.client.coordinate(writeOf("a", "1"));
-    rig.nowMs = 30;
-    void rig.client.coordinate(writeOf("b", "2"));
-    rig.nowMs = 40;
-    expect(rig.client.oldestWriteAgeMs()).to.equal(40);
-    rig.tick();
-    rig.settle(0, 1);
-    expect(rig.client.oldestWriteAgeMs()).to.equal(10);
+    expect(harness.client.oldestWriteAgeMs()).to.equal(0);
+    void harness.client.coordinate(writeOf("a", "1"));
+    harness.nowMs = 30;
+    void harness.client.coordinate(writeOf("b", "2"));
+    harness.nowMs = 40;
+    expect(harness.client.oldestWriteAgeMs()).to.equal(40);
+    harness.tick();
+    harness.settle(0, 1);
+    expect(harness.client.oldestWriteAgeMs()).to.equal(10);
   });
 
   it("refuses writes with the given reason until it is taken back, and goes on reading", async () => {
-    rig.client.refuseWrites({ ok: false, code: "read_only", message: "the disk is full" });
-    const refused = await rig.client.store({ ...keyNamed("a"), record: new Uint8Array(1), hintFor: [] });
+    harness.client.refuseWrites({ ok: false, code: "read_only", message: "the disk is full" });
+    const refused = await harness.client.store({ ...keyNamed("a"), record: new Uint8Array(1), hintFor: [] });
     expect(refused).to.deep.equal({ ok: false, code: "read_only", message: "the disk is full" });
-    const read = rig.read();
-    rig.tick();
-    rig.answer(0, 1);
+    const read = harness.read();
+    harness.tick();
+    harness.answer(0, 1);
     expect(await read).to.deep.equal({ status: "not_found" });
-    rig.client.refuseWrites(undefined);
-    const stored = rig.client.store({ ...keyNamed("a"), record: new Uint8Array(1), hintFor: [] });
-    rig.tick();
-    rig.settle(0, 1);
+    harness.client.refuseWrites(undefined);
+    const stored = harness.client.store({ ...keyNamed("a"), record: new Uint8Array(1), hintFor: [] });
+    harness.tick();
+    harness.settle(0, 1);
     expect(await stored).to.deep.equal(kept);
   });
 
   it("keeps what the node knows of its losses while the disk is too full", async () => {
-    rig.client.refuseWrites({ ok: false, code: "read_only", message: "the disk is full" });
-    const keeping = rig.client.keepIdentity({
+    harness.client.refuseWrites({ ok: false, code: "read_only", message: "the disk is full" });
+    const keeping = harness.client.keepIdentity({
       storeId: "00000000000000ff",
       lostStores: [],
       recovering: true,
       hasLocalEvidence: false,
     });
-    rig.tick();
-    rig.settle(0, 1);
+    harness.tick();
+    harness.settle(0, 1);
     expect(await keeping).to.deep.equal(kept);
   });
 
   it("lets hints be struck off while the disk is too full, but nothing once it shuts down", async () => {
     const { position } = keyNamed("a");
-    const forget = () => rig.client.forgetHint({ position, digest: new Uint8Array(16), owner: OWNER_A });
-    const mend = () => rig.client.mendHint({ position, owner: OWNER_A });
+    const forget = () => harness.client.forgetHint({ position, digest: new Uint8Array(16), owner: OWNER_A });
+    const mend = () => harness.client.mendHint({ position, owner: OWNER_A });
     const readOnly = { ok: false, code: "read_only", message: "the disk is full" } as const;
-    rig.client.refuseWrites(readOnly);
+    harness.client.refuseWrites(readOnly);
     const freeing = [forget(), mend()];
-    expect(await rig.client.mark({ position, owners: [OWNER_A] })).to.deep.equal(readOnly);
-    rig.tick();
-    rig.settle(0, 2);
+    expect(await harness.client.mark({ position, owners: [OWNER_A] })).to.deep.equal(readOnly);
+    harness.tick();
+    harness.settle(0, 2);
     expect(await Promise.all(freeing)).to.deep.equal([kept, kept]);
     const stopping = { ok: false, code: "storage_failed", message: "shutting down" } as const;
-    rig.client.refuseWrites(stopping);
+    harness.client.refuseWrites(stopping);
     expect(await Promise.all([forget(), mend()])).to.deep.equal([stopping, stopping]);
   });
 
   it("gives each tick's reads to the idlest reader, and gathers while all are busy", async () => {
-    const reads = [rig.read(), rig.read()];
-    rig.tick();
-    reads.push(rig.read());
-    rig.tick();
-    expect(rig.queries).to.deep.equal([[2], [1]]);
-    reads.push(rig.read());
-    rig.tick();
-    expect(rig.queries).to.deep.equal([[2], [1]]);
-    expect(await rig.read()).to.include({ status: "failed" });
-    rig.answer(1, 1);
-    rig.tick();
-    expect(rig.queries).to.deep.equal([[2], [1, 1]]);
-    rig.answer(0, 2);
-    rig.answer(1, 1);
+    const reads = [harness.read(), harness.read()];
+    harness.tick();
+    reads.push(harness.read());
+    harness.tick();
+    expect(harness.queries).to.deep.equal([[2], [1]]);
+    reads.push(harness.read());
+    harness.tick();
+    expect(harness.queries).to.deep.equal([[2], [1]]);
+    expect(await harness.read()).to.include({ status: "failed" });
+    harness.answer(1, 1);
+    harness.tick();
+    expect(harness.queries).to.deep.equal([[2], [1, 1]]);
+    harness.answer(0, 2);
+    harness.answer(1, 1);
     expect(await Promise.all(reads)).to.deep.equal(reads.map(() => ({ status: "not_found" })));
-    expect(rig.client.pending).to.equal(0);
+    expect(harness.client.pending).to.equal(0);
   });
 
   it("asks for hints in a message of its own, after the queries, and counts it as pending", async () => {
-    const read = rig.read();
+    const read = harness.read();
     const query = { owner: OWNER_A, after: undefined, limits: { rows: 2, bytes: 100 } };
-    const asked = rig.client.hintsFor(query);
-    rig.tick();
-    expect([rig.queries, rig.hintQueries]).to.deep.equal([[[1], []], [query]]);
-    expect(rig.client.pending).to.equal(2);
+    const asked = harness.client.hintsFor(query);
+    harness.tick();
+    expect([harness.queries, harness.hintQueries]).to.deep.equal([[[1], []], [query]]);
+    expect(harness.client.pending).to.equal(2);
     const rotten = [{ position: new Uint8Array(16), database: "hints" }] as const;
     const answer = { status: "read", hints: [], rotten, next: undefined } as const;
-    rig.readers[1]!.far.post(encode(bulkAnswerShapes.hints, answer));
-    rig.readers[1]!.near.deliver();
-    rig.answer(0, 1);
+    harness.readers[1]!.far.post(encode(bulkAnswerShapes.hints, answer));
+    harness.readers[1]!.near.deliver();
+    harness.answer(0, 1);
     expect([await asked, await read]).to.deep.equal([answer, { status: "not_found" }]);
-    expect(rig.events).to.deep.equal([{ kind: "row_corrupt", database: "hints" }]);
-    expect(rig.client.pending).to.equal(0);
-    const unanswered = [rig.client.hintsFor(query), rig.client.hintsFor(query)];
-    rig.tick();
-    unanswered.push(rig.client.hintsFor(query));
-    rig.client.fail("the reader crashed");
+    expect(harness.events).to.deep.equal([{ kind: "row_corrupt", database: "hints" }]);
+    expect(harness.client.pending).to.equal(0);
+    const unanswered = [harness.client.hintsFor(query), harness.client.hintsFor(query)];
+    harness.tick();
+    unanswered.push(harness.client.hintsFor(query));
+    harness.client.fail("the reader crashed");
     const failed = { status: "failed", message: "the reader crashed" };
     expect(await Promise.all(unanswered)).to.deep.equal([failed, failed, failed]);
   });
 
   it("reports batches and counts rows", () => {
-    void rig.client.coordinate(writeOf("a", "1"));
-    rig.tick();
-    rig.settle(0, 1, { ok: true }, { ...batch, dataRowsCorrupt: 1 });
-    expect(rig.events).to.deep.equal([
+    void harness.client.coordinate(writeOf("a", "1"));
+    harness.tick();
+    harness.settle(0, 1, { ok: true }, { ...batch, dataRowsCorrupt: 1 });
+    expect(harness.events).to.deep.equal([
       { kind: "row_corrupt", database: "data" },
       { kind: "batch_committed", writes: 1, bytes: 10, durationMs: 2 },
     ]);
-    expect(rig.client.rows()).to.deep.equal({ data: 1, hints: 0, markers: 0, hintsByOwner: new Map() });
+    expect(harness.client.rows()).to.deep.equal({ data: 1, hints: 0, markers: 0, hintsByOwner: new Map() });
   });
 
   it("answers everything that is unanswered when the storage threads are gone", async () => {
-    const { merged, durable } = rig.client.coordinate(writeOf("a", "1"));
-    const read = rig.read();
-    rig.tick();
-    const late = rig.read();
-    const unsent = rig.client.coordinate(writeOf("b", "1"));
-    rig.client.fail("the writer crashed");
+    const { merged, durable } = harness.client.coordinate(writeOf("a", "1"));
+    const read = harness.read();
+    harness.tick();
+    const late = harness.read();
+    const unsent = harness.client.coordinate(writeOf("b", "1"));
+    harness.client.fail("the writer crashed");
     expect(await merged).to.include({ code: "storage_lost", message: "the writer crashed" });
     expect(await durable).to.include({ code: "storage_lost" });
     expect(await unsent.merged, "never left this thread").to.include({ code: "storage_failed" });
     const failed = { status: "failed", message: "the writer crashed" };
     expect([await read, await late]).to.deep.equal([failed, failed]);
-    rig.settle(0, 1);
-    expect(await rig.client.coordinate(writeOf("a", "2")).durable).to.include({ code: "storage_failed" });
+    harness.settle(0, 1);
+    expect(await harness.client.coordinate(writeOf("a", "2")).durable).to.include({ code: "storage_failed" });
   });
 });
 
-const query = { ranges: [], bucket: undefined, prefix: new Uint8Array(0), rowsMax: 1, bytesMax: 1 };
+const query = { ranges: [], bucket: undefined, prefix: new Uint8Array(0), maxRows: 1, maxBytes: 1 };
 const page: PageRead = { status: "read", rows: [], through: undefined, corrupt: [] };
 
 describe("parts of scans", () => {

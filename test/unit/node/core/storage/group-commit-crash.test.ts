@@ -5,7 +5,7 @@ import { DatabaseFailure } from "../../../../../node/core/ports/database.ts";
 import { StoreClient } from "../../../../../node/core/storage/client.ts";
 import { GroupCommit } from "../../../../../node/core/storage/writer/group-commit.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
-import { covers, type Dot, emptyCoverage } from "../../../../../node/core/version/vector-clock.ts";
+import { covers, type Dot, emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
 import { scaled } from "../../../../property-defaults.ts";
 import { emptyImage, MemoryDatabase } from "./memory-database.ts";
 import { PipePair } from "./pipe-pair.ts";
@@ -153,7 +153,7 @@ class Life {
   #put({ key, withContext }: { key: number; withContext: boolean }): void {
     const name = `key-${key}`;
     const row = this.data.read(keyNamed(name).position);
-    const coverage = withContext && row !== undefined ? decodeRecord(row.record).coverage : emptyCoverage;
+    const coverage = withContext && row !== undefined ? decodeRecord(row.record).coverage : emptyVectorClock;
     const entry: Written = {
       key,
       value: `value-${this.written.length}`,

@@ -47,19 +47,19 @@ const question: fc.Arbitrary<ReaderQuestion> = fc.oneof(
   }),
   fc.record({
     kind: fc.constant("rows" as const),
-    query: fc.record({ leaves: fc.array(leaf), after, rowsMax: fc.nat() }),
+    query: fc.record({ leaves: fc.array(leaf), after, maxRows: fc.nat() }),
   }),
   fc.record({
     kind: fc.constant("records" as const),
-    query: fc.record({ positions: fc.array(sixteen), bytesMax: fc.nat() }),
+    query: fc.record({ positions: fc.array(sixteen), maxBytes: fc.nat() }),
   }),
-  fc.record({ kind: fc.constant("verify" as const), query: fc.record({ after, rowsMax: fc.nat() }) }),
+  fc.record({ kind: fc.constant("verify" as const), query: fc.record({ after, maxRows: fc.nat() }) }),
   fc.record({
     kind: fc.constant("sealable" as const),
     query: fc.record({
       after: sixteen,
       before: fc.uint8Array({ maxLength: 17 }),
-      rowsMax: fc.nat(),
+      maxRows: fc.nat(),
       overMs: fc.nat(),
     }),
   }),
@@ -69,8 +69,8 @@ const question: fc.Arbitrary<ReaderQuestion> = fc.oneof(
       ranges: fc.array(fc.record({ after: sixteen, through: sixteen, content })),
       bucket: fc.option(name, { nil: undefined }),
       prefix: name,
-      rowsMax: fc.nat(),
-      bytesMax: fc.nat(),
+      maxRows: fc.nat(),
+      maxBytes: fc.nat(),
     }),
   }),
 );
@@ -134,7 +134,7 @@ describe("questions to a reader thread", () => {
     fc.assert(
       fc.property(question, (asked) => {
         const message = encode(questionShape, asked);
-        expect(message.buffer.byteLength, "the buffer never grew").to.equal(questionShape.bytesMax(asked));
+        expect(message.buffer.byteLength, "the buffer never grew").to.equal(questionShape.maxBytes(asked));
         expect(decode(questionShape, message)).to.deep.equal(asked);
       }),
     );
@@ -178,7 +178,7 @@ const coordinate: fc.Arbitrary<WriteCommand> = fc
     key: bytes,
     seen: bytes,
     seenUntilMs: time,
-    isLatest: fc.boolean(),
+    isLww: fc.boolean(),
     tombstone: fc.boolean(),
     expiry: fc.option(fc.record({ expiresAtMs: time, renewableUntilMs: time }), { nil: undefined }),
     value: bytes,
@@ -215,7 +215,7 @@ const identity: fc.Arbitrary<WriteCommand> = fc
   .map((kept) => ({ kind: "identity", identity: kept }));
 
 const sweep = fc
-  .record({ overMs: fc.maxSafeNat(), rowsMax: fc.nat() })
+  .record({ overMs: fc.maxSafeNat(), maxRows: fc.nat() })
   .map((asked): WriteCommand => ({ kind: "sweep", sweep: asked }));
 const reread = fc.nat(2 ** 18 - 1).map((index): WriteCommand => ({ kind: "reread", leaf: index }));
 const digest = fc.uint8Array({ minLength: 16, maxLength: 16 });
@@ -234,7 +234,7 @@ describe("writes", () => {
     const commands = fc.array(any, { maxLength: 20 });
     fc.assert(
       fc.property(fc.maxSafeNat(), commands, (firstCall, list) => {
-        const size = list.reduce((sum, command) => sum + commandShape.bytesMax(command), 0);
+        const size = list.reduce((sum, command) => sum + commandShape.maxBytes(command), 0);
         const message = encode(writesShape, { firstCall, commands: list });
         expect(message.buffer.byteLength, "the buffer never grew").to.equal(16 + size);
         expect(decode(writesShape, message)).to.deep.equal({ firstCall, commands: list });

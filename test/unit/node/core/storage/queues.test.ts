@@ -5,7 +5,7 @@ import { bulkQuestion, ReadLane } from "../../../../../node/core/storage/queues.
 import { PipePair } from "./pipe-pair.ts";
 import { keyNamed, OWNER_A } from "./sample-writes.ts";
 
-class Rig {
+class Harness {
   readonly readers: PipePair[];
   readonly lane: ReadLane;
   readonly corrupt: number[] = [];
@@ -14,12 +14,12 @@ class Rig {
   readonly answers: string[] = [];
   #soon: (() => void)[] = [];
 
-  constructor({ readers = 2, queriesMax = 10 } = {}) {
+  constructor({ readers = 2, maxQueries = 10 } = {}) {
     this.readers = Array.from({ length: readers }, () => new PipePair());
     this.lane = new ReadLane({
       pipes: this.readers.map(({ near }) => near),
       timers: { after: (_, run) => this.#after(run), soon: (run) => void this.#soon.push(run) },
-      limits: { queriesMax, messagesPerReaderMax: 2, bulkWaitMsMax: 30_000 },
+      limits: { maxQueries, maxMessagesPerReader: 2, maxBulkWaitMs: 30_000 },
       onCorrupt: ({ dataRowsCorrupt }) => void this.corrupt.push(dataRowsCorrupt),
     });
   }
@@ -45,7 +45,7 @@ class Rig {
   }
 
   askTree(): void {
-    const query = { positions: [], bytesMax: 1 };
+    const query = { positions: [], maxBytes: 1 };
     this.lane.submitBulk(bulkQuestion("records", query, (read) => this.answers.push(read.status)));
   }
 
@@ -55,7 +55,7 @@ class Rig {
   }
 
   scan(): void {
-    const query = { ranges: [], bucket: undefined, prefix: new Uint8Array(0), rowsMax: 1, bytesMax: 1 };
+    const query = { ranges: [], bucket: undefined, prefix: new Uint8Array(0), maxRows: 1, maxBytes: 1 };
     this.lane.submitBulk(bulkQuestion("page", query, () => undefined));
   }
 
@@ -80,26 +80,26 @@ class Rig {
 
 describe("ReadLane", () => {
   it("lets no get wait behind a part of a scan", () => {
-    const rig = new Rig();
-    rig.scan();
-    rig.tick();
+    const harness = new Harness();
+    harness.scan();
+    harness.tick();
     for (let i = 0; i < 3; i++) {
-      rig.get();
-      rig.tick();
+      harness.get();
+      harness.tick();
     }
-    expect(rig.waiting()).to.deep.equal([["page"], ["gets", "gets"]]);
-    rig.answer(1);
-    expect(rig.waiting()).to.deep.equal([["page"], ["gets", "gets"]]);
+    expect(harness.waiting()).to.deep.equal([["page"], ["gets", "gets"]]);
+    harness.answer(1);
+    expect(harness.waiting()).to.deep.equal([["page"], ["gets", "gets"]]);
   });
 
   it("sends questions about the tree after queries and hints of the same tick", () => {
-    const rig = new Rig({ readers: 1 });
-    rig.askTree();
-    rig.askHints();
-    rig.get();
-    rig.tick();
-    expect(rig.waiting()).to.deep.equal([["gets", "records"]]);
-    const other = new Rig();
+    const harness = new Harness({ readers: 1 });
+    harness.askTree();
+    harness.askHints();
+    harness.get();
+    harness.tick();
+    expect(harness.waiting()).to.deep.equal([["gets", "records"]]);
+    const other = new Harness();
     other.askHints();
     other.askTree();
     other.get();
@@ -108,117 +108,117 @@ describe("ReadLane", () => {
   });
 
   it("has one question about the tree under way at a time, so that a reader stays free for gets", () => {
-    const rig = new Rig();
-    rig.askTree();
-    rig.scan();
-    rig.askTree();
-    rig.tick();
-    expect(rig.waiting().flat()).to.deep.equal(["records"]);
-    rig.askHints();
-    rig.tick();
-    expect(rig.waiting().flat().sort()).to.deep.equal(["hints", "records"]);
-    const reader = rig.waiting().findIndex(([first]) => first === "records");
-    rig.answer(reader);
-    expect(rig.waiting().flat().sort()).to.deep.equal(["hints", "page"]);
-    expect(rig.answers).to.deep.equal(["read"]);
-    expect(rig.lane.pending).to.equal(3);
+    const harness = new Harness();
+    harness.askTree();
+    harness.scan();
+    harness.askTree();
+    harness.tick();
+    expect(harness.waiting().flat()).to.deep.equal(["records"]);
+    harness.askHints();
+    harness.tick();
+    expect(harness.waiting().flat().sort()).to.deep.equal(["hints", "records"]);
+    const reader = harness.waiting().findIndex(([first]) => first === "records");
+    harness.answer(reader);
+    expect(harness.waiting().flat().sort()).to.deep.equal(["hints", "page"]);
+    expect(harness.answers).to.deep.equal(["read"]);
+    expect(harness.lane.pending).to.equal(3);
   });
 
   it("lets a bulk question leave although gets keep all readers busy, and then lets gets go first again", () => {
-    const rig = new Rig();
+    const harness = new Harness();
     for (let i = 0; i < 4; i++) {
-      rig.get();
-      rig.tick();
+      harness.get();
+      harness.tick();
     }
-    rig.askTree();
-    rig.askTree();
+    harness.askTree();
+    harness.askTree();
     const answerAmidGets = (messages: number): void => {
       for (let i = 0; i < messages; i++) {
-        if (rig.lane.pending + rig.answers.length < 7) rig.get();
-        rig.answer(0);
+        if (harness.lane.pending + harness.answers.length < 7) harness.get();
+        harness.answer(0);
       }
     };
     answerAmidGets(10);
-    expect(rig.answers).to.deep.equal([]);
+    expect(harness.answers).to.deep.equal([]);
     answerAmidGets(12);
-    expect(rig.answers).to.deep.equal(["read"]);
+    expect(harness.answers).to.deep.equal(["read"]);
   });
 
   it("fails bulk questions that a reader leaves unanswered, and drops the answers when they come", () => {
-    const rig = new Rig({ readers: 1 });
-    rig.askTree();
-    rig.askTree();
-    rig.tick();
-    rig.timeIsUp();
-    expect(rig.answers).to.deep.equal(["failed", "failed"]);
-    expect(rig.lane.pending).to.equal(0);
-    rig.answer(0);
-    expect(rig.answers).to.deep.equal(["failed", "failed"]);
-    expect(rig.corrupt).to.deep.equal([]);
-    rig.askTree();
-    rig.tick();
-    rig.answer(0);
-    expect(rig.answers).to.deep.equal(["failed", "failed", "read"]);
-    expect([rig.lane.pending, rig.timers.size]).to.deep.equal([0, 0]);
+    const harness = new Harness({ readers: 1 });
+    harness.askTree();
+    harness.askTree();
+    harness.tick();
+    harness.timeIsUp();
+    expect(harness.answers).to.deep.equal(["failed", "failed"]);
+    expect(harness.lane.pending).to.equal(0);
+    harness.answer(0);
+    expect(harness.answers).to.deep.equal(["failed", "failed"]);
+    expect(harness.corrupt).to.deep.equal([]);
+    harness.askTree();
+    harness.tick();
+    harness.answer(0);
+    expect(harness.answers).to.deep.equal(["failed", "failed", "read"]);
+    expect([harness.lane.pending, harness.timers.size]).to.deep.equal([0, 0]);
   });
 
   it("sends gets past a reader that leaves a question unanswered, and keeps the tree from the other one", () => {
-    const rig = new Rig();
-    rig.askTree();
-    rig.tick();
-    rig.timeIsUp();
-    const hanging = rig.waiting().findIndex(([first]) => first === "records");
+    const harness = new Harness();
+    harness.askTree();
+    harness.tick();
+    harness.timeIsUp();
+    const hanging = harness.waiting().findIndex(([first]) => first === "records");
     for (let i = 0; i < 2; i++) {
-      rig.get();
-      rig.tick();
+      harness.get();
+      harness.tick();
     }
-    rig.askTree();
-    rig.tick();
-    expect(rig.waiting()[hanging]).to.deep.equal(["records"]);
-    expect(rig.waiting()[1 - hanging]).to.deep.equal(["gets", "gets"]);
-    rig.answer(hanging);
-    expect(rig.waiting().flat()).to.include("records");
-    expect(rig.answers).to.deep.equal(["failed"]);
+    harness.askTree();
+    harness.tick();
+    expect(harness.waiting()[hanging]).to.deep.equal(["records"]);
+    expect(harness.waiting()[1 - hanging]).to.deep.equal(["gets", "gets"]);
+    harness.answer(hanging);
+    expect(harness.waiting().flat()).to.include("records");
+    expect(harness.answers).to.deep.equal(["failed"]);
   });
 
   it("asks again what a reader has left unanswered, before what came later", () => {
-    const rig = new Rig({ readers: 1 });
+    const harness = new Harness({ readers: 1 });
     const answered: string[] = [];
     const ask = (name: string): void =>
-      rig.lane.submit({ ...keyNamed(name), want: "digest" }, () => void answered.push(name));
+      harness.lane.submit({ ...keyNamed(name), want: "digest" }, () => void answered.push(name));
     for (const name of ["a", "b", "c"]) ask(name);
-    rig.tick();
-    const reader = rig.readers[0]!;
+    harness.tick();
+    const reader = harness.readers[0]!;
     const answerFirst = (): void => {
       reader.far.post(
         encodeAnswers({ dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads: [{ status: "not_found" }] }),
       );
       reader.near.deliver();
-      rig.tick();
+      harness.tick();
     };
     answerFirst();
     ask("d");
     for (let i = 0; i < 3; i++) answerFirst();
-    expect([answered, rig.lane.pending]).to.deep.equal([["a", "b", "c", "d"], 0]);
+    expect([answered, harness.lane.pending]).to.deep.equal([["a", "b", "c", "d"], 0]);
   });
 
   it("reports the corrupt rows that an answer names", () => {
-    const rig = new Rig();
-    rig.askTree();
-    rig.tick();
-    rig.answer(rig.waiting().findIndex((messages) => messages.length > 0));
-    expect(rig.corrupt).to.deep.equal([2]);
+    const harness = new Harness();
+    harness.askTree();
+    harness.tick();
+    harness.answer(harness.waiting().findIndex((messages) => messages.length > 0));
+    expect(harness.corrupt).to.deep.equal([2]);
   });
 
   it("refuses bulk questions beyond its bound, and answers all when it fails", () => {
-    const rig = new Rig({ queriesMax: 2 });
-    rig.askTree();
-    rig.askTree();
-    rig.tick();
-    rig.askTree();
-    expect(rig.answers).to.deep.equal(["failed"]);
-    rig.lane.fail("the reader died");
-    expect(rig.answers).to.deep.equal(["failed", "failed", "failed"]);
-    expect(rig.lane.pending).to.equal(0);
+    const harness = new Harness({ maxQueries: 2 });
+    harness.askTree();
+    harness.askTree();
+    harness.tick();
+    harness.askTree();
+    expect(harness.answers).to.deep.equal(["failed"]);
+    harness.lane.fail("the reader died");
+    expect(harness.answers).to.deep.equal(["failed", "failed", "failed"]);
+    expect(harness.lane.pending).to.equal(0);
   });
 });

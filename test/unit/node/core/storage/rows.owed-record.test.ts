@@ -4,7 +4,7 @@ import type { StoredRow } from "../../../../../node/core/ports/database.ts";
 import { owedRecord, withOwners } from "../../../../../node/core/storage/rows.ts";
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { emptyRecord, merge, put } from "../../../../../node/core/version/record.ts";
-import { emptyCoverage, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
+import { emptyVectorClock, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 import { keyNamed, OWNER_A } from "./sample-writes.ts";
 
 const { bucket, key, position } = keyNamed("cart");
@@ -19,7 +19,7 @@ function rowOf(actor: string, hintFor: readonly string[]): StoredRow {
     requestId: actor,
   };
   const dot = { actor: parseActorId(`${actor.padStart(16, "0")}#1`), n: 1 };
-  const record = encodeRecord(put(emptyRecord({ bucket, key }), { seen: emptyCoverage, dot, value }));
+  const record = encodeRecord(put(emptyRecord({ bucket, key }), { seen: emptyVectorClock, dot, value }));
   return { position, record, digest: hash.md5(record), mine: nobody, hintFor };
 }
 

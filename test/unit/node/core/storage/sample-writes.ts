@@ -4,8 +4,8 @@ import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-store.ts";
 import type { Random } from "../../../../../node/core/ports/runtime.ts";
 import { positionOf } from "../../../../../node/core/ring/ring.ts";
-import { writeCoverage } from "../../../../../node/core/version/codec.ts";
-import type { Coverage, Dot } from "../../../../../node/core/version/vector-clock.ts";
+import { writeVectorClock } from "../../../../../node/core/version/codec.ts";
+import type { VectorClock, Dot } from "../../../../../node/core/version/vector-clock.ts";
 
 const utf8 = new TextEncoder();
 
@@ -35,9 +35,9 @@ export function writeOf(name: string, text: string, more: Partial<CoordinatedWri
   };
 }
 
-export function seenBytes(coverage: Coverage): Uint8Array {
+export function seenBytes(coverage: VectorClock): Uint8Array {
   const writer = new ByteWriter();
-  writeCoverage(writer, coverage);
+  writeVectorClock(writer, coverage);
   return writer.finish();
 }
 

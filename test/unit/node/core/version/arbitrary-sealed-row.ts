@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import type { SealedRow } from "../../../../../node/core/version/gc.ts";
-import { type ActorId, emptyCoverage, withDot } from "../../../../../node/core/version/vector-clock.ts";
+import { type ActorId, emptyVectorClock, withDot } from "../../../../../node/core/version/vector-clock.ts";
 
 const dot = fc
   .record({ actor: fc.nat(5), n: fc.integer({ min: 1, max: 9 }) })
@@ -11,7 +11,7 @@ export const sealedRow: fc.Arbitrary<SealedRow> = fc.record({
   position: fc.uint8Array({ minLength: 16, maxLength: 16 }),
   bucket: name,
   key: name,
-  coverage: fc.array(dot, { maxLength: 8 }).map((dots) => dots.reduce(withDot, emptyCoverage)),
+  coverage: fc.array(dot, { maxLength: 8 }).map((dots) => dots.reduce(withDot, emptyVectorClock)),
   dots: fc.array(dot, { maxLength: 4 }),
   endedMs: fc.oneof(fc.constant(Infinity), fc.nat()),
 });

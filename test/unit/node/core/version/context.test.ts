@@ -3,24 +3,24 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { ByteWriter } from "../../../../../node/core/codec/bytes.ts";
 import type { Hash } from "../../../../../node/core/ports/runtime.ts";
-import { encodeCoverage } from "../../../../../node/core/version/codec.ts";
+import { encodeVectorClock } from "../../../../../node/core/version/codec.ts";
 import {
-  CONTEXT_BYTES_MAX,
+  MAX_CONTEXT_BYTES,
   type ContextScope,
   coverageOfRead,
   openContext,
-  READ_DOTS_MAX,
-  sealContext,
+  MAX_READ_DOTS,
+  signContext,
   type Shown,
   shownBy,
 } from "../../../../../node/core/version/context.ts";
 import { emptyRecord, type KeyRecord, put } from "../../../../../node/core/version/record.ts";
 import {
-  type Coverage,
+  type VectorClock,
   type Dot,
-  emptyCoverage,
+  emptyVectorClock,
   parseActorId,
-  sameCoverage,
+  sameVectorClock,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
 import { bytesOf, type ContextMeaning, coverageOf, goldenFiles } from "../rpc/golden-files.ts";
@@ -44,17 +44,17 @@ const newKey = [2, bytesOf("utf8:the new secret")] as const;
 const hash = hashWith(newKey);
 const scope: ContextScope = { clusterId: "a-cluster", position: new Uint8Array(16).fill(9) };
 const actor = parseActorId("0123456789abcdef#1");
-const seen: Coverage = [1, 2, 5].reduce((coverage, n) => withDot(coverage, { actor, n }), emptyCoverage);
-const context = sealContext(forEver(seen), scope, hash);
+const seen: VectorClock = [1, 2, 5].reduce((coverage, n) => withDot(coverage, { actor, n }), emptyVectorClock);
+const context = signContext(forEver(seen), scope, hash);
 const NAME = { bucket: bytesOf("utf8:b"), key: bytesOf("utf8:k") };
 const VALUE = { tombstone: false, value: NAME.key, contentType: "", modifiedMs: 0, requestId: "" };
 
 /** What a client was shown if some of it never expires. */
-function forEver(coverage: Coverage): Shown {
+function forEver(coverage: VectorClock): Shown {
   return { coverage, untilMs: Infinity, newestMs: 0, originMs: 0 };
 }
 
-function opened(bytes: Uint8Array, at: ContextScope, by: Hash): Coverage {
+function opened(bytes: Uint8Array, at: ContextScope, by: Hash): VectorClock {
   const result = openContext(bytes, at, by);
   if (!result.ok) throw new Error(`refused: ${result.code}: ${result.message}`);
   return result.coverage;
@@ -80,7 +80,7 @@ describe("golden contexts", () => {
     it(`${name}.bin is what ${name}.json seals to: ${meaning.about}`, () => {
       expect(
         Buffer.from(
-          sealContext(
+          signContext(
             {
               coverage: coverageOf(meaning),
               untilMs: meaning.untilMs ?? Infinity,
@@ -95,7 +95,7 @@ describe("golden contexts", () => {
     });
 
     it(`${name}.bin opens to what ${name}.json says`, () => {
-      expect(sameCoverage(opened(bytes, where, secret), coverageOf(meaning))).to.equal(true);
+      expect(sameVectorClock(opened(bytes, where, secret), coverageOf(meaning))).to.equal(true);
     });
   }
 });
@@ -107,8 +107,8 @@ describe("a context", () => {
     );
     fc.assert(
       fc.property(dots, (some) => {
-        const coverage = some.reduce(withDot, emptyCoverage);
-        expect(opened(sealContext(forEver(coverage), scope, hash), scope, hash)).to.deep.equal(coverage);
+        const coverage = some.reduce(withDot, emptyVectorClock);
+        expect(opened(signContext(forEver(coverage), scope, hash), scope, hash)).to.deep.equal(coverage);
       }),
     );
   });
@@ -116,7 +116,7 @@ describe("a context", () => {
   it("says until when another copy may show something of it", () => {
     for (const untilMs of [0, 1, 1_700_000_000_000, Infinity]) {
       const result = openContext(
-        sealContext({ coverage: seen, untilMs, newestMs: 7, originMs: 5 }, scope, hash),
+        signContext({ coverage: seen, untilMs, newestMs: 7, originMs: 5 }, scope, hash),
         scope,
         hash,
       );
@@ -139,7 +139,7 @@ describe("a context", () => {
   });
 
   it("is refused with a coverage of the client's own making", () => {
-    const forged = encodeCoverage({ vector: new Map([[actor, 1_000_000]]), loose: new Map() });
+    const forged = encodeVectorClock({ vector: new Map([[actor, 1_000_000]]), loose: new Map() });
     const header = context.subarray(0, 18);
     expect(refusal(new Uint8Array([...header, ...forged])).code).to.equal("context_mismatch");
   });
@@ -157,7 +157,7 @@ describe("a context", () => {
   });
 
   it("opens under a key that is no longer the current one, until that key is retired", () => {
-    const sealedBefore = sealContext(forEver(seen), scope, hashWith(oldKey));
+    const sealedBefore = signContext(forEver(seen), scope, hashWith(oldKey));
     expect(opened(sealedBefore, scope, hashWith(oldKey, newKey))).to.deep.equal(seen);
     expect(refusal(sealedBefore, scope, hashWith(newKey))).to.deep.equal({
       code: "invalid_context",
@@ -170,12 +170,12 @@ describe("a context", () => {
   });
 
   it("that is absent covers nothing", () => {
-    expect(opened(new Uint8Array(0), scope, hash)).to.deep.equal(emptyCoverage);
+    expect(opened(new Uint8Array(0), scope, hash)).to.deep.equal(emptyVectorClock);
   });
 
   it("is refused by its length before it is hashed", () => {
     const broken: Hash = { ...hash, mac: () => expect.fail("hashed") };
-    expect(refusal(new Uint8Array(CONTEXT_BYTES_MAX + 1).fill(1), scope, broken).message).to.match(
+    expect(refusal(new Uint8Array(MAX_CONTEXT_BYTES + 1).fill(1), scope, broken).message).to.match(
       /longer than 12288/,
     );
   });
@@ -185,14 +185,14 @@ describe("a context", () => {
       Array.from({ length: writers }, (_, i) => i).reduce((record, i) => {
         const by = parseActorId(`${i.toString(16).padStart(16, "0")}#4000000000`);
         // The last 100 writers were shown nothing, so their values stay as siblings.
-        const shown = i < writers - 100 ? record.coverage : emptyCoverage;
+        const shown = i < writers - 100 ? record.coverage : emptyVectorClock;
         return put(record, { seen: shown, dot: { actor: by, n: 1 }, value: VALUE });
       }, emptyRecord(NAME));
-    const few = written(READ_DOTS_MAX);
+    const few = written(MAX_READ_DOTS);
     expect(coverageOfRead(few)).to.equal(few.coverage);
     const many = written(2_000);
-    const bytes = sealContext(shownBy(many), scope, hash);
-    expect(bytes.length).to.be.below(CONTEXT_BYTES_MAX / 2);
+    const bytes = signContext(shownBy(many), scope, hash);
+    expect(bytes.length).to.be.below(MAX_CONTEXT_BYTES / 2);
     const after = put(many, { seen: opened(bytes, scope, hash), dot: { actor, n: 1 }, value: VALUE });
     expect(after.siblings.map(({ dot }) => dot)).to.deep.equal([{ actor, n: 1 }]);
   });
@@ -214,7 +214,7 @@ describe("a context", () => {
   });
 
   it("cannot be sealed by a node that has no secret for its current key", () => {
-    expect(() => sealContext(forEver(seen), scope, { ...hash, currentKeyId: () => 9 })).to.throw(
+    expect(() => signContext(forEver(seen), scope, { ...hash, currentKeyId: () => 9 })).to.throw(
       "current key id 9",
     );
   });

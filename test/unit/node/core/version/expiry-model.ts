@@ -11,8 +11,8 @@ import {
 } from "../../../../../node/core/version/record.ts";
 import {
   type ActorId,
-  type Coverage,
-  emptyCoverage,
+  type VectorClock,
+  emptyVectorClock,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
 import { mulberry } from "../ring/seeded.ts";
@@ -51,12 +51,12 @@ interface Write {
 }
 
 interface Client {
-  seen: Coverage;
+  seen: VectorClock;
   seenUntilMs: number;
   saw: ReadonlySet<ActorId>;
 }
 
-const newcomer = (): Client => ({ seen: emptyCoverage, seenUntilMs: 0, saw: new Set() });
+const newcomer = (): Client => ({ seen: emptyVectorClock, seenUntilMs: 0, saw: new Set() });
 
 /** "came back": a value is shown that a write had replaced. "lost": a value ended too early. */
 export function runExpiry(seed: number, rules: ExpiryRules = EXPIRY_RULES): "came back" | "lost" | undefined {

@@ -2,14 +2,14 @@ import { expect } from "chai";
 import {
   afterSeal,
   isCovered,
-  PRUNED_ENTRIES_MIN,
+  MIN_PRUNED_ENTRIES,
   sealedRecord,
 } from "../../../../../node/core/version/gc.ts";
 import { emptyRecord, type KeyRecord, merge, put } from "../../../../../node/core/version/record.ts";
 import {
   type ActorId,
-  type Coverage,
-  emptyCoverage,
+  type VectorClock,
+  emptyVectorClock,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
 
@@ -20,7 +20,7 @@ const actor = (n: number): ActorId => `${n.toString(16).padStart(16, "0")}#1` as
 function written(
   record: KeyRecord,
   n: number,
-  { seen = emptyCoverage, tombstone = false }: { seen?: Coverage; tombstone?: boolean } = {},
+  { seen = emptyVectorClock, tombstone = false }: { seen?: VectorClock; tombstone?: boolean } = {},
 ): KeyRecord {
   const value = { tombstone, value: new Uint8Array([n]), contentType: "", modifiedMs: 0, requestId: `r${n}` };
   return put(record, { seen, dot: { actor: actor(n), n: 1 }, value });
@@ -35,7 +35,7 @@ describe("sealed record", () => {
     expect(sealedRecord(live, 0)).to.equal(undefined);
     expect(sealedRecord(written(deleted, 3), 0)).to.equal(undefined);
     let busy = live;
-    for (let n = 2; n <= PRUNED_ENTRIES_MIN; n++) busy = written(busy, n, { seen: busy.coverage });
+    for (let n = 2; n <= MIN_PRUNED_ENTRIES; n++) busy = written(busy, n, { seen: busy.coverage });
     expect(sealedRecord(busy, 0)).to.equal(undefined);
     busy = written(busy, 99, { seen: busy.coverage });
     expect(sealedRecord(busy, 0)).to.not.equal(undefined);

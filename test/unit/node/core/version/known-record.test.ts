@@ -4,7 +4,7 @@ import { ClusterSecret } from "../../../../../node/adapters/secret.ts";
 import { encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { KnownRecord, openContext } from "../../../../../node/core/version/context.ts";
 import { emptyRecord, put } from "../../../../../node/core/version/record.ts";
-import { emptyCoverage, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
+import { emptyVectorClock, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 
 const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text));
 const hashWith = (id: number): KeyedHash =>
@@ -23,7 +23,7 @@ describe("known record", () => {
   };
   const dot = { actor: parseActorId("0123456789abcdef#1"), n: 1 };
   const record = put(emptyRecord({ bucket: bytes("b"), key: bytes("k") }), {
-    seen: emptyCoverage,
+    seen: emptyVectorClock,
     dot,
     value,
   });
@@ -53,16 +53,16 @@ describe("known record", () => {
   it("seals a new context when the bucket begins or ceases to show only the latest value", () => {
     const known = new KnownRecord(encodeRecord(record), { isKept: true });
     const hash = hashWith(1);
-    for (const isLatest of [false, true, false]) {
-      const { context } = known.show(scope, hash, 0, isLatest);
-      expect(openContext(context, scope, hash)).to.include({ newestMs: isLatest ? value.modifiedMs : 0 });
+    for (const isLww of [false, true, false]) {
+      const { context } = known.show(scope, hash, 0, isLww);
+      expect(openContext(context, scope, hash)).to.include({ newestMs: isLww ? value.modifiedMs : 0 });
     }
   });
 
   it("no longer shows a value that has expired, though it was shown before", () => {
     const expiry = { expiresAtMs: 100, renewableUntilMs: 100 };
     const key = emptyRecord({ bucket: bytes("b"), key: bytes("k") });
-    const expiring = put(key, { seen: emptyCoverage, dot, value: { ...value, expiry } });
+    const expiring = put(key, { seen: emptyVectorClock, dot, value: { ...value, expiry } });
     const known = new KnownRecord(encodeRecord(expiring), { isKept: true });
     const hash = hashWith(1);
     expect(known.show(scope, hash, 99).siblings.length).to.equal(1);

@@ -11,7 +11,7 @@ import {
   newestStamp,
   put,
 } from "../../../../../node/core/version/record.ts";
-import { type ActorId, type Dot, emptyCoverage } from "../../../../../node/core/version/vector-clock.ts";
+import { type ActorId, type Dot, emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
 
 const nothing = emptyRecord({ bucket: new Uint8Array([1]), key: new Uint8Array([2]) });
 
@@ -32,7 +32,7 @@ function written(
     requestId: "",
     expiry,
   };
-  return put(record, { seen: emptyCoverage, seenUntilMs, dot, value, isLatest: true });
+  return put(record, { seen: emptyVectorClock, seenUntilMs, dot, value, isLww: true });
 }
 
 const stamps = ({ siblings }: Pick<KeyRecord, "siblings">): number[] =>
@@ -79,7 +79,7 @@ describe("a bucket that shows the latest value", () => {
       modifiedMs: 25,
     };
     const row = decodeRecord(
-      encodeRecord(put(deleted, { seen: deleted.coverage, dot, value, isLatest: true })),
+      encodeRecord(put(deleted, { seen: deleted.coverage, dot, value, isLww: true })),
     );
     expect(shown(written(row, 30, { originMs: 10 }))).to.deep.equal([25]);
     expect(shown(merge(row, written(nothing, 30, { originMs: 10 })))).to.deep.equal([25]);
@@ -96,7 +96,7 @@ describe("a bucket that shows the latest value", () => {
           requestId: "",
           modifiedMs: 20,
         };
-        return decodeRecord(encodeRecord(put(row, { seen: row.coverage, dot, value, isLatest: true })));
+        return decodeRecord(encodeRecord(put(row, { seen: row.coverage, dot, value, isLww: true })));
       },
       written(nothing, 10, { endsMs: 5_000 }),
     );
@@ -112,19 +112,19 @@ describe("a bucket that shows the latest value", () => {
   it("keeps the value that replaced a retry when the first attempt arrives late", () => {
     const write = { tombstone: false, value: new Uint8Array(), contentType: "", requestId: "slow" };
     const retried = put(nothing, {
-      seen: emptyCoverage,
+      seen: emptyVectorClock,
       dot: dotOfRetry(write),
       value: { ...write, modifiedMs: 10 },
     });
     const dot = { actor: "00000000000000aa#1" as ActorId, n: 1 };
-    const late = { seen: emptyCoverage, dot, value: { ...write, modifiedMs: 30 }, isLatest: true };
+    const late = { seen: emptyVectorClock, dot, value: { ...write, modifiedMs: 30 }, isLww: true };
     expect(shown(put(written(retried, 20), late))).to.deep.equal([20]);
   });
 
   it("keeps a delete whose two attempts are both stored", () => {
     const write = { tombstone: true, value: new Uint8Array(), contentType: "", requestId: "twice" };
     const attempt = (dot: Dot, modifiedMs: number): KeyRecord =>
-      put(nothing, { seen: emptyCoverage, dot, value: { ...write, modifiedMs }, isLatest: true });
+      put(nothing, { seen: emptyVectorClock, dot, value: { ...write, modifiedMs }, isLww: true });
     const both = merge(
       attempt(dotOfRetry(write), 20),
       attempt({ actor: "00000000000000aa#1" as ActorId, n: 1 }, 21),

@@ -16,9 +16,9 @@ import {
 } from "../../../../../node/core/version/record.ts";
 import {
   type ActorId,
-  type Coverage,
+  type VectorClock,
   covers,
-  emptyCoverage,
+  emptyVectorClock,
   join,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
@@ -176,7 +176,7 @@ describe("a key under random schedules with lost rows, old disks and failed comm
         const merged = merge(a, b);
         for (const { dot } of [...a.siblings, ...b.siblings])
           expect(covers(merged.coverage, dot)).to.equal(true);
-        const same: Coverage = join(a.coverage, b.coverage);
+        const same: VectorClock = join(a.coverage, b.coverage);
         for (const { dot } of merged.siblings) expect(withDot(same, dot)).to.deep.equal(same);
       }),
       RUNS,
@@ -209,7 +209,7 @@ function written(
     ttlMs === undefined ? undefined : { expiresAtMs, renewableUntilMs: atMs + (maxAgeMs ?? ttlMs) };
   const value = { tombstone, value: key.key, contentType: "", modifiedMs: atMs, requestId: `w${n}`, expiry };
   return put(record, {
-    seen: seen?.coverage ?? emptyCoverage,
+    seen: seen?.coverage ?? emptyVectorClock,
     seenUntilMs: seen === undefined ? 0 : boundOf(seen),
     dot: { actor: `${n.toString(16).padStart(16, "0")}#1` as ActorId, n: 1 },
     value,

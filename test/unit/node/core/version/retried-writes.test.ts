@@ -13,9 +13,9 @@ import {
   visibleSiblings,
 } from "../../../../../node/core/version/record.ts";
 import {
-  type Coverage,
+  type VectorClock,
   type Dot,
-  emptyCoverage,
+  emptyVectorClock,
   join,
   parseActorId,
   withDot,
@@ -41,8 +41,8 @@ function value(content: string, requestId: string): NewValue {
   return { tombstone: false, value: text(content), contentType: "text/plain", modifiedMs: 0, requestId };
 }
 
-function only(...dots: readonly Dot[]): Coverage {
-  return dots.reduce(withDot, emptyCoverage);
+function only(...dots: readonly Dot[]): VectorClock {
+  return dots.reduce(withDot, emptyVectorClock);
 }
 
 function shownBy(record: KeyRecord): string[] {
@@ -62,8 +62,8 @@ function foldingMerge(left: KeyRecord, right: KeyRecord): KeyRecord {
 }
 
 /** Three replicas. A and B both accepted x with one request id. C accepted y, whose writer had seen B's x. */
-const a = put(nothing, { seen: emptyCoverage, dot: d1, value: x });
-const b = put(nothing, { seen: emptyCoverage, dot: d2, value: x });
+const a = put(nothing, { seen: emptyVectorClock, dot: d1, value: x });
+const b = put(nothing, { seen: emptyVectorClock, dot: d2, value: x });
 const c = put(b, { seen: b.coverage, dot: d3, value: y });
 const twins = merge(a, b);
 
@@ -116,8 +116,8 @@ describe("a write that a client sent twice", () => {
 
 describe("a write that its client says it has sent before", () => {
   const retry = dotOfRetry(x);
-  const first = put(nothing, { seen: emptyCoverage, dot: d1, value: x });
-  const second = put(nothing, { seen: emptyCoverage, dot: retry, value: x });
+  const first = put(nothing, { seen: emptyVectorClock, dot: d1, value: x });
+  const second = put(nothing, { seen: emptyVectorClock, dot: retry, value: x });
 
   it("has the same dot at every node, which no other write has", () => {
     expect(dotOfRetry({ ...x })).to.deep.equal(retry);
@@ -173,7 +173,7 @@ describe("a request id", () => {
       { ...x, value: text(""), tombstone: true },
     ]) {
       expect(siblingOfWrite(a, other)?.dot).to.equal(undefined);
-      const both = put(a, { seen: emptyCoverage, dot: d2, value: other });
+      const both = put(a, { seen: emptyVectorClock, dot: d2, value: other });
       expect(both.siblings).to.have.lengthOf(2);
       const after = put(both, { seen: only(d2), dot: d3, value: y });
       expect(after.siblings.map(({ dot }) => dot)).to.deep.equal([d1, d3]);
@@ -182,7 +182,7 @@ describe("a request id", () => {
 
   it("does not make a delete of the put of an empty value", () => {
     const empty = { ...deletion, tombstone: false };
-    const live = put(nothing, { seen: emptyCoverage, dot: d1, value: empty });
+    const live = put(nothing, { seen: emptyVectorClock, dot: d1, value: empty });
     expect(siblingOfWrite(live, empty)?.dot).to.deep.equal(d1);
     expect(siblingOfWrite(live, deletion)?.dot).to.equal(undefined);
   });
@@ -190,7 +190,7 @@ describe("a request id", () => {
   it("that is empty names no write", () => {
     const nameless = { ...x, requestId: "" };
     const both = [d1, d2].reduce(
-      (record, dot) => put(record, { seen: emptyCoverage, dot, value: nameless }),
+      (record, dot) => put(record, { seen: emptyVectorClock, dot, value: nameless }),
       nothing,
     );
     expect(shownBy(both)).to.deep.equal(["x", "x"]);
@@ -200,7 +200,7 @@ describe("a request id", () => {
 
 describe("put", () => {
   it("breaks on a dot that the record or the client knows already", () => {
-    expect(() => put(a, { seen: emptyCoverage, dot: d1, value: y })).to.throw(
+    expect(() => put(a, { seen: emptyVectorClock, dot: d1, value: y })).to.throw(
       InvariantBroken,
       "minted a second time",
     );
@@ -214,7 +214,7 @@ describe("put", () => {
   });
 
   it("shows one live value beside a tombstone alone", () => {
-    const deleted = put(nothing, { seen: emptyCoverage, dot: d4, value: deletion });
+    const deleted = put(nothing, { seen: emptyVectorClock, dot: d4, value: deletion });
     expect(merge(deleted, a).siblings).to.have.lengthOf(2);
     expect(shownBy(merge(deleted, a))).to.deep.equal(["x"]);
   });

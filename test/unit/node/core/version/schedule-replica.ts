@@ -2,7 +2,7 @@ import type { KeyRecord } from "../../../../../node/core/version/record.ts";
 import {
   type ActorId,
   ActorMint,
-  type Coverage,
+  type VectorClock,
   type Dot,
   highestOf,
   parseActorId,
@@ -10,7 +10,7 @@ import {
 
 /** Mints dots. A restart of the process or a failed commit calls `restart`. */
 export interface Minter {
-  nextDot(row: { mine: string; coverage: Coverage; seen: Coverage }): Dot;
+  nextDot(row: { mine: string; coverage: VectorClock; seen: VectorClock }): Dot;
   restart(): void;
 }
 
@@ -42,7 +42,7 @@ export class Replica {
     return this.#disk;
   }
 
-  mint(seen: Coverage): Dot {
+  mint(seen: VectorClock): Dot {
     return this.#minter.nextDot({ mine: this.#disk.mine, coverage: this.#disk.record.coverage, seen });
   }
 
@@ -94,7 +94,7 @@ export function identityPerStart(replica: number): Minter {
   };
 }
 
-function following({ coverage }: { coverage: Coverage }, actor: ActorId): Dot {
+function following({ coverage }: { coverage: VectorClock }, actor: ActorId): Dot {
   return { actor, n: highestOf(coverage, actor) + 1 };
 }
 

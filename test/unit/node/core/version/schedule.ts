@@ -9,10 +9,10 @@ import {
   visibleSiblings,
 } from "../../../../../node/core/version/record.ts";
 import {
-  type Coverage,
+  type VectorClock,
   covers,
   type Dot,
-  emptyCoverage,
+  emptyVectorClock,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
 import { type Copy, type Minter, mintsAnew, Replica } from "./schedule-replica.ts";
@@ -63,7 +63,7 @@ export type Step =
     };
 
 export interface Rules {
-  readonly contextOfPut: (put: { seen: Coverage; dot: Dot; after: KeyRecord }) => Coverage;
+  readonly contextOfPut: (put: { seen: VectorClock; dot: Dot; after: KeyRecord }) => VectorClock;
   readonly minterOf: (replica: number) => Minter;
 }
 
@@ -80,9 +80,9 @@ interface Write {
 }
 
 interface Client {
-  context: Coverage;
+  context: VectorClock;
   shown: ReadonlySet<number>;
-  lastPut: { id: number; seen: Coverage; shown: ReadonlySet<number> } | undefined;
+  lastPut: { id: number; seen: VectorClock; shown: ReadonlySet<number> } | undefined;
 }
 
 const nothing: ReadonlySet<number> = new Set();
@@ -94,7 +94,7 @@ export class Schedule {
   /** Every record that a replica held or a reader was shown. */
   readonly records: KeyRecord[] = [nowhere];
   /** What each answered put had seen and returned, to test that contexts are exact. */
-  readonly putContexts: { seen: Coverage; dot: Dot; context: Coverage }[] = [];
+  readonly putContexts: { seen: VectorClock; dot: Dot; context: VectorClock }[] = [];
   lost = 0;
   falseSiblings = 0;
   repeatedDots = 0;
@@ -108,7 +108,7 @@ export class Schedule {
     this.#rules = rules;
     this.replicas = Array.from({ length: replicas }, (_, i) => new Replica(nowhere, rules.minterOf(i)));
     this.#clients = Array.from({ length: clients }, () => ({
-      context: emptyCoverage,
+      context: emptyVectorClock,
       shown: nothing,
       lastPut: undefined,
     }));
@@ -148,7 +148,7 @@ export class Schedule {
   }
 
   #put(client: Client, step: Extract<Step, { kind: "put" }>): void {
-    const seen = step.blind ? emptyCoverage : client.context;
+    const seen = step.blind ? emptyVectorClock : client.context;
     const shown = step.blind ? nothing : client.shown;
     const id = ++this.#lastId;
     client.lastPut = { id, seen, shown };
@@ -179,7 +179,7 @@ export class Schedule {
   }
 
   /** If `given` is undefined, the replica mints the dot. */
-  #write(replica: Replica, write: { id: number; seen: Coverage; shown: ReadonlySet<number> }, given?: Dot) {
+  #write(replica: Replica, write: { id: number; seen: VectorClock; shown: ReadonlySet<number> }, given?: Dot) {
     const { id, seen } = write;
     const before = replica.record;
     const dot = given ?? replica.mint(seen);
@@ -211,7 +211,7 @@ export class Schedule {
 
   #answer(
     client: Client,
-    write: { id: number; seen: Coverage; shown: ReadonlySet<number>; dot: Dot; after: KeyRecord },
+    write: { id: number; seen: VectorClock; shown: ReadonlySet<number>; dot: Dot; after: KeyRecord },
   ): void {
     client.context = this.#rules.contextOfPut(write);
     client.shown = new Set([...write.shown, write.id]);

@@ -8,7 +8,7 @@ import {
   sealedRecord,
 } from "../../../../../node/core/version/gc.ts";
 import { emptyRecord, type KeyRecord, merge, put } from "../../../../../node/core/version/record.ts";
-import { type ActorId, emptyCoverage } from "../../../../../node/core/version/vector-clock.ts";
+import { type ActorId, emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
 import { membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
 import { mulberry } from "../ring/seeded.ts";
 
@@ -139,7 +139,7 @@ class SealRun {
     const tombstone = this.#random() < 0.6;
     const actor = `${(++this.#writes).toString(16).padStart(16, "0")}#1` as ActorId;
     for (const variant of ["sealing", "plain"] as const) {
-      const seen = isBlind ? emptyCoverage : (reader[variant]?.coverage ?? emptyCoverage);
+      const seen = isBlind ? emptyVectorClock : (reader[variant]?.coverage ?? emptyVectorClock);
       const before = copy[variant] ?? emptyRecord(key);
       const value = { tombstone, value: new Uint8Array(), contentType: "", modifiedMs: 0, requestId: actor };
       copy[variant] = put(before, { seen, dot: { actor, n: 1 }, value });

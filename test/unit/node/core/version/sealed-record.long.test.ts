@@ -5,7 +5,7 @@ import { runSeals, SEAL_RULES, type SealRules } from "./seal-model.ts";
 
 describe("sealed record, in drawn schedules", () => {
   const SEEDS = scaled(250);
-  const SEARCH_SEEDS_MAX = 1_000;
+  const MAX_SEARCH_SEEDS = 1_000;
 
   it("changes nothing that can be seen, whatever is on its way while it is asked about and dropped", () => {
     const done = { dropped: 0, pruned: 0 };
@@ -37,11 +37,11 @@ describe("sealed record, in drawn schedules", () => {
       const from = firstSeed[name] ?? 1;
       let seed = from;
       while (
-        seed < from + SEARCH_SEEDS_MAX &&
+        seed < from + MAX_SEARCH_SEEDS &&
         runSeals(seed, { ...SEAL_RULES, ...bug }).difference === undefined
       )
         seed++;
-      expect(seed).to.be.lessThan(from + SEARCH_SEEDS_MAX);
+      expect(seed).to.be.lessThan(from + MAX_SEARCH_SEEDS);
       expect(runSeals(seed).difference).to.equal(undefined);
     });
   }

@@ -1,45 +1,45 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { ByteReader, ByteWriter, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
-import { encodeCoverage, readCoverage, writeDot } from "../../../../../node/core/version/codec.ts";
+import { encodeVectorClock, readVectorClock, writeDot } from "../../../../../node/core/version/codec.ts";
 import {
-  type Coverage,
+  type VectorClock,
   covers,
   type Dot,
-  emptyCoverage,
+  emptyVectorClock,
   highestOf,
   includes,
-  isEmptyCoverage,
+  isEmptyVectorClock,
   join,
   parseActorId,
-  sameCoverage,
+  sameVectorClock,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
 
 const ACTORS = ["00000000000000aa#9", "00000000000000aa#10", "00000000000000bb#1"].map(parseActorId);
-const N_MAX = 8;
+const MAX_N = 8;
 const everyDot: Dot[] = ACTORS.flatMap((actor) =>
-  Array.from({ length: N_MAX }, (_, i) => ({ actor, n: i + 1 })),
+  Array.from({ length: MAX_N }, (_, i) => ({ actor, n: i + 1 })),
 );
 
 const someDots = fc.subarray(everyDot);
 const shuffledDots = fc.shuffledSubarray(everyDot);
 const coverages = shuffledDots.map(coverageOf);
 
-function coverageOf(dots: readonly Dot[]): Coverage {
-  return dots.reduce(withDot, emptyCoverage);
+function coverageOf(dots: readonly Dot[]): VectorClock {
+  return dots.reduce(withDot, emptyVectorClock);
 }
 
 /** The encoding is canonical: equal sets of dots have equal bytes. */
-function bytesOf(coverage: Coverage): string {
-  return Buffer.from(encodeCoverage(coverage)).toString("hex");
+function bytesOf(coverage: VectorClock): string {
+  return Buffer.from(encodeVectorClock(coverage)).toString("hex");
 }
 
-function contentOf(coverage: Coverage): Dot[] {
+function contentOf(coverage: VectorClock): Dot[] {
   return everyDot.filter((dot) => covers(coverage, dot));
 }
 
-function expectCanonical(coverage: Coverage): void {
+function expectCanonical(coverage: VectorClock): void {
   for (const [actor, n] of coverage.vector) expect(n, actor).to.be.greaterThan(0);
   for (const [actor, counters] of coverage.loose) {
     expect(counters, actor).to.not.be.empty;
@@ -85,7 +85,7 @@ describe("coverage", () => {
         expect(bytesOf(join(a, b))).to.equal(bytesOf(join(b, a)));
         expect(bytesOf(join(join(a, b), c))).to.equal(bytesOf(join(a, join(b, c))));
         expect(bytesOf(join(a, a))).to.equal(bytesOf(a));
-        expect(bytesOf(join(a, emptyCoverage))).to.equal(bytesOf(a));
+        expect(bytesOf(join(a, emptyVectorClock))).to.equal(bytesOf(a));
       }),
     );
   });
@@ -106,7 +106,7 @@ describe("coverage", () => {
         const subset = contentOf(inner).every((dot) => covers(outer, dot));
         expect(includes(outer, inner)).to.equal(subset);
         expect(includes(join(outer, inner), inner)).to.equal(true);
-        expect(sameCoverage(outer, inner)).to.equal(bytesOf(outer) === bytesOf(inner));
+        expect(sameVectorClock(outer, inner)).to.equal(bytesOf(outer) === bytesOf(inner));
       }),
     );
   });
@@ -123,7 +123,7 @@ describe("coverage", () => {
   it("is empty only without dots", () => {
     fc.assert(
       fc.property(shuffledDots, (dots) => {
-        expect(isEmptyCoverage(coverageOf(dots))).to.equal(dots.length === 0);
+        expect(isEmptyVectorClock(coverageOf(dots))).to.equal(dots.length === 0);
       }),
     );
   });
@@ -131,8 +131,8 @@ describe("coverage", () => {
   it("comes back from its bytes, with its actors in the order of their text", () => {
     fc.assert(
       fc.property(coverages, (coverage) => {
-        const reader = new ByteReader(encodeCoverage(coverage));
-        const decoded = readCoverage(reader);
+        const reader = new ByteReader(encodeVectorClock(coverage));
+        const decoded = readVectorClock(reader);
         reader.end();
         expect(bytesOf(decoded)).to.equal(bytesOf(coverage));
         expect([...decoded.vector.keys()]).to.deep.equal([...coverage.vector.keys()].sort());
@@ -153,7 +153,7 @@ describe("coverage", () => {
       ],
     ];
     for (const vector of vectors)
-      expect(() => readCoverage(written(vector, []))).to.throw(MalformedBytes, "ascending");
+      expect(() => readVectorClock(written(vector, []))).to.throw(MalformedBytes, "ascending");
     const dotCloud: Dot[][] = [
       [
         { actor: nine, n: 5 },
@@ -169,13 +169,13 @@ describe("coverage", () => {
       ],
     ];
     for (const loose of dotCloud)
-      expect(() => readCoverage(written([], loose))).to.throw(MalformedBytes, "ascending");
+      expect(() => readVectorClock(written([], loose))).to.throw(MalformedBytes, "ascending");
     for (const n of [1, 2, 3]) {
-      const coverage = () => readCoverage(written([{ actor: nine, n: 2 }], [{ actor: nine, n }]));
+      const coverage = () => readVectorClock(written([{ actor: nine, n: 2 }], [{ actor: nine, n }]));
       expect(coverage, String(n)).to.throw(MalformedBytes, "belongs into the vector");
     }
     expect(
-      covers(readCoverage(written([{ actor: nine, n: 2 }], [{ actor: nine, n: 4 }])), { actor: nine, n: 4 }),
+      covers(readVectorClock(written([{ actor: nine, n: 2 }], [{ actor: nine, n: 4 }])), { actor: nine, n: 4 }),
     ).to.equal(true);
   });
 });

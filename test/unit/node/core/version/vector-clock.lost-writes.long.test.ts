@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { InvariantBroken } from "../../../../../node/core/errors.ts";
-import type { Coverage, Dot } from "../../../../../node/core/version/vector-clock.ts";
+import type { VectorClock, Dot } from "../../../../../node/core/version/vector-clock.ts";
 import { scaled } from "../../../../property-defaults.ts";
 import { fixedIdentity, identityPerStart } from "./schedule-replica.ts";
 import { type Rules, Schedule, shippedRules, type Step } from "./schedule.ts";
@@ -32,7 +32,7 @@ const oneActorForLife: Rules = { ...shippedRules, minterOf: fixedIdentity };
 /** Wrong: each start of the process has a new actor, but a row that is lost later does not get one. */
 const oneActorPerStart: Rules = { ...shippedRules, minterOf: identityPerStart };
 
-function raised(seen: Coverage, { actor, n }: Dot): Coverage {
+function raised(seen: VectorClock, { actor, n }: Dot): VectorClock {
   const vector = new Map(seen.vector);
   vector.set(actor, Math.max(n, vector.get(actor) ?? 0));
   return { vector, loose: seen.loose };

@@ -1,8 +1,8 @@
 import { expect } from "chai";
-import { type ActorId, ActorMint, emptyCoverage } from "../../../../../node/core/version/vector-clock.ts";
+import { type ActorId, ActorMint, emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
 
 const DB = "00000000000000aa";
-const seen = emptyCoverage;
+const seen = emptyVectorClock;
 
 function coverage(actor: string, n: number) {
   return { vector: new Map([[actor as ActorId, n]]), loose: new Map<ActorId, number[]>() };
@@ -11,11 +11,11 @@ function coverage(actor: string, n: number) {
 describe("ActorMint", () => {
   it("starts a new epoch for each row that remembers nothing", () => {
     const mint = new ActorMint(DB);
-    expect(mint.nextDot({ mine: "", coverage: emptyCoverage, seen })).to.deep.equal({
+    expect(mint.nextDot({ mine: "", coverage: emptyVectorClock, seen })).to.deep.equal({
       actor: `${DB}#1`,
       n: 1,
     });
-    expect(mint.nextDot({ mine: "", coverage: emptyCoverage, seen })).to.deep.equal({
+    expect(mint.nextDot({ mine: "", coverage: emptyVectorClock, seen })).to.deep.equal({
       actor: `${DB}#2`,
       n: 1,
     });
@@ -23,7 +23,7 @@ describe("ActorMint", () => {
 
   it("counts on for a row that remembers the actor", () => {
     const mint = new ActorMint(DB);
-    const mine = mint.nextDot({ mine: "", coverage: emptyCoverage, seen }).actor;
+    const mine = mint.nextDot({ mine: "", coverage: emptyVectorClock, seen }).actor;
     expect(mint.nextDot({ mine, coverage: coverage(mine, 4), seen })).to.deep.equal({ actor: mine, n: 5 });
   });
 
@@ -35,13 +35,13 @@ describe("ActorMint", () => {
 
   it("starts a new epoch where the row's coverage does not know the remembered actor", () => {
     const mint = new ActorMint(DB);
-    const mine = mint.nextDot({ mine: "", coverage: emptyCoverage, seen }).actor;
-    expect(mint.nextDot({ mine, coverage: emptyCoverage, seen }).actor).to.equal(`${DB}#2`);
+    const mine = mint.nextDot({ mine: "", coverage: emptyVectorClock, seen }).actor;
+    expect(mint.nextDot({ mine, coverage: emptyVectorClock, seen }).actor).to.equal(`${DB}#2`);
   });
 
   it("starts a new epoch where the client has seen more of the actor than the row knows", () => {
     const mint = new ActorMint(DB);
-    const mine = mint.nextDot({ mine: "", coverage: emptyCoverage, seen }).actor;
+    const mine = mint.nextDot({ mine: "", coverage: emptyVectorClock, seen }).actor;
     const dot = mint.nextDot({ mine, coverage: coverage(mine, 3), seen: coverage(mine, 5) });
     expect(dot).to.deep.equal({ actor: `${DB}#2`, n: 1 });
   });
@@ -60,7 +60,7 @@ describe("ActorMint", () => {
 
   it("shares nothing with its former self after it is renewed", () => {
     const mint = new ActorMint(DB);
-    const mine = mint.nextDot({ mine: "", coverage: emptyCoverage, seen }).actor;
+    const mine = mint.nextDot({ mine: "", coverage: emptyVectorClock, seen }).actor;
     mint.renew("00000000000000cc");
     expect(mint.nextDot({ mine, coverage: coverage(mine, 3), seen }).actor).to.equal("00000000000000cc#1");
   });

@@ -3,7 +3,7 @@ import { adminToken } from "../../../../../common/api/credentials.ts";
 import type { RingChangeProgress, RingPlan } from "../../../../../common/api/ring.ts";
 import { refuse } from "../../../../../node/core/errors.ts";
 import type {
-  ChangeOutcome,
+  ChangeResult,
   RecoveryAttempt,
   SubmittedChange,
   SubmittedRecovery,
@@ -18,7 +18,7 @@ import {
   partitionBytes,
   type PlannedChange,
   RingAdmin,
-  type RingAdminParts,
+  type RingAdminDeps,
 } from "../../../../../node/http/admin/ring.ts";
 import { addBucketRoutes } from "../../../../../node/http/admin/routes.ts";
 import { requireToken } from "../../../../../node/http/admin/server.ts";
@@ -57,7 +57,7 @@ function adminOf(
     },
     storage: () => ({ keys: PARTITIONS * keys, bytes: PARTITIONS * keys * 100 }),
     timers: { after: () => () => {} },
-  } as unknown as RingAdminParts);
+  } as unknown as RingAdminDeps);
 }
 
 const settled = ringOf({ members: membersOf(3), partitions: PARTITIONS });
@@ -164,7 +164,7 @@ const RING = {
 /** Gives the answers that the test sets, and records what it was asked. */
 class ScriptedRing implements Pick<RingAdmin, keyof RingAdmin> {
   readonly asked: unknown[] = [];
-  change: ChangeOutcome = { kind: "decided", decided: { generation: 0, epoch: 5, hash: "ef" } };
+  change: ChangeResult = { kind: "decided", decided: { generation: 0, epoch: 5, hash: "ef" } };
   planned: RingPlan | AdminRefusal = PLAN;
   recovered: RecoveryAttempt = { kind: "recovered", decided: { generation: 1, epoch: 6, hash: "ff" } };
   current: RingChangeProgress | undefined;
@@ -173,11 +173,11 @@ class ScriptedRing implements Pick<RingAdmin, keyof RingAdmin> {
     this.asked.push(change);
     return Promise.resolve(this.planned);
   }
-  submit(change: SubmittedChange): Promise<ChangeOutcome> {
+  submit(change: SubmittedChange): Promise<ChangeResult> {
     this.asked.push(change);
     return Promise.resolve(this.change);
   }
-  cancel(changeId: string): Promise<ChangeOutcome> {
+  cancel(changeId: string): Promise<ChangeResult> {
     this.asked.push(changeId);
     return Promise.resolve(this.change);
   }
@@ -185,7 +185,7 @@ class ScriptedRing implements Pick<RingAdmin, keyof RingAdmin> {
     this.asked.push(recovery);
     return Promise.resolve(this.recovered);
   }
-  configure(settings: SubmittedSettings): Promise<ChangeOutcome> {
+  configure(settings: SubmittedSettings): Promise<ChangeResult> {
     this.asked.push(settings);
     return Promise.resolve(this.change);
   }
@@ -282,7 +282,7 @@ describe("ring changes on the admin port", () => {
   it("answers 400 to what no ring could grant, 409 with the ring to what this one does not, 503 where nobody knows", async () => {
     const body = { changeId: "c-1", epoch: 4, type: "leave", leaving: [A] };
     const refusedAs = async (
-      code: Extract<ChangeOutcome, { kind: "failed" }>["code"],
+      code: Extract<ChangeResult, { kind: "failed" }>["code"],
     ): Promise<RawAnswer> => {
       changes.change = { kind: "failed", code, message: "said" };
       return post("changes", body);

@@ -4,7 +4,7 @@ import { expect } from "chai";
 import { adminToken } from "../../../../../common/api/credentials.ts";
 import { parseNodeId } from "../../../../../node/core/node-id.ts";
 import type { PeerDirectory } from "../../../../../node/core/ports/transport.ts";
-import type { RingKeeper } from "../../../../../node/core/reconfig/ring-manager.ts";
+import type { RingManager } from "../../../../../node/core/reconfig/ring-manager.ts";
 import {
   ACCESS_PATH,
   addAccessRoutes,
@@ -74,7 +74,7 @@ function facts({
 }) {
   return {
     self: SELF,
-    ring: { kept: () => ({ state }) } as unknown as RingKeeper,
+    ring: { kept: () => ({ state }) } as unknown as RingManager,
     directory: { peers: () => peers.map((id) => ({ id, connected: true })) } as unknown as PeerDirectory,
     rows,
   } satisfies AdoptionFacts;

@@ -45,14 +45,14 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
   hasRing = true;
   readonly asked: KeyOfBucket[] = [];
   readonly formations: RingFormation[] = [];
-  replicaOutcome: Answer<"replica"> = REPLICA;
+  replicaResult: Answer<"replica"> = REPLICA;
   readonly repairs: number[] = [];
   /** True: the next repair runs until no request waits for it. */
   hangsUntilUnwanted = false;
-  repairOutcome: Answer<"repair"> = { exchanges: [], recordsMoved: 0, bytesMoved: 0 };
+  repairResult: Answer<"repair"> = { exchanges: [], recordsMoved: 0, bytesMoved: 0 };
   readonly adopted: NodeId[] = [];
-  adoptionOutcome: Answer<"adoptIdentity"> | undefined;
-  formOutcome: Answer<"bootstrapRing"> = { clusterId: "c", epoch: 1, hash: "ab" };
+  adoptionResult: Answer<"adoptIdentity"> | undefined;
+  formResult: Answer<"bootstrapRing"> = { clusterId: "c", epoch: 1, hash: "ab" };
 
   ready(): Answer<"ready"> {
     return this.isReady ? { ready: true, reason: "serving" } : { ready: false, reason: "draining" };
@@ -72,7 +72,7 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
       stateReason: "",
       clusterId: "c",
       ring: { generation: 0, epoch: 1, hash: "ab" },
-      hints: { pending: { [OTHER]: 2 }, count: 2, markers: 1, bytes: 3, bytesMax: 4, lost: null },
+      hints: { pending: { [OTHER]: 2 }, count: 2, markers: 1, bytes: 3, maxBytes: 4, lost: null },
       tombstones: 5,
       access: { version: 0, hash: "", problem: "" },
       seals: { lastRound: null },
@@ -120,7 +120,7 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
 
   async replica(key: KeyOfBucket): Promise<Answer<"replica">> {
     this.asked.push(key);
-    return Promise.resolve(this.replicaOutcome);
+    return Promise.resolve(this.replicaResult);
   }
 
   async partitions(): Promise<Answer<"partitions">> {
@@ -135,7 +135,7 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
       while (isWanted()) await delay(5);
       this.hangsUntilUnwanted = false;
     }
-    return this.repairOutcome;
+    return this.repairResult;
   }
 
   async acceptStaleData(): Promise<Answer<"acceptStaleData">> {
@@ -144,11 +144,11 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
 
   adoptIdentity(id: NodeId): Answer<"adoptIdentity"> {
     this.adopted.push(id);
-    return this.adoptionOutcome ?? { id };
+    return this.adoptionResult ?? { id };
   }
 
   async bootstrapRing(formation: RingFormation): Promise<Answer<"bootstrapRing">> {
     this.formations.push(formation);
-    return Promise.resolve(this.formOutcome);
+    return Promise.resolve(this.formResult);
   }
 }

@@ -4,13 +4,13 @@ import { expect } from "chai";
 import type { AdminCluster } from "../../../../../common/api/cluster.ts";
 import { adminToken, type Role, signIn } from "../../../../../common/api/credentials.ts";
 import { refuse } from "../../../../../node/core/errors.ts";
-import { ByteBudget } from "../../../../../node/core/memory-budget.ts";
+import { MemoryBudget } from "../../../../../node/core/memory-budget.ts";
 import type { RingAdmin } from "../../../../../node/http/admin/ring.ts";
 import { AdminServer } from "../../../../../node/http/admin/server.ts";
 import { adminHttpLimits } from "../../../../../node/http/limits.ts";
 import { Admission } from "../../../../../node/server/admission.ts";
 import { standaloneAccess } from "../../core/auth/acl-fixtures.ts";
-import { PATIENT_LIMITS } from "../http-rig.ts";
+import { PATIENT_LIMITS } from "../http-harness.ts";
 import { failed, MemoryKeyValueService } from "../memory-key-value-service.ts";
 import { errorCode, exchange, type RawAnswer, RawConnection, request } from "../raw-http.ts";
 import { describeBadAdminInput } from "./admin-input.ts";
@@ -41,7 +41,7 @@ describe("admin port", () => {
     access: standaloneAccess("read"),
     kv: {
       service,
-      admission: new Admission(256, new ByteBudget(1_000_000)),
+      admission: new Admission(256, new MemoryBudget(1_000_000)),
       maxValueBytes: 1024,
       requestTimeoutMs: 2_000,
       maxRequestTimeoutMs: 60_000,
@@ -171,9 +171,9 @@ describe("admin port", () => {
   });
 
   it("says whether a replica is missing or could not be read", async () => {
-    admin.replicaOutcome = refuse("no_replica", "no copy");
+    admin.replicaResult = refuse("no_replica", "no copy");
     expect((await get("/admin/v1/replica/b/k")).status).to.equal(404);
-    admin.replicaOutcome = refuse("storage_failed", "disk");
+    admin.replicaResult = refuse("storage_failed", "disk");
     const broken = await get("/admin/v1/replica/b/k");
     expect([broken.status, errorCode(broken)]).to.deep.equal([503, "storage_failed"]);
   });
@@ -204,7 +204,7 @@ describe("admin port", () => {
     ])
       expect(errorCode(await post(query)), query).to.equal("invalid_query");
     expect(admin.repairs).to.deep.equal([60_000, 1_500]);
-    admin.repairOutcome = refuse("busy", "comparing already");
+    admin.repairResult = refuse("busy", "comparing already");
     const busy = await post("");
     expect([busy.status, errorCode(busy)]).to.deep.equal([409, "busy"]);
     const get405 = await get("/admin/v1/anti-entropy");
@@ -333,7 +333,7 @@ describe("admin port", () => {
       ["invalid_request", 400],
     ] as const;
     for (const [code, status] of cases) {
-      admin.formOutcome = refuse(code, "why");
+      admin.formResult = refuse(code, "why");
       const answer = await form({ clusterId: "c", members: [ID], replicas: 1 });
       expect([answer.status, errorCode(answer)]).to.deep.equal([status, code]);
     }
@@ -351,7 +351,7 @@ describe("admin port", () => {
     expect(admin.adopted).to.deep.equal([]);
     expect(json(await adopt({ id: OTHER }, bearer(SECRET)))).to.deep.equal({ id: OTHER });
     expect(admin.adopted).to.deep.equal([OTHER]);
-    admin.adoptionOutcome = refuse("identity_rejected", "not empty");
+    admin.adoptionResult = refuse("identity_rejected", "not empty");
     const refused = await adopt({ id: OTHER }, bearer(SECRET));
     expect([refused.status, errorCode(refused)]).to.deep.equal([409, "identity_rejected"]);
   });

@@ -5,7 +5,7 @@ import {
   NodeStatus,
   type RoutingTableSources,
   RoutingTableText,
-  type StatusParts,
+  type StatusDeps,
 } from "../../../../../node/http/admin/status.ts";
 import { membersOf, nodeId, ringOf } from "../../core/reconfig/made-ring.ts";
 
@@ -21,7 +21,7 @@ describe("the admin API over a disk that gives no answer", () => {
       store: { read: never, partitionRoots: never },
       hash: md5Digester,
       timers: { after: (_delayMs: number, run: () => void) => timers.push(run) && ((): void => undefined) },
-    } as unknown as StatusParts);
+    } as unknown as StatusDeps);
     const answers = Promise.all([admin.replica(key), admin.partitions()]);
     expect(timers.length).to.equal(2);
     for (const run of timers) run();

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { LEAF_COUNT, LEAVES_PER_READ_MAX } from "../../../../../../node/core/ports/replica-store.ts";
+import { LEAF_COUNT, MAX_LEAVES_PER_READ } from "../../../../../../node/core/ports/replica-store.ts";
 import {
   coOwners,
   differingLeaves,
@@ -116,7 +116,7 @@ describe("what two nodes share", () => {
         const partitions = some.sort((a, b) => a - b);
         const leaves: number[] = [];
         for (const group of leafGroups(partitions, count)) {
-          expect(group.reduce((sum, range) => sum + range.count, 0)).to.be.at.most(LEAVES_PER_READ_MAX);
+          expect(group.reduce((sum, range) => sum + range.count, 0)).to.be.at.most(MAX_LEAVES_PER_READ);
           for (const { first, count: length } of group)
             for (let leaf = first; leaf < first + length; leaf++) leaves.push(leaf);
         }

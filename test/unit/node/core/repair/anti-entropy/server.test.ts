@@ -13,7 +13,7 @@ const routes = routesOf(ring);
 const STRANGER = nodeId(99);
 const name = { epoch: 1, digest: "ring" };
 
-class ServerRig {
+class ServerHarness {
   readonly waiting: ((read: LeavesRead) => void)[] = [];
   mayBegin = true;
   nowMs = 0;
@@ -73,90 +73,90 @@ const roots = (count: number): Question => ({
 
 describe("a node that is asked in an exchange", () => {
   it("shows a co-owner what both own, and nothing else", async () => {
-    const rig = new ServerRig();
-    expect(await rig.ask(nodeId(1), leavesOf(1))).to.equal("refused");
-    expect(await rig.ask(nodeId(2), leavesOf(0))).to.equal("refused");
+    const harness = new ServerHarness();
+    expect(await harness.ask(nodeId(1), leavesOf(1))).to.equal("refused");
+    expect(await harness.ask(nodeId(2), leavesOf(0))).to.equal("refused");
     for (const kind of ["versions", "records"] as const) {
       const positions = [positionIn(0), positionIn(1)];
-      expect(await rig.ask(nodeId(1), { kind, ring: name, positions })).to.equal("refused");
-      expect(await rig.ask(nodeId(1), { kind, ring: name, positions: [positionIn(4)] })).to.equal("failed");
+      expect(await harness.ask(nodeId(1), { kind, ring: name, positions })).to.equal("refused");
+      expect(await harness.ask(nodeId(1), { kind, ring: name, positions: [positionIn(4)] })).to.equal("failed");
     }
     expect(
-      await rig.ask(nodeId(1), { kind: "rows", ring: name, leaves: [0, 32_768], after: undefined }),
+      await harness.ask(nodeId(1), { kind: "rows", ring: name, leaves: [0, 32_768], after: undefined }),
     ).to.equal("refused");
-    expect(rig.waiting.length).to.equal(0);
+    expect(harness.waiting.length).to.equal(0);
   });
 
   it("shows a node that is no member nothing, also not that all is equal", async () => {
-    const rig = new ServerRig();
-    expect(await rig.ask(STRANGER, roots(0))).to.equal("refused");
-    expect(await rig.ask(STRANGER, leavesOf(0))).to.equal("refused");
-    expect(rig.equal).to.deep.equal([]);
+    const harness = new ServerHarness();
+    expect(await harness.ask(STRANGER, roots(0))).to.equal("refused");
+    expect(await harness.ask(STRANGER, leavesOf(0))).to.equal("refused");
+    expect(harness.equal).to.deep.equal([]);
   });
 
   it("shows everybody which rows it has, and in which versions, of what it owns: for those with misplaced copies", async () => {
-    const rig = new ServerRig();
+    const harness = new ServerHarness();
     const versions = (partition: number): Question => ({
       kind: "versions",
       ring: name,
       positions: [positionIn(partition)],
     });
-    // The disk of this rig always fails. So `failed` shows that the node did ask its disk.
-    expect(await rig.ask(STRANGER, versions(0))).to.equal("failed");
-    expect(await rig.ask(STRANGER, versions(1))).to.equal("refused");
-    expect(await rig.ask(STRANGER, { ...versions(0), kind: "records" } as Question)).to.equal("refused");
+    // The disk of this harness always fails. So `failed` shows that the node did ask its disk.
+    expect(await harness.ask(STRANGER, versions(0))).to.equal("failed");
+    expect(await harness.ask(STRANGER, versions(1))).to.equal("refused");
+    expect(await harness.ask(STRANGER, { ...versions(0), kind: "records" } as Question)).to.equal("refused");
   });
 
   it("compares single partitions with whoever keeps them too, with two nodes at a time", async () => {
-    const rig = new ServerRig();
+    const harness = new ServerHarness();
     const some = (...partitions: number[]): Question => ({
       kind: "roots",
       ring: name,
       partitions,
       roots: partitions.map(() => new Uint8Array(16)),
     });
-    expect(await rig.ask(nodeId(1), some(0, 1))).to.equal("refused");
-    expect(await rig.ask(nodeId(1), some(8))).to.equal("refused");
-    expect(await rig.ask(nodeId(1), some(4))).to.equal("ok");
-    expect(rig.equal).to.deep.equal([]);
+    expect(await harness.ask(nodeId(1), some(0, 1))).to.equal("refused");
+    expect(await harness.ask(nodeId(1), some(8))).to.equal("refused");
+    expect(await harness.ask(nodeId(1), some(4))).to.equal("ok");
+    expect(harness.equal).to.deep.equal([]);
     // Partitions 3 and 7 belong to nodes 3 and 0.
-    expect(await rig.ask(nodeId(3), some(3))).to.equal("ok");
-    rig.mayBegin = false;
-    expect(await rig.ask(nodeId(1), some(4))).to.equal("ok");
-    expect(await rig.ask(nodeId(1), roots(2))).to.equal("busy");
+    expect(await harness.ask(nodeId(3), some(3))).to.equal("ok");
+    harness.mayBegin = false;
+    expect(await harness.ask(nodeId(1), some(4))).to.equal("ok");
+    expect(await harness.ask(nodeId(1), roots(2))).to.equal("busy");
   });
 
   it("refuses roots that are not one for each shared partition", async () => {
-    const rig = new ServerRig();
-    expect(await rig.ask(nodeId(1), roots(1))).to.equal("refused");
-    expect(await rig.ask(nodeId(1), roots(2))).to.equal("ok");
-    expect(rig.equal).to.deep.equal([nodeId(1)]);
+    const harness = new ServerHarness();
+    expect(await harness.ask(nodeId(1), roots(1))).to.equal("refused");
+    expect(await harness.ask(nodeId(1), roots(2))).to.equal("ok");
+    expect(harness.equal).to.deep.equal([nodeId(1)]);
   });
 
   it("answers nobody with another ring", async () => {
-    const rig = new ServerRig();
+    const harness = new ServerHarness();
     const other = { epoch: 2, digest: "other" };
-    expect(await rig.ask(nodeId(1), { ...roots(2), ring: other })).to.equal("ring_mismatch");
+    expect(await harness.ask(nodeId(1), { ...roots(2), ring: other })).to.equal("ring_mismatch");
   });
 
   it("begins no exchange while it repairs its own copies, but goes on with those under way", async () => {
-    const rig = new ServerRig();
-    rig.mayBegin = false;
-    expect(await rig.ask(nodeId(1), roots(2))).to.equal("busy");
-    const answer = rig.ask(nodeId(1), leavesOf(0));
-    rig.waiting.shift()!({ status: "read", leaves: [], rootsWrong: [] });
+    const harness = new ServerHarness();
+    harness.mayBegin = false;
+    expect(await harness.ask(nodeId(1), roots(2))).to.equal("busy");
+    const answer = harness.ask(nodeId(1), leavesOf(0));
+    harness.waiting.shift()!({ status: "read", leaves: [], rootsWrong: [] });
     expect(await answer).to.equal("ok");
   });
 
   it("works on two questions of a peer at once, and tells it so", async () => {
-    const rig = new ServerRig();
-    const first = rig.ask(nodeId(1), leavesOf(0));
-    const second = rig.ask(nodeId(1), leavesOf(0));
-    expect(await rig.ask(nodeId(1), leavesOf(0))).to.equal("busy");
-    for (const answer of rig.waiting) answer({ status: "failed", message: "disk" });
+    const harness = new ServerHarness();
+    const first = harness.ask(nodeId(1), leavesOf(0));
+    const second = harness.ask(nodeId(1), leavesOf(0));
+    expect(await harness.ask(nodeId(1), leavesOf(0))).to.equal("busy");
+    for (const answer of harness.waiting) answer({ status: "failed", message: "disk" });
     expect(await Promise.all([first, second])).to.deep.equal(["failed", "failed"]);
-    const third = rig.ask(nodeId(1), leavesOf(0));
-    rig.waiting.at(-1)!({ status: "read", leaves: [], rootsWrong: [] });
+    const third = harness.ask(nodeId(1), leavesOf(0));
+    harness.waiting.at(-1)!({ status: "read", leaves: [], rootsWrong: [] });
     expect(await third).to.equal("ok");
   });
 });

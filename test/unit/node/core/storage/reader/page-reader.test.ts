@@ -41,7 +41,7 @@ describe("a part of a scan", () => {
   });
 
   function read(query: Partial<PageQuery> = {}) {
-    const asked = { ranges: [all], bucket: undefined, prefix: new Uint8Array(0), rowsMax: 99, bytesMax: 1e6 };
+    const asked = { ranges: [all], bucket: undefined, prefix: new Uint8Array(0), maxRows: 99, maxBytes: 1e6 };
     const answer = readPage({ ...asked, ...query }, { data, hints }, { hash, clock });
     if (answer.status === "failed") throw new Error(answer.message);
     return { ...answer, keys: answer.rows.map(({ key }) => text(key)) };
@@ -82,8 +82,8 @@ describe("a part of a scan", () => {
     const names = inOrder("a", "b", "c");
     for (const name of names) data.plant(rowOf(name, name));
     const [first] = names.map((name) => keyNamed(name).position);
-    expect(read({ rowsMax: 1 })).to.deep.include({ keys: names.slice(0, 1), through: first });
-    expect(read({ bytesMax: 0 })).to.deep.include({ keys: names.slice(0, 1), through: first });
+    expect(read({ maxRows: 1 })).to.deep.include({ keys: names.slice(0, 1), through: first });
+    expect(read({ maxBytes: 0 })).to.deep.include({ keys: names.slice(0, 1), through: first });
     stepMs = 60;
     expect(read(), "50 ms are over").to.deep.include({ keys: names.slice(0, 1), through: first });
     const rest = read({ ranges: [{ ...all, after: first! }] });

@@ -36,10 +36,10 @@ function databaseOf(rows: readonly StoredRow[]): MemoryDatabase {
 }
 
 /** Runs a whole pass, step by step. */
-function pass(database: Database, rowsMax: number) {
+function pass(database: Database, maxRows: number) {
   const found = { rowsChecked: 0, corrupt: [] as string[], leavesWrong: [] as number[], steps: 0 };
   for (let after: Uint8Array | undefined; ;) {
-    const read = verifyRows({ after, rowsMax }, database, md5Digester);
+    const read = verifyRows({ after, maxRows }, database, md5Digester);
     if (read.status === "failed") throw new Error(read.message);
     found.steps += 1;
     found.rowsChecked += read.rowsChecked;
@@ -55,10 +55,10 @@ const rows = LEAVES.flatMap((leaf) => [0, 1, 2].map((n) => rowOf(leaf, n)));
 
 describe("verifyRows", () => {
   it("finds nothing where all is well, and looks at every row once", () => {
-    for (const rowsMax of [1, 2, 3, 7, 100]) {
-      const found = pass(databaseOf(rows), rowsMax);
+    for (const maxRows of [1, 2, 3, 7, 100]) {
+      const found = pass(databaseOf(rows), maxRows);
       expect(found).to.deep.include({ rowsChecked: rows.length, corrupt: [], leavesWrong: [] });
-      expect(found.steps).to.equal(Math.ceil(rows.length / rowsMax));
+      expect(found.steps).to.equal(Math.ceil(rows.length / maxRows));
     }
   });
 
@@ -66,10 +66,10 @@ describe("verifyRows", () => {
     const harm = fc.constantFrom("none" as const, "record" as const, "digest" as const, "lost" as const);
     const harms = fc.array(harm, { minLength: rows.length, maxLength: rows.length });
     fc.assert(
-      fc.property(harms, fc.integer({ min: 1, max: 20 }), (list, rowsMax) => {
+      fc.property(harms, fc.integer({ min: 1, max: 20 }), (list, maxRows) => {
         const database = databaseOf(rows);
         list.forEach((each, i) => harmRow(database, rows[i]!, each));
-        const found = pass(database, rowsMax);
+        const found = pass(database, maxRows);
         const rotten = rows.filter((_, i) => list[i] === "record" || list[i] === "digest");
         const isWrong = (leaf: number): boolean =>
           rows.some(
@@ -116,7 +116,7 @@ describe("verifyRows", () => {
 
   it("ends a step early where records are large", () => {
     const large = [0, 1, 2, 3, 4].map((n) => rowOf(7, n, 3 * 1024 * 1024));
-    const read = verifyRows({ after: undefined, rowsMax: 100 }, databaseOf(large), md5Digester);
+    const read = verifyRows({ after: undefined, maxRows: 100 }, databaseOf(large), md5Digester);
     expect(read).to.deep.include({ rowsChecked: 2, leavesWrong: [] });
     expect(pass(databaseOf(large), 100)).to.deep.include({ rowsChecked: 5, leavesWrong: [] });
   });

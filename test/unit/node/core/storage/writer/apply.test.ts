@@ -26,16 +26,16 @@ import {
 } from "../../../../../../node/core/version/record.ts";
 import {
   ActorMint,
-  type Coverage,
+  type VectorClock,
   covers,
   type Dot,
-  emptyCoverage,
+  emptyVectorClock,
   parseActorId,
   withDot,
 } from "../../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { keyNamed, OWNER_A, OWNER_B, seenBytes, writeOf } from "../sample-writes.ts";
-import { StoreRig } from "../store-rig.ts";
+import { StoreHarness } from "../store-harness.ts";
 
 const DB = "00000000000000aa";
 const limits = { maxSiblings: 3, maxRecordBytes: 4_096 };
@@ -106,7 +106,7 @@ describe("applyCoordinated", () => {
     expect([first.dot, dot].map((one) => covers(coverage, one))).to.deep.equal([true, true]);
     // If a client replaces the write that it was answered, it replaces both dots. So the retry that another
     // node wrote does not come back.
-    const seen = seenBytes(withDot(emptyCoverage, retry.dot));
+    const seen = seenBytes(withDot(emptyVectorClock, retry.dot));
     const replaced = accept(coordinate(retry.row ?? first.row, writeOf("cart", "b", { seen })));
     const elsewhere = accept(coordinator("00000000000000bb")(undefined, { ...write, dot }));
     expect(incoming(replaced.row, elsewhere.record), "nothing new").to.equal(undefined);
@@ -117,7 +117,7 @@ describe("applyCoordinated", () => {
     const write = writeOf("cart", "a", { requestId: "same" });
     const first = accept(coordinate(undefined, write));
     const dot = { actor: parseActorId("00000000000000bb#1"), n: 1 };
-    const seen = seenBytes(withDot(emptyCoverage, first.dot));
+    const seen = seenBytes(withDot(emptyVectorClock, first.dot));
     const retry = accept(coordinate(first.row, { ...write, seen, dot }));
     // Another node can write this retry too, so the client's next context must cover its dot.
     expect(retry.dot).to.deep.equal(dot);
@@ -294,7 +294,7 @@ function value(content: string, modifiedMs: number): NewValue {
   };
 }
 
-function written(content: string, modifiedMs: number, dot: Dot, seen: Coverage = emptyCoverage): KeyRecord {
+function written(content: string, modifiedMs: number, dot: Dot, seen: VectorClock = emptyVectorClock): KeyRecord {
   return put(nothing, { seen, dot, value: value(content, modifiedMs) });
 }
 
@@ -309,11 +309,11 @@ const later = written("new", 300, dotOf(2), attempt.coverage);
 
 /** A new process stores each record in a batch of its own. Returns what the database has then. */
 async function after(database: Database, records: KeyRecord[], hintFor: NodeId[] = []): Promise<KeyRecord> {
-  const rig = new StoreRig(
+  const harness = new StoreHarness(
     hintFor.length > 0 ? { data: new MemoryDatabase(), hints: database } : { data: database },
   );
   for (const record of records) {
-    const stored = await rig.until(rig.store.store({ position, record: encodeRecord(record), hintFor }));
+    const stored = await harness.until(harness.store.store({ position, record: encodeRecord(record), hintFor }));
     expect(stored.ok).to.equal(true);
   }
   return decodeRecord(database.read(position)!.record);
@@ -348,26 +348,26 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
 
   it("is dropped if a client's write has replaced the attempt on this node", async () => {
     await after(data, [attempt]);
-    const rig = new StoreRig({ data });
-    await rig.until(
-      rig.store.coordinate(writeOf("eve", "new", { seen: seenBytes(attempt.coverage) })).durable,
+    const harness = new StoreHarness({ data });
+    await harness.until(
+      harness.store.coordinate(writeOf("eve", "new", { seen: seenBytes(attempt.coverage) })).durable,
     );
     expect(shown(await after(data, [retry]))).to.deep.equal(["new"]);
   });
 
   it("is dropped if it comes in the batch that replaces the attempt", async () => {
-    const rig = new StoreRig({ data });
+    const harness = new StoreHarness({ data });
     const all = [attempt, later, retry].map(encodeRecord);
-    await rig.until(Promise.all(all.map((record) => rig.store.store({ position, record, hintFor: [] }))));
+    await harness.until(Promise.all(all.map((record) => harness.store.store({ position, record, hintFor: [] }))));
     expect(shown(await after(data, []))).to.deep.equal(["new"]);
   });
 
   it("is counted when it is dropped, and an ordinary overwrite is not", async () => {
-    const rig = new StoreRig({ data });
+    const harness = new StoreHarness({ data });
     const counts = [];
     for (const record of [attempt, later, retry].map(encodeRecord)) {
-      await rig.until(rig.store.store({ position, record, hintFor: [] }));
-      counts.push(rig.events.filter(({ kind }) => kind === "retries_dropped").length);
+      await harness.until(harness.store.store({ position, record, hintFor: [] }));
+      counts.push(harness.events.filter(({ kind }) => kind === "retries_dropped").length);
     }
     expect(counts).to.deep.equal([0, 0, 1]);
   });
@@ -407,11 +407,11 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
   it("is named only in the delivery of a hint: reads and replicas get the record as owners have it", async () => {
     const [own, hints] = [new MemoryDatabase(), new MemoryDatabase()];
     await after(hints, [attempt], [OWNER_A]);
-    const rig = new StoreRig({ data: own, hints });
+    const harness = new StoreHarness({ data: own, hints });
     const write = writeOf("eve", "new", { seen: seenBytes(attempt.coverage), hintFor: [OWNER_A] });
-    const { merged, durable } = rig.store.coordinate(write);
-    const [handedOut] = await rig.until(Promise.all([merged, durable]));
-    const read = await rig.until(rig.store.read({ ...names, position, want: "record" }));
+    const { merged, durable } = harness.store.coordinate(write);
+    const [handedOut] = await harness.until(Promise.all([merged, durable]));
+    const read = await harness.until(harness.store.read({ ...names, position, want: "record" }));
     if (!handedOut.ok || read.status !== "found") throw new Error("not stored");
     expect(decodeRecord(handedOut.record).replaced).to.equal(undefined);
     expect([...read.digest]).to.deep.equal([...md5Digester.md5(handedOut.record)]);
@@ -433,15 +433,15 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
 
   it("stays if it has replaced the attempt itself, beside a later write", async () => {
     await after(data, [attempt, written("other", 300, dotOf(3))]);
-    const rig = new StoreRig({ data });
+    const harness = new StoreHarness({ data });
     const again = { ...value("old", 200), seen: seenBytes(attempt.coverage), dot: retry.siblings[0]!.dot };
-    await rig.until(rig.store.coordinate(writeOf("eve", "old", again)).durable);
+    await harness.until(harness.store.coordinate(writeOf("eve", "old", again)).durable);
     expect(shown(await after(data, []))).to.have.members(["old", "other"]);
   });
 
   it("stays if it is a delete that read the key again, and so replaced its first attempt", async () => {
     const deletion: NewValue = { ...value("", 100), tombstone: true };
-    const begun = put(nothing, { seen: emptyCoverage, dot: dotOf(1), value: deletion });
+    const begun = put(nothing, { seen: emptyVectorClock, dot: dotOf(1), value: deletion });
     const again = { ...deletion, modifiedMs: 200 };
     const done = put(begun, { seen: begun.coverage, dot: dotOfRetry(again), value: again });
     const record = await after(data, [begun, merge(done, written("new", 300, dotOf(2)))]);
@@ -451,9 +451,9 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
   it("stays if the commit that replaced the attempt has failed", async () => {
     const failing = new MemoryDatabase();
     await after(failing, [attempt, written("other", 300, dotOf(3))]);
-    const rig = new StoreRig({ data: failing });
+    const harness = new StoreHarness({ data: failing });
     failing.failNext = { at: "commit", failure: new DatabaseFailure("io_error", "disk I/O error") };
-    const stored = await rig.until(rig.store.store({ position, record: encodeRecord(later), hintFor: [] }));
+    const stored = await harness.until(harness.store.store({ position, record: encodeRecord(later), hintFor: [] }));
     expect(stored.ok).to.equal(false);
     expect(shown(await after(failing, [retry]))).to.have.members(["old", "old", "other"]);
   });

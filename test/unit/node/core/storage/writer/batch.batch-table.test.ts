@@ -8,7 +8,7 @@ import { scaled } from "../../../../../property-defaults.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { treeAsStored, treeOfRows } from "../merkle/tree-model.ts";
 import { keyNamed, OWNER_A, writeOf } from "../sample-writes.ts";
-import { StoreRig } from "../store-rig.ts";
+import { StoreHarness } from "../store-harness.ts";
 
 type Step =
   | { readonly kind: "put" | "put_for_another"; readonly key: number }
@@ -41,23 +41,23 @@ const rot: fc.Arbitrary<Step> = fc
 class Life {
   readonly data = new MemoryDatabase();
   readonly #other = new MemoryDatabase();
-  readonly #otherRig = new StoreRig({ data: this.#other });
+  readonly #otherHarness = new StoreHarness({ data: this.#other });
   readonly #changesPerFold: number;
-  rig: StoreRig;
+  harness: StoreHarness;
   #puts = 0;
 
   constructor(changesPerFold: number) {
     this.#changesPerFold = changesPerFold;
-    this.rig = this.#start();
+    this.harness = this.#start();
   }
 
   async take(action: Step): Promise<void> {
     switch (action.kind) {
       case "put":
-        this.rig.store.coordinate(writeOf(`key-${action.key}`, `value-${this.#puts++}`));
+        this.harness.store.coordinate(writeOf(`key-${action.key}`, `value-${this.#puts++}`));
         return;
       case "put_for_another":
-        this.rig.store.coordinate(writeOf(`key-${action.key}`, "kept", { hintFor: [OWNER_A] }));
+        this.harness.store.coordinate(writeOf(`key-${action.key}`, "kept", { hintFor: [OWNER_A] }));
         return;
       case "store":
         return this.#store(`key-${action.key}`);
@@ -67,7 +67,7 @@ class Life {
       case "rot":
         return this.#rot(`key-${action.key}`, action.of);
       case "run":
-        await this.rig.run(action.until);
+        await this.harness.run(action.until);
         if (action.until !== "answered") this.#crash();
     }
   }
@@ -75,15 +75,15 @@ class Life {
   /** Writes all rows again, so that each of them passes its check. */
   async heal(): Promise<void> {
     this.data.failNext = undefined;
-    for (let n = 0; n <= 5; n++) this.rig.store.coordinate(writeOf(`key-${n}`, "healed"));
-    await this.rig.run();
+    for (let n = 0; n <= 5; n++) this.harness.store.coordinate(writeOf(`key-${n}`, "healed"));
+    await this.harness.run();
   }
 
   async #store(name: string): Promise<void> {
-    this.#otherRig.store.coordinate(writeOf(name, `theirs-${this.#puts++}`));
-    await this.#otherRig.run();
+    this.#otherHarness.store.coordinate(writeOf(name, `theirs-${this.#puts++}`));
+    await this.#otherHarness.run();
     const { position, record } = this.#other.read(keyNamed(name).position)!;
-    void this.rig.store.store({ position, record, hintFor: [] });
+    void this.harness.store.store({ position, record, hintFor: [] });
   }
 
   #rot(name: string, of: "record" | "digest"): void {
@@ -97,11 +97,11 @@ class Life {
 
   #crash(): void {
     this.data.crash();
-    this.rig = this.#start();
+    this.harness = this.#start();
   }
 
-  #start(): StoreRig {
-    return new StoreRig({ data: this.data, changesPerFold: this.#changesPerFold });
+  #start(): StoreHarness {
+    return new StoreHarness({ data: this.data, changesPerFold: this.#changesPerFold });
   }
 }
 
@@ -136,13 +136,13 @@ describe("BatchTable, within a batch, and the Merkle tree", () => {
 
   it("agree after leaves were rebuilt on command, also over rows that were lost", async () => {
     const data = new MemoryDatabase();
-    const rig = new StoreRig({ data });
-    for (let n = 0; n < 40; n++) rig.store.coordinate(writeOf(`key-${n}`, "value"));
-    await rig.run();
+    const harness = new StoreHarness({ data });
+    for (let n = 0; n < 40; n++) harness.store.coordinate(writeOf(`key-${n}`, "value"));
+    await harness.run();
     const lost = [3, 5, 8].map((n) => keyNamed(`key-${n}`).position);
     for (const position of lost) data.lose(position);
     expect(treeAsStored(data, 256)).to.not.deep.equal(treeOfRows(data, 256));
-    const rebuilt = await rig.until(rig.store.rebuildLeaves(lost.map(leafOf)));
+    const rebuilt = await harness.until(harness.store.rebuildLeaves(lost.map(leafOf)));
     expect(rebuilt.ok).to.equal(true);
     expect(treeAsStored(data, 256)).to.deep.equal(treeOfRows(data, 256));
     expect(treeAsStored(data, 1)).to.deep.equal(treeOfRows(data, 1));
@@ -150,33 +150,33 @@ describe("BatchTable, within a batch, and the Merkle tree", () => {
 
   it("rebuild many leaves in several transactions, so that puts come in between", async () => {
     const data = new MemoryDatabase();
-    const rig = new StoreRig({ data });
-    rig.store.coordinate(writeOf("cart", "a"));
-    await rig.run();
+    const harness = new StoreHarness({ data });
+    harness.store.coordinate(writeOf("cart", "a"));
+    await harness.run();
     const { commits } = data;
     const leaves = Array.from({ length: 100 }, (_, leaf) => leaf);
-    const rebuilt = await rig.until(rig.store.rebuildLeaves(leaves));
+    const rebuilt = await harness.until(harness.store.rebuildLeaves(leaves));
     expect(rebuilt.ok).to.equal(true);
     expect(data.commits - commits).to.equal(Math.ceil(100 / 16));
   });
 
   it("say that a rebuild failed, and leave the tree as it was", async () => {
     const data = new MemoryDatabase();
-    const rig = new StoreRig({ data });
-    rig.store.coordinate(writeOf("cart", "a"));
-    await rig.run();
+    const harness = new StoreHarness({ data });
+    harness.store.coordinate(writeOf("cart", "a"));
+    await harness.run();
     const before = treeAsStored(data, 256);
     data.failNext = { at: "commit", failure: new DatabaseFailure("io_error", "bad sector") };
-    const rebuilt = await rig.until(rig.store.rebuildLeaves([1, 2]));
+    const rebuilt = await harness.until(harness.store.rebuildLeaves([1, 2]));
     expect(rebuilt).to.deep.include({ ok: false, message: "bad sector" });
     expect(treeAsStored(data, 256)).to.deep.equal(before);
   });
 
   it("count the rows of hints.db in no leaf", async () => {
     const data = new MemoryDatabase();
-    const rig = new StoreRig({ data });
-    rig.store.coordinate(writeOf("theirs", "a", { hintFor: [OWNER_A] }));
-    await rig.run();
+    const harness = new StoreHarness({ data });
+    harness.store.coordinate(writeOf("theirs", "a", { hintFor: [OWNER_A] }));
+    await harness.run();
     expect(treeAsStored(data, 1).roots).to.deep.equal([{ root: "00".repeat(16), keys: 0 }]);
   });
 
@@ -184,9 +184,9 @@ describe("BatchTable, within a batch, and the Merkle tree", () => {
     const roots = new Set<string>();
     for (const value of ["one", "two"]) {
       const data = new MemoryDatabase();
-      const rig = new StoreRig({ data });
-      rig.store.coordinate(writeOf("cart", value, { requestId: "the same" }));
-      await rig.run();
+      const harness = new StoreHarness({ data });
+      harness.store.coordinate(writeOf("cart", value, { requestId: "the same" }));
+      await harness.run();
       const row = data.read(keyNamed("cart").position)!;
       expect(Buffer.from(row.digest).toString("hex")).to.equal(treeAsStored(data, 1).roots[0]!.root);
       expect(row.digest).to.deep.equal(md5Digester.md5(row.record));

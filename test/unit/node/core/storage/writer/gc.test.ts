@@ -8,24 +8,24 @@ import { sealedRecord, type SealedRow, type WatchMark } from "../../../../../../
 import { compareBytes, renewed } from "../../../../../../node/core/version/record.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { keyNamed, OWNER_A, OWNER_B, seenBytes, writeOf } from "../sample-writes.ts";
-import { StoreRig } from "../store-rig.ts";
+import { StoreHarness } from "../store-harness.ts";
 
 describe("sealing rows", () => {
   let data: MemoryDatabase;
   let hints: MemoryDatabase;
-  let rig: StoreRig;
+  let harness: StoreHarness;
 
   beforeEach(() => {
     data = new MemoryDatabase();
     hints = new MemoryDatabase();
-    rig = new StoreRig({ data, hints });
+    harness = new StoreHarness({ data, hints });
   });
 
   async function put(name: string, text: string, seen = false, more = {}): Promise<Uint8Array> {
     const before = data.read(keyNamed(name).position);
     const context = seen && before ? seenBytes(decodeRecord(before.record).coverage) : new Uint8Array(0);
-    rig.store.coordinate(writeOf(name, text, { seen: context, tombstone: text === "", ...more }));
-    await rig.run();
+    harness.store.coordinate(writeOf(name, text, { seen: context, tombstone: text === "", ...more }));
+    await harness.run();
     return data.read(keyNamed(name).position)?.record ?? new Uint8Array(0);
   }
 
@@ -38,12 +38,12 @@ describe("sealing rows", () => {
   }
 
   async function keepHint(name: string, record: Uint8Array): Promise<void> {
-    void rig.store.store({ position: keyNamed(name).position, record, hintFor: [OWNER_A] });
-    await rig.run();
+    void harness.store.store({ position: keyNamed(name).position, record, hintFor: [OWNER_A] });
+    await harness.run();
   }
 
   async function ask(rows: readonly SealedRow[], since?: WatchMark): Promise<readonly boolean[]> {
-    return coveredOf(await rig.until(rig.store.askSealed({ rows, since })));
+    return coveredOf(await harness.until(harness.store.askSealed({ rows, since })));
   }
 
   function coveredOf(answer: SealedAnswer): readonly boolean[] {
@@ -52,7 +52,7 @@ describe("sealing rows", () => {
   }
 
   async function markOf(rows: readonly SealedRow[]): Promise<WatchMark> {
-    const answer = await rig.until(rig.store.askSealed({ rows, since: undefined }));
+    const answer = await harness.until(harness.store.askSealed({ rows, since: undefined }));
     if (answer.status === "failed") throw new Error(answer.message);
     return answer.mark;
   }
@@ -66,7 +66,7 @@ describe("sealing rows", () => {
     });
     await markOf(sealed);
     expect(await ask([row], await markOf([row])), "all places are taken").to.deep.equal([false]);
-    await rig.until(rig.store.seal(sealed.slice(0, 64)));
+    await harness.until(harness.store.seal(sealed.slice(0, 64)));
     expect(await ask([row], await markOf([row]))).to.deep.equal([true]);
   });
 
@@ -75,13 +75,13 @@ describe("sealing rows", () => {
     await put("live", "value");
     const { row: other } = await deleted("b");
     const all = { after: boundOf(0), before: boundOf(LEAF_COUNT), overMs: 0 };
-    const read = await rig.until(rig.store.sealableRows({ ...all, rowsMax: 100 }));
+    const read = await harness.until(harness.store.sealableRows({ ...all, maxRows: 100 }));
     if (read.status === "failed") throw new Error(read.message);
     expect(read.next).to.equal(undefined);
     expect(read.rows).to.deep.equal(
       [row, other].sort((one, two) => Buffer.compare(one.position, two.position)),
     );
-    const step = await rig.until(rig.store.sealableRows({ ...all, rowsMax: 1 }));
+    const step = await harness.until(harness.store.sealableRows({ ...all, maxRows: 1 }));
     if (step.status === "failed") throw new Error(step.message);
     expect(step.next).to.not.equal(undefined);
   });
@@ -89,8 +89,8 @@ describe("sealing rows", () => {
   it("covers what is gone, the tombstone itself and a marker that speaks of it", async () => {
     const { row } = await deleted("a");
     expect(await ask([row])).to.deep.equal([true]);
-    void rig.store.mark({ position: row.position, owners: [OWNER_A] });
-    await rig.run();
+    void harness.store.mark({ position: row.position, owners: [OWNER_A] });
+    await harness.run();
     expect(await ask([row])).to.deep.equal([true]);
     data.remove(row.position);
     expect(await ask([row])).to.deep.equal([true]);
@@ -126,17 +126,17 @@ describe("sealing rows", () => {
   it("answers for a process that has watched, and for no other", async () => {
     const { row } = await deleted("a");
     const mark = await markOf([row]);
-    rig = new StoreRig({ data, hints });
+    harness = new StoreHarness({ data, hints });
     expect(await ask([row], mark)).to.deep.equal([false]);
   });
 
   it("answers only once what it has seen is on stable storage", async () => {
     const { row, value, record } = await deleted("a");
     await keepHint("a", value);
-    const merging = rig.store.store({ position: row.position, record, hintFor: [OWNER_A] });
-    const asked = rig.store.askSealed({ rows: [row], since: undefined });
+    const merging = harness.store.store({ position: row.position, record, hintFor: [OWNER_A] });
+    const asked = harness.store.askSealed({ rows: [row], since: undefined });
     hints.failNext = { at: "commit", failure: new DatabaseFailure("io_error", "bad sector") };
-    await rig.run();
+    await harness.run();
     expect((await merging).ok).to.equal(false);
     expect((await asked).status).to.equal("failed");
   });
@@ -146,16 +146,16 @@ describe("sealing rows", () => {
     const { row: marked } = await deleted("b");
     await put("live", "value");
     await keepHint("a", record);
-    void rig.store.mark({ position: marked.position, owners: [OWNER_A, OWNER_B] });
-    await rig.run();
-    expect(rig.store.rows()).to.include({ data: 3, hints: 2, markers: 1 });
-    const sealing = await rig.until(rig.store.seal([row, marked]));
+    void harness.store.mark({ position: marked.position, owners: [OWNER_A, OWNER_B] });
+    await harness.run();
+    expect(harness.store.rows()).to.include({ data: 3, hints: 2, markers: 1 });
+    const sealing = await harness.until(harness.store.seal([row, marked]));
     expect(sealing).to.deep.equal({ status: "sealed", dropped: 4, pruned: 0 });
-    expect(rig.store.rows()).to.include({ data: 1, hints: 0, markers: 0 });
-    expect(rig.store.rows().hintsByOwner.size).to.equal(0);
-    const leaf = await rig.until(rig.store.leafHashes({ first: leafOf(row.position), count: 1 }));
+    expect(harness.store.rows()).to.include({ data: 1, hints: 0, markers: 0 });
+    expect(harness.store.rows().hintsByOwner.size).to.equal(0);
+    const leaf = await harness.until(harness.store.leafHashes({ first: leafOf(row.position), count: 1 }));
     expect(leaf.status === "read" && leaf.leaves).to.deep.equal([]);
-    const verified = await rig.until(rig.store.verifyRows({ after: undefined, rowsMax: 100 }));
+    const verified = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 100 }));
     expect(verified).to.deep.include({ leavesWrong: [] });
   });
 
@@ -164,25 +164,25 @@ describe("sealing rows", () => {
     const { row: other } = await deleted("b");
     await put("a", "later", true);
     await keepHint("b", value);
-    const hint = await rig.until(rig.store.seal([row, other]));
+    const hint = await harness.until(harness.store.seal([row, other]));
     expect(hint).to.deep.equal({ status: "sealed", dropped: 1, pruned: 0 });
     expect(data.read(row.position)).to.not.equal(undefined);
   });
 
   it("prunes a live row, which then forgets that its counter was its own", async () => {
     for (let n = 0; n < 40; n++) {
-      rig = new StoreRig({ data, hints });
+      harness = new StoreHarness({ data, hints });
       await put("busy", `v${n}`, true);
     }
     const before = data.read(keyNamed("busy").position)!;
     const record = decodeRecord(before.record);
     const row = { ...sealedRecord(record, 0)!, position: before.position };
-    expect(await rig.until(rig.store.seal([row]))).to.deep.equal({ status: "sealed", dropped: 0, pruned: 1 });
+    expect(await harness.until(harness.store.seal([row]))).to.deep.equal({ status: "sealed", dropped: 0, pruned: 1 });
     const after = data.read(before.position)!;
     expect(decodeRecord(after.record).coverage.vector.size).to.equal(1);
     expect(decodeRecord(after.record).siblings).to.deep.equal(record.siblings);
     expect(after.mine.length).to.equal(0);
-    expect(await rig.until(rig.store.verifyRows({ after: undefined, rowsMax: 9 }))).to.deep.include({
+    expect(await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 9 }))).to.deep.include({
       leavesWrong: [],
       corrupt: [],
     });
@@ -191,10 +191,10 @@ describe("sealing rows", () => {
   it("goes on while the disk is too full for writes, in as many commands as it takes", async () => {
     const rows: SealedRow[] = [];
     for (let n = 0; n < 70; n++) rows.push((await deleted(`k${n}`)).row);
-    rig.store.refuseWrites({ ok: false, code: "read_only", message: "the disk is nearly full" });
+    harness.store.refuseWrites({ ok: false, code: "read_only", message: "the disk is nearly full" });
     expect(await ask(rows)).to.deep.equal(rows.map(() => true));
-    expect(await rig.until(rig.store.seal(rows))).to.include({ dropped: 70 });
-    expect(rig.store.rows().data).to.equal(0);
+    expect(await harness.until(harness.store.seal(rows))).to.include({ dropped: 70 });
+    expect(harness.store.rows().data).to.equal(0);
   });
 });
 
@@ -205,20 +205,20 @@ const NOW_MS = 28_000_000 * MINUTE_MS;
 describe("due rows", () => {
   let data: MemoryDatabase;
   let hints: MemoryDatabase;
-  let rig: StoreRig;
+  let harness: StoreHarness;
 
   beforeEach(() => {
     data = new MemoryDatabase();
     hints = new MemoryDatabase();
-    rig = new StoreRig({ data, hints });
+    harness = new StoreHarness({ data, hints });
   });
 
   /** Without `ttlMs` the value never expires. */
   async function put(name: string, ttlMs?: number, more: Partial<CoordinatedWrite> = {}): Promise<void> {
     const expiresAtMs = NOW_MS + (ttlMs ?? 0);
     const expiry = ttlMs === undefined ? undefined : { expiresAtMs, renewableUntilMs: expiresAtMs };
-    rig.store.coordinate(writeOf(name, "value", { modifiedMs: NOW_MS, expiry, ...more }));
-    await rig.run();
+    harness.store.coordinate(writeOf(name, "value", { modifiedMs: NOW_MS, expiry, ...more }));
+    await harness.run();
   }
 
   function seen(name: string, seenUntilMs = Infinity): Partial<CoordinatedWrite> {
@@ -233,8 +233,8 @@ describe("due rows", () => {
     await put(name, undefined, { ...seen(name, seenUntilMs), tombstone: true, value: new Uint8Array(0) });
   }
 
-  async function sweep(atMs: number, rowsMax = 256): Promise<Extract<Swept, { status: "swept" }>> {
-    const swept = await rig.until(rig.store.sweep({ overMs: NOW_MS + atMs, rowsMax }));
+  async function sweep(atMs: number, maxRows = 256): Promise<Extract<Swept, { status: "swept" }>> {
+    const swept = await harness.until(harness.store.sweep({ overMs: NOW_MS + atMs, maxRows }));
     if (swept.status === "failed") throw new Error(swept.message);
     return swept;
   }
@@ -250,7 +250,7 @@ describe("due rows", () => {
     expect((await sweep(MINUTE_MS)).removed).to.deep.equal([keyNamed("session").position]);
     expect(data.count()).to.equal(1);
     expect(entries()).to.equal(0);
-    expect(rig.store.rows().data).to.equal(1);
+    expect(harness.store.rows().data).to.equal(1);
   });
 
   it("go in steps, the earliest first", async () => {
@@ -270,8 +270,8 @@ describe("due rows", () => {
     await put("session", MINUTE_MS, { expiry });
     const longer = renewed(recordOf("session"), NOW_MS, NOW_MS + 5 * MINUTE_MS);
     const listed = data.due.through(Infinity, 9);
-    void rig.store.store({ ...keyNamed("session"), record: encodeRecord(longer), hintFor: [] });
-    await rig.run();
+    void harness.store.store({ ...keyNamed("session"), record: encodeRecord(longer), hintFor: [] });
+    await harness.run();
     expect(data.due.through(Infinity, 9)).to.deep.equal(listed);
     expect((await sweep(2 * MINUTE_MS)).removed).to.deep.equal([]);
     expect((await sweep(5 * MINUTE_MS)).removed).to.have.length(1);
@@ -287,12 +287,12 @@ describe("due rows", () => {
   it("leave the tree and the markers right", async () => {
     await put("session", MINUTE_MS);
     await remove("session", NOW_MS + MINUTE_MS);
-    void rig.store.mark({ ...keyNamed("session"), owners: [OWNER_A] });
-    await rig.run();
+    void harness.store.mark({ ...keyNamed("session"), owners: [OWNER_A] });
+    await harness.run();
     expect(hints.count()).to.equal(1);
     await sweep(MINUTE_MS);
     expect(hints.count()).to.equal(0);
-    const roots = await rig.until(rig.store.partitionRoots(8));
+    const roots = await harness.until(harness.store.partitionRoots(8));
     if (roots.status === "failed") throw new Error(roots.message);
     expect(
       roots.partitions.every(({ keys, root }) => keys === 0 && root.every((byte) => byte === 0)),
@@ -304,7 +304,7 @@ describe("due rows", () => {
     await put("eternal", undefined, { hintFor: [OWNER_A] });
     expect(await sweep(MINUTE_MS)).to.deep.include({ removed: [], isDone: true });
     expect(hints.count()).to.equal(1);
-    expect(rig.store.hintsCounted(OWNER_A)).to.equal(1);
+    expect(harness.store.hintsCounted(OWNER_A)).to.equal(1);
   });
 
   it("that arrive count as stored if nothing of the key is here, and are merged if something is", async () => {
@@ -312,10 +312,10 @@ describe("due rows", () => {
     const { record } = data.read(keyNamed("session").position)!;
     await sweep(MINUTE_MS);
     const incoming = { ...keyNamed("session"), record, hintFor: [] };
-    expect(await rig.until(rig.store.store(incoming))).to.include({ ok: true });
+    expect(await harness.until(harness.store.store(incoming))).to.include({ ok: true });
     expect(data.count()).to.equal(0);
     await put("session");
-    expect(await rig.until(rig.store.store(incoming))).to.include({ ok: true });
+    expect(await harness.until(harness.store.store(incoming))).to.include({ ok: true });
     expect(recordOf("session").siblings).to.have.length(2);
   });
 
@@ -324,8 +324,8 @@ describe("due rows", () => {
     const { record } = data.read(keyNamed("session").position)!;
     await sweep(DAY_MS);
     await sweep(0);
-    void rig.store.store({ ...keyNamed("session"), record, hintFor: [] });
-    await rig.run();
+    void harness.store.store({ ...keyNamed("session"), record, hintFor: [] });
+    await harness.run();
     expect(data.count()).to.equal(1);
   });
 
@@ -347,7 +347,7 @@ describe("due rows", () => {
       throw new DatabaseFailure("damaged", "malformed");
     };
     expect(compareBytes(first!.position, second!.position)).to.be.lessThan(0);
-    expect(await rig.until(rig.store.sweep({ overMs: NOW_MS + MINUTE_MS, rowsMax: 9 }))).to.include({
+    expect(await harness.until(harness.store.sweep({ overMs: NOW_MS + MINUTE_MS, maxRows: 9 }))).to.include({
       status: "failed",
     });
     expect((await sweep(MINUTE_MS)).removed).to.deep.equal([third!.position]);
@@ -359,7 +359,7 @@ describe("due rows", () => {
     data.read = () => {
       throw new DatabaseFailure("io_error", "not now");
     };
-    const failed = await rig.until(rig.store.sweep({ overMs: NOW_MS + MINUTE_MS, rowsMax: 9 }));
+    const failed = await harness.until(harness.store.sweep({ overMs: NOW_MS + MINUTE_MS, maxRows: 9 }));
     expect(failed).to.include({ status: "failed" });
     data.read = read;
     expect((await sweep(MINUTE_MS)).removed).to.have.length(0);
@@ -373,7 +373,7 @@ describe("due rows", () => {
     await put("deleted");
     await remove("deleted");
     const verified = async (): Promise<readonly Uint8Array[]> => {
-      const read = await rig.until(rig.store.verifyRows({ after: undefined, rowsMax: 9 }));
+      const read = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 9 }));
       if (read.status === "failed") throw new Error(read.message);
       return read.mislisted;
     };
@@ -385,7 +385,7 @@ describe("due rows", () => {
     data.due.add({ minute: 0, position: stale });
     data.commit();
     expect(await verified()).to.have.length(3);
-    await rig.until(rig.store.relistRows(await verified()));
+    await harness.until(harness.store.relistRows(await verified()));
     expect(await verified()).to.deep.equal([]);
     expect(forSeals()).to.deep.equal([keyNamed("deleted").position]);
     expect((await sweep(MINUTE_MS)).removed).to.have.length(1);
@@ -403,7 +403,7 @@ describe("due rows", () => {
     expect((await sweep(MINUTE_MS)).removed).to.deep.equal([]);
     expect(forSeals()).to.deep.equal([keyNamed("b").position]);
     expect(entries()).to.equal(0);
-    rig = new StoreRig({ data, hints });
+    harness = new StoreHarness({ data, hints });
     await put("b", 5 * MINUTE_MS, seen("b"));
     expect(forSeals(), "alive again, in another process").to.deep.equal([]);
     await sweep(5 * MINUTE_MS);
@@ -421,7 +421,7 @@ describe("due rows", () => {
 
   it("make room on a full disk", async () => {
     await put("session", MINUTE_MS);
-    rig.store.refuseWrites({ ok: false, code: "read_only", message: "the disk is full" });
+    harness.store.refuseWrites({ ok: false, code: "read_only", message: "the disk is full" });
     expect((await sweep(MINUTE_MS)).removed).to.have.length(1);
   });
 });

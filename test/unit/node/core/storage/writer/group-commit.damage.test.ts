@@ -3,7 +3,7 @@ import { DatabaseFailure } from "../../../../../../node/core/ports/database.ts";
 import { compareBytes } from "../../../../../../node/core/version/record.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { keyNamed, OWNER_A, writeOf } from "../sample-writes.ts";
-import { StoreRig } from "../store-rig.ts";
+import { StoreHarness } from "../store-harness.ts";
 
 const NAMES = Array.from({ length: 20 }, (_, i) => `key-${i}`);
 
@@ -30,25 +30,25 @@ class DamagedDatabase extends MemoryDatabase {
 
 describe("GroupCommit: a write that meets a damaged page", () => {
   async function putAll(data: DamagedDatabase, names: readonly string[]) {
-    const rig = new StoreRig({ data });
+    const harness = new StoreHarness({ data });
     const written = names.map((name, i) =>
-      rig.store.coordinate(writeOf(name, "a", { hintFor: i % 4 === 3 ? [OWNER_A] : [] })),
+      harness.store.coordinate(writeOf(name, "a", { hintFor: i % 4 === 3 ? [OWNER_A] : [] })),
     );
-    const stored = await rig.until(Promise.all(written.map(({ durable }) => durable)));
+    const stored = await harness.until(Promise.all(written.map(({ durable }) => durable)));
     const merged = await Promise.all(written.map((each) => each.merged));
-    const failed = rig.events.flatMap((event) => (event.kind === "commit_failed" ? [event.code] : []));
-    return { fates: stored.map((each) => (each.ok ? "ok" : each.code)), merged, failed, rig };
+    const failed = harness.events.flatMap((event) => (event.kind === "commit_failed" ? [event.code] : []));
+    return { fates: stored.map((each) => (each.ok ? "ok" : each.code)), merged, failed, harness };
   }
 
   for (const bad of [0, 5, 16]) {
     it(`fails, and none of its neighbours: number ${bad} of 20`, async () => {
       const data = new DamagedDatabase();
       data.damagedAt = keyNamed(NAMES[bad]!).position;
-      const { fates, merged, failed, rig } = await putAll(data, NAMES);
+      const { fates, merged, failed, harness } = await putAll(data, NAMES);
       expect(fates).to.deep.equal(NAMES.map((_, i) => (i === bad ? "storage_failed" : "ok")));
       expect(merged.map(({ ok }) => ok)).to.deep.equal(NAMES.map((_, i) => i !== bad));
       expect(failed).to.deep.equal(["damaged"]);
-      expect(rig.store.rows()).to.include({ data: 14, hints: 5 });
+      expect(harness.store.rows()).to.include({ data: 14, hints: 5 });
     });
   }
 

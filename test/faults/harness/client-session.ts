@@ -1,0 +1,176 @@
+import { randomInt } from "node:crypto";
+import type { DynamoClient } from "../../../client/client.ts";
+import type { Entry } from "../../../client/entry.ts";
+import { DynamoError } from "../../../client/errors.ts";
+import { decodeFaultValue, encodeFaultValue, type FaultValue } from "./fault-value.ts";
+import type { History, Write } from "./history.ts";
+import type { Operation, OperationLog } from "./operation-log.ts";
+
+/**
+ * One client of a workload, on one side of the fault. It makes one call at a time, and each call is one
+ * attempt. A retry by the library would hide the fault, and would hide which dot belongs to which attempt.
+ * The client notes every answer. For each key it keeps the last context and the writes that this context
+ * covers.
+ */
+export interface SessionOptions {
+  /** Unique in the run. The ids of this client's writes begin with it. */
+  readonly name: string;
+  readonly side: string;
+  readonly workload: string;
+  readonly bucket: string;
+  readonly client: DynamoClient;
+  readonly quorums: Quorums;
+  /**
+   * The client may reach a node that is not a member of the ring. Such a node refuses, and this is not a
+   * fault of the members.
+   */
+  readonly mayBeOutside: boolean;
+  readonly history: History;
+  readonly log: OperationLog;
+}
+
+/** The number of copies that a call waits for, and how many of them must come from owners. */
+export interface Quorums {
+  readonly r: number;
+  readonly w: number;
+  readonly pr?: number;
+  readonly pw?: number;
+}
+
+/**
+ * What a client knows of a key: what to send with the next write, and what the workload may merge it with.
+ */
+export interface Known {
+  readonly context: string;
+  /** Ids of the writes that were shown when the context was given. */
+  readonly saw: readonly string[];
+}
+
+export interface Shown extends Known {
+  readonly key: string;
+  readonly values: readonly FaultValue[];
+  /** The number of values whose checksum does not match. */
+  readonly corrupt: number;
+}
+
+export const NOTHING_KNOWN: Known = { context: "", saw: [] };
+const MAX_PADDING = 1_000;
+/** A client keeps the contexts of at most this many keys. It forgets the oldest first. */
+const MAX_KNOWN_KEYS = 1_000;
+
+const FATES = { ok: "ok", refused: "fail", outside: "fail", unknown: "info" } as const;
+
+export class ClientSession {
+  readonly name: string;
+  readonly history: History;
+  readonly #options: SessionOptions;
+  readonly #known = new Map<string, Known>();
+  #writes = 0;
+
+  constructor(options: SessionOptions) {
+    this.#options = options;
+    this.name = options.name;
+    this.history = options.history;
+  }
+
+  /** What this client was last told about the key. */
+  known(key: string): Known {
+    return this.#known.get(key) ?? NOTHING_KNOWN;
+  }
+
+  /** Undefined if the cluster did not answer. */
+  async read(key: string): Promise<Shown | undefined> {
+    const { client, bucket } = this.#options;
+    const { result } = await this.#timed("read", () => client.get(bucket, key, this.#reading));
+    if (result === undefined) return undefined;
+    const shown = shownBy(key, result);
+    this.#remember(key, shown);
+    return shown;
+  }
+
+  /** Returns the write with its outcome. */
+  async put(
+    key: string,
+    known: Known,
+    content: Pick<FaultValue, "elements" | "counts"> = {},
+  ): Promise<Write> {
+    const { client, bucket } = this.#options;
+    const write = this.#begin("put", key, known);
+    const value = encodeFaultValue({ id: write.id, key, saw: known.saw, ...content }, randomInt(MAX_PADDING));
+    return this.#settle(write, () =>
+      client.put({ bucket, key, context: known.context }, value, { requestId: write.id, ...this.#writing }),
+    );
+  }
+
+  /**
+   * Sends the known context. Without one, the cluster would also delete values that this client never saw.
+   */
+  async delete(key: string, known: Known): Promise<Write> {
+    const { client, bucket } = this.#options;
+    const write = this.#begin("delete", key, known);
+    return this.#settle(write, () =>
+      client.delete({ bucket, key, context: known.context }, { requestId: write.id, ...this.#writing }),
+    );
+  }
+
+  get #reading(): { r: number; pr?: number } {
+    const { r, pr } = this.#options.quorums;
+    return pr === undefined ? { r } : { r, pr };
+  }
+
+  get #writing(): { w: number; pw?: number } {
+    const { w, pw } = this.#options.quorums;
+    return pw === undefined ? { w } : { w, pw };
+  }
+
+  #begin(kind: "put" | "delete", key: string, { saw }: Known): Write {
+    this.#writes += 1;
+    return this.history.begin({ kind, id: `${this.name}.${this.#writes}`, key, saw });
+  }
+
+  async #settle(write: Write, call: () => Promise<Entry>): Promise<Write> {
+    write.attempts = 1;
+    const { result, outcome } = await this.#timed("write", call);
+    this.history.end(write, FATES[outcome]);
+    if (result !== undefined) {
+      this.#remember(write.key, { context: result.context, saw: [...write.saw, write.id] });
+    }
+    return write;
+  }
+
+  #remember(key: string, { context, saw }: Known): void {
+    this.#known.delete(key);
+    this.#known.set(key, { context, saw });
+    if (this.#known.size > MAX_KNOWN_KEYS) this.#known.delete(this.#known.keys().next().value!);
+  }
+
+  async #timed<T>(
+    kind: "read" | "write",
+    call: () => Promise<T>,
+  ): Promise<{ result: T | undefined; outcome: Operation["outcome"] }> {
+    const { side, workload, log, mayBeOutside } = this.#options;
+    const startedMs = performance.now();
+    const end = (outcome: Operation["outcome"]): void =>
+      log.add({ side, workload, kind, startedMs, endedMs: performance.now(), outcome });
+    try {
+      const result = await call();
+      end("ok");
+      return { result, outcome: "ok" };
+    } catch (error) {
+      if (!(error instanceof DynamoError)) throw error;
+      const isOutside = mayBeOutside && error.code === "no_ring";
+      const outcome = error.maybeApplied ? "unknown" : isOutside ? "outside" : "refused";
+      end(outcome);
+      this.history.errors.push(`${kind} by ${this.name}: ${error.code} ${error.message}`);
+      return { result: undefined, outcome };
+    }
+  }
+}
+
+export function shownBy(key: string, entry: Entry): Shown {
+  const decoded = entry.siblings.map(({ bytes }) => decodeFaultValue(bytes));
+  const values = decoded.filter((value) => value !== undefined);
+  // A value that was written under another key counts as a value that no client wrote here.
+  const saw = values.map((value) => (value.key === key ? value.id : `${value.id} of ${value.key}`));
+  return { key, values, saw, corrupt: decoded.length - values.length, context: entry.context };
+}

@@ -1,0 +1,239 @@
+import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import os from "node:os";
+import path from "node:path";
+import { awaitServing, BoundedWait } from "../../../cli/local/ring.ts";
+import { adminTokenFrom, ensureClusterSecret } from "../../../cli/secrets.ts";
+import { AdminClient } from "../../../client/admin.ts";
+import type { AdminPreferenceList, AdminStatus } from "../../../common/api/admin.ts";
+import type { AdminReplica } from "../../../common/api/replicas.ts";
+import { FaultNode } from "./fault-node.ts";
+import { makeDiskSmall, removeSmallDisk, slowDiskEnvironment } from "./node-disks.ts";
+import { PacketFilter } from "./packet-filter.ts";
+import { VolatileDisks } from "./power-loss.ts";
+import { compiledShim } from "./preloaded-library.ts";
+
+/**
+ * A cluster of real processes for the fault tests. Node i has the address 127.0.1.i, and all nodes use the
+ * same ports. The cluster runs in the test's private network, so it does not meet clusters of other tests on
+ * the same machine. If it has spares, its members change. Then `nodes` are all processes, and `members` are
+ * those that the ring listed when it was last settled.
+ */
+const MAX_REQUEST_MS = 5_000;
+const CLUSTER_ID = "faults";
+
+/**
+ * What the disks can do. small: the file system can be filled. volatile: unsynced data can be lost. plain:
+ * syncs can be slowed.
+ */
+export type Disks = "plain" | "small" | "volatile";
+
+export interface ClusterSize {
+  /** The number of members when the ring is formed. */
+  readonly members: number;
+  /** The number of further nodes, which run and wait to join. Without spares, the ring never changes. */
+  readonly spares: number;
+  /** Q. If it is undefined, the ring gets its usual number of partitions. */
+  readonly partitions?: number;
+}
+
+export class FaultCluster {
+  readonly directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-faults-"));
+  readonly size: ClusterSize;
+  readonly network: PacketFilter;
+  readonly #secretFile = path.join(this.directory, "cluster-secret");
+  readonly #byId = new Map<string, FaultNode>();
+  readonly #disks: Disks;
+  #volatile: VolatileDisks | undefined;
+  #nodes: readonly FaultNode[];
+  #members: readonly FaultNode[];
+  #token = "";
+
+  constructor(size: ClusterSize, disks: Disks = "plain") {
+    this.size = size;
+    this.#disks = disks;
+    const count = size.members + size.spares;
+    const hosts = Array.from({ length: count }, (_, i) => `127.0.1.${i + 1}`);
+    this.network = new PacketFilter(hosts);
+    const peers = hosts.map((host) => `${host}:7080`);
+    this.#nodes = hosts.map((host, i) => {
+      const directory = path.join(this.directory, `node-${i + 1}`);
+      mkdirSync(directory);
+      const mayBeOutside = this.canChange;
+      return new FaultNode({
+        index: i + 1,
+        host,
+        directory,
+        peers,
+        mayBeOutside,
+        secretFile: this.#secretFile,
+      });
+    });
+    this.#members = this.#nodes.slice(0, size.members);
+  }
+
+  /** All nodes, in the order in which faults choose their victims. */
+  get nodes(): readonly FaultNode[] {
+    return this.#nodes;
+  }
+
+  /** The members of the ring, as `settled` last set them. */
+  get members(): readonly FaultNode[] {
+    return this.#members;
+  }
+
+  get canChange(): boolean {
+    return this.size.spares > 0;
+  }
+
+  /** The token of the admin API. */
+  get token(): string {
+    return this.#token;
+  }
+
+  /** If the ring can change, shuffles the nodes. So faults also hit spares, and nodes that join or leave. */
+  shuffle(): void {
+    if (!this.canChange) return;
+    this.#nodes = this.#nodes
+      .map((node) => ({ node, at: Math.random() }))
+      .toSorted((a, b) => a.at - b.at)
+      .map(({ node }) => node);
+  }
+
+  /** The ring is settled on these members. */
+  settled(memberIds: readonly string[]): void {
+    this.#members = memberIds.map((id) => this.byId(id));
+  }
+
+  /** Starts all nodes and forms their ring, N=3. `env`: more variables for each node. */
+  async form(env: FaultNode["env"] = {}): Promise<void> {
+    await this.network.open();
+    this.#prepareDisks();
+    for (const node of this.nodes) node.env = { ...node.env, ...env };
+    await ensureClusterSecret(this.#secretFile);
+    this.#token = await adminTokenFrom(this.#secretFile);
+    for (const node of this.nodes) node.spawn();
+    if (this.size.partitions !== undefined) await this.#formOf(this.size.partitions);
+    const { length } = this.members;
+    await awaitServing({
+      nodes: this.members,
+      cluster: { clusterId: CLUSTER_ID, nodes: length, members: length, replicas: 3 },
+      token: this.#token,
+      progress: () => undefined,
+    });
+    for (const node of this.nodes) {
+      await node.answers();
+      this.#byId.set((await this.status(node)).node.id, node);
+    }
+  }
+
+  async #formOf(partitions: number): Promise<void> {
+    const admins = this.members.map(
+      (node) =>
+        new AdminClient({ endpoint: `http://${node.admin}`, token: this.#token, timeoutMs: MAX_REQUEST_MS }),
+    );
+    const wait = new BoundedWait(this.members, () => undefined);
+    try {
+      await wait.until("for the ring to form", async () => {
+        const statuses = await Promise.all(admins.map((admin) => admin.status()));
+        const members = statuses.map(({ node }) => node.id);
+        await admins[0]!.bootstrapRing({ clusterId: CLUSTER_ID, members, partitions });
+      });
+    } finally {
+      for (const admin of admins) admin.close();
+    }
+  }
+
+  /**
+   * Starts all stopped nodes at the same time. Resolves when each one serves or says that it is no member.
+   */
+  async startAll(): Promise<void> {
+    await Promise.all(this.nodes.filter((node) => !node.isRunning).map((node) => node.start()));
+  }
+
+  byId(id: string): FaultNode {
+    const node = this.#byId.get(id);
+    if (node === undefined) throw new Error(`no node of this cluster is ${id}`);
+    return node;
+  }
+
+  idOf(node: FaultNode): string {
+    for (const [id, candidate] of this.#byId) if (candidate === node) return id;
+    throw new Error(`node ${node.index} has not told its id`);
+  }
+
+  status(node: FaultNode): Promise<AdminStatus> {
+    return this.admin<AdminStatus>(node, "status");
+  }
+
+  /** The owners of the key as the first running member knows them. The preferred coordinator comes first. */
+  async ownersOf(bucket: string, key: string): Promise<FaultNode[]> {
+    const asked = this.members.find((node) => node.isRunning);
+    if (asked === undefined) throw new Error("no member is running");
+    const { owners } = await this.admin<AdminPreferenceList>(asked, `preference-list/${bucket}/${key}`);
+    return owners.map(({ id }) => this.byId(id));
+  }
+
+  /** The node's own copy. Undefined if it has none, and "rotten" if its row does not match its digest. */
+  async replica(node: FaultNode, bucket: string, key: string): Promise<AdminReplica | "rotten" | undefined> {
+    try {
+      return await this.adminUnless404<AdminReplica>(node, `replica/${bucket}/${key}`);
+    } catch (error) {
+      if (String(error).includes("the row is corrupt")) return "rotten";
+      throw error;
+    }
+  }
+
+  async admin<T>(node: FaultNode, name: string): Promise<T> {
+    const answer = await this.adminUnless404<T>(node, name);
+    if (answer === undefined) throw new Error(`node ${node.index}: /admin/v1/${name} is not found`);
+    return answer;
+  }
+
+  async adminUnless404<T>(node: FaultNode, name: string): Promise<T | undefined> {
+    const signal = AbortSignal.timeout(MAX_REQUEST_MS);
+    const answer = await fetch(`http://${node.admin}/admin/v1/${name}`, { signal });
+    const text = await answer.text();
+    if (answer.status === 404) return undefined;
+    if (!answer.ok) throw new Error(`node ${node.index}: /admin/v1/${name}: ${answer.status} ${text}`);
+    return JSON.parse(text) as T;
+  }
+
+  /** The hints of all nodes, by the owner that they wait for. Every node must be running. */
+  async hintsPending(nodes: readonly FaultNode[] = this.nodes): Promise<Record<string, number>> {
+    const sums: Record<string, number> = {};
+    for (const { hints } of await Promise.all(nodes.map((node) => this.status(node)))) {
+      for (const [owner, count] of Object.entries(hints.pending)) sums[owner] = (sums[owner] ?? 0) + count;
+    }
+    return sums;
+  }
+
+  /** Ends these processes at once. They lose what was not synced. The cluster must have volatile disks. */
+  async losePower(nodes: readonly FaultNode[]): Promise<void> {
+    if (this.#volatile === undefined) throw new Error("only a cluster with volatile disks can lose power");
+    await Promise.all(nodes.map((node) => node.end("SIGKILL")));
+    this.#volatile.lose(nodes);
+  }
+
+  /** Ends every process. Deletes all files, unless a person needs them to look for the cause of a failure. */
+  async remove({ keepFiles = false } = {}): Promise<void> {
+    await Promise.all(this.nodes.map((node) => node.end("SIGKILL")));
+    await this.network.close();
+    if (this.#disks === "small") for (const node of this.nodes) removeSmallDisk(node);
+    this.#volatile?.remove();
+    if (!keepFiles) rmSync(this.directory, { recursive: true, force: true });
+  }
+
+  #prepareDisks(): void {
+    if (this.#disks === "volatile") {
+      this.#volatile = new VolatileDisks(this.directory, this.nodes);
+      this.#volatile.prepare();
+      for (const node of this.nodes) node.env = this.#volatile.environment();
+      return;
+    }
+    const library = compiledShim("slow-disk", this.directory);
+    for (const node of this.nodes) {
+      if (this.#disks === "small") makeDiskSmall(node);
+      node.env = slowDiskEnvironment(node, library);
+    }
+  }
+}

@@ -1,0 +1,159 @@
+import { type ChildProcess, spawn } from "node:child_process";
+import { closeSync, mkdirSync, openSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+import type { LocalNode } from "../../../cli/local/layout.ts";
+import { logTail } from "../../../cli/local/process.ts";
+import type { AdminStatus, Readiness } from "../../../common/api/admin.ts";
+import { ENV } from "../../../common/api/deployment.ts";
+
+/**
+ * One real node process on its own address, so that a packet filter can tell nodes apart. It is a child of
+ * the test and ends with the test's process group. Signals go through its handle, and never to a pid that was
+ * read from somewhere.
+ */
+export interface FaultNodeOptions {
+  /** Counts from 1. */
+  readonly index: number;
+  readonly host: string;
+  readonly directory: string;
+  /** The addresses of all nodes. */
+  readonly peers: readonly string[];
+  readonly secretFile: string;
+  /** The node need not be a member of the ring: it may be a spare, or it may have left. */
+  readonly mayBeOutside: boolean;
+}
+
+const NODE_MAIN = fileURLToPath(new URL("../../../dist/node/main.js", import.meta.url));
+const MAX_READY_MS = 60_000;
+const MAX_END_MS = 30_000;
+const POLL_MS = 50;
+export const PORTS = { client: 8_080, admin: 9_080, peer: 7_080, redis: 6_380 } as const;
+
+export class FaultNode implements LocalNode {
+  readonly index: number;
+  readonly name: string;
+  readonly host: string;
+  readonly directory: string;
+  readonly dataDir: string;
+  readonly logFile: string;
+  readonly pidFile: string;
+  readonly client: string;
+  readonly admin: string;
+  readonly peer: string;
+  readonly redis: string;
+  /** Every process that is started from now on gets these variables too. */
+  env: Readonly<Record<string, string>> = {};
+  readonly #flags: readonly string[];
+  readonly #mayBeOutside: boolean;
+  #child: ChildProcess | undefined;
+
+  constructor({ index, host, directory, peers, secretFile, mayBeOutside }: FaultNodeOptions) {
+    this.#mayBeOutside = mayBeOutside;
+    this.index = index;
+    this.name = `node-${index}`;
+    this.host = host;
+    this.directory = directory;
+    this.dataDir = path.join(directory, "data");
+    this.logFile = path.join(directory, "log");
+    this.pidFile = path.join(directory, "pid");
+    this.client = `${host}:${PORTS.client}`;
+    this.admin = `${host}:${PORTS.admin}`;
+    this.peer = `${host}:${PORTS.peer}`;
+    this.redis = `${host}:${PORTS.redis}`;
+    const flags: Readonly<Record<string, string>> = {
+      name: this.name,
+      "data-dir": this.dataDir,
+      "client-listen": this.client,
+      "admin-listen": this.admin,
+      "peer-listen": this.peer,
+      "redis-listen": this.redis,
+      seeds: peers.join(","),
+      "cluster-secret-file": secretFile,
+    };
+    this.#flags = Object.entries(flags).flatMap(([name, value]) => [`--${name}`, value]);
+    mkdirSync(this.dataDir, { recursive: true });
+  }
+
+  get isRunning(): boolean {
+    return this.#child !== undefined && this.#child.exitCode === null && this.#child.signalCode === null;
+  }
+
+  /** Starts the process, and does not wait for the node to answer. */
+  spawn(): void {
+    if (this.isRunning) throw new Error(`node ${this.index} is running already`);
+    const log = openSync(this.logFile, "a");
+    try {
+      this.#child = spawn(process.execPath, [NODE_MAIN, ...this.#flags], {
+        env: { ...process.env, [ENV.shutdownDelayMs]: "0", ...this.env },
+        stdio: ["ignore", log, log],
+      });
+    } finally {
+      closeSync(log);
+    }
+    writeFileSync(this.pidFile, `${this.#child.pid}\n`);
+  }
+
+  /**
+   * Starts the node. Resolves when it serves as a member of its ring. If `mayBeOutside` is set, it also
+   * resolves when the node says that it is no member. Otherwise throws with the end of the node's log.
+   */
+  async start(): Promise<void> {
+    this.spawn();
+    await this.answers();
+  }
+
+  /** Resolves in the same cases as `start`. */
+  async answers(): Promise<void> {
+    const deadlineMs = performance.now() + MAX_READY_MS;
+    for (;;) {
+      const { ready, reason } = await this.readiness();
+      if (ready || (this.#mayBeOutside && (await this.isOutside()))) return;
+      if (!this.isRunning || performance.now() > deadlineMs) {
+        const what = this.isRunning ? `is not ready: ${reason}` : "ended";
+        throw new Error(`node ${this.index} ${what}; the end of ${this.logFile}:\n${logTail(this, 15)}`);
+      }
+      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    }
+  }
+
+  async readiness(): Promise<Readiness> {
+    try {
+      const answer = await fetch(`http://${this.admin}/readyz`, { signal: AbortSignal.timeout(2_000) });
+      return (await answer.json()) as Readiness;
+    } catch (error) {
+      return { ready: false, reason: String(error) };
+    }
+  }
+
+  /** The node runs, and says that it is not a member of the ring. */
+  async isOutside(): Promise<boolean> {
+    try {
+      const answer = await fetch(`http://${this.admin}/admin/v1/status`, {
+        signal: AbortSignal.timeout(2_000),
+      });
+      const { state } = (await answer.json()) as AdminStatus;
+      return state === "no_ring" || state === "left";
+    } catch {
+      return false;
+    }
+  }
+
+  /** Sends the signal and does not wait for its effect. Throws if no process runs. */
+  signal(name: NodeJS.Signals): void {
+    if (!this.isRunning) throw new Error(`node ${this.index} is not running; see ${this.logFile}`);
+    this.#child!.kill(name);
+  }
+
+  /** Sends the signal, and resolves when the process has ended. */
+  async end(name: "SIGKILL" | "SIGTERM"): Promise<void> {
+    const child = this.#child;
+    if (child === undefined || !this.isRunning) return;
+    const ended = new Promise<void>((resolve) => child.once("exit", () => resolve()));
+    child.kill(name);
+    const late = setTimeout(() => child.kill("SIGKILL"), MAX_END_MS);
+    await ended;
+    clearTimeout(late);
+    rmSync(this.pidFile, { force: true });
+  }
+}

@@ -1,0 +1,219 @@
+import { spawnSync } from "node:child_process";
+import { readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+import { parseArgs } from "node:util";
+import { enterPrivateNetwork } from "../../private-network.ts";
+import { readSummary } from "../../simulator/exploration-summary.ts";
+import { readDetections } from "../../simulator/mutants/detection.ts";
+import { treeCommit } from "../../tree-commit.ts";
+import { allCells, allFaults, type Cell, cellName } from "./catalogue/all-faults.ts";
+import { ClusterPool } from "./cluster-pool.ts";
+import { runCell } from "./fault-run.ts";
+import { quantileMs } from "./operation-log.ts";
+import { ResultsFile, type StoredResult, totals, updateResultsTable } from "./results.ts";
+import { SeededDraw } from "./seeded-draw.ts";
+
+const HELP = `usage: node test/faults/harness/main.ts [--hours 1] [--cells REGEXP] [--seed N] [--fresh] [--page-only] [--output json]
+
+Runs the fault tests repeatedly in a private network namespace, then updates the table in docs/explanation/reliability.md
+from all stored results. Requires Linux, nft, cc, and either root or user namespaces.
+
+  --hours N       how long to run; the last run is completed (default 1)
+  --cells REGEXP  run only the matching combinations, such as 'kill.*W=2' or 'ring changes'
+  --seed N        determines the order of the runs and the fault durations (default: from the clock)
+  --fresh         archive the stored results first
+  --page-only     only update the table
+  --output NAME   text (default) or json: one line per run
+
+Exits with 1 if a run failed, and with 2 if it could not start.
+
+Faults:
+${allFaults.map(({ name, about }) => `  ${name}: ${about}`).join("\n")}`;
+
+const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
+const PAGE = path.join(ROOT, "docs/explanation/reliability.md");
+const EXPLORATION = path.join(ROOT, "test/simulator/exploration.json");
+const HOUR_MS = 3_600_000;
+const MAX_CONVERGE_MS = 60_000;
+/** The change in progress must end first. After that, misplaced copies still have to move. */
+const MAX_CHANGES_CONVERGE_MS = 180_000;
+const DURATION_MS: readonly [number, number] = [3_000, 7_000];
+/** Longer than `DURATION_MS`, because a ring change takes some seconds. */
+const CHANGES_DURATION_MS: readonly [number, number] = [6_000, 14_000];
+const ROUND_PARTS = 3;
+
+interface Options {
+  readonly hours: number;
+  readonly cells: RegExp;
+  readonly seed: number;
+  readonly json: boolean;
+  readonly fresh: boolean;
+  readonly pageOnly: boolean;
+  readonly help: boolean;
+}
+
+function optionsFrom(args: readonly string[]): Options {
+  const { values } = parseArgs({
+    args: [...args],
+    options: {
+      hours: { type: "string", default: "1" },
+      cells: { type: "string", default: "" },
+      seed: { type: "string", default: String(Date.now() % 1_000_000) },
+      output: { type: "string", default: "text" },
+      fresh: { type: "boolean", default: false },
+      "page-only": { type: "boolean", default: false },
+      help: { type: "boolean", default: false },
+    },
+  });
+  const [hours, seed] = [Number(values.hours), Number(values.seed)];
+  if (!(hours > 0)) throw new Error(`--hours ${values.hours}: say how long, e.g. --hours 0.5`);
+  if (!Number.isSafeInteger(seed)) throw new Error(`--seed ${values.seed}: a whole number is needed`);
+  if (!["text", "json"].includes(values.output)) throw new Error(`--output ${values.output}: text or json`);
+  const cells = new RegExp(values.cells);
+  if (!allCells.some((cell) => cells.test(cellName(cell)))) {
+    throw new Error(`--cells ${values.cells} matches none of:\n  ${allCells.map(cellName).join("\n  ")}`);
+  }
+  const { fresh, "page-only": pageOnly, help } = values;
+  return { hours, cells, seed, json: values.output === "json", fresh, pageOnly, help };
+}
+
+async function main(args: readonly string[]): Promise<void> {
+  const options = optionsFrom(args);
+  if (options.help) {
+    process.stdout.write(`${HELP}\n`);
+    return;
+  }
+  const file = new ResultsFile(path.join(ROOT, ".local/faults/results.jsonl"));
+  if (!options.pageOnly) {
+    await enterPrivateNetwork();
+    const aside = options.fresh ? file.setAside() : undefined;
+    if (aside !== undefined) say(options, `earlier results are in ${aside}`);
+    const failed = await runFor(options, file);
+    process.exitCode = failed === 0 ? 0 : 1;
+  }
+  const results = file.read();
+  writePage(results);
+  if (results.length === 0) {
+    say(options, `no results in ${file.path}: the fault test row of the table is unchanged`);
+    return;
+  }
+  const counts = totals(results);
+  if (options.json) process.stdout.write(`${JSON.stringify(counts)}\n`);
+  const { runs, failedRuns, operations, lost, resurrected, corrupt } = counts;
+  say(
+    options,
+    `all in all: ${runs} runs, ${failedRuns} failed, ${operations} operations, ` +
+      `${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt; see docs/explanation/reliability.md`,
+  );
+}
+
+/** Runs the cells until the time is over, in another order each round. Returns the number of failed runs. */
+async function runFor(options: Options, file: ResultsFile): Promise<number> {
+  const draw = new SeededDraw(options.seed);
+  const cells = allCells.filter((cell) => options.cells.test(cellName(cell)));
+  const untilMs = performance.now() + options.hours * HOUR_MS;
+  // Read once, because this process runs the program that was compiled before the first run.
+  const commit = treeCommit(ROOT);
+  const pool = new ClusterPool();
+  let [done, failed] = [0, 0];
+  const stop = new AbortController();
+  // The first signal lets the current run finish. The second signal ends this process at once.
+  for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => stop.abort());
+  say(
+    options,
+    `${cells.length} cells, seed ${options.seed}, ${options.hours} h, commit ${commit}, results in ${file.path}`,
+  );
+  try {
+    const isOver = (): boolean => performance.now() >= untilMs || stop.signal.aborted;
+    while (!isOver()) {
+      for (const cell of inOrder(cells, draw)) {
+        if (isOver()) break;
+        done += 1;
+        const result = await runOne(pool, { cell, draw, commit });
+        file.append(result);
+        if (result.failures.length > 0) failed += 1;
+        tell(options, `${done}`, result);
+        if (result.failures.length > 0) say(options, `  the nodes' files: ${await pool.discard()}`);
+      }
+    }
+  } finally {
+    await pool.close();
+  }
+  return failed;
+}
+
+/**
+ * Shuffles the cells and divides them into parts. In each part, cells that can share a cluster stay together:
+ * they have the same kind of disks, and all or none of them change the ring. So even an interrupted round has
+ * run cells of every kind.
+ */
+function inOrder(cells: readonly Cell[], draw: SeededDraw): Cell[] {
+  const shuffled = draw.shuffled(cells);
+  return Array.from({ length: ROUND_PARTS }, (_, part) =>
+    shuffled.filter((_cell, i) => i % ROUND_PARTS === part),
+  ).flatMap((some) =>
+    ["plain", "small", "volatile"].flatMap((disks) =>
+      [false, true].flatMap((changes) =>
+        some.filter((cell) => cell.fault.disks === disks && cell.changes === changes),
+      ),
+    ),
+  );
+}
+
+async function runOne(
+  pool: ClusterPool,
+  { cell, draw, commit }: { cell: Cell; draw: SeededDraw; commit: string },
+): Promise<StoredResult> {
+  const usualMs = cell.changes ? CHANGES_DURATION_MS : DURATION_MS;
+  const faultMs = Math.round(draw.between(...(cell.fault.durationMs ?? usualMs)));
+  const cluster = await pool.take(cell);
+  const maxConvergeMs = cell.changes ? MAX_CHANGES_CONVERGE_MS : MAX_CONVERGE_MS;
+  return { ...(await runCell(cluster, cell, { faultMs, maxConvergeMs })), commit };
+}
+
+function tell(options: Options, number: string, result: StoredResult): void {
+  if (options.json) {
+    process.stdout.write(`${JSON.stringify(result)}\n`);
+    return;
+  }
+  const { operations, lost, resurrected, corrupt, staleReads } = totals([result]);
+  const available = Object.entries(result.sides)
+    .map(
+      ([name, side]) =>
+        `${name} ${((100 * side.ok) / side.operations).toFixed(1)} % (p99 ${quantileMs(side.durations, 0.99)} ms)`,
+    )
+    .join(", ");
+  const converged = result.convergeMs === null ? "did not converge" : `converged in ${result.convergeMs} ms`;
+  const changed = result.changes;
+  const changes =
+    changed === undefined
+      ? ""
+      : `; ${changed.begun} changes begun, ${changed.ended} ended, ${changed.cancelled} cancelled`;
+  const verdict = result.failures.length === 0 ? "ok" : "FAILED";
+  say(
+    options,
+    `${number} ${verdict}: ${result.fault}, W=${result.w}${changed === undefined ? "" : ", ring changes"}, ${result.faultMs} ms: ${operations} operations, ` +
+      `${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt, ${staleReads} stale; ${available}; ${converged}${changes}`,
+  );
+  for (const failure of result.failures.slice(0, 5)) say(options, `  ${failure}`);
+}
+
+function say(options: Options, line: string): void {
+  (options.json ? process.stderr : process.stdout).write(`${line}\n`);
+}
+
+function writePage(results: readonly StoredResult[]): void {
+  const page = readFileSync(PAGE, "utf8");
+  writeFileSync(PAGE, updateResultsTable(page, results, readSummary(EXPLORATION), readDetections()));
+  spawnSync(path.join(ROOT, "node_modules/.bin/prettier"), ["--write", "--log-level", "warn", PAGE], {
+    stdio: "inherit",
+  });
+}
+
+try {
+  await main(process.argv.slice(2));
+} catch (error) {
+  process.stderr.write(`faults: ${error instanceof Error ? error.message : String(error)}\n`);
+  process.exitCode = 2;
+}

@@ -1,0 +1,29 @@
+import type { LocalNode } from "../../../cli/local/layout.ts";
+import { runningPid } from "../../../cli/local/process.ts";
+
+/** Signals nodes of a local cluster, and no other process. A pid counts only if it runs that node. */
+const MAX_DEATH_MS = 30_000;
+const POLL_MS = 10;
+
+/** Sends the signal to all nodes within one turn of the event loop. Throws if one of them is not running. */
+export async function signalAtOnce(nodes: readonly LocalNode[], signal: NodeJS.Signals): Promise<void> {
+  const pids = await Promise.all(nodes.map(runningPid));
+  const running = pids.map((pid, i) => {
+    if (pid === undefined)
+      throw new Error(`node ${nodes[i]!.index} is not running; see ${nodes[i]!.logFile}`);
+    return pid;
+  });
+  for (const pid of running) process.kill(pid, signal);
+}
+
+/** Sends the signal, and resolves when all processes have ended. */
+export async function endAtOnce(nodes: readonly LocalNode[], signal: "SIGKILL" | "SIGTERM"): Promise<void> {
+  await signalAtOnce(nodes, signal);
+  const deadlineMs = performance.now() + MAX_DEATH_MS;
+  for (const node of nodes) {
+    while ((await runningPid(node)) !== undefined) {
+      if (performance.now() > deadlineMs) throw new Error(`node ${node.index} lives on after ${signal}`);
+      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    }
+  }
+}

@@ -1,0 +1,50 @@
+import { expect } from "chai";
+import { type Cell, cellName } from "./catalogue/all-faults.ts";
+import { ClusterPool } from "./cluster-pool.ts";
+import type { Fault } from "./fault.ts";
+import { runCell } from "./fault-run.ts";
+
+/**
+ * Declares a test for each fault, which runs it once, for a short time. W changes from fault to fault, among
+ * the values that the fault allows. The faults in `withChanges` run once more while the ring changes. `make
+ * faults` runs all cells for longer. docs/explanation/reliability.md says what is checked.
+ */
+const FAULT_MS = 3_000;
+const MAX_CONVERGE_MS = 120_000;
+
+export function testShortRuns(faults: readonly Fault[], withChanges: readonly string[] = []): void {
+  const pool = new ClusterPool();
+  // Faults with the same kind of disks share a cluster.
+  const ordered = ["plain", "small", "volatile"].flatMap((disks) =>
+    faults.filter((fault) => fault.disks === disks),
+  );
+
+  const cells: Cell[] = [
+    ...ordered.map((fault, i) => {
+      const w = fault.writeQuorums[i % fault.writeQuorums.length]!;
+      return { fault, w, changes: false };
+    }),
+    ...ordered
+      .filter(({ name }) => withChanges.includes(name))
+      .map((fault) => ({ fault, w: 2, changes: true })),
+  ];
+
+  after(() => pool.close());
+
+  cells.forEach((cell) => {
+    it(`${cellName(cell)}: nothing is lost, resurrected or corrupt, and all copies become equal`, async function () {
+      this.timeout(240_000);
+      const cluster = await pool.take(cell);
+      try {
+        const { failures } = await runCell(cluster, cell, {
+          faultMs: FAULT_MS,
+          maxConvergeMs: MAX_CONVERGE_MS,
+        });
+        expect(failures.join("\n")).to.equal("");
+      } catch (error) {
+        const files = await pool.discard();
+        throw new Error(`${String(error)}\nThe nodes' logs and databases are in ${files}`, { cause: error });
+      }
+    });
+  });
+}

@@ -1,0 +1,34 @@
+import { type ClientSession, NOTHING_KNOWN, type Quorums } from "../client-session.ts";
+import type { Violation } from "../checker.ts";
+import { History } from "../history.ts";
+import { HotKeys, ReadWatch, type Workload } from "./workload.ts";
+
+/**
+ * Registers for which every read and write requires owners (PR = R, PW = W). As R + W > N, a read must show
+ * every write that was acknowledged before it began, even if the owners have changed. W is at least 2,
+ * because less promises nothing.
+ */
+const MIN_W = 2;
+
+export class OwnersWorkload implements Workload {
+  readonly name = "owners";
+  readonly history = new History();
+  readonly watch = new ReadWatch(this.history, { mayBeStale: false });
+  readonly #hot = new HotKeys(this.history, { prefix: "owners", keys: 12, maxWrites: 40 });
+
+  quorums({ r, w }: Quorums): Quorums {
+    const strict = Math.max(w, MIN_W);
+    return { r, pr: r, w: strict, pw: strict };
+  }
+
+  async step(session: ClientSession): Promise<void> {
+    const luck = Math.random();
+    const key = this.#hot.pick(Math.random());
+    if (luck < 0.6) await this.watch.read(session, key);
+    else await session.put(key, luck < 0.63 ? NOTHING_KNOWN : session.known(key));
+  }
+
+  checkFinal(): Violation[] {
+    return [];
+  }
+}

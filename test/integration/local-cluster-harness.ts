@@ -1,0 +1,122 @@
+import { spawn } from "node:child_process";
+import { mkdtempSync, rmSync } from "node:fs";
+import os from "node:os";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+import { type LocalNode, localNodes } from "../../cli/local/layout.ts";
+import type * as NodeProcess from "../../cli/local/process.ts";
+import "./checked-answers.ts";
+import { reservePorts } from "./free-ports.ts";
+
+/**
+ * A real local cluster. The real command starts it, in its own directory and on its own ports. So it does not
+ * disturb other programs on the machine.
+ */
+const MAIN = fileURLToPath(new URL("../../dist/cli/main.js", import.meta.url));
+/** The compiled module, because it starts the node program that lies beside it. */
+export const { startNode } = (await import(
+  new URL("../../dist/cli/local/process.js", import.meta.url).href
+)) as typeof NodeProcess;
+const LOOK_MS = 5;
+
+/** The Redis, peer, client and admin ports of cli/local/layout.ts. */
+const PORT_BASES = [6_380, 7_080, 8_080, 9_080];
+
+export interface CommandRun {
+  readonly code: number | null;
+  readonly out: string;
+  readonly err: string;
+}
+
+export interface CommandOptions {
+  readonly stdin?: string;
+  readonly env?: Readonly<Record<string, string>>;
+  /** The command is killed as soon as this is true. */
+  readonly killWhen?: () => boolean;
+}
+
+/**
+ * Runs `dynamokv` in its own process, with `env` added to this process's variables. Nodes that it starts
+ * inherit them all.
+ */
+export function dynamokv(
+  args: readonly string[],
+  { stdin = "", env = {}, killWhen }: CommandOptions = {},
+): Promise<CommandRun> {
+  const child = spawn(process.execPath, [MAIN, ...args], {
+    stdio: ["pipe", "pipe", "pipe"],
+    env: { ...process.env, ...env },
+  });
+  let out = "";
+  let err = "";
+  child.stdout.on("data", (bytes: Buffer) => (out += bytes.toString()));
+  child.stderr.on("data", (bytes: Buffer) => (err += bytes.toString()));
+  child.stdin.end(stdin);
+  const look = setInterval(() => killWhen?.() === true && child.kill("SIGKILL"), LOOK_MS);
+  return new Promise((resolve) =>
+    child.once("close", (code) => {
+      clearInterval(look);
+      resolve({ code, out, err });
+    }),
+  );
+}
+
+export class LocalClusterHarness {
+  readonly directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-cluster-"));
+  readonly portOffset = reservePorts(PORT_BASES);
+
+  up(...more: string[]): Promise<CommandRun> {
+    return this.upWith({}, ...more);
+  }
+
+  upWith(env: Readonly<Record<string, string>>, ...more: string[]): Promise<CommandRun> {
+    const offset = ["--port-offset", String(this.portOffset)];
+    return dynamokv(["local", "up", "--dir", this.directory, ...offset, ...more], { env });
+  }
+
+  local(command: string, ...more: string[]): Promise<CommandRun> {
+    return dynamokv(["local", command, "--dir", this.directory, ...more]);
+  }
+
+  /** Runs a command of the client against the first `count` nodes. */
+  command(count: number, args: readonly string[], options: CommandOptions = {}): Promise<CommandRun> {
+    const nodes = this.nodes(count);
+    const at = (port: "client" | "admin"): string => nodes.map((node) => `http://${node[port]}`).join(",");
+    const to = ["--endpoint", at("client"), "--admin", at("admin")];
+    return dynamokv([...args, ...to, "--secret-file", path.join(this.directory, "cluster-secret")], options);
+  }
+
+  nodes(count: number): LocalNode[] {
+    return localNodes(this.directory, { nodes: count, portOffset: this.portOffset });
+  }
+
+  /** Starts one of `nodes` as `up` does with this `env`. The other nodes are left alone. */
+  startAlone(node: LocalNode, nodes: readonly LocalNode[], env: Readonly<Record<string, string>>): void {
+    const flags: Record<string, string> = {
+      name: node.name,
+      "data-dir": node.dataDir,
+      "client-listen": node.client,
+      "admin-listen": node.admin,
+      "peer-listen": node.peer,
+      seeds: nodes.map(({ peer }) => peer).join(","),
+      "cluster-secret-file": path.join(this.directory, "cluster-secret"),
+    };
+    for (const [name, value] of Object.entries(env))
+      flags[name.replace("DYNAMOKV_", "").toLowerCase().replaceAll("_", "-")] = value;
+    startNode(
+      node,
+      Object.entries(flags).flatMap(([name, value]) => [`--${name}`, value]),
+    );
+  }
+
+  async remove(): Promise<void> {
+    await this.local("wipe");
+    rmSync(this.directory, { recursive: true, force: true });
+  }
+}
+
+/** Throws with all output of the command, unless it ended with `code`. */
+export function expectCode(run: CommandRun, code: number): CommandRun {
+  if (run.code !== code) throw new Error(`exit code ${run.code} instead of ${code}\n${run.out}\n${run.err}`);
+  return run;
+}

@@ -1,0 +1,100 @@
+#!/usr/bin/env bash
+# Fetches what the other scripts run, once for each machine: Kubernetes and its companions from
+# conda-forge, and the base image of the project's image. It takes about two minutes. A second run finds
+# everything and ends at once. `build.sh --skaffold` also builds skaffold, from Go modules.
+source "$(dirname "$0")/settings.sh"
+
+# Kubernetes 1.34 is the last that runs on version 1 of control groups by default.
+PROGRAMS=(kubernetes-{server,node,client}=1.34.3 etcd=3.4.16 coredns=1.8.4 kubernetes-helm=3.19.0 crane=0.21.6)
+SKAFFOLD=v2.24.0
+NODE=24
+
+mkdir -p "$BIN"
+
+fetch_programs() {
+  [ -x "$PROGRAM_DIR/bin/kubelet" ] && return
+  command -v micromamba >/dev/null || fail "this needs micromamba, which installs programs of conda-forge (https://mamba.readthedocs.io)"
+  say "installing ${PROGRAMS[*]}"
+  micromamba create -y -q -p "$PROGRAM_DIR" -c conda-forge "${PROGRAMS[@]}" >/dev/null
+}
+
+# Its go.mod pins dependencies with replace lines. They count only in the main module, so they are repeated
+# there.
+build_skaffold() {
+  [ -x "$BIN/skaffold" ] && return
+  local module=github.com/GoogleContainerTools/skaffold/v2 scratch mod line
+  say "building skaffold $SKAFFOLD (three minutes)"
+  scratch=$(mktemp -d)
+  (
+    cd "$scratch"
+    export CGO_ENABLED=0 GOFLAGS=-mod=mod
+    go mod init scratch 2>/dev/null
+    mod=$(go mod download -json "$module@$SKAFFOLD" | sed -n 's/.*"GoMod": "\(.*\)".*/\1/p')
+    awk '/=>/ {sub(/^replace /, ""); print $1 "=" $3 "@" $4}' "$mod" | while read -r line; do go mod edit -replace "$line"; done
+    awk '/^exclude/ {print $2 "@" $3}' "$mod" | while read -r line; do go mod edit -exclude "$line"; done
+    go get "$module/cmd/skaffold@$SKAFFOLD" 2>/dev/null
+    go build -trimpath -ldflags "-s -w -X $module/pkg/skaffold/version.version=$SKAFFOLD" \
+      -o "$BIN/skaffold" "$module/cmd/skaffold"
+  )
+  rm -rf "$scratch"
+}
+
+has_image() { buildah inspect --type image "$1" >/dev/null 2>&1; }
+
+build_pause_image() {
+  [ -f "$BUILT/pause.tar" ] && return
+  local scratch
+  scratch=$(mktemp -d)
+  gcc -static -Os -s "$HARNESS/pause.c" -o "$scratch/pause"
+  printf 'FROM scratch\nCOPY pause /pause\nUSER 65535:65535\nENTRYPOINT ["/pause"]\n' >"$scratch/Dockerfile"
+  buildah bud -q -t localhost/pause:1 "$scratch" >/dev/null
+  buildah push -q localhost/pause:1 "oci-archive:$BUILT/pause.tar:localhost/pause:1"
+  rm -rf "$scratch"
+}
+
+# A substitute for the official Node.js image, made of Debian's packages and the Node.js that tools/node pins, so
+# that no image registry is needed.
+build_node_image() {
+  has_image localhost/node:$NODE-bookworm-slim && return
+  say "building a substitute for node:$NODE-bookworm-slim"
+  local scratch cpu
+  scratch=$(mktemp -d)
+  cpu=$(node -p process.arch)
+  (
+    cd "$scratch"
+    debootstrap --variant=minbase --include=ca-certificates bookworm root >debootstrap.log
+    tar -C root --exclude=./var/cache/apt --exclude=./usr/share/doc -cf root.tar .
+    cp "$PROJECT"/tools/node/package*.json .
+    npm ci --silent --ignore-scripts >/dev/null
+    mv "node_modules/node-linux-$cpu" node
+    cp -rL "$(dirname "$(dirname "$(readlink -f "$(command -v npm)")")")" npm
+    cat >Dockerfile <<'END'
+FROM scratch
+ADD root.tar /
+COPY node/bin/node /usr/local/bin/node
+COPY npm /usr/local/lib/node_modules/npm
+RUN ln -s ../lib/node_modules/npm/bin/npm-cli.js /usr/local/bin/npm \
+ && ln -s ../lib/node_modules/npm/bin/npx-cli.js /usr/local/bin/npx \
+ && useradd -u 1000 -m node
+CMD ["node"]
+END
+    buildah bud -q -t localhost/node:$NODE-bookworm-slim . >/dev/null
+  )
+  rm -rf "$scratch"
+}
+
+# This mostly waits for the network, so it runs while skaffold is compiled.
+build_images() {
+  build_pause_image
+  build_node_image
+}
+
+"$PROJECT/install.sh" --check kubernetes
+require_root
+fetch_programs
+build_images &
+images=$!
+trap 'kill $images 2>/dev/null || true' EXIT
+[ "${1:-}" != --skaffold ] || build_skaffold
+wait $images
+trap - EXIT

@@ -1,0 +1,43 @@
+import { expect } from "chai";
+import { convergedAfter } from "../../faults/harness/convergence.ts";
+import type { BalancedCluster } from "./balanced-cluster.ts";
+import { SHOPS } from "./frameworks.ts";
+import { report } from "./run-size.ts";
+import { Shoppers } from "./shoppers.ts";
+
+export interface OpenShop {
+  readonly framework: string;
+  readonly shoppers: Shoppers;
+  /** The session of a user who never logs out. */
+  readonly staying: string;
+}
+
+/** One after the other, so that each has its whole time to start. */
+export async function openShops(cluster: BalancedCluster): Promise<OpenShop[]> {
+  const shops: OpenShop[] = [];
+  for (const [framework, command] of Object.entries(SHOPS)) {
+    const shoppers = new Shoppers(await cluster.serve(command));
+    shops.push({ framework, shoppers, staying: await shoppers.stay() });
+  }
+  return shops;
+}
+
+/** Waits until all copies are equal, and asks each node for each session. */
+export async function expectSessionsRight(
+  cluster: BalancedCluster,
+  shops: readonly OpenShop[],
+): Promise<void> {
+  await convergedAfter(cluster.faults, 120_000);
+  const nodes = await cluster.connectToEach();
+  for (const { framework, shoppers, staying } of shops) {
+    for (const node of nodes) {
+      expect(await node.exists(staying), staying).to.equal(1);
+      await shoppers.lookForOldSessions(node);
+    }
+    report(framework, shoppers.counts);
+  }
+  for (const { framework, shoppers } of shops) {
+    expect(shoppers.counts, framework).to.include({ sessionsLost: 0, logoutsUndone: 0 });
+    expect(shoppers.counts.logins, framework).to.be.above(0);
+  }
+}

@@ -1,0 +1,94 @@
+import { randomUUID } from "node:crypto";
+import { Agent, get, type IncomingMessage } from "node:http";
+import { text } from "node:stream/consumers";
+import { setTimeout as pause } from "node:timers/promises";
+import type { Redis } from "ioredis";
+import { forEachOf } from "../../../node/redis/commands/command.ts";
+
+/** A person who sees an error loads the page again after this time. */
+const AGAIN_MS = 3_000;
+const MAX_TRIES = 20;
+const MAX_REQUEST_MS = 90_000;
+
+interface Page {
+  readonly body: string;
+  readonly cookie: string;
+}
+
+/** The users of one shop. They log in, click and log out, and note what must never happen. */
+export class Shoppers {
+  readonly counts = { logins: 0, requests: 0, failed: 0, failedAgain: 0, sessionsLost: 0, logoutsUndone: 0 };
+  readonly #url: string;
+  readonly #agent = new Agent({ keepAlive: true, timeout: 4_000 });
+  readonly #oldCookies: string[] = [];
+
+  constructor(url: string) {
+    this.#url = url;
+  }
+
+  /** One user, from login to logout. `think` passes the time between two clicks. */
+  async shop(think: () => Promise<unknown>): Promise<void> {
+    const user = randomUUID();
+    const { cookie } = await this.#load(`/login/${user}`, "");
+    await think();
+    // Most clicks change nothing.
+    const visited = Math.random() < 0.25 ? await this.#load("/visit", cookie) : undefined;
+    await think();
+    const named = await this.#load("/name", cookie);
+    if (visited?.body.startsWith(`${user} `) === false || named.body !== user) this.counts.sessionsLost += 1;
+    await Promise.all(["/name", "/logout"].map((page) => this.#load(page, cookie)));
+    await think();
+    await this.#tryOld(cookie);
+    this.#oldCookies.push(cookie);
+    this.counts.logins += 1;
+  }
+
+  /** Counts the sessions of old cookies that this node still has. Call it when all users have logged out. */
+  async lookForOldSessions(node: Redis): Promise<void> {
+    await forEachOf(this.#oldCookies, async (cookie) => {
+      const found = await node.exists(keyOf(cookie));
+      this.counts.logoutsUndone += found;
+    });
+  }
+
+  /** Logs a user in, and returns the key of the session. */
+  async stay(): Promise<string> {
+    return keyOf((await this.#load("/login/ada", "")).cookie);
+  }
+
+  async #tryOld(cookie: string): Promise<void> {
+    if ((await this.#load("/name", cookie)).body !== "nobody") this.counts.logoutsUndone += 1;
+  }
+
+  async #load(path: string, cookie: string): Promise<Page> {
+    this.counts.requests += 1;
+    for (let tries = 1; ; tries++) {
+      try {
+        return await this.#ask(path, cookie);
+      } catch (error) {
+        if (tries === 1) this.counts.failed += 1;
+        if (tries === 2) this.counts.failedAgain += 1;
+        if (tries === MAX_TRIES) throw error;
+        await pause(AGAIN_MS);
+      }
+    }
+  }
+
+  async #ask(path: string, cookie: string): Promise<Page> {
+    const options = { agent: this.#agent, headers: { cookie }, signal: AbortSignal.timeout(MAX_REQUEST_MS) };
+    const answer = await new Promise<IncomingMessage>((resolve, reject) => {
+      get(this.#url + path, options, resolve).on("error", reject);
+    });
+    const body = await text(answer);
+    if (answer.statusCode !== 200) throw new Error(`${this.#url}${path}: ${answer.statusCode} ${body}`);
+    return { body, cookie: answer.headers["set-cookie"]?.[0]?.split(";")[0] ?? "" };
+  }
+}
+
+/** Where Express, Django and Flask keep the session of a cookie. */
+function keyOf(cookie: string): string {
+  return cookie
+    .replace(/^connect\.sid=s%3A([^.]+).*/, "sess:$1")
+    .replace(/^sessionid=/, ":1:django.contrib.sessions.cache")
+    .replace(/^session=/, "session:");
+}

@@ -1,0 +1,81 @@
+import { md5Digester } from "../../../../../node/adapters/runtime.ts";
+import type { Database } from "../../../../../node/core/ports/database.ts";
+import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
+import { StoreClient } from "../../../../../node/core/storage/client.ts";
+import { ReplicaReader } from "../../../../../node/core/storage/reader/reader.ts";
+import { GroupCommit } from "../../../../../node/core/storage/writer/group-commit.ts";
+import { MemoryDatabase } from "./memory-database.ts";
+import { PipePair } from "./pipe-pair.ts";
+import { countingRandom } from "./sample-writes.ts";
+
+const random = countingRandom(3_000_000);
+const limits = { maxSiblings: 1_000, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };
+const clock = { monotonicMs: () => 0, wallMs: () => 0 };
+const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+
+export interface StoreHarnessDeps {
+  /** The writer's database. `readerData` is given if the reader has its own connection. */
+  readonly data: Database;
+  readonly readerData?: Database;
+  /** The same for hints. If undefined, they are in memory. */
+  readonly hints?: Database;
+  readonly readerHints?: Database;
+  readonly changesPerFold?: number;
+}
+
+/** The storage of one process in one thread: client, writer and one reader. Its databases can outlive it. */
+export class StoreHarness {
+  readonly store: StoreClient;
+  readonly engine: GroupCommit;
+  readonly events: CoreEvent[] = [];
+  readonly #writer = new PipePair();
+  readonly #reader = new PipePair();
+
+  constructor(parts: StoreHarnessDeps) {
+    const { data, readerData = data, changesPerFold = 3 } = parts;
+    const { hints = new MemoryDatabase(), readerHints = hints } = parts;
+    const timers = { after: () => () => undefined, soon: (run: () => void) => queueMicrotask(run) };
+    const shared = { hash: md5Digester, clock };
+    const writerParts = { data, hints, pipe: this.#writer.far, random, limits, changesPerFold };
+    this.engine = new GroupCommit({ ...shared, ...writerParts });
+    const reader = new ReplicaReader({
+      ...shared,
+      data: readerData,
+      hints: readerHints,
+      pipe: this.#reader.far,
+    });
+    void reader;
+    this.store = new StoreClient({
+      writer: this.#writer.near,
+      readers: [this.#reader.near],
+      clock,
+      timers,
+      observer: { event: (event) => void this.events.push(event) },
+      opened: this.engine.opened,
+      rows: { data: data.count(), hints: hints.count(), ...hints.countKept() },
+    });
+  }
+
+  /** Delivers messages and commits batches until all is done. `until` stops early, like a power failure. */
+  async run(until: "applied" | "committed" | "answered" = "answered"): Promise<void> {
+    for (;;) {
+      await turn();
+      const arrived = this.#writer.far.deliver() + this.#reader.far.deliver();
+      const applied = this.engine.apply();
+      this.#writer.near.deliver();
+      if (until === "applied") return;
+      this.engine.commit();
+      if (until === "committed") return;
+      const answered = this.#writer.near.deliver() + this.#reader.near.deliver();
+      if (arrived + answered === 0 && !applied) return;
+    }
+  }
+
+  /** Waits for a promise that needs several messages, one after the other. */
+  async until<T>(promise: Promise<T>): Promise<T> {
+    for (;;) {
+      const done = await Promise.race([promise.then(() => true), this.run().then(() => false)]);
+      if (done) return promise;
+    }
+  }
+}

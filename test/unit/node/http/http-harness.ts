@@ -1,0 +1,93 @@
+import { createSecureContext } from "node:tls";
+import type { RoutingTable } from "../../../../common/api/http.ts";
+import { Access } from "../../../../node/core/auth/acl.ts";
+import { MemoryBudget } from "../../../../node/core/memory-budget.ts";
+import { defaultHttpLimits, type HttpLimits, type HttpObserver } from "../../../../node/http/limits.ts";
+import { ClientServer } from "../../../../node/http/server.ts";
+import { Admission } from "../../../../node/server/admission.ts";
+import { SignIns } from "../../../../node/server/authenticator.ts";
+import type { TestCertificate } from "../../../certificates.ts";
+import { MemoryKeyValueService } from "./memory-key-value-service.ts";
+
+export const CLUSTER_KEY = new Uint8Array(32).fill(9);
+
+/** No timeout fires because the test process was slow, unless a test asks for it. */
+export const PATIENT_LIMITS = {
+  headersTimeoutMs: 600_000,
+  requestTimeoutMs: 600_000,
+  // The server tells a socket's timeouts apart by their values.
+  answerTimeoutMs: 601_000,
+  tightSilenceMs: 602_000,
+  tightTimeoutMs: 600_000,
+  keepAliveTimeoutMs: 60_000,
+} as const;
+
+export type HarnessLimits = Partial<HttpLimits & { maxValueBytes: number; maxRequests: number }>;
+
+/** A client server on a free loopback port, with a store in memory. */
+export class HttpHarness {
+  readonly service = new MemoryKeyValueService();
+  readonly observed: string[] = [];
+  anonymousRequests = 0;
+  access = new Access({ anonymous: "write", users: {} });
+  clusterKeys: readonly Uint8Array[] = [CLUSTER_KEY];
+  nowMs = 1_700_000_000_000;
+  routingTable: RoutingTable | undefined;
+  /** A test may tighten those that the server reads at each use, after its own requests are through. */
+  readonly limits: { -readonly [Name in keyof HttpLimits]: HttpLimits[Name] };
+  readonly admission: Admission;
+  readonly server: ClientServer;
+  readonly signIns: SignIns;
+  /** If it is set before the start, the port speaks TLS. */
+  certificate: TestCertificate | undefined;
+  hasLeft = false;
+  host = "127.0.0.1";
+  port = 0;
+
+  constructor(
+    { maxValueBytes = 1024 * 1024, maxRequests = 256, ...limits }: HarnessLimits = {},
+    { maxInflightBytes = 64 * 1024 * 1024 }: { maxInflightBytes?: number | undefined } = {},
+  ) {
+    const observer: HttpObserver = {
+      answered: (method, status) => this.observed.push(`${method} ${status}`),
+      shed: (reason) => this.observed.push(`shed ${reason}`),
+      letInAnonymously: () => void (this.anonymousRequests += 1),
+      connected: () => undefined,
+      denied: (code) => this.observed.push(`denied ${code}`),
+      connectionRefused: (code) => this.observed.push(`refused ${code}`),
+      handlerFailed: (error) => this.observed.push(`failed ${String(error)}`),
+    };
+    this.signIns = new SignIns({
+      access: () => this.access,
+      clusterKeys: () => this.clusterKeys,
+      nowMs: () => this.nowMs,
+      observer,
+    });
+    this.limits = { ...defaultHttpLimits, ...PATIENT_LIMITS, ...limits };
+    this.admission = new Admission(maxRequests, new MemoryBudget(maxInflightBytes));
+    this.server = new ClientServer({
+      kv: {
+        service: this.service,
+        admission: this.admission,
+        maxValueBytes,
+        requestTimeoutMs: 2_000,
+        maxRequestTimeoutMs: 60_000,
+        nowMs: () => this.nowMs,
+      },
+      signIns: this.signIns,
+      routingTable: () => this.routingTable && JSON.stringify(this.routingTable),
+      hasLeft: () => this.hasLeft,
+      limits: this.limits,
+      observer,
+    });
+  }
+
+  async start(): Promise<void> {
+    const certificate = this.certificate && { context: createSecureContext(this.certificate) };
+    this.port = (await this.server.start({ host: this.host, port: 0 }, { certificate })).port;
+  }
+
+  async stop(): Promise<void> {
+    await this.server.stop(200);
+  }
+}

@@ -1,0 +1,91 @@
+import type { DynamoClusterSpec, DynamoClusterStatus } from "../../../../operator/api/v1alpha1/cluster.ts";
+import { Controller } from "../../../../operator/controller/controller.ts";
+import { ApiConnection } from "../../../../operator/kube/api-connection.ts";
+import { KubeClient } from "../../../../operator/kube/client.ts";
+import { NodeInquiry } from "../../../../operator/kube/node-inquiry.ts";
+import { HANG_MS } from "../../until.ts";
+import { clusterOf } from "../observed-cluster.ts";
+import { ApiServerDouble } from "./api-server-double.ts";
+import { JumpingClock } from "./jumping-clock.ts";
+import { PodsDouble } from "./pod-double.ts";
+
+/** The whole controller, with an API server and nodes in this process. It does not wait for its pauses. */
+export class OperatorHarness {
+  readonly api = new ApiServerDouble();
+  readonly pods = new PodsDouble(this.api);
+  /** Stands still while the operator or Kubernetes works. */
+  readonly clock = new JumpingClock(() => (this.#controller?.queueDepth ?? 0) > 0 || this.pods.isBusy);
+  #controller: Controller | undefined;
+  #connection: ApiConnection | undefined;
+  image = "example/dynamokv:1";
+
+  async startOperator(): Promise<void> {
+    this.#connection ??= new ApiConnection(await this.api.start());
+    this.#controller = new Controller({
+      api: this.#connection,
+      client: new KubeClient(this.#connection),
+      watchNamespace: "",
+      identity: "test",
+      image: this.image,
+      namespace: "dynamokv",
+      log: () => undefined,
+      clock: this.clock,
+      nodes: new NodeInquiry((pod) => this.pods.endpointOf(pod)),
+    });
+    await this.#controller.start();
+  }
+
+  async stopOperator(): Promise<void> {
+    await this.#controller?.stop();
+  }
+
+  async stop(): Promise<void> {
+    await this.stopOperator();
+    await this.pods.stop();
+    await this.api.stop();
+  }
+
+  create(spec: Partial<DynamoClusterSpec> = {}): void {
+    const { metadata, ...rest } = clusterOf(spec);
+    this.api.objects.create({ ...rest, metadata: { name: metadata.name, namespace: metadata.namespace } });
+  }
+
+  change(spec: Record<string, unknown>): void {
+    this.api.objects.mergePatch("DynamoCluster", "shop", "demo", { spec });
+  }
+
+  condition(type: string) {
+    return this.status?.conditions?.find((condition) => condition.type === type);
+  }
+
+  /** The reasons of all events that were written, in order. */
+  get events(): string[] {
+    return this.api.objects.list("Event").map(({ reason }) => String(reason));
+  }
+
+  get status(): DynamoClusterStatus | undefined {
+    return this.api.objects.find("DynamoCluster", "shop", "demo")?.status;
+  }
+
+  async until(what: string, holds: () => boolean): Promise<void> {
+    const untilMs = performance.now() + HANG_MS;
+    while (!holds()) {
+      if (performance.now() > untilMs)
+        throw new Error(`not within ${HANG_MS} ms: ${what}; ${JSON.stringify(this.status?.message)}`);
+      await new Promise((resolve) => setTimeout(resolve, 5));
+    }
+  }
+
+  /** Lets time pass. The operator looks at a cluster at rest every 30 seconds. */
+  async later(delayMs: number): Promise<void> {
+    const untilMs = this.clock.nowMs() + delayMs;
+    await this.until(`${delayMs} ms later`, () => this.clock.nowMs() >= untilMs);
+  }
+
+  async untilReady(): Promise<void> {
+    await this.until("Ready and at rest", () => {
+      const progressing = this.status?.conditions?.find(({ type }) => type === "Progressing");
+      return this.status?.phase === "Ready" && progressing?.status === "False";
+    });
+  }
+}
