@@ -6,15 +6,20 @@ import { type Contender, usageOf } from "./contender.ts";
 import { runLoad, wrk } from "./load.ts";
 import { startServers, untilAnswered } from "./servers.ts";
 
-/** Away from the ports of `make up`, so that a cluster that runs there is not disturbed. */
+/**
+ * Starts the two main contenders: a local DynamoKV cluster, and the minimal prototype that sets the ceiling.
+ */
+
+
+/** Avoids the ports of `make up`, so that a running local cluster is not disturbed. */
 export const BENCH_PORT_OFFSET = 650;
 
-/** The compiled files of the checkout that this file belongs to. */
+/** The build output of this checkout. */
 export const OWN_DIST = fileURLToPath(new URL("../dist/", import.meta.url));
 
 export interface Build {
   readonly name: string;
-  /** Its dist directory. */
+  /** The build's dist directory. */
   readonly dist: string;
 }
 
@@ -24,8 +29,8 @@ export interface Cluster extends Contender {
 }
 
 /**
- * Starts the local cluster of three nodes as any user starts it, because the defaults are what is measured.
- * The command of its own build starts it, so that one program can measure builds of different age.
+ * Starts a three-node local cluster the way a user would, because the defaults are what is being measured. It
+ * uses the build's own CLI, so that one harness can measure older and newer builds.
  */
 export async function startCluster(
   directory: string,
@@ -61,7 +66,7 @@ export async function startCluster(
   }
 }
 
-/** The commit of the checkout that the build is in. Published figures name it. */
+/** The commit of the build's checkout, which published results cite. */
 async function commitOf(dist: string): Promise<string> {
   const args = ["-C", dist, "describe", "--always", "--dirty"];
   const { stdout } = await promisify(execFile)("git", args);
@@ -84,7 +89,7 @@ const PROTOTYPE = fileURLToPath(new URL("ceiling/prototype.cjs", import.meta.url
 
 export const CEILING_URLS = [9000, 9001, 9002].map((port) => `http://127.0.0.1:${port}`);
 
-/** The bare prototype: quorum and fsync, and nothing else that a store needs. Its ports are fixed. */
+/** Starts the minimal prototype, which does quorums and fsync and nothing else. Its ports are fixed. */
 export async function startCeiling(directory: string): Promise<Contender> {
   const version = await commitOf(OWN_DIST);
   const commands = [0, 1, 2].map((index) => ({

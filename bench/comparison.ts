@@ -2,14 +2,21 @@ import { availableParallelism, cpus } from "node:os";
 import { type Contender, generatorCpuSeconds, type Memory, type Start, whileRunning } from "./contender.ts";
 import { CONNECTIONS, loadOf, type LoadResult, type PhaseName } from "./load.ts";
 
-/** How long a comparison takes, unless options say otherwise. */
+/**
+ * Compares contenders in interleaved runs of a few seconds while all of them stay up. The order alternates
+ * between rounds, so background load affects all contenders alike and the ratio within a round is meaningful
+ * even when the absolute figures are not. CPU time per response is more stable than throughput.
+ */
+
+
+/** The default durations of a comparison. */
 export interface Lengths {
   readonly rounds: string;
   readonly seconds: string;
   readonly warmup: string;
 }
 
-/** The options of a command that compares contenders in turns, for `parseArgs`. */
+/** The `parseArgs` options of a comparison command. */
 export const comparisonOptions = ({ rounds, seconds, warmup }: Lengths) =>
   ({
     rounds: { type: "string", default: rounds },
@@ -26,15 +33,15 @@ export const comparisonHelp = ({ rounds, seconds, warmup }: Lengths): string =>
   --output NAME   text (default): a table in Markdown; json: all that was measured, with the table on stderr`;
 
 export interface Comparison {
-  /** The first one is the reference of all ratios. */
+  /** The first contender is the baseline for all ratios. */
   readonly starts: readonly Start[];
   readonly phases: readonly PhaseName[];
-  /** Repeats the measurement. */
+  /** The command that reproduces the measurement. */
   readonly command: string;
   readonly values: Lengths;
 }
 
-/** Starts the contenders, measures them in turns, and stops them. */
+/** Starts the contenders, measures them in interleaved runs, and stops them. */
 export function compare({ starts, phases, command, values }: Comparison): Promise<Report> {
   const [rounds, seconds, warmup] = [values.rounds, values.seconds, values.warmup].map(Number);
   const progress = (line: string): void => console.error(line);
@@ -59,51 +66,46 @@ export function parseOutput(text: string): Output {
   return text;
 }
 
-/** Prints the table, and all that was measured if asked for that. */
+/** Prints the table, plus the raw measurements for JSON output. */
 export function printResult(measured: unknown, table: string, output: Output): void {
   if (output === "text") return console.log(`\n${table}`);
   console.error(`\n${table}`);
   console.log(JSON.stringify(measured));
 }
 
-/** All that one run measured. `--output json` prints it as it is. */
+/** All measurements of one comparison, as printed by `--output json`. */
 export interface Report {
   readonly date: string;
   readonly machine: string;
-  /** Repeats the measurement. */
+  /** The command that reproduces the measurement. */
   readonly command: string;
   readonly contenders: readonly Pick<Contender, "name" | "conditions">[];
   readonly measurements: readonly Measurement[];
 }
 
-/**
- * Loads contenders in turns of a few seconds, while all of them run. The order changes from round to round.
- * So other work on the machine affects all of them. The ratio within a round means something, although
- * neither figure does. Of the two measures, CPU time for each answer is the steadier one.
- */
 export interface Turns {
   readonly phases: readonly PhaseName[];
   readonly rounds: number;
   readonly seconds: number;
-  /** How long each contender gets each kind of load before the first round. */
+  /** Seconds of each workload per contender before the first round. */
   readonly warmup: number;
   readonly progress: (line: string) => void;
 }
 
-/** One load on one contender. */
+/** One run of one workload against one contender. */
 export interface Measurement extends LoadResult {
   readonly contender: string;
   readonly phase: PhaseName;
   /**
-   * "cold" is the first load of this kind after the start, and "warm-up" the rest of the warm-up. Rounds are
-   * numbered from 1.
+   * "cold" is the first run of this workload after startup, and "warm-up" is the rest of the warm-up. Rounds
+   * are numbered from 1.
    */
   readonly round: "cold" | "warm-up" | number;
-  /** CPU time of all nodes for each good answer. */
+  /** The CPU time of all nodes per successful response. */
   readonly cpuUs: number;
-  /** The same of the load generators, which take it from the nodes. */
+  /** The same for the load generators, which compete with the nodes for CPU. */
   readonly generatorCpuUs: number;
-  /** Of each node, after the load. */
+  /** Per node, after the run. */
   readonly memory: readonly Memory[];
   readonly diskBytes: number;
 }
@@ -116,7 +118,7 @@ export async function measureInTurns(
   interrupted: AbortSignal,
 ): Promise<Measurement[]> {
   const measurements: Measurement[] = [];
-  /** How many keys the warm-up of puts wrote. Gets read them. */
+  /** How many keys the put warm-up wrote, for the gets to read. */
   const known = new Map<Contender, number>();
   const measure = async (
     contender: Contender,

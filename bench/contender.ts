@@ -3,34 +3,37 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import type { LoadPhase, LoadResult } from "./load.ts";
 
-/** Something that runs and takes load: our cluster, the bare prototype, or another system. */
+/** The interface of a system under test, its resource usage, and its lifecycle. */
+
+
+/** A running system under test: DynamoKV, the minimal prototype, or another database. */
 export interface Contender {
   readonly name: string;
   readonly conditions: Conditions;
-  /** How many times the usual warm-up it needs. */
+  /** A multiplier for the warm-up time. */
   readonly warmups: number;
-  /** Rejects when the run is interrupted. */
+  /** Rejects if the run is interrupted. */
   load(phase: LoadPhase, interrupted: AbortSignal): Promise<LoadResult>;
-  /** CPU seconds that all processes have used so far. */
+  /** The CPU seconds used by all processes so far. */
   cpuSeconds(): number;
-  /** Memory of each process. */
+  /** Memory usage per process. */
   memory(): Memory[];
-  /** What the data directories of all processes take from the disk. */
+  /** The disk usage of all data directories. */
   diskBytes(): number;
   stop(): Promise<void>;
 }
 
-/** What a reader must know before comparing figures. */
+/** What a reader needs to know before comparing results. */
 export interface Conditions {
   readonly version: string;
   readonly settings: string;
-  /** Whether an acknowledged write is on disk already. */
+  /** Whether writes are on disk before they are acknowledged. */
   readonly syncsFirst: boolean;
 }
 
 export interface Memory {
   readonly residentMib: number;
-  /** Without the pages of files, which the kernel can take back at any time. */
+  /** Excludes file-backed pages, which the kernel can reclaim at any time. */
   readonly anonymousMib: number;
 }
 
@@ -39,7 +42,7 @@ export interface RunningProcess {
   readonly dataDir: string;
 }
 
-/** The part of a contender that its processes tell. */
+/** Implements the resource usage methods of a Contender from its processes. */
 export function usageOf(
   processes: readonly RunningProcess[],
 ): Pick<Contender, "cpuSeconds" | "memory" | "diskBytes"> {
@@ -50,19 +53,22 @@ export function usageOf(
   };
 }
 
-/** CPU seconds of all load generators that have ended so far. */
+/** The CPU seconds of all load generators that have exited so far. */
 export function generatorCpuSeconds(): number {
   const [, , childrenUser, childrenSystem] = cpuTimes("self");
   return childrenUser! + childrenSystem!;
 }
 
-/** Includes threads that have ended. The sum is the scheduler's own count, and not one of clock ticks. */
+/**
+ * Includes threads that have exited. The sum comes from the scheduler's accounting, not from sampled clock
+ * ticks.
+ */
 function cpuSecondsOf(pid: number): number {
   const [user, system] = cpuTimes(pid);
   return user! + system!;
 }
 
-/** User and system time of the process, then of its children that have ended. */
+/** The user and system time of the process, then of its exited children. */
 function cpuTimes(pid: number | "self"): number[] {
   const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
   const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
@@ -76,7 +82,7 @@ function memoryOf(pid: number): Memory {
   return { residentMib: mib("VmRSS"), anonymousMib: mib("RssAnon") };
 }
 
-/** Counts blocks, because some systems reserve space in files. A file may go away meanwhile. */
+/** Counts blocks, because some systems preallocate file space. Files may be deleted during the walk. */
 function bytesUnder(directory: string): number {
   let bytes = 0;
   for (const entry of readdirSync(directory, { withFileTypes: true })) {
@@ -89,18 +95,20 @@ function bytesUnder(directory: string): number {
 }
 
 /**
- * Where everything lies that a benchmark installs or writes. It is in the checkout, because some machines
- * keep /tmp in memory, where a sync costs nothing.
+ * Where benchmarks install software and write data. It is inside the checkout because on some machines /tmp
+ * is in memory, where fsync is free.
  */
 export const LOCAL = fileURLToPath(new URL("../.local", import.meta.url));
 
-/** Keeps all its data below the directory. Stops what it started if it fails or is interrupted. */
+/**
+ * Starts a contender with all its data under `directory`. Cleans up after itself if it fails or is
+ * interrupted.
+ */
 export type Start = (directory: string, interrupted: AbortSignal) => Promise<Contender>;
 
 /**
- * Starts the contenders, and lets them all run until the work is done. Then it stops them and deletes their
- * data. It also does that after Ctrl-C, or if the terminal is closed. Then it ends this process as the signal
- * asked.
+ * Starts the contenders, runs `work`, then stops them and deletes their data. It also cleans up on Ctrl-C or
+ * when the terminal is closed, and then re-raises the signal.
  */
 export async function whileRunning<T>(
   starts: readonly Start[],

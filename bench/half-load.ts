@@ -17,9 +17,14 @@ import { RequestText } from "./overload/load-sender.ts";
 import { KEYS, preload } from "./overload/measure.ts";
 import { isRound, line, whole } from "./report.ts";
 
+/** Measures open-loop latency at half of the closed-loop capacity. */
+
+
 const LENGTHS = { rounds: "7", seconds: "5", warmup: "20" };
 
-/** The generator opens its connections in the first 50 ms of a turn. These would decide the turn's p99. */
+/**
+ * The generator opens its connections in the first 50 ms of a run, which would otherwise dominate the p99.
+ */
 const LEAD_IN_SECONDS = 1;
 
 const HELP = `usage: node bench/half-load.ts [OPTION…]
@@ -48,7 +53,7 @@ type Round = StepResult & { readonly leadIn: StepResult };
 
 const random = seededRandom(1);
 
-/** Half of the median of each contender's closed loop. This also warms them up. */
+/** Returns half of each contender's median closed-loop rate. This also warms them up. */
 async function halfRates(
   contenders: readonly Contender[],
   workload: Series["workload"],
@@ -63,7 +68,7 @@ async function halfRates(
   });
 }
 
-/** It has the connections of the closed loop. A request that finds none free waits, and that time counts. */
+/** Uses as many connections as the closed loop. Time spent waiting for a free one counts as latency. */
 async function targetOf(baseUrls: readonly string[], workload: Series["workload"]): Promise<LoadTarget> {
   const deadlineMs = 2_000;
   const text = new RequestText({ workload, valueBytes: 1_024, deadlineMs, keys: KEYS, random });
@@ -80,7 +85,7 @@ async function measure(
   const ceiling = await targetOf(CEILING_URLS, workload);
   const cluster = await targetOf((contenders[1] as Cluster).baseUrls, workload);
   const [ofCeiling, ofCluster] = await halfRates(contenders, workload, lengths, interrupted);
-  // These are other keys than those of wrk, and the generator's own code is still cold.
+  // Warm up again: these keys differ from wrk's, and the generator's own code is still cold.
   for (const target of [ceiling, cluster])
     await runClosedLoop(target, { clients: CONNECTIONS, seconds: lengths.seconds });
   const loads = [
@@ -119,7 +124,7 @@ async function main(): Promise<void> {
   const workloads = (["put", "get"] as const).filter((name) => name === (values.only ?? name));
   if (workloads.length === 0) throw new Error(`--only is put or get, not ${values.only}`);
   const series: Series[] = [];
-  // Each load has servers of its own, because the warm-up of gets writes the keys of the puts again.
+  // Each workload gets fresh servers, because the warm-up for gets would rewrite the keys of the puts.
   for (const workload of workloads) {
     await whileRunning([startCeiling, start], async (contenders, interrupted) => {
       series.push(...(await measure(contenders, workload, lengths, interrupted)));

@@ -3,37 +3,39 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
 /**
- * Drives load generators in a closed loop, with one process for each node. Each process has its own keys,
- * because two processes that put the same key without a context make siblings. Latency is therefore what a
- * closed-loop client sees; docs/explanation/benchmarks.md says so.
+ * Runs closed-loop load generators, one process per node. Each process has its own keys, because putting the
+ * same key without a context from two processes would create siblings. The latencies are those of a
+ * closed-loop client; see docs/explanation/benchmarks.md.
  */
+
+
 export interface LoadPhase {
   readonly mode: "put" | "get" | "blind" | "overwrite";
-  /** Number of keys that get, blind and overwrite use in each process. */
+  /** The number of keys per process for get, blind and overwrite. */
   readonly keys: number;
   readonly valueBytes: number;
   readonly seconds: number;
-  /** Connections of each process. */
+  /** Connections per process. */
   readonly connections: number;
-  /** Keeps the keys of one phase apart from another's. */
+  /** Separates the keys of different phases. */
   readonly prefix: string;
 }
 
 export interface LoadResult {
-  /** Answers that were what the client asked for. For HTTP, their status is below 400. */
+  /** Successful responses; for HTTP, those with a status below 400. */
   readonly good: number;
-  /** Other answers, and connections that failed. */
+  /** Error responses and failed connections. */
   readonly bad: number;
-  /** Counts only good answers, because a refusal is fast. */
+  /** Counts only successful responses, because rejections are fast. */
   readonly requestsPerSecond: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
   readonly p999Ms: number;
-  /** The put phase of each process wrote the keys 1 to this number. */
+  /** Every process of the put phase wrote at least the keys from 1 to this number. */
   readonly keysWritten: number;
 }
 
-/** What each load generator prints as a line of JSON when it ends. */
+/** The line of JSON that a load generator prints when it finishes. */
 export interface GeneratorLine {
   readonly requests: number;
   readonly durationUs: number;
@@ -45,10 +47,10 @@ export interface GeneratorLine {
   readonly written: number;
 }
 
-/** The command that puts this load on one node. */
+/** Builds the command that runs a phase against one node. */
 export type Generator = (endpoint: string, phase: LoadPhase) => readonly [file: string, ...args: string[]];
 
-/** For everything that talks HTTP like DynamoKV. */
+/** The generator for systems with DynamoKV's HTTP API. */
 export const wrk: Generator = (url, { mode, prefix, keys, valueBytes, connections, seconds }) => {
   const name = mode === "overwrite" ? "workload-overwrite.lua" : "workload.lua";
   const script = fileURLToPath(new URL(name, import.meta.url));
@@ -56,7 +58,7 @@ export const wrk: Generator = (url, { mode, prefix, keys, valueBytes, connection
   return ["wrk", ...loop, "--", mode, prefix, String(keys), String(valueBytes)];
 };
 
-/** Rejects if a generator fails, or if the run is interrupted. */
+/** Rejects if a generator fails or the run is interrupted. */
 export async function runLoad(
   generator: Generator,
   endpoints: readonly string[],
@@ -78,7 +80,7 @@ export function lineIn(output: string): GeneratorLine {
   return JSON.parse(line) as GeneratorLine;
 }
 
-/** Quantiles are the worst of the processes; rates are summed. */
+/** Sums the rates of all processes and takes the worst of their quantiles. */
 export function resultOf(lines: readonly GeneratorLine[]): LoadResult {
   const sum = (of: (line: GeneratorLine) => number): number =>
     lines.reduce((total, line) => total + of(line), 0);
@@ -94,13 +96,13 @@ export function resultOf(lines: readonly GeneratorLine[]): LoadResult {
   };
 }
 
-/** The loads that both benchmarks know by name. docs/explanation/benchmarks.md says what each is. */
+/** The workloads that both benchmarks support, described in docs/explanation/benchmarks.md. */
 export const PHASES = ["put", "get", "overwrite", "blind", "put64k"] as const;
 export type PhaseName = (typeof PHASES)[number];
 
-/** Connections of each load generator. One generator runs for each node. */
+/** Connections per load generator. There is one generator per node. */
 export const CONNECTIONS = 22;
-/** Gets read at most this many keys of each generator. */
+/** Gets read at most this many keys per generator. */
 const MAX_READ_KEYS = 5_000;
 
 export function parsePhases(list: string): readonly PhaseName[] {
@@ -112,8 +114,8 @@ export function parsePhases(list: string): readonly PhaseName[] {
 }
 
 /**
- * `prefix` is the prefix of the load's keys. A get uses the prefix of the puts that wrote them, and
- * `keysWritten` is how many keys each generator wrote.
+ * For gets, `prefix` must be that of the puts that wrote the keys, and `keysWritten` is how many each
+ * generator wrote.
  */
 export function loadOf(
   phase: PhaseName,

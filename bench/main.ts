@@ -8,7 +8,7 @@ import { markdownReport } from "./report.ts";
 
 const LENGTHS = { rounds: "5", seconds: "5", warmup: "20" };
 
-/** `make bench`: measures the three-node cluster beside the bare prototype on this machine. */
+/** `make bench`: compares a three-node cluster with the minimal prototype on this machine. */
 const HELP = `usage: node bench/main.ts [OPTION…]
 
 Starts the bare prototype and a cluster of three nodes once, and loads them in turns.

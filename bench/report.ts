@@ -1,17 +1,20 @@
 import type { Measurement, Report } from "./comparison.ts";
 import { median } from "./median.ts";
 
-/** Takes the rounds of one contender in one phase. The first contender is the reference of all ratios. */
+/** Formats benchmark results as Markdown. */
+
+
+/** The rounds of one contender in one phase. The first contender is the baseline for all ratios. */
 interface Row {
   readonly contender: Report["contenders"][number];
   readonly rounds: readonly Measurement[];
   readonly reference: readonly Measurement[];
   readonly cold: Measurement;
-  /** Undefined unless the phase writes new rows and nothing else wrote any. */
+  /** Undefined unless the phase writes new rows and no other phase has written any. */
   readonly diskBytesPerCopy: number | undefined;
 }
 
-/** Medians over the rounds. There is one row for each phase and contender. */
+/** Reports the medians over the rounds, with a row for each phase and contender. */
 export function markdownReport({ date, machine, command, contenders, measurements }: Report): string {
   const [{ name: reference }] = contenders as [Report["contenders"][number]];
   const figures = [
@@ -88,13 +91,13 @@ function cellsOf({ contender, rounds, reference, cold, diskBytesPerCopy: disk }:
 
 export const whole = (value: number): string => String(Math.round(value));
 
-/** The median of the ratios within rounds, with the least and the greatest. */
+/** Formats the median of the per-round ratios, with the minimum and maximum. */
 export function ratioText(own: readonly number[], reference: readonly number[]): string {
   const ratios = own.map((value, index) => value / reference[index]!);
   return `${median(ratios).toFixed(2)} (${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)})`;
 }
 
-/** Takes all puts since the start, because all their rows are on disk. */
+/** Takes all put runs since startup, because the rows of all of them are on disk. */
 function diskBytesPerCopy(puts: readonly Measurement[]): number {
   const rows = puts.reduce((sum, { good }) => sum + good, 0);
   const last = puts.at(-1)!;
@@ -102,8 +105,8 @@ function diskBytesPerCopy(puts: readonly Measurement[]): number {
 }
 
 /**
- * Replaces one part of a page that people write otherwise: the text between `<!-- generated: NAME -->` and
- * the next `<!-- end -->`. Throws if the page has no such part.
+ * Replaces the generated section of a hand-written page: the text between `<!-- generated: NAME -->` and the
+ * next `<!-- end -->`. Throws if the page has no such section.
  */
 export function withPart(page: string, name: string, content: string): string {
   const [start, end] = [`<!-- generated: ${name} -->`, "<!-- end -->"];

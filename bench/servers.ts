@@ -2,7 +2,10 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { closeSync, mkdirSync, openSync, readFileSync } from "node:fs";
 import type { RunningProcess } from "./contender.ts";
 
-/** One process, with its data directory as its working directory. */
+/** Starts and stops the server processes of other systems. */
+
+
+/** A server process, which runs in its data directory. */
 export interface ServerCommand {
   readonly dataDir: string;
   readonly command: readonly [file: string, ...args: string[]];
@@ -10,11 +13,11 @@ export interface ServerCommand {
 
 export interface Servers {
   readonly processes: readonly RunningProcess[];
-  /** Kills them. Their data is not needed afterwards. */
+  /** Kills the servers; their data is not needed afterward. */
   stop(): Promise<void>;
 }
 
-/** If they do not get ready, they are stopped, and the error says what they printed last. */
+/** If the servers do not become ready, they are stopped and the error includes the end of their output. */
 export async function startServers(
   commands: readonly ServerCommand[],
   untilReady: () => Promise<void>,
@@ -34,7 +37,7 @@ export async function startServers(
   return { processes, stop };
 }
 
-/** Asks again until there is an answer, for at most 30 seconds. */
+/** Retries until `attempt` succeeds, for up to 30 seconds. */
 export async function untilAnswered(ask: () => Promise<unknown>): Promise<void> {
   const deadline = performance.now() + 30_000;
   for (;;) {
@@ -51,7 +54,8 @@ export async function untilAnswered(ask: () => Promise<unknown>): Promise<void> 
 function startServer({ dataDir, command: [file, ...args] }: ServerCommand): ChildProcess {
   mkdirSync(dataDir, { recursive: true });
   const log = openSync(logOf(dataDir), "w");
-  // Some kernels share the processors out by session. The nodes of our cluster have one each, so all get one.
+  // Some kernels share CPU time per session. Each DynamoKV node has its own session, so every server gets
+  // one.
   const child = spawn(file, args, { cwd: dataDir, detached: true, stdio: ["ignore", log, log] });
   closeSync(log);
   return child;
@@ -59,7 +63,7 @@ function startServer({ dataDir, command: [file, ...args] }: ServerCommand): Chil
 
 const logOf = (dataDir: string): string => `${dataDir}.log`;
 
-/** Never resolves. */
+/** Rejects when the process exits, and never resolves. */
 function failed(child: ChildProcess): Promise<never> {
   return new Promise((_, reject) => {
     child.once("error", reject);

@@ -5,19 +5,18 @@ import type { AccessRules, AccessVersion } from "../common/api/auth.ts";
 
 export interface ChangedAccess {
   readonly rules: AccessRules;
-  /** Names of the members that have not got the change yet. Until then, the earlier rules count there. */
+  /** The names of members that have not received the change yet and still enforce the previous rules. */
   readonly late: readonly string[];
 }
 
 const MAX_ATTEMPTS = 5;
 const AGAIN_MS = 200;
-/** Members get a change within a moment. Only those that are away take longer. */
+/** How long to wait for a change to propagate. Members get it almost immediately unless they are down. */
 const SPREADS_MS = 5_000;
 
 /**
- * Reads who may do what, changes it and sets it. If somebody else was quicker, it begins again with the new
- * rules, so that nobody's change is lost. Resolves when all members have the change, or after a while.
- * Rejects with DynamoError.
+ * Updates the ACL with a read-modify-write, retrying on a version conflict so that no concurrent change is
+ * lost. Resolves once all members have the change, or after a timeout. Rejects with DynamoError.
  */
 export function changeAccess(
   admins: readonly AdminClient[],

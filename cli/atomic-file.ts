@@ -3,21 +3,23 @@ import { renameSync, writeFileSync } from "node:fs";
 import { link, rm, writeFile } from "node:fs/promises";
 
 /**
- * Small files that appear under their name with all their text or not at all, whenever the writer is ended.
- * There is no fsync, because their content can be made again.
+ * Atomic writes of small files: even if the writer is killed, the file is either complete or absent. There is
+ * no fsync, because the content can be regenerated.
  */
+
+
 export function writeWhole(path: string, text: string): void {
   const temporary = temporaryOf(path);
   writeFileSync(temporary, text);
   renameSync(temporary, path);
 }
 
-/** Creates the file, readable only for its owner. If the file exists, it does nothing and returns false. */
+/** Creates the file, readable only by its owner. Returns false and does nothing if it already exists. */
 export async function createWhole(path: string, text: string): Promise<boolean> {
   const temporary = temporaryOf(path);
   await writeFile(temporary, text, { mode: 0o600 });
   try {
-    // Unlike a rename, a link never replaces a file.
+    // Unlike rename, link never overwrites an existing file.
     await link(temporary, path);
     return true;
   } catch (error) {

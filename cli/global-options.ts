@@ -15,9 +15,11 @@ import {
 import { adminTokenFrom, clusterPasswordFrom } from "./secrets.ts";
 
 /**
- * The options that every command shares, and the connections that they lead to. Without endpoints, the
- * commands talk to the local cluster of the current directory. So a first try needs no option at all.
+ * The options shared by all commands, and the clients built from them. Without endpoints, commands use the
+ * local cluster in the current directory, so trying DynamoKV needs no options.
  */
+
+
 export interface GlobalOptions {
   readonly endpoint: readonly string[] | undefined;
   readonly admin: readonly string[] | undefined;
@@ -88,8 +90,8 @@ export function openClient(
 }
 
 /**
- * With the cluster's secret, this command may do everything. But the secret of the local cluster is not shown
- * to other nodes.
+ * Without --user, authenticates with the cluster secret, which grants full access. The local cluster's secret
+ * is never sent to other endpoints.
  */
 function signInOf({
   user,
@@ -102,10 +104,10 @@ function signInOf({
   return { user: CLUSTER_USER, password: clusterPasswordFrom(secretFile) };
 }
 
-/** One client for each admin port, in their order. */
+/** Creates a client for each admin port, in order. */
 export async function openAdmins(options: GlobalOptions, token?: string): Promise<AdminClient[]> {
   const endpoints = options.admin ?? localCluster().map(({ admin }) => `http://${admin}`);
-  // Over TLS, a node answers nothing without it.
+  // Over TLS, a node requires the token for reads too.
   if (endpoints.some((endpoint) => endpoint.startsWith("https:"))) token ??= await readAdminToken(options);
   const { timeoutMs } = options;
   const ca = authorityOf(options);
@@ -122,7 +124,9 @@ function authorityOf({ caFile }: GlobalOptions): string | undefined {
   }
 }
 
-/** What to call a node that does not answer: its name in the local cluster, else its admin endpoint. */
+/**
+ * A display name for a node that does not respond: its name in the local cluster, or else its admin endpoint.
+ */
 export function nameOfSilent(endpoint: string, { admin }: GlobalOptions): string {
   const local = admin === undefined ? localCluster() : [];
   return local.find((node) => endpoint === `http://${node.admin}`)?.name ?? endpoint;
@@ -132,10 +136,7 @@ export function readAdminToken(options: GlobalOptions): Promise<string> {
   return adminTokenFrom(options.secretFile);
 }
 
-/**
- * A whole number within the bounds. Otherwise it throws an error that commander prints with the option's
- * name.
- */
+/** Parses an integer within the bounds, or throws an error that commander prints with the option's name. */
 export function parseCount(text: string, { min, max }: { min: number; max: number }): number {
   const count = /^\d{1,9}$/.test(text) ? Number(text) : Number.NaN;
   if (count >= min && count <= max) return count;

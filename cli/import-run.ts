@@ -9,7 +9,7 @@ import { WalkProgress } from "./progress.ts";
 type Import = Pick<LineImport, "lines" | "from" | "progress" | "admins" | "isDry"> & {
   readonly client: DynamoClient;
   readonly verb: keyof typeof WORDS;
-  /** Programs get it too. */
+  /** The backup ID, included in the JSON output. */
   readonly backup?: string;
 };
 
@@ -18,7 +18,7 @@ const WORDS = {
   restore: { doing: "restoring", done: "restored", source: "backup", made: "backup" },
 } as const;
 
-/** Writes keys into the store, shows how far it is, and says at the end what became of them. */
+/** Runs an import or restore with a progress bar, then prints a summary of the results. */
 export async function runImport(
   { client, verb, progress, backup, ...what }: Import,
   { replace, output }: GlobalOptions & { readonly replace: boolean },
@@ -31,7 +31,7 @@ export async function runImport(
   try {
     await importLines(client, { ...what, progress, replace, onLine, onRefused: refusalPrinter(io) });
   } catch (error) {
-    // The same command would fail in the same way, and the error says what to change.
+    // Rerunning would fail the same way, and the error already says what to change.
     if (error instanceof DynamoError && error.code === "invalid_argument") throw error;
     io.err("Not done. The same command looks at all keys again, and writes those that are missing.\n");
     throw error;

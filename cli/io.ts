@@ -2,7 +2,10 @@ import type { AdminClient } from "../client/admin.ts";
 import { DynamoError } from "../client/errors.ts";
 import { visibleText } from "../common/format.ts";
 
-/** What the command line sees of the process. A test gives it buffers instead of a terminal. */
+/** The CLI's standard streams, confirmation prompts, error reporting and exit codes. */
+
+
+/** The standard streams of the process. Tests substitute buffers. */
 export interface CliIo {
   readonly stdin: AsyncIterable<Uint8Array>;
   readonly stdinIsTerminal: boolean;
@@ -10,14 +13,14 @@ export interface CliIo {
   readonly stderrIsTerminal: boolean;
   readonly out: (bytes: string | Uint8Array) => void;
   readonly err: (text: string) => void;
-  /** Replaces the current line of stderr. Only for a terminal. */
+  /** Replaces the current line on stderr. Only for terminals. */
   readonly redraw: (line: string) => void;
 }
 
 /**
- * Makes output safe for a terminal. Values, keys, addresses and errors come from others, and a terminal obeys
- * control characters in them. They could rename its window, move the cursor over earlier output, or type for
- * the user. Everything that goes to a terminal passes here. Files and pipes get the bytes unchanged.
+ * Escapes control characters in all output that goes to a terminal. Values, keys, addresses and error
+ * messages are untrusted, and escape sequences in them could retitle the window, overwrite earlier output or
+ * inject input. Output to files and pipes is unchanged.
  */
 export function withSafeTerminal(io: CliIo): CliIo {
   return {
@@ -32,10 +35,7 @@ function shown(bytes: string | Uint8Array): string {
   return visibleText(typeof bytes === "string" ? bytes : Buffer.from(bytes).toString("utf8"));
 }
 
-/**
- * Whether a person agrees to what was just shown. Only a terminal can be asked. A script must say --yes, or
- * nothing is done.
- */
+/** Asks the user for confirmation. Without a terminal it throws, so scripts must pass --yes. */
 export async function confirm(
   io: CliIo,
   { question, yes }: { question: string; yes: boolean },
@@ -48,7 +48,7 @@ export async function confirm(
   return false;
 }
 
-/** Closes the connections when `act` has ended, also if it fails. */
+/** Runs `action`, then closes the admin clients, even if it fails. */
 export async function closing(admins: readonly AdminClient[], act: () => Promise<void>): Promise<void> {
   try {
     await act();
@@ -57,12 +57,12 @@ export async function closing(admins: readonly AdminClient[], act: () => Promise
   }
 }
 
-/** Wrong usage that only the command itself can detect: exit code 2. */
+/** A usage error that commander cannot detect. Exits with code 2. */
 export class UsageError extends Error {
   override readonly name = "UsageError";
 }
 
-/** Prints what went wrong and what to do, as text or JSON on stderr. Returns the exit code. */
+/** Prints the error and a suggested fix to stderr, as text or JSON, and returns the exit code. */
 export function reportError(error: unknown, io: CliIo, output: "text" | "json"): ExitCode {
   if (output === "json") io.err(`${JSON.stringify({ error: describe(error) })}\n`);
   else io.err(`dynamokv: ${textOf(error)}\n`);
@@ -121,7 +121,7 @@ function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-/** Scripts may rely on these codes. `dynamokv --help` prints this table. */
+/** Stable exit codes that scripts may rely on. `dynamokv --help` lists them. */
 export const EXIT = {
   ok: 0,
   failed: 1,

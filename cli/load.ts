@@ -2,9 +2,12 @@ import { randomBytes, randomUUID } from "node:crypto";
 import type { DynamoClient } from "../client/client.ts";
 import { DynamoError } from "../client/errors.ts";
 
+/** The closed-loop load generator and latency histogram behind `dynamokv bench`. */
+
+
 export interface LoadOrder {
   readonly seconds: number;
-  /** Share of the calls that are gets: 0 to 1. The others are puts. */
+  /** The fraction of requests that are gets, from 0 to 1. The rest are puts. */
   readonly reads: number;
   readonly valueBytes: number;
 }
@@ -12,25 +15,25 @@ export interface LoadOrder {
 export interface LoadResult {
   readonly gets: Latencies;
   readonly puts: Latencies;
-  /** How many calls failed, by the code of the error. */
+  /** The number of failed requests, by error code. */
   readonly errors: ReadonlyMap<string, number>;
   readonly seconds: number;
-  /** Of one core, how much this process used: 0 to 1, and more if it had other threads. */
+  /** The CPU usage of this process, in cores. It can exceed 1 because of helper threads. */
   readonly ownCores: number;
 }
 
-/** Calls under way at once: as many as the client sends. */
+/** Matches the client's default concurrency limit. */
 const CALLERS = 64;
 const KEYS_OF_CALLER = 10;
 const BUCKET = "bench";
 const TTL_SECONDS = 600;
-/** For the first write of a key. It is not measured, and a cluster that was just started is slow. */
+/** For the initial write of each key, which is not measured and can be slow on a freshly started cluster. */
 const MAX_FIRST_MS = 30_000;
 
 /**
- * Loads a cluster through the client, as a service does. Each caller has keys of its own and waits for each
- * answer. The values expire after ten minutes. Before the time begins, each key is written once. Rejects if
- * that fails.
+ * Generates load through the client library, as an application would. Each worker has its own keys and waits
+ * for each response. Values expire after ten minutes. Every key is written once before the measurement
+ * starts; rejects if that fails.
  */
 export async function runLoad(client: DynamoClient, order: LoadOrder): Promise<LoadResult> {
   const value = randomBytes(order.valueBytes);
@@ -70,8 +73,8 @@ export async function runLoad(client: DynamoClient, order: LoadOrder): Promise<L
 }
 
 /**
- * Counts how long calls took. Each class is 2 % wider than the one before it. So quantiles are that exact,
- * and a run of any length takes the same memory.
+ * A latency histogram with exponential buckets, each 2 % wider than the last. Quantiles are accurate to 2 %,
+ * and memory does not grow with the length of the run.
  */
 export class Latencies {
   readonly #classes: number[] = [];
@@ -87,10 +90,10 @@ export class Latencies {
     this.#count += 1;
   }
 
-  /** Milliseconds within which this share of the calls ended: 0 to 1. Undefined without a call. */
+  /** The latency in milliseconds at the given quantile, from 0 to 1. Undefined if there are no samples. */
   quantile(share: number): number | undefined {
     let left = Math.max(1, Math.ceil(this.#count * share));
-    // Not `findIndex`, because classes without a call are missing.
+    // The array is sparse, so empty buckets need a default.
     for (const [index, calls = 0] of this.#classes.entries()) {
       left -= calls;
       if (left <= 0) return LEAST_MS * Math.exp(index * STEP);

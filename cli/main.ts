@@ -1,13 +1,13 @@
 #!/usr/bin/env node
 import { fileURLToPath } from "node:url";
 
-/** Programs that this process can become, as `dynamokv NAME`. */
+/** The servers that this process can run as `dynamokv NAME`. */
 const SERVERS = {
   node: new URL("../node/main.js", import.meta.url),
   operator: new URL("../operator/main.js", import.meta.url),
 } as const;
 
-/** `dynamokv`, the process. A server loads nothing of the command line, because that would cost memory. */
+/** The entry point. A server does not load any CLI code, to save memory. */
 const [first = "", ...rest] = process.argv.slice(2);
 
 if (isServer(first)) await becomeServer(first, rest);
@@ -22,7 +22,7 @@ function isServer(text: string): text is ServerName {
   return Object.hasOwn(SERVERS, text);
 }
 
-/** The server reads its own flags and variables, handles signals, and sets the exit code. */
+/** The server parses its own flags and variables, handles signals and sets the exit code. */
 async function becomeServer(name: ServerName, flags: readonly string[]): Promise<void> {
   const entry = SERVERS[name];
   process.argv = [process.execPath, fileURLToPath(entry), ...flags];

@@ -4,7 +4,10 @@ import type { AdminMember, NodeAddress } from "../common/api/admin.ts";
 import type { RingPlan, RingPlanNode } from "../common/api/ring.ts";
 import { type NodeNames, formatBytes, sortedByName } from "../common/format.ts";
 
-/** Columns for people: padded with spaces, the last one left as it is. */
+/** Formats tables and ring plans for text output. */
+
+
+/** Aligns columns with spaces, without trailing padding. */
 export function formatTable(header: readonly string[], rows: readonly (readonly string[])[]): string {
   const lines = [header, ...rows];
   const widths = header.map((_, column) => Math.max(...lines.map((line) => (line[column] ?? "").length)));
@@ -20,14 +23,16 @@ export function formatTable(header: readonly string[], rows: readonly (readonly 
 }
 
 export interface NodeRow {
-  /** As people see it (common/format.ts). */
+  /** The display name (see common/format.ts). */
   readonly name: string;
-  /** Undefined if it is not known which node this is. */
+  /** Undefined if the node could not be identified. */
   readonly node: Pick<NodeAddress, "id" | "address"> | undefined;
   readonly cells: readonly string[];
 }
 
-/** A table about nodes. It begins with their names. With --verbose, it ends with their addresses and ids. */
+/**
+ * Formats a table with a row per node. The first column is the name; --verbose appends the address and ID.
+ */
 export function nodeTable(
   columns: readonly string[],
   rows: readonly NodeRow[],
@@ -40,7 +45,10 @@ export function nodeTable(
   );
 }
 
-/** All nodes, as one of these knows them. Empty if none answers: no command fails for want of names. */
+/**
+ * Fetches the members from any node. Returns none if no node responds, so that missing names never fail a
+ * command.
+ */
 export async function knownNodes(admins: readonly AdminClient[]): Promise<readonly AdminMember[]> {
   try {
     return (await askAny(admins, (admin) => admin.members())).members;
@@ -50,9 +58,7 @@ export async function knownNodes(admins: readonly AdminClient[]): Promise<readon
   }
 }
 
-/**
- * Shows a plan to a person who is about to agree to it: what each node has before and after, and what moves.
- */
+/** Formats a plan for confirmation: each node's share before and after, and the data to be transferred. */
 export function ringPlanText(
   plan: RingPlan,
   names: NodeNames,

@@ -3,10 +3,7 @@ import { Command, CommanderError } from "commander";
 import { addGlobalOptions } from "./global-options.ts";
 import { type CliIo, EXIT, type ExitCode, exitCodesHelp, reportError, withSafeTerminal } from "./io.ts";
 
-/**
- * The command line as a whole: one run from arguments to an exit code. It never throws and never ends the
- * process.
- */
+/** Runs the CLI with the given arguments and returns the exit code. Never throws or exits the process. */
 export async function runCli(args: readonly string[], plainIo: CliIo): Promise<ExitCode> {
   const io = withSafeTerminal(plainIo);
   let code: ExitCode = EXIT.ok;
@@ -16,7 +13,7 @@ export async function runCli(args: readonly string[], plainIo: CliIo): Promise<E
     await program.parseAsync(args, { from: "user" });
     return code;
   } catch (error) {
-    // Commander has already printed its own message. Asking for help is no error.
+    // Commander has already printed its message. A request for help is not an error.
     if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.ok : EXIT.usage;
     return reportError(error, io, program.opts<{ output: "text" | "json" }>().output);
   }
@@ -35,8 +32,8 @@ function newProgram(io: CliIo): Command {
 }
 
 /**
- * Loads the command that the arguments name, and no other: to load all takes longer than a request. Help,
- * completion and the advice on a wrong name are about all commands, so they load all.
+ * Loads only the named command, because loading all of them takes longer than a request. Help, completion and
+ * suggestions for a mistyped name need every command.
  */
 async function addCommands(program: Command, args: readonly string[], ...rest: Rest): Promise<void> {
   const named = firstOperand(args);
@@ -50,11 +47,13 @@ async function addCommands(program: Command, args: readonly string[], ...rest: R
   }
   for (const command of program.commands)
     command.showHelpAfterError(`Usage: dynamokv ${command.name()} ${command.usage()} (see --help)`);
-  // Beside the last of them.
+  // Added here so that it is listed in the last group.
   program.helpCommand(true);
 }
 
-/** The first argument that is neither a global option nor its value. Undefined if an option is wrong. */
+/**
+ * Returns the first argument that is not a global option or its value, or undefined if an option is invalid.
+ */
 function firstOperand(args: readonly string[]): string | undefined {
   const options = addGlobalOptions(new Command())
     .exitOverride()
@@ -69,7 +68,7 @@ function firstOperand(args: readonly string[]): string | undefined {
 type Rest = [io: CliIo, exit: (code: ExitCode) => void];
 type Loader = () => Promise<(program: Command, ...rest: Rest) => void>;
 
-/** In the order of the help text. */
+/** In the order that the help lists them. */
 const COMMANDS = {
   "One key:": {
     put: async () => (await import("./commands/put.ts")).addPutCommand,

@@ -2,8 +2,8 @@ import { shownDuration } from "../common/format.ts";
 import type { CliIo } from "./io.ts";
 
 /**
- * One line on stderr that is redrawn while something goes on. If stderr is not a terminal, it prints a new
- * line when the text before the bar changes or another tenth is done. So a log stays readable.
+ * A progress bar on stderr. If stderr is not a terminal, it instead prints a line when the label changes and
+ * at every 10 %, to keep logs readable.
  */
 export class ProgressBar {
   readonly #io: Pick<CliIo, "err" | "redraw" | "stderrIsTerminal">;
@@ -14,7 +14,7 @@ export class ProgressBar {
     this.#io = io;
   }
 
-  /** Without `total`, `done` is a part of the whole: 0 to 1. */
+  /** Without `total`, `done` is a fraction from 0 to 1. */
   show({ what, done, total, note }: { what: string; done: number; total?: number; note: string }): void {
     const part = total === 0 ? 1 : done / (total ?? 1);
     if (!this.#io.stderrIsTerminal) {
@@ -33,7 +33,7 @@ export class ProgressBar {
     this.#isOpen = true;
   }
 
-  /** Ends the line, so that the next message gets its own. */
+  /** Ends the line, so that the next message starts on a new one. */
   close(): void {
     if (this.#isOpen) this.#io.err("\n");
     this.#isOpen = false;
@@ -48,8 +48,8 @@ const WIDTH = 30;
 const MAX_LINE = 119;
 
 /**
- * The progress of a command that may take seconds or hours. It shows nothing if the command is done at
- * once.
+ * Progress with an estimate of the remaining time, for commands that take from seconds to hours. Shows
+ * nothing for a command that finishes quickly.
  */
 export class WalkProgress {
   readonly #bar: ProgressBar;
@@ -58,14 +58,14 @@ export class WalkProgress {
   readonly #beganMs = performance.now();
   #nextMs = this.#beganMs + SILENT_MS;
 
-  /** @param part what was done before: 0 to 1 */
+  /** @param fraction how much was already done, from 0 to 1 */
   constructor(io: CliIo, what: string, part = 0) {
     this.#bar = new ProgressBar(io);
     this.#what = what;
     this.#beganAt = part;
   }
 
-  /** Can be called often. `note` is asked only when it is shown. */
+  /** Rate-limited, so it can be called often. `note` is evaluated only when the bar is drawn. */
   show(part: number, note: () => string): void {
     const nowMs = performance.now();
     if (nowMs < this.#nextMs) return;
@@ -79,7 +79,7 @@ export class WalkProgress {
   }
 }
 
-/** Guesses from how far the command came. Empty until there is something to guess from. */
+/** Extrapolates from the progress so far. Empty until there is some. */
 function timeLeft({ before, now, passedMs }: { before: number; now: number; passedMs: number }): string {
   if (now <= before || now >= 1) return "";
   return `, ${shownDuration((passedMs * (1 - now)) / (now - before))} left`;

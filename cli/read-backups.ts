@@ -3,9 +3,9 @@ import type { BackupPlace } from "./backup/storage.ts";
 import type { CliIo } from "./io.ts";
 
 /**
- * The backups of all clusters in a place, the newest first. It names those that cannot be read.
+ * Reads the backups of all clusters in a location, newest first, and warns about unreadable manifests.
  *
- * @param onLeftOut called with the id of each of those
+ * @param onSkipped called with the ID of each unreadable backup
  */
 export function readBackups(
   place: BackupPlace,
@@ -19,7 +19,7 @@ export function readBackups(
   return readManifests(place, (manifest) => manifest, { onUnread });
 }
 
-/** Says if the chosen backup is not complete, or if newer ones were passed over for that reason. */
+/** Warns if the chosen backup is incomplete, or if newer ones were skipped because they are. */
 export function tellIncomplete(
   newestFirst: readonly Manifest[],
   { chosen, isNamed }: { chosen: Manifest; isNamed: boolean },

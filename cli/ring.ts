@@ -13,13 +13,19 @@ import type {
 import { NodeNames, sortedByName } from "../common/format.ts";
 import { patiently } from "./export/export.ts";
 
+/**
+ * Ring operations through the admin API: finding the latest ring, updating bucket settings, and starting,
+ * canceling and watching membership changes. The nodes carry out a change on their own, so it continues if
+ * the program that requested it exits.
+ */
+
+
 const MAX_ATTEMPTS = 5;
 const BUCKET_RETRY_MS = 200;
 
 /**
- * Reads the list of bucket settings, changes it and sets it. If the ring goes on meanwhile, it begins again
- * with the new list, so that nobody's change is lost. Resolves to the list that was set. Rejects with
- * DynamoError.
+ * Updates the bucket settings with a read-modify-write, retrying if the ring changes meanwhile so that no
+ * concurrent update is lost. Resolves to the new list, or rejects with DynamoError.
  */
 export async function changeBuckets(
   admins: readonly AdminClient[],
@@ -42,13 +48,13 @@ export async function changeBuckets(
 const PASSED: readonly string[] = ["stale_epoch", "overtaken"];
 
 /**
- * How far a change is: the farthest that any node has reported. Each look may ask another node. If that node
- * has heard less, the progress would run backwards.
+ * Tracks the furthest progress that any node has reported. Each poll may reach a different node, and one that
+ * is behind would otherwise make the progress go backward.
  */
 export class FarthestProgress {
   #farthest: RingChangeProgress | undefined;
 
-  /** @returns what to show after this answer */
+  /** @returns the progress to display */
   after(said: RingChangeProgress): RingChangeProgress {
     const before = this.#farthest;
     const isBehind =
@@ -61,19 +67,19 @@ export class FarthestProgress {
 
 export interface ServedRing {
   readonly ring: AdminRing;
-  /** Admin port of a node that serves it. */
+  /** The admin client of a node that has this ring. */
   readonly admin: AdminClient;
 }
 
-/** Enough for a caller that looks again, or whose request the nodes check. */
+/** Enough for callers that poll again, or whose request the nodes validate anyway. */
 const MAX_OTHERS_MS = 2_000;
 
 /**
- * The latest ring that any of these nodes serves. If a node is cut off, or cannot store what was decided, it
- * serves an earlier one.
+ * Returns the latest ring among these nodes. A node that is partitioned, or cannot persist a decision, may
+ * have an older one.
  *
- * Once a node has answered, the others get `maxOthersMs` ms from the time when all were asked. Rejects with
- * DynamoError if no node has a ring.
+ * As long as one node has responded, the others get only `maxOthersMs` from the start of the call. Rejects
+ * with DynamoError if no node has a ring.
  */
 export async function latestRing(
   admins: readonly AdminClient[],
@@ -105,13 +111,13 @@ export async function latestRing(
 }
 
 /**
- * Finds the node that a person means. It is given by one of these:
+ * Resolves a user's reference to a node, which can be:
  *
- * - its name, with the digits that tell it from a node of the same name
- * - its id, or the beginning of it (4 characters or more)
+ * - its name, with the ID suffix if other nodes have the same name
+ * - its ID, or a prefix of at least 4 characters
  * - its client or peer address
  *
- * Throws DynamoError if that fits no node or several.
+ * Throws DynamoError unless exactly one node matches.
  */
 export function nodeByName(members: readonly AdminMember[], given: string): AdminMember {
   const names = new NodeNames(members);
@@ -134,10 +140,6 @@ function describe({ id, state }: AdminMember, names: NodeNames): string {
   return [names.of(id), id, state === "none" ? "not a member" : state].join("  ");
 }
 
-/**
- * A ring change from outside: it is begun as planned, then watched to its end. The nodes carry it out without
- * the program that asked for it. So if a watcher gives up or is ended, the change goes on.
- */
 
 export function drawChangeId(type: RingChangeRequest["type"]): string {
   return `${type}-${randomBytes(6).toString("hex")}`;
@@ -147,8 +149,8 @@ const MAX_DECIDE_MS = 60_000;
 const AGAIN_MS = 500;
 
 /**
- * Begins the change as planned, on exactly the ring of the plan. If no answer comes or nothing is decided, it
- * is sent again under the same id, for a minute. Rejects with DynamoError.
+ * Starts a change on exactly the ring it was planned for. If there is no response or no consensus, it retries
+ * with the same change ID for a minute. Rejects with DynamoError.
  */
 export function beginPlanned(
   admins: readonly AdminClient[],
@@ -167,9 +169,7 @@ export function beginPlanned(
   });
 }
 
-/**
- * Cancels the change, in the same way. Resolves only if the change is cancelled, not if it has ended instead.
- */
+/** Cancels a change, retrying like `startPlannedChange`. Rejects if the change has completed instead. */
 export async function cancelChange(
   admins: readonly AdminClient[],
   changeId: string,
@@ -179,7 +179,7 @@ export async function cancelChange(
     ring.members.filter((member) => member.state === state).map(({ id }) => id);
   const back = { changeId, joining: inState("leaving"), leaving: inState("joining") };
   const wasUnderWay = ring.change?.changeId === changeId;
-  // Asks the member with the latest ring first: a member that is behind knows of no change.
+  // Try the member with the latest ring first, because one that is behind may not know of the change.
   return decided([first, ...admins.filter((admin) => admin !== first)], {
     ask: (admin) => admin.cancelRingChange(changeId),
     isPast: ({ code }) => code === "no_change",
@@ -192,18 +192,21 @@ export async function cancelChange(
 
 interface Decision {
   readonly ask: (admin: AdminClient) => Promise<RingChangeResult>;
-  /** Whether the request is refused because the ring has moved on. */
+  /** Whether the error means that the ring has advanced past the request. */
   readonly isPast: (error: DynamoError) => boolean;
-  /** Whether the request can still be decided in this ring. */
+  /** Whether the request can still be applied to this ring. */
   readonly isOpenIn: (ring: AdminRing) => boolean;
-  /** Whether this later ring shows the result, and nothing else explains it. */
+  /** Whether this later ring shows the request's effect, with no other explanation for it. */
   readonly isMadeIn: (ring: AdminRing) => boolean;
   readonly changeId: string;
-  /** The ring that the request is about. */
+  /** The ring that the request applies to. */
   readonly on: Pick<AdminRing, "generation" | "epoch">;
 }
 
-/** An earlier attempt may have been decided, and its answer was lost while the ring moved on. */
+/**
+ * Submits a proposal until it is decided. An earlier attempt may have succeeded although its response was
+ * lost, so if the ring has advanced, this checks whether it shows the effect.
+ */
 async function decided(
   admins: readonly AdminClient[],
   { ask, isPast, isOpenIn, isMadeIn, changeId, on }: Decision,
@@ -228,7 +231,7 @@ async function decided(
         const { ring } = await latestRing(admins);
         const { generation, epoch, hash } = ring;
         if (compareRings(ring, on) > 0 && isMadeIn(ring)) return { changeId, generation, epoch, hash };
-        // The node that answers does not know the ring yet that this is about.
+        // The responding node has not yet learned the ring that the request applies to.
         isBehind = compareRings(ring, on) < 0 || isOpenIn(ring);
       }
       if (!(error.retriable || isBehind) || performance.now() >= deadlineMs) throw error;
@@ -239,25 +242,23 @@ async function decided(
 
 export type ChangeEnd =
   | { readonly kind: "done"; readonly ring: AdminRing }
-  /** The change was cancelled, or the ring was recovered. */
+  /** The change was canceled, or the ring was recovered. */
   | { readonly kind: "cancelled"; readonly ring: AdminRing };
 
 export interface WatchOptions {
   readonly changeId: string;
   readonly joining: readonly string[];
   readonly leaving: readonly string[];
-  /** Epoch in which the change began. A node that is behind does not know the change yet. */
+  /** The epoch in which the change started. A node with an older ring does not know of the change yet. */
   readonly epoch: number;
   readonly onProgress: (progress: RingChangeProgress) => void;
-  /** Called while no node answers, with why. */
+  /** Called with the error message while no node responds. */
   readonly onTrouble: (message: string) => void;
 }
 
 const LOOK_MS = 500;
 
-/**
- * Resolves when the change is over. It has no deadline, because no caller knows how much there is to move.
- */
+/** Resolves when the change has finished. There is no deadline, because the amount of data is unknown. */
 export async function watchChange(admins: readonly AdminClient[], options: WatchOptions): Promise<ChangeEnd> {
   const { changeId, epoch, onProgress, onTrouble } = options;
   const farthest = new FarthestProgress();
@@ -276,7 +277,7 @@ export async function watchChange(admins: readonly AdminClient[], options: Watch
   }
 }
 
-/** Whether the ring is as the change leaves it, or on its way there. */
+/** Whether the change is in progress in this ring, or has been applied to it. */
 function isMade(
   { members, change }: AdminRing,
   { changeId, joining = [], leaving = [] }: Pick<RingChangeRequest, "changeId" | "joining" | "leaving">,
@@ -287,9 +288,9 @@ function isMade(
 }
 
 /**
- * The latest ring, if client ports and admin ports are those of one cluster. Somebody may have named only one
- * kind, and the other is that of the local cluster. Then a backup would have the keys of one cluster and the
- * name of the other. Throws DynamoError invalid_argument.
+ * Returns the latest ring after checking that the client ports and admin ports belong to the same cluster. If
+ * the user specifies only one kind, the other defaults to the local cluster, and a backup would get the keys
+ * of one cluster and the ID of another. Throws DynamoError invalid_argument.
  */
 export async function ringOfOneCluster(
   client: Pick<DynamoClient, "ring">,
@@ -302,7 +303,7 @@ export async function ringOfOneCluster(
   throw new DynamoError(message, { code: "invalid_argument" });
 }
 
-/** What orders the rings of one cluster: first the generation, then the epoch. */
+/** The rings of a cluster are ordered by generation, then by epoch. */
 type RingOrder = Pick<AdminRing, "generation" | "epoch">;
 
 /** Negative if `a` is older than `b`. */

@@ -11,19 +11,20 @@ import {
 } from "../common/api/credentials.ts";
 import { createWhole } from "./atomic-file.ts";
 
-/**
- * The admin token that belongs to the current key. Anyone who can read this file may administer the cluster.
- */
+/** Creates the cluster secret file and derives credentials from it. */
+
+
+/** The admin token for the current key. Anyone who can read the secret file can administer the cluster. */
 export async function adminTokenFrom(secretFile: string): Promise<string> {
   return adminToken(currentKeyIn(secretFile));
 }
 
-/** A sign-in to the web console: see common/api/credentials.ts. */
+/** A login token for the web console; see common/api/credentials.ts. */
 export async function signInFrom(secretFile: string, role: Role): Promise<string> {
   return signIn(currentKeyIn(secretFile), Date.now(), role);
 }
 
-/** The password of the user that always exists: see common/api/credentials.ts. */
+/** The password of the built-in cluster user; see common/api/credentials.ts. */
 export function clusterPasswordFrom(secretFile: string): string {
   return clusterPassword(currentKeyIn(secretFile));
 }
@@ -45,7 +46,9 @@ function currentKeyIn(secretFile: string): Uint8Array {
   return current.bytes;
 }
 
-/** Creates the file, readable only for its owner. If the file exists, it is kept and the answer is false. */
+/**
+ * Creates the file, readable only by its owner. Returns false and leaves it unchanged if it already exists.
+ */
 export function ensureClusterSecret(secretFile: string): Promise<boolean> {
   return createWhole(secretFile, secretFileText(randomBytes(32)));
 }

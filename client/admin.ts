@@ -39,30 +39,35 @@ import {
 } from "./http.ts";
 import { parseEndpoint } from "./routing.ts";
 
+/** Client for a node's admin API, and helpers that fail over between several nodes. */
+
+
 type Method = "GET" | "PUT" | "POST";
 
 interface Question {
   readonly body?: unknown;
-  /** By default 200 alone. */
+  /** Status codes that count as success. Default: 200. */
   readonly expected?: readonly number[];
   readonly headers?: Readonly<Record<string, string>>;
-  /** By default, whatever changes something shows it, and over TLS everything. */
+  /**
+   * Whether to send the admin token. By default it is sent with every write, and with reads only over TLS.
+   */
   readonly showsToken?: boolean;
 }
 
 /**
- * The admin port of one node. Its answers are that node's own view. So no call is retried at another node: a
- * question to node 2 must be answered by node 2. All calls reject with DynamoError.
+ * Options for a client of one node's admin port. Each response is that node's own view of the cluster, so
+ * calls are never retried on another node. All calls reject with DynamoError.
  */
 export interface AdminClientOptions {
-  /** e.g. "http://127.0.0.1:9081" */
+  /** For example "http://127.0.0.1:9081". */
   readonly endpoint: string;
-  /** Needed to change anything, and over TLS to read too. See common/api/credentials.ts. */
+  /** Required for writes and, over TLS, for reads too. See common/api/credentials.ts. */
   readonly token?: string | undefined;
   readonly timeoutMs: number;
-  /** As in DynamoClientOptions. */
+  /** See `DynamoClientOptions.ca`. */
   readonly ca?: string | undefined;
-  /** The host name that the node's certificate must have. Missing: that of the endpoint. */
+  /** The host name to verify the node's certificate against. Default: the endpoint's host. */
   readonly servername?: string | undefined;
 }
 
@@ -87,12 +92,14 @@ export class AdminClient {
     return (await this.#json("GET", "/admin/v1/status", {})) as AdminStatus;
   }
 
-  /** The whole cluster, as the node sees it. */
+  /** The state of the entire cluster, as seen by this node. */
   async cluster(): Promise<AdminCluster> {
     return (await this.#json("GET", "/admin/v1/cluster", {})) as AdminCluster;
   }
 
-  /** The status of another node, by its id. Rejects with code members_unreachable if it does not answer. */
+  /**
+   * Fetches another node's status through this node. Rejects with members_unreachable if it does not respond.
+   */
   async statusOf(node: string): Promise<AdminStatus> {
     return (await this.#json("GET", `/admin/v1/status?node=${node}`, {})) as AdminStatus;
   }
@@ -101,7 +108,7 @@ export class AdminClient {
     return (await this.#json("GET", "/admin/v1/members", {})) as AdminMembers;
   }
 
-  /** Rejects with code no_ring if the node has no ring yet. */
+  /** Rejects with no_ring if the node has no ring yet. */
   async ring(): Promise<AdminRing> {
     return (await this.#json("GET", "/admin/v1/ring", {})) as AdminRing;
   }
@@ -112,8 +119,8 @@ export class AdminClient {
   }
 
   /**
-   * The copy of a key on the node with that id, without its values. Rejects with code no_replica if there is
-   * none, and with members_unreachable if that node does not answer.
+   * Fetches the metadata of a key's replica on the given node, without the values. Rejects with no_replica if
+   * the node has none, and with members_unreachable if it does not respond.
    */
   async replicaOf(
     node: string,
@@ -129,82 +136,85 @@ export class AdminClient {
   }
 
   /**
-   * Makes the node compare its copies with every co-owner's. That may take `timeoutMs`, which must be less
-   * than the timeout of this client, or the answer comes too late. Rejects with code busy if the node already
-   * does it.
+   * Runs anti-entropy between this node and all its peer replicas, for up to `timeoutMs`. That must be
+   * shorter than this client's own timeout, or the response arrives too late. Rejects with busy if a repair
+   * is already running on the node.
    */
   async repair(timeoutMs: number): Promise<AdminRepair> {
     return (await this.#json("POST", `/admin/v1/anti-entropy?timeout_ms=${timeoutMs}`, {})) as AdminRepair;
   }
 
-  /** Forming the same ring again is no error. */
+  /** Idempotent: bootstrapping the same ring again succeeds. */
   async bootstrapRing(request: BootstrapRingRequest): Promise<BootstrapRingResult> {
     return (await this.#json("POST", "/admin/v1/ring/bootstrap", { body: request })) as BootstrapRingResult;
   }
 
   /**
-   * What a change would move. Changes nothing. If the ring does not allow the change, it rejects with the
-   * code of the refusal.
+   * Previews what a membership change would move, without changing anything. Rejects with the ring's error
+   * code if the change is not allowed.
    */
   async planRingChange(request: PlanRingChangeRequest): Promise<RingPlan> {
     return (await this.#json("POST", "/admin/v1/ring/plan", { body: request })) as RingPlan;
   }
 
   /**
-   * Resolves when the change has begun. If the same request is sent again, there is no second change. The
-   * codes are in the contract.
+   * Resolves once the change has started. Idempotent: resending the request does not start a second change.
+   * The API specification lists the error codes.
    */
   async beginRingChange(request: RingChangeRequest): Promise<RingChangeResult> {
     return (await this.#json("POST", "/admin/v1/ring/changes", { body: request })) as RingChangeResult;
   }
 
-  /**
-   * Resolves when the ring is back at its previous owners. Rejects with code invalid_phase if the change has
-   * flipped.
-   */
+  /** Resolves once the previous owners are restored. Rejects with invalid_phase after the cutover. */
   async cancelRingChange(changeId: string): Promise<RingChangeResult> {
     const body = { changeId };
     return (await this.#json("POST", "/admin/v1/ring/changes/cancel", { body })) as RingChangeResult;
   }
 
-  /** Undefined if no change is under way. */
+  /** Returns undefined if no change is in progress. */
   async ringChangeProgress(): Promise<RingChangeProgress | undefined> {
     const answer = (await this.#json("GET", "/admin/v1/ring/changes/current", {})) as
       RingChangeProgress | Record<string, never>;
     return "changeId" in answer ? (answer as RingChangeProgress) : undefined;
   }
 
-  /** Use it only after most voters are lost for good. */
+  /** Disaster recovery: use only after a majority of the voters is permanently lost. */
   async recoverRing(request: RecoverRingRequest): Promise<RecoverRingResult> {
     return (await this.#json("POST", "/admin/v1/ring/recover", { body: request })) as RecoverRingResult;
   }
 
-  /** Sets the whole list of bucket settings. `latestRing` shows it. The codes are in the contract. */
+  /**
+   * Replaces the entire list of bucket settings, which is part of the ring. The API specification lists the
+   * error codes.
+   */
   async setBuckets(list: BucketList): Promise<BucketListResult> {
     return (await this.#json("PUT", "/admin/v1/buckets", { body: list })) as BucketListResult;
   }
 
-  /** Who may read and write. `version` is 0 if nobody has decided that yet. */
+  /** Fetches the ACL. `version` is 0 if it has never been set. */
   async access(): Promise<{ readonly version: number; readonly rules: AccessRules }> {
     const { parsed, answer } = await this.#ask("GET", "/admin/v1/access", { showsToken: true });
     return { version: Number(headerOf(answer, "etag").replaceAll('"', "")), rules: parsed as AccessRules };
   }
 
-  /** `seen`: the version that `access` has shown. Rejects with code version_conflict if it is another. */
+  /**
+   * Replaces the ACL. Rejects with version_conflict unless `expectedVersion`, as returned by `access`, is
+   * current.
+   */
   async setAccess(rules: AccessRules, seen: number): Promise<AccessVersion> {
     const headers = { "If-Match": `"${seen}"` };
     const { parsed } = await this.#ask("PUT", "/admin/v1/access", { body: rules, headers });
     return parsed as AccessVersion;
   }
 
-  /** Accepts this node's data although its GC clock is behind. Does nothing if the clock is not behind. */
+  /** Accepts this node's data even though its GC epoch is behind. Does nothing if the data is not stale. */
   async acceptStaleData(): Promise<void> {
     await this.#json("POST", "/admin/v1/stale-data/accept", {});
   }
 
   /**
-   * Tells an empty node to take over the id of a member whose volume was lost. The node restarts by itself.
-   * Rejects with code identity_rejected if the node is not empty or the id is in use.
+   * Makes an empty node adopt the ID of a member whose volume was lost. The node then restarts itself.
+   * Rejects with identity_rejected if the node is not empty or the ID is in use.
    */
   async adoptIdentity(id: string): Promise<void> {
     await this.#json("POST", "/admin/v1/identity", { body: { id } });
@@ -214,7 +224,7 @@ export class AdminClient {
     this.#connections.close();
   }
 
-  /** Without TLS, anybody on the way could keep the token. So reads that need none do not show it. */
+  /** Without TLS the token could be intercepted, so it is omitted from reads, which do not need it there. */
   get #isEncrypted(): boolean {
     return this.endpoint.startsWith("https:");
   }
@@ -276,8 +286,8 @@ export class AdminClient {
 }
 
 /**
- * Asks one admin port after the other until one answers, whatever the answer is. If none answers, it rejects
- * with the first error that may pass later, else with the last error.
+ * Tries each admin port in order until one responds, with either a result or an error. If none responds,
+ * rejects with the first retriable error, or else the last error.
  */
 export function askAny<T>(
   admins: readonly AdminClient[],
@@ -287,8 +297,8 @@ export function askAny<T>(
 }
 
 /**
- * The same, but it also passes over a node without a ring. When nodes join, --admin names them beside the
- * members.
+ * Like `callAnyNode`, but also skips nodes that have no ring. During a join, --admin lists the joining nodes
+ * as well as the members.
  */
 export function askMember<T>(
   admins: readonly AdminClient[],
@@ -298,8 +308,8 @@ export function askMember<T>(
 }
 
 /**
- * The same, but it also passes over a member that cannot get a decision. That member may be cut off, or its
- * ring store may be lost.
+ * Like `callAnyMember`, but also skips members that cannot reach consensus, for example because they are
+ * partitioned or have lost their ring store.
  */
 export function askProposer<T>(
   admins: readonly AdminClient[],
@@ -325,7 +335,7 @@ async function askUntil<T>(
   throw mostUsefulError(errors);
 }
 
-/** The error that says most about whether to ask again. If no node answered, it names them all. */
+/** Picks the error that best shows whether a retry can help. If no node responded, it lists all endpoints. */
 export function mostUsefulError(errors: readonly DynamoError[]): DynamoError {
   const noAdmin = new DynamoError("no admin endpoint; name one with --admin", { code: "invalid_argument" });
   const error = errors.find(({ retriable }) => retriable) ?? errors.at(-1) ?? noAdmin;
@@ -344,29 +354,26 @@ function isSilent({ status, retriable }: DynamoError): boolean {
   return status === undefined && retriable;
 }
 
-/** A node that has no room for what a change would move to it. All amounts are in bytes. */
+/** A node without enough free space for the data that a change would move to it. */
 export interface RoomLack {
   readonly id: string;
-  /** Estimated (RingPlan). */
+  /** An estimate, from the RingPlan. */
   readonly gained: number;
   readonly free: number;
-  /** What must be free: what the node gains, and what it always keeps free. */
+  /** The incoming data with a safety margin, plus the reserve that the node always keeps free. */
   readonly needed: number;
 }
 
-/**
- * The data may be larger than estimated by this factor. A node always keeps RESERVE_BYTES free, else it turns
- * read-only.
- */
+/** Safety margin on the estimate. In addition, a node needs RESERVE_BYTES free or it becomes read-only. */
 const ESTIMATE_FACTOR = 1.2;
 const RESERVE_BYTES = 128 * 2 ** 20;
 
 /**
- * The nodes of a plan that have no room, in the plan's order. A node without an estimate counts as having
- * room.
+ * Returns the nodes of a plan that lack capacity, in plan order. Nodes without an estimate are assumed to
+ * have enough.
  *
- * @param freeBytes by node id, as their status says (`storage.volumeFreeBytes`); a node that is missing
- * counts as having room
+ * @param freeBytesByNode `storage.volumeFreeBytes` by node ID; nodes that are missing are assumed to have
+ * enough
  */
 export function roomLacks(
   { nodes }: Pick<RingPlan, "nodes">,
@@ -380,7 +387,7 @@ export function roomLacks(
   });
 }
 
-/** @param name the node's name, for people */
+/** @param name the node's display name */
 export function roomLackText({ gained, free, needed }: RoomLack, name: string): string {
   return `${name} would receive about ${mebibytes(gained)} and has ${mebibytes(free)} free, where ${mebibytes(needed)} are needed`;
 }

@@ -6,7 +6,10 @@ import { type Asked, isObject, parseJson, pathSegment } from "./http.ts";
 import type { Name, ReadOptions, WriteOptions } from "./options.ts";
 import type { Call, CallResult } from "./retry.ts";
 
-/** All attempts have one request id, so each write of the batch happens once. */
+/** Encodes batch requests and decodes their responses. */
+
+
+/** Builds the call. All attempts share one request ID, so each write in the batch is applied at most once. */
 export function batchCall(
   operations: readonly BatchOperation[],
   { r, w, pr, pw, signal, requestId = randomUUID() }: BatchOptions,
@@ -29,7 +32,7 @@ export function batchCall(
   };
 }
 
-/** Throws DynamoError invalid_argument for what cannot be stored. */
+/** Throws DynamoError invalid_argument if a name or value cannot be stored. */
 function bodyOf(operations: readonly BatchOperation[]): Uint8Array {
   const sent = operations.map((operation) => {
     const names = { bucket: pathSegment(operation.bucket, "bucket"), key: pathSegment(operation.key, "key") };
@@ -40,7 +43,10 @@ function bodyOf(operations: readonly BatchOperation[]): Uint8Array {
   return Buffer.from(JSON.stringify({ operations: sent }));
 }
 
-/** In the order of the operations. Throws DynamoError invalid_response if it is no answer to them. */
+/**
+ * Returns the results in operation order. Throws DynamoError invalid_response if they do not match the
+ * operations.
+ */
 export function batchResults(
   { answer, endpoint }: CallResult,
   operations: readonly BatchOperation[],
@@ -66,7 +72,7 @@ function isResult(op: BatchOperation["op"], result: unknown): boolean {
 function resultOf(operation: BatchOperation, result: Fields, asked: Asked): BatchResult {
   const { bucket, key, op } = operation;
   const { status, error, siblings, owners, context: seen } = result;
-  // As in a single get, the context of a key that nobody knows is empty.
+  // As with a single get, an unknown key has an empty context.
   const context = typeof seen === "string" && seen !== NOTHING_SEEN ? seen : "";
   if (isObject(error)) {
     const { code, message, maybeApplied } = error;
@@ -107,13 +113,13 @@ function base64Of(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64");
 }
 
-/** One operation of a batch. Its fields mean what they mean in the single call. */
+/** One operation in a batch. The fields have the same meaning as in the corresponding single call. */
 export type BatchOperation = { readonly bucket: Name; readonly key: Name } & (
   | { readonly op: "get" }
   | {
       readonly op: "put";
       readonly value: Value;
-      /** Of the entry that this value replaces. Without it, it replaces nothing. */
+      /** The context of the entry to replace. Without one, the put replaces nothing. */
       readonly context?: string;
       readonly contentType?: string;
       readonly ttlSeconds?: number;
@@ -125,12 +131,14 @@ export type BatchOperation = { readonly bucket: Name; readonly key: Name } & (
 
 export type BatchOptions = ReadOptions & WriteOptions;
 
-/** What became of one operation. */
+/** The result of one operation. */
 export interface BatchResult {
-  /** As the single call returns it. Undefined after a renewal, and if there is an error. */
+  /** What the single call would return. Undefined for a renewal and on error. */
   readonly entry: Entry | undefined;
-  /** When the value expires. Undefined if never, and for a get: there, each sibling says it. */
+  /**
+   * When the value expires. Undefined if it never does, and for a get, where each sibling has its own expiry.
+   */
   readonly expires: Date | undefined;
-  /** What the single call would reject with. */
+  /** The error that the single call would reject with. */
   readonly error: DynamoError | undefined;
 }

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { CLI_ENV } from "../common/api/deployment.ts";
 import { DynamoError } from "./errors.ts";
 
-/** Where a cluster is, and who this program is there. */
+/** The connection settings and credentials for a cluster. */
 export interface Binding {
   readonly endpoints: readonly string[];
   readonly ca: string | undefined;
@@ -12,9 +12,9 @@ export interface Binding {
 }
 
 /**
- * Finds a cluster in the surroundings of this process: a service binding (servicebinding.io), which is a
- * folder of files in `$SERVICE_BINDING_ROOT`, or else the variables DYNAMOKV_…. `name`: the folder, if there
- * are several. Throws DynamoError invalid_argument.
+ * Discovers a cluster from the process environment: a service binding (servicebinding.io), which is a
+ * directory under `$SERVICE_BINDING_ROOT`, or else the DYNAMOKV_* variables. `name` selects the directory if
+ * there are several bindings. Throws DynamoError invalid_argument.
  */
 export function findBinding(name?: string, env: NodeJS.ProcessEnv = process.env): Binding {
   const root = env["SERVICE_BINDING_ROOT"];
@@ -56,19 +56,24 @@ function bindingIn(folder: string): Binding {
 
 const READ_EVERY_MS = 60_000;
 
-/** Passwords are replaced while programs run, and the old one is good for a day more. */
+/**
+ * Rereads the password periodically, because it can be rotated at runtime. The old one stays valid for a day.
+ */
 function rereadPassword(folder: string): () => string {
   let password = "";
   let readMs = -Infinity;
   return () => {
     if (performance.now() - readMs < READ_EVERY_MS) return password;
     readMs = performance.now();
-    // While the files are replaced, one may be missing for a moment.
+    // A file can be missing briefly while the binding is being updated.
     return (password = fileIn(folder, "password") ?? password);
   };
 }
 
-/** Undefined if there is no such file. People often end a file with a line break. */
+/**
+ * Returns the content without surrounding whitespace, such as a trailing newline, or undefined if there is no
+ * file.
+ */
 function fileIn(folder: string, name: string): string | undefined {
   try {
     return readFileSync(join(folder, name), "utf8").trim();

@@ -48,6 +48,20 @@ import {
 } from "./retry.ts";
 import { EndpointPool, RoutingTableCache } from "./routing.ts";
 
+/**
+ * The DynamoKV client (Dynamo §4.4, §4.5): get, put, delete, renew and update over HTTP. This is the entry
+ * point of the `dynamokv` package, so it re-exports everything that an application needs.
+ *
+ * - Entries carry the causal context.
+ * - The application supplies the function that merges siblings.
+ * - Retries within a deadline mask failures of individual nodes. A retried put keeps its request ID, so it is
+ *   stored only once.
+ *
+ *     const client = new DynamoClient({ endpoints: ["http://127.0.0.1:8081"] });
+ *     await client.update("carts", "alice", (siblings) => mergedCart(siblings, "book"));
+ */
+
+
 export { DynamoError, Entry };
 export type {
   BatchOperation,
@@ -63,47 +77,38 @@ export type {
   Value,
 };
 
-/**
- * DynamoKV for an application (Dynamo §4.4, §4.5): get, put, delete, renew and update over HTTP.
- *
- * - Entries carry the causal contexts.
- * - The application's own function merges siblings.
- * - Retries within a deadline hide failures of single nodes. A retried put keeps its request id, so it is
- *   stored once.
- *
- *     const client = new DynamoClient({ endpoints: ["http://127.0.0.1:8081"] });
- *     await client.update("carts", "alice", (siblings) => mergedCart(siblings, "book"));
- */
 export interface DynamoClientOptions {
   /**
-   * Client ports of one or more nodes, e.g. "http://127.0.0.1:8081". Or a proxy before them, which may have a
-   * path: "https://shop.example/kv".
+   * The client ports of one or more nodes, such as "http://127.0.0.1:8081", or a proxy in front of them. A
+   * proxy's URL may include a path: "https://shop.example/kv".
    */
   readonly endpoints: readonly string[];
-  /** A private authority as PEM text. It checks https endpoints, instead of the public ones. */
+  /** A private CA certificate in PEM format, used instead of the public CAs to verify https endpoints. */
   readonly ca?: string | undefined;
-  /** Sent with each request. A function is called before each attempt, so a password can be replaced. */
+  /**
+   * Credentials sent with each request. A password function is called before each attempt, to allow rotation.
+   */
   readonly user?: string | undefined;
   readonly password?: string | (() => string) | undefined;
-  /** For a whole call with all its retries, from when its turn comes; 5,000 by default. */
+  /** Timeout for a call including its retries, counted from when it leaves the queue. Default: 5,000. */
   readonly timeoutMs?: number;
-  /** Attempts after the first; 4 by default. */
+  /** Maximum number of attempts after the first. Default: 4. */
   readonly retries?: number;
-  /** Requests under way at once; the others wait in order. 64 by default. */
+  /** Maximum number of requests in flight; the rest are queued in order. Default: 64. */
   readonly parallel?: number;
-  /** How long a request may wait for its turn before it fails with client_busy; 30,000 by default. */
+  /** How long a request may stay queued before it fails with client_busy. Default: 30,000. */
   readonly waitMs?: number;
-  /** Headers for a proxy or for tracing. A function is called before each attempt. */
+  /** Extra headers, for example for a proxy or for tracing. A function is called before each attempt. */
   readonly headers?: RequestHeaders | (() => RequestHeaders);
   /**
-   * Makes one value of several concurrent ones, for what `entry.json()` shows after a get. It must not depend
-   * on their order, and must lose nothing. `update` does not use it.
+   * Merges siblings into the single value that `entry.json()` returns after a get. It must not depend on
+   * their order or lose data. `update` does not use it.
    */
   readonly resolve?: Resolve;
   /**
-   * Asks the owners of a key first. The addresses that nodes advertise must be reachable from here. That is
-   * true inside the cluster's network, but seldom through a port-forward or an ingress. False by default, and
-   * for endpoints with a path: there the proxy chooses the node.
+   * Sends requests directly to the key's owners. The nodes' advertised addresses must be reachable from the
+   * client, which is true inside the cluster's network but rarely through a port-forward or an ingress.
+   * Default: false. Ignored for endpoints with a path, where the proxy chooses the node.
    */
   readonly routing?: boolean;
 }
@@ -113,15 +118,15 @@ export type RequestHeaders = Readonly<Record<string, string>>;
 export type Resolve = (siblings: readonly Sibling[]) => Value;
 
 /**
- * Makes the new value from all that is there: no sibling for a new key, one as a rule, several after
- * concurrent writes. If it returns undefined, nothing is written.
+ * Computes the new value from the current siblings: none for a new key, usually one, several after concurrent
+ * writes. If it returns undefined, nothing is written.
  */
 export type Merge = (
   siblings: readonly Sibling[],
   entry: Entry,
 ) => Value | undefined | Promise<Value | undefined>;
 
-/** A key with what is known about it: an Entry, or a context that the application kept elsewhere. */
+/** A key and its causal context: either an Entry, or a context that the application stored elsewhere. */
 export interface Target {
   readonly bucket: Name;
   readonly key: Name;
@@ -137,13 +142,13 @@ export class DynamoClient {
   readonly #walk = new StoreWalk((path, query, options) => this.#read(path, query, options));
 
   /**
-   * A client for the cluster that binding.ts finds in the surroundings of this process. `options` count more.
+   * Creates a client from a service binding or the environment (see binding.ts). `options` take precedence.
    */
   static fromBinding(options: Partial<DynamoClientOptions> = {}, name?: string): DynamoClient {
     return new DynamoClient({ ...findBinding(name), ...options });
   }
 
-  /** Throws DynamoError invalid_argument if an endpoint is not valid. Opens no connection yet. */
+  /** Throws DynamoError invalid_argument if an endpoint is invalid. Connections are opened on first use. */
   constructor(options: DynamoClientOptions) {
     const { endpoints, parallel = PARALLEL_DEFAULT, waitMs = WAIT_MS_DEFAULT } = options;
     const pool = new EndpointPool(endpoints, randomInt(1 << 20));
@@ -166,9 +171,7 @@ export class DynamoClient {
     this.#routes = routing ? new RoutingTableCache(() => this.ring(), urls[0]!.protocol) : undefined;
   }
 
-  /**
-   * Reads a key: see Entry. If the key does not exist, the result is an entry without siblings, not an error.
-   */
+  /** Reads a key. A missing key is not an error: the result is an Entry without siblings. */
   async get(bucket: Name, key: Name, options: ReadOptions = {}): Promise<Entry> {
     const query = queryOf({ r: options.r, pr: options.pr });
     const call = this.#keyCall({ method: "GET", bucket, key, query, expected: [200, 300, 404] }, options);
@@ -180,9 +183,9 @@ export class DynamoClient {
   }
 
   /**
-   * Replaces what was read into `target`. Values that were written meanwhile stay beside the new one as
-   * siblings. Returns the entry as written. Its context covers exactly what was read and this write, so the
-   * entry can be put again.
+   * Replaces the values that `target` was read with. Values written concurrently are kept as siblings.
+   * Returns the entry as written; its context covers exactly the original read and this write, so it can be
+   * passed to another put.
    */
   async put(target: Target, value: Value, options: PutOptions = {}): Promise<Entry> {
     const { bucket, key } = target;
@@ -200,9 +203,9 @@ export class DynamoClient {
   }
 
   /**
-   * Lets a value that expires live longer, such as a session that is in use. It goes at most as far as the
-   * `maxAgeSeconds` of the put. Returns when the value expires now; undefined if never. Rejects with
-   * DynamoError key_not_found if it has expired or was deleted.
+   * Extends the TTL of a value, such as a session in use, up to the `maxAgeSeconds` of its put. Returns the
+   * new expiry time, or undefined if the value never expires. Rejects with DynamoError key_not_found if it
+   * has expired or was deleted.
    */
   async renew(bucket: Name, key: Name, options: RenewOptions = {}): Promise<Date | undefined> {
     const { r, w, pr, pw, ttlSeconds: ttl_s } = options;
@@ -213,16 +216,16 @@ export class DynamoClient {
   }
 
   /**
-   * A put without a context. It replaces nothing, so the value stands beside any existing one. For keys that
-   * are known to be new, and for buckets that show the latest value: there it replaces what it finds.
+   * A put without a context. It replaces nothing, so any existing value becomes a sibling. Use it for keys
+   * that are known to be new, and in last-write-wins buckets, where it replaces the current value.
    */
   putBlind(bucket: Name, key: Name, value: Value, options: PutOptions = {}): Promise<Entry> {
     return this.put({ bucket, key, context: "" }, value, options);
   }
 
   /**
-   * With an entry, it removes what the entry had read. With a name, it removes what is there now. If the key
-   * does not exist, that is no error.
+   * Given an entry, deletes the values that it was read with. Given a bucket and key, deletes the current
+   * values. Deleting a missing key is not an error.
    */
   delete(target: Target, options?: WriteOptions): Promise<Entry>;
   delete(bucket: Name, key: Name, options?: WriteOptions): Promise<Entry>;
@@ -237,12 +240,12 @@ export class DynamoClient {
   }
 
   /**
-   * Reads a key, lets `merge` make the new value from all siblings, and writes it with the context of the
-   * read. So it replaces what `merge` has seen, and nothing else.
+   * Read-modify-write: reads a key, calls `merge` with all siblings, and writes the result with the read's
+   * context, so that it replaces exactly what `merge` saw.
    *
-   * A concurrent write does not make it fail: it makes a sibling for the next read. If too many have piled
-   * up, the client reads, merges and writes again. So `merge` may run more than once, and must have no other
-   * effect.
+   * A concurrent write does not cause a failure; it becomes a sibling for the next read. If the key has too
+   * many siblings, the client reads, merges and writes again, so `merge` may run more than once and must have
+   * no side effects.
    */
   async update(bucket: Name, key: Name, merge: Merge, options: UpdateOptions = {}): Promise<Entry> {
     for (let merges = 1; ; merges++) {
@@ -259,41 +262,43 @@ export class DynamoClient {
   }
 
   /**
-   * Up to 100 operations in one request, each with its own result, in their order. It is no transaction: some
-   * may fail while others succeed. Each key may come once.
+   * Sends up to 100 operations in one request and returns their results in order. A batch is not a
+   * transaction: some operations may fail while others succeed. Each key may appear only once.
    */
   async batch(operations: readonly BatchOperation[], options: BatchOptions = {}): Promise<BatchResult[]> {
     const call = batchCall(operations, options, this.#timeoutMs(options));
     return batchResults(await this.#send(call), operations, call.requestId);
   }
 
-  /** The same calls for one bucket. `options` are the defaults of each. */
+  /**
+   * Returns a view of this client that is bound to one bucket, with `options` as the defaults for every call.
+   */
   bucket(name: Name, options: UpdateOptions = {}): Bucket {
     return new Bucket(this, name, options);
   }
 
   /**
-   * The keys of a bucket for which a get shows something, each once. Their order means nothing. A whole walk
-   * reads every key of the store on R replicas, whatever the bucket and the prefix.
+   * Iterates over the live keys of a bucket, each exactly once and in no particular order. A full iteration
+   * reads every key in the store from R replicas, regardless of bucket and prefix.
    */
   keys(bucket: Name, options: KeysOptions = {}): AsyncGenerator<Name, void, undefined> {
     return this.#walk.keys(bucket, options);
   }
 
   /**
-   * One page of all keys with their values. Begin without `after`. Then give it the `next` of the last page,
-   * until there is no `next`. What exists during the whole walk comes exactly once.
+   * Returns one page of keys with their values. Omit `after` for the first page, then pass the previous
+   * page's `next` until it is undefined. A key that exists throughout the scan is returned exactly once.
    */
   scan(options: ScanOptions = {}): Promise<Page<Entry>> {
     return this.#walk.records(options);
   }
 
-  /** The same without the values: it costs less. */
+  /** Like `scan`, but cheaper because it omits the values. */
   scanKeys(options: ScanOptions = {}): Promise<Page<Named>> {
     return this.#walk.names(options);
   }
 
-  /** The routing table: which nodes own which partition, and their addresses. */
+  /** Fetches the routing table: the owners of each partition and their addresses. */
   async ring(options: CallOptions = {}): Promise<RoutingTable> {
     const { answer, endpoint, requestId } = await this.#read("/v1/ring", "", options);
     const table = parseJson(answer.body);
@@ -307,22 +312,22 @@ export class DynamoClient {
     });
   }
 
-  /** Closes the connections. Calls under way fail as aborted, and so do later ones. */
+  /** Closes all connections. In-flight and later calls fail with the code aborted. */
   close(): void {
     this.#connections.close();
   }
 
   /**
-   * Each request takes a place, and not a whole update. Otherwise merge functions that call the client could
-   * wait for themselves.
+   * A queue slot is held per request rather than per update; otherwise merge functions that call the client
+   * could deadlock.
    */
   #send(call: Call): Promise<CallResult> {
-    // One signal may end many calls. Without this, Node.js takes more than ten for a leak.
+    // Many calls can share one signal, and Node.js warns about a leak above ten listeners.
     if (call.signal !== undefined) setMaxListeners(0, call.signal);
     return this.#queue.run(() => this.#caller.call(call), call.signal);
   }
 
-  /** A read that is not about a single key. */
+  /** Sends a GET that is not for a single key. */
   async #read(path: string, query: string, options: CallOptions): Promise<CallResult & Asked> {
     const call = this.#call({ method: "GET", path, query, expected: [200], preferred: [] }, options);
     return { ...(await this.#send(call)), requestId: call.requestId, writes: false };
@@ -378,8 +383,7 @@ export class DynamoClient {
 }
 
 /**
- * One bucket of a client, with options that each call has by default. The calls do what those of DynamoClient
- * with the same names do.
+ * A DynamoClient bound to one bucket, with default options. Its methods behave like those of DynamoClient.
  */
 class Bucket {
   readonly name: Name;
@@ -421,7 +425,6 @@ class Bucket {
   }
 }
 
-// What the package `dynamokv` offers besides: an application imports this file alone.
 
 function ownHeaders({ user, password = "", headers = {} }: DynamoClientOptions): RequestHeaders {
   const own = typeof headers === "function" ? headers() : headers;
@@ -432,19 +435,19 @@ function ownHeaders({ user, password = "", headers = {} }: DynamoClientOptions):
 
 type KeyCall = Pick<Call, "method" | "query" | "expected"> & { readonly bucket: Name; readonly key: Name };
 
-/** Without types, many people first try `put(bucket, key, value)`. */
+/** Without type checking, `put(bucket, key, value)` is a common first mistake. */
 const PUT_BY_NAME =
   "put(entry, value) replaces what a get has read. To write by name, use update(bucket, key, merge), " +
   "or putBlind(bucket, key, value) for a new key.";
 const TIMEOUT_MS_DEFAULT = 5_000;
 const WAIT_MS_DEFAULT = 30_000;
 const PARALLEL_DEFAULT = 64;
-/** How often an update reads and merges at most. */
+/** The maximum number of read-merge-write attempts in one update. */
 const MAX_MERGES = 10;
 
 /**
- * The key has no room for one more sibling, so merging them helps. If the write may have been applied, the
- * application must decide: merged again, it could count twice.
+ * Whether the key has no capacity for another sibling, so that merging again will help. If the write may have
+ * been applied, the application must decide instead, because a second merge could apply the change twice.
  */
 function isCrowded(error: unknown): boolean {
   if (!(error instanceof DynamoError) || error.maybeApplied) return false;

@@ -1,21 +1,23 @@
 import { DynamoError } from "./errors.ts";
 import { isObject, pathSegment } from "./http.ts";
 
+/** Entries, siblings and values, and their JSON representation in scans and exports. */
+
+
 /**
- * A key as one read saw it: its siblings, and the context that covers exactly them. The entry carries the
- * context. So the simple write `put(entry, value)` replaces what was read and nothing else (Dynamo §4.4).
+ * The result of reading a key: its siblings and the context that covers exactly those. Because the entry
+ * carries the context, `put(entry, value)` replaces what was read and nothing else (Dynamo §4.4).
  */
 export class Entry {
   readonly bucket: string | Uint8Array;
   readonly key: string | Uint8Array;
-  /** None: not found. One: the value. Several: concurrent versions, which the reader must reconcile. */
-  readonly siblings: readonly Sibling[];
   /**
-   * Opaque. Empty if nothing is known about the key. If the key was deleted, there is a context but no
-   * sibling.
+   * Empty if the key was not found. Several siblings are concurrent versions that the reader must reconcile.
    */
+  readonly siblings: readonly Sibling[];
+  /** Opaque causal context. Empty for an unknown key; a deleted key has a context but no siblings. */
   readonly context: string;
-  /** How many of the key's owners answered this read. Undefined for an entry as written. */
+  /** How many of the key's owners responded to the read. Undefined for an entry returned by a write. */
   readonly owners: OwnersResponded | undefined;
   readonly #resolved: Sibling | undefined;
 
@@ -32,13 +34,13 @@ export class Entry {
     return this.siblings.length > 0;
   }
 
-  /** Whether there are several values. A put of this entry settles the conflict. */
+  /** Whether there are several siblings. Putting this entry resolves the conflict. */
   get conflicted(): boolean {
     return this.siblings.length > 1;
   }
 
   /**
-   * The value, or what the resolver made of several. Undefined if there is no value. Throws DynamoError
+   * The single value, or the resolver's merge of several; undefined if there is none. Throws DynamoError
    * siblings_unresolved if there are several and the client has no resolver.
    */
   get current(): Sibling | undefined {
@@ -50,25 +52,25 @@ export class Entry {
     );
   }
 
-  /** As `current`. */
+  /** The bytes of `current`. */
   get bytes(): Uint8Array | undefined {
     return this.current?.bytes;
   }
 
-  /** As `current`. Also throws DynamoError unreadable_value if the value is not UTF-8. */
+  /** `current` as text. Also throws DynamoError unreadable_value if the value is not UTF-8. */
   text(): string | undefined {
     const { current } = this;
     return nameKey(this, () => current?.text());
   }
 
-  /** As `current`. Also throws DynamoError unreadable_value if the value is not JSON. */
+  /** `current` parsed as JSON. Also throws DynamoError unreadable_value if the value is not JSON. */
   json(): unknown {
     const { current } = this;
     return nameKey(this, () => current?.json());
   }
 }
 
-/** Runs `read`. If it throws because of an unreadable value, the error says which key has that value. */
+/** Runs `read` and adds the bucket and key to the message of any unreadable_value error. */
 export function nameKey<T>({ bucket, key }: Pick<Entry, "bucket" | "key">, read: () => T): T {
   const named = (error: unknown): unknown => {
     if (!(error instanceof DynamoError) || error.code !== "unreadable_value") return error;
@@ -95,22 +97,19 @@ export interface EntryFields {
   readonly resolved?: Sibling;
 }
 
-/** If a key was not found and fewer than R owners answered, the owners that are down may have it. */
+/** If a key was not found and fewer than R owners responded, it may exist on the owners that are down. */
 export interface OwnersResponded {
   readonly answered: number;
   readonly total: number;
 }
 
-/**
- * One version of a key's value. If there are several, they are concurrent: neither writer had seen the
- * other's.
- */
+/** One version of a key's value. Siblings are concurrent: neither writer had seen the other's write. */
 export class Sibling {
   readonly bytes: Uint8Array;
   readonly contentType: string;
-  /** When it was written, by the median of the nodes' clocks. Undefined if the server did not say. */
+  /** The time of the write, by the median of the nodes' clocks. Undefined if the server did not report it. */
   readonly modified: Date | undefined;
-  /** Undefined if it does not expire. */
+  /** Undefined if the value never expires. */
   readonly expires: Date | undefined;
 
   constructor({ bytes, contentType, modified, expires }: SiblingFields) {
@@ -154,15 +153,15 @@ export interface SiblingFields {
 const strictUtf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /**
- * What an application stores. The store itself knows only bytes with a content type. Here a Uint8Array stays
- * as it is, a string becomes UTF-8 text, and anything else becomes JSON.
+ * A value that an application can store. The server stores only bytes with a content type, so a Uint8Array is
+ * sent unchanged, a string as UTF-8 text, and anything else as JSON.
  */
 export type Value =
   string | number | boolean | null | Uint8Array | { readonly [name: string]: unknown } | JsonObject;
 
 /**
- * Any object that JSON writes field by field. Map, Set, Promise and ArrayBuffer have a toStringTag, so they
- * do not fit.
+ * Any object that JSON serializes field by field. Map, Set, Promise and ArrayBuffer are excluded by their
+ * toStringTag.
  */
 export type JsonObject = object & { readonly [Symbol.toStringTag]?: never };
 
@@ -171,7 +170,7 @@ export interface EncodedValue {
   readonly contentType: string;
 }
 
-/** Throws DynamoError invalid_argument for what JSON cannot express, also in fields of the value. */
+/** Throws DynamoError invalid_argument if the value, or any field in it, cannot be represented in JSON. */
 export function encodeValue(value: Value, contentType: string | undefined): EncodedValue {
   if (value instanceof Uint8Array)
     return { bytes: value, contentType: contentType ?? "application/octet-stream" };
@@ -195,9 +194,9 @@ function jsonText(value: unknown): string {
 }
 
 /**
- * JSON.stringify calls this for the value and every field inside. Without it, a Map would be stored as {}.
+ * A replacer for JSON.stringify that rejects values it would silently corrupt, such as a Map becoming {}.
  *
- * @param this has the field as it was. `field` has gone through toJSON, which turns a Buffer into numbers.
+ * @param this holds the original field; `field` has been through toJSON, which turns a Buffer into numbers
  */
 function refuseLossy(this: unknown, name: string, field: unknown): unknown {
   if (typeof field !== "object" || field === null) return field;
@@ -226,8 +225,8 @@ function unstorable(message: string, cause?: unknown): DynamoError {
 }
 
 /**
- * A key with its values as JSON. The pages of a scan and the lines of an export have this shape. Names are
- * written as in a path, so every byte comes through. Values are base64.
+ * The JSON form of a key and its values, used in scan pages and export files. Names are percent-encoded so
+ * that any byte is preserved, and values are base64.
  */
 export interface ShownRecord {
   readonly bucket: string;
@@ -255,7 +254,7 @@ export function recordOf({ bucket, key, siblings }: Entry): ShownRecord {
   };
 }
 
-/** Undefined if the JSON has another shape. */
+/** Returns undefined if the JSON is malformed. */
 export function entryOf(record: unknown): Entry | undefined {
   if (!isObject(record) || !Array.isArray(record["siblings"])) return undefined;
   const [bucket, key] = [nameOf(record["bucket"]), nameOf(record["key"])];
@@ -265,21 +264,23 @@ export function entryOf(record: unknown): Entry | undefined {
   return new Entry({ bucket, key, context, siblings: siblings as Sibling[] });
 }
 
-/** Undefined if the JSON has another shape. */
+/** Returns undefined if the JSON is malformed. */
 export function siblingOf(shown: unknown): Sibling | undefined {
   if (!isObject(shown)) return undefined;
   const { value, contentType, modified, expires } = shown;
   if (typeof value !== "string" || typeof contentType !== "string") return undefined;
   const bytes = Buffer.from(value, "base64");
   const ends = dateOf(expires);
-  // Without these checks, half a value would pass for a whole one, and a value that expires for an eternal
-  // one.
+  // Without these checks, a truncated value would pass as complete, and a malformed expiry as no expiry.
   if (bytes.length !== Buffer.byteLength(value, "base64")) return undefined;
   if (expires !== undefined && ends === undefined) return undefined;
   return new Sibling({ bytes, contentType, modified: dateOf(modified), expires: ends });
 }
 
-/** Text if the bytes of the name are UTF-8, else the bytes. Undefined if it is not written as in a path. */
+/**
+ * Decodes a percent-encoded name to a string if it is UTF-8, or else to bytes. Returns undefined if it is
+ * malformed.
+ */
 export function nameOf(written: unknown): string | Uint8Array | undefined {
   if (typeof written !== "string" || !IN_A_PATH.test(written)) return undefined;
   try {

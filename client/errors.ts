@@ -1,27 +1,27 @@
 /**
- * The only error of the client library. Its `code` is stable and meant for programs. Its message says what
- * happened, where, and what to do.
+ * The only error type that the client throws. `code` is stable and intended for programs; the message
+ * describes what happened, where, and how to fix it.
  *
- * `maybeApplied` answers the question that matters after a failed write: may the value be there all the same?
- * It is true as soon as one attempt may have reached a replica, whatever the later attempts reported.
+ * After a failed write, `maybeApplied` tells whether the value may have been stored anyway. It is true if any
+ * attempt may have reached a replica, regardless of what later attempts reported.
  */
 export class DynamoError extends Error {
   override readonly name = "DynamoError";
-  /** The server's code (docs/reference/http-api.md), or one of ClientErrorCode. */
+  /** A server error code (docs/reference/http-api.md) or a ClientErrorCode. */
   readonly code: string;
-  /** HTTP status of the last answer. Undefined if no answer came. */
+  /** The HTTP status of the last response, or undefined if there was none. */
   readonly status: number | undefined;
   /** Always false for reads. */
   readonly maybeApplied: boolean;
-  /** The nodes' logs contain it. It is the same for all attempts of one call. */
+  /** The ID to search for in the nodes' logs. All attempts of a call share it. */
   readonly requestId: string;
-  /** Whether the same call, made later, may succeed. */
+  /** Whether the same call may succeed later. */
   readonly retriable: boolean;
-  /** Given if a write may have been applied. A put with this context overwrites what may be there. */
+  /** Set if a write may have been applied. A put with this context replaces that write. */
   readonly context: string | undefined;
-  /** The node that was asked last, whether it answered or not. */
+  /** The last endpoint tried, whether or not it responded. */
   readonly endpoint: string | undefined;
-  /** Shortest wait before the next attempt that the server asked for. */
+  /** The minimum delay before the next attempt, as requested by the server. */
   readonly retryAfterMs: number | undefined;
 
   constructor(message: string, fields: DynamoErrorFields) {
@@ -38,17 +38,17 @@ export class DynamoError extends Error {
 }
 
 /**
- * Codes that the client itself gives:
+ * Error codes that originate in the client:
  *
  * - invalid_argument: nothing was sent
- * - unreachable: no connection
- * - connection_lost: the connection broke before the answer
+ * - unreachable: the connection could not be established
+ * - connection_lost: the connection closed before the response arrived
  * - timeout: the deadline passed
- * - client_busy: too many calls at once, so this one was not sent
- * - invalid_response: a node does not answer like this; perhaps another program listens there
- * - unreadable_value: it is not JSON or text, and was asked for as that
- * - siblings_unresolved: several values and no resolver
- * - aborted: the caller's signal, or the client was closed
+ * - client_busy: the call timed out in the client's queue and was not sent
+ * - invalid_response: the response is not from a DynamoKV node; another program may be listening there
+ * - unreadable_value: the value was read as JSON or text, but is not
+ * - siblings_unresolved: the key has several values and the client has no resolver
+ * - aborted: the caller's signal was aborted, or the client was closed
  */
 export type ClientErrorCode =
   | "invalid_argument"

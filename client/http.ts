@@ -4,29 +4,34 @@ import Pool from "undici/lib/dispatcher/pool.js";
 import { CONTEXT_HEADER, REQUEST_ID_HEADER } from "../common/api/http.ts";
 import { DynamoError } from "./errors.ts";
 
-// All of undici takes three times as long to load. It would also take over the program's own `fetch`.
-
 /**
- * One HTTP request and its whole answer, within a time limit, over connections that are kept open. It knows
- * nothing of retries or of DynamoKV.
+ * The client's HTTP layer: single requests with a timeout over keep-alive connections, URL encoding, and the
+ * mapping of responses and connection failures to DynamoError. Retries are in retry.ts.
  *
- * It uses undici's pools rather than fetch, for two reasons. A URL parser turns the keys "." and ".." (also
- * "%2E%2E") into another path. And after a failure we must know whether any byte may have left.
+ * It uses undici's pools instead of fetch for two reasons: a URL parser would resolve the keys "." and ".."
+ * (even as "%2E%2E") to another path, and after a failure the client must know whether any byte was sent.
+ * Only the pool module is imported, because all of undici takes three times as long to load and would take
+ * over the application's `fetch`.
  */
+
+
+
 export interface Exchange {
   readonly method: "GET" | "HEAD" | "PUT" | "PATCH" | "POST" | "DELETE";
-  /** As parseEndpoint gives it, e.g. http://127.0.0.1:8081 or https://shop.example/kv */
+  /** As returned by parseEndpoint, such as http://127.0.0.1:8081 or https://shop.example/kv. */
   readonly endpoint: string;
-  /** Below the endpoint's own path. Sent unchanged, so it must already be percent-encoded. */
+  /** Relative to the endpoint's path. Sent unchanged, so it must already be percent-encoded. */
   readonly path: string;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array | undefined;
-  /** Counted from when a connection takes the request. To connect may take as long. */
+  /** Counted from when the request is assigned a connection. Connecting may take the same time again. */
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
 }
 
-/** By lower-case name. Not the type from node:http, so that users of the package need no @types/node. */
+/**
+ * Keyed by lowercase name. Avoids the node:http type so that users of the package do not need @types/node.
+ */
 type ResponseHeaders = Readonly<Record<string, string | string[] | undefined>>;
 
 export interface Answer {
@@ -38,7 +43,7 @@ export interface Answer {
 export type ExchangeFailure =
   "unreachable" | "connection_lost" | "timeout" | "aborted" | "invalid_response" | "invalid_argument";
 
-/** No usable answer came. `sent` is false only if certainly no byte of the request left this process. */
+/** No usable response arrived. `sent` is false only if it is certain that no byte of the request was sent. */
 export class ExchangeFailed extends Error {
   override readonly name = "ExchangeFailed";
   readonly reason: ExchangeFailure;
@@ -51,11 +56,11 @@ export class ExchangeFailed extends Error {
   }
 }
 
-/** What a client of TLS expects of the server. */
+/** How to verify the server's certificate. */
 export interface Trust {
-  /** As in DynamoClientOptions. */
+  /** See `DynamoClientOptions.ca`. */
   readonly ca?: string | undefined;
-  /** As in AdminClientOptions. */
+  /** See `AdminClientOptions.servername`. */
   readonly servername?: string | undefined;
 }
 
@@ -66,7 +71,8 @@ export class HttpConnections {
   readonly #life = new AbortController();
 
   /**
-   * @param maxPerEndpoint connections to one endpoint; more requests wait for a free one.
+   * @param maxPerEndpoint the maximum number of connections per endpoint; further requests wait for a free
+   * one
    */
   constructor(maxPerEndpoint: number, { ca, servername }: Trust = {}) {
     this.#maxPerEndpoint = maxPerEndpoint;
@@ -74,11 +80,11 @@ export class HttpConnections {
       ...(ca === undefined ? {} : { ca }),
       ...(servername === undefined ? {} : { servername }),
     };
-    // Each connection listens. Without this, Node.js takes more than ten for a leak.
+    // Every connection adds a listener, and Node.js warns about a leak above ten.
     setMaxListeners(0, this.#life.signal);
   }
 
-  /** Rejects with ExchangeFailed. Every status is an answer. */
+  /** Resolves with the response whatever its status, or rejects with TransportError. */
   async send(exchange: Exchange): Promise<Answer> {
     const { endpoint, method, path, headers, body = null } = exchange;
     if (this.#life.signal.aborted) throw new ExchangeFailed("aborted", false, "the client is closed");
@@ -98,7 +104,7 @@ export class HttpConnections {
     }
   }
 
-  /** Closes every connection. Requests under way fail, and so do later ones. */
+  /** Closes all connections. In-flight and later requests fail. */
   close(): void {
     this.#life.abort();
   }
@@ -112,7 +118,7 @@ export class HttpConnections {
       // Each attempt has its own timer.
       headersTimeout: 0,
       bodyTimeout: 0,
-      // Unlike the pool's own end, it also ends connections that are still being made.
+      // Unlike closing the pool, the signal also aborts connections that are still being established.
       connect: { signal: this.#life.signal, ...this.#trust },
     });
     const line = { pool, path: pathname === "/" ? "" : pathname };
@@ -123,8 +129,9 @@ export class HttpConnections {
   }
 
   /**
-   * If a firewall has forgotten a connection, it has forgotten the other idle ones too. So the next request
-   * gets a new connection. Requests that are under way on the old ones may still be answered.
+   * Discards an endpoint's pool so that the next request opens a new connection: a firewall that has dropped
+   * one connection has usually dropped the other idle ones too. Requests in flight on the old pool can still
+   * complete.
    */
   #replace(endpoint: string, line: Line): void {
     if (this.#lines.get(endpoint) !== line) return;
@@ -133,7 +140,7 @@ export class HttpConnections {
   }
 }
 
-/** The connections to one endpoint, and the path that comes before each request's own. */
+/** The connection pool for one endpoint, and the prefix for its request paths. */
 interface Line {
   readonly pool: Pool;
   readonly path: string;
@@ -144,14 +151,14 @@ interface Outcome {
   readonly reject: (failure: ExchangeFailed) => void;
 }
 
-/** A request under way. It settles once, with the first of answer, error, timeout and abort. */
+/** An in-flight request. It settles once, on response, error, timeout or abort, whichever comes first. */
 class Attempt implements Dispatcher.DispatchHandler {
   readonly #exchange: Exchange;
   readonly #outcome: Outcome;
   readonly #timer: NodeJS.Timeout;
   readonly #chunks: Buffer[] = [];
   #head: Pick<Answer, "status" | "headers"> = { status: 0, headers: {} };
-  /** Given when a connection takes the request. Until then, no byte has left. */
+  /** Set when the request is assigned a connection. Until then, nothing has been sent. */
   #connection: Dispatcher.DispatchController | undefined;
   #isSettled = false;
 
@@ -218,7 +225,9 @@ class Attempt implements Dispatcher.DispatchHandler {
   }
 }
 
-/** An AggregateError has an empty message of its own. It occurs if a name has several addresses. */
+/**
+ * Unwraps an AggregateError, which has no message of its own and occurs when a host has several addresses.
+ */
 function messageOf(error: unknown): string {
   if (error instanceof AggregateError) return error.errors.map(messageOf).join("; ");
   return error instanceof Error ? error.message : String(error);
@@ -228,17 +237,17 @@ function codeOf(error: Error): string {
   return "code" in error ? String(error.code) : "";
 }
 
-/** Not HTTP, or larger than any answer of a node. */
+/** Error codes for a response that is not HTTP, or is larger than any that a node sends. */
 const NO_ANSWER_OF_OURS = /^HPE_|^UND_ERR_(?:HEADERS_OVERFLOW|RES_EXCEEDED_MAX_SIZE)$/;
-/** Several siblings of 16 MiB together, in base64, with room to spare. */
+/** Fits siblings totaling 16 MiB in base64, with headroom. */
 const MAX_ANSWER_BYTES = 64 * 1024 * 1024;
 const MAX_HEADER_BYTES = 256 * 1024;
-/** Addresses of the routing table come and go. This bounds the memory for them. */
+/** Bounds memory as the addresses in the routing table change. */
 const MAX_LINES = 1_024;
 
 /**
- * Buckets and keys are opaque bytes. In a path, each byte that is not unreserved (RFC 3986) is
- * percent-encoded. So "/", "?", "%" and bytes that are not UTF-8 arrive unchanged. The names "." and ".." are
+ * Builds the URL path of a key. Buckets and keys are opaque bytes, so every byte that is not unreserved (RFC
+ * 3986) is percent-encoded, which preserves "/", "?", "%" and invalid UTF-8. The names "." and ".." are
  * encoded too, because any program that parses the path would resolve them.
  */
 export function keyPath(bucket: string | Uint8Array, key: string | Uint8Array): string {
@@ -246,8 +255,8 @@ export function keyPath(bucket: string | Uint8Array, key: string | Uint8Array): 
 }
 
 /**
- * Throws DynamoError invalid_argument for an empty name, for text with half a surrogate pair, and for what is
- * neither text nor bytes.
+ * Percent-encodes a name. Throws DynamoError invalid_argument if it is empty, contains a lone surrogate, or
+ * is neither a string nor bytes.
  */
 export function pathSegment(name: string | Uint8Array, what: "bucket" | "key"): string {
   const bytes = nameBytes(name, what);
@@ -256,7 +265,7 @@ export function pathSegment(name: string | Uint8Array, what: "bucket" | "key"): 
   return encoded === "." || encoded === ".." ? encoded.replaceAll(".", "%2E") : encoded;
 }
 
-/** Throws as pathSegment does. */
+/** Throws the same errors as pathSegment. */
 export function nameBytes(name: string | Uint8Array, what: "bucket" | "key"): Uint8Array {
   if (typeof name === "string" && LONE_SURROGATE.test(name)) {
     throw new DynamoError(`the ${what} is not well-formed text (half a surrogate pair)`, {
@@ -282,17 +291,14 @@ const ENCODED: readonly string[] = Array.from({ length: 256 }, (_, byte) => {
     : `%${byte.toString(16).toUpperCase().padStart(2, "0")}`;
 });
 
-/**
- * The query of a path, without its "?". Parameters that are undefined are left out. Texts are escaped
- * already.
- */
+/** Builds a query string without the "?", omitting undefined parameters. Values must already be escaped. */
 export function queryOf(parameters: Readonly<Record<string, string | number | undefined>>): string {
   return Object.entries(parameters)
     .flatMap(([name, value]) => (value === undefined ? [] : [`${name}=${value}`]))
     .join("&");
 }
 
-/** What the answers of both ports, and failed connections, mean to an application. */
+/** The details of a request that are needed to report its errors. */
 export interface Asked {
   readonly endpoint: string;
   readonly requestId: string;
@@ -300,8 +306,8 @@ export interface Asked {
 }
 
 /**
- * The error for an answer that is not a result. 429 and 5xx are worth a retry. If a 5xx has no body of ours,
- * a proxy may have sent it after the node took the write.
+ * Converts an error response. 429 and 5xx are retriable. A 5xx without a DynamoKV error body may have come
+ * from a proxy after the node accepted the write.
  */
 export function errorOfAnswer(answer: Answer, asked: Asked): DynamoError {
   const body = errorBody(answer.body);
@@ -347,7 +353,7 @@ interface ParsedErrorBody {
   readonly maybeApplied: boolean | undefined;
 }
 
-/** Undefined unless the body has the shape of ErrorBody. Proxies and other servers may answer anything. */
+/** Returns undefined unless the body is an ErrorBody; proxies and other servers can return anything. */
 function errorBody(bytes: Uint8Array): ParsedErrorBody | undefined {
   const body = parseJson(bytes);
   if (!isObject(body) || !isObject(body["error"])) return undefined;
@@ -361,7 +367,7 @@ function errorBody(bytes: Uint8Array): ParsedErrorBody | undefined {
   };
 }
 
-/** Undefined if the bytes are not JSON. */
+/** Returns undefined if the bytes are not JSON. */
 export function parseJson(bytes: Uint8Array): unknown {
   try {
     return JSON.parse(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("utf8")) as unknown;
@@ -374,7 +380,7 @@ export function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-/** Seconds only: our nodes send no dates. */
+/** Parses only the seconds form, because nodes never send a date. */
 function retryAfterMs(header: string): number | undefined {
   return /^\d{1,5}(\.\d+)?$/.test(header) ? Number(header) * 1_000 : undefined;
 }

@@ -1,64 +1,67 @@
 import { DynamoError } from "./errors.ts";
 
-// What single calls of DynamoClient take.
+// Per-call options of DynamoClient.
 
-/** A bucket's or key's name: text means its UTF-8 bytes. */
+/** A bucket or key name. A string stands for its UTF-8 bytes. */
 export type Name = string | Uint8Array;
 
 export interface CallOptions {
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal;
   /**
-   * Must stay the same if the application itself retries. A fresh UUID by default. At most 64 visible ASCII
-   * characters.
+   * At most 64 visible ASCII characters. An application that retries a call itself must reuse the ID.
+   * Default: a random UUID.
    */
   readonly requestId?: string;
 }
 
 export interface ReadOptions extends CallOptions {
-  /** How many replicas must answer, and how many of them must be owners. */
+  /** `r` is the number of replicas that must respond, and `pr` how many of those must be owners. */
   readonly r?: number;
   readonly pr?: number;
 }
 
 export interface WriteOptions extends CallOptions {
-  /** How many durable acknowledgements to wait for, and how many of them must be owners'. */
+  /**
+   * `w` is the number of durable acknowledgments to wait for, and `pw` how many of those must come from
+   * owners.
+   */
   readonly w?: number;
   readonly pw?: number;
   /**
-   * For an application that sends a write again by itself, with the same `requestId`: which attempt this
-   * is, from 1. The store then knows that all attempts are one write.
+   * The attempt number, starting at 1, for an application that retries a write itself with the same
+   * `requestId`. It lets the store treat all attempts as one write.
    */
   readonly attempt?: number;
 }
 
 export interface PutOptions extends WriteOptions {
   readonly contentType?: string;
-  /**
-   * How long the value is shown, in whole seconds; 0 is for ever. By default as the settings of the bucket
-   * say, and for ever without them.
-   */
+  /** Time to live in integer seconds, or 0 for no expiry. Default: the bucket's TTL, if it has one. */
   readonly ttlSeconds?: number;
-  /** How far renewals can go, counted from this put. At least `ttlSeconds`. By default as the bucket says. */
+  /**
+   * Limits how far renewals can extend the TTL, counted from this put. At least `ttlSeconds`. Default: the
+   * bucket's setting.
+   */
   readonly maxAgeSeconds?: number;
   /**
-   * Only in a bucket that shows the latest value: when a copied value was first written. Newer writes of the
-   * same moment win then. `ttlSeconds` and `maxAgeSeconds` count from this time.
+   * For last-write-wins buckets only: the original write time of a value that is being copied, so that newer
+   * writes still win. `ttlSeconds` and `maxAgeSeconds` count from this time.
    */
   readonly modified?: Date | undefined;
 }
 
 export interface RenewOptions extends ReadOptions, WriteOptions {
-  /** All that is shown lives at least this long from now on. Whole seconds; by default the bucket's. */
+  /** The minimum remaining TTL of all live values, in integer seconds. Default: the bucket's TTL. */
   readonly ttlSeconds?: number | undefined;
 }
 
-/** They are for each read and each write of an update. Each write has a request id of its own. */
+/** Applied to every read and write of an update. Each write gets its own request ID. */
 export type UpdateOptions = Omit<PutOptions & ReadOptions, "requestId">;
 
 /**
- * Throws DynamoError invalid_argument for a name that is no option of a call about one key. In JavaScript
- * nobody else notices it: with `ttl` for `ttlSeconds`, a session would never end.
+ * Throws DynamoError invalid_argument for an unknown option of a single-key call. Plain JavaScript would not
+ * catch the mistake: with `ttl` instead of `ttlSeconds`, a session would never expire.
  */
 export function assertOptions(options: UpdateOptions): void {
   for (const name of Object.keys(options)) {
@@ -83,36 +86,35 @@ const OPTIONS: Readonly<Record<keyof (PutOptions & ReadOptions), true>> = {
   modified: true,
 };
 
-/** A page of a walk through the store. */
+/** One page of a scan. */
 export interface Page<T> {
   readonly items: readonly T[];
-  /** Where the next page begins. Undefined at the end. Until then a page may be short or empty. */
+  /** The cursor for the next page, or undefined after the last one. Earlier pages may be short or empty. */
   readonly next: string | undefined;
 }
 
-/** The names of a record. */
 export interface Named {
   readonly bucket: Name;
   readonly key: Name;
 }
 
 export interface KeysOptions extends Omit<CallOptions, "requestId"> {
-  /** Only keys that begin with this. It shortens the answer, and not the work. */
+  /** Returns only keys with this prefix. This shrinks the response but does not reduce the server's work. */
   readonly prefix?: Name;
-  /** How many replicas must answer for each key. With 1 it may miss keys. */
+  /** The number of replicas that must respond for each key. With 1, keys may be missed. */
   readonly r?: number;
-  /** Called after each page, with the part of the store that the walk has passed: 0 to 1. */
+  /** Called after each page with the fraction of the store scanned so far, from 0 to 1. */
   readonly onProgress?: (scanned: number) => void;
 }
 
 export interface ScanOptions extends CallOptions {
-  /** All buckets by default. */
+  /** Default: all buckets. */
   readonly bucket?: Name;
-  /** The `next` of the last page. */
+  /** The `next` cursor of the previous page. */
   readonly after?: string | undefined;
-  /** Keys in a page at most: 1 to 1,000, and up to 10,000 without values. */
+  /** The maximum number of keys per page: 1 to 1,000, or up to 10,000 without values. */
   readonly limit?: number;
   readonly r?: number;
-  /** Walks only one part of the store, so that several walks can run at once. */
+  /** Scans only one segment of the store, so that several scans can run in parallel. */
   readonly part?: { readonly segment: number; readonly segments: number };
 }

@@ -20,9 +20,12 @@ import {
 import type { CallOptions, KeysOptions, Name, Named, Page, ScanOptions } from "./options.ts";
 import type { CallResult } from "./retry.ts";
 
+/** Parses the responses to reads, and fetches the pages of scans and key listings. */
+
+
 /**
- * The three results of a read: 200 one value, 300 several, 404 none. A 404 counts only if a node gave it. A
- * 404 from a proxy or a wrong port must never pass as "there is no such key".
+ * The result of a read: one value (200), several (300) or none (404). A 404 counts only if it came from a
+ * node; one from a proxy or the wrong port must never be mistaken for a missing key.
  */
 export interface ReadAnswer {
   readonly siblings: readonly Sibling[];
@@ -83,7 +86,7 @@ function badAnswer(what: string, asked: Asked): DynamoError {
 }
 
 interface KeyPage extends Page<string | Uint8Array> {
-  /** Which part of the store the walk has passed, from 0 to 1. */
+  /** The fraction of the store scanned so far, from 0 to 1. */
   readonly scanned: number;
 }
 
@@ -99,7 +102,7 @@ function readRecordPage(answer: Answer, asked: Asked): Page<Entry> {
   return { items, next };
 }
 
-/** A page without values. */
+/** Parses a scan page without values. */
 function readNamePage(answer: Answer, asked: Asked): Page<Named> {
   const { items, next } = readPage(answer, asked, { list: "records", itemOf: namesOf });
   return { items, next };
@@ -133,7 +136,7 @@ function badPage({ endpoint, requestId }: Asked): DynamoError {
   return new DynamoError(message, { code: "invalid_response", requestId, endpoint });
 }
 
-/** Asks for the pages of scans and key lists. */
+/** Fetches the pages of scans and key listings. */
 export class StoreWalk {
   readonly #read: (path: string, query: string, options: CallOptions) => Promise<CallResult & Asked>;
 

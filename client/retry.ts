@@ -16,32 +16,36 @@ import {
 import type { EndpointPool } from "./routing.ts";
 
 /**
- * Carries out one call of an application as a bounded series of attempts, all with the same request id. A
- * node that has already taken this write recognises it and answers with its dot. So a retried put is stored
- * once. A retry goes to another endpoint if there is one. `maybeApplied` covers all attempts, whatever the
- * last one reports.
+ * Retries, the retry budget and the client's request queue.
  *
- * If a failed write came back with a context, its retry carries that context too. The nodes then go on with
- * that very write. So a delete without a context deletes what it read the first time, not what was written
+ * A call is a bounded series of attempts that share one request ID. A node that has already accepted the
+ * write recognizes it and responds with its dot, so a retried put is stored only once. Retries go to another
+ * endpoint if there is one, and `maybeApplied` covers all attempts, not just the last.
+ *
+ * If a failed write returned a context, its retry sends that context too, so that the nodes resume the same
+ * write. A delete without a context therefore removes what it read the first time, not what was written
  * since.
  */
+
+
+/** One logical request from the application. */
 export interface Call {
   readonly method: Exchange["method"];
   readonly path: string;
-  /** Without the leading "?"; timeout_ms is added for each attempt. */
+  /** Without the leading "?". Each attempt appends timeout_ms. */
   readonly query: string;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array | undefined;
   readonly requestId: string;
-  /** For the whole call. */
+  /** Covers all attempts. */
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
   readonly writes: boolean;
-  /** The number of the first attempt. More than 1 if the application has sent this write before. */
+  /** The number of the first attempt; greater than 1 if the application has sent this write before. */
   readonly firstAttempt: number;
-  /** Statuses that are results, not errors. */
+  /** Status codes that count as success. */
   readonly expected: readonly number[];
-  /** Endpoints to ask first: the owners of the key, if they are known. */
+  /** Endpoints to try first: the key's owners, if known. */
   readonly preferred: readonly string[];
 }
 
@@ -50,18 +54,22 @@ export interface CallResult {
   readonly endpoint: string;
 }
 
-/** What the caller needs from outside. */
 export interface CallerPorts {
   readonly connections: HttpConnections;
   readonly pool: EndpointPool;
   readonly budget: RetryBudget;
-  /** The application's own headers, asked for before each attempt. */
+  /** Returns the application's headers. Called before each attempt. */
   readonly ownHeaders: () => Readonly<Record<string, string>>;
-  /** Called for each endpoint that did not answer or serves no ring: the routing table may be out of date. */
+  /**
+   * Called when an endpoint does not respond or has no ring, which suggests that the routing table is stale.
+   */
   readonly endpointSilent: () => void;
 }
 
-/** A node that has left closes the connection, so a load balancer chooses again for each of these. */
+/**
+ * How many retries ignore Retry-After on no_ring. A node that has left the ring closes the connection, so a
+ * load balancer picks a new backend for each.
+ */
 const QUICK_RETRIES = 3;
 
 export class RetryingCaller {
@@ -104,7 +112,7 @@ export class RetryingCaller {
       const waitMs = this.#waitBeforeRetry(outcome, retry, tried);
       const hopeless = !outcome.retriable || retry >= this.#limits.retries;
       if (hopeless || performance.now() + waitMs >= deadlineMs || !this.#mayRetry(outcome)) {
-        // What a node said tells more than that another one is down.
+        // An error returned by a node is more informative than another node being down.
         const last = outcome.code === "unreachable" ? (said ?? outcome) : outcome;
         throw finalError(last, { attempts: retry + 1, tried, maybeApplied, context });
       }
@@ -119,7 +127,7 @@ export class RetryingCaller {
     const { endpoint, deadlineMs, retriesLeft } = attempt;
     const remainingMs = Math.max(1, deadlineMs - performance.now());
     const timeoutMs = attemptTimeoutMs({ remainingMs, retriesLeft });
-    // The node gets a little less time than we wait, so that its own answer (with maybeApplied) arrives in
+    // Give the node a slightly shorter timeout than ours, so that its response, with maybeApplied, arrives in
     // time.
     const serverMs = Math.max(1, Math.floor(timeoutMs * 0.95));
     const query = `${call.query}${call.query === "" ? "" : "&"}timeout_ms=${serverMs}`;
@@ -154,8 +162,9 @@ export class RetryingCaller {
   }
 
   /**
-   * If an endpoint cannot serve, another one is asked at once. The same endpoint is asked again only after
-   * the wait that it asked for. But after `no_ring`, a load balancer may lead to a member at once.
+   * Returns the delay before the next attempt. If an endpoint is unavailable, another is tried immediately.
+   * Retry-After applies only when retrying the same endpoint, except for the first few no_ring errors, where
+   * a load balancer may route the retry to a member.
    */
   #waitBeforeRetry(error: DynamoError, retry: number, tried: readonly string[]): number {
     const next = this.#ports.pool.hasUntried(tried);
@@ -170,7 +179,7 @@ export class RetryingCaller {
   }
 }
 
-/** `context` comes from an attempt that failed after it may have been applied. */
+/** `context` comes from a failed attempt that may have been applied. */
 function headersOfRetry(
   headers: Call["headers"],
   attempt: number,
@@ -178,13 +187,14 @@ function headersOfRetry(
 ): Call["headers"] {
   const again = { ...headers, [ATTEMPT_HEADER]: String(attempt) };
   if (context === undefined) return again;
-  // Both contexts must fit into one head. Without this one, the nodes look for the first attempt themselves.
+  // Both contexts must fit within the header size limit. Without this one, the nodes look up the first
+  // attempt themselves.
   const bothLength = context.length + (headers[CONTEXT_HEADER]?.length ?? 0);
   return bothLength > MAX_CONTEXT_HEADER_LENGTH ? again : { ...again, [FAILED_CONTEXT_HEADER]: context };
 }
 
 /**
- * Nothing listens there, or the node is not in a ring, not yet or no longer. Either way the attempt put no
+ * Whether nothing listens at the endpoint, or the node is not in a ring. In either case the attempt put no
  * load on the cluster.
  */
 function servesNobody({ code, maybeApplied }: DynamoError): boolean {
@@ -217,22 +227,21 @@ function finalError(
 }
 
 /**
- * When to retry, and when to stop. Three bounds hold at once: the call's deadline, the number of retries, and
- * a budget that all calls of a client share.
+ * Retries are bounded by the call's deadline, the retry count, and a budget shared by all calls of a client.
  *
- * The budget is a bucket of tokens. Each call pays in a little, and each retry takes one out. So retries stay
- * a small share of the traffic when the whole cluster is in trouble. Otherwise, the retries of all clients
- * together would turn an overload into an outage. A refused connection costs no token, and neither does a
- * node that is not in the ring: they put no load on the cluster.
+ * The budget is a token bucket: each call adds a fraction of a token and each retry takes one. This keeps
+ * retries a small share of the traffic when the entire cluster is failing; otherwise they would turn an
+ * overload into an outage. Retries after a refused connection or a node that is not in the ring are free,
+ * because those attempts put no load on the cluster.
  */
 export interface RetryLimits {
-  /** Attempts after the first. */
+  /** The maximum number of attempts after the first. */
   readonly retries: number;
   readonly minBackoffMs: number;
   readonly maxBackoffMs: number;
-  /** Largest number of retries in a burst. */
+  /** The largest burst of retries. */
   readonly maxBudgetTokens: number;
-  /** Tokens that a call pays in: 0.1 means one retry for every ten calls in the long run. */
+  /** Tokens added per call: 0.1 allows one retry per ten calls in the long run. */
   readonly budgetTokensPerCall: number;
 }
 
@@ -257,7 +266,7 @@ export class RetryBudget {
     this.#tokens = Math.min(this.#limits.maxBudgetTokens, this.#tokens + this.#limits.budgetTokensPerCall);
   }
 
-  /** Takes one token. False if no token is left. */
+  /** Takes one token, or returns false if the budget is exhausted. */
   take(): boolean {
     if (this.#tokens < 1) return false;
     this.#tokens -= 1;
@@ -265,12 +274,12 @@ export class RetryBudget {
   }
 }
 
-/** Full jitter: a random time between 0 and the doubled backoff, so that clients do not return in step. */
+/** Exponential backoff with full jitter, so that clients do not retry in lockstep. */
 export function backoffMs(retry: number, limits: RetryLimits, random: () => number): number {
   return random() * Math.min(limits.maxBackoffMs, limits.minBackoffMs * 2 ** retry);
 }
 
-/** Ends early when the caller aborts. What comes next then fails as aborted. */
+/** Resolves early if the signal is aborted, in which case the next attempt fails as aborted. */
 export function pause(durationMs: number, signal: AbortSignal | undefined): Promise<void> {
   if (durationMs <= 0) return Promise.resolve();
   return new Promise((resolve) => {
@@ -285,8 +294,8 @@ export function pause(durationMs: number, signal: AbortSignal | undefined): Prom
 }
 
 /**
- * How long one attempt may take. While retries are left, it is half of the remaining time, so that a silent
- * node leaves time for another one. The last attempt gets all of it.
+ * The timeout for one attempt: half of the remaining time, so that an unresponsive node leaves time to try
+ * another. The last attempt gets all of it.
  */
 function attemptTimeoutMs({
   remainingMs,
@@ -301,25 +310,27 @@ function attemptTimeoutMs({
 const MIN_ATTEMPT_MS = 50;
 
 /**
- * Lets a number of calls run at once. The others wait in order. Without it, thousands of calls at once would
- * wait inside the connections, and time out there as if a node were silent.
+ * A FIFO queue that limits the number of concurrent calls. Without it, a burst of thousands of calls would
+ * wait inside the connection pool and time out there as if the node were unresponsive.
  */
 export class CallQueue {
   readonly #parallel: number;
   readonly #waitMs: number;
-  /** By ticket. A call that has given up has left its place empty. */
+  /** Keyed by ticket number. A call that gave up leaves a gap. */
   readonly #waiting = new Map<number, () => void>();
   #nextTicket = 0;
   #newestTicket = 0;
   #running = 0;
 
-  /** @param waitMs how long a call may wait for its turn */
+  /** @param queueTimeoutMs how long a call may stay queued */
   constructor({ parallel, waitMs }: { parallel: number; waitMs: number }) {
     this.#parallel = parallel;
     this.#waitMs = waitMs;
   }
 
-  /** Rejects with DynamoError client_busy or aborted if its turn did not come. Nothing was sent then. */
+  /**
+   * Rejects with DynamoError client_busy or aborted if the call never left the queue; nothing was sent then.
+   */
   async run<T>(call: () => Promise<T>, signal: AbortSignal | undefined): Promise<T> {
     if (this.#running < this.#parallel) this.#running += 1;
     else await this.#turn(signal);
@@ -353,7 +364,7 @@ export class CallQueue {
     });
   }
 
-  /** Gives the place of a call that has ended to the one that has waited longest. */
+  /** Hands the slot of a finished call to the one that has waited longest. */
   #passOn(): void {
     while (this.#nextTicket < this.#newestTicket) {
       const begin = this.#waiting.get(this.#nextTicket++);

@@ -2,21 +2,27 @@ import { createHash } from "node:crypto";
 import type { RoutingTable } from "../common/api/http.ts";
 import { DynamoError } from "./errors.ts";
 
+/** Chooses the endpoint for each request, from endpoint health and the cached routing table. */
+
+
 /**
- * Decides which node to ask next.
+ * Picks the next endpoint to try.
  *
- * - An endpoint that did not answer rests. The rest doubles with each failure in a row. After it, one request
- *   goes there as a probe before the others follow.
- * - Preferred endpoints come first (the owners of the key, see RoutingTableCache), then the others in turn.
- * - A resting endpoint is asked only if no other is left. So a client never gives up because of its own
- *   bookkeeping.
+ * - An endpoint that failed to respond is put in cooldown, which doubles with each consecutive failure. After
+ *   the cooldown, a single request probes it before others follow.
+ * - Preferred endpoints (the key's owners, see RoutingTableCache) come first, then the rest round-robin.
+ * - An endpoint in cooldown is still used if no other is left, so a call never fails because of the client's
+ *   own bookkeeping.
  */
 export class EndpointPool {
   readonly #configured: readonly string[];
   readonly #rests = new Map<string, { failures: number; untilMs: number }>();
   #turn: number;
 
-  /** @param firstTurn where the rotation starts: random, so that not all clients begin at the first node */
+  /**
+   * @param startIndex where the round-robin starts; random, so that clients do not all start at the first
+   * node
+   */
   constructor(endpoints: readonly string[], firstTurn: number) {
     if (!Array.isArray(endpoints) || endpoints.length === 0) {
       throw new DynamoError('endpoints must be a list, such as ["http://127.0.0.1:8081"]', {
@@ -31,7 +37,7 @@ export class EndpointPool {
     return this.#configured;
   }
 
-  /** @param tried endpoints that this call has already asked, oldest first */
+  /** @param tried the endpoints that this call has already tried, oldest first */
   pick(preferred: readonly string[], tried: readonly string[], nowMs: number): string {
     const candidates = [...preferred, ...this.#rotated().filter((endpoint) => !preferred.includes(endpoint))];
     const fresh = candidates.filter((endpoint) => !tried.includes(endpoint));
@@ -74,12 +80,12 @@ export class EndpointPool {
 const MIN_REST_MS = 200;
 const MAX_REST_MS = 10_000;
 const PROBE_MS = 500;
-/** Addresses of the routing table come and go. This bounds the memory for them. */
+/** Bounds memory as the addresses in the routing table change. */
 const MAX_RESTS = 1_024;
 
 /**
- * `http://host:port`, perhaps with a path, and without a trailing slash. A bare `host:port` means http.
- * Throws DynamoError invalid_argument.
+ * Normalizes an endpoint to `http://host:port` with an optional path and no trailing slash. A bare
+ * `host:port` means http. Throws DynamoError invalid_argument.
  */
 export function parseEndpoint(text: string): string {
   const withScheme = /^[a-z]+:\/\//i.test(text) ? text : `http://${text}`;
@@ -94,11 +100,10 @@ export function parseEndpoint(text: string): string {
 }
 
 /**
- * Which endpoints own a key. If a request goes straight to an owner, it saves the hop from another node to
- * the owner (Dynamo §6.4).
+ * Caches the routing table so that requests can go directly to an owner, which saves a hop (Dynamo §6.4).
  *
- * The table is only advice: every node serves every key. It is fetched in the background, so no call ever
- * waits for it. It is fetched again when it is old, or when an endpoint did not answer.
+ * The table is only an optimization, since every node serves every key. It is fetched in the background, so
+ * calls never wait for it, and refreshed periodically or when an endpoint fails to respond.
  */
 export class RoutingTableCache {
   readonly #load: () => Promise<RoutingTable>;
@@ -107,14 +112,15 @@ export class RoutingTableCache {
   #loading = false;
   #loadAtMs = 0;
 
-  /** @param scheme of the endpoints that the table's addresses become: "http:" or "https:" */
+  /** @param scheme "http:" or "https:", used to turn the table's addresses into endpoints */
   constructor(load: () => Promise<RoutingTable>, scheme: string) {
     this.#load = load;
     this.#scheme = scheme;
   }
 
   /**
-   * Owners that were reachable when the table was made, the first coordinator first. Empty without a table.
+   * The key's owners that were reachable when the table was built, in preference order. Empty without a
+   * table.
    */
   ownersOf(bucket: Uint8Array, key: Uint8Array, nowMs: number): readonly string[] {
     if (nowMs >= this.#loadAtMs && !this.#loading) void this.#refresh(nowMs);
@@ -127,7 +133,7 @@ export class RoutingTableCache {
       .map((member) => `${this.#scheme}//${member!.address}`);
   }
 
-  /** The table may be out of date. The next call fetches it again, at most once a second. */
+  /** Marks the table as possibly stale, so that a later call refreshes it, at most once per second. */
   doubt(nowMs: number): void {
     this.#loadAtMs = Math.min(this.#loadAtMs, nowMs + MIN_REFRESH_MS);
   }
@@ -138,8 +144,8 @@ export class RoutingTableCache {
       this.#table = await this.#load();
       this.#loadAtMs = nowMs + MAX_REFRESH_MS;
     } catch {
-      // Without a newer table, the old one or any endpoint still serves. The call itself reports what is
-      // wrong.
+      // The old table, or any endpoint, still works. If something is really wrong, the call itself reports
+      // it.
       this.#loadAtMs = nowMs + MIN_REFRESH_MS;
     } finally {
       this.#loading = false;
@@ -151,15 +157,15 @@ const MIN_REFRESH_MS = 1_000;
 const MAX_REFRESH_MS = 30_000;
 
 /**
- * Where a key lies on the ring: MD5 over the bucket's length (LEB128 varint), the bucket and the key (Dynamo
- * §4.2). The nodes compute the same (node/core/ring/ring.ts), and a test compares the two. A mistake here
- * would only cost a hop, because every node serves every key.
+ * A key's position on the ring: the MD5 of the bucket length (LEB128 varint), the bucket and the key (Dynamo
+ * §4.2). A test checks that this matches the nodes (node/core/ring/ring.ts). A mismatch would only cost a
+ * hop, because every node serves every key.
  */
 export function positionOf(bucket: Uint8Array, key: Uint8Array): Uint8Array {
   return createHash("md5").update(varint(bucket.length)).update(bucket).update(key).digest();
 }
 
-/** The top bits of the position. `partitionCount` is a power of two up to 65,536. */
+/** The top bits of the position. `partitionCount` is a power of two, up to 65,536. */
 export function partitionOf(position: Uint8Array, partitionCount: number): number {
   return Math.floor((((position[0]! << 8) | position[1]!) * partitionCount) / 65_536);
 }

@@ -1,4 +1,4 @@
-/** undici has types for its main file alone. */
+/** undici ships types only for its main entry point. */
 declare module "undici/lib/dispatcher/pool.js" {
   import { Pool } from "undici";
   export = Pool;

@@ -1,8 +1,11 @@
 import type { AdminMember } from "./api/admin.ts";
 
+/** Human-readable formatting of sizes, durations and node names. */
+
+
 const UNITS = ["KiB", "MiB", "GiB", "TiB"] as const;
 
-/** A number of bytes for people: "812 B", "1.4 MiB", "37 GiB". */
+/** Formats a size, such as "812 B", "1.4 MiB" or "37 GiB". */
 export function formatBytes(bytes: number): string {
   if (bytes < 1_024) return `${Math.round(bytes)} B`;
   let amount = bytes / 1_024;
@@ -14,7 +17,7 @@ export function formatBytes(bytes: number): string {
   return `${amount < 10 ? amount.toFixed(1) : Math.round(amount)} ${UNITS[unit]}`;
 }
 
-/** A duration for people, in its largest unit: "850 ms", "12 s", "3 min", "5 h", "2 d". */
+/** Formats a duration in the largest unit that fits, such as "850 ms", "12 s", "3 min", "5 h" or "2 d". */
 export function shownDuration(ms: number): string {
   if (ms < 1_000) return `${Math.max(0, Math.round(ms))} ms`;
   if (ms < 60_000) return `${Math.round(ms / 1_000)} s`;
@@ -23,9 +26,8 @@ export function shownDuration(ms: number): string {
 }
 
 /**
- * Escapes the characters that a terminal would obey instead of showing. These are control characters, and
- * those that change the direction of the text after them. They are escaped as in JSON, so that JSON stays the
- * same JSON. Line ends and tabs are harmless.
+ * Escapes the control and bidirectional formatting characters that a terminal would interpret, except
+ * newlines and tabs. Uses JSON escapes, so that escaped JSON still parses to the same value.
  */
 export function visibleText(text: string): string {
   return text.replace(OBEYED, (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`);
@@ -36,15 +38,14 @@ const OBEYED = /(?![\n\t])[\p{Control}\p{Bidi_Control}]/gu;
 type NamedNode = Pick<AdminMember, "id" | "name"> & Partial<Pick<AdminMember, "state" | "reachable">>;
 
 /**
- * What people see instead of the ids of nodes. Two nodes can have the same name, such as two machines called
- * "localhost". Then the first digits of the id follow: `localhost~3f2a`. If only one of them is still there,
- * it keeps the plain name. So a new node is not renamed because of the one whose place it took.
+ * Maps node IDs to display names. Nodes that share a name, such as two machines called "localhost", get an ID
+ * prefix as a suffix: `localhost~3f2a`. If only one of them is still present, it keeps the plain name, so a
+ * replacement node is not renamed because of its predecessor.
  */
 export class NodeNames {
-  /** By id. */
   readonly #shown = new Map<string, string>();
 
-  /** If a node is there more than once, the last one counts. Without a name it is not known. */
+  /** If a node is listed more than once, the last entry wins. Entries with an empty name are ignored. */
   constructor(nodes: Iterable<NamedNode>) {
     const known = new Map<string, NamedNode>();
     for (const node of nodes) if (node.name !== "") known.set(node.id, node);
@@ -67,12 +68,12 @@ export class NodeNames {
     }
   }
 
-  /** The beginning of the id if the node is not known. */
+  /** Returns the display name, or an ID prefix if the node is unknown. */
   of(id: string): string {
     return this.#shown.get(id) ?? id.slice(0, UNKNOWN_DIGITS);
   }
 
-  /** The text with names in place of the ids of known nodes: `node <id>` becomes `node-1`. */
+  /** Replaces the IDs of known nodes in `text` with their names, so that `node <id>` becomes `node-1`. */
   inText(text: string): string {
     return text.replace(NODE_ID, (found, id: string) => this.#shown.get(id) ?? found);
   }
@@ -92,7 +93,7 @@ function digitsThatDiffer(ids: readonly string[]): number {
   return digits;
 }
 
-/** In the order of their names: node-9 comes before node-10. */
+/** Sorts by name in natural order, so that node-9 comes before node-10. */
 export function sortedByName<T>(items: readonly T[], nameOf: (item: T) => string): T[] {
   return items.toSorted((a, b) => ORDER.compare(nameOf(a), nameOf(b)));
 }

@@ -1,13 +1,16 @@
 import { totalmem } from "node:os";
 
-/** From this size on, V8 lets the heap grow fourfold between full collections instead of twofold at most. */
+/**
+ * At this old-space size and above, V8 lets the heap grow fourfold between full GCs instead of at most
+ * twofold.
+ */
 const OLD_SPACE_MIB_FAST_GROWTH = 2_048;
 
 /**
- * The heap flags of a node, derived from the memory limit. Without a container limit V8 would size its heap
- * for the whole machine, and a busy node would hold more garbage than data.
+ * Computes the V8 heap flags of a node from its memory limit. Without a container limit, V8 would size its
+ * heap for the entire machine, and a busy node would hold more garbage than data.
  *
- * Omits a flag that `execArgv` or NODE_OPTIONS already sets, so an administrator can override each one.
+ * Omits any flag that `execArgv` or NODE_OPTIONS already sets, so that an administrator can override it.
  */
 export function heapFlags(execArgv: readonly string[] = []): string[] {
   const limitMib = memoryLimitBytes() / 1024 ** 2;
@@ -23,11 +26,11 @@ export function heapFlags(execArgv: readonly string[] = []): string[] {
 }
 
 /**
- * The memory that this process may use: the limit of its control group (a container's, version 1 or 2), or
- * the machine's memory. The kernel kills a process that exceeds the limit of its control group.
+ * The memory available to this process: its cgroup (v1 or v2) limit, or else the machine's memory. The kernel
+ * kills a process that exceeds its cgroup limit.
  */
 export function memoryLimitBytes(): number {
   const constrained = process.constrainedMemory();
-  // 0 means that the limit is unknown. Without a limit, the number is larger than the machine's memory.
+  // 0 means that the limit is unknown. If there is no limit, the value exceeds the machine's memory.
   return constrained > 0 ? Math.min(constrained, totalmem()) : totalmem();
 }

@@ -3,8 +3,9 @@ import winston from "winston";
 import { visibleText } from "./format.ts";
 
 /**
- * The log of nodes and operator: one JSON object a line, `{"time", "level", "event", "message", …}`. A line
- * never has a value or a key, because people who read logs may not be allowed to read data.
+ * Structured logging for nodes and the operator: one JSON object per line, `{"time", "level", "event",
+ * "message", …}`. Never log keys or values, because whoever reads the logs may not be allowed to read the
+ * data.
  */
 export type Log = (line: LogLine) => void;
 
@@ -12,15 +13,15 @@ export type LogLevel = "error" | "warn" | "info" | "debug";
 
 export interface LogLine {
   readonly level: LogLevel;
-  /** A constant in snake_case and the past tense, so that lines can be counted and searched. */
+  /** A constant in snake_case and past tense, so that lines can be searched and counted. */
   readonly event: string;
-  /** One plain sentence that says what happened, with names and numbers. */
+  /** One sentence that describes what happened, including names and numbers. */
   readonly message: string;
-  /** What to do about it. */
+  /** The recommended action, if any. */
   readonly advice?: string | undefined;
   /**
-   * At most one line in 30 s has the same `event` and the same text here, such as the id of a peer. A peer
-   * with a wrong secret comes back every few seconds, and a port scanner comes a thousand times.
+   * Limits lines with the same `event` and the same value here, such as a peer ID, to one per 30 s. A peer
+   * with the wrong secret reconnects every few seconds, and a port scanner connects thousands of times.
    */
   readonly throttleBy?: string | undefined;
   readonly [field: string]: unknown;
@@ -28,7 +29,7 @@ export interface LogLine {
 
 export interface LogOptions {
   readonly level: LogLevel;
-  /** Fields of every line. They grow as the node learns its id. */
+  /** Fields added to every line. More are added once the node knows its ID. */
   readonly base: Record<string, unknown>;
   readonly stream: NodeJS.WritableStream;
 }
@@ -50,23 +51,23 @@ export function createLog({ level, base, stream }: LogOptions): Log {
   };
 }
 
-/** Without the end of the line. */
+/** Formats a line without the trailing newline. */
 function lineText({ level, event, message, ...fields }: LogLine, base = {}): string {
   const time = new Date().toISOString();
   const line = { time, level, event, message, ...base, ...fields, throttleBy: undefined };
-  // Some fields come from peers and clients, and people read logs at terminals.
+  // Some fields come from peers and clients, and logs are read in terminals.
   return visibleText(JSON.stringify(line, shown));
 }
 
 function shown(_name: string, value: unknown): unknown {
-  // Without this, an Error would be written as {}.
+  // An Error would otherwise be serialized as {}.
   if (value instanceof Error) return { message: value.message, stack: value.stack };
-  // Clocks give more digits than people read.
+  // Clock readings have more digits than are useful.
   if (typeof value === "number") return Math.round(value * 1_000) / 1_000;
   return typeof value === "bigint" ? String(value) : value;
 }
 
-/** See `throttleBy`. */
+/** Rate-limits repeated log lines; see `throttleBy`. */
 export class Throttle {
   readonly #lastMs = new Map<string, number>();
 
@@ -85,36 +86,36 @@ export class Throttle {
 const MAX_KEYS = 1_000;
 const REPEAT_MS = 30_000;
 
-/** `1 record`, `2 records`. */
+/** Formats a count with its noun: `1 record`, `2 records`. */
 export function counted(count: number, one: string, more = `${one}s`): string {
   return `${count} ${count === 1 ? one : more}`;
 }
 
 /**
- * Where log lines go: a standard stream of this process. Its reader may be gone or stand still, and its disk
- * may be full.
- * Invariant: none of that ends the process, blocks it or fills its memory. Lines that the stream does not
- * take are dropped and counted. The first line that it takes again says how many.
+ * Writes log lines to a standard stream whose reader may have exited or stalled, or whose disk may be full.
+ *
+ * Invariant: none of these conditions terminates the process, blocks it or exhausts its memory. Lines that
+ * cannot be written are dropped and counted, and the next successful write reports the count.
  */
 class LogOutput extends Writable {
   readonly #target: NodeJS.WriteStream;
   #dropped = 0;
-  /** Dropped lines that no log line has reported yet. */
+  /** Dropped lines that have not been reported in the log yet. */
   #untold = 0;
 
-  /** `target` is the standard output or error. This process must not write to it in any other way. */
+  /** `target` is stdout or stderr. The process must not write to it in any other way. */
   constructor(target: NodeJS.WriteStream) {
     super({ decodeStrings: false });
     this.#target = target;
     outlive(target);
   }
 
-  /** Lines dropped since the process began. */
+  /** Lines dropped since the process started. */
   get dropped(): number {
     return this.#dropped;
   }
 
-  /** True if the last lines were dropped. */
+  /** Whether the most recent lines were dropped. */
   get isFailing(): boolean {
     return this.#untold > 0;
   }
@@ -137,43 +138,45 @@ class LogOutput extends Writable {
   }
 }
 
-/** If a standard stream fails, or its terminal stands still, the process goes on without waiting. */
+/** Keeps the process running, without blocking, if a standard stream fails or its terminal is paused. */
 export function outlive(stream: NodeJS.WriteStream): void {
-  // The callback of each write reports its failure.
+  // Failures are reported to the callback of each write.
   stream.on("error", () => undefined);
-  // Node.js waits for terminals, but not for pipes. One press of Ctrl-S would stop the whole process.
+  // Node.js writes to terminals synchronously, unlike pipes, so Ctrl-S would freeze the entire process.
   const { _handle: handle } = stream as { _handle?: { setBlocking?: (isBlocking: boolean) => void } };
   if (stream.isTTY) handle?.setBlocking?.(false);
 }
 
-/** A full disk may have taken only a part of the last line. So the notice begins on a new line. */
+/** The notice starts with a newline, because a full disk may have truncated the previous line. */
 function noticeOf(lines: number): string {
   if (lines === 0) return "";
   const message = `${counted(lines, "log line")} dropped: the reader of the log was blocked or gone, or its disk was full`;
   return `\n${lineText({ level: "warn", event: "log_lines_dropped", message, lines })}\n`;
 }
 
-/** Some thousand lines. */
+/** Enough for a few thousand lines. */
 const MAX_WAITING_BYTES = 1024 * 1024;
 
-/** The log of a process on its standard output: the program's lines, Node.js warnings and last words. */
+/** The log of a process on stdout: the program's own lines, Node.js warnings and fatal errors. */
 export interface ProcessLog {
   readonly log: Log;
-  /** Since the process began. */
+  /** Counted since the process started. */
   readonly linesDropped: () => number;
-  /** Returns a function that logs `event`, `what` happened and an error, and then ends the process. */
+  /**
+   * Returns an error handler that logs `event` with the description and the error, then exits the process.
+   */
   readonly die: (event: string, what: string) => (error: unknown) => void;
 }
 
 export interface ProcessLogOptions {
-  /** For people, such as `dynamokv node`. */
+  /** The program name for error messages, such as `dynamokv node`. */
   readonly program: string;
   readonly level: LogLevel;
-  /** Fields of every line. */
+  /** Fields added to every line. */
   readonly base: Record<string, unknown>;
 }
 
-/** Call this once in a process. From then on, an uncaught error ends it, because its state is unknown. */
+/** Call once per process. From then on, an uncaught error exits the process, because its state is unknown. */
 export function openProcessLog({ program, level, base }: ProcessLogOptions): ProcessLog {
   const output = new LogOutput(process.stdout);
   const log = createLog({ level, base, stream: output });
@@ -181,7 +184,7 @@ export function openProcessLog({ program, level, base }: ProcessLogOptions): Pro
   const die = (event: string, what: string) => (error: unknown) => {
     const message = `${what}: ${error instanceof Error ? error.message : String(error)}`;
     log({ level: "error", event, message, error });
-    // The line is written asynchronously. So the process ends a moment later, whatever state it is in.
+    // The line is written asynchronously, so exit after a short delay, whatever state the process is in.
     setTimeout(() => {
       if (output.isFailing) process.stderr.write(`${program}: ${message}\n`);
       process.exit(EXIT_FAILED);
@@ -190,7 +193,7 @@ export function openProcessLog({ program, level, base }: ProcessLogOptions): Pro
   const dieOfBug = die("process_failed", "a bug ends this process");
   process.on("uncaughtException", dieOfBug);
   process.on("unhandledRejection", dieOfBug);
-  // By default, Node.js writes warnings to stderr as text, and waits until they are read.
+  // By default, Node.js writes warnings to stderr as plain text and blocks until they are read.
   process.removeAllListeners("warning");
   process.on("warning", (warning) =>
     log({ level: "warn", event: "runtime_warning", message: `Node.js warns: ${warning.message}`, warning }),

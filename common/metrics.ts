@@ -1,8 +1,11 @@
 import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from "prom-client";
 
+/** Helpers around prom-client, shared by nodes and the operator. */
+
+
 /**
- * Metrics whose values are read only at a scrape. Nothing is counted for them in between. Nodes and the
- * operator use them for what they know already.
+ * Registers metrics whose values are read from existing state at scrape time, so they cost nothing between
+ * scrapes.
  */
 export class MetricReadings {
   readonly #registry: Registry;
@@ -22,7 +25,9 @@ export class MetricReadings {
     });
   }
 
-  /** One gauge for each label value that is read. If a value is no longer read, its gauge is gone. */
+  /**
+   * Registers a gauge with one series per label value. A series disappears once `read` stops returning it.
+   */
   gauges(name: string, help: string, { label, read }: LabelledReadings): void {
     new Gauge({
       name,
@@ -36,7 +41,7 @@ export class MetricReadings {
     });
   }
 
-  /** Within one process, `read` must never return less than before. */
+  /** Registers a counter. The result of `read` must never decrease during the lifetime of the process. */
   total(name: string, help: string, read: () => number): void {
     new Counter({
       name,
@@ -49,7 +54,7 @@ export class MetricReadings {
     });
   }
 
-  /** The same for each label value that is read. */
+  /** Like `total`, with one series per label value. */
   totals(name: string, help: string, { label, read }: LabelledReadings): void {
     new Counter({
       name,
@@ -70,8 +75,8 @@ interface LabelledReadings {
 }
 
 /**
- * A registry for this process alone. It has prom-client's metrics of the process and of Node.js (memory, CPU,
- * collections), and one for the log.
+ * Creates a registry with prom-client's default process and Node.js metrics (memory, CPU, garbage collection)
+ * and the counter of dropped log lines.
  */
 export function createRegistry(logLinesDropped: () => number): Registry {
   const registry = new Registry();
@@ -86,7 +91,7 @@ export interface MetricsPage {
   readonly text: string;
 }
 
-/** What GET /metrics sends. */
+/** Renders the response to GET /metrics. */
 async function exposeMetrics(registry: Registry): Promise<MetricsPage> {
   return { contentType: registry.contentType, text: await registry.metrics() };
 }
@@ -94,8 +99,8 @@ async function exposeMetrics(registry: Registry): Promise<MetricsPage> {
 const PAGE_MS = 1_000;
 
 /**
- * The same, rendered at most once a second, however often it is asked for. Rendering keeps the event loop
- * busy for some milliseconds, and requests wait for it.
+ * Returns a function that renders the metrics and caches the result for a second. Rendering blocks the event
+ * loop, and therefore requests, for several milliseconds.
  */
 export function sharedMetrics(registry: Registry): () => Promise<MetricsPage> {
   let page: Promise<MetricsPage> | undefined;
@@ -128,7 +133,7 @@ export interface HistogramOptions<Label extends string> {
   readonly label?: { readonly name: Label; readonly values: readonly string[] };
 }
 
-/** Seconds, from a page cache hit to a timeout. */
+/** In seconds, ranging from a page cache hit to a timeout. */
 const DURATION_BUCKETS = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5];
 
 /** Registers a histogram. */

@@ -1,12 +1,12 @@
 import type { Log } from "./log.ts";
 
 /**
- * On these signals, other daemons read their settings again or reopen their log. So scripts send them to
- * every process. Without a handler, SIGHUP and SIGUSR2 end a Node.js process. SIGUSR1 opens a port where
- * every user of the machine can run code in it.
+ * Ignores the signals that scripts commonly send to make daemons reload their configuration or reopen their
+ * logs. Without a handler, SIGHUP and SIGUSR2 terminate a Node.js process, and SIGUSR1 opens the inspector
+ * port, through which any local user can run code in the process.
  */
 export function ignoreSignals(log: Log): void {
-  // On a terminal, SIGHUP means that the terminal was closed. Then the process must stop.
+  // On a terminal, SIGHUP means that the terminal was closed, so the process must stop.
   const hangUp = process.stdout.isTTY ? [] : ["SIGHUP"];
   for (const signal of ["SIGUSR1", "SIGUSR2", ...hangUp]) {
     process.on(signal, () =>

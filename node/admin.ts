@@ -14,7 +14,7 @@ import { RingAdmin } from "./http/admin/ring.ts";
 import { NodeAdmin } from "./http/admin/routes.ts";
 import { NodeStatus, type StatusDeps } from "./http/admin/status.ts";
 
-/** What the admin API shows and changes, put together from the parts of a running node. */
+/** Wires the components of a running node into the objects behind the admin API. */
 export interface AdministeredNode {
   readonly self: PeerDescription;
   readonly settings: NodeSettings;
@@ -28,7 +28,7 @@ export interface AdministeredNode {
 
 interface AdminSurroundings {
   readonly log: Log;
-  /** The node must stop in good order, and start again. */
+  /** Asks the process to shut the node down gracefully and start it again. */
   readonly onRestartDue: () => void;
 }
 

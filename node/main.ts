@@ -1,6 +1,6 @@
 /**
- * Entry point of a node. V8 reads its heap flags only at startup, so the process first replaces itself with
- * one that has them. It keeps its pid and standard streams, and has loaded nothing else by then.
+ * Entry point of a node. V8 reads its heap flags only at startup, so the process first re-executes itself
+ * with them, before loading anything else. It keeps its PID and standard streams.
  */
 import { heapFlags } from "../common/heap.ts";
 
@@ -10,7 +10,7 @@ type ProcessWithExecve = NodeJS.Process & {
 };
 
 const flags = heapFlags(process.execArgv);
-// Windows has no execve. There, V8's defaults apply.
+// Windows has no execve, so V8's defaults apply there.
 if (flags.length > 0 && process.platform !== "win32") {
   const { execPath, execArgv, argv, env, execve } = process as ProcessWithExecve;
   execve(execPath, [execPath, ...execArgv, ...flags, ...argv.slice(1)], env);

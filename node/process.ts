@@ -11,9 +11,9 @@ import { startNode } from "./start.ts";
 
 const EXIT_USAGE = 2;
 
-/** Reads flags and environment variables, and runs one node until SIGTERM or SIGINT. */
+/** Parses flags and environment variables, and runs one node until SIGTERM or SIGINT. */
 export async function runNodeProcess(args: readonly string[]): Promise<void> {
-  // Other users of this machine must not read the node's files. The mask counts for all threads.
+  // Other local users must not be able to read the node's files. The umask applies to all threads.
   process.umask(0o077);
   const version = packageVersion();
   const parsed = parseNodeConfig({
@@ -54,7 +54,7 @@ export async function runNodeProcess(args: readonly string[]): Promise<void> {
     while ((await live()) === "restarts");
     setTimeout(() => process.exit(0), 100).unref();
   } catch (error) {
-    // Secret and certificate are read before anything is started.
+    // The secret and certificates are read before anything is started, so there is nothing to clean up.
     if (error instanceof UnusableFile) return refuse([error.message]);
     die("node_failed", "the node failed to start or to stop")(error);
   }
@@ -81,7 +81,7 @@ function parseFlags(args: readonly string[], version: string): Record<string, st
   return Object.fromEntries(options.map((option) => [option.long, values[option.attributeName()]]));
 }
 
-/** For mistakes of the person who starts the node: no stack, which would hide what to do. */
+/** Reports a usage or configuration error, without a stack trace that would obscure the message. */
 function refuse(lines: readonly string[]): void {
   process.stderr.write(lines.map((line) => `dynamokv node: ${line}\n`).join(""));
   process.exitCode = EXIT_USAGE;
@@ -91,7 +91,7 @@ function untilSignalled(): Promise<NodeJS.Signals> {
   return new Promise((resolve) => {
     process.on("SIGTERM", resolve);
     process.on("SIGINT", resolve);
-    // SIGHUP means that the terminal was closed. Without a terminal the node ignores it.
+    // SIGHUP means that the terminal was closed. Without a terminal, the node ignores it.
     if (process.stdout.isTTY) process.on("SIGHUP", resolve);
   });
 }

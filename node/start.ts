@@ -45,33 +45,39 @@ import { History } from "./telemetry/history.ts";
 import { nodeLog, TelemetryObserver, withPeerNames } from "./telemetry/observer.ts";
 import { httpEvents, redisEvents, UnservedAsks } from "./telemetry/requests.ts";
 
+/**
+ * The composition root of a node: opens its files, storage threads and listeners, and connects them to the
+ * core.
+ */
+
+
 export interface RunningNode {
-  /** Its lines say which node writes them. */
+  /** A log that adds this node's name and ID to every line. */
   readonly log: Log;
-  /** Drains and closes everything. Resolves when all of it is closed. */
+  /** Drains requests and closes everything. Resolves when shutdown is complete. */
   shutDown(): Promise<void>;
 }
 
 interface NodeSurroundings {
   readonly version: string;
   readonly log: Log;
-  /** Counted since the process began. */
+  /** Counted since the process started. */
   readonly logLinesDropped: () => number;
-  /** Storage has failed, or its state is unknown: the process must end. */
+  /** Called if storage has failed or its state is unknown. The process must exit. */
   readonly onFatal: (error: Error) => void;
-  /** The node must stop in good order. Then it starts again, with another identity or fewer databases. */
+  /**
+   * Asks for a graceful shutdown and restart, after adopting an identity or in order to quarantine databases.
+   */
   readonly onRestartDue: () => void;
 }
 
 const STOP_GRACE_MS = 5_000;
-/** How long a comparison may take that a person has begun for all nodes. */
+/** Timeout of an anti-entropy run that an administrator starts on all nodes. */
 const COMPARE_MS = 60_000;
-/**
- * The most connections that a port accepts in one turn of the event loop: docs/explanation/decisions/0013.
- */
+/** The most connections that a port accepts per event loop iteration (docs/explanation/decisions/0013). */
 const LISTENERS = 32;
 
-/** Starts a member on real sockets, threads and disks. Rejects with the error of the one that failed. */
+/** Starts a node on real sockets, threads and disks. Rejects with the error of the component that failed. */
 export async function startNode(config: NodeConfig, around: NodeSurroundings): Promise<RunningNode> {
   const { version } = around;
   const identity = openNodeIdentity(config.dataDir);
@@ -99,7 +105,7 @@ export async function startNode(config: NodeConfig, around: NodeSurroundings): P
   registerGauges(registry, { ...member, certificate, version, admission, redis, cluster });
   await node.clusterClock.settled(member.timers);
   await openPorts(config, { clients, redis, administration, certificates });
-  // Until then, each port accepts one connection a turn.
+  // Until this completes, each port accepts only one connection per event loop iteration.
   const copied = copyListeners(
     [transport.listener, administration.listener, clients.listener].flatMap((port) => [port, ...port.sides]),
     LISTENERS - 1,
@@ -117,7 +123,7 @@ export async function startNode(config: NodeConfig, around: NodeSurroundings): P
           clients.drain();
           redis.drain(config.shutdownDelayMs);
         },
-        // A node without a ring, or with obsolete copies, serves no client. So there is no reason to wait.
+        // A node without a ring or with stale data serves no clients, so there is no reason to wait.
         serveMs:
           node.ring.current() === undefined || node.recovery.copies.isExcluded ? 0 : config.shutdownDelayMs,
         stopClients: async () =>
@@ -129,7 +135,7 @@ export async function startNode(config: NodeConfig, around: NodeSurroundings): P
           member.timers.end();
           await administration.stop(STOP_GRACE_MS);
           await copied;
-          // The copies stay if a later ring, or an operator, has said meanwhile that they count.
+          // Skip the quarantine if a newer ring or an administrator has accepted the data in the meantime.
           const ring = node.ring.current();
           const isDue =
             node.recovery.copies.isObsolete || (ring !== undefined && isGivenUp(ring, identity.id));
@@ -155,14 +161,14 @@ function logStart(
   log({ level: "info", event: "node_started", message, created: identity.created, version });
 }
 
-/** One member, and the parts that it runs on. */
+/** A node together with the components that it runs on. */
 interface Member extends AdministeredNode {
   readonly status: NodeStatus;
   readonly unserved: UnservedAsks;
   readonly answerQuestion: AnswerQuestion;
   readonly registry: ReturnType<typeof createRegistry>;
   readonly certificates: NodeCertificates;
-  /** What was set aside before this start. */
+  /** Data that was quarantined before this start. */
   readonly setAside: SetAside;
 }
 
@@ -282,7 +288,10 @@ function openStorage(
   });
 }
 
-/** The databases must be closed. Throws if the disk fails: the process ends, and its next start retries. */
+/**
+ * The databases must be closed. Throws if the disk fails, so that the process exits and retries on its next
+ * start.
+ */
 function putAside(dataDir: string, parts: readonly VolumePart[], log: Log): void {
   const directory = setCopiesAside(dataDir, parts, new Date().toISOString());
   log({
@@ -301,7 +310,7 @@ async function settingsOf({ settings, maxHintBytes, dataDir }: NodeConfig): Prom
   return { ...settings, maxHintBytes: room };
 }
 
-/** The state that this node tells the other nodes. */
+/** The state that this node reports to its peers. */
 function conditionOf(storage: Storage, draining: boolean): "draining" | "read_only" | "serving" {
   if (draining) return "draining";
   return storage.mode() === "read_only" ? "read_only" : "serving";
@@ -341,7 +350,7 @@ function serversOf(
   const { requestTimeoutMs, maxRequestTimeoutMs } = config.settings;
   const routingTable = new RoutingTableText({ self, directory: transport, membership, ring });
   const ringChanges = ringAdmin(member);
-  // All that the cluster still accepts. So a rotation locks no client out.
+  // Use every key that is still accepted, so that a rotation does not lock out clients.
   const clusterKeys = (): readonly Uint8Array[] => secret.accepted.map(({ bytes }) => bytes);
   const cluster = clusterView(member, { status, answer: member.answerQuestion, ringChanges });
   const nowMs = (): number => node.clusterClock.nowMs();
@@ -382,7 +391,7 @@ interface Ports {
   readonly certificates: NodeCertificates;
 }
 
-/** Opens the ports for clients and administrators, at all their addresses. */
+/** Starts all client and admin listeners. */
 async function openPorts(
   config: NodeConfig,
   { clients, redis, administration, certificates }: Ports,
@@ -393,11 +402,11 @@ async function openPorts(
     certificate: certificates.clients,
     sideDoors: sideDoor(plaintextClientListen, "all"),
   });
-  // Like HTTP clients, those of Redis may come without TLS if there is an address for that.
+  // Like HTTP clients, Redis clients may connect without TLS if a plaintext listener is configured.
   const isPlainAllowed = certificates.clients === undefined || plaintextClientListen !== undefined;
   if (redisListen !== undefined)
     await redis.start({ ...redisListen, certificate: certificates.clients, isPlainAllowed });
-  // The last one: it says whether the node is ready for clients.
+  // Start this last, because it reports whether the node is ready for clients.
   await administration.start(config.adminListen, {
     allowedHosts,
     certificate: certificates.administration,
@@ -409,7 +418,6 @@ function sideDoor(address: HostPort | undefined, serves: SideDoor["serves"]): re
   return address === undefined ? [] : [{ address, serves }];
 }
 
-/** The port for Redis clients, put together from the parts of a running node. */
 function redisServer({
   node,
   admission,
@@ -430,7 +438,7 @@ function redisServer({
       change: (request) => node.change(request),
       admission,
       ownersNeeded: () => {
-        // All partitions have the same number of owners. A small ring has fewer than N.
+        // All partitions have the same number of owners, which is less than N in a small ring.
         const owners = node.ring.current() === undefined ? 0 : node.ring.routes(0).read.owners.length;
         return { pr: Math.min(settings.readQuorum, owners), pw: Math.min(settings.writeQuorum, owners) };
       },

@@ -1,8 +1,8 @@
-/** Time and waiting. Tests use another clock, which does not wait. */
+/** Time and timers. Tests substitute a virtual clock. */
 export interface Clock {
-  /** Only differences mean something. */
+  /** Monotonic time: only differences are meaningful. */
   readonly nowMs: () => number;
-  /** Calls back once. Returns a function that cancels this. */
+  /** Starts a one-shot timer and returns a function that cancels it. */
   readonly after: (delayMs: number, callback: () => void) => () => void;
 }
 

@@ -2,24 +2,26 @@ import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
 
 /**
- * The operator's settings, read once from its environment. All problems are reported together, each with the
- * name of the variable.
+ * Parses the operator's configuration from environment variables. All errors are reported together, each with
+ * the name of its variable.
  */
+
+
 export interface OperatorConfig {
-  /** Namespace of the clusters that it manages; empty for all namespaces. */
+  /** Namespace of the managed clusters; empty for all namespaces. */
   readonly watchNamespace: string;
-  /** Namespace of its own Lease. */
+  /** Namespace of the leader election Lease. */
   readonly namespace: string;
-  /** Its name among operators. */
+  /** Unique identity of this process in leader election. */
   readonly identity: string;
   /**
-   * Its pod; empty outside a pod. Two operators never share a pod at the same time: Kubernetes starts a
-   * container of a pod only when the previous one has ended.
+   * The operator's pod; empty outside Kubernetes. Two operator processes never run in one pod at the same
+   * time, because Kubernetes restarts a container only after the previous one has exited.
    */
   readonly pod: string;
-  /** Its own image. Nodes run it too, unless a cluster names another. */
+  /** The operator's image, which is also the default image of the nodes. */
   readonly image: string;
-  /** Port of health and metrics; 0 for any free port. */
+  /** Port of the health and metrics endpoints; 0 picks any free port. */
   readonly healthPort: number;
   readonly logLevel: "error" | "warn" | "info" | "debug";
 }
@@ -73,7 +75,7 @@ function identityIn(place: string): string {
   return `${place}-${randomBytes(4).toString("hex")}`;
 }
 
-/** Whether an earlier process of the same pod drew that identity. Always false outside a pod. */
+/** Whether `holder` is the identity of an earlier process in the same pod. Always false outside a pod. */
 export function isPredecessor({ pod, identity }: OperatorConfig, holder: string): boolean {
   return (
     pod !== "" &&

@@ -7,7 +7,9 @@ import { ApiConnection, loadKubeConfig } from "./kube/api-connection.ts";
 import { KubeClient } from "./kube/client.ts";
 import { LeaderElection } from "./kube/leader-election.ts";
 
-/** The operator process. It waits until it leads, then manages DynamoClusters until it is told to stop. */
+/**
+ * The operator's entry point. It waits to become the leader, then manages DynamoClusters until it is stopped.
+ */
 
 const EXIT_USAGE = 2;
 const LEASE = "dynamokv-operator";

@@ -2,8 +2,9 @@ import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 
 /**
- * Certificates for `localhost` and 127.0.0.1 in test/certificates. They are good until 2120, except `ended`.
- * Their authority is `ca.crt`, and its key is gone. Only tests trust them, so their keys protect nothing.
+ * Test certificates for `localhost` and 127.0.0.1, stored in test/certificates. All are valid until 2120
+ * except `ended`, which has expired. They are signed by `ca.crt`, whose key was discarded. Only tests trust
+ * them, so their private keys are not secret.
  */
 const DIRECTORY = new URL("certificates/", import.meta.url);
 

@@ -1,24 +1,29 @@
 /**
- * Gives a command a network of its own, for tests that cut nodes off from each other. The command runs in a
- * new network and mount namespace. Other processes do not see its loopback, packet filter and mounts. The
- * kernel removes them when the last process in the namespace ends. Without root, the command also gets a user
- * namespace, if the kernel allows those.
+ * Runs a command in new network and mount namespaces, for tests that partition nodes from each other. Other
+ * processes do not see its loopback interface, packet filter or mounts, and the kernel removes them when the
+ * last process in the namespace exits. Without root, the command also gets a user namespace if the kernel
+ * allows it.
  *
- * Invariant: rules and mounts are made only after `assertPrivateNetwork`, so the host's own network stays
- * untouched.
+ * Invariant: filter rules and mounts are created only after `assertPrivateNetwork`, so the host's network is
+ * never modified.
  *
- * Usage: node test/private-network.ts COMMAND…, for example one test file run by mocha.
+ * Usage: node test/private-network.ts COMMAND…, for example mocha with one test file.
  */
 import { spawn, spawnSync } from "node:child_process";
 import { readlinkSync } from "node:fs";
 import { constants } from "node:os";
 import { fileURLToPath } from "node:url";
 
-/** Names the host's network namespace. Every process inside a private network inherits this variable. */
+/**
+ * The variable that identifies the host's network namespace. Every process in a private network inherits it.
+ */
 const HOST_NETWORK = "FAULTS_HOST_NETWORK";
-/** Says why there is no private network. A test that needs one puts this reason in its error. */
+/**
+ * The variable that explains why no private network could be created. Tests that need one include it in their
+ * error.
+ */
 const REFUSED = "FAULTS_NO_PRIVATE_NETWORK";
-/** `install.sh` installs their packages. */
+/** `install.sh` installs the packages that provide these. */
 const TOOLS = ["unshare", "mount", "ip", "nft", "cc"];
 
 export interface PlacedCommand {
@@ -27,24 +32,31 @@ export interface PlacedCommand {
   readonly env: NodeJS.ProcessEnv;
 }
 
-/** How to start the command in a private network, or in this network if the machine cannot make one. */
+/**
+ * Wraps a command so that it runs in a private network, or in the current one if this machine cannot create
+ * namespaces.
+ */
 export function placedInPrivateNetwork(file: string, args: readonly string[]): PlacedCommand {
-  // The PATH of ordinary users lacks the folders of some tools.
+  // The PATH of a non-root user lacks the directories of some of the tools.
   const env: NodeJS.ProcessEnv = { ...process.env, PATH: `${process.env["PATH"]}:/usr/sbin:/sbin` };
   const refusal = refusalOf(env);
   if (refusal !== undefined) return { file, args, env: { ...env, [REFUSED]: refusal } };
-  // No server of the outside can be reached there. Yet every process would read its authorities at its start.
+  // No external server is reachable from the namespace, so skip loading the extra CA certificates in every
+  // process.
   delete env["NODE_EXTRA_CA_CERTS"];
   const prefix = [...namespaceFlags(), "sh", "-c", 'ip link set lo up && exec "$@"', "sh", file, ...args];
   return { file: "unshare", args: prefix, env: { ...env, [HOST_NETWORK]: network() } };
 }
 
-/** Why a placed command has no private network, and what to do. Undefined if it has one. */
+/**
+ * Returns why the command will not get a private network and how to fix that, or undefined if it will get
+ * one.
+ */
 export function refusalIn({ env }: PlacedCommand): string | undefined {
   return env[REFUSED];
 }
 
-/** Throws unless this process has a network of its own. The error says what to do. */
+/** Throws an error with instructions unless this process runs in a private network. */
 export function assertPrivateNetwork(): void {
   if (isPrivate()) return;
   const reason =
@@ -54,7 +66,9 @@ export function assertPrivateNetwork(): void {
   );
 }
 
-/** Runs this program again in a private network, unless it is in one. The outer process never returns. */
+/**
+ * Re-executes this program in a private network unless it is already in one. The outer process never returns.
+ */
 export async function enterPrivateNetwork(): Promise<void> {
   if (isPrivate()) return;
   const placed = placedInPrivateNetwork(process.execPath, [...process.execArgv, ...process.argv.slice(1)]);
@@ -65,7 +79,7 @@ export async function enterPrivateNetwork(): Promise<void> {
 
 async function runInstead(file: string, args: readonly string[], env: NodeJS.ProcessEnv): Promise<never> {
   const child = spawn(file, args, { stdio: "inherit", env });
-  // A terminal signals both processes. A supervisor signals only this one, so this one passes the signal on.
+  // A terminal signals both processes, but a supervisor signals only this one, so forward the signal.
   for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => child.kill(signal));
   const status = await new Promise<number>((resolve, reject) => {
     child.once("error", reject);
@@ -88,7 +102,10 @@ function namespaceFlags(): string[] {
   return [...(asRoot ? [] : ["--user", "--map-root-user"]), "--net", "--mount", "--"];
 }
 
-/** Tries it, because the kernel, the container around this process or its security profile may forbid it. */
+/**
+ * Probes by creating the namespaces, because the kernel, the container or its security profile may forbid
+ * them.
+ */
 function refusalOf(env: NodeJS.ProcessEnv): string | undefined {
   if (process.platform !== "linux") return `this is ${process.platform}, and only Linux has them`;
   const missing = TOOLS.filter((tool) => spawnSync("sh", ["-c", `command -v ${tool}`], { env }).status !== 0);

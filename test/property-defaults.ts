@@ -1,13 +1,14 @@
 /**
- * Makes property tests repeatable. Mocha loads this file before the tests, so every run generates the same
- * cases. To explore other cases, set PROPERTY_SEED (an integer) and PROPERTY_SCALE (multiplies every count).
+ * Makes property tests deterministic. Mocha loads this file before the tests, so every run generates the same
+ * cases. To explore other cases, set PROPERTY_SEED (an integer) and PROPERTY_SCALE (a multiplier for every
+ * run count).
  */
 import fc from "fast-check";
 
 export const PROPERTY_SEED = integerFromEnv("PROPERTY_SEED", 0);
 const PROPERTY_SCALE = integerFromEnv("PROPERTY_SCALE", 1);
 
-/** The `numRuns` of a property that needs another count than the default of 100. */
+/** Applies PROPERTY_SCALE to the `numRuns` of a property that does not use the default of 100. */
 export function scaled(count: number): number {
   return count * PROPERTY_SCALE;
 }

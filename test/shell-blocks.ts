@@ -1,8 +1,8 @@
 import { readFileSync } from "node:fs";
 
 /**
- * The `sh` blocks of a page that a test can run, in their order. A block that cannot run says why in its
- * first line. `page` is a path from the project's root.
+ * Returns the runnable `sh` blocks of a documentation page, in order. Blocks whose first line is a "# Needs
+ * …" comment are skipped. `page` is relative to the project root.
  */
 export function shellBlocksOf(page: string): string[] {
   const text = readFileSync(new URL(`../${page}`, import.meta.url), "utf8");

@@ -1,12 +1,12 @@
 import { spawnSync } from "node:child_process";
 
-/** The files that decide how a program of this tree behaves. Documents and stored results do not. */
+/** The files that affect program behavior, as opposed to documentation and stored results. */
 const SOURCES = ["*.ts", "*.c", "package.json", "package-lock.json"];
 
 /**
- * Names the sources that a published figure was measured on. It is the short hash of the commit, such as
- * `a7fad9a`, with "+ changes" if the sources differ from that commit. It is "unknown" if `folder` is not a
- * git work tree, or if git is not installed.
+ * Identifies the sources that a published result was measured on: the short commit hash, such as `a7fad9a`,
+ * followed by "+ changes" if the sources differ from that commit. Returns "unknown" if `directory` is not a
+ * git work tree or git is not installed.
  */
 export function treeCommit(folder: string): string {
   const commit = git(folder, ["rev-parse", "--short", "HEAD"]);

@@ -2,15 +2,17 @@ import { createHistogram, type RecordableHistogram } from "node:perf_hooks";
 import { LoadSender, type SendResult } from "./load-sender.ts";
 
 /**
- * The two ways to load a cluster. The nodes take turns.
+ * Closed-loop and open-loop load generators that spread requests evenly over the nodes.
  *
- * - Closed: a fixed number of clients. Each sends its next request when the last one is answered. This finds
- *   the capacity, because it never asks for more.
- * - Open: requests come when they are due. This shows what happens beyond the capacity.
+ * - Closed loop: a fixed number of clients, each sending its next request after the previous response. This
+ *   finds the capacity, because it never exceeds it.
+ * - Open loop: requests are sent on a schedule. This shows what happens beyond the capacity.
  */
+
+
 export interface LoadTarget {
   readonly baseUrls: readonly string[];
-  /** Open connections to each node, at most. */
+  /** The maximum number of connections per node. */
   readonly maxConnections: number;
   readonly deadlineMs: number;
   readonly nextRequest: () => string;
@@ -20,7 +22,7 @@ export interface OpenLoad {
   readonly steps: readonly Step[];
   readonly arrivals: ArrivalProcess;
   readonly random: () => number;
-  /** Called at the first request of each step, except the first step. */
+  /** Called at the first request of every step but the first. */
   readonly stepBegun?: (step: number) => void;
 }
 
@@ -33,7 +35,7 @@ export interface OpenLoadResult {
 const SWEEP_EVERY_MS = 10;
 const TIMED_OUT: SendResult = { kind: "timed_out" };
 
-/** Resolves when every request was answered or given up. */
+/** Resolves once every request has completed or timed out. */
 export async function runOpenLoop(target: LoadTarget, load: OpenLoad): Promise<OpenLoadResult> {
   const sender = new LoadSender(target.baseUrls, target);
   const run = new OpenRun(target, load, sender);
@@ -102,7 +104,7 @@ class OpenRun {
     const done = (told: SendResult): void => {
       this.#underWay -= 1;
       const latencyMs = performance.now() - sinceMs;
-      // An answer may come too late and still arrive before the sweep that gives its request up.
+      // A response can miss its deadline and still arrive before the sweep times it out.
       const outcome = latencyMs > this.#target.deadlineMs ? TIMED_OUT : told;
       counts.done(outcome, latencyMs);
       this.#slices.count(dueMs, isGood(outcome));
@@ -115,7 +117,7 @@ class OpenRun {
   }
 }
 
-/** Runs `clients` clients for each node. Resolves with the number of good answers per second. */
+/** Runs `clients` clients per node and resolves to the number of successful responses per second. */
 export async function runClosedLoop(
   target: LoadTarget,
   { clients, seconds }: { clients: number; seconds: number },
@@ -148,9 +150,8 @@ export async function runClosedLoop(
 }
 
 /**
- * When requests are due, whatever happens to earlier ones. That makes the load open. Poisson arrivals are
- * like many independent users. Uniform arrivals show a single burst better. The same seed gives the same
- * arrivals.
+ * How requests are scheduled, independently of earlier responses. Poisson arrivals model many independent
+ * users, while uniform arrivals show a single burst more clearly. The same seed gives the same arrivals.
  */
 export type ArrivalProcess = "poisson" | "uniform";
 
@@ -170,7 +171,7 @@ export class Arrivals {
   #stepStartMs = 0;
   #nextMs = 0;
 
-  /** `random`: uniform in [0, 1). Every rate is above 0. */
+  /** `random` is uniform in [0, 1). Every rate must be positive. */
   constructor(steps: readonly Step[], process: ArrivalProcess, random: () => number) {
     this.#steps = steps;
     this.#process = process;
@@ -179,7 +180,9 @@ export class Arrivals {
     this.#enterStep();
   }
 
-  /** When the next request is due, in milliseconds from the start; undefined after the last. */
+  /**
+   * The scheduled time of the next request, in milliseconds from the start, or undefined after the last one.
+   */
   get nextMs(): number | undefined {
     return this.#step < this.#steps.length ? this.#nextMs : undefined;
   }
@@ -202,8 +205,8 @@ export class Arrivals {
   }
 
   /**
-   * If a gap reaches past the end of a step, it is drawn again there. That is correct, because exponential
-   * gaps have no memory.
+   * Resamples a gap that crosses the end of a step from the start of the next one, which is valid because the
+   * exponential distribution is memoryless.
    */
   #enterStep(): void {
     for (let step = this.#steps[this.#step]; step !== undefined; step = this.#steps[this.#step]) {
@@ -216,7 +219,7 @@ export class Arrivals {
   }
 }
 
-/** Marsaglia's xorshift32. Its numbers are good enough: runs must be repeatable, not secret. */
+/** Marsaglia's xorshift32, which is good enough because runs only need to be repeatable. */
 export function seededRandom(seed: number): () => number {
   let state = seed | 0 || 1;
   return () => {
@@ -227,17 +230,10 @@ export function seededRandom(seed: number): () => number {
   };
 }
 
-/**
- * How long an overload outlives its cause. Requests are sorted into slices by the time when they were due.
- * After the load has fallen below the capacity, the cluster has recovered at the end of the last bad slice.
- */
-/**
- * One second. In shorter slices, a hiccup of a quarter of a second would count as an overload that lasted
- * until then.
- */
+/** With shorter slices, a 250 ms hiccup would count as the overload having lasted until then. */
 export const SLICE_MS = 1_000;
 
-/** A slice is bad if a smaller share of its requests is good. */
+/** A slice is unhealthy if a smaller share of its requests succeeded. */
 const MIN_GOOD_SHARE = 0.99;
 
 interface Slice {
@@ -248,7 +244,7 @@ interface Slice {
 export class GoodSlices {
   readonly #slices: Slice[] = [];
 
-  /** `dueMs` counts from the start of the run. */
+  /** `scheduledMs` is relative to the start of the run. */
   count(dueMs: number, good: boolean): void {
     const index = Math.floor(dueMs / SLICE_MS);
     while (this.#slices.length <= index) this.#slices.push({ due: 0, good: 0 });
@@ -257,7 +253,11 @@ export class GoodSlices {
     if (good) slice.good += 1;
   }
 
-  /** Milliseconds after `fromMs`. Undefined if the last slices before `untilMs` are still bad. */
+  /**
+   * Measures how long an overload outlasts its cause: the milliseconds from `fromMs`, when the load fell
+   * below the capacity, to the end of the last unhealthy slice. Requests are assigned to slices by their
+   * scheduled time. Returns undefined if the last slice before `untilMs` is still unhealthy.
+   */
   recoveryMs(fromMs: number, untilMs: number): number | undefined {
     const first = Math.floor(fromMs / SLICE_MS);
     const end = Math.min(this.#slices.length, Math.floor(untilMs / SLICE_MS));
@@ -268,35 +268,35 @@ export class GoodSlices {
   }
 }
 
-/** In a slice of few requests, a single one that is not good is no sign of overload. */
+/** In a slice with few requests, a single failure does not indicate overload. */
 function isWell({ due, good }: Slice): boolean {
   return due - good <= Math.max(1, due * (1 - MIN_GOOD_SHARE));
 }
 
 /**
- * The results of the requests of one step. Each request counts in the step in which it was due.
+ * The results of one step. Each request counts toward the step in which it was scheduled.
  *
- * Latency runs from the time when a request was due, not from when it was sent. So a generator or a server
- * that falls behind cannot hide it ("coordinated omission"). Histograms are the HdrHistogram of Node.js, with
- * three digits.
+ * Latency is measured from the scheduled time rather than the send time, which avoids coordinated omission
+ * when the generator or the server falls behind. The histograms are Node.js's HdrHistogram, with three
+ * significant digits.
  */
 export interface StepResult {
   readonly offeredPerSecond: number;
   readonly seconds: number;
   readonly due: number;
-  /** Answered 2xx within the deadline. */
+  /** 2xx responses within the deadline. */
   readonly good: number;
   readonly goodPerSecond: number;
-  /** 503 with Retry-After. */
+  /** 503 responses with Retry-After. */
   readonly refused: number;
-  /** Any other answer, also a 503 without Retry-After. */
+  /** All other responses by status, including 503 without Retry-After. */
   readonly otherAnswers: Readonly<Record<string, number>>;
   readonly timedOut: number;
   readonly connectionFailed: number;
-  /** In milliseconds. Null if there was no such answer. */
+  /** In milliseconds. Null if there were no such responses. */
   readonly goodMs: Quantiles | null;
   readonly refusedMs: Quantiles | null;
-  /** How late the generator itself sent. Every figure above contains this delay. */
+  /** How far the generator itself lagged behind the schedule. All latencies above include this delay. */
   readonly sendLagMs: Quantiles | null;
   readonly sentLate: number;
 }
@@ -308,7 +308,7 @@ export interface Quantiles {
   readonly max: number;
 }
 
-/** A request counts as late if it is sent later than this after it was due. */
+/** A request counts as late if it is sent this long after its scheduled time. */
 const SENT_LATE_MS = 10;
 
 class StepCounts {

@@ -1,10 +1,15 @@
 import { connect, type Socket } from "node:net";
 
 /**
- * Sends requests over keep-alive connections, with one unanswered request per connection. At its deadline, a
- * request is given up and its connection is closed, as HTTP clients do. If no connection is idle, a new one
- * is opened, up to a limit. Beyond the limit, requests wait here, and their time goes on counting.
+ * A minimal HTTP/1.1 client for load tests. The Node.js client would cost three times as much per request,
+ * and the generator shares the machine with the nodes.
+ *
+ * It uses keep-alive connections with one request in flight on each. At its deadline a request is abandoned
+ * and its connection closed, as HTTP clients do. If no connection is idle, a new one is opened up to a limit;
+ * beyond that, requests are queued and the wait counts as latency.
  */
+
+
 export type SendResult =
   | { readonly kind: "answered"; readonly answer: SeenAnswer }
   | { readonly kind: "timed_out" }
@@ -12,21 +17,21 @@ export type SendResult =
 
 export interface LoadRequest {
   readonly node: number;
-  /** Head and body, one character for each byte. */
+  /** The headers and body, one character per byte. */
   readonly text: string;
-  /** On performance.now(). Requests are sent in the order of their deadlines. */
+  /** On the performance.now() clock. Requests must be sent in deadline order. */
   readonly deadlineMs: number;
   readonly done: (outcome: SendResult) => void;
 }
 
 export interface SenderLimits {
-  /** Open connections to each node, at most. */
+  /** The maximum number of connections per node. */
   readonly maxConnections: number;
 }
 
 export class LoadSender {
   readonly #pools: readonly NodePool[];
-  /** In the order of deadlines. A finished request stays until the sweep passes it. */
+  /** In deadline order. A finished request stays in the list until the sweep passes it. */
   #underWay: Sent[] = [];
   #firstUnderWay = 0;
 
@@ -40,7 +45,7 @@ export class LoadSender {
     this.#pools[request.node]!.send(sent);
   }
 
-  /** Gives up the requests that have passed their deadline. Call it every few milliseconds. */
+  /** Times out the requests that are past their deadline. Call it every few milliseconds. */
   sweep(nowMs: number): void {
     for (; this.#firstUnderWay < this.#underWay.length; this.#firstUnderWay++) {
       const sent = this.#underWay[this.#firstUnderWay]!;
@@ -146,7 +151,7 @@ class Connection {
   constructor({ hostname, port }: URL, told: { idle: () => void; gone: () => void }) {
     this.#told = told;
     const parser = new AnswerParser((answer) => this.#answered(answer));
-    // One buffer for all reads, because nothing of an answer is kept after the call.
+    // The buffer can be reused for all reads, because no response bytes are retained after the callback.
     const buffer = Buffer.allocUnsafe(READ_BYTES);
     const onread = {
       buffer,
@@ -188,16 +193,13 @@ class Connection {
 const READ_BYTES = 4_096;
 
 /**
- * Reads HTTP/1.1 answers from a byte stream, and keeps of each only what a load test counts. The client of
- * Node.js would cost three times as much per request, and the generator shares the machine with the nodes.
- *
- * It knows only what a node's key-value port sends: a Content-Length or none, never chunks. Anything else
- * throws.
+ * The parts of a response that a load test counts. The parser supports only what a node's client port sends,
+ * a Content-Length or no body, and throws on anything else, such as chunked encoding.
  */
 export interface SeenAnswer {
   readonly status: number;
   readonly retryAfter: boolean;
-  /** The server ends the connection after this answer. */
+  /** Whether the server closes the connection after this response. */
   readonly closes: boolean;
 }
 
@@ -211,7 +213,7 @@ export class AnswerParser {
     this.#onAnswer = onAnswer;
   }
 
-  /** The caller may overwrite the bytes afterwards. */
+  /** The caller may overwrite the bytes afterward. */
   push(received: Buffer): void {
     const chunk = this.#rest === undefined ? received : Buffer.concat([this.#rest, received]);
     this.#rest = undefined;
@@ -251,8 +253,8 @@ export class AnswerParser {
 }
 
 /**
- * The requests of the load. Puts always write new keys, so that no run makes siblings. Gets read keys that
- * were put before the measurement. Every request tells the node its deadline.
+ * Puts always write new keys, so that no run creates siblings. Gets read keys that were written before the
+ * measurement. Every request passes its deadline to the node.
  */
 export type Workload = "put" | "get" | "mixed";
 
@@ -262,13 +264,13 @@ export interface RequestTextOptions {
   readonly workload: Workload;
   readonly valueBytes: number;
   readonly deadlineMs: number;
-  /** Number of keys that `preload` makes for gets. */
+  /** The number of keys that `preload` writes for gets. */
   readonly keys: number;
   /** Uniform in [0, 1). */
   readonly random: () => number;
 }
 
-/** By all loads of this process, because one round after another uses the same cluster. */
+/** Shared by all runs in this process, because successive rounds use the same cluster. */
 let keysWritten = 0;
 
 export class RequestText {
@@ -284,7 +286,7 @@ export class RequestText {
     this.#getTail += "\r\n";
   }
 
-  /** The put of key number `index`, for later gets. */
+  /** Builds the put that writes key number `index` for later gets. */
   preload(index: number): string {
     return `PUT /v1/kv/overload/read-${index}${this.#putTail}`;
   }

@@ -15,7 +15,7 @@ import {
   splitCores,
 } from "./measure.ts";
 
-/** `make bench-overload`: shows what a cluster does when it gets more requests than it can serve. */
+/** `make bench-overload`: measures how a cluster behaves when it receives more requests than it can serve. */
 const HELP = `usage: node bench/overload/main.ts [--workload put] [--steps 50,80,100,125,150,200,80,50] [--seconds 10] [--rounds 1]
                                        [--capacity N] [--deadline-ms 1000] [--output json]
 
@@ -100,11 +100,10 @@ async function main(): Promise<void> {
 }
 
 /**
- * Gives the generator a higher priority, so that other work on the machine does not hold it up. Not every
- * user may do that.
+ * Raises the generator's priority so that other work on the machine does not delay it. This needs privileges.
  *
- * Real-time priority would do harm. The kernel's work for the nodes' disk on the generator's core then
- * waited, until the scheduler's guard against starvation let it run. All three nodes' commits stood still for
+ * Real-time priority would be harmful: it starves the kernel's disk work for the nodes on the generator's
+ * core until the scheduler's real-time throttling steps in, which stalls the commits of all three nodes for
  * 950 ms every few seconds.
  */
 function favourGenerator(): void {

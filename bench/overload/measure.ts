@@ -11,17 +11,22 @@ import {
 } from "./generator.ts";
 import { LoadSender, RequestText, type Workload } from "./load-sender.ts";
 
-/** One run: preload, then the capacity by closed loop, then the steps by open loop. */
+/**
+ * One overload measurement: preload the keys, find the capacity in a closed loop, then run the steps in an
+ * open loop.
+ */
+
+
 export interface OverloadPlan {
   readonly workload: Workload;
   readonly arrivals: ArrivalProcess;
-  /** Percent of the capacity, step by step. */
+  /** The offered load of each step, as a percentage of the capacity. */
   readonly percents: readonly number[];
   readonly seconds: number;
   readonly warmupSeconds: number;
-  /** If undefined, it is measured. */
+  /** Measured if undefined. */
   readonly capacityPerSecond: number | undefined;
-  /** Clients of the closed loop, at each node. */
+  /** Closed-loop clients per node. */
   readonly clients: number;
   readonly maxConnections: number;
   readonly deadlineMs: number;
@@ -36,8 +41,8 @@ export interface OverloadResult {
   readonly capacityPerSecond: number;
   readonly steps: readonly MeasuredStep[];
   /**
-   * Time from the first step below the capacity that follows one above it, until nearly all requests were
-   * good again. Undefined if no such step was asked for. "never" if the run ended before that.
+   * The time from the first drop from above to below the capacity until nearly all requests succeed again.
+   * Undefined if the steps have no such drop, and "never" if the run ended first.
    */
   readonly recoveryMs: number | "never" | undefined;
   readonly maxConnections: number;
@@ -46,7 +51,7 @@ export interface OverloadResult {
 
 export interface MeasuredStep extends StepResult {
   readonly percent: number;
-  /** Cores that the nodes and the generator used. */
+  /** The number of cores used by the nodes and by the generator. */
   readonly nodeCores: number;
   readonly generatorCores: number;
 }
@@ -94,13 +99,13 @@ export async function measureOverload(cluster: Cluster, plan: OverloadPlan): Pro
   };
 }
 
-/** The first step below the capacity that follows one above it. */
+/** Finds the first step below the capacity that follows one above it. */
 function dropAfterOverload(percents: readonly number[]): number | undefined {
   const index = percents.findIndex((percent, i) => i > 0 && percent < 100 && percents[i - 1]! > 100);
   return index === -1 ? undefined : index;
 }
 
-/** Puts the keys that gets read. */
+/** Writes the keys that gets will read. */
 export async function preload(baseUrls: readonly string[], textOf: (index: number) => string): Promise<void> {
   const sender = new LoadSender(baseUrls, { maxConnections: PRELOAD_CONNECTIONS });
   const answers = Array.from({ length: KEYS }, (_, index) => {
@@ -125,20 +130,20 @@ function cpuSeconds(cluster: Contender): { nodes: number; generator: number } {
 }
 
 /**
- * Measures what must not suffer while clients are refused: the probes that decide over a pod's life, and the
- * links between nodes. It asks every node's /livez four times a second. It reads the metrics before and
- * after, to count lost links.
+ * What must keep working while load is being shed: the liveness probes, whose failure would restart a pod,
+ * and the peer connections. Each node's /livez is probed four times per second, and disconnects are counted
+ * from the metrics before and after the run.
  */
 export interface BystanderResult {
   readonly probes: number;
   readonly probesFailed: number;
   readonly slowestProbeMs: number;
-  /** Links between nodes that were lost during the run. */
+  /** Peer connections lost during the run. */
   readonly peerDisconnects: number;
 }
 
 const PROBE_EVERY_MS = 250;
-/** The default of a kubelet. */
+/** The kubelet's default. */
 const PROBE_TIMEOUT_MS = 1_000;
 
 class Bystanders {
@@ -196,17 +201,17 @@ async function disconnects(adminUrls: readonly string[]): Promise<number> {
 }
 
 /**
- * Which cores the nodes run on, and which one the generator. On shared cores, the generator takes more from
- * the nodes the more it sends. At twice the capacity, its own cost would look like goodput that the nodes
- * lost. With separate cores, the loss is what the nodes spend on refusing.
+ * The cores for the nodes and for the generator. On shared cores the generator would take more CPU from the
+ * nodes the more it sends, and at twice the capacity its cost would look like lost goodput. With separate
+ * cores, the loss is only what the nodes spend on shedding.
  */
 export interface CoreSplit {
-  /** As taskset takes them: "0,1". */
+  /** In taskset's format, such as "0,1". */
   readonly nodes: string;
   readonly generator: string;
 }
 
-/** Undefined if this process may use only one core, or if the system does not let it choose. */
+/** Returns undefined if only one core is available, or if the CPU affinity cannot be set. */
 export function splitCores(): CoreSplit | undefined {
   try {
     const allowed = coresAllowed();
@@ -217,7 +222,10 @@ export function splitCores(): CoreSplit | undefined {
   }
 }
 
-/** All but the last core are for the nodes. Undefined if no core is left for them. */
+/**
+ * Gives the last core to the generator and the rest to the nodes. Returns undefined with fewer than two
+ * cores.
+ */
 export function splitOf(cores: readonly number[]): CoreSplit | undefined {
   if (cores.length < 2) return undefined;
   return { nodes: cores.slice(0, -1).join(","), generator: String(cores.at(-1)) };
@@ -229,14 +237,14 @@ export function coresAllowed(): number[] {
   return coresOf(/^Cpus_allowed_list:\s*(\S+)$/m.exec(status)?.[1] ?? "");
 }
 
-/** Moves this process with all its threads. Programs that it starts later run there too. */
+/** Sets the CPU affinity of all threads of this process. Child processes started later inherit it. */
 export function runOn(cores: string): void {
   execFileSync("taskset", ["--all-tasks", "--cpu-list", "--pid", cores, String(process.pid)], {
     stdio: "ignore",
   });
 }
 
-/** "0-2,5" names 0, 1, 2 and 5. */
+/** Parses "0-2,5" as 0, 1, 2 and 5. */
 export function coresOf(list: string): number[] {
   return list.split(",").flatMap((part) => {
     const [first, last = first] = part.split("-").map(Number);

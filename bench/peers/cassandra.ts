@@ -6,7 +6,7 @@ import type { Peer } from "./peer.ts";
 const ADDRESSES = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
 const JAVA_OPTIONS = fileURLToPath(new URL("cassandra.options", import.meta.url));
 
-/** Without a file of its own, it would log each step of each request. */
+/** Without a logging configuration, Cassandra logs every step of every request. */
 const LOGGING = `<configuration>
   <appender name="out" class="ch.qos.logback.core.ConsoleAppender"><encoder><pattern>%level %msg%n</pattern></encoder></appender>
   <root level="WARN"><appender-ref ref="out"/></root>
@@ -18,22 +18,22 @@ const cassandraWith = (settings: string, syncsFirst: boolean, commitLog: object)
   settings: `${settings}; 3 nodes, 3 copies, QUORUM, heaps of 1.5 GiB`,
   syncsFirst,
   endpoints: ADDRESSES,
-  // On two cores, its gets become faster for about a minute.
+  // On two cores, its gets keep speeding up for about a minute.
   warmups: 3,
   servers: (home, directory) =>
     ADDRESSES.map((address) => {
       const dataDir = join(directory, `cassandra-${address}`);
       mkdirSync(dataDir);
-      // JSON is also YAML.
+      // JSON is valid YAML.
       writeFileSync(join(dataDir, "cassandra.yaml"), JSON.stringify({ ...configOf(address), ...commitLog }));
       writeFileSync(join(dataDir, "logback.xml"), LOGGING);
       const options = [
         `-Dcassandra.config=file://${dataDir}/cassandra.yaml`,
         `-Dcassandra.storagedir=${dataDir}/data`,
         `-Dcassandra.logdir=${dataDir}`,
-        // Without it, the log ends when the node has started.
+        // Without this, the log stops once the node has started.
         "-Dcassandra-foreground=yes",
-        // Measures its caches.
+        // Cassandra uses this agent to measure its caches.
         `-javaagent:${join(home, "jars/jamm-0.4.0.jar")}`,
         `-Dlogback.configurationFile=${dataDir}/logback.xml`,
       ];
@@ -59,7 +59,7 @@ const configOf = (address: string): object => ({
 
 export const cassandra = cassandraWith("commitlog_sync batch", true, { commitlog_sync: "batch" });
 
-/** As in the configuration that Cassandra is shipped with. */
+/** Uses the commit log settings that Cassandra ships with. */
 export const cassandraDefault = cassandraWith("commitlog_sync periodic (default)", false, {
   commitlog_sync: "periodic",
   commitlog_sync_period: "10000ms",

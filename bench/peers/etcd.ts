@@ -22,7 +22,7 @@ export const etcd: Peer = {
         `--listen-peer-urls=${peerUrl(member)}`,
         `--initial-advertise-peer-urls=${peerUrl(member)}`,
         `--initial-cluster=${MEMBERS.map((other) => `${other}=${peerUrl(other)}`).join(",")}`,
-        // Its default of 2 GiB refuses writes before a long run ends.
+        // With the default quota of 2 GiB, etcd would reject writes before a long run ends.
         "--quota-backend-bytes=8589934592",
       ],
     })),

@@ -23,7 +23,7 @@ const garageWith = (settings: string, syncsFirst: boolean): Peer => ({
       mkdirSync(dataDir);
       writeFileSync(configFile(directory, node), configOf(node, dataDir, syncsFirst));
       const program = [join(home, "bin/garage"), "-c", configFile(directory, node), "server"];
-      // Otherwise it logs each request.
+      // Otherwise it logs every request.
       return { dataDir, command: ["env", "RUST_LOG=garage=warn", ...program] };
     }),
   join: async (home, directory) => {
@@ -32,7 +32,7 @@ const garageWith = (settings: string, syncsFirst: boolean): Peer => ({
       return (await promisify(execFile)(join(home, "bin/garage"), words)).stdout.trim();
     };
     for (const node of NODES) await untilAnswered(() => garage(node, "status"));
-    // Each node has a key of its own, which it makes when it starts. "KEY@ADDRESS" leads to it.
+    // Each node generates its own key at startup and is addressed as "KEY@ADDRESS".
     const ids = await Promise.all(NODES.map((node) => garage(node, "node", "id", "--quiet")));
     for (const id of ids.slice(1)) await garage(1, "node", "connect", id);
     for (const id of ids)

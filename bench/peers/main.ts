@@ -31,14 +31,14 @@ const PEERS: Readonly<Record<string, Peer>> = {
   "cassandra-default": cassandraDefault,
   "garage-default": garageDefault,
 };
-/** Only these keep the same promise as DynamoKV. */
+/** Only these give the same durability guarantee as DynamoKV. */
 const DURABLE = Object.keys(PEERS).filter((name) => PEERS[name]!.syncsFirst);
 const LENGTHS = { rounds: "5", seconds: "3", warmup: "15" };
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const PAGE = "docs/explanation/comparison.md";
 
-/** `npm run bench:peers -- etcd`: measures another system beside this one. */
+/** `npm run bench:peers -- etcd`: compares another system with DynamoKV. */
 const HELP = `usage: npm run bench:peers -- [OPTION…] [NAME…]
 
 Installs other systems below .local/peers. Starts one after another beside a cluster of three nodes, and loads the
@@ -67,7 +67,7 @@ async function main(args: readonly string[]): Promise<void> {
     try {
       reports.push(await comparisonWith(name, command, values));
     } catch (error) {
-      // One system that does not start must not cost the figures of the others.
+      // One system failing to start must not discard the results of the others.
       console.error(`${name} was not measured:`, error);
       process.exitCode = 1;
     }
@@ -98,8 +98,8 @@ function publish(table: string): void {
 }
 
 /**
- * Takes one report for each system. Its first contender is DynamoKV, which ran beside it. The table has one
- * row for DynamoKV with the medians of all its rounds, and one for each system.
+ * Takes one report per system, each with DynamoKV as its first contender. The table has a row for DynamoKV,
+ * with the medians over all reports, and a row for each other system.
  */
 function peersTable(reports: readonly Report[]): string {
   const [{ date, machine, command, contenders }] = reports as [Report];

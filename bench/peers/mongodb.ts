@@ -2,7 +2,7 @@ import { join } from "node:path";
 import type { Peer } from "./peer.ts";
 
 const PORTS = [27117, 27118, 27119];
-/** Its clients know all members. The load generator forms the replica set. */
+/** Clients are given all members. The load generator initiates the replica set. */
 const MEMBERS = PORTS.map((port) => `127.0.0.1:${port}`).join(",");
 
 export const mongodb: Peer = {

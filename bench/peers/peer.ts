@@ -7,32 +7,32 @@ import { type Contender, LOCAL, usageOf } from "../contender.ts";
 import { type Generator, runLoad } from "../load.ts";
 import { type ServerCommand, startServers } from "../servers.ts";
 
-/** A system that DynamoKV is compared with, in one setting. */
+/** A system to compare DynamoKV with, in one configuration. */
 export interface Peer {
-  /** As `install.sh` knows it. */
+  /** Its name in `install.sh`. */
   readonly system: "cassandra" | "etcd" | "garage" | "mongodb" | "redis" | "valkey";
-  /** As the load generator knows it, if by another name. */
+  /** Its name in the load generator, if different. */
   readonly client?: string;
   readonly settings: string;
-  /** Whether an acknowledged write is on disk already. */
+  /** Whether writes are on disk before they are acknowledged. */
   readonly syncsFirst: boolean;
-  /** One for each load generator. */
+  /** One per load generator. */
   readonly endpoints: readonly string[];
-  /** How many times the usual warm-up it needs. Once by default. */
+  /** A multiplier for the warm-up time. Default: 1. */
   readonly warmups?: number;
-  /** Its servers. `home` is where the system is installed. */
+  /** The commands that start its servers. `home` is the installation directory. */
   servers(home: string, directory: string): readonly ServerCommand[];
-  /** Makes one system of the servers, if they do not do that themselves. */
+  /** Joins the servers into a cluster, if they do not do so on their own. */
   join?(home: string, directory: string): Promise<void>;
 }
 
 const PEERS = join(LOCAL, "peers");
 const GENERATOR = join(PEERS, "generator");
 const INSTALL = fileURLToPath(new URL("install.sh", import.meta.url));
-/** Three JVMs that start on two cores need most of it. */
+/** Three JVMs starting on two cores need most of this time. */
 const READY_SECONDS = 180;
 
-/** Installs the system if it is missing. It is ready when each node takes a put. */
+/** Installs the system if needed and starts it. It is ready once every node accepts a put. */
 export async function startPeer(
   name: string,
   peer: Peer,
@@ -57,7 +57,7 @@ export async function startPeer(
   };
 }
 
-/** The same program puts load on all systems, so that none has a cheaper client than the others. */
+/** Uses the same load generator as for the other systems, so that none has a cheaper client. */
 export async function startDynamoKV(directory: string): Promise<Contender> {
   const cluster = await startCluster(join(directory, "dynamokv"), { name: "DynamoKV", dist: OWN_DIST });
   const endpoints = cluster.baseUrls.map((url) => new URL(url).host);

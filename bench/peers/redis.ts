@@ -5,7 +5,7 @@ import type { Peer } from "./peer.ts";
 const [PRIMARY, ...REPLICAS] = [26379, 26380, 26381] as const;
 const ENDPOINT = `127.0.0.1:${PRIMARY}`;
 
-/** Valkey is made from Redis, and takes the same options and commands. */
+/** Valkey is a fork of Redis and accepts the same options and commands. */
 const replicated = (system: "redis" | "valkey"): Peer => ({
   system,
   client: "redis-synced",
@@ -14,7 +14,7 @@ const replicated = (system: "redis" | "valkey"): Peer => ({
   endpoints: [ENDPOINT, ENDPOINT, ENDPOINT],
   servers: (home, directory) => {
     const server = (port: number, ...options: string[]): ServerCommand =>
-      // The log has everything, so snapshots would only disturb.
+      // The AOF has all the data, so snapshots would only add noise.
       serverOf(system, { home, directory, port }, [...APPEND_ALWAYS, "--save", "", ...options]);
     const follow = ["--replicaof", "127.0.0.1", String(PRIMARY)];
     return [server(PRIMARY), ...REPLICAS.map((port) => server(port, ...follow))];

@@ -29,7 +29,7 @@ const { values } = parseArgs({
   },
 });
 
-/** The default of a cluster of any size. */
+/** The default for clusters of any size. */
 const PARTITIONS = 256;
 
 process.exitCode = await main();
@@ -58,7 +58,7 @@ async function main(): Promise<number> {
   return 0;
 }
 
-/** Whole numbers, separated by commas. An empty text gives none. */
+/** Parses a comma-separated list of integers, which may be empty. */
 function counts(name: "nodes" | "costs" | "partitions"): number[] {
   const parts = values[name].split(",").filter((part) => part !== "");
   return parts.map((part) => whole(name, part));

@@ -1,12 +1,14 @@
 import type { ClusterFigures, SentByNode } from "../../test/simulator/scale-figures.ts";
 import type { RingCosts } from "./ring-costs.ts";
 
-/** All results as Markdown tables. */
+/** Formats the scale measurements as Markdown tables, with a fitted growth law for each figure. */
+
+
 export function markdownReport(clusters: readonly ClusterFigures[], costs: readonly RingCosts[]): string {
   return [...clusterTables(clusters), costsTable(costs)].join("\n\n");
 }
 
-/** A line of a table: what it says of a cluster, and how to write that. */
+/** A table row: how to extract a figure from a cluster's results, and how to format it. */
 interface Row {
   readonly title: string;
   readonly of: (cluster: ClusterFigures) => number;
@@ -96,7 +98,7 @@ function seconds(
   return of(gossiped.map((spread) => spread[field])) / 1_000;
 }
 
-/** One column for each cluster, then the law of growth, and what it gives for a thousand nodes. */
+/** A column for each cluster, then the fitted growth law and its extrapolation to 1,000 nodes. */
 function table(title: string, clusters: readonly ClusterFigures[], rows: readonly Row[]): string {
   const header = [title, ...clusters.map(({ nodes }) => `${nodes}`), "grows as", "1,000 by that"];
   const lines = rows.map(({ title: name, of, show }) => {
@@ -150,7 +152,7 @@ function milliseconds(value: number): string {
 /** How a figure grows with the number of nodes, n. */
 export interface Growth {
   readonly law: Law;
-  /** What the law gives for this many nodes. */
+  /** Evaluates the law for this many nodes. */
   readonly at: (nodes: number) => number;
 }
 
@@ -169,9 +171,8 @@ const SHAPES: readonly (readonly [Law, (nodes: number) => number])[] = [
 ];
 
 /**
- * Finds the law c + k·f(n) that is nearest to the points, with c and k not negative. It has the smallest sum
- * of squares of the relative errors. If two laws fit about equally well, this takes the one that grows less:
- * a few points cannot show more.
+ * Fits c + k·f(n), with c and k non-negative, by minimizing the sum of squared relative errors. If two laws
+ * fit about equally well, it picks the slower-growing one, because a few points cannot justify more.
  */
 function growthOf(points: readonly Point[]): Growth {
   const fits = SHAPES.map(([law, shape]) => fitted(law, shape, points));
@@ -189,7 +190,7 @@ function fitted(
   shape: (nodes: number) => number,
   points: readonly Point[],
 ): Growth & { readonly error: number } {
-  // Weighted least squares for value = c + k·shape, each equation divided by its value.
+  // Weighted least squares for value = c + k·basis, with each equation divided by its value.
   let [ones, ofShape, squares, values, products] = [0, 0, 0, 0, 0];
   for (const { nodes, value } of points) {
     const weight = 1 / Math.max(value, Number.MIN_VALUE) ** 2;

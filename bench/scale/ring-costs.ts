@@ -9,27 +9,28 @@ import type { Ring } from "../../node/core/ring/ring.ts";
 import { nodeIdOf, zoneOf } from "../../test/simulator/scale-world.ts";
 
 /**
- * What a ring of this size costs one thread of a node. Times are medians in milliseconds, on this machine.
+ * The single-threaded cost of ring operations at a given size. Times are medians in milliseconds on this
+ * machine.
  */
 export interface RingCosts {
   readonly nodes: number;
   readonly partitions: number;
-  /** The claim of a first ring. */
+  /** Computing the claim for the initial ring. */
   readonly claimMs: number;
   readonly planJoinMs: number;
   readonly planLeaveMs: number;
-  /** The preview of what a join moves. */
+  /** Previewing what a join would move. */
   readonly previewMs: number;
-  /** Making the canonical bytes and their MD5. `parseMs` is the way back. */
+  /** Serializing the canonical bytes and computing their MD5. `parseMs` is the reverse direction. */
   readonly digestMs: number;
   readonly parseMs: number;
-  /** Preference lists of all partitions, in a settled ring and while it changes. */
+  /** Computing the preference lists of all partitions, in a stable ring and during a change. */
   readonly routesMs: number;
   readonly changingRoutesMs: number;
   readonly documentBytes: number;
-  /** The document and its preference lists in memory. */
+  /** The in-memory size of the document and its preference lists. */
   readonly heapBytes: number;
-  /** The message that begins a round of gossip. */
+  /** The size of the message that starts a gossip round. */
   readonly gossipDigestBytes: number;
 }
 
@@ -65,7 +66,7 @@ export function ringCosts(nodes: number, partitions: number): RingCosts {
   };
 }
 
-/** The incarnation of a process that was started in these years. */
+/** A realistic incarnation number for a recently started process. */
 const INCARNATION = 1_767_225_600_000;
 
 function gossipDigestBytes(ring: Ring): number {
@@ -98,10 +99,10 @@ function planned(ring: Ring, request: ChangeRequest) {
 }
 
 const MAX_RUNS = 15;
-/** Slow functions run fewer times. */
+/** The time budget per function, so that slow ones run fewer times. */
 const MEASURED_MS = 300;
 
-/** The first run does not count, because it includes compilation. */
+/** The first run is discarded because it includes JIT compilation. */
 function medianMs(run: () => unknown): number {
   run();
   const times: number[] = [];
@@ -120,7 +121,7 @@ const collectGarbage = runInNewContext("gc") as () => void;
 
 const COPIES = 4;
 
-/** The heap bytes that one result of `make` needs, as the mean of a few. */
+/** The mean heap size of one result of `make`, over a few instances. */
 function heapBytesOf(make: () => unknown): number {
   const kept: unknown[] = [make()];
   collectGarbage();

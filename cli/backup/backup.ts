@@ -14,31 +14,37 @@ import { BackupCipher } from "./crypto.ts";
 import { type BackupFile, dataDirectory, type Manifest, manifestName, newManifest } from "./manifest.ts";
 import type { BackupPlace } from "./storage.ts";
 
+/**
+ * Creates an online backup by scanning the cluster, and determines whether the backup is guaranteed to
+ * contain every write that was acknowledged before it started.
+ */
+
+
 export interface BackupOrder {
-  /** Without retries of its own: this repeats what fails. */
+  /** Must have retries disabled, because the backup does its own. */
   readonly client: DynamoClient;
   readonly look: () => Promise<AdminCluster>;
   readonly ring: AdminRing;
   readonly place: BackupPlace;
-  /** The public keys whose owners can read the backup. If there is none, it is not encrypted. */
+  /** The public keys of those who can read the backup. If empty, the backup is not encrypted. */
   readonly encryptTo: readonly string[];
   readonly onPage: (progress: BackupProgress) => void;
 }
 
 export interface BackupProgress {
-  /** Of the store, from 0 to 1. */
+  /** The fraction of the store scanned so far, from 0 to 1. */
   readonly part: number;
   readonly keys: number;
 }
 
 const PAGE_KEYS = 200;
 const PAGES_AT_ONCE = 1;
-/** In a large cluster there can be thousands. These few lead to the reason. */
+/** A large cluster can have thousands of these warnings; a few are enough to find the cause. */
 const MAX_UNDELIVERED_TOLD = 5;
 
 /**
- * Copies every key to `place`. The manifest comes last. So a backup that was ended does not count, and the
- * next one begins from the start. Rejects with the first error that stays.
+ * Copies every key to `storage`. The manifest is written last, so an interrupted backup does not count and
+ * the next one starts over. Rejects with the first persistent error.
  */
 export async function takeBackup({
   client,
@@ -54,7 +60,7 @@ export async function takeBackup({
   const id = `${begun.toISOString().replaceAll(/[-:.]/g, "")}-${randomBytes(3).toString("hex")}`;
   const cluster = await look();
   const { undelivered, silent, lookAgain } = await watchMembers({ look, ring }, cluster);
-  // After a recovery there can be fewer members than copies.
+  // After a ring recovery there can be fewer members than replicas.
   const replicas = Math.min(
     parameters.replicas,
     ring.members.filter(({ state }) => state !== "joining").length,
@@ -76,7 +82,7 @@ export async function takeBackup({
     },
     PAGES_AT_ONCE,
   ).catch(async (error: unknown) => {
-    // Only a backup that succeeds prunes. On a full volume, these files would let every later one fail.
+    // Only a successful backup prunes, so on a full volume these files would make every later backup fail.
     await writer.discard();
     throw error;
   });
@@ -103,11 +109,13 @@ export async function takeBackup({
   return manifest;
 }
 
-/** Waits for hints. Afterwards, call `lookAgain` while owners are missing: it notes who is silent then. */
+/**
+ * Waits for pending hints. While owners are missing afterward, call `recheck` to record who is unresponsive.
+ */
 async function watchMembers({ look, ring }: Pick<BackupOrder, "look" | "ring">, { nodes }: AdminCluster) {
   const hasFallbacks = ring.members.length > ring.parameters.replicas;
   const lookMs = sharedLookMs(nodes.length);
-  // A look that is older than the backup lacks the latest hints.
+  // Let the node's cached cluster view expire; one from before the backup would miss the latest hints.
   if (hasFallbacks) await pause(lookMs);
   const silent = new SilentMembers();
   const undelivered = await awaitHints(async () => {
@@ -124,7 +132,7 @@ async function watchMembers({ look, ring }: Pick<BackupOrder, "look" | "ring">, 
   return { undelivered, silent, lookAgain };
 }
 
-/** Of N owners, any N−W+1 have a write that W have. */
+/** Warns unless every page was read from at least N−W+1 owners, the number that overlaps any write quorum. */
 export function doubtsAbout(
   fewest: number,
   { replicas, writeQuorum }: { replicas: number; writeQuorum: number },
@@ -133,20 +141,20 @@ export function doubtsAbout(
   return [`only ${fewest} of ${replicas} owners answered for some keys`];
 }
 
-/** How long a page waits for enough owners before fewer must do. */
+/** How long a page waits for enough owners before the backup settles for fewer. */
 const FEWER_AFTER_MS = 30_000;
 
 /**
- * Reads each page from as many owners as answer. So it also finds a write that only one owner has, because
- * the others are away or were when it was made. Its errors are those of a scan: repeat the page then.
+ * Reads each page from as many owners as respond, so that it also finds a write that only one owner has
+ * because the others are or were down. It throws the errors of a scan; the caller should retry the page.
  */
 export class OwnerPages {
   readonly #scan: (options: ScanOptions) => Promise<Page<Entry>>;
   readonly #replicas: number;
   readonly #fewerAfterMs: number;
-  /** How many owners must answer. At first, any group of this size has every write that W owners have. */
+  /** How many owners must respond. Initially N−W+1, which overlaps any write quorum. */
   #least: number;
-  /** By segment: when its next page first had too few. */
+  /** By segment: when its next page first failed for lack of owners. */
   readonly #failingSinceMs = new Map<number, number>();
   #fewest: number;
 
@@ -162,7 +170,7 @@ export class OwnerPages {
     this.#fewest = replicas;
   }
 
-  /** How many owners have answered for each page at least. */
+  /** The smallest number of owners that responded for any page. */
   get fewest(): number {
     return this.#fewest;
   }
@@ -184,7 +192,7 @@ export class OwnerPages {
     }
   }
 
-  /** A backup that may lack something is better than none. */
+  /** Lowers the requirement after a timeout, because a possibly incomplete backup is better than none. */
   #needFewer(segment: number): void {
     const nowMs = performance.now();
     const sinceMs = this.#failingSinceMs.get(segment) ?? nowMs;
@@ -198,15 +206,16 @@ export class OwnerPages {
 const MAX_TOLD = 5;
 
 /**
- * A write that was acknowledged has W copies, each on its owner or on a stand-in. A member hides one of them
- * from a backup in two cases. It is silent at the start, so hints of it or for it are not awaited. Or it is
- * silent when the key is read. W members can hide all copies, also if they are not silent at the same time.
+ * Tracks the members that could hide a write from the backup. An acknowledged write has W replicas, each on
+ * an owner or a fallback node. A member hides one if it is unresponsive at the start, so that hints from or
+ * for it are not awaited, or if it is unresponsive when the key is read. W such members can hide the write
+ * entirely, even if they are not down at the same time.
  */
 export class SilentMembers {
   readonly #atStart = new Set<string>();
   #most: ReadonlySet<string> = this.#atStart;
 
-  /** For each look before the first page. */
+  /** Call for each cluster view fetched before the first page. */
   sawAtStart(cluster: AdminCluster): void {
     for (const name of silentIn(cluster)) this.#atStart.add(name);
   }
@@ -236,11 +245,11 @@ const MAX_WAIT_MS = 60_000;
 const PAUSE_MS = 1_000;
 
 /**
- * Waits until no member keeps a write for another one that is up, from before this call. A scan reads owners
- * alone, so it would not find a write that only stand-ins have. Returns what was still open after a minute,
- * in words.
+ * Waits until all hints that were written before this call for members that are up have been delivered. A
+ * scan reads only owners, so it would miss a write that only fallback nodes have. Returns a warning for each
+ * pair of nodes that still has hints after a minute.
  *
- * @param look asks a node for the whole cluster
+ * @param fetchCluster fetches the cluster view from a node
  */
 export async function awaitHints(
   look: () => Promise<AdminCluster>,
@@ -251,13 +260,13 @@ export async function awaitHints(
   while (open.length > 0 && performance.now() < endMs) {
     await pause(pauseMs);
     const now = new Set(undeliveredHints(await look()));
-    // Once there was none, all that is kept now was written after this call began.
+    // Once a pair has been seen without hints, any that it has now were written after this call started.
     open = open.filter((each) => now.has(each));
   }
   return open;
 }
 
-/** What a member keeps for one that is away is no matter: the other owners have it too. */
+/** Ignores hints for members that are down, because the other owners have those writes too. */
 export function undeliveredHints({ nodes }: AdminCluster): string[] {
   const up = new Map(nodes.filter(({ answered }) => answered).map(({ id, name }) => [id, name]));
   return nodes.flatMap(({ name, report }) =>
@@ -267,10 +276,10 @@ export function undeliveredHints({ nodes }: AdminCluster): string[] {
   );
 }
 
-/** A file is stored when it has grown to this. It may exceed it by one page. */
+/** A file is written out once it reaches this size, which it may exceed by one page. */
 const FILE_BYTES = 4 * 1024 * 1024;
 
-/** Writes the entries of a backup into files. Each segment of the store fills a file of its own. */
+/** Writes the entries of a backup to files, with a separate open file for each scan segment. */
 class FileWriter {
   readonly #place: BackupPlace;
   readonly #folder: string;
@@ -290,12 +299,12 @@ class FileWriter {
     return this.#files;
   }
 
-  /** How many were added. */
+  /** The number of keys added so far. */
   get keys(): number {
     return this.#keys;
   }
 
-  /** @param isLast whether the segment has no more. Otherwise its last file may not be written yet */
+  /** @param isLast whether this is the segment's last page, which flushes its open file */
   async add(
     entries: readonly Entry[],
     { segment, isLast }: { segment: number; isLast: boolean },
@@ -309,12 +318,14 @@ class FileWriter {
     await this.#write(open);
   }
 
-  /** Removes what was written. Never rejects: if the place fails, a later backup prunes the rest. */
+  /**
+   * Deletes the files written so far. Never rejects: if the storage fails, a later backup prunes the rest.
+   */
   async discard(): Promise<void> {
     try {
       for (const { name } of this.#files.splice(0)) await this.#place.remove(name);
     } catch {
-      // The caller has a better error to tell.
+      // The caller has a more relevant error to report.
     }
   }
 
@@ -330,7 +341,7 @@ class FileWriter {
 
 const packed = promisify(gzip);
 
-/** The entries of a file that is being made. It holds them packed, in memory. */
+/** The compressed entries of a file that is still being built in memory. */
 class PackedEntries {
   readonly #pieces: Uint8Array[] = [];
   #keys = 0;
@@ -341,11 +352,11 @@ class PackedEntries {
     return this.#bytes;
   }
 
-  /** Each page is packed by itself. Programs for gzip read such pieces as one file. */
+  /** Compresses each page separately; gzip tools read concatenated members as one file. */
   async add(entries: readonly Entry[]): Promise<void> {
     if (entries.length === 0) return;
     const lines = linesOfEntries(entries);
-    // The least effort is three times as quick, and base64 shrinks with it as well.
+    // The lowest level is three times as fast and compresses base64 just as well.
     const piece = await packed(lines, { level: 1 });
     this.#pieces.push(piece);
     this.#keys += entries.length;
@@ -353,7 +364,7 @@ class PackedEntries {
     this.#uncompressedBytes += lines.length;
   }
 
-  /** @param encrypt the last thing that happens to the bytes of the file */
+  /** @param encrypt the final transformation of the file's bytes */
   finish(encrypt: (bytes: Uint8Array) => Uint8Array): {
     bytes: Uint8Array;
     about: Omit<BackupFile, "name">;

@@ -14,20 +14,26 @@ import { open } from "node:fs/promises";
 import { DynamoError } from "../../client/errors.ts";
 
 /**
- * How the files of a backup are encrypted, as its manifest says it. Each backup has a key of its own for its
- * files. The manifest has that key once for each recipient, in a form that only their private key opens. So
- * who makes backups needs no secret, and cannot read them later.
+ * Envelope encryption for backups. Each backup's files are encrypted with a new data key, and the manifest
+ * stores that key wrapped for each recipient. Creating a backup therefore needs no secret, and does not allow
+ * reading it later.
+ *
+ * Recipient keys are X25519, in PEM files that OpenSSL can read. A public key is written as a single token,
+ * the middle line of its PEM file, so that it is easy to share.
  */
+
+
+/** The encryption section of a manifest. */
 export interface Encryption {
   readonly recipients: readonly Recipient[];
 }
 
 interface Recipient {
-  /** Their public key. */
+  /** The recipient's public key. */
   readonly to: string;
-  /** The public half of a key that was made for this purpose alone, and is forgotten. */
+  /** The public half of an ephemeral key pair, whose private half is discarded. */
   readonly from: string;
-  /** The key of the files, encrypted with what only `to` and `from` have in common. Base64. */
+  /** The data key in base64, encrypted with the shared secret of `to` and `from`. */
   readonly key: string;
 }
 
@@ -45,7 +51,7 @@ export class BackupCipher {
     this.#key = key;
   }
 
-  /** With a new key. Throws DynamoError invalid_argument if a word is no public key. */
+  /** Generates a new data key. Throws DynamoError invalid_argument if a public key is invalid. */
   static forNew(publicKeys: readonly string[]): { cipher: BackupCipher; encryption: Encryption } {
     const key = randomBytes(KEY_BYTES);
     const recipients = publicKeys.map((to) => {
@@ -74,12 +80,12 @@ export class BackupCipher {
     });
   }
 
-  /** @param name of the file: its content does not open under another one */
+  /** @param name the file name, which is authenticated so that the content cannot be moved to another file */
   encrypt(name: string, bytes: Uint8Array): Uint8Array {
     return encrypted(this.#key, bytes, name);
   }
 
-  /** Undefined if the content is not what was encrypted under this name. */
+  /** Returns undefined if the content was modified or was encrypted under another name. */
   decrypt(name: string, bytes: Uint8Array): Uint8Array | undefined {
     return decrypted(this.#key, bytes, name);
   }
@@ -93,7 +99,7 @@ function commonKey(
   return new Uint8Array(hkdfSync("sha256", secret, `${from} ${to}`, PURPOSE, KEY_BYTES));
 }
 
-/** The nonce, the encrypted bytes, and the tag that proves both and `about`. */
+/** Returns the nonce, the ciphertext, and the tag that authenticates them and `associatedData`. */
 function encrypted(key: Uint8Array, bytes: Uint8Array, about: string): Buffer {
   const nonce = randomBytes(NONCE_BYTES);
   const cipher = createCipheriv(CIPHER, key, nonce, { authTagLength: TAG_BYTES });
@@ -114,16 +120,12 @@ function decrypted(key: Uint8Array, bytes: Uint8Array, about: string): Uint8Arra
   }
 }
 
-/**
- * The keys of encrypted backups: X25519, in the PEM files that OpenSSL reads too. People pass the public key
- * around, so it is one word: the middle line of its PEM file.
- */
 
-/** Makes a file with a new private key, unless it is there already. Returns the public key. */
+/** Creates a private key file unless it already exists, and returns the public key. */
 export async function keepPrivateKey(path: string): Promise<string> {
   if (!existsSync(path)) {
     const { privateKey } = generateKeyPairSync("x25519");
-    // It must outlive a power failure: without it, backups that are made from now on cannot be read.
+    // Sync the key to disk: if a power failure lost it, the backups made with it could not be read.
     const file = await open(path, "wx", 0o600);
     try {
       await file.writeFile(privateKey.export({ type: "pkcs8", format: "pem" }));
@@ -135,7 +137,7 @@ export async function keepPrivateKey(path: string): Promise<string> {
   return shownPublicKey(readPrivateKey(path));
 }
 
-/** Throws DynamoError invalid_argument if the file has no such key. */
+/** Throws DynamoError invalid_argument if the file does not contain an X25519 private key. */
 export function readPrivateKey(path: string): KeyObject {
   try {
     const key = createPrivateKey(readFileSync(path));
@@ -147,19 +149,19 @@ export function readPrivateKey(path: string): KeyObject {
   }
 }
 
-/** Throws DynamoError invalid_argument for anything else than the word of a public key. */
+/** Throws DynamoError invalid_argument unless the text is an encoded X25519 public key. */
 function parsePublicKey(written: string): KeyObject {
   try {
     const key = createPublicKey({ key: Buffer.from(written, "base64"), type: "spki", format: "der" });
     if (key.asymmetricKeyType === "x25519" && shownPublicKey(key) === written) return key;
   } catch {
-    // The same answer as for a key of another kind.
+    // Fall through to the same error as for a wrong key type.
   }
   const message = `not a public key for backups: ${JSON.stringify(written)}. \`dynamokv backup key FILE\` prints one`;
   throw new DynamoError(message, { code: "invalid_argument" });
 }
 
-/** @param key a private key also has its public one */
+/** @param key a public key, or a private key to derive it from */
 export function shownPublicKey(key: KeyObject): string {
   const publicKey = key.type === "private" ? createPublicKey(key) : key;
   return publicKey.export({ type: "spki", format: "der" }).toString("base64");

@@ -5,38 +5,40 @@ import type { BucketSettings } from "../../common/api/admin.ts";
 import type { Encryption } from "./crypto.ts";
 import type { BackupPlace } from "./storage.ts";
 
+/** Backup manifests: their format and validation, choosing a backup, and retention. */
+
+
 /**
- * Says what a backup consists of. It is written last, so without a manifest there is no backup. People can
- * read it.
+ * A human-readable description of a backup. It is written last, so a backup without a manifest does not
+ * exist.
  */
 export interface Manifest {
   readonly format: typeof FORMAT;
-  /** Begins with the time of the backup, so ids sort by it. */
+  /** Starts with the backup's timestamp, so IDs sort chronologically. */
   readonly id: string;
   readonly clusterId: string;
   /** ISO 8601. */
   readonly begun: string;
   readonly ended: string;
-  /** False if acknowledged writes may be missing. `doubts` says why. */
+  /** False if acknowledged writes may be missing; `warnings` gives the reasons. */
   readonly complete: boolean;
   readonly doubts: readonly string[];
   readonly keys: number;
-  /** Of all files, as they are stored. */
+  /** The total stored size of all files. */
   readonly bytes: number;
   readonly buckets: readonly BucketSettings[];
-  /** Missing if the files are not encrypted. */
+  /** Absent if the files are not encrypted. */
   readonly encryption?: Encryption | undefined;
   readonly files: readonly BackupFile[];
 }
 
-/** Lines of an export (client/entry.ts), packed by gzip, and then encrypted if the manifest says so. */
+/** A file of export lines (client/entry.ts), gzip-compressed and then encrypted if the manifest says so. */
 export interface BackupFile {
   readonly name: string;
   readonly keys: number;
   readonly bytes: number;
-  /** Unpacked. */
   readonly uncompressedBytes: number;
-  /** Of the stored bytes, in hex. */
+  /** Of the stored bytes, hex-encoded. */
   readonly sha256: string;
 }
 
@@ -51,28 +53,29 @@ export function manifestName({ clusterId, id }: Pick<Manifest, "clusterId" | "id
   return `${MANIFESTS}${clusterId}/${id}.json`;
 }
 
-/** The id of the backup that a manifest of this name is about. */
+/** Extracts the backup ID from a manifest's file name. */
 export function backupOf(name: string): string {
   return path.posix.basename(name, ".json");
 }
 
-/** When a backup began. NaN for what is not an id: such files are not ours. */
+/** Returns when a backup started, or NaN if the text is not a backup ID and so belongs to a foreign file. */
 export function timeOf(id: string): number {
   const time = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(\d{3})Z-.*$/;
   return time.test(id) ? Date.parse(id.replace(time, "$1-$2-$3T$4:$5:$6.$7Z")) : Number.NaN;
 }
 
-/** Where the files of a cluster's backups are. Each backup has a folder there, with its id as the name. */
+/** The directory of a cluster's backup files, with a subdirectory named after each backup ID. */
 export function dataDirectory(clusterId: string): string {
   return `data/${clusterId}/`;
 }
 
 /**
- * The newest first. All clusters by default. One damaged manifest must not hide the other backups. So it is
- * left out.
+ * Reads the manifests, newest first, of one cluster or by default of all. Unreadable manifests are skipped so
+ * that they do not hide the other backups.
  *
- * @param shown what to hold of each: its list of files can be long
- * @param onUnread called with the name of each manifest that is damaged, of another version, or just removed
+ * @param select picks the fields to keep in memory, since the file list can be long
+ * @param onUnreadable called with the name of each manifest that is corrupt, of another version, or just
+ * deleted
  */
 export async function readManifests<T extends Pick<Manifest, "id">>(
   place: BackupPlace,
@@ -89,7 +92,7 @@ export async function readManifests<T extends Pick<Manifest, "id">>(
   return manifests.sort((a, b) => (a.id < b.id ? 1 : -1));
 }
 
-/** Its names must fit too. They become names of files, and somebody else may have written it. */
+/** Also validates the names in the manifest, because they become file paths and the manifest is untrusted. */
 function isManifest(manifest: unknown, name: string): manifest is Manifest {
   if (!isObject(manifest) || manifest["format"] !== FORMAT) return false;
   const { id, clusterId, ended, files, buckets, doubts, keys, encryption } = manifest as Partial<Manifest>;
@@ -115,14 +118,14 @@ function isFileIn(folder: string, file: unknown): boolean {
   return FILE.test(file["name"].slice(folder.length));
 }
 
-/** In the folder of its backup. */
+/** A file name within the backup's directory. */
 const FILE = /^\w[\w.-]*$/;
 
 const ID = /^[\w-]+$/;
 
 /**
- * The backup with this id. Without an id, it is the latest complete one. Throws DynamoError invalid_argument
- * if there is none, or if backups of several clusters are there to choose from.
+ * Returns the backup with the given ID or, without an ID, the latest complete one. Throws DynamoError
+ * invalid_argument if there is none, or if the choice is ambiguous because several clusters have backups.
  */
 export function chooseBackup(manifests: readonly Manifest[], id: string | undefined): Manifest {
   const found = manifests.find((each) => (id === undefined ? each.complete : each.id === id));
@@ -142,12 +145,12 @@ function refusal(
   return `no backup in this place is complete: ${choose}`;
 }
 
-/** No backup takes so long. Files without a manifest that are older are from one that was ended. */
+/** Longer than any backup takes, so older files without a manifest were left by an interrupted one. */
 const MAX_UNFINISHED_MS = 7 * 24 * 3_600_000;
 
 /**
- * Removes the older backups of a cluster, and what unfinished ones have left. Manifests go first. So if this
- * process is ended, no manifest names a file that is gone.
+ * Deletes a cluster's old backups and the files left by unfinished ones. Manifests are deleted first, so that
+ * an interruption never leaves a manifest that refers to a missing file.
  */
 export async function pruneBackups(
   place: BackupPlace,
@@ -162,7 +165,7 @@ export async function pruneBackups(
   const surplus = surplusOf(manifests, what);
   for (const { id } of surplus) await place.remove(manifestName({ clusterId, id }));
   const removed = new Set(surplus.map(({ id }) => id));
-  // A manifest that cannot be read may be of a later version. So its files stay.
+  // An unreadable manifest may be from a newer version, so keep its files.
   const kept = new Set([...manifests.map(({ id }) => id).filter((id) => !removed.has(id)), ...unread]);
   const folder = dataDirectory(clusterId);
   for (const name of await place.list(folder)) {
@@ -173,10 +176,10 @@ export async function pruneBackups(
 }
 
 /**
- * All but the newest `keep`. The latest complete one always stays, and so does the one just made: a clock
- * that was once ahead can have left backups that seem newer.
+ * Selects all but the newest `keep` backups for deletion. The latest complete backup is always retained, and
+ * so is the one just created, because a clock that was once ahead may have left backups that look newer.
  *
- * @param made id of the backup just made
+ * @param createdId the ID of the backup just created
  */
 export function surplusOf<T extends Pick<Manifest, "id" | "complete">>(
   newestFirst: readonly T[],
@@ -186,7 +189,9 @@ export function surplusOf<T extends Pick<Manifest, "id" | "complete">>(
   return newestFirst.slice(keep).filter((each) => each !== latestComplete && each.id !== made);
 }
 
-/** The names of the buckets whose settings differ. A bucket that is not in a list has none. */
+/**
+ * Returns the names of buckets whose settings differ. A bucket that is missing from a list has no settings.
+ */
 export function otherSettings(
   left: readonly BucketSettings[],
   right: readonly BucketSettings[],

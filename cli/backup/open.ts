@@ -3,8 +3,8 @@ import { DynamoError } from "../../client/errors.ts";
 import { type BackupPlace, DirectoryPlace } from "./storage.ts";
 
 /**
- * `s3://bucket/prefix`, or the path of a directory. Throws DynamoError invalid_argument for anything else.
- * The library for S3 is loaded only if it is needed, because it takes half a second and 60 MB.
+ * Opens `s3://bucket/prefix` or a directory path, and throws DynamoError invalid_argument for anything else.
+ * The S3 library is loaded on demand because it costs half a second and 60 MB.
  */
 export async function openPlace(written: string): Promise<BackupPlace> {
   const s3 = /^s3:\/\/([^/]+)(?:\/(.*))?$/.exec(written);

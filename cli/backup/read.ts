@@ -8,27 +8,30 @@ import type { BackupCipher } from "./crypto.ts";
 import type { BackupFile, Manifest } from "./manifest.ts";
 import type { BackupPlace } from "./storage.ts";
 
+/** Reads and verifies the files of a backup. */
+
+
 interface Wanted {
   /** Undefined if the files are not encrypted. */
   readonly cipher: BackupCipher | undefined;
-  /** As in a path. If undefined, all. */
+  /** Percent-encoded bucket names, or undefined for all buckets. */
   readonly buckets: readonly string[] | undefined;
-  /** `end`: where the next file begins, in the long file. */
+  /** `end` is the offset of the next file in the concatenated stream. */
   readonly onDamaged: (damage: DamagedFile, file: BackupFile, end: number) => void;
-  /** Called at the end, with the wanted buckets that no line was of. */
+  /** Called at the end with the requested buckets that had no keys. */
   readonly onAbsent: (buckets: readonly string[]) => void;
 }
 
 /**
- * The lines of all files of a backup, as if they were one long file. It checks each file before it gives the
- * first line of it, and passes over a damaged one. Holds one packed file in memory.
+ * Streams the lines of all files in a backup as if they were concatenated. Each file is verified before its
+ * first line is yielded, and corrupt files are skipped. Holds one compressed file in memory.
  */
 export async function* linesOfBackup(
   place: BackupPlace,
   { files }: Manifest,
   { cipher, buckets, onDamaged, onAbsent }: Wanted,
 ): AsyncGenerator<Line, void, undefined> {
-  // So the line of an entry begins (client/entry.ts).
+  // Each entry's line starts with its bucket (client/entry.ts).
   const heads = buckets?.map((name) => ({ name, head: Buffer.from(`{"bucket":${JSON.stringify(name)},`) }));
   const absent = new Set(buckets);
   let before = 0;
@@ -49,7 +52,7 @@ export async function* linesOfBackup(
   if (absent.size > 0) onAbsent([...absent]);
 }
 
-/** Rejects with DamagedFile if the file is missing, or is not as the manifest says. */
+/** Rejects with CorruptFileError if the file is missing or does not match the manifest. */
 export async function* linesOfFile(
   place: BackupPlace,
   file: BackupFile,
@@ -71,7 +74,7 @@ function isOfGzip(error: unknown): boolean {
   return error instanceof Error && "code" in error && String(error.code).startsWith("Z_");
 }
 
-/** Rejects as `linesOfFile`. */
+/** Rejects with CorruptFileError, like `readFileLines`. */
 async function storedBytes(place: BackupPlace, { name, sha256 }: BackupFile): Promise<Uint8Array> {
   const bytes = await place.read(name);
   if (bytes === undefined) throw new DamagedFile(`${name} is missing`);
@@ -84,10 +87,10 @@ export class DamagedFile extends Error {
 }
 
 /**
- * Reads all files of a backup, and compares them with the manifest. Returns what is wrong, in words. Rejects
- * if the place cannot be read.
+ * Checks all files of a backup against the manifest and returns a message for each problem. Rejects if the
+ * storage cannot be read.
  *
- * @param cipher if it is missing and the backup is encrypted, only the stored bytes are compared
+ * @param cipher if the backup is encrypted and this is undefined, only the checksums are verified
  */
 export async function verifyBackup(
   place: BackupPlace,

@@ -10,27 +10,27 @@ import {
 import type { BackupPlace } from "./storage.ts";
 
 /**
- * Backups in a bucket of S3, or of a server that speaks the same. Region, credentials and endpoint come from
- * the variables and files of AWS, such as AWS_REGION, AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL_S3.
+ * Backup storage in S3 or an S3-compatible server. The region, credentials and endpoint come from the
+ * standard AWS variables and files, such as AWS_REGION, AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL_S3.
  */
 export class S3Place implements BackupPlace {
   readonly #client: S3Client;
   readonly #bucket: string;
   readonly #prefix: string;
 
-  /** @param folder without slashes at its ends; may be empty */
+  /** @param directory the key prefix, without leading or trailing slashes; may be empty */
   constructor({ bucket, folder }: { bucket: string; folder: string }) {
-    // Which version of Node.js runs is not for the user of this command to decide.
+    // The user of this command has no control over the Node.js version, so the warning is useless.
     process.env["AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED"] ??= "true";
     this.#bucket = bucket;
     this.#prefix = folder === "" ? "" : `${folder}/`;
     this.#client = new S3Client({
-      // Not every server can take the bucket's name into its own.
+      // Not every server supports virtual-hosted-style addressing.
       forcePathStyle: true,
-      // Servers other than AWS refuse the newer checksums. Each file has its own in the manifest.
+      // Servers other than AWS reject the newer checksums. The manifest has a checksum for each file anyway.
       requestChecksumCalculation: "WHEN_REQUIRED",
       responseChecksumValidation: "WHEN_REQUIRED",
-      // The region may be a default, and the bucket elsewhere.
+      // The configured region may be only a default, with the bucket in another one.
       followRegionRedirects: true,
       maxAttempts: ATTEMPTS,
       requestHandler: {
@@ -47,7 +47,7 @@ export class S3Place implements BackupPlace {
       ...this.#at(name),
       Body: bytes,
       ContentLength: bytes.length,
-      // A bucket that locks its objects takes nothing without a checksum. Every server knows this one.
+      // Buckets with Object Lock require a checksum, and every server supports MD5.
       ContentMD5: createHash("md5").update(bytes).digest("base64"),
     });
     await this.#named("write", name, () => this.#client.send(put));
@@ -61,7 +61,7 @@ export class S3Place implements BackupPlace {
         try {
           return await body.transformToByteArray();
         } catch (error) {
-          // The connection broke in the middle. The library repeats only what breaks before.
+          // The connection broke mid-body. The SDK retries only failures that occur before the body.
           if (attempt === ATTEMPTS) throw error;
         }
       }
@@ -108,7 +108,7 @@ export class S3Place implements BackupPlace {
     return { Bucket: this.#bucket, Key: this.#prefix + name };
   }
 
-  /** The library's errors do not say what they are about. */
+  /** Adds the operation and the object name, which the SDK's errors omit. */
   async #named<T>(what: string, name: string, call: () => Promise<T>): Promise<T> {
     try {
       return await call();
@@ -122,6 +122,6 @@ export class S3Place implements BackupPlace {
 
 const ATTEMPTS = 5;
 const MAX_CONNECT_MS = 10_000;
-/** For a whole file, so that even 5 MiB come through a slow line. */
+/** Covers an entire file, and allows for 5 MiB over a slow link. */
 const MAX_ANSWER_MS = 300_000;
 const MAX_IDLE_MS = 30_000;

@@ -2,20 +2,20 @@ import { randomUUID } from "node:crypto";
 import { mkdir, open, readdir, readFile, rename, rm, rmdir } from "node:fs/promises";
 import path from "node:path";
 
-/** Where backups lie. Files have names with slashes, such as `manifests/carts/1.json`. */
+/** Where backups are stored. File names contain slashes, as in `manifests/carts/1.json`. */
 export interface BackupPlace {
-  /** Resolves when the file is there for good. A reader sees the whole file or none. */
+  /** Resolves once the file is durable. The write is atomic: readers see the complete file or none. */
   write(name: string, bytes: Uint8Array): Promise<void>;
-  /** Undefined if there is no such file. */
+  /** Returns undefined if the file does not exist. */
   read(name: string): Promise<Uint8Array | undefined>;
-  /** The names that begin with `folder`, which ends with a slash. In their order. */
+  /** Returns the sorted names under `directory`, which must end with a slash. */
   list(folder: string): Promise<string[]>;
-  /** If there is no such file, that is no error. */
+  /** Removing a missing file is not an error. */
   remove(name: string): Promise<void>;
   close(): void;
 }
 
-/** Backups in a directory, such as a mounted volume. It is made if it is missing. */
+/** Backup storage in a directory, such as a mounted volume. The directory is created if needed. */
 export class DirectoryPlace implements BackupPlace {
   readonly #root: string;
 
@@ -27,7 +27,7 @@ export class DirectoryPlace implements BackupPlace {
     const target = path.join(this.#root, name);
     const folder = path.dirname(target);
     const temporary = `${target}.${randomUUID()}.new`;
-    // The values may be secret.
+    // The values may be sensitive.
     await mkdir(folder, { recursive: true, mode: 0o700 });
     const file = await open(temporary, "wx", 0o600);
     try {
@@ -58,16 +58,16 @@ export class DirectoryPlace implements BackupPlace {
   async remove(name: string): Promise<void> {
     const target = path.join(this.#root, name);
     await rm(target, { force: true });
-    // It stays while it has other files.
+    // Fails harmlessly if the directory still has other files.
     await rmdir(path.dirname(target)).catch(() => undefined);
   }
 
   close(): void {
-    // Nothing stays open.
+    // There is nothing to close.
   }
 }
 
-/** Without this, a power failure could take back a rename. */
+/** Makes a rename durable across a power failure. */
 async function syncDirectory(folder: string): Promise<void> {
   const handle = await open(folder, "r");
   try {

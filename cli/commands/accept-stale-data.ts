@@ -4,8 +4,8 @@ import { globalOptions, openAdmins, readAdminToken } from "../global-options.ts"
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 
 /**
- * `dynamokv accept-stale-data`: a person confirms that obsolete copies count, because the whole cluster was
- * restored from copies.
+ * `dynamokv accept-stale-data`: an administrator confirms that stale data is valid, because the entire
+ * cluster was restored from snapshots.
  */
 export function addAcceptStaleDataCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program

@@ -4,7 +4,7 @@ import type { Manifest } from "../backup/manifest.ts";
 import { globalOptions } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 
-/** `dynamokv backup key`: the key pair of encrypted backups. */
+/** `dynamokv backup key`: creates the key pair for encrypted backups. */
 export function addBackupKeyCommand(backup: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   backup
     .command("key")
@@ -26,8 +26,8 @@ can read the backups.`,
 }
 
 /**
- * What opens the files of this backup. Undefined if they are not encrypted, or if no key file is given.
- * Throws DynamoError invalid_argument if the key is another one.
+ * Returns the cipher for a backup's files, or undefined if they are not encrypted or no key file was given.
+ * Throws DynamoError invalid_argument if the key does not match.
  */
 export function cipherFor({ encryption }: Manifest, keyFile: string | undefined): BackupCipher | undefined {
   if (encryption === undefined || keyFile === undefined) return undefined;

@@ -11,7 +11,7 @@ import { WalkProgress } from "../progress.ts";
 import { readBackups, tellIncomplete } from "../read-backups.ts";
 import { cipherFor } from "./backup-key.ts";
 
-/** `dynamokv backup verify`: reads a backup back. */
+/** `dynamokv backup verify`: reads a backup and checks it against its manifest. */
 export function addBackupVerifyCommand(backup: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   backup
     .command("verify")
@@ -37,7 +37,7 @@ export function addBackupVerifyCommand(backup: Command, io: CliIo, exit: (code: 
         if (globalOptions(command).output === "json") io.out(`${JSON.stringify({ id, keys, faults })}\n`);
         else if (faults.length === 0) io.out(`${id} is whole: ${keys} keys\n`);
         else io.out(`${id} is damaged:\n${faults.map((fault) => `  ${fault}\n`).join("")}`);
-        // The question was about the latest backup. An older one that is whole is no answer.
+        // The user asked about the latest backup, so a valid older one is not a success.
         const newer = isNamed ? undefined : leftOut.find((each) => timeOf(each) > timeOf(id));
         if (newer !== undefined) io.err(`But ${newer} is newer, and its manifest cannot be read.\n`);
         exit(faults.length === 0 && newer === undefined ? EXIT.ok : EXIT.failed);

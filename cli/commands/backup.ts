@@ -22,7 +22,7 @@ interface Order {
   readonly encryptTo?: readonly string[];
 }
 
-/** `dynamokv backup`: copies of a whole cluster, in a directory or an S3 bucket. */
+/** `dynamokv backup`: backs up an entire cluster to a directory or an S3 bucket. */
 export function addBackupCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const backup = program.command("backup").description("copy the whole store to a directory or S3");
   backup
@@ -39,7 +39,7 @@ export function addBackupCommand(program: Command, io: CliIo, exit: (code: ExitC
       const place = await openPlace(given.to);
       try {
         const manifest = await take(place, { ...options, encryptTo: given.encryptTo ?? [] }, io);
-        // Only now, so that a failing backup never costs an older one.
+        // Prune only after success, so that a failed backup never deletes an older one.
         const olderStay = given.keep === undefined ? undefined : await prune(place, manifest, given.keep);
         if (olderStay !== undefined) io.err(`The backup is made, but older ones stay: ${olderStay}\n`);
         const summary = { ...summaryOf(manifest), olderStay };
@@ -93,8 +93,8 @@ async function take(
 }
 
 /**
- * Returns why older backups stay. That does not make the new one worse. A place may refuse to remove
- * anything, and a Job that failed would only make one more backup.
+ * Prunes old backups and returns the error message, if any. A failure does not fail the command: the new
+ * backup is valid, the storage may forbid deletion, and a failed Job would only create yet another backup.
  */
 async function prune(
   place: BackupPlace,
@@ -109,7 +109,7 @@ async function prune(
   }
 }
 
-/** Without the list of files, which can be long. */
+/** A manifest without the file list, which can be long. */
 type Summary = Omit<Manifest, "files" | "buckets" | "format">;
 
 function summaryOf({ id, clusterId, begun, ended, complete, doubts, keys, bytes }: Manifest): Summary {

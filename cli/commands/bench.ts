@@ -6,7 +6,7 @@ import { type CliIo, confirm, EXIT, type ExitCode } from "../io.ts";
 import { type Latencies, type LoadOrder, type LoadResult, runLoad } from "../load.ts";
 import { formatTable } from "../output.ts";
 
-/** `dynamokv bench`: how fast a cluster answers this machine. */
+/** `dynamokv bench`: measures a cluster's throughput and latency from this machine. */
 export function addBenchCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const count = (min: number, max: number) => (text: string) => parseCount(text, { min, max });
   program
@@ -63,7 +63,7 @@ function isHere(endpoint: string): boolean {
   return /^(?:localhost|127\.[\d.]+|\[::1\])$/.test(hostname);
 }
 
-/** From here on, this process limits what it measures. */
+/** Above this CPU usage, the load generator itself is the bottleneck. */
 const MAX_OWN_CORES = 0.9;
 
 const WARMING = "Nodes are slower in their first seconds under load. If they were idle, run this again.\n";
@@ -80,7 +80,7 @@ function jsonOf({ gets, puts, errors, seconds, ownCores }: LoadResult): unknown 
   return { gets: of(gets), puts: of(puts), errors: Object.fromEntries(errors), limitedByThisComputer };
 }
 
-/** Why a lighter generator, such as that of `make bench`, gets more from nodes on this computer. */
+/** Explains why a lighter load generator, such as that of `make bench`, gets more out of local nodes. */
 function sharingText({ ownCores }: LoadResult): string {
   const share = Math.round((100 * ownCores) / availableParallelism());
   return `The load itself took ${share} % of this computer's cores. Nodes on this computer can do more without it.\n`;

@@ -6,7 +6,7 @@ import { type CliIo, closing, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { formatTable } from "../output.ts";
 import { changeBuckets, latestRing } from "../ring.ts";
 
-/** `dynamokv bucket`: what writes to a bucket get where they say nothing themselves. */
+/** `dynamokv bucket`: manages per-bucket settings, which are the defaults for writes to that bucket. */
 export function addBucketCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const bucket = program.command("bucket").description("show and change the settings of buckets");
   const show = (buckets: readonly BucketSettings[], { output }: GlobalOptions): void => {
@@ -63,14 +63,14 @@ export function addBucketCommand(program: Command, io: CliIo, exit: (code: ExitC
     });
 }
 
-/** As given. `ttl` 0: never. */
+/** A `ttl` of 0 means no expiry. */
 interface Given {
   readonly ttl?: number;
   readonly maxAge?: number;
   readonly conflicts?: "latest" | "siblings";
 }
 
-/** The list with these settings of one bucket changed. */
+/** Returns the list with the given settings applied to one bucket. */
 function withSettings(
   buckets: readonly BucketSettings[],
   name: string,

@@ -1,7 +1,9 @@
 import type { Command } from "commander";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 
-/** `dynamokv completion SHELL`: what the shell needs to complete the commands and options of `--help`. */
+/**
+ * `dynamokv completion SHELL`: prints a completion script for the commands and options that `--help` shows.
+ */
 export function addCompletionCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const completion = program
     .command("completion")
@@ -22,7 +24,7 @@ const INSTALL = `Load it at each start of your shell:
   zsh, in ~/.zshrc, after compinit:       source <(dynamokv completion zsh)
   fish, in ~/.config/fish/config.fish:    dynamokv completion fish | source`;
 
-/** The command and all below it, as the help shows them. */
+/** Collects a command and, recursively, the subcommands that its help shows. */
 function commandsOf(command: Command, path: string): CompletedCommand[] {
   const help = command.createHelp();
   const subcommands = help.visibleCommands(command);
@@ -35,16 +37,16 @@ function commandsOf(command: Command, path: string): CompletedCommand[] {
   return [{ path, offers }, ...below.flatMap((each) => commandsOf(each, `${path} ${each.name()}`))];
 }
 
-/** A command with the words that may follow it. */
+/** A command and the words that may follow it. */
 export interface CompletedCommand {
-  /** With the names of the commands above it, such as "dynamokv ring bootstrap". */
+  /** The full command path, such as "dynamokv ring bootstrap". */
   readonly path: string;
   readonly offers: readonly { readonly word: string; readonly meaning: string }[];
 }
 
 /**
- * A script for each shell. All do the same: from the words so far they find the command, and offer what may
- * follow it. A word that is no command there, such as a bucket's name, changes nothing.
+ * A script generator for each shell. Every script determines the current command from the words typed so far
+ * and offers its completions. Words that are not subcommands, such as a bucket name, are ignored.
  */
 const completionScripts: Readonly<
   Record<"bash" | "zsh" | "fish", (commands: readonly CompletedCommand[]) => string>
@@ -100,12 +102,14 @@ function pathsBelow(commands: readonly CompletedCommand[]): string[] {
   return commands.slice(1).map(({ path }) => path);
 }
 
-/** zsh separates a word from its meaning by the first colon. */
+/** zsh separates a word from its description at the first colon. */
 function described({ word, meaning }: CompletedCommand["offers"][number]): string {
   return quoted(`${word.replaceAll(":", String.raw`\:`)}:${meaning}`);
 }
 
-/** A single-quoted word. All three shells read it alike, if it has no backslash. */
+/**
+ * Single-quotes a word. All three shells parse the result the same way, provided the word has no backslash.
+ */
 function quoted(text: string): string {
   return `'${text.replaceAll("'", String.raw`'\''`)}'`;
 }

@@ -5,7 +5,7 @@ import { globalOptions, openAdmins } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { signInFrom } from "../secrets.ts";
 
-/** `dynamokv console` signs a person in to the web console. */
+/** `dynamokv console`: prints a URL that logs in to the web console. */
 export function addConsoleCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("console")
@@ -28,7 +28,7 @@ export function addConsoleCommand(program: Command, io: CliIo, exit: (code: Exit
           await admin.readiness();
           return admin.endpoint;
         });
-        // Browsers never send what follows the "#", so no log has it.
+        // Browsers never send the URL fragment, so the token does not end up in any log.
         const url = `${endpoint}/console/#token=${token}`;
         io.out(options.output === "json" ? `${JSON.stringify({ url })}\n` : `${url}\n`);
         exit(EXIT.ok);

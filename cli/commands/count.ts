@@ -9,7 +9,7 @@ import { formatTable } from "../output.ts";
 import { WalkProgress } from "../progress.ts";
 import { WALK_COST } from "./list.ts";
 
-/** `dynamokv count` and `dynamokv buckets`: how many keys there are. Both walk through the names. */
+/** `dynamokv count` and `dynamokv buckets`: count keys with a scan that omits the values. */
 export function addCountCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("count")
@@ -73,13 +73,13 @@ With --output json: {"buckets": [{"name": "carts", "keys": 42}]}. There, names a
     });
 }
 
-/** As other commands take it, if it can be printed in a table. */
+/** Decodes a name to the form that other commands accept, unless it cannot be printed in a table. */
 function readable(escaped: string): string {
   const name = nameOf(escaped);
   return typeof name !== "string" || /\p{Control}/u.test(name) ? escaped : name;
 }
 
-/** The most that are kept in memory. */
+/** Bounds memory usage. */
 const MAX_BUCKETS = 10_000;
 
 async function walkNames(
@@ -108,5 +108,5 @@ async function walkNames(
   }
 }
 
-/** The most that a node gives without values. */
+/** The largest page that a node returns without values. */
 const NAMES_IN_PAGE = 10_000;

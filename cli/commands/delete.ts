@@ -4,7 +4,9 @@ import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { quorum } from "./get.ts";
 import { writtenText } from "./put.ts";
 
-/** `dynamokv delete`: removes what a context saw, or what is there now. */
+/** `dynamokv delete`: deletes the values that a context covers, or else the current values. */
+
+
 interface DeleteOptions {
   readonly context?: string;
   readonly w?: number;

@@ -6,8 +6,8 @@ import { dropLockOfNamesake } from "../local/lock.ts";
 import { type LocalOptions, OWN_COMMAND, welcome, withPorts } from "./local.ts";
 
 /**
- * `dynamokv dev`: the local cluster as long as this process runs. It is what a container of the image runs to
- * try DynamoKV.
+ * `dynamokv dev`: runs a local cluster for as long as this process lives. Containers run it to try out
+ * DynamoKV.
  */
 export function addDevCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   withPorts(program.command("dev").description("run three nodes until Ctrl-C, to try DynamoKV")).action(
@@ -15,9 +15,9 @@ export function addDevCommand(program: Command, io: CliIo, exit: (code: ExitCode
       const { dir: directory, portOffset } = command.opts<LocalOptions>();
       const progress = (line: string): void => io.err(`${line}\n`);
       dropLockOfNamesake(directory);
-      // Also a signal that comes before the nodes serve.
+      // Listen now, to catch a signal that arrives before the nodes are ready.
       const signalled = Promise.race(SIGNALS.map((signal) => once(process, signal)));
-      // To wait for a signal does not keep a process alive.
+      // Waiting for a signal does not keep the process alive.
       const life = setInterval(() => undefined, 60_000);
       try {
         io.out(welcome(await localUp({ directory, nodes: undefined, portOffset, progress })) + ADVICE);

@@ -10,7 +10,10 @@ import type { CliIo, ExitCode } from "../io.ts";
 import { formatTable } from "../output.ts";
 import { clusterSeenBy, EXIT_OF, viewsOf } from "./status.ts";
 
-/** `dynamokv doctor` lists all that is wrong with a cluster, each with what to do, and how repair goes on. */
+/**
+ * `dynamokv doctor`: lists a cluster's health issues with suggested actions, and the state of background
+ * repair.
+ */
 export function addDoctorCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("doctor")
@@ -36,8 +39,8 @@ export function addDoctorCommand(program: Command, io: CliIo, exit: (code: ExitC
 }
 
 /**
- * Nodes that the asked one believes away, while they answer this command and have run all the time. So the
- * network is broken, and not the nodes.
+ * Finds nodes that the reporting node has marked down, but that respond to this command and have been running
+ * throughout. For those, the network is at fault rather than the node.
  */
 async function cutOffNodes({ nodes }: AdminCluster, admins: readonly AdminClient[]): Promise<ClusterNode[]> {
   const away = nodes.filter(isAway);
@@ -59,10 +62,10 @@ async function cutOffNodes({ nodes }: AdminCluster, admins: readonly AdminClient
   });
 }
 
-/** A node that has just started meets the others within this time. */
+/** How long a node that has just started may take to connect to its peers. */
 const MEETING_MS = 5_000;
 
-/** Of the nodes that answer, by way of one that can be reached. */
+/** Fetches the status of every responding node, through any reachable admin port. */
 async function statusesOf({ nodes }: AdminCluster, admins: readonly AdminClient[]): Promise<AdminStatus[]> {
   const answering = nodes.filter(({ answered }) => answered);
   const statuses = await Promise.all(
@@ -123,10 +126,10 @@ function secretTable(statuses: readonly AdminStatus[], names: NodeNames): string
   return formatTable(["NODE", "SIGNING KEY", "ACCEPTED KEYS"], rows);
 }
 
-/** If the other node began a comparison that found differences, it is in the other node's row. */
+/** An exchange that found differences appears only in the row of the node that started it. */
 const LAST_COMPARISON =
   "Repair in the background: the last comparison that each node began, or that found it equal";
-/** More pairs than a screen holds. Above this, pairs that were found equal are left out. */
+/** About one screen. Above this, pairs that are in sync are omitted. */
 const MAX_REPAIR_ROWS = 30;
 
 function hintRows({ node, hints }: AdminStatus, names: NodeNames): string[][] {
@@ -153,13 +156,16 @@ function repairRows({ node, antiEntropy }: AdminStatus, names: NodeNames): strin
 
 type Found = Omit<Finding, "level">;
 
-/** A busy node reads the clocks of the others late. */
+/** Allows for a busy node reading its peers' clocks late. */
 const MAX_CLOCK_OFFSET_SECONDS = 5;
-/** Both as in the alerts of the same names. */
+/** These two thresholds match the corresponding alerts. */
 const MIN_CERTIFICATE_DAYS = 14;
 const MAX_SIBLINGS = 10;
 
-/** What hurts nobody now, but surprises people later. */
+/**
+ * Finds issues that cause no harm now but could later, and that the cluster's own health check does not
+ * report.
+ */
 export function furtherFindings(
   { reportedBy, ring, nodes }: Pick<AdminCluster, "reportedBy" | "ring" | "nodes">,
   cutOff: readonly ClusterNode[],

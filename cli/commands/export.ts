@@ -7,7 +7,7 @@ import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { WalkProgress } from "../progress.ts";
 import { WALK_COST } from "./list.ts";
 
-/** `dynamokv export`: all keys with their values, as a file that `dynamokv import` takes. */
+/** `dynamokv export`: writes all keys and values to a file that `dynamokv import` can read. */
 export function addExportCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("export")

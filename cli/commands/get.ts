@@ -5,9 +5,11 @@ import { globalOptions, openClient, parseCount } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 
 /**
- * `dynamokv get`. In text form, stdout carries the value's bytes and nothing else, so it can be piped. If
- * there is no value or a conflict, stderr says so, and each case has its own exit code.
+ * `dynamokv get`. With text output, stdout contains only the value's bytes, so that it can be piped. A
+ * missing key or a conflict is reported on stderr, each with its own exit code.
  */
+
+
 interface GetOptions {
   readonly r?: number;
   readonly pr?: number;
@@ -83,7 +85,7 @@ function siblingJson(sibling: Sibling): Readonly<Record<string, unknown>> {
     if (/^application\/(?:.*\+)?json\b/.test(contentType)) return { ...plain, json: sibling.json() };
     if (contentType.startsWith("text/")) return { ...plain, text: sibling.text() };
   } catch {
-    // The content type is only what the writer claimed. The base64 is there in any case.
+    // The content type is only the writer's claim. The base64 value is included either way.
   }
   return plain;
 }
@@ -93,7 +95,7 @@ function showText(entry: Entry, index: number | undefined, io: CliIo): ExitCode 
   if (siblings.length === 0) {
     const { owners, context } = entry;
     const deleted = context === "" ? "" : " (it was deleted)";
-    // Two of three owners are what a read waits for. With fewer, the others may have it.
+    // If no majority of the owners responded, the key may exist on the others.
     const weak =
       owners !== undefined && owners.answered * 2 <= owners.total
         ? `; only ${owners.answered} of ${owners.total} owners answered`
@@ -131,7 +133,7 @@ function conflictText({ bucket, key, siblings }: Entry): string {
 function preview(sibling: Sibling): string {
   const shown = Buffer.from(sibling.bytes.subarray(0, PREVIEW_BYTES)).toString("utf8");
   const more = sibling.bytes.length > PREVIEW_BYTES ? "…" : "";
-  // Quotes would make JSON hard to read. But what cannot be seen needs them.
+  // Quoting would make JSON hard to read, but unprintable characters need it.
   const readable = /^[[{]\P{C}*$/u.test(shown) ? shown : JSON.stringify(shown);
   return `${readable}${more}  (${sibling.bytes.length} bytes, ${sibling.contentType})`;
 }

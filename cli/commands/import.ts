@@ -5,7 +5,7 @@ import { globalOptions, openAdmins, openClient } from "../global-options.ts";
 import { runImport } from "../import-run.ts";
 import type { CliIo, ExitCode } from "../io.ts";
 
-/** `dynamokv import`: puts what `dynamokv export` wrote into this or another cluster. */
+/** `dynamokv import`: loads a file from `dynamokv export` into the same or another cluster. */
 export function addImportCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("import")
@@ -32,7 +32,7 @@ Examples:
     .action(async (path: string, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<{ replace: boolean }>() };
       const client = openClient(options);
-      // The default admin ports are those of the local cluster.
+      // The default admin ports belong to the local cluster, so they must not be used with other endpoints.
       const isElsewhere = options.endpoint !== undefined && options.admin === undefined;
       const admins = isElsewhere ? [] : await openAdmins(options);
       try {

@@ -6,13 +6,15 @@ import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { WalkProgress } from "../progress.ts";
 import { quorum } from "./get.ts";
 
-/** `dynamokv list`: the names of a bucket's keys. */
+/** `dynamokv list`: prints the keys in a bucket. */
+
+
 interface ListOptions {
   readonly prefix?: string;
   readonly r?: number;
 }
 
-/** What a walk costs. All commands that walk through the store say it. */
+/** Included in the help of every command that scans the store. */
 export const WALK_COST = `
 This reads every key of the store, whatever the bucket. A million keys cost some 6 s of a core on each of three
 nodes. It takes longer than that, because it gives way to other requests.`;
@@ -62,7 +64,8 @@ interface NameOutput {
 }
 
 /**
- * Keeps names until they fill its memory, then writes them in order. So a list of any length comes through.
+ * Buffers names and writes them in sorted runs whenever the buffer is full, so that a list of any length
+ * fits.
  */
 class SortedNames {
   readonly #output: NameOutput;
@@ -98,11 +101,11 @@ class SortedNames {
   }
 }
 
-/** Some 500,000 short names. */
+/** About 500,000 short names. */
 const MAX_NAMES_BYTES = 64 * 1024 * 1024;
 const NAME_OVERHEAD_BYTES = 100;
 
-/** A pipe gets the bytes of the names. */
+/** A pipe receives the raw bytes of the names. */
 function textOutput(io: CliIo): NameOutput {
   const lineEnd = Buffer.from("\n");
   const write = (names: readonly Uint8Array[]): void =>
@@ -114,7 +117,7 @@ function textOutput(io: CliIo): NameOutput {
   return { write, end: () => undefined };
 }
 
-/** A terminal shows each name on one line. `withSafeTerminal` escapes the other control characters. */
+/** Keeps each name on one terminal line. `withSafeTerminal` escapes the other control characters. */
 function onOneLine(name: Uint8Array): string {
   const text = Buffer.from(name).toString("utf8");
   return `${text.replaceAll("\n", String.raw`\u000a`).replaceAll("\t", String.raw`\u0009`)}\n`;

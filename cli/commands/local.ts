@@ -21,9 +21,11 @@ import {
 import { formatTable } from "../output.ts";
 
 /**
- * `dynamokv local`: a cluster on this machine. `make up`, `make down` and `make wipe` call it. Progress goes
- * to stderr.
+ * `dynamokv local`: manages a cluster on this machine, and implements `make up`, `make down` and `make wipe`.
+ * Progress goes to stderr.
  */
+
+
 export interface LocalOptions {
   readonly dir: string;
   readonly nodes?: number;
@@ -88,7 +90,7 @@ export function addLocalCommand(program: Command, io: CliIo, exit: (code: ExitCo
   });
 }
 
-/** Of a cluster that may be new. */
+/** Adds the options of a command that may create a new cluster. */
 export function withPorts(command: Command): Command {
   return withDirectory(command).addOption(
     new Option("--port-offset <n>", "add this to every port, for a second cluster on this machine").argParser(
@@ -101,7 +103,7 @@ function withDirectory(command: Command): Command {
   return command.option("--dir <path>", "where data, logs and the secret are", LOCAL_DIRECTORY);
 }
 
-/** Commands ask the usual cluster, unless these variables name another one. */
+/** Commands use the default local cluster unless these variables point to another one. */
 function howToReach(nodes: readonly LocalNode[], directory: string): string {
   if (directory === LOCAL_DIRECTORY) return "";
   const urls = (port: "client" | "admin"): string => nodes.map((node) => `http://${node[port]}`).join();
@@ -126,16 +128,16 @@ function addressesOf(node: LocalNode): Readonly<Record<string, unknown>> {
   return { index, name, client: `http://${client}`, admin: `http://${admin}`, peer, log: logFile, dataDir };
 }
 
-/** How a person starts this program from where the nodes are reached: in a container, from outside. */
+/** How to invoke this program in examples. In a container, the user runs it from the host. */
 export const OWN_COMMAND = process.env[CLI_ENV.localListen]
   ? `docker exec ${hostname()} dynamokv`
   : "./dynamokv";
 
-/** Where the nodes are, and what to try first. */
+/** Lists the nodes' addresses and some first commands to try. */
 export function welcome(nodes: readonly LocalNode[]): string {
   const rows = nodes.map((node) => [node.name, `http://${node.client}`, `http://${node.admin}`, node.peer]);
   const [first, last] = [nodes[0]!, nodes.at(-1)!];
-  // Without an endpoint, commands ask the usual ports.
+  // Without --endpoint, commands use the default ports.
   const isUsual = first.client === localNode(LOCAL_DIRECTORY, 1, 0).client;
   const endpoint = isUsual ? "" : ` --endpoint http://${first.client}`;
   return (

@@ -6,7 +6,7 @@ import { globalOptions, type GlobalOptions, openAdmins } from "../global-options
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { nodeTable } from "../output.ts";
 
-/** `dynamokv locate`: where a key lives, i.e. its preference list (Dynamo §4.3). */
+/** `dynamokv locate`: shows a key's preference list (Dynamo §4.3). */
 export function addLocateCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("locate")

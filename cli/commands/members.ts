@@ -7,10 +7,12 @@ import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { type NodeRow, nodeTable } from "../output.ts";
 
 /**
- * `dynamokv members`: what one node believes about all others. With --all: what each node believes about each
- * other. Beliefs are local: in a netsplit, the nodes believe different things. So the table says which nodes
- * were asked.
+ * `dynamokv members`: shows the status of all members as seen by one node or, with --all, by every node.
+ * Failure detection is local, so nodes disagree during a network partition, and the table says whose view
+ * each row is.
  */
+
+
 type Asked =
   | { readonly endpoint: string; readonly members: readonly AdminMember[] }
   | { readonly endpoint: string; readonly error: string };
@@ -63,7 +65,7 @@ function membersText(members: AdminMembers["members"], options: GlobalOptions): 
       node.zone || "-",
       node.state,
       node.self ? "self" : beliefText(node),
-      // If a node is down, what it last said about itself is out of date.
+      // The self-reported state of a node that is down is out of date.
       node.believed === "down" ? "-" : node.condition || "-",
       node.suspectedBy.map((id) => names.of(id)).join(" ") || "-",
       node.version || "-",
@@ -77,7 +79,10 @@ function membersText(members: AdminMembers["members"], options: GlobalOptions): 
   );
 }
 
-/** "DOWN (silent) 12 s": trouble is in capitals, with its reason and its duration. */
+/**
+ * Formats a status such as "DOWN (timeout) 12 s": problems are capitalized and show their reason and
+ * duration.
+ */
 function beliefText({ believed, reason, downSince }: AdminMember): string {
   if (believed === "up") return "up";
   if (believed === "slow") return `SLOW (${reason})`;
@@ -85,7 +90,7 @@ function beliefText({ believed, reason, downSince }: AdminMember): string {
   return `DOWN (${reason.replaceAll("_", " ")})${since}`;
 }
 
-/** One row for each node that was asked. One column for each node that any of them knows. */
+/** Formats a row for each queried node and a column for each node that any of them knows. */
 function matrixText(asked: readonly Asked[], options: GlobalOptions): string {
   const known = new Map(
     asked.flatMap((node) => ("members" in node ? node.members : [])).map((member) => [member.id, member]),

@@ -7,9 +7,11 @@ import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { quorum } from "./get.ts";
 
 /**
- * `dynamokv put`. The value comes from the argument, a file or stdin. The context comes from the user or from
- * a fresh read.
+ * `dynamokv put`. The value comes from an argument, a file or stdin, and the context from --context or a
+ * fresh read.
  */
+
+
 interface PutOptions {
   readonly file?: string;
   readonly context?: string;
@@ -74,7 +76,7 @@ Examples:
     });
 }
 
-/** What put and delete print. */
+/** Formats the output of put and delete. */
 export function writtenText(done: "stored" | "deleted", context: string, output: "text" | "json"): string {
   if (output === "json") return `${JSON.stringify({ context })}\n`;
   return context === "" ? `${done}\n` : `${done}\ncontext: ${context}\n`;

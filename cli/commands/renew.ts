@@ -3,7 +3,7 @@ import { parseSeconds } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 
-/** `dynamokv renew`: gives a value that expires a longer life. */
+/** `dynamokv renew`: extends the TTL of a value. */
 export function addRenewCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("renew")

@@ -15,13 +15,14 @@ import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { knownNodes, type NodeRow, nodeTable } from "../output.ts";
 
 /**
- * `dynamokv repair`: each node of --admin compares its copies with every co-owner's and moves what differs.
- * The nodes do this one after the other. If two of them compared with each other at the same time, they would
- * move the same records twice.
+ * `dynamokv repair`: runs anti-entropy between each --admin node and all its peer replicas. The nodes run one
+ * at a time, because two nodes syncing with each other concurrently would transfer the same records twice.
  */
+
+
 type NodeRepair = { readonly endpoint: string; readonly node: string; readonly repair: AdminRepair } | Silent;
 
-/** Extra time for the answer to travel back. */
+/** Extra time for the response to arrive after the repair's own timeout. */
 const RETURN_MS = 5_000;
 
 export function addRepairCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {

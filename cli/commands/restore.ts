@@ -24,7 +24,7 @@ interface Given {
   readonly dryRun: boolean;
 }
 
-/** `dynamokv restore`: writes the keys of a backup into a cluster, as a client would. */
+/** `dynamokv restore`: writes the keys of a backup to a cluster through the client API. */
 export function addRestoreCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("restore")
@@ -49,7 +49,8 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         const ring = await ringOfOneCluster(client, admins);
         const all = endedBy(await readBackups(place, io), given);
         const own = all.filter(({ clusterId }) => clusterId === ring.clusterId);
-        // Others are for a new cluster.
+        // Backups of other clusters are considered only if this one has none, as when restoring to a new
+        // cluster.
         const manifests = given.backup === undefined && own.some(({ complete }) => complete) ? own : all;
         const manifest = chooseBackup(manifests, given.backup);
         tellIncomplete(manifests, { chosen: manifest, isNamed: given.backup !== undefined }, io);
@@ -86,17 +87,17 @@ function linesToRestore(
     io.err(`${message}. Its ${keys} keys are not restored.\n`);
   };
   const onAbsent = (absent: readonly string[]): void => {
-    // The keys may be in those files.
+    // The keys may be in the corrupt files.
     if (progress.counts.damaged > 0) return;
     const message = `${manifest.id} has no key in the bucket ${absent.join(" or ")}: check the name, or choose another backup`;
-    // A mistyped name must not pass for a restore that is done.
+    // A mistyped bucket name must not look like a successful restore.
     if (absent.length === new Set(buckets).size) throw new DynamoError(message, { code: "invalid_argument" });
     io.err(`${message}.\n`);
   };
   return { progress, lines: linesOfBackup(place, manifest, { cipher, buckets, onDamaged, onAbsent }) };
 }
 
-/** A backup that is named counts whatever its time. */
+/** Applies --before, which is ignored if a backup is named explicitly. */
 function endedBy(all: readonly Manifest[], { backup, before }: Given): readonly Manifest[] {
   if (backup !== undefined || before === "") return all;
   const found = all.filter(({ ended }) => toSecond(ended) <= before);
@@ -105,7 +106,7 @@ function endedBy(all: readonly Manifest[], { backup, before }: Given): readonly 
   throw new DynamoError(message, { code: "invalid_argument" });
 }
 
-/** "2030-01-31T10:00:00Z" without the zone. Such texts sort by time. */
+/** Truncates "2030-01-31T10:00:00Z" to seconds, without the zone. The results sort chronologically. */
 function toSecond(time: string): string {
   return time.slice(0, 19);
 }

@@ -15,7 +15,9 @@ import {
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { nodeByName } from "../ring.ts";
 
-/** `dynamokv ring bootstrap` makes the first ring, once in a cluster's life. */
+/** `dynamokv ring bootstrap`: creates the initial ring of a new cluster. */
+
+
 interface FormOptions {
   readonly clusterId?: string;
   readonly members?: readonly string[];
@@ -74,7 +76,7 @@ function counted(count: number, one: string, more: string): string {
   return `${count} ${count === 1 ? one : more}`;
 }
 
-/** Tries again until its time is up. The nodes may still be starting, or looking for each other. */
+/** Retries until the timeout, because the nodes may still be starting or discovering each other. */
 async function bootstrapRing(
   admins: readonly AdminClient[],
   options: GlobalOptions & FormOptions,
@@ -86,7 +88,7 @@ async function bootstrapRing(
       const request = await requestOf(admins, options, newId);
       return { request, formed: await admins[0]!.bootstrapRing(request) };
     } catch (error) {
-      // A node that is named may not have been met yet.
+      // A named node may not have been discovered yet.
       const isUnknown = error instanceof DynamoError && error.code === "invalid_argument";
       const mayPass =
         isUnknown || error instanceof TooFew || (error instanceof DynamoError && error.retriable);
@@ -106,7 +108,7 @@ async function requestOf(
   const { members: known } = await admins[0]!.members();
   const listed = options.members?.map((name) => nodeByName(known, name).id);
   if (served !== undefined) {
-    // Forming the existing ring again changes nothing.
+    // Bootstrapping the existing ring again is a no-op.
     const { parameters, members } = served;
     return {
       clusterId: options.clusterId ?? served.clusterId,
@@ -115,7 +117,7 @@ async function requestOf(
       partitions: options.partitions ?? parameters.partitions,
     };
   }
-  // If a person names a node, with --members or with --admin, it belongs in the ring.
+  // Any node that the user named, with --members or --admin, belongs in the ring.
   const named = await Promise.all(admins.map(async (admin) => (await admin.status()).node));
   const met = known.filter(({ reachable }) => reachable);
   const members = listed ?? [...new Set([...named, ...met].map(({ id }) => id))];

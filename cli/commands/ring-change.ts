@@ -8,9 +8,9 @@ import { ringPlanText } from "../output.ts";
 import { ProgressBar } from "../progress.ts";
 import { beginPlanned, cancelChange, drawChangeId, latestRing, nodeByName, watchChange } from "../ring.ts";
 
-/**
- * `dynamokv ring plan|join|leave|replace|cancel`: shows what a change would do, makes it, or takes it back.
- */
+/** `dynamokv ring plan|join|leave|replace|cancel`: previews, runs or cancels a membership change. */
+
+
 interface ChangeOptions {
   readonly yes?: boolean;
   readonly force?: boolean;
@@ -18,7 +18,7 @@ interface ChangeOptions {
   readonly wait: boolean;
 }
 
-/** A plan, and the nodes that have no room for it. Only nodes whose admin ports were named can tell. */
+/** A plan and the nodes that lack capacity for it. Only nodes listed in --admin can be checked. */
 interface Planned {
   readonly plan: RingPlan & { readonly noRoom: readonly RoomLack[] };
   readonly names: NodeNames;
@@ -203,7 +203,7 @@ async function planOf({ admins }: Asked, type: RingChangeType, nodes: readonly s
   });
 }
 
-/** Free bytes of the nodes whose admin port was named and answers. */
+/** Fetches the free disk space of the --admin nodes that respond. */
 async function freeBytesOf(admins: readonly AdminClient[]): Promise<ReadonlyMap<string, number>> {
   const answers = await Promise.allSettled(admins.map((admin) => admin.status()));
   const statuses = answers.flatMap((answer) => (answer.status === "fulfilled" ? [answer.value] : []));
@@ -229,8 +229,8 @@ function requestOf(type: RingChangeType, ids: readonly string[]): PlanRingChange
 }
 
 /**
- * Beginning a change waits for the disks of a majority, and a plan waits for a scan of the roots. Both take
- * longer than other requests.
+ * Starting a change waits for a majority to sync to disk, and planning waits for a scan of the Merkle roots,
+ * so both take longer than other requests.
  */
 const MIN_PATIENCE_MS = 30_000;
 

@@ -5,7 +5,12 @@ import { globalOptions, openAdmins, readAdminToken } from "../global-options.ts"
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { latestRing, nodeByName } from "../ring.ts";
 
-/** `dynamokv ring recover`: the survivors go on after most members are lost for good. */
+/**
+ * `dynamokv ring recover`: rebuilds the ring from the survivors after a majority of the members is
+ * permanently lost.
+ */
+
+
 interface RecoverOptions {
   readonly survivors: string;
   readonly yes?: boolean;

@@ -10,7 +10,7 @@ import { addRingChangeCommands } from "./ring-change.ts";
 import { addRingFormCommand } from "./ring-bootstrap.ts";
 import { addRingRecoverCommand } from "./ring-recover.ts";
 
-/** `dynamokv ring` shows the ring. */
+/** `dynamokv ring`: shows the ring and registers the subcommands that change it. */
 export function addRingCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const ring = program.command("ring").description("show the ring, form it, and change who is a member");
   ring

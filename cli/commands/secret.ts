@@ -3,8 +3,8 @@ import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { ensureClusterSecret } from "../secrets.ts";
 
 /**
- * `dynamokv secret new`: makes the file that all nodes of a cluster share. It is needed before the first node
- * starts.
+ * `dynamokv secret new`: creates the secret that all nodes of a cluster share. It must exist before the first
+ * node starts.
  */
 export function addSecretCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program

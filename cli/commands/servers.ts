@@ -2,9 +2,11 @@ import type { Command } from "commander";
 import { UsageError } from "../io.ts";
 
 /**
- * `dynamokv node` and `dynamokv operator`, for the help. Each reads its own flags. So its name must be the
- * first argument, and then main.ts starts it without this program.
+ * Help entries for `dynamokv node` and `dynamokv operator`. Both parse their own flags, so their name must be
+ * the first argument, in which case main.ts starts them without loading the CLI.
  */
+
+
 export function addNodeCommand(program: Command): void {
   addServerCommand(
     program,

@@ -8,7 +8,9 @@ import { globalOptions, openAdmins } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { nodeTable } from "../output.ts";
 
-/** `dynamokv status` asks one node about the whole cluster. So one address is enough. */
+/**
+ * `dynamokv status`: queries one node for the health of the entire cluster, so a single address is enough.
+ */
 export function addStatusCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("status")
@@ -38,7 +40,10 @@ export const EXIT_OF: Readonly<Record<HealthStatus, ExitCode>> = {
   down: EXIT.notServed,
 };
 
-/** As the first member sees it. A node that is not in the ring cannot judge the cluster. */
+/**
+ * Fetches the cluster view from the first member that responds. A node that is not in the ring cannot assess
+ * the cluster, so its view is used only as a last resort.
+ */
 export async function clusterSeenBy(admins: readonly AdminClient[]): Promise<AdminCluster> {
   let outside: AdminCluster | undefined;
   const askOne = async (admin: AdminClient): Promise<AdminCluster> => {
@@ -55,20 +60,20 @@ export async function clusterSeenBy(admins: readonly AdminClient[]): Promise<Adm
   }
 }
 
-/** The cluster as each of these nodes sees it. One that does not answer is left out. */
+/** Fetches the cluster view of every node, omitting those that do not respond. */
 export async function viewsOf(admins: readonly AdminClient[]): Promise<AdminCluster[]> {
   const answers = await Promise.allSettled(admins.map((admin) => admin.cluster()));
   return answers.flatMap((answer) => (answer.status === "fulfilled" ? [answer.value] : []));
 }
 
-/** In a netsplit, each side is right for itself. */
+/** Lists the nodes that report different issues, as the two sides of a network partition do. */
 function dissentText(cluster: AdminCluster, views: readonly AdminCluster[]): string {
   const others = views.filter((view) => troublesIn(view) !== troublesIn(cluster));
   const lines = others.map(({ reportedBy, verdict }) => `${reportedBy} says: ${verdict.headline}\n`);
   return `\n${views.length - others.length} of ${views.length} nodes that answer say so.\n${lines.join("")}`;
 }
 
-/** Without the texts, because times in them differ from node to node. */
+/** Omits the messages, because the durations in them differ between nodes. */
 function troublesIn({ verdict }: AdminCluster): string {
   return verdict.findings
     .flatMap(({ level, code, nodes }) => (level === "ok" ? [] : [code, ...nodes]))

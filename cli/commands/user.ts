@@ -8,7 +8,7 @@ import { globalOptions, type GlobalOptions, openAdmins, readAdminToken } from ".
 import { type CliIo, closing, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { formatTable } from "../output.ts";
 
-/** `dynamokv user`: who may read and write which buckets. */
+/** `dynamokv user`: manages users and their bucket permissions. */
 export function addUserCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const user = program.command("user").description("show and change who may read and write which buckets");
   const commands = new UserCommands(io, exit);
@@ -57,7 +57,7 @@ export function addUserCommand(program: Command, io: CliIo, exit: (code: ExitCod
     );
 }
 
-/** Lists of buckets, separated by commas. */
+/** Comma-separated lists of buckets. */
 interface Given {
   readonly read?: string;
   readonly write?: string;
@@ -122,7 +122,7 @@ class UserCommands {
     const until = new Date(Date.now() + keepSeconds * 1_000).toISOString();
     await this.#change(options, (users) => {
       const { buckets, passwords } = known(users, name);
-      // Only the latest one is kept. An earlier end stays.
+      // Keep only the most recent password, and never extend an earlier expiry.
       const [latest] = passwords;
       const old = {
         ...latest!,

@@ -18,23 +18,26 @@ import type { Page, ScanOptions } from "../../client/options.ts";
 import { backoffMs, defaultRetryLimits, pause } from "../../client/retry.ts";
 import { writeWhole } from "../atomic-file.ts";
 
-/** What an export reads. An export goes on only with the same. */
+/** The resumable export file, and the segmented scan that export, backup and count share. */
+
+
+/** What an export reads. It can be resumed only with the same source. */
 export interface ExportSource {
   readonly clusterId: string;
-  /** As in a path. Undefined for all buckets. */
+  /** Percent-encoded, or undefined for all buckets. */
   readonly bucket: string | undefined;
 }
 
 interface ExportState extends ExportSource {
   readonly places: Places;
-  /** Of the unfinished file, up to which it belongs to `places`. */
+  /** The length of the partial file that corresponds to `cursors`. */
   readonly bytes: number;
   readonly keys: number;
 }
 
 /**
- * The file that an export writes: a JSON object a line. Until it is whole, it is called `FILE.part`, and
- * `FILE.progress` says how far it is. So an export can be ended at any moment, and the next one goes on.
+ * An export file, with one JSON object per line. Until it is complete it is named `FILE.part`, and
+ * `FILE.progress` holds a checkpoint, so that an interrupted export can be resumed.
  */
 export class ExportFile {
   readonly #path: string;
@@ -47,10 +50,10 @@ export class ExportFile {
   #savedMs = performance.now();
 
   /**
-   * Goes on with an unfinished export, or begins one. Throws DynamoError invalid_argument if the file
-   * exists, or if the unfinished one is of another source.
+   * Resumes an unfinished export or starts a new one. Throws DynamoError invalid_argument if the file exists,
+   * or if the unfinished export has a different source.
    *
-   * @param saveMs how much work may be lost if the process is ended
+   * @param saveMs the checkpoint interval, which bounds the work lost if the process is killed
    */
   constructor(path: string, source: ExportSource, { saveMs = 1_000 }: { saveMs?: number } = {}) {
     if (existsSync(path)) throw refusal(`${path} exists: name another file, or remove it`);
@@ -61,7 +64,7 @@ export class ExportFile {
     this.places = begun?.places ?? placesAtStart();
     this.#bytes = begun?.bytes ?? 0;
     this.#keys = begun?.keys ?? 0;
-    // The values may be secret.
+    // The values may be sensitive.
     this.#file = openSync(partOf(path), "a", 0o600);
     ftruncateSync(this.#file, this.#bytes);
   }
@@ -78,7 +81,7 @@ export class ExportFile {
     return partPassed(this.places);
   }
 
-  /** Adds a page that `places` have passed. */
+  /** Appends a page. `cursors` must already point past it. */
   add(entries: readonly Entry[]): void {
     const lines = linesOfEntries(entries);
     appendFileSync(this.#file, lines);
@@ -87,7 +90,7 @@ export class ExportFile {
     if (performance.now() - this.#savedMs >= this.#saveMs) this.#save();
   }
 
-  /** Gives the whole file its name. */
+  /** Renames the completed file to its final name. */
   finish(): void {
     this.#save();
     closeSync(this.#file);
@@ -95,7 +98,7 @@ export class ExportFile {
     rmSync(progressOf(this.#path));
   }
 
-  /** First the lines and then how far they go. Otherwise a power failure could leave a gap. */
+  /** Syncs the lines before writing the checkpoint; otherwise a power failure could leave a gap. */
   #save(): void {
     if (fstatSync(this.#file).size !== this.#bytes)
       throw refusal(`another process writes to ${partOf(this.#path)}: end all but one, and export again`);
@@ -109,7 +112,7 @@ export class ExportFile {
 const partOf = (path: string): string => `${path}.part`;
 const progressOf = (path: string): string => `${path}.progress`;
 
-/** Undefined if there is nothing to go on with. */
+/** Returns undefined if there is nothing to resume. */
 function stateOf(path: string, { clusterId, bucket }: ExportSource): ExportState | undefined {
   const state = readState<ExportState>(progressOf(path));
   const written = statSync(partOf(path), { throwIfNoEntry: false })?.size ?? 0;
@@ -125,8 +128,8 @@ function refusal(message: string): DynamoError {
 }
 
 /**
- * What `writeWhole` kept of an export that was ended. Undefined if there is no such file. A power
- * failure can leave an empty one: then it counts as missing, too.
+ * Reads the checkpoint of an interrupted export. Returns undefined if the file is missing, or empty as it can
+ * be after a power failure.
  */
 function readState<T>(path: string): T | undefined {
   let bytes: Uint8Array;
@@ -140,12 +143,15 @@ function readState<T>(path: string): T | undefined {
   return isObject(state) ? (state as T) : undefined;
 }
 
-/** Where a walk is in each segment: before its first page "", then the `next` of a page, at the end null. */
+/**
+ * The scan position in each segment: "" at the start, then the `next` cursor of the last page, and null when
+ * done.
+ */
 export type Places = (string | null)[];
 
-/** How many parts the store is read in. Progress is counted in them. */
+/** The number of segments that a scan is split into. Progress is measured in completed segments. */
 const SEGMENTS = 16;
-/** How many of them are read at once. A node reads one at a time, so more would only wait there. */
+/** How many segments are scanned concurrently. A node scans one at a time, so more would only queue there. */
 const PARALLEL = 4;
 
 export function placesAtStart(): Places {
@@ -153,14 +159,14 @@ export function placesAtStart(): Places {
 }
 
 /**
- * Reads the store from `places` on, several segments at once, and gives `take` each page. The places have
- * moved on by then. So if `take` keeps them together with the page, a later walk can go on there: it misses
- * nothing, and gets nothing twice. A segment goes on when `take` is done with its last page.
+ * Scans the store from `cursors`, several segments at a time, and calls `onPage` with each page. The cursors
+ * are advanced before that call, so if `onPage` persists them together with the page, a later scan can resume
+ * without gaps or duplicates. A segment's next page is fetched only after `onPage` has finished.
  *
- * Waits if the cluster cannot answer for a while. Rejects with the first error that stays, or that `take`
- * throws.
+ * Retries while the cluster is temporarily unavailable. Rejects with the first persistent error, or with one
+ * that `onPage` throws.
  *
- * @param parallel how many segments are read at once
+ * @param concurrency how many segments are scanned at once
  */
 export async function walkSegments<T>(
   places: Places,
@@ -192,21 +198,21 @@ export async function walkSegments<T>(
   await Promise.all(Array.from({ length: parallel }, walkAll));
 }
 
-/** Which part of the store a walk has passed, from 0 to 1. */
+/** The fraction of the store scanned so far, from 0 to 1. */
 export function partPassed(places: Places): number {
   return places.filter((place) => place === null).length / places.length;
 }
 
-/** Exports and backups have a JSON object a line for each key. */
+/** Encodes entries in the format of exports and backups: one JSON object per line. */
 export function linesOfEntries(entries: readonly Entry[]): Buffer {
   return Buffer.from(entries.map((entry) => `${JSON.stringify(recordOf(entry))}\n`).join(""));
 }
 
-/** How long an export or import waits for a cluster that cannot serve, such as during a restart. */
+/** How long an export or import waits for an unavailable cluster, for example during a restart. */
 const PATIENCE_MS = 60_000;
 const LIMITS = { ...defaultRetryLimits, minBackoffMs: 100, maxBackoffMs: 5_000 };
 
-/** Repeats a call that may succeed later. `call` must be one that can be repeated. */
+/** Retries `call` with backoff while its errors are retriable. `call` must be idempotent. */
 export async function patiently<T>(call: () => Promise<T>, signal?: AbortSignal): Promise<T> {
   const endMs = performance.now() + PATIENCE_MS;
   for (let retry = 0; ; retry++) {

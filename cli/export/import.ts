@@ -8,18 +8,24 @@ import { MAX_TTL_SECONDS } from "../../common/api/http.ts";
 import { patiently } from "./export.ts";
 
 /**
- * What becomes of a key of an export. Only `stored` writes something.
+ * Imports the lines of an export or a backup through the client API. An import is idempotent, and by default
+ * never overwrites or resurrects a key.
+ */
+
+
+/**
+ * The result of importing one key. Only `stored` writes anything.
  *
- * - same: its values are there
- * - changed: it has other values here
- * - deleted: it was deleted here, or has expired, and the store still knows of it
- * - expired: its values have expired since the export
+ * - same: the key already has these values
+ * - changed: the key has different values
+ * - deleted: the key was deleted or has expired, and the store still has its tombstone
+ * - expired: the exported values have expired since the export
  */
 export type Fate = "stored" | "same" | "changed" | "deleted" | "expired";
 
 /**
- * Decides by what the store shows now. By default an import writes only keys that the store does not know.
- * So no value comes back that was replaced or deleted since the export.
+ * Decides from the key's current state. By default only keys unknown to the store are written, so that values
+ * replaced or deleted since the export do not come back.
  */
 function fateOf(
   exported: readonly Sibling[],
@@ -36,7 +42,7 @@ function isSame(exported: readonly Sibling[], found: readonly Sibling[]): boolea
   return exported.length === found.length && isPart(exported, found);
 }
 
-/** Renewals change only the expiry, so it does not count here. */
+/** Ignores expiry times, which renewals can change without changing the value. */
 function isPart(part: readonly Sibling[], whole: readonly Sibling[]): boolean {
   const left = [...whole];
   for (const { bytes, contentType } of part) {
@@ -51,16 +57,16 @@ function isPart(part: readonly Sibling[], whole: readonly Sibling[]): boolean {
 
 export interface EntryImport {
   readonly replace: boolean;
-  /** Only says what would become of the key. */
+  /** Only determines the result, without writing. */
   readonly isDry: boolean;
   readonly answers: BucketAnswers;
-  /** Whether the store shows a write of this key that has one of these names. */
+  /** Whether the store holds a write of this key with one of these request IDs. */
   readonly hasWriteOf: (entry: Entry, names: ReadonlySet<string>) => Promise<boolean>;
 }
 
 /**
- * Looks at the key, and writes its values if that is due. Each becomes a sibling of the others. A bucket that
- * shows the latest value gets only that one.
+ * Reads the key and writes the exported values if needed, as siblings of each other. A last-write-wins bucket
+ * gets only the latest.
  */
 async function importEntry(
   client: DynamoClient,
@@ -75,24 +81,24 @@ async function importEntry(
   const living = showsLatest ? [latestOf(all)] : all;
   const found = await patiently(() => readFromOwners(client, entry));
   const fate = fateOf(living, found, { replace, isDeleted: await answers.isDeleted(found) });
-  // An earlier import may have been ended between two values of this key.
+  // An earlier import may have been interrupted between two siblings of this key.
   const isBegun =
     fate === "changed" &&
     isPart(found.siblings, living) &&
     (await patiently(() => hasWriteOf(entry, new Set(living.map((each) => nameOfWrite(entry, each))))));
   if (fate !== "stored" && !isBegun) return fate;
   if (isDry) return "stored";
-  // Where nothing was found, a context says so. Then a delete that comes now beats this write.
+  // If the key was not found, send the read's context so that a concurrent delete wins over this write.
   const context = replace || !found.exists ? found.context : "";
-  // With the present time, the old value would hide what a client has written since the get.
+  // With the current time as its timestamp, the old value would win over a client's write since the get.
   const modified = showsLatest ? latestOf([...living, ...found.siblings]).modified : undefined;
   await Promise.all(living.map((sibling) => putAgain(client, { bucket, key, context }, sibling, modified)));
   return "stored";
 }
 
 /**
- * While owners are away, stand-ins answer for them, and know nothing of the key. A deleted or changed key
- * would pass for an unknown one, and its old value would come back. So most of the owners must answer.
+ * Reads a key from a majority of its owners. While owners are down, fallback nodes respond without knowing
+ * the key, so a deleted or changed key would look unknown and its old value would come back.
  */
 async function readFromOwners(client: DynamoClient, { bucket, key }: Entry): Promise<Entry> {
   const found = await client.get(bucket, key);
@@ -107,8 +113,8 @@ function latestOf(siblings: readonly Sibling[]): Sibling {
 }
 
 /**
- * Each import of the same value is an attempt of one write. If the store has had the write, it changes
- * nothing, also if the value was replaced meanwhile.
+ * Every import of the same value is an attempt of the same write. If the store has already seen it, nothing
+ * changes, even if the value has been replaced since.
  */
 async function putAgain(
   client: DynamoClient,
@@ -130,7 +136,7 @@ async function putAgain(
   });
 }
 
-/** 0 says that the value is eternal. Otherwise the default of its bucket could end it. */
+/** Returns an explicit 0 for a value without expiry; otherwise the bucket's default TTL would apply. */
 function secondsLeft(expires: Date | undefined, sinceMs: number): number {
   if (expires === undefined) return 0;
   return Math.min(MAX_TTL_SECONDS, Math.max(1, Math.ceil((expires.getTime() - sinceMs) / 1_000)));
@@ -142,32 +148,33 @@ function nameOfWrite({ bucket, key }: Pick<Entry, "bucket" | "key">, sibling: Si
 }
 
 /**
- * From the third attempt on, the store names a write by its content alone (docs/explanation/decisions/0002).
+ * From the third attempt on, the store identifies a write by its content alone
+ * (docs/explanation/decisions/0002).
  */
 const LATER_ATTEMPT = 3;
 
 export interface LineImport {
   readonly lines: AsyncIterable<Line>;
-  /** Where they come from, for errors. */
+  /** The name of the source, for error messages. */
   readonly from: string;
   readonly replace: boolean;
-  /** Writes nothing, and counts what would become of the keys. */
+  /** Counts the results without writing anything. */
   readonly isDry: boolean;
-  /** Admin ports of the cluster. Without them, a key that has only some of its values stays so. */
+  /** The cluster's admin ports. Without them, a partially imported key is not completed. */
   readonly admins: readonly AdminClient[];
   readonly progress: ImportProgress;
   /** Called after each line. */
   readonly onLine: () => void;
-  /** The store refuses this key. The import goes on with the others. */
+  /** Called when the store rejects a key. The import continues with the other keys. */
   readonly onRefused: (name: string, error: DynamoError) => void;
 }
 
-/** Keys that are imported at once. */
+/** How many keys are imported concurrently. */
 const PARALLEL = 32;
-/** No further line is read while those under way have more. Each is in memory several times. */
+/** Reading pauses while the lines in flight exceed this size. Each line is in memory several times over. */
 const BYTES_AT_ONCE = 8 * 1024 * 1024;
 
-/** Writes the keys of an export or a backup. Rejects with the first error that stays. */
+/** Imports the keys of an export or a backup. Rejects with the first persistent error. */
 export async function importLines(client: DynamoClient, order: LineImport): Promise<void> {
   const { lines, from, progress } = order;
   const answers = new BucketAnswers(client);
@@ -203,7 +210,7 @@ export async function importLines(client: DynamoClient, order: LineImport): Prom
       if (isFull()) await room();
     }
   } finally {
-    // What has begun is ended before the import fails.
+    // Let in-flight writes finish before failing.
     await Promise.all(underWay);
   }
   if (errors.length > 0) throw errors[0];
@@ -230,7 +237,8 @@ async function outcomeOf(
 }
 
 /**
- * A node does not want this key or value, for example because it is too large here. Others may be welcome.
+ * Whether the node rejected this particular key or value, for example as too large, so that others may
+ * succeed.
  */
 function isRefusal({ status, code, retriable }: DynamoError): boolean {
   return status !== undefined && status < 500 && !retriable && code !== "invalid_response";
@@ -241,14 +249,14 @@ function notOfExport(from: string, line: number): DynamoError {
   return new DynamoError(message, { code: "invalid_argument" });
 }
 
-/** What became of a key. `damaged`: the file that has it cannot be read. */
+/** The result for one key. `corrupt` means that its backup file could not be read. */
 export type Outcome = Fate | "refused" | "damaged";
 
 export type Counts = Record<Outcome, number>;
 
 /**
- * Counts what an import does. Nothing of it is kept: the next import looks at every key again. A note of what
- * was done would be wrong as soon as a key is lost after it.
+ * Counts the results of an import. There is deliberately no checkpoint: it would be wrong as soon as an
+ * imported key was lost, so every run checks every key.
  */
 export class ImportProgress {
   readonly counts: Counts = {
@@ -260,9 +268,9 @@ export class ImportProgress {
     refused: 0,
     damaged: 0,
   };
-  /** Of all lines, in bytes. */
+  /** The total size of all lines, in bytes. */
   readonly size: number;
-  /** Several lines are imported at once. So some before this place may still be on their way. */
+  /** Lines are imported concurrently, so some before this offset may still be in flight. */
   #bytes = 0;
   #keys = 0;
 
@@ -278,7 +286,7 @@ export class ImportProgress {
     return this.#keys;
   }
 
-  /** @param end where the next line begins */
+  /** @param end the offset of the next line */
   add(outcome: Outcome, { end, keys = 1 }: { end: number; keys?: number }): void {
     this.#bytes = Math.max(this.#bytes, end);
     this.#keys += keys;
@@ -287,25 +295,25 @@ export class ImportProgress {
 }
 
 /**
- * Tells from the contexts that a bucket answers what an import must know of it. For each bucket it asks once
- * for a key that nobody has ever written. Only buckets that show the latest value give such a key a context.
- * That context covers nothing, so each one that covers something is longer.
+ * Infers a bucket's conflict policy from the contexts it returns, by reading one random key per bucket. Only
+ * last-write-wins buckets return a context for a key that was never written. That context covers nothing, so
+ * any context that covers a write is longer.
  */
 class BucketAnswers {
   readonly #client: DynamoClient;
-  /** By bucket: the length of that context. */
+  /** By bucket: the length of that empty context. */
   readonly #ofNothing = new Map<string, Promise<number>>();
 
   constructor(client: DynamoClient) {
     this.#client = client;
   }
 
-  /** True if the store still knows that the key was deleted, or that its values have expired. */
+  /** Whether the store still has a record that the key was deleted or has expired. */
   async isDeleted({ bucket, exists, context }: Entry): Promise<boolean> {
     return !exists && context !== "" && context.length > (await this.#lengthOfNothing(bucket));
   }
 
-  /** False if readers get all values that were written concurrently. */
+  /** False if the bucket returns siblings. */
   async showsLatest({ bucket }: Pick<Entry, "bucket">): Promise<boolean> {
     return (await this.#lengthOfNothing(bucket)) > 0;
   }
@@ -326,12 +334,13 @@ class BucketAnswers {
 const MAX_BUCKETS = 10_000;
 
 /**
- * True if an owner's copy of the key shows a write of one of these names. So an import can tell a key that an
- * earlier import had begun from one whose conflict somebody resolved: both show some of the values.
+ * Whether any owner's replica of the key has a write with one of these request IDs. This distinguishes a
+ * partially imported key from one whose conflict a client has resolved; both have a subset of the exported
+ * values.
  *
- * An answer that is old does no harm. The store has had these writes, so repeating them changes nothing.
+ * A stale result is harmless: the store has already seen these writes, so repeating them changes nothing.
  *
- * @param admins if there is none, nobody can tell, and the answer is false
+ * @param admins without any, the check is impossible and the result is false
  */
 async function replicasHaveWrite(
   admins: readonly AdminClient[],
@@ -345,7 +354,7 @@ async function replicasHaveWrite(
       const { dots } = await askAny(admins, (admin) => admin.replicaOf(id, bucket, key));
       if (dots.some(({ requestId }) => names.has(requestId))) return true;
     } catch (error) {
-      // Another owner may have a copy, and may answer.
+      // Another owner may have a replica and be reachable.
       if (!(error instanceof DynamoError) || !PASSED_OVER.has(error.code)) throw error;
     }
   }
@@ -356,15 +365,15 @@ const PASSED_OVER: ReadonlySet<string> = new Set(["no_replica", "members_unreach
 
 export interface Line {
   readonly bytes: Uint8Array;
-  /** Of the file, where the next line begins. */
+  /** The file offset of the next line. */
   readonly end: number;
 }
 
 /**
- * The lines of a file that comes in chunks. Holds one line and one chunk in memory.
+ * Splits a stream of chunks into lines. Holds one line and one chunk in memory.
  *
- * @param name of the file, for errors
- * @param start of the file, where the first chunk begins
+ * @param name the file name, for error messages
+ * @param start the file offset of the first chunk
  */
 export async function* linesOf(
   chunks: AsyncIterable<Buffer>,
@@ -394,5 +403,5 @@ export async function* linesOf(
 }
 
 const NEWLINE = 10;
-/** The largest answer that the client takes. */
+/** Matches the largest response that the client accepts. */
 const MAX_LINE_BYTES = 64 * 1024 * 1024;

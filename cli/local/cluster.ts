@@ -23,26 +23,28 @@ import { clearStale, runningPid, startNode, stopNode } from "./process.ts";
 import { awaitServing, BoundedWait, NotYet, quorumOf } from "./ring.ts";
 
 /**
- * A whole cluster on one machine, without Kubernetes. Each command is safe to repeat:
+ * Runs a cluster on one machine, without Kubernetes. Every command is safe to repeat:
  *
- * - `up` starts only the nodes that do not run.
- * - `down` stops only processes that are certainly ours.
- * - `wipe` removes only files that this program made.
+ * - `up` starts only the nodes that are not running.
+ * - `down` stops only processes that are verified to be this cluster's nodes.
+ * - `wipe` removes only files that this program created.
  *
- * The first `up` forms the ring. An `up` with another number of nodes lets nodes join or leave.
+ * The first `up` bootstraps the ring. An `up` with a different node count makes nodes join or leave.
  */
+
+
 export interface LocalClusterOptions {
   readonly directory: string;
-  /** If undefined: as stored, else 3. */
+  /** Default: the stored size, or 3. */
   readonly nodes: number | undefined;
   readonly portOffset: number | undefined;
-  /** Gets one line for each step, for a person who waits. */
+  /** Receives a progress message for each step. */
   readonly progress: (line: string) => void;
 }
 
 const LOCAL_NODES_DEFAULT = 3;
 
-/** Resolves when every node serves the ring. Rejects with an Error that says what to do. */
+/** Resolves once every node is serving. Rejects with an Error that suggests a fix. */
 export function localUp(options: LocalClusterOptions): Promise<readonly LocalNode[]> {
   return withDirectoryLock(options.directory, options.progress, () => start(options));
 }
@@ -56,7 +58,7 @@ async function start(options: LocalClusterOptions): Promise<readonly LocalNode[]
     throw new Error(
       `${known.replicas} copies of each key need ${known.replicas} nodes: nothing was changed; ask for more (make up NODES=${known.replicas})`,
     );
-  // Nodes that shall leave must run, so that they can hand over what they keep.
+  // Nodes that are about to leave must be running to hand off their data.
   const nodes = localNodes(directory, { ...known, nodes: Math.max(size, known.ids.length) });
   const cluster = { ...known, nodes: size, ids: identitiesOf(nodes, known.ids) };
   const secretFile = localSecretFile(directory);
@@ -64,7 +66,7 @@ async function start(options: LocalClusterOptions): Promise<readonly LocalNode[]
   const dead = await clearStale(nodes);
   await refuseTakenPorts(dead);
   await ensureClusterSecret(secretFile);
-  // Written before the nodes start: if this start is interrupted, the next one completes it.
+  // Persist before starting the nodes, so that the next `up` can complete an interrupted one.
   writeStoredCluster(directory, cluster);
   for (const node of dead) {
     progress(`starting ${node.name} (log: ${shownPath(node.logFile)})`);
@@ -78,22 +80,22 @@ async function start(options: LocalClusterOptions): Promise<readonly LocalNode[]
 }
 
 /**
- * A new cluster. If only the description of an old one is gone, the cluster whose folders are there. The
- * folders of its last nodes may be gone too, so its ring says how many nodes and copies it has.
+ * Describes a new cluster or, if only cluster.json was lost, reconstructs the old one from its directories.
+ * The last nodes' directories may be missing too, so the stored ring supplies the node and replica counts.
  */
 function clusterOfDirectories({ directory, nodes, portOffset = 0 }: LocalClusterOptions): StoredCluster {
   const possible = localNodes(directory, { nodes: MAX_LOCAL_NODES, portOffset });
   const last = possible.findLast((node) => existsSync(node.dataDir));
   if (last === undefined) return newCluster({ nodes: nodes ?? LOCAL_NODES_DEFAULT, portOffset });
   const ring = possible.map(keptRing).find((kept) => kept !== undefined);
-  // Folders without a ring decide nothing. One of them alone must not give each key a single copy.
+  // Directories without a ring are not authoritative: a single leftover one must not result in N=1.
   const size = Math.max(last.index, ring?.members ?? nodes ?? LOCAL_NODES_DEFAULT);
   const cluster = newCluster({ nodes: size, portOffset });
   const ids = identitiesOf(possible.slice(0, size), []);
   return { ...cluster, replicas: ring?.replicas ?? cluster.replicas, ids };
 }
 
-/** Stops processes that have lost what they need: their own files, or the secret that all nodes share. */
+/** Stops nodes that are running although their data directory or the cluster secret has been deleted. */
 async function stopBereft(
   nodes: readonly LocalNode[],
   { secretFile, progress }: { secretFile: string; progress: (line: string) => void },
@@ -108,12 +110,12 @@ async function stopBereft(
   );
 }
 
-/** These nodes have left the ring, and others have all that they kept. */
+/** Stops and deletes nodes that have left the ring and handed off all their data. */
 async function removeSurplus(
   { progress }: LocalClusterOptions,
   surplus: readonly LocalNode[],
 ): Promise<void> {
-  // Begins with the last node: if this is interrupted, the next start finds the first ones.
+  // Start with the last node, so that an interruption leaves no gap in the numbering.
   for (const node of surplus.toReversed()) {
     await stopNode(node);
     rmSync(node.directory, { recursive: true, force: true });
@@ -123,14 +125,14 @@ async function removeSurplus(
 
 type DownOptions = Pick<LocalClusterOptions, "directory" | "progress">;
 
-/** Also stops processes whose folders are gone. */
+/** Also stops nodes whose directories have been deleted. */
 export async function localDown(options: DownOptions): Promise<void> {
   const { directory, progress } = options;
   if (existsSync(directory)) await withDirectoryLock(directory, progress, () => stop(options));
   else await stop(options);
 }
 
-/** Stops the nodes, then deletes their data, logs and secret. */
+/** Stops the nodes, then deletes their data, logs and the cluster secret. */
 export async function localWipe(options: DownOptions): Promise<void> {
   const { directory, progress } = options;
   if (!existsSync(directory)) {
@@ -161,7 +163,7 @@ async function stop({ directory, progress }: DownOptions): Promise<void> {
     progress("no node of the local cluster is running");
 }
 
-/** Each node of the stored cluster with its process, if it runs. Empty if no cluster is stored. */
+/** Returns each node of the stored cluster, with its PID if it is running. Empty if there is no cluster. */
 export async function localNodesWithPids(
   directory: string,
 ): Promise<{ node: LocalNode; pid: number | undefined }[]> {
@@ -200,24 +202,21 @@ async function refuseTakenPorts(nodes: readonly LocalNode[]): Promise<void> {
   );
 }
 
-/** The path as a person would type it from the current directory. */
+/** Makes a path relative if it is under the current directory. */
 function shownPath(file: string): string {
   const relative = path.relative("", file);
   return relative.startsWith("..") ? file : relative;
 }
 
-/**
- * All nodes that there could be, whatever the stored size. So nodes that a broken start left behind are found
- * too.
- */
+/** All possible nodes regardless of the stored size, so that leftovers from a failed start are found too. */
 function possibleNodes(directory: string): LocalNode[] {
   return localNodes(directory, { nodes: MAX_LOCAL_NODES, portOffset: 0 });
 }
 
-/** One node of a local cluster stops and starts, so that people see the others serve meanwhile. */
+/** Options for stopping or starting a single node, to demonstrate that the others keep serving. */
 export interface OneNodeOptions {
   readonly directory: string;
-  /** Such as node-2. */
+  /** For example node-2. */
   readonly name: string;
   readonly progress: (line: string) => void;
 }
@@ -231,7 +230,7 @@ export function localStop(options: OneNodeOptions): Promise<void> {
   });
 }
 
-/** Resolves when the node serves again. */
+/** Resolves once the node is ready. */
 export function localStart(options: OneNodeOptions): Promise<void> {
   const { directory, progress } = options;
   return withDirectoryLock(directory, progress, async () => {
@@ -264,7 +263,7 @@ function names(nodes: readonly LocalNode[]): string {
   return nodes.map((node) => node.name).join(", ");
 }
 
-/** Starts a process that is this node of the cluster, also if its files are gone. */
+/** Starts a node under its stored ID, even if its files have been deleted. */
 function startMember(directory: string, node: LocalNode, cluster: StoredCluster): void {
   keepIdentity(node, cluster.ids[node.index - 1]!);
   startNode(node, nodeFlags(directory, node, cluster));
@@ -288,8 +287,8 @@ function nodeFlags(directory: string, node: LocalNode, cluster: StoredCluster): 
 }
 
 /**
- * In a container, the ports must listen on its network too, or they cannot be published. They are published
- * on the loopback of the host. So a node there checks names, and lets clients in, as if it listened there.
+ * In a container, the ports must listen on the container's network to be published. They are published only
+ * on the host's loopback, so the node checks host names and admits clients as if it listened there.
  */
 function portFlags({ client, admin, redis }: LocalNode): Readonly<Record<string, string>> {
   const host = process.env[CLI_ENV.localListen];

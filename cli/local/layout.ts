@@ -6,19 +6,21 @@ import { CLI_ENV, NODE_IDENTITY_FILE, nodeIdentityText } from "../../common/api/
 import { writeWhole } from "../atomic-file.ts";
 
 /**
- * Where everything of a local cluster is. Node i (from 1) listens for clients at 808i, for admin requests at
- * 908i, for peers at 708i and for Redis clients at 638i. Its files are under `node-i/`. The rest of the
- * program asks this file and computes no port itself.
+ * The ports and files of a local cluster; no other module computes them. Node i (starting at 1) listens on
+ * 808i for clients, 908i for admin requests, 708i for peers and 638i for Redis clients. Its files are under
+ * `node-i/`.
  */
+
+
 export interface LocalNode {
-  /** From 1. */
+  /** Starts at 1. */
   readonly index: number;
   readonly name: string;
   readonly directory: string;
   readonly dataDir: string;
   readonly logFile: string;
   readonly pidFile: string;
-  /** host:port each. */
+  /** Each address is host:port. */
   readonly client: string;
   readonly admin: string;
   readonly peer: string;
@@ -30,7 +32,7 @@ export const LOCAL_DIRECTORY = process.env[CLI_ENV.localDirectory] || ".local";
 
 const HOST = "127.0.0.1";
 
-/** @param portOffset added to every port: a second cluster on one machine needs its own */
+/** @param portOffset added to every port, so that several clusters can run on one machine */
 export function localNode(directory: string, index: number, portOffset: number): LocalNode {
   const name = `node-${index}`;
   const own = path.resolve(directory, name);
@@ -62,24 +64,23 @@ export function localSecretFile(directory: string): string {
   return path.resolve(directory, "cluster-secret");
 }
 
-/** What the cluster was made with. Written before its first node starts. */
+/** The path of the StoredCluster file, which is written before the first node starts. */
 export function localClusterFile(directory: string): string {
   return path.resolve(directory, "cluster.json");
 }
 
 /**
- * What a local cluster is, stored beside its data. A later start must know it even if every node is down, or
- * if the files of some nodes are gone.
+ * The description of a local cluster, stored next to its data. A later start needs it even if every node is
+ * down or some nodes have lost their files.
  */
 export interface StoredCluster extends LocalSize {
   readonly clusterId: string;
-  /** Copies of each key, fixed when the ring was formed. */
+  /** Replicas per key, fixed at bootstrap. */
   readonly replicas: number;
-  /** Number of nodes, from the first on, that the ring had when it was formed or last had the wanted size. */
+  /** The ring's member count, starting from node 1, at bootstrap or after the last completed resize. */
   readonly members: number;
   /**
-   * Ids of all nodes that may keep something, in their order. More than `nodes` until the surplus ones have
-   * left.
+   * The IDs of all nodes that may hold data, in order. Longer than `nodes` until the surplus nodes have left.
    */
   readonly ids: readonly string[];
 }
@@ -91,7 +92,7 @@ export function newCluster(size: LocalSize): StoredCluster {
   return { ...size, clusterId, replicas: Math.min(MAX_REPLICAS, size.nodes), members: size.nodes, ids: [] };
 }
 
-/** Undefined if no cluster is stored. Throws if the file is not ours. */
+/** Returns undefined if there is no cluster. Throws if the file is invalid. */
 export function readStoredCluster(directory: string): StoredCluster | undefined {
   const file = localClusterFile(directory);
   let text: string;
@@ -134,8 +135,8 @@ function isSize(value: unknown): value is number {
 }
 
 /**
- * The ids of the nodes of a local cluster. The cluster stores them beside the nodes' folders. If a node's
- * files are gone, it takes its place in the ring again, and the others fill it.
+ * Determines the nodes' IDs. They are also stored outside the node directories, so that a node that has lost
+ * its files keeps its position in the ring and is refilled by its peers.
  */
 export function identitiesOf(nodes: readonly LocalNode[], remembered: readonly string[]): string[] {
   return nodes.map((node, i) => {
@@ -151,21 +152,21 @@ export function identitiesOf(nodes: readonly LocalNode[], remembered: readonly s
   });
 }
 
-/** Must run before the node starts. */
+/** Writes the node's identity file if needed. Must be called before the node starts. */
 export function keepIdentity(node: LocalNode, id: string): void {
   const file = identityFile(node);
   if (existsSync(file) && idIn(file) === id) return;
-  // Other users of this machine must not look into it.
+  // Keep the data private from other users of this machine.
   mkdirSync(node.dataDir, { recursive: true, mode: 0o700 });
   writeWhole(file, nodeIdentityText(id, new Date().toISOString()));
 }
 
-/** How large a node's ring is, by the node's own file. Undefined if the node has no ring or no such file. */
+/** Reads the ring's size from the node's ring store. Returns undefined if the node has no ring. */
 export function keptRing({ dataDir }: LocalNode): { members: number; replicas: number } | undefined {
   const file = path.join(dataDir, "ring.json");
   if (!existsSync(file)) return undefined;
   const bytes = readFileSync(file);
-  // The first line has the checksum.
+  // The first line is the checksum.
   const document = parseJson(bytes.subarray(bytes.indexOf("\n") + 1));
   const ring = isObject(document) ? document["ring"] : undefined;
   if (!isObject(ring) || !Array.isArray(ring["members"]) || !isObject(ring["parameters"])) return undefined;

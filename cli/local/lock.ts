@@ -4,11 +4,11 @@ import { createWhole } from "../atomic-file.ts";
 import { commandLine } from "./process.ts";
 
 /**
- * Allows one `up`, `down` or `wipe` at a time in a directory. Two at once would take each other's probes for
- * foreign listeners, and would overwrite each other's pid files.
+ * Serializes `up`, `down` and `wipe` in a directory. Concurrent runs would mistake each other's port probes
+ * for foreign listeners and overwrite each other's PID files.
  *
- * The lock is a file with the holder's process number and command line. After a reboot, the number alone may
- * belong to another process. If the holder has ended, the lock is taken over. The wait is bounded.
+ * The lock file holds the owner's PID and command line, because after a reboot the PID alone may belong to
+ * another process. A lock whose owner has exited is taken over. The wait is bounded.
  */
 export async function withDirectoryLock<T>(
   directory: string,
@@ -26,8 +26,8 @@ export async function withDirectoryLock<T>(
 }
 
 /**
- * Call this before this process takes its first lock. In a container that was killed and is started again,
- * the holder may have had the number and the command line of this very process.
+ * Removes a stale lock that has this process's PID; call it before taking the first lock. In a container that
+ * was killed and restarted, the previous owner may have had the same PID and command line.
  */
 export function dropLockOfNamesake(directory: string): void {
   const file = path.resolve(directory, "lock");
@@ -54,7 +54,7 @@ async function acquire(file: string, progress: (line: string) => void): Promise<
   }
 }
 
-/** Undefined if the holder has just removed it. */
+/** Returns undefined if the owner has just released the lock. */
 function keptIn(file: string): string | undefined {
   try {
     return readFileSync(file, "utf8");

@@ -1,7 +1,9 @@
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 import net from "node:net";
 
-/** Whether a port is free, and if not, which process has it. That saves a person the search. */
+/** Checks whether a port is free, and identifies the process that is using it. */
+
+
 export async function isPortFree(address: string): Promise<boolean> {
   const { host, port } = hostAndPort(address);
   const server = net.createServer();
@@ -12,8 +14,8 @@ export async function isPortFree(address: string): Promise<boolean> {
 }
 
 /**
- * `process 123 (nginx)`. It is "another process" if the system does not tell: not on Linux, or another
- * user's.
+ * Returns `process 123 (nginx)`, or "another process" if that cannot be determined: on systems other than
+ * Linux, or for another user's process.
  */
 export function portHolder(address: string): string {
   const unknown = "another process";
@@ -52,7 +54,7 @@ function processWithSocket(inode: string): string | undefined {
         const descriptors = readdirSync(`/proc/${pid}/fd`);
         return descriptors.some((fd) => readlinkSync(`/proc/${pid}/fd/${fd}`) === `socket:[${inode}]`);
       } catch {
-        return false; // The process ended, or is another user's.
+        return false; // The process has exited or belongs to another user.
       }
     });
 }

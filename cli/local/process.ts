@@ -17,11 +17,13 @@ import { ENV } from "../../common/api/deployment.ts";
 import { heapFlags } from "../../common/heap.ts";
 import type { LocalNode } from "./layout.ts";
 
+/** Starts, finds and stops the background processes of a local cluster. */
+
+
 /**
- * One node of a local cluster as a background process. A pid file alone proves nothing, because after a
- * reboot the number may belong to another process. So a process counts as ours only if its command line names
- * this node's data directory. No other process ever gets a signal. If the pid file is gone, the command lines
- * of all processes are searched.
+ * Returns the node's PID if it is running. A PID file is not enough, because the PID may be reused after a
+ * reboot, so a process counts only if its command line contains the node's data directory. No other process
+ * is ever signaled. Without a valid PID file, the command lines of all processes are searched.
  */
 export async function runningPid(node: LocalNode): Promise<number | undefined> {
   const text = existsSync(node.pidFile) ? readFileSync(node.pidFile, "utf8").trim() : "";
@@ -34,10 +36,7 @@ async function isOf(node: LocalNode, pid: number): Promise<boolean> {
   return (await commandLine(pid)).includes(node.dataDir);
 }
 
-/**
- * Starts the node with these flags, and appends its output to the log. When this returns, the pid file has
- * its pid.
- */
+/** Starts the node with its output appended to the log, and writes the PID file before returning. */
 export function startNode(node: LocalNode, flags: readonly string[]): number {
   mkdirSync(node.directory, { recursive: true });
   if (existsSync(node.logFile) && statSync(node.logFile).size > MAX_LOG_BYTES) {
@@ -50,7 +49,7 @@ export function startNode(node: LocalNode, flags: readonly string[]): number {
       env: nodeEnvironment(),
       stdio: ["ignore", log, log] satisfies StdioOptions,
     };
-    // With its heap flags the node need not call execve, during which `runningPid` would not recognize it.
+    // Passing the heap flags spares the node an execve, during which `runningPid` would not recognize it.
     const child = spawn(process.execPath, [...heapFlags(), NODE_MAIN, ...flags], options);
     if (child.pid === undefined) throw new Error(`cannot start ${process.execPath} ${NODE_MAIN}`);
     child.unref();
@@ -61,7 +60,7 @@ export function startNode(node: LocalNode, flags: readonly string[]): number {
   }
 }
 
-/** Removes the pid files of nodes that do not run. Returns those nodes. */
+/** Returns the nodes that are not running, and removes their stale PID files. */
 export async function clearStale(nodes: readonly LocalNode[]): Promise<LocalNode[]> {
   const pids = await Promise.all(nodes.map(runningPid));
   const dead = nodes.filter((_, i) => pids[i] === undefined);
@@ -69,7 +68,7 @@ export async function clearStale(nodes: readonly LocalNode[]): Promise<LocalNode
   return dead;
 }
 
-/** Sends SIGTERM. If the process outlives MAX_STOP_MS, sends SIGKILL. */
+/** Sends SIGTERM, then SIGKILL if the process is still running after STOP_TIMEOUT_MS. */
 export async function stopNode(node: LocalNode): Promise<"stopped" | "killed" | "not_running"> {
   const pid = await runningPid(node);
   if (pid === undefined) {
@@ -87,16 +86,16 @@ export async function stopNode(node: LocalNode): Promise<"stopped" | "killed" | 
   return gentle ? "stopped" : "killed";
 }
 
-/** The last lines that a node wrote. A person needs them if the node did not start. */
+/** The last lines of a node's log, to show when it fails to start. */
 export function logTail(node: LocalNode, lineCount: number): string {
   if (!existsSync(node.logFile)) return "";
   return readFileSync(node.logFile, "utf8").trimEnd().split("\n").slice(-lineCount).join("\n");
 }
 
 /**
- * Our own environment, so that DYNAMOKV_LOG_LEVEL=debug reaches the nodes. Some variables are removed:
- * those that would make all nodes advertise one address, and a certificate. The local cluster has no TLS for
- * clients.
+ * Inherits this process's environment, so that DYNAMOKV_LOG_LEVEL=debug reaches the nodes. It drops the
+ * advertised addresses, which would be the same for all nodes, and the certificate, because the local cluster
+ * has no client TLS.
  */
 function nodeEnvironment(): NodeJS.ProcessEnv {
   const own = { ...process.env };
@@ -115,7 +114,7 @@ async function gone(node: LocalNode, pid: number, boundMs: number): Promise<bool
   return true;
 }
 
-/** The process may end between the check and the signal. */
+/** Ignores a process that has exited since it was checked. */
 function signal(pid: number, name: "SIGTERM" | "SIGKILL"): void {
   try {
     process.kill(pid, name);
@@ -129,17 +128,14 @@ const MAX_LOG_BYTES = 16 * 1024 * 1024;
 const MAX_STOP_MS = 20_000;
 const MAX_KILL_MS = 5_000;
 
-/**
- * The arguments of a process, separated as the system does it. Empty if the process does not exist or has
- * ended (a zombie).
- */
+/** A process's arguments, with the platform's separator. Empty if it does not exist or is a zombie. */
 export async function commandLine(pid: number): Promise<string> {
   if (hasProc()) return ofProc(pid);
   // ps fails if there is no such process.
   return ps("command=", "-p", String(pid)).catch(() => "");
 }
 
-/** A process whose arguments contain these, one after the other. */
+/** Finds a process whose command line contains these consecutive arguments. */
 async function pidByCommand(args: readonly string[]): Promise<number | undefined> {
   if (hasProc()) {
     const part = `\0${args.join("\0")}\0`;

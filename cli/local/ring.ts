@@ -8,15 +8,17 @@ import type { LocalNode, StoredCluster } from "./layout.ts";
 import { logTail, runningPid } from "./process.ts";
 
 /**
- * From started processes to a ring that serves:
+ * Brings a set of started processes to a serving cluster:
  *
- * 1. Every node answers.
- * 2. If no node has a ring, it is formed. Forming the same ring again changes nothing, so the next start
- *    completes an interrupted first one.
- * 3. Nodes that are not members join, and nodes beyond the wanted size leave.
- * 4. Every node is ready and reaches every other.
- * 5. Of each key, as many copies can be read as a read needs.
+ * 1. Every node responds.
+ * 2. If no node has a ring, one is bootstrapped. That is idempotent, so the next start completes an
+ *    interrupted one.
+ * 3. Nodes that are not members join, and nodes beyond the desired size leave.
+ * 4. Every node is ready and can reach every other.
+ * 5. Every key has enough readable replicas for a read quorum.
  */
+
+
 export interface RingStart {
   readonly nodes: readonly LocalNode[];
   readonly cluster: Pick<StoredCluster, "clusterId" | "nodes" | "members" | "replicas">;
@@ -35,7 +37,7 @@ export async function awaitServing({ nodes, cluster, token, progress }: RingStar
       Promise.all(admins.map((admin) => admin.status())),
     );
     const ids = statuses.map((status) => status.node.id);
-    // If a single node has the ring, the others learn it from that node.
+    // If even one node has the ring, the others learn it from that node.
     if (statuses.every(({ ring }) => ring.epoch === 0)) {
       const members = ids.slice(0, cluster.members);
       progress(`forming a ring of ${members.length}`);
@@ -71,8 +73,8 @@ async function assertServing(admin: AdminClient, { name }: LocalNode): Promise<v
 }
 
 /**
- * Partitions that nodes have yet to get back after they lost their files. 0 if reads find enough other copies
- * of each partition.
+ * Counts the partitions that nodes still have to recover after losing their files. Returns 0 if the other
+ * replicas are enough for reads.
  */
 async function partitionsUnread(admins: readonly AdminClient[], replicas: number): Promise<number> {
   const statuses = await Promise.all(admins.map((admin) => admin.status()));
@@ -82,27 +84,25 @@ async function partitionsUnread(admins: readonly AdminClient[], replicas: number
 }
 
 /**
- * Copies that a read or write needs. A ring of fewer than three nodes has fewer copies, so this is less than
- * the nodes' own default.
+ * The read and write quorum. A ring of fewer than three nodes has fewer replicas, so the nodes' default may
+ * be too high.
  */
 export function quorumOf(replicas: number): number {
   return Math.min(2, replicas);
 }
 
-/**
- * Longer than a node takes to report that a ring could not be formed, or that a change could not be decided.
- */
+/** Longer than a node takes to report a failed bootstrap or a consensus timeout. */
 const MAX_REQUEST_MS = 30_000;
 
 /**
- * Brings the ring to the wanted size. Nodes that are not members join in one change. Nodes beyond the size
- * leave in another. Every look starts from the current ring, so the next run completes an interrupted one.
+ * The inputs for resizing the ring. Non-members join in one change, and nodes beyond the desired size leave
+ * in another. Every poll starts from the current ring, so the next run completes an interrupted one.
  */
 export interface RingResize {
-  /** One for each node, in the order of the nodes. */
+  /** One per node, in the same order. */
   readonly admins: readonly AdminClient[];
   readonly nodes: readonly LocalNode[];
-  /** Their ids. */
+  /** The nodes' IDs, in the same order. */
   readonly ids: readonly string[];
   readonly size: number;
   readonly wait: BoundedWait;
@@ -110,8 +110,8 @@ export interface RingResize {
 }
 
 /**
- * A member that is not one of the nodes leaves too. Its files were lost, together with what the cluster had
- * stored about it.
+ * Joins the nodes that are not members. It also removes members that match no node, which happens if both
+ * their files and their stored ID were lost.
  */
 async function joinMissing(resize: RingResize): Promise<void> {
   const { ids, size, wait } = resize;
@@ -134,7 +134,7 @@ async function joinMissing(resize: RingResize): Promise<void> {
   });
 }
 
-/** Resolves when the surplus nodes are no members and keep nothing that others lack. */
+/** Resolves once the surplus nodes have left the ring and handed off all their data. */
 async function leaveSurplus(resize: RingResize): Promise<void> {
   const { admins, nodes, ids, size, wait } = resize;
   if (ids.length <= size) return;
@@ -172,15 +172,18 @@ async function settledRing({ admins }: RingResize, told: ToldProgress): Promise<
 }
 
 /**
- * Nothing could be decided. A node that is not a member says `no_ring`, after the members could not decide
- * either.
+ * Errors that mean consensus was not reached. `no_ring` comes from a non-member that was tried after all
+ * members had failed.
  */
 const UNDECIDED = ["undecided", "no_ring"];
 
-/** Errors that may pass after a moment: nodes have not met yet, or the ring has just changed. */
+/** Transient errors: the nodes have not discovered each other yet, or the ring has just changed. */
 const TRANSIENT = ["not_joinable", "stale_epoch", "overtaken", "change_in_progress", ...UNDECIDED];
 
-/** If an answer is lost, the next look shows whether the change has begun. `says`: what the nodes do. */
+/**
+ * Starts a change. If the response is lost, the next poll shows whether it started. `description` says what
+ * the nodes are doing.
+ */
 async function begin(resize: RingResize, request: PlanRingChangeRequest, says: string): Promise<void> {
   const { admins, progress } = resize;
   try {
@@ -199,9 +202,9 @@ async function begin(resize: RingResize, request: PlanRingChangeRequest, says: s
 }
 
 /**
- * If most members have lost their files, nothing can be decided. Then the remaining members go on in a new
- * generation. All nodes run, so no member is left out by mistake. If a majority can still decide, the ring
- * refuses this.
+ * Recovers the ring into a new generation if most members have lost their files, which makes consensus
+ * impossible. All nodes are running, so no member is excluded by mistake. The request is rejected if a
+ * majority can still vote.
  */
 async function recoverVotes({ admins, ids, progress }: RingResize): Promise<void> {
   const { ring, admin } = await latestRing(admins);
@@ -215,7 +218,7 @@ async function recoverVotes({ admins, ids, progress }: RingResize): Promise<void
   }
 }
 
-/** Number of keys and hints that a node that has left must still hand over. */
+/** Counts the keys and hints that a departed node still has to hand off. */
 async function keptAt(admin: AdminClient): Promise<number> {
   const status = await admin.status();
   // The node never joined, so it has no partitions to report.
@@ -228,7 +231,9 @@ function isMember({ members }: AdminRing, id: string): boolean {
   return members.some((member) => member.id === id);
 }
 
-/** Reports each tenth of a change once. The wait goes on as long as copies are completed. */
+/**
+ * Logs a change's progress in steps of 10 %, and extends the wait as long as replicas are being transferred.
+ */
 class ToldProgress {
   readonly #resize: RingResize;
   readonly #farthest = new FarthestProgress();
@@ -252,19 +257,19 @@ class ToldProgress {
   }
 }
 
-/** Not true yet, but it may become true with time alone. */
+/** Thrown for a condition that does not hold yet but is expected to. */
 export class NotYet extends Error {
   override readonly name = "NotYet";
 }
 
 /**
- * Tries again until something is true. It waits for a minute, or for a minute after the last progress. If a
- * node ends meanwhile, the wait ends at once and shows the end of the node's log.
+ * Polls until a condition holds, for up to a minute since the start or the last progress. If a node exits
+ * meanwhile, it fails immediately with the tail of that node's log.
  */
 export class BoundedWait {
   readonly #nodes: readonly LocalNode[];
   readonly #progress: (line: string) => void;
-  /** When this began, or when there was progress. */
+  /** The time of the start or of the last progress. */
   #nearerMs = performance.now();
   #saidMs = performance.now();
 
@@ -274,7 +279,8 @@ export class BoundedWait {
   }
 
   /**
-   * Tries again until `attempt` resolves. Rejects if time is up, a node has ended, or the failure is final.
+   * Retries `attempt` until it resolves. Rejects on timeout, if a node has exited, or on a non-retriable
+   * error.
    */
   async until<T>(what: string, attempt: () => Promise<T>): Promise<T> {
     for (;;) {
@@ -293,7 +299,8 @@ export class BoundedWait {
             },
           );
         }
-        // In the first seconds, a reason would only worry people: nodes have yet to listen, and to meet.
+        // Omit the reason at first: it is normal for nodes to need a few seconds to listen and find each
+        // other.
         const isLong = error instanceof NotYet && waitedMs >= USUAL_MS;
         this.#sayWhat(isLong ? `waiting ${what}: ${error.message}` : `waiting ${what}`);
         await new Promise((resolve) => setTimeout(resolve, POLL_MS));
@@ -301,7 +308,7 @@ export class BoundedWait {
     }
   }
 
-  /** There was progress: the minute starts again. */
+  /** Resets the timeout. */
   cameNearer(): void {
     this.#nearerMs = performance.now();
   }

@@ -1,18 +1,17 @@
 /**
- * JSON of the admin API, and of the client port's routing table. It is a contract for the operator, the CLI,
- * the client and the tests. Fields may be added, never renamed or removed. Node ids are UUIDs, addresses are
- * `host:port`.
+ * JSON schemas of the admin API. The operator, the CLI, the client and the tests depend on them, so fields
+ * may be added but never renamed or removed. Node IDs are UUIDs and addresses are `host:port`.
  *
- * A `name` is what its node calls itself. Two nodes can have one name (common/format.ts), so requests take ids.
+ * Node names are self-assigned and need not be unique (see common/format.ts), so requests identify nodes by
+ * ID.
  */
 import { Type } from "typebox";
 import { AccessVersion } from "./auth.ts";
 import { MAX_TTL_SECONDS } from "./http.ts";
 import { closed, described, dictionary, nodeId, nodeIds, type Shape } from "./schema.ts";
 
-/** JSON of bucket settings on the admin port. It belongs to the contract in admin.ts. */
 
-/** What later writes to the bucket get where they say nothing themselves. */
+/** Per-bucket defaults for subsequent writes that do not specify their own values. */
 export const BucketSettings = Type.Object(
   {
     name: Type.String({ description: "1 to 255 bytes as UTF-8." }),
@@ -45,13 +44,14 @@ export const BucketSettings = Type.Object(
 export type BucketSettings = Shape<typeof BucketSettings>;
 
 /**
- * Answer of GET /admin/v1/buckets, and body of PUT /admin/v1/buckets, to any member. The PUT sets the whole
- * list, and answers 200 when the ring with it is decided. If the ring has it already, nothing changes.
+ * Response of GET /admin/v1/buckets and body of PUT /admin/v1/buckets, which any member accepts. The PUT
+ * replaces the entire list and returns 200 once a ring containing it has been decided. It is a no-op if the
+ * ring already has the same list.
  *
- * - 400 `invalid_request` names the wrong field.
- * - 409 with the ring. `stale_epoch` or `overtaken`: read the list again. `change_in_progress`: members
- *   change, so wait for the end.
- * - 503 `no_ring`, or `undecided` with `maybeApplied`: send the request again.
+ * - 400 `invalid_request`: the message names the invalid field.
+ * - 409, with the current ring. On `stale_epoch` or `concurrent_change`, read the list again. On
+ *   `change_in_progress`, wait for the membership change to finish.
+ * - 503 `no_ring`, or `consensus_timeout` with `maybeApplied`: retry the request.
  */
 export const BucketList = Type.Object(
   {
@@ -62,14 +62,14 @@ export const BucketList = Type.Object(
 );
 export type BucketList = Shape<typeof BucketList>;
 
-/** Answer of the PUT: the ring that has the list. */
+/** Response of the PUT: identifies the ring that contains the list. */
 export const BucketListResult = Type.Object(
   { generation: Type.Integer(), epoch: Type.Integer(), hash: Type.String() },
   { title: "BucketListResult" },
 );
 export type BucketListResult = Shape<typeof BucketListResult>;
 
-/** The part of GET /admin/v1/status about seal rounds. It belongs to the contract in admin.ts. */
+/** The last tombstone GC round, as reported by GET /admin/v1/status. */
 export const AdminTombstoneGcRound = Type.Object(
   {
     ageMs: Type.Number(),
@@ -92,7 +92,7 @@ export const AdminTombstoneGcRound = Type.Object(
 );
 export type AdminTombstoneGcRound = Shape<typeof AdminTombstoneGcRound>;
 
-/** GET /admin/v1/ring. Without a ring: 404 `no_ring`. */
+/** GET /admin/v1/ring. Returns 404 `no_ring` if the node has no ring. */
 export const AdminRing = Type.Object(
   {
     format: Type.Integer({ description: "The format of the document: 1." }),
@@ -148,7 +148,7 @@ export const AdminRing = Type.Object(
 );
 export type AdminRing = Shape<typeof AdminRing>;
 
-/** Every error of both ports. */
+/** The body of every error response, on both the client and the admin port. */
 export const ErrorBody = Type.Object(
   {
     error: Type.Object({
@@ -169,7 +169,7 @@ export const ErrorBody = Type.Object(
 );
 export type ErrorBody = Shape<typeof ErrorBody>;
 
-/** GET /readyz: 200 if ready, otherwise 503. */
+/** GET /readyz. Returns 200 if the node is ready and 503 otherwise. */
 export const Readiness = Type.Object(
   {
     ready: Type.Boolean(),
@@ -207,8 +207,8 @@ export const NodeState = Type.Enum(
 export type NodeState = Shape<typeof NodeState>;
 
 /**
- * The last comparison that this node began, or that a co-owner began and that found no difference. If a
- * co-owner began one and found differences, only the co-owner reports it.
+ * The last anti-entropy exchange that this node initiated, or that the peer replica initiated and that found
+ * no differences. An exchange that found differences is reported only by its initiator.
  */
 export const AdminLastExchange = Type.Object(
   {
@@ -400,7 +400,7 @@ export const AdminMember = Type.Object(
 );
 export type AdminMember = Shape<typeof AdminMember>;
 
-/** GET /admin/v1/members: members of the ring and other known nodes, ascending by id, with this node. */
+/** GET /admin/v1/members: ring members and other known nodes, including this one, sorted by ID. */
 export const AdminMembers = Type.Object({ members: Type.Array(AdminMember) }, { title: "AdminMembers" });
 export type AdminMembers = Shape<typeof AdminMembers>;
 
@@ -448,18 +448,20 @@ export const BootstrapRingRequest = Type.Object(
 );
 export type BootstrapRingRequest = Shape<typeof BootstrapRingRequest>;
 
-/** Its answer, 200. If the same ring is formed again, the answer is the same. */
+/** The 200 response. Bootstrapping the same ring again returns the same response. */
 export const BootstrapRingResult = Type.Object(
   { clusterId: Type.String(), epoch: Type.Integer(), hash: Type.String() },
   { title: "BootstrapRingResult" },
 );
 export type BootstrapRingResult = Shape<typeof BootstrapRingResult>;
 
-/** POST /admin/v1/stale-data/accept: accepts the node's data although its GC clock is behind. Idempotent. */
+/**
+ * POST /admin/v1/stale-data/accept: accepts the node's data even though its GC epoch is behind. Idempotent.
+ */
 export const AcceptStaleDataResult = Type.Object({ kept: Type.Literal(true) }, { title: "AcceptStaleDataResult" });
 export type AcceptStaleDataResult = Shape<typeof AcceptStaleDataResult>;
 
-/** POST /admin/v1/identity, and its answer, 200: an empty node takes over the id of a lost one. */
+/** Request and 200 response of POST /admin/v1/identity, by which an empty node adopts a lost node's ID. */
 export const AdoptedIdentity = Type.Object(
   { id: Type.With(nodeId, { description: "UUID of the member whose volume was lost." }) },
   { title: "AdoptedIdentity", ...closed },

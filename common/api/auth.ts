@@ -1,4 +1,4 @@
-/** JSON of users and their rights on the admin port. It belongs to the contract in admin.ts. */
+/** JSON schemas for users and their permissions. Part of the admin API contract (see admin.ts). */
 import { Type } from "typebox";
 import { closed, dictionary, type Shape } from "./schema.ts";
 
@@ -37,15 +37,14 @@ export const AccessUser = Type.Object(
 export type AccessUser = Shape<typeof AccessUser>;
 
 /**
- * Answer of GET /admin/v1/access, and body of PUT /admin/v1/access, to any one node. The version of the
- * document is the answer's ETag. The PUT names the version that its author has read, in If-Match.
+ * The ACL: response of GET /admin/v1/access and body of PUT /admin/v1/access, which any node accepts. The
+ * response carries the ACL version as its ETag, and a PUT must send the version it is based on in If-Match.
  *
- * - 400 `invalid_request` names the wrong field.
- * - 412 `version_conflict`: somebody else has changed it. Read it again.
+ * - 400 `invalid_request`: the message names the invalid field.
+ * - 412 `version_conflict`: the ACL was modified concurrently. Read it again.
  * - 428 `precondition_required`: If-Match is missing.
  *
- * If the document is as wanted already, the answer is 200, whatever If-Match says. So a PUT can be sent
- * again.
+ * A PUT that would not change the ACL returns 200 regardless of If-Match, so it is safe to retry.
  */
 export const AccessRules = Type.Object(
   {
@@ -60,7 +59,7 @@ export const AccessRules = Type.Object(
 );
 export type AccessRules = Shape<typeof AccessRules>;
 
-/** Names one state of the document. Of two, the greater version counts, then the greater hash. */
+/** Identifies one revision of the ACL. The higher version wins, and the higher hash breaks ties. */
 export const AccessVersion = Type.Object(
   { version: Type.Integer(), hash: Type.String() },
   { title: "AccessVersion" },

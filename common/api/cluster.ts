@@ -4,6 +4,9 @@ import { FINDING_LEVELS } from "./findings.ts";
 import { RingChangeProgress } from "./ring.ts";
 import { described, dictionary, type Shape } from "./schema.ts";
 
+/** JSON schemas of GET /admin/v1/cluster. Part of the admin API contract (see admin.ts). */
+
+
 export const ClusterRing = Type.Object(
   {
     generation: Type.Integer({ description: "Counts the recoveries from a lost majority." }),
@@ -46,7 +49,7 @@ export const NodeTrends = Type.Object(
 );
 export type NodeTrends = Shape<typeof NodeTrends>;
 
-/** What a node says of itself to the one that was asked. It is made from memory, and has at most 4 KiB. */
+/** The summary that a node sends about itself to the reporting node. Built from memory; at most 4 KiB. */
 export const NodeReport = Type.Object(
   {
     ringHash: Type.String({ description: "Empty without a ring." }),
@@ -144,10 +147,11 @@ export const ClusterHealth = Type.Object(
 export type ClusterHealth = Shape<typeof ClusterHealth>;
 
 /**
- * GET /admin/v1/cluster: the whole cluster, as the asked node sees it. It asks all others at once and waits
- * 800 ms. All callers share one look a second. The answer is 200 without a ring too.
+ * GET /admin/v1/cluster: the entire cluster as seen by the reporting node, which queries all other nodes in
+ * parallel and waits up to 800 ms. The result is cached for a second and shared by all clients. Returns 200
+ * even if there is no ring.
  *
- * Nodes are called by the names that people see (common/format.ts).
+ * Nodes are referred to by their display names (see common/format.ts).
  */
 export const AdminCluster = Type.Object(
   {

@@ -1,56 +1,59 @@
 import { createHmac, timingSafeEqual } from "node:crypto";
 
 /**
- * The token that admin writes must show, as `Authorization: Bearer <token>`. It is derived from the cluster
- * secret. So every program that may read the secret can make it, such as the operator, or the CLI on a node's
- * machine. No other secret must be given out. The cluster secret itself is never sent. Every key that the
- * cluster still accepts gives a valid token.
+ * The cluster secret's file format, and the credentials derived from the secret: the admin token, the
+ * password of the built-in user, and console tokens. Any program that can read the secret can derive them, so
+ * no other secret has to be distributed and the secret itself is never sent. Every key that the cluster still
+ * accepts yields valid credentials.
  */
+
+
 const ADMIN_TOKEN_LABEL = "dynamokv admin";
 
-/** 43 characters of base64url. `secretKey`: the bytes of one cluster key. */
+/**
+ * Derives the bearer token that admin writes require, as 43 base64url characters. `secretKey` is one key of
+ * the cluster secret.
+ */
 export function adminToken(secretKey: Uint8Array): string {
   return createHmac("sha256", secretKey).update(ADMIN_TOKEN_LABEL).digest("base64url");
 }
 
 /**
- * The user that always exists and may do everything. Its password is derived from the cluster secret, as the
- * admin token is (credentials.ts). So programs that may read the secret need no other password: the operator,
- * backups, and the command line inside a pod. Every key that the cluster still accepts gives a valid one.
+ * The built-in user, which has all permissions. The operator, backups and the CLI inside a pod authenticate
+ * as this user, so they need nothing but the cluster secret.
  */
 export const CLUSTER_USER = "cluster";
 const CLUSTER_USER_LABEL = "dynamokv user cluster";
 
-/** 43 characters of base64url. `secretKey`: the bytes of one cluster key. */
+/** Derives the password of CLUSTER_USER from one key of the cluster secret, as 43 base64url characters. */
 export function clusterPassword(secretKey: Uint8Array): string {
   return createHmac("sha256", secretKey).update(CLUSTER_USER_LABEL).digest("base64url");
 }
 
-/** Passwords are hashed fast, so they must be too long to be guessed. A shorter one is never accepted. */
+/** Passwords are stored with a fast hash, so they must be too long to guess. Shorter ones are rejected. */
 export const MIN_PASSWORD_LENGTH = 32;
 
 /**
- * What a person signs in to the web console with, for some hours. It is made from the cluster secret, so
- * every node can check it and none stores it.
- *
- * The form is `<role>.<end>.<mac>`: the end in seconds since 1970, and a keyed hash of what is before it.
+ * Console tokens authenticate a user of the web console for a few hours. They are stateless, so any node can
+ * verify them. The format is `<role>.<expiry>.<mac>`, where the expiry is in Unix seconds and the MAC covers
+ * everything before it.
  */
 const CONSOLE_LABEL = "dynamokv console";
 export const SIGN_IN_SECONDS = 8 * 60 * 60;
 
 /**
- * `view` shows users' data. `act` can also do what the console offers: replace values, and let nodes join and
- * leave. Everything else needs the token of the cluster (credentials.ts).
+ * `viewer` can read user data. `editor` can also use the console's actions: replace values, and add or remove
+ * nodes. Everything else requires the admin token.
  */
 export type Role = "view" | "act";
 
-/** `secretKey`: the bytes of one cluster key. */
+/** `secretKey` is one key of the cluster secret. */
 export function signIn(secretKey: Uint8Array, nowMs: number, role: Role): string {
   const said = `${role}.${Math.floor(nowMs / 1_000) + SIGN_IN_SECONDS}`;
   return `${said}.${macOf(said, secretKey)}`;
 }
 
-/** Undefined if the token was not made with this key, or is over. */
+/** Returns the token's role, or undefined if the token has expired or was not signed with this key. */
 export function signedInAs(token: string, secretKey: Uint8Array, nowMs: number): Role | undefined {
   const [, said, role, end, mac] = /^((view|act)\.(\d{1,12}))\.([\w-]{43})$/.exec(token) ?? [];
   if (said === undefined || mac === undefined || Number(end) * 1_000 <= nowMs) return undefined;
@@ -62,18 +65,19 @@ function macOf(said: string, secretKey: Uint8Array): string {
 }
 
 /**
- * The secret that the members of a cluster share. It authenticates peers, admin writes and context tags, and
- * encrypts what peers say.
- * Each line has one key: `<id 0-255> <base64 of at least 16 bytes> [retired <ISO date>]`. `#` begins a
- * comment. If a line has only the key, its id is 1.
- * The first key that is not retired makes new proofs and tags. Retired keys still verify for 30 days. So a
- * rotation breaks neither connections nor the contexts that clients hold.
+ * One key of the cluster secret, which authenticates peers, admin writes and contexts, and encrypts peer
+ * traffic.
+ *
+ * The file has one key per line: `<id 0-255> <base64 of at least 16 bytes> [retired <ISO date>]`. `#` starts
+ * a comment, and a line with only a key gets ID 1. The first key that is not retired is the signing key.
+ * Retired keys are accepted for another 30 days, so a rotation invalidates neither connections nor the
+ * contexts that clients hold.
  */
 export interface SecretKey {
   /** 0–255. */
   readonly id: number;
   readonly bytes: Uint8Array;
-  /** Milliseconds since 1970. Undefined while the key is in use. */
+  /** Unix time in milliseconds. Undefined unless the key is retired. */
   readonly retiredMs: number | undefined;
 }
 
@@ -81,7 +85,7 @@ const MIN_KEY_BYTES = 16;
 const BASE64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/;
 const ISO_DATE = /^\d{4}-\d{2}-\d{2}(T\d{2}:\d{2}(:\d{2}(\.\d+)?)?(Z|[+-]\d{2}:\d{2}))?$/;
 
-/** All keys in the order of the file, and every problem with its line. */
+/** Returns the keys in file order, and every problem found with its line number. */
 export function parseSecretKeys(text: string): { keys: SecretKey[]; problems: string[] } {
   const keys: SecretKey[] = [];
   const problems: string[] = [];
@@ -106,12 +110,12 @@ export function parseSecretKeys(text: string): { keys: SecretKey[]; problems: st
   return { keys, problems };
 }
 
-/** The text of a file with one key. `bytes`: 32 random ones. */
+/** Returns the contents of a secret file with a single key. `bytes` should be 32 random bytes. */
 export function secretFileText(bytes: Uint8Array): string {
   return `1 ${Buffer.from(bytes).toString("base64")}\n`;
 }
 
-/** The key, or what is wrong with the line. The text never quotes the key's bytes. */
+/** Returns the key or an error message. The message never includes key material. */
 function parseLine(line: string): SecretKey | string {
   const words = line.split(/\s+/);
   const isKeyAlone = words.length === 1 && !/^\d{1,3}$/.test(line);

@@ -1,35 +1,35 @@
 /**
- * What a node's surroundings may rely on: ports, names of environment variables, paths inside a container.
- * The operator writes pods by it, and the CLI and the tests find nodes by it. If a line here changes, running
- * clusters break: add, do not rename.
+ * The deployment contract of a node: ports, environment variable names and paths inside a container. The
+ * operator builds pods from it, and the CLI and the tests use it to find nodes. Changing a value breaks
+ * running clusters, so add entries but never rename them.
  */
 
 export const CLIENT_PORT = 8080;
 export const ADMIN_PORT = 9080;
 export const PEER_PORT = 7080;
 export const REDIS_PORT = 6379;
-/** In a pod, clients and administrators use these two. The ports above have no TLS there. */
+/** The TLS ports that clients and administrators use in a pod, where the ports above are plaintext. */
 export const TLS_CLIENT_PORT = 8443;
 export const TLS_ADMIN_PORT = 9443;
-/** On the loopback of a pod: the admin API for `kubectl port-forward`. */
+/** Serves the admin API on a pod's loopback interface, for `kubectl port-forward`. */
 export const CONSOLE_PORT = 9079;
 
-/** Where a container's volume and secrets are mounted. */
+/** Mount points of the data volume and the secrets in a container. */
 export const CONTAINER_DATA_DIRECTORY = "/var/lib/dynamokv";
 export const CONTAINER_SECRET_DIRECTORY = "/etc/dynamokv";
-/** Files in that directory, which are also the fields of Secrets. */
+/** File names in the secret directory, which are also the keys of the Kubernetes Secrets. */
 export const SECRET_FIELD = "cluster-secret";
-/** The certificate of the authority that clients trust. */
+/** The CA certificate that clients trust. */
 export const CA_FIELD = "ca.crt";
-/** The same certificate with its key, for nodes only. */
+/** The CA certificate together with its private key. Only nodes get this file. */
 export const AUTHORITY_FIELD = "issuer.pem";
 export const CONTAINER_SECRET_FILE = `${CONTAINER_SECRET_DIRECTORY}/${SECRET_FIELD}`;
 export const CONTAINER_TEMPORARY_DIRECTORY = "/tmp";
 
-/** What makes a container of the image a node. Its entry point is the dynamokv command. */
+/** The subcommand that runs a node. The image's entry point is the dynamokv command. */
 export const NODE_COMMAND = "node";
 
-/** Settings of a node. `node/config/settings.ts` says what each one means. */
+/** The settings of a node, described in node/config/settings.ts. */
 const SETTINGS = [
   "name",
   "dataDir",
@@ -76,49 +76,49 @@ const SETTINGS = [
 
 export type SettingName = (typeof SETTINGS)[number];
 
-/** The variable of each setting. Its name follows from the setting's: DYNAMOKV_DATA_DIR from `dataDir`. */
+/** The environment variable of each setting, derived from its name: `dataDir` becomes DYNAMOKV_DATA_DIR. */
 export const ENV = Object.fromEntries(
   SETTINGS.map((name) => [name, `DYNAMOKV_${name.replace(/[A-Z]/g, "_$&").toUpperCase()}`]),
 ) as Readonly<Record<SettingName, string>>;
 
-/** Variables of the dynamokv command. They may also be set where a node runs, which ignores them. */
+/** Environment variables of the CLI. They may also be set in a node's environment, where they are ignored. */
 export const CLI_ENV = {
-  /** Where it finds the nodes. Comma-separated. */
+  /** Comma-separated node addresses. */
   endpoints: "DYNAMOKV_ENDPOINTS",
   adminEndpoints: "DYNAMOKV_ADMIN_ENDPOINTS",
   timeoutMs: "DYNAMOKV_TIMEOUT_MS",
   caFile: "DYNAMOKV_CA_FILE",
   user: "DYNAMOKV_USER",
   password: "DYNAMOKV_PASSWORD",
-  /** The image sets these two, for `dynamokv dev`: where the local cluster is, and where it listens. */
+  /** The directory and listen address of the local cluster. The image sets both for `dynamokv dev`. */
   localDirectory: "DYNAMOKV_LOCAL_DIR",
   localListen: "DYNAMOKV_LOCAL_LISTEN",
 } as const;
 
-/** Paths of the admin port that probes and scrapers use. */
+/** Paths on the admin port for probes and metric scrapers. */
 export const LIVENESS_PATH = "/livez";
 export const READINESS_PATH = "/readyz";
 export const METRICS_PATH = "/metrics";
 
 /**
- * node.json in a node's data directory says who the node is. An operator may put it into an empty directory.
- * The node then takes its place again as a member that lost its disk, and the others fill it.
+ * The file in the data directory that holds the node's identity. If an operator places it in an empty
+ * directory, the node rejoins as a member that lost its disk and recovers its data from the other replicas.
  */
 export const NODE_IDENTITY_FILE = "node.json";
 
-/** @param createdAt ISO 8601, for people */
+/** @param createdAt ISO 8601; informational only */
 export function nodeIdentityText(id: string, createdAt: string): string {
   return `${JSON.stringify({ id, createdAt })}\n`;
 }
 
-/** True if only programs on the same machine can connect to this host name or IP address. */
+/** Whether this host name or IP address is reachable only from the same machine. */
 export function isLoopback(host: string): boolean {
   return /^(?:127\.[\d.]+$|::1$|(?:.*\.)?localhost$)/i.test(host);
 }
 
 /**
- * All who ask a node for the whole cluster share one look, for this long. So a hundred browsers cost the
- * cluster as much as one.
+ * How long a node caches its view of the cluster. All clients share the cached view, so a hundred browsers
+ * put no more load on the cluster than one.
  */
 export function sharedLookMs(nodes: number): number {
   return nodes > 100 ? 5_000 : 1_000;

@@ -1,6 +1,6 @@
 /**
- * Everything that can be found wrong with a cluster. A code is the name of its trouble everywhere: in the
- * verdict, in `dynamokv doctor`, in the metric `dynamokv_health_issue`, as an alert, and in the runbook
+ * Every health issue code with its severity. The same code identifies an issue everywhere: in the cluster
+ * health report, in `dynamokv doctor`, in the `dynamokv_health_issue` metric, in alerts and in the runbook
  * (docs/how-to/troubleshooting.md).
  */
 export const FINDING_LEVELS = {

@@ -4,15 +4,22 @@ import { FINDING_LEVELS } from "./findings.ts";
 import type { RingChangeProgress } from "./ring.ts";
 
 /**
- * One judgement of a cluster for everybody: the command line, the console and the alerts. It answers first
- * whether users are hurt, then what is wrong, and what to do.
+ * Evaluates cluster health for the CLI, the console and the alerts, so that they all agree. The result states
+ * the impact on clients first, then each issue and its recommended action.
  */
+
+
+/** The input to the health rules: the cluster as seen by one node. */
 export interface ClusterPicture {
   readonly reportedBy: string;
   readonly ring: ClusterRing | null;
-  /** For each partition, the indexes into `nodes` of the owners that are read. Empty without a ring. */
+  /**
+   * For each partition, the indexes into `nodes` of the owners that serve reads. Empty if there is no ring.
+   */
   readonly owners: readonly (readonly number[])[];
-  /** A dry run of the write path on the nodes that `canWrite` (node/core/coordinator/sloppy-quorum.ts). */
+  /**
+   * A dry run of the write path against the nodes that `canWrite` (node/core/coordinator/sloppy-quorum.ts).
+   */
   readonly writes: {
     readonly w: number;
     readonly failingPartitions: number;
@@ -30,11 +37,11 @@ export function verdictOf(picture: ClusterPicture): ClusterHealth {
   const [worst] = findings;
   if (worst === undefined || worst.level === "ok")
     return { level: "ok", headline: "Every key is served by all of its owners.", findings };
-  // Who hears only of reads believes that writes go on.
+  // A summary that mentioned only reads would imply that writes still succeed.
   const alsoWrites = findings.slice(1).some(({ code }) => code === "write_quorum_lost");
   if (worst.level === "down")
     return { level: "down", headline: worst.text + (alsoWrites ? " Nothing can be written." : ""), findings };
-  // These need a majority of the owners themselves, in both replica sets during a ring change.
+  // Conditional writes need a majority of the owners themselves, in both replica sets during a ring change.
   const { failingConditionalPartitions: failing } = picture.writes;
   const served =
     failing === 0
@@ -43,12 +50,12 @@ export function verdictOf(picture: ClusterPicture): ClusterHealth {
   return { level: "degraded", headline: `${served} ${worst.text}`, findings };
 }
 
-/** The worst first. */
+/** Most severe first. */
 const LEVELS: readonly HealthStatus[] = ["down", "degraded", "ok"];
 const MAX_NAMED = 3;
-/** What is normal in the first moments of a node is no finding. */
+/** For this long after startup, a node that is not serving yet counts as starting rather than unhealthy. */
 const STARTING_SECONDS = 30;
-/** Both as in the alerts of the same names. */
+/** These two thresholds match the corresponding alerts. */
 const MAX_REFUSED_SHARE = 0.01;
 const MIN_FULL_IN_MS = 86_400_000;
 
@@ -84,8 +91,8 @@ const noRing: Rule = ({ ring, reportedBy, nodes }) => {
 
 const twoRings: Rule = ({ ring, nodes }) => {
   if (ring === null) return [];
-  // A node that has not heard of a later epoch or of a recovery yet is only late. Nodes outside this ring
-  // count too: if both sides of a netsplit were recovered, neither lists the other.
+  // A node on an older epoch or generation is merely lagging. Nodes outside this ring are checked too,
+  // because if both sides of a network partition were recovered, neither side lists the other.
   const others = nodes.filter(
     ({ report }) =>
       report?.ringGeneration === ring.generation &&
@@ -189,7 +196,10 @@ const oldCopies: Rule = ({ nodes }) =>
       next: "Start the nodes that it waits for. If it waits for none, follow the runbook.",
     }));
 
-/** Nodes that both serve, but exchange no data because too few other members can say whose clock is right. */
+/**
+ * Detects nodes that are both serving but exchange no data, because too few other members are available to
+ * decide whose GC epoch is correct.
+ */
 const gcClockConflict: Rule = ({ nodes }) => {
   const candidates = nodes.filter(
     (node) => node.member !== "none" && node.state !== "obsolete" && !isAway(node),
@@ -310,7 +320,7 @@ const ringChanges: Rule = ({ change, nodes }) => {
   ];
 };
 
-/** Among findings of one level, the earlier rule comes first. */
+/** Issues of equal severity are reported in the order of this list. */
 const RULES: readonly Rule[] = [
   noRing,
   twoRings,
@@ -331,12 +341,12 @@ const RULES: readonly Rule[] = [
   ringChanges,
 ];
 
-/** A node that is late for once is judged by what it said last. */
+/** A node that merely missed this poll is not down; its last reported state still applies. */
 export function isAway({ answered, believed }: ClusterNode): boolean {
   return !answered && believed === "down";
 }
 
-/** A recovering node has lost data, so its answers are no votes. */
+/** A recovering node has lost data, so its responses do not count toward a read quorum. */
 export function canRead(node: ClusterNode): boolean {
   return !isAway(node) && (node.state === "serving" || node.state === "read_only");
 }
@@ -355,7 +365,7 @@ function sinceText(since: string, nowMs: number): string {
   return shownDuration(Math.max(0, nowMs - Date.parse(since)));
 }
 
-/** "a", "a and b", "a, b, c and 4 more". */
+/** Formats a list as "a", "a and b", or "a, b, c and 4 more". */
 function listed(names: readonly string[]): string {
   const named = names.slice(0, MAX_NAMED);
   const more = names.length - named.length;
@@ -364,14 +374,14 @@ function listed(names: readonly string[]): string {
 }
 
 /**
- * Whether every key can be read and written, with the quorums of requests that do not name them.
+ * What is needed to decide whether every key is available with the default quorums.
  *
- * A read of an earlier write needs R of the owners themselves. With fewer, a get may still be answered, as
- * stand-ins vote too. But it can miss the latest write, so such a partition counts as not served. Writes can
- * go to stand-ins. So they only need W nodes of the ring.
+ * A read is only guaranteed to see an earlier write if R owners respond. With fewer, a get may still succeed
+ * because fallback nodes count toward R, but it can miss the latest write, so the partition counts as
+ * unavailable. Writes can go to fallback nodes and therefore need only any W nodes of the ring.
  */
 export interface Quorums {
-  /** The owners of each partition, as indexes of nodes. */
+  /** The owners of each partition, as node indexes. */
   readonly owners: readonly (readonly number[])[];
   readonly members: number;
   readonly replicas: number;
@@ -379,7 +389,7 @@ export interface Quorums {
   readonly writeQuorum: number;
 }
 
-/** For each partition, whether its reads fail or may be out of date. */
+/** Returns, for each partition, whether its reads fail or may return stale data. */
 export function arePartitionsUnserved(
   { owners, readQuorum }: Quorums,
   isReadable: (index: number) => boolean,
@@ -387,12 +397,11 @@ export function arePartitionsUnserved(
   return owners.map((indexes) => indexes.filter(isReadable).length < Math.min(readQuorum, indexes.length));
 }
 
-/** How many these are. */
 export function unservedPartitions(quorums: Quorums, isReadable: (index: number) => boolean): number {
   return arePartitionsUnserved(quorums, isReadable).filter(Boolean).length;
 }
 
-/** Nodes of the ring that must take writes. */
+/** The number of members that must accept writes for the write quorum to be reachable. */
 export function writersNeeded({ writeQuorum, replicas, members }: Omit<Quorums, "owners">): number {
   return Math.min(writeQuorum, replicas, members);
 }

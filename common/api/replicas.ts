@@ -1,4 +1,4 @@
-/** JSON about the copies and the history of one node. It belongs to the contract in admin.ts. */
+/** JSON schemas for a node's replicas and metric history. Part of the admin API contract (see admin.ts). */
 import { Type } from "typebox";
 import { dictionary, type Shape } from "./schema.ts";
 
@@ -6,9 +6,8 @@ const measured = Type.Union([Type.Number(), Type.Null()]);
 const series = (description: string) => Type.Array(measured, { description });
 
 /**
- * GET /admin/v1/history: how a node did in the last hour, since its start at most. There is one value for
- * each ten seconds, the oldest first, and all lists have the same length. A value is null if there was
- * nothing to measure.
+ * GET /admin/v1/history: a node's metrics for the last hour, or since it started. All series have the same
+ * length, with one sample per ten seconds, oldest first. A sample is null if there was nothing to measure.
  */
 export const AdminHistory = Type.Object(
   {
@@ -46,7 +45,7 @@ export const AdminDot = Type.Object(
 );
 export type AdminDot = Shape<typeof AdminDot>;
 
-/** GET /admin/v1/replica/{bucket}/{key}: this node's own copy, without its values. 404 if it has none. */
+/** GET /admin/v1/replica/{bucket}/{key}: the metadata of this node's replica of a key. 404 if it has none. */
 export const AdminReplica = Type.Object(
   {
     position: Type.String(),
@@ -82,7 +81,9 @@ export const AdminPartition = Type.Object(
 );
 export type AdminPartition = Shape<typeof AdminPartition>;
 
-/** GET /admin/v1/partitions: those that this node holds, ascending. Without a ring: 503 `no_ring`. */
+/**
+ * GET /admin/v1/partitions: the partitions on this node, in ascending order. 503 `no_ring` without a ring.
+ */
 export const AdminPartitions = Type.Object(
   { partitions: Type.Array(AdminPartition) },
   { title: "AdminPartitions" },
@@ -117,7 +118,9 @@ export const AdminExchange = Type.Object(
 );
 export type AdminExchange = Shape<typeof AdminExchange>;
 
-/** POST /admin/v1/anti-entropy?timeout_ms=60000: the results of comparing with every co-owner now. */
+/**
+ * POST /admin/v1/anti-entropy?timeout_ms=60000: the results of an immediate exchange with each peer replica.
+ */
 export const AdminRepair = Type.Object(
   {
     exchanges: Type.Array(AdminExchange),

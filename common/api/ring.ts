@@ -1,4 +1,4 @@
-/** JSON of the admin API about ring changes. It belongs to the contract in admin.ts. */
+/** JSON schemas for ring changes. Part of the admin API contract (see admin.ts). */
 import { Type } from "typebox";
 import { NodeAddress } from "./admin.ts";
 import { closed, nodeIds, type Shape } from "./schema.ts";
@@ -7,8 +7,8 @@ export const RingChangeType = Type.Enum(["join", "leave", "replace"], { title: "
 export type RingChangeType = Shape<typeof RingChangeType>;
 
 /**
- * POST /admin/v1/ring/plan: what a change would move, on the ring as it is now. It changes nothing. It still
- * needs the token, because it can cost a second of the node's time.
+ * POST /admin/v1/ring/plan: computes what a change to the current ring would move. It has no side effects,
+ * but requires the admin token because it can occupy the node for a second.
  */
 export const PlanRingChangeRequest = Type.Object(
   {
@@ -65,7 +65,7 @@ export const RingPlanTransfer = Type.Object(
 );
 export type RingPlanTransfer = Shape<typeof RingPlanTransfer>;
 
-/** Its answer, 200. A refusal has the codes of a change (RingChangeRequest). */
+/** The 200 response. Errors use the same codes as RingChangeRequest. */
 export const RingPlan = Type.Object(
   {
     generation: Type.Integer({ description: "The ring that it is planned on." }),
@@ -100,19 +100,20 @@ export const RingPlan = Type.Object(
 export type RingPlan = Shape<typeof RingPlan>;
 
 /**
- * POST /admin/v1/ring/changes, to any member: asks for a change. The answer is 200 when its begin is decided,
- * or was decided by an earlier request with the same `changeId`. GET …/current shows how it goes on.
+ * POST /admin/v1/ring/changes, to any member: starts a membership change. Returns 200 once the start of the
+ * change has been decided, by this request or an earlier one with the same `changeId`. GET …/current reports
+ * the progress.
  *
- * - 400 `invalid_request`, or a request that no ring could grant: `nothing_to_change`, `invalid_change_type`,
- *   `replacement_count_mismatch`, `duplicate_node`, `invalid_document`.
- * - 409 with the ring. `stale_epoch`: the ring is no longer the one that the caller has seen. `overtaken`:
- *   another change was decided. Or `change_in_progress`, `unknown_node`, `already_member`, `too_few_members`,
- *   `too_many_members`.
- * - 409 `not_joinable`, with the ring. A joining node does not answer, is still starting, or has copies from
- *   an earlier membership.
+ * - 400 `invalid_request`, or a change that is invalid for any ring: `nothing_to_change`,
+ *   `invalid_change_type`, `replacement_count_mismatch`, `duplicate_node`, `invalid_document`.
+ * - 409, with the current ring: `stale_epoch` (the ring has changed since the client read it),
+ *   `concurrent_change` (another change was decided instead), `change_in_progress`, `unknown_node`,
+ *   `already_member`, `too_few_members`, `too_many_members`.
+ * - 409 `not_joinable`, with the current ring: a joining node is unresponsive, is still starting, or has data
+ *   from an earlier membership.
  * - 503 `no_ring`.
- * - 503 `undecided` with `maybeApplied: true`. No majority decided in time, and a later proposal may still
- *   finish the change.
+ * - 503 `consensus_timeout` with `maybeApplied: true`: no majority was reached in time, but a later proposal
+ *   may still complete the change.
  */
 export const RingChangeRequest = Type.Object(
   {
@@ -131,9 +132,11 @@ export const RingChangeRequest = Type.Object(
 export type RingChangeRequest = Shape<typeof RingChangeRequest>;
 
 /**
- * POST /admin/v1/ring/changes/cancel: back to the previous owners. The answer is 200 when it is decided. 409,
- * with the ring: `no_change`, `change_id_mismatch`, `invalid_phase` (it has flipped: let it end, then ask for the
- * reverse), `overtaken`. 503 as above.
+ * POST /admin/v1/ring/changes/cancel: reverts to the previous owners. Returns 200 once that has been decided.
+ *
+ * - 409, with the current ring: `no_change`, `change_id_mismatch`, `concurrent_change`, or `invalid_phase`
+ *   (the cutover has happened, so let the change finish and then request the reverse change).
+ * - 503: as for RingChangeRequest.
  */
 export const CancelRingChangeRequest = Type.Object(
   { changeId: RingChangeRequest.properties.changeId },
@@ -141,14 +144,16 @@ export const CancelRingChangeRequest = Type.Object(
 );
 export type CancelRingChangeRequest = Shape<typeof CancelRingChangeRequest>;
 
-/** Answer of both, 200: the ring that was decided. */
+/** The 200 response to starting or canceling a change: the ring that was decided. */
 export const RingChangeResult = Type.Object(
   { changeId: Type.String(), generation: Type.Integer(), epoch: Type.Integer(), hash: Type.String() },
   { title: "RingChangeResult" },
 );
 export type RingChangeResult = Shape<typeof RingChangeResult>;
 
-/** GET /admin/v1/ring/changes/current: how far the change is, as this node has heard. `{}` without one. */
+/**
+ * GET /admin/v1/ring/changes/current: the change's progress as known to this node, or `{}` if there is none.
+ */
 export const RingChangeProgress = Type.Object(
   {
     changeId: Type.String(),
@@ -176,13 +181,14 @@ export const RingChangeProgress = Type.Object(
 export type RingChangeProgress = Shape<typeof RingChangeProgress>;
 
 /**
- * POST /admin/v1/ring/recover, to any survivor, after most voters are lost for good. The survivors go on in a
- * higher generation.
+ * POST /admin/v1/ring/recover, to any survivor, after a majority of the voters is permanently lost. The
+ * survivors continue in a higher generation.
  *
  * - 400 `invalid_document`.
- * - 409, with the ring: `majority_survives` (use leave or replace), `unknown_node`, `stale_epoch`.
- * - 503 `members_unreachable` or `undecided`. With `maybeApplied: true`, some may have accepted it: send it
- *   again.
+ * - 409, with the current ring: `majority_survives` (use leave or replace instead), `unknown_node`,
+ *   `stale_epoch`.
+ * - 503 `members_unreachable` or `consensus_timeout`. With `maybeApplied: true`, some survivors may have
+ *   accepted the new ring, so retry the request.
  */
 export const RecoverRingRequest = Type.Object(
   {
@@ -201,7 +207,7 @@ export const RecoverRingRequest = Type.Object(
 );
 export type RecoverRingRequest = Shape<typeof RecoverRingRequest>;
 
-/** Its answer, 200: the ring that all survivors have accepted. */
+/** The 200 response: the ring that all survivors have accepted. */
 export const RecoverRingResult = Type.Object(
   { generation: Type.Integer(), epoch: Type.Integer(), hash: Type.String() },
   { title: "RecoverRingResult" },

@@ -1,9 +1,10 @@
 /**
- * Helpers for the TypeBox schemas of the HTTP APIs. A schema validates a body, gives its TypeScript type, and
- * appears in the OpenAPI documents under its `title`.
+ * Helpers for the TypeBox schemas of the HTTP APIs. A schema validates a body, provides its TypeScript type,
+ * and appears in the OpenAPI documents under its `title`.
  *
- * Clients, the CLI and the console import only types from modules with schemas: TypeBox is not a dependency
- * of the client package, is not served to browsers, and takes longer to load than a command takes to run.
+ * Clients, the CLI and the console may import only types from modules that define schemas, because TypeBox is
+ * not a dependency of the client package, is not served to browsers, and takes longer to load than a CLI
+ * command takes to run.
  */
 import { type Static, type TSchema, type TSchemaOptions, Type } from "typebox";
 
@@ -21,14 +22,14 @@ export function dictionary<Value extends TSchema>(value: Value, options?: TSchem
   });
 }
 
-/** Describes one use of a titled schema, without changing the definition that all its uses share. */
+/** Adds a description to one use of a titled schema without changing its shared definition. */
 export function described<Schema extends TSchema>(schema: Schema, options: { readonly description: string }) {
   return Type.Unsafe<Static<Schema>>({ allOf: [schema], ...options });
 }
 
 /**
- * For the body of a request: an unknown field is refused. If a client misspells `leaving`, it must not get
- * the plan of `joining` alone.
+ * Makes a request schema reject unknown fields. Otherwise a client that misspells `leaving` would silently
+ * get a plan for `joining` alone.
  */
 export const closed = { additionalProperties: false } as const;
 
@@ -37,7 +38,7 @@ export const nodeId = Type.String({
   description: "Id of a node: a UUID in lower case.",
 });
 
-/** A list of different nodes. */
+/** A list of distinct node IDs. */
 export function nodeIds(options: { minItems?: number; maxItems: number; description: string }) {
   return Type.Array(nodeId, { uniqueItems: true, ...options });
 }

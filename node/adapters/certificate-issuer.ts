@@ -10,19 +10,19 @@ import { PEM_POLL_MS, readPemFile, secureContextOf } from "./pem.ts";
 import { UnusableFile, watchFile } from "./watched-file.ts";
 
 /**
- * A certificate that this node makes for itself, with the key of an authority. It is only in memory. At half
- * of its life the node makes the next one. So nobody has to renew anything, and nothing ends unnoticed.
+ * A certificate that the node issues to itself with a CA key. It exists only in memory and is reissued
+ * halfway through its lifetime, so it needs no manual renewal and cannot expire unnoticed.
  */
 export interface AuthorityOptions {
-  /** A PEM file with the authority's certificate and key. */
+  /** A PEM file with the CA's certificate and private key. */
   readonly authorityFile: string;
-  /** Host names and IP addresses by which clients reach this node. */
+  /** Host names and IP addresses under which clients reach this node. */
   readonly names: readonly string[];
 }
 
 const DAY_MS = 24 * 60 * 60 * 1_000;
 const LIFE_MS = 30 * DAY_MS;
-/** Clients whose clocks are behind must accept it too. */
+/** The certificate is backdated so that clients with slow clocks accept it too. */
 const EARLIER_MS = DAY_MS;
 
 interface Content {
@@ -51,7 +51,7 @@ export class IssuedCertificate {
     return this.#content.context;
   }
 
-  /** Milliseconds since 1970. It ends with its authority at the latest. */
+  /** Unix time in milliseconds. Never later than the expiry of the CA certificate. */
   get endsMs(): number {
     return Date.parse(this.#content.certificate.validTo);
   }
@@ -61,8 +61,8 @@ export class IssuedCertificate {
   }
 
   /**
-   * Makes another one if half of the life is over, or if the authority is another. Rejects with UnusableFile,
-   * and has then changed nothing.
+   * Reissues the certificate if half of its lifetime has passed or the CA has changed, and returns whether it
+   * did. Rejects with UnusableFile, leaving the current certificate in place.
    */
   async renew(nowMs: number): Promise<boolean> {
     const authority = await readPemFile(this.#options.authorityFile);
@@ -113,7 +113,7 @@ async function issue(
   }
 }
 
-/** `authority`: its certificate and key, as PEM. Rejects if they are not that. */
+/** Issues a server certificate for `names`. Rejects unless `issuerPem` holds a CA certificate and its key. */
 export async function issueCertificate(
   authority: Buffer,
   names: readonly string[],
@@ -127,7 +127,8 @@ export async function issueCertificate(
   const signingKey = await signingKeyOf(issuerKey);
   const made = await x509.X509CertificateGenerator.create({
     issuer: new x509.X509Certificate(issuer.raw).subjectName,
-    // Clients look at the names below. The subject may have 64 characters, and theirs may be longer.
+    // Clients check the alternative names below. The subject is limited to 64 characters, too few for a host
+    // name.
     subject: [{ CN: ["dynamokv"] }],
     notBefore: new Date(Math.max(nowMs - EARLIER_MS, Date.parse(issuer.validFrom))),
     notAfter: new Date(Math.min(nowMs + LIFE_MS, Date.parse(issuer.validTo))),
@@ -156,7 +157,7 @@ export async function issueCertificate(
 const OWN_KEY = { name: "ECDSA", namedCurve: "P-256" };
 const CURVES: Readonly<Record<string, string>> = { prime256v1: "P-256", secp384r1: "P-384" };
 
-/** The form in which the library takes a key. */
+/** Converts a key to the WebCrypto form that @peculiar/x509 requires. */
 function signingKeyOf(key: KeyObject): Promise<webcrypto.CryptoKey> {
   const { namedCurve = "" } = key.asymmetricKeyDetails ?? {};
   const curve = CURVES[namedCurve];

@@ -9,21 +9,24 @@ import { PEM_POLL_MS, readPemFile, secureContextOf } from "./pem.ts";
 import type { LifeTimers } from "./runtime.ts";
 import { UnusableFile, watchFile } from "./watched-file.ts";
 
+/** Loads the TLS certificates of a node's client and admin ports and keeps them up to date. */
+
+
 interface Around {
   readonly timers: LifeTimers;
   readonly log: Log;
 }
 
-/** Undefined: the port speaks plain HTTP. */
+/** Undefined means that the port serves plaintext HTTP. */
 export interface NodeCertificates {
   readonly clients: (Certificate & { readonly endsMs: number }) | undefined;
   readonly administration: Certificate | undefined;
 }
 
 /**
- * A node can have a certificate from files, and one that it makes with the key of an authority. If it has
- * both, the names of the second one get that. So programs inside the cluster always see the same authority.
- * The first one is for names that only the outside knows.
+ * Opens the certificate loaded from files, the self-issued certificate, or both. With both, the self-issued
+ * one is served for the names it covers, so that programs inside the cluster always see the same CA, and the
+ * one from files is served for all other (external) names.
  *
  * Rejects with UnusableFile.
  */
@@ -40,7 +43,7 @@ export async function openCertificates(
     get context() {
       return issued.context;
     },
-    // The one that a person must renew.
+    // Report the certificate that an administrator has to renew.
     get endsMs() {
       return served.endsMs;
     },
@@ -49,7 +52,7 @@ export async function openCertificates(
   return { clients, administration: issued };
 }
 
-/** The library that signs takes memory and time to load, so a node without an authority does without it. */
+/** Imports the issuer lazily, because its signing library costs memory and startup time. */
 async function openIssued(
   authority: NonNullable<NodeConfig["authority"]>,
   around: Around,
@@ -60,7 +63,7 @@ async function openIssued(
   return certificate;
 }
 
-/** The certificate that this node shows to clients, and its key. Both are PEM files. */
+/** The PEM files with the certificate that this node presents to clients, and its key. */
 export interface CertificateFiles {
   readonly certificateFile: string;
   readonly keyFile: string;
@@ -69,7 +72,6 @@ export interface CertificateFiles {
 const DAY_MS = 24 * 60 * 60 * 1_000;
 const WARNS_BEFORE_DAYS = 14;
 
-/** What a pair of files has in it. */
 interface Content {
   readonly context: SecureContext;
   readonly endsMs: number;
@@ -77,8 +79,8 @@ interface Content {
 }
 
 /**
- * Changes when the files do. New connections get the new certificate, and open ones stay. So a renewal needs
- * no restart.
+ * A certificate that is reloaded when its files change, so that renewal needs no restart. New connections get
+ * the new certificate, and open connections are unaffected.
  */
 export class ServedCertificate {
   #content: Content;
@@ -96,12 +98,15 @@ export class ServedCertificate {
     return this.#content.context;
   }
 
-  /** Milliseconds since 1970. */
+  /** Unix time in milliseconds. */
   get endsMs(): number {
     return this.#content.endsMs;
   }
 
-  /** Rejects with UnusableFile. Then the former certificate stays. */
+  /**
+   * Reloads the files and returns whether they changed. Rejects with UnusableFile, keeping the old
+   * certificate.
+   */
   async renew(files: CertificateFiles): Promise<boolean> {
     const content = await read(files);
     if (content.bytes.equals(this.#content.bytes)) return false;

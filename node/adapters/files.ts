@@ -4,23 +4,29 @@ import { open, rename, rm, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import type { AccessStore, AcknowledgementStore, RingStore } from "../core/ports/runtime.ts";
 
+/** File-backed stores for the ring state, the ACL and the ack log. */
+
+
 /**
- * A file that is replaced whole: a first line with checksum and length, then its bytes.
- * A save writes a temporary file, fsyncs it and renames it over the old one. Then it fsyncs the folder,
- * because a power loss could undo the rename. So a reader finds the old bytes or the new ones, never both.
+ * A checksummed file that is replaced atomically. A header line with the checksum and length precedes the
+ * content.
+ *
+ * A save writes and fsyncs a temporary file, renames it over the old one, and then fsyncs the directory,
+ * because a power loss could otherwise undo the rename. A reader therefore sees either the old or the new
+ * content.
  */
 class CheckedFile {
   readonly #path: string;
   readonly #kind: string;
   #lastSave: Promise<unknown> = Promise.resolve();
 
-  /** `path` is in an existing folder. `kind` stands in the first line, such as "ring". */
+  /** The directory of `path` must exist. `kind`, such as "ring", is written to the header. */
   constructor(path: string, kind: string) {
     this.#path = path;
     this.#kind = kind;
   }
 
-  /** Throws FileDamaged, or the file system's error. */
+  /** Throws CorruptFileError or a file system error. */
   load(): Uint8Array {
     const file = readFileSync(this.#path);
     const header = HEADER.exec(file.toString("latin1", 0, MAX_HEADER_BYTES));
@@ -35,8 +41,8 @@ class CheckedFile {
   }
 
   /**
-   * First writes `<path>.new` beside the file. Saves run one after the other, in the order of the calls.
-   * Rejects with the file system's error.
+   * Replaces the content via `<path>.new`. Saves run serially, in call order. Rejects with a file system
+   * error.
    */
   save(bytes: Uint8Array): Promise<void> {
     const saved = this.#lastSave.then(() => this.#replace(bytes));
@@ -58,7 +64,7 @@ class CheckedFile {
   }
 }
 
-/** The message says what is wrong, and names no file. */
+/** The message describes the corruption but does not name the file. */
 class FileDamaged extends Error {
   constructor(problem: string) {
     super(problem);
@@ -92,18 +98,18 @@ function sha256(bytes: Uint8Array): string {
   return createHash("sha256").update(bytes).digest("hex");
 }
 
-/** Keeps the access document in a file of its own. The file appears with the first document. */
+/** Stores the ACL in a file, which is created on the first save. */
 export class FileAccessStore implements AccessStore {
   readonly #path: string;
   readonly #file: CheckedFile;
 
-  /** `path` is in an existing folder. */
+  /** The directory of `path` must exist. */
   constructor(path: string) {
     this.#path = path;
     this.#file = new CheckedFile(path, "access");
   }
 
-  /** Throws an error for people if the file is damaged or cannot be read. */
+  /** Throws an error that names the file if it is corrupt or unreadable. */
   load(): Uint8Array | undefined {
     if (!existsSync(this.#path)) return undefined;
     try {
@@ -113,25 +119,24 @@ export class FileAccessStore implements AccessStore {
     }
   }
 
-  /** See CheckedFile. */
   save(bytes: Uint8Array): Promise<void> {
     return this.#file.save(bytes);
   }
 }
 
 /**
- * Keeps ack-log.json in the data directory. It writes a new file and renames it, so a reader never
- * sees half a file. It does not fsync, because an older file does no harm.
+ * Stores ack-log.json in the data directory. Writes a temporary file and renames it, so that a reader never
+ * sees a partial file. Does not fsync, because falling back to an older version is harmless.
  */
 export class FileAcknowledgementStore implements AcknowledgementStore {
   readonly #path: string;
 
-  /** `path` is in an existing folder. A save first writes `<path>.new` beside it. */
+  /** The directory of `path` must exist. Saves go through `<path>.new`. */
   constructor(path: string) {
     this.#path = path;
   }
 
-  /** Undefined also if the file cannot be read: the node can start without it. */
+  /** Also returns undefined if the file is unreadable, because the node can start without it. */
   load(): Uint8Array | undefined {
     try {
       return new Uint8Array(readFileSync(this.#path));
@@ -152,7 +157,7 @@ export class FileAcknowledgementStore implements AcknowledgementStore {
   }
 }
 
-/** A damaged file is refused, because a node must not forget what it promised. */
+/** A corrupt ring file is fatal, because a node must not forget its Paxos promises. */
 export class RingFileDamaged extends Error {
   constructor(path: string, problem: string) {
     super(
@@ -163,7 +168,7 @@ export class RingFileDamaged extends Error {
   }
 }
 
-/** Keeps the ring document in a file of its own. */
+/** Stores the ring state in a file. */
 export class FileRingStore implements RingStore {
   readonly #path: string;
   readonly #file: CheckedFile;
@@ -174,8 +179,8 @@ export class FileRingStore implements RingStore {
   }
 
   /**
-   * If there is no file, saves the bytes of `create` in a new one. `path` is in an existing folder. Rejects
-   * with the file system's error.
+   * Opens the store, initializing a missing file with the bytes from `create`. The directory of `path` must
+   * exist. Rejects with a file system error.
    */
   static async open(path: string, create: () => Uint8Array): Promise<FileRingStore> {
     const store = new FileRingStore(path);
@@ -183,7 +188,7 @@ export class FileRingStore implements RingStore {
     return store;
   }
 
-  /** Throws RingFileDamaged, or the file system's error. */
+  /** Throws CorruptRingFileError or a file system error. */
   load(): Uint8Array {
     try {
       return this.#file.load();
@@ -193,7 +198,6 @@ export class FileRingStore implements RingStore {
     }
   }
 
-  /** See CheckedFile. */
   save(bytes: Uint8Array): Promise<void> {
     return this.#file.save(bytes);
   }

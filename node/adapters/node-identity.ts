@@ -5,22 +5,23 @@ import { NODE_IDENTITY_FILE, nodeIdentityText } from "../../common/api/deploymen
 import { type NodeId, parseNodeId } from "../core/node-id.ts";
 
 /**
- * Who this node is: node.json on its volume, apart from the databases, written once. The pod's name and
- * address may change. The id may not, because the ring names owners by it.
- * Invariant: an existing file is never replaced, whatever it contains. With a new identity, the ring would
- * keep an owner that never comes back. The one exception is an empty node that takes over a lost member's id.
+ * The node's identity, written once to node.json on its volume, separately from the databases. A pod's name
+ * and address may change, but the ID must not, because the ring refers to owners by ID.
+ *
+ * Invariant: an existing file is never replaced, whatever it contains, because a new identity would leave the
+ * ring with an owner that never returns. The only exception is an empty node that adopts a lost member's ID.
  */
 export interface NodeIdentity {
   readonly id: NodeId;
-  /** ISO 8601, for people. */
+  /** ISO 8601; informational only. */
   readonly createdAt: string;
-  /** True if this call created it. */
+  /** Whether this call created the identity. */
   readonly created: boolean;
 }
 
 /**
- * Reads the identity in `dataDir`. Creates the directory or the identity if missing. Throws an Error that
- * says what to do.
+ * Reads the identity in `dataDir`, creating the directory and the identity if necessary. Throws an Error that
+ * includes the remedy.
  */
 export function openNodeIdentity(dataDir: string): NodeIdentity {
   mkdirSync(dataDir, { recursive: true });
@@ -63,12 +64,15 @@ function createIdentity(dataDir: string, path: string): NodeIdentity {
   return { id, createdAt, created: true };
 }
 
-/** From its next start, this node is `id`. The caller must know that nothing is stored under the old id. */
+/**
+ * Makes `id` this node's ID from its next start. The caller must ensure that nothing is stored under the old
+ * ID.
+ */
 export function adoptIdentity(dataDir: string, id: NodeId): void {
   writeIdentity(dataDir, join(dataDir, NODE_IDENTITY_FILE), id);
 }
 
-/** Durable when it returns. */
+/** Writes the file durably and returns its creation time. */
 function writeIdentity(dataDir: string, path: string, id: NodeId): string {
   const createdAt = new Date().toISOString();
   const temporary = `${path}.${process.pid}.new`;
@@ -80,7 +84,7 @@ function writeIdentity(dataDir: string, path: string, id: NodeId): string {
     closeSync(file);
   }
   renameSync(temporary, path);
-  // The new name is durable only after an fsync of its directory.
+  // The rename is durable only after the directory is fsynced.
   const directory = openSync(dataDir, "r");
   try {
     fsyncSync(directory);

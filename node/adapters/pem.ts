@@ -6,7 +6,7 @@ import { readSmallFile, UnusableFile } from "./watched-file.ts";
 export const PEM_POLL_MS = 30_000;
 const MAX_FILE_BYTES = 256 * 1024;
 
-/** Reads a file of certificates or keys, of at most 256 KiB. Rejects with UnusableFile. */
+/** Reads a certificate or key file of at most 256 KiB. Rejects with UnusableFile. */
 export async function readPemFile(path: string): Promise<Buffer> {
   try {
     return (await readSmallFile(path, MAX_FILE_BYTES)).bytes;
@@ -15,9 +15,9 @@ export async function readPemFile(path: string): Promise<Buffer> {
   }
 }
 
-/** Both are PEM. Throws if they do not belong together. */
+/** Creates a server context from a PEM certificate and key. Throws if they do not match. */
 export function secureContextOf(pair: { readonly cert: Buffer; readonly key: Buffer }): SecureContext {
-  // A client could make the node compute for it again and again.
+  // Renegotiation would let a client force expensive handshakes repeatedly.
   const secureOptions = constants.SSL_OP_NO_RENEGOTIATION;
   return createSecureContext({ ...pair, minVersion: "TLSv1.2", secureOptions });
 }

@@ -3,6 +3,9 @@ import { performance } from "node:perf_hooks";
 import type { Clock, Digester, Hash, Random, Timers } from "../core/ports/runtime.ts";
 import type { ClusterSecret } from "./secret.ts";
 
+/** The production implementations of the core's runtime ports: random numbers, hashes, timers and clocks. */
+
+
 /** Cryptographically secure random numbers. */
 export class CryptoRandom implements Random {
   bytes(length: number): Uint8Array {
@@ -14,7 +17,7 @@ export class CryptoRandom implements Random {
   }
 }
 
-/** MD5, and HMAC-SHA-256 under the cluster secret. */
+/** MD5, and HMAC-SHA-256 keyed with the cluster secret. */
 export class KeyedHash implements Hash {
   readonly #secret: ClusterSecret;
 
@@ -47,10 +50,10 @@ function first16Bytes(digest: Buffer): Uint8Array {
   return new Uint8Array(digest.subarray(0, 16));
 }
 
-/** The longest delay that setTimeout supports. A longer one fires at once. */
+/** The longest delay that setTimeout supports. A longer delay would fire immediately. */
 const MAX_DELAY_MS = 2 ** 31 - 1;
 
-/** The event loop's timers. `soon` runs after this turn of the loop has read all sockets that are ready. */
+/** Event loop timers. `soon` runs after the current iteration has read all ready sockets. */
 export const nodeTimers: Timers = {
   after(delayMs, run) {
     const timer = setTimeout(run, Math.min(Math.max(0, delayMs), MAX_DELAY_MS));
@@ -61,7 +64,9 @@ export const nodeTimers: Timers = {
   },
 };
 
-/** The timers of one life of a node. A process may see several lives. After `end` none of them runs. */
+/**
+ * Timers scoped to one incarnation of a node, which may restart within its process. None fires after `stop`.
+ */
 export class LifeTimers implements Timers {
   #isOver = false;
 
@@ -82,10 +87,10 @@ export class LifeTimers implements Timers {
   }
 }
 
-/** performance.now() counts from the start of its thread. With this offset, all threads agree. */
+/** performance.now() is relative to the start of its thread. Adding this offset makes all threads agree. */
 const threadStartMs = Number(process.hrtime.bigint()) / 1e6 - performance.now();
 
-/** The machine's clocks. The monotonic time is the same in the storage threads and in the network thread. */
+/** The system clocks. Monotonic time is consistent across the network thread and the storage threads. */
 export const wallClock: Clock = {
   monotonicMs: () => threadStartMs + performance.now(),
   wallMs: () => Date.now(),

@@ -8,8 +8,8 @@ const MAX_FILE_BYTES = 64 * 1024;
 const RETIRED_VERIFIES_MS = 30 * 24 * 60 * 60 * 1000;
 
 /**
- * The secret that the members of a cluster share. common/api/credentials.ts describes its file. The keys can
- * change at any time (`watchSecretFile`), so nobody keeps one.
+ * The cluster secret; common/api/credentials.ts describes its file format. The keys can be replaced at any
+ * time (see `watchSecretFile`), so callers must not cache them.
  */
 export class ClusterSecret {
   #keys!: readonly SecretKey[];
@@ -17,13 +17,13 @@ export class ClusterSecret {
   #current!: SecretKey;
   readonly #wallMs: () => number;
 
-  /** `keys` are in the order of the file. At least one of them is not retired. */
+  /** `keys` are in file order, and at least one must not be retired. */
   constructor(keys: readonly SecretKey[], wallMs: () => number) {
     this.#wallMs = wallMs;
     this.replace(keys);
   }
 
-  /** `keys` are as in the constructor. */
+  /** Replaces all keys, with the same requirements as the constructor. */
   replace(keys: readonly SecretKey[]): void {
     const current = keys.find((key) => key.retiredMs === undefined);
     if (current === undefined) throw new TypeError("a cluster secret needs a key that is not retired");
@@ -36,17 +36,19 @@ export class ClusterSecret {
     return this.#current;
   }
 
-  /** All that are in the file. */
+  /** All keys in the file. */
   get keys(): readonly SecretKey[] {
     return this.#keys;
   }
 
-  /** Those that verify, in the order of the file. */
+  /** The keys that are accepted for verification, in file order. */
   get accepted(): readonly SecretKey[] {
     return this.#keys.filter(({ id }) => this.verifying(id) !== undefined);
   }
 
-  /** The key that verifies proofs and tags named `id`. Undefined if unknown, or retired for too long. */
+  /**
+   * Returns the key with this ID for verification, or undefined if it is unknown or was retired too long ago.
+   */
   verifying(id: number): SecretKey | undefined {
     const key = this.#byId.get(id);
     if (key?.retiredMs === undefined) return key;
@@ -54,7 +56,7 @@ export class ClusterSecret {
   }
 }
 
-/** Lists every problem of a secret file, each with its line. */
+/** Lists every problem in a secret file with its line number. */
 export class BadSecretFile extends UnusableFile {
   readonly problems: readonly string[];
 
@@ -66,7 +68,10 @@ export class BadSecretFile extends UnusableFile {
   }
 }
 
-/** Throws BadSecretFile. `warnings` are for the log: the file works, but could be safer. */
+/**
+ * Rejects with InvalidSecretFile. `warnings` describe a file that is usable but insecure, and should be
+ * logged.
+ */
 export async function readSecretFile(
   path: string,
 ): Promise<{ keys: readonly SecretKey[]; warnings: readonly string[] }> {
@@ -91,8 +96,8 @@ export interface SecretWatchOptions {
 const EVERY_MS = 5_000;
 
 /**
- * Uses what is new in the secret file at once. So a key is replaced without a restart. Connections between
- * nodes stay open meanwhile. A file that cannot be used changes nothing.
+ * Reloads the secret file when it changes, so that keys can be rotated without a restart and without dropping
+ * peer connections. An invalid file is logged and ignored.
  */
 export function watchSecretFile(options: SecretWatchOptions): void {
   const { path, secret, timers, log, everyMs = EVERY_MS } = options;

@@ -1,18 +1,18 @@
 import { readFile, stat } from "node:fs/promises";
 import type { Timers } from "../core/ports/runtime.ts";
 
-/**
- * Files that a person gives to a node, and changes while it runs.
- */
+/** Reads and polls the files that an administrator provides and may change while the node is running. */
+
+
 export class UnusableFile extends Error {
-  /** `message` names the file, and says what is wrong and what to do. */
+  /** `message` names the file, the problem and the remedy. */
   constructor(message: string) {
     super(message);
     this.name = "UnusableFile";
   }
 }
 
-/** Rejects with an error for people if the file is missing or has more than `maxBytes`. */
+/** Rejects if the file is missing or larger than `maxBytes`. */
 export async function readSmallFile(
   path: string,
   maxBytes: number,
@@ -24,15 +24,15 @@ export async function readSmallFile(
 
 export interface FileWatch {
   readonly everyMs: number;
-  /** The watch ends with them. */
+  /** Polling stops when these timers do. */
   readonly timers: Pick<Timers, "after">;
-  /** Uses what is new in the file. Rejects with UnusableFile, and has then changed nothing. */
+  /** Applies any changes in the file. Rejects with UnusableFile, in which case nothing was changed. */
   readonly look: () => Promise<void>;
-  /** Called once for each problem. */
+  /** Called once per distinct problem. */
   readonly refused: (problem: string) => void;
 }
 
-/** Calls `look` again and again, never two at a time. */
+/** Calls `reload` periodically, never concurrently. */
 export function watchFile({ everyMs, timers, look, refused }: FileWatch): void {
   let problem = "";
   const again = (): void => void timers.after(everyMs, () => void next());

@@ -7,45 +7,45 @@ import { MIN_MEMORY_BYTES, type MemoryShares, memoryShares } from "./memory.ts";
 import { type SettingDescription, settingsTable } from "./settings.ts";
 
 /**
- * The settings of a node, read once at its start into one frozen object. All problems are reported together,
- * each with the name under which the value was given. So a person who must fix five settings does not need
- * five restarts. Settings that must agree in the whole cluster (Q, N) are in the ring document, not here.
+ * A node's configuration, parsed once at startup into a frozen object. All problems are reported together,
+ * each under the flag or variable that supplied the value, so that fixing five settings does not take five
+ * restarts. Settings that must agree across the cluster (Q, N) are in the ring document instead.
  */
 export interface NodeConfig {
   readonly name: string;
   readonly dataDir: string;
   readonly clusterSecretFile: string;
-  /** PEM files. If there is neither this nor an authority, clients and administrators connect without TLS. */
+  /** PEM files. Without this or an issuer, the client and admin ports do not use TLS. */
   readonly certificate: { readonly certificateFile: string; readonly keyFile: string } | undefined;
   readonly authority: { readonly authorityFile: string; readonly names: readonly string[] } | undefined;
   readonly clientListen: HostAndPort;
   readonly adminListen: HostAndPort;
   readonly peerListen: HostAndPort;
-  /** Addresses without TLS, where the ports themselves speak it. Undefined: none. */
+  /** An additional plaintext listener for a node whose client port uses TLS. */
   readonly plaintextClientListen: HostAndPort | undefined;
-  /** Undefined: Redis clients are not served. */
+  /** Undefined if the Redis protocol is disabled. */
   readonly redisListen: HostAndPort | undefined;
-  /** Where Redis clients are sent before the node stops. Undefined: nowhere. */
+  /** The address to which Redis clients are redirected before the node stops, if any. */
   readonly redisAddress: string | undefined;
   readonly probeListen: HostAndPort | undefined;
   readonly consoleListen: HostAndPort | undefined;
-  /** Port 0 stands for the port that the listener gets. */
+  /** Port 0 stands for the port that the listener is assigned. */
   readonly advertise: HostAndPort;
   readonly advertiseClient: HostAndPort;
   readonly allowedHosts: readonly string[];
-  /** What requests without credentials may do while the cluster has no access document. */
+  /** The permission of unauthenticated requests while the cluster has no ACL. */
   readonly anonymous: "none" | "read" | "write";
   readonly seeds: readonly string[];
   readonly zone: string;
   readonly logLevel: LogLevel;
   readonly settings: Omit<NodeSettings, "maxHintBytes">;
-  /** If undefined, the size of the volume decides (node/adapters/sqlite/disk-space.ts). */
+  /** If undefined, derived from the size of the volume (node/adapters/sqlite/disk-space.ts). */
   readonly maxHintBytes: number | undefined;
-  /** The other HTTP limits are defaults of node/http/limits.ts. */
+  /** The remaining HTTP limits use the defaults in node/http/limits.ts. */
   readonly maxValueBytes: number;
   readonly maxRequests: number;
   readonly maxWriteQueueBytes: number;
-  /** Page cache for each database file: the writer's, and each reader's. */
+  /** Page cache size of the writer and of each reader, per database file. */
   readonly writerCacheBytes: number;
   readonly readerCacheBytes: number;
   readonly maxConnections: number;
@@ -61,11 +61,11 @@ export type ConfigResult =
 
 export interface ConfigSource {
   readonly env: Readonly<Record<string, string | undefined>>;
-  /** By flag name, with its two dashes. */
+  /** Keyed by flag name, including the two dashes. */
   readonly flags: Readonly<Record<string, string | undefined>>;
-  /** Name of this machine or pod. */
+  /** The name of this machine or pod. */
   readonly hostName: string;
-  /** The memory that this process may use. Undefined if the caller has not looked. */
+  /** The memory limit of this process, if known. */
   readonly memoryBytes?: number;
 }
 
@@ -155,7 +155,7 @@ function crossCheck(config: NodeConfig, reader: SettingReader): void {
   if (maxValueBytes > settings.maxRecordBytes) reader.conflict("maxValueBytes", "exceeds", "maxRecordBytes");
 }
 
-/** Looks up settings and collects every problem. After a problem it goes on, to find them all. */
+/** Reads settings and collects problems. It continues after a problem, so that all of them are reported. */
 class SettingReader {
   readonly problems: string[] = [];
   readonly #source: ConfigSource;
@@ -200,7 +200,7 @@ class SettingReader {
     return this.#look(name).text === "" ? undefined : this.address(name);
   }
 
-  /** By default the host name. */
+  /** Defaults to the host name. */
   name(): string {
     const { text, shown } = this.#look("name");
     const { hostName } = this.#source;
@@ -228,12 +228,12 @@ class SettingReader {
     return this.value(name, (text) => parseCount(text, { min, max }), Number(defaultText));
   }
 
-  /** Undefined if the setting is not given. */
+  /** Returns undefined if the setting is not set. */
   optionalCount(name: SettingName): number | undefined {
     return this.#look(name).text === "" ? undefined : this.count(name);
   }
 
-  /** The settings of the core that have a default in the table. */
+  /** Reads the core settings that have a default in the settings table. */
   coreCounts(): Partial<NodeSettings> {
     const names = settingsTable.flatMap(({ name, defaultText }) =>
       name in defaultSettings && defaultText !== "" ? [name] : [],
@@ -245,7 +245,7 @@ class SettingReader {
     return this.value(name, parseHostAndPort, { host: "127.0.0.1", port: 0 });
   }
 
-  /** The address that others are told. It must not be a wildcard, even if it comes from another setting. */
+  /** Reads an advertised address, which must not be a wildcard even if it defaults to another setting. */
   advertised(name: SettingName, fallback: HostAndPort): HostAndPort {
     const { text, shown } = this.#look(name);
     const address = text === "" ? fallback : this.address(name);
@@ -294,14 +294,17 @@ function parseZone(text: string): Parsed<string> {
   return { ok: false, problem: "is not at most 63 letters, digits, '.', '_' or '-'" };
 }
 
-/** Undefined for empty text. */
+/** Empty text parses to undefined. */
 function parseAnonymous(text: string): Parsed<NodeConfig["anonymous"] | undefined> {
   if (text === "") return { ok: true, value: undefined };
   if (text === "none" || text === "read" || text === "write") return { ok: true, value: text };
   return { ok: false, problem: "is not none, read or write" };
 }
 
-/** Programs on this machine are trusted. Those that only reach it over a network are not. */
+/**
+ * Allows anonymous writes only if all client listeners are on loopback, since only local programs are
+ * trusted.
+ */
 function loopbackOnly(addresses: readonly NodeConfig["redisListen"][]): "none" | "write" {
   return addresses.every((each) => each === undefined || isLoopback(each.host)) ? "write" : "none";
 }
@@ -319,8 +322,8 @@ function parseLogLevel(text: string): Parsed<LogLevel> {
 }
 
 /**
- * An unknown name is only a warning. Kubernetes adds variables that are named after Services, and a Service
- * may be called "dynamo".
+ * An unknown variable is only a warning, because Kubernetes injects variables named after Services, and a
+ * Service name may produce the same prefix.
  */
 function unknownVariables({ env }: ConfigSource): string[] {
   const known = new Set<string>([...settingsTable.map((row) => row.env), ...Object.values(CLI_ENV)]);
@@ -334,14 +337,14 @@ function deepFreeze(config: NodeConfig): NodeConfig {
   return Object.freeze(config);
 }
 
-/** Turns the texts of settings into values. Each parser returns the value, or the problem as text. */
+/** The result of parsing a setting: its value, or a description of the problem. */
 export type Parsed<T> =
   { readonly ok: true; readonly value: T } | { readonly ok: false; readonly problem: string };
 
 export interface HostAndPort {
-  /** Without the brackets of an IPv6 address. */
+  /** An IPv6 address has no brackets here. */
   readonly host: string;
-  /** 0: any free port. */
+  /** 0 means any free port. */
   readonly port: number;
 }
 
@@ -360,7 +363,7 @@ export function formatHostAndPort({ host, port }: HostAndPort): string {
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
-/** A comma-separated list. Empty text is an empty list. */
+/** Parses a comma-separated, possibly empty list of host:port addresses. */
 function parseAddresses(text: string): Parsed<readonly string[]> {
   const addresses: string[] = [];
   for (const part of text.split(",").map((piece) => piece.trim())) {
@@ -374,7 +377,7 @@ function parseAddresses(text: string): Parsed<readonly string[]> {
   return { ok: true, value: [...new Set(addresses)] };
 }
 
-/** A comma-separated list of names without ports. Empty text is an empty list. */
+/** Parses a comma-separated, possibly empty list of host names without ports. */
 function parseAllowedHosts(text: string): Parsed<readonly string[]> {
   const names = text.split(",").map((piece) => piece.trim());
   const bad = names.find((name) => name !== "" && (!HOST.test(name) || name.startsWith("[")));
@@ -382,7 +385,7 @@ function parseAllowedHosts(text: string): Parsed<readonly string[]> {
   return { ok: true, value: names.filter((name) => name !== "") };
 }
 
-/** The same for names in a certificate. They may also be IP addresses, or begin with `*.` */
+/** Parses the names for a certificate: host names, optionally starting with `*.`, or IP addresses. */
 function parseTlsNames(text: string): Parsed<readonly string[]> {
   const names = text.split(",").flatMap((piece) => piece.trim() || []);
   const bad = names.find((name) => isIP(name) === 0 && !TLS_NAME.test(name));
@@ -392,14 +395,14 @@ function parseTlsNames(text: string): Parsed<readonly string[]> {
 
 const TLS_NAME = /^(?:\*\.)?[A-Za-z0-9](?:[A-Za-z0-9.-]{0,250}[A-Za-z0-9])?$/;
 
-/** A plain decimal integer from `min` to `max`, both included. */
+/** Parses a plain decimal integer from `min` to `max`, inclusive. */
 function parseCount(text: string, { min, max }: { min: number; max: number }): Parsed<number> {
   const value = /^[0-9]{1,15}$/.test(text) ? Number(text) : NaN;
   if (value >= min && value <= max) return { ok: true, value };
   return { ok: false, problem: `is not an integer from ${min} to ${max}` };
 }
 
-/** True if the address means "every interface". A node can listen on it, but others cannot connect to it. */
+/** Whether the host means "all interfaces", which a node can listen on but others cannot connect to. */
 export function isWildcard(host: string): boolean {
   return host === "0.0.0.0" || /^[0:]+$/.test(host);
 }

@@ -1,29 +1,29 @@
 import { defaultSettings } from "../core/settings.ts";
 
 /**
- * What a node may keep in memory, depending on how much memory it has. Code, stacks, the heap and messages of
- * peers always need about the same. The rest is shared out. Above `MEMORY_BYTES_FULL`, more memory would not
- * make the node faster.
+ * Default sizes of buffers, caches and connection limits, scaled to the available memory. Code, stacks, the
+ * heap and peer messages need a roughly fixed amount, and the remainder is divided proportionally. Memory
+ * beyond `FULL_MEMORY_BYTES` would not make the node faster.
  */
 export interface MemoryShares {
   readonly maxInflightBytes: number;
   readonly readCacheBytes: number;
-  /** Writes that wait for the disk. Peers send whole records, however little memory is here. */
+  /** Writes queued for the disk. Peers send entire records regardless of how little memory this node has. */
   readonly maxWriteQueueBytes: number;
-  /** Page cache for each database file: the writer's, and each reader's. */
+  /** Page cache size of the writer and of each reader, per database file. */
   readonly writerCacheBytes: number;
   readonly readerCacheBytes: number;
-  /** Each connection may bring an unfinished head of 24 KiB. */
+  /** Each connection can buffer up to 24 KiB of incomplete headers. */
   readonly maxConnections: number;
-  /** The same with TLS. An unfinished handshake may hold 240 KiB. */
+  /** The connection limit with TLS, where an incomplete handshake can hold 240 KiB. */
   readonly maxTlsConnections: number;
 }
 
 const MEBIBYTE = 1024 * 1024;
 
-/** A node does not start with less. Under concurrent 1 MB values, it exceeded a limit of 256 MiB. */
+/** A node does not start with less. With concurrent 1 MB values, it exceeded a limit of 256 MiB. */
 export const MIN_MEMORY_BYTES = 384 * MEBIBYTE;
-/** Code, heaps, the send queues to peers, and buffers that the threads' collectors have not freed yet. */
+/** Code, heaps, peer send queues, and buffers that the threads have not garbage-collected yet. */
 const FIXED_BYTES = 256 * MEBIBYTE;
 const MEMORY_BYTES_FULL = 1024 * MEBIBYTE;
 
@@ -32,13 +32,13 @@ const FULL: MemoryShares = {
   readCacheBytes: defaultSettings.readCacheBytes,
   maxWriteQueueBytes: 64 * MEBIBYTE,
   writerCacheBytes: 4 * MEBIBYTE,
-  // SQLite empties it after each commit of the writer. The kernel keeps the pages anyway.
+  // SQLite clears this cache after each of the writer's commits, and the kernel caches the pages anyway.
   readerCacheBytes: MEBIBYTE,
   maxConnections: 8_192,
   maxTlsConnections: 2_048,
 };
 
-/** `memoryBytes` is undefined if nothing limits it. */
+/** `memoryBytes` is undefined if there is no limit. */
 export function memoryShares(memoryBytes = MEMORY_BYTES_FULL): MemoryShares {
   const sharedBytes = Math.max(memoryBytes, MIN_MEMORY_BYTES) - FIXED_BYTES;
   const share = Math.min(1, sharedBytes / (MEMORY_BYTES_FULL - FIXED_BYTES));

@@ -2,21 +2,21 @@ import { ADMIN_PORT, CLIENT_PORT, ENV, PEER_PORT, type SettingName } from "../..
 import { defaultSettings } from "../core/settings.ts";
 
 /**
- * Every setting of a node, in one place. `--help`, the parser and the documentation read this table. A
- * setting is given as an environment variable or as a flag of the same name (DYNAMOKV_DATA_DIR, --data-dir).
- * The flag wins.
+ * The table of all node settings, used by `--help`, the parser and the documentation. Each setting can be
+ * given as an environment variable or as the corresponding flag (DYNAMOKV_DATA_DIR, --data-dir). The flag
+ * takes precedence.
  */
 export interface SettingDescription {
   readonly name: SettingName;
   readonly env: string;
-  /** With its two dashes. */
+  /** Including the two dashes. */
   readonly flag: string;
-  /** What stands for the value in `--help`. */
+  /** The name of the value in `--help`. */
   readonly placeholder: string;
-  /** As text. Undefined if the setting is required. */
+  /** Undefined if the setting is required. */
   readonly defaultText: string | undefined;
   readonly description: string;
-  /** The smallest and the largest value. Undefined if the value is no number. */
+  /** The minimum and maximum. Undefined if the value is not a number. */
   readonly bounds: Bounds | undefined;
 }
 

@@ -1,10 +1,13 @@
 import type { ErrorBody } from "../../common/api/admin.ts";
 
+/** The console's client for the admin API of the node that served the page. */
+
+
 const TIMEOUT_MS = 5_000;
-/** Lasts as long as the tab. */
+/** The sessionStorage key of the console token, which therefore lasts as long as the tab. */
 const STORED_AS = "dynamokv-sign-in";
 
-/** Takes a sign-in out of the address, where it would stay in the history. */
+/** Moves a token from the URL to sessionStorage, so that it does not end up in the browser history. */
 export function keepSignIn(): void {
   const token = /^#token=([\w.-]+)$/.exec(window.location.hash)?.[1];
   if (token === undefined) return;
@@ -18,23 +21,23 @@ export function isSignedIn(): boolean {
 
 export interface Refused {
   readonly error: string;
-  /** 0 if there was no answer. */
+  /** 0 if there was no response. */
   readonly status: number;
 }
 
-/** GETs JSON from the node that served this page. Never rejects. */
+/** Sends a GET and parses the JSON response. Never rejects. */
 export function ask<T extends object>(path: string): Promise<T | Refused> {
   return request(path, { method: "GET" });
 }
 
-/** The same for what changes something. Without a body in the answer, the result is `{}`. */
+/** Sends a POST. Never rejects. A response without a body yields `{}`. */
 export function act<T extends object>(path: string, body?: object): Promise<T | Refused> {
   if (body === undefined) return request(path, { method: "POST" });
   const headers = { "Content-Type": "application/json" };
   return request(path, { method: "POST", headers, body: JSON.stringify(body) });
 }
 
-/** Replaces the values that this context covers, or deletes them if there is no new one. */
+/** Replaces the values that the context covers, or deletes them if `value` is omitted. */
 export function replaceKey(
   path: string,
   context: string,

@@ -1,34 +1,36 @@
 import type { Measured } from "../../common/api/replicas.ts";
 
-/** The picture of a chart, in units of its SVG. The newest value is at the right end. */
+/** The size of a chart in SVG units. The newest sample is at the right edge. */
 export const CHART_WIDTH = 600;
 export const CHART_HEIGHT = 120;
 
-/** A young node has few values. They should not hide at the right edge. */
+/** Keeps the few samples of a recently started node from being squeezed against the right edge. */
 const MIN_SPAN_MS = 60_000;
 
-/** A node measures each ten seconds. */
+/** A node takes a sample every ten seconds. */
 const MAX_VALUE_AGE_MS = 25_000;
 
-/** The time that all charts of a page show: it ends at `nowMs`. */
+/** The time range shared by all charts on a page. It ends at `nowMs`. */
 export interface Span {
   readonly nowMs: number;
   readonly lengthMs: number;
 }
 
-/** From the first to the last of these moments, but at least some minutes. Undefined without one. */
+/**
+ * The range from the first to the last timestamp, but at least MIN_SPAN_MS long. Undefined if there are none.
+ */
 export function spanOf(moments: readonly number[]): Span | undefined {
   if (moments.length === 0) return undefined;
   const nowMs = Math.max(...moments);
   return { nowMs, lengthMs: Math.max(nowMs - Math.min(...moments), MIN_SPAN_MS) };
 }
 
-/** Where a moment lies between the left and the right end. */
+/** The x coordinate of a timestamp. */
 export function placeOf(atMs: number, { nowMs, lengthMs }: Span): number {
   return CHART_WIDTH * (1 - (nowMs - atMs) / lengthMs);
 }
 
-/** One line, with a gap where nothing was measured. `top` is the value at the upper edge. */
+/** The SVG path of one series, with gaps for missing samples. `top` is the value at the upper edge. */
 export function linePath(
   atMs: readonly number[],
   values: readonly Measured[],
@@ -41,7 +43,7 @@ export function linePath(
     const x = placeOf(atMs[i]!, span);
     if (value !== null) {
       const y = CHART_HEIGHT * (1 - value / top);
-      // A lone value is a line of no length. Its round ends make it visible.
+      // An isolated sample is a zero-length line, which its round caps make visible.
       path += isDrawing ? `L${x.toFixed(1)} ${y.toFixed(1)}` : `M${x.toFixed(1)} ${y.toFixed(1)}h0`;
     }
     isDrawing = value !== null;
@@ -49,7 +51,7 @@ export function linePath(
   return path;
 }
 
-/** A round number that is not below any value. Half of it is round as well. */
+/** The upper end of the y axis: a round number no less than any value, whose half is also round. */
 export function topOf(values: readonly number[]): number {
   const greatest = Math.max(0, ...values);
   if (greatest === 0) return 1;
@@ -57,7 +59,7 @@ export function topOf(values: readonly number[]): number {
   return [1, 2, 3, 4, 5, 6, 8, 10].map((step) => step * power).find((top) => top >= greatest)!;
 }
 
-/** The value that was measured last before that moment. Null if the node was silent by then. */
+/** The latest sample at or before `timeMs`, or null if there is no recent one. */
 export function valueAt(atMs: readonly number[], values: readonly Measured[], momentMs: number): Measured {
   const i = atMs.findLastIndex((at) => at <= momentMs);
   return i < 0 || momentMs - atMs[i]! > MAX_VALUE_AGE_MS ? null : (values[i] ?? null);

@@ -3,9 +3,9 @@ import { ask, isSignedIn } from "./ask.tsx";
 import { KeyView } from "./key-view.tsx";
 import { type KeyPage, nameShown } from "./values.ts";
 
-/** What the page keeps of a list. The rest of a large bucket is for `dynamokv list`. */
+/** The most keys that the page lists. Use `dynamokv list` for larger buckets. */
 const MAX_KEYS = 10_000;
-/** A page can be short or empty before the end. So a few more follow by themselves. */
+/** A page can be short or empty before the end of the listing, so a few more are fetched automatically. */
 const MAX_PAGES_UNASKED = 10;
 const KEYS_ENOUGH = 100;
 
@@ -17,14 +17,14 @@ interface Listed {
   readonly next: string | undefined;
 }
 
-/** What is in it? */
+/** The Data page, for browsing keys and their values. */
 export function DataPage() {
   const [bucket, setBucket] = useState("");
   const [prefix, setPrefix] = useState("");
   const [listed, setListed] = useState<Listed>();
   const [chosen, setChosen] = useState<{ readonly bucket: string; readonly key: string }>();
   const [problem, setProblem] = useState("");
-  /** An answer to an earlier question is dropped. */
+  /** The current listing. Responses that belong to an earlier one are discarded. */
   const latest = useRef<Listed | undefined>(undefined);
   if (!isSignedIn()) return <SignIn problem={problem} />;
 
@@ -122,7 +122,7 @@ export function DataPage() {
   );
 }
 
-/** A list reads the whole store. So it goes on only when a person asks for more. */
+/** Listing keys scans the entire store, so it continues only when the user asks for more. */
 function Progress({ listed, more }: { readonly listed: Listed; readonly more: () => void }) {
   const { keys, scanned, next } = listed;
   const count = `${keys.length} ${keys.length === 1 ? "key" : "keys"}`;
@@ -163,7 +163,9 @@ interface Scanned {
   readonly next?: string;
 }
 
-/** The buckets in the first page of a scan. Its keys are a fair sample, because their order is a hash. */
+/**
+ * Offers the buckets on the first page of a scan, which is a fair sample because keys are ordered by hash.
+ */
 function BucketChoice({ choose }: { readonly choose: (bucket: string) => void }) {
   const [scanned, setScanned] = useState<Scanned>();
   useEffect(() => {

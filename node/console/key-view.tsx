@@ -5,30 +5,30 @@ import { ask, replaceKey } from "./ask.tsx";
 import { differences, nameShown, proposedValue, shownValue, type StoredKey } from "./values.ts";
 
 interface KeyViewProps {
-  /** Both as they are written in a path. */
+  /** Both are percent-encoded as in a URL path. */
   readonly bucket: string;
   readonly name: string;
 }
 
 interface Copy {
   readonly node: string;
-  /** Names the versions that this owner has. Empty if it has none, undefined if it does not answer. */
+  /** Identifies the versions on this owner. Empty if it has none, and undefined if it did not respond. */
   readonly versions: string | undefined;
-  /** The same for people, or why there is none. */
+  /** A description of the versions, or the error. */
   readonly text: string;
 }
 
-/** The values of one key, and which owner has which version. */
+/** Shows the values of one key, and which versions each owner has. */
 export function KeyView({ bucket, name }: KeyViewProps) {
   const [stored, setStored] = useState<StoredKey>();
   const [copies, setCopies] = useState<readonly Copy[]>([]);
   const [problem, setProblem] = useState("");
   const path = `/v1/kv/${bucket}/${name}`;
   const load = async (): Promise<void> => {
-    // A browser takes these for folders, however they are written.
+    // Browsers treat these as dot segments of the path, even when percent-encoded.
     if (/^\.\.?$/.test(nameShown(name)))
       return setProblem("A browser cannot ask for this key: use dynamokv get.");
-    // First, because a get repairs the copies.
+    // Fetch the replicas first, because the get triggers read repair.
     const before = await copiesOf(bucket, name);
     const found = await ask<StoredKey>(path);
     setProblem("error" in found ? found.error : "");
@@ -118,7 +118,7 @@ async function copiesOf(bucket: string, name: string): Promise<Copy[]> {
   );
 }
 
-/** ISO 8601 as the browser's user writes it. */
+/** Formats an ISO 8601 time in the user's locale. */
 function shownTime(iso: string): string {
   return new Date(iso).toLocaleString([], { dateStyle: "medium", timeStyle: "medium" });
 }
@@ -132,8 +132,8 @@ interface KeyEditorProps {
 }
 
 /**
- * Writes one value in the place of those that the page shows, or deletes them. What somebody else has written
- * meanwhile stays beside it.
+ * Replaces the displayed values with a single one, or deletes them. A value written concurrently by someone
+ * else survives as a sibling.
  */
 function KeyEditor({ path, stored: { siblings, context }, changed }: KeyEditorProps) {
   const newest = siblings.toSorted((a, b) => b.modified.localeCompare(a.modified))[0];
@@ -147,7 +147,7 @@ function KeyEditor({ path, stored: { siblings, context }, changed }: KeyEditorPr
   };
   const write = (event: Event): void => {
     event.preventDefault();
-    // The type of an image, say, does not fit what a person writes.
+    // A binary content type, such as an image's, would be wrong for the text that the user entered.
     const isText = newest?.text !== undefined;
     void replace({ text, contentType: (isText && newest.contentType) || "text/plain" });
   };

@@ -9,11 +9,11 @@ import { nodeColours } from "./nodes.ts";
 import { RepairPage } from "./repair-page.tsx";
 import { RingPage } from "./ring-page.tsx";
 
-/** Each page answers one question. The part after `#` in the address names it. */
+/** The console's pages, selected by the URL fragment. */
 const PAGES = { ring: "Ring", nodes: "Nodes", data: "Data", repair: "Repair", metrics: "Metrics" } as const;
 type Page = keyof typeof PAGES;
 
-/** Three copies around a ring. */
+/** The logo's colors: three replicas around a ring. */
 const MARK = nodeColours([{ zone: "" }, { zone: "" }, { zone: "" }]);
 
 const POLL_MS = 2_000;
@@ -116,7 +116,10 @@ function pageInAddress(): Page {
   return Object.hasOwn(PAGES, name) ? (name as Page) : "ring";
 }
 
-/** The owners are a long list. So they are asked for only if ring or nodes have changed. */
+/**
+ * Fetches the cluster state. The owner list is large, so it is refetched only if the ring or the nodes
+ * changed.
+ */
 async function see(last: Seen | undefined): Promise<Seen | { readonly error: string }> {
   if (last !== undefined) {
     const cluster = await ask<AdminCluster>("/admin/v1/cluster");
@@ -134,10 +137,12 @@ function drawnFrom({ ring, nodes }: AdminCluster): string {
 keepSignIn();
 render(<Console />, document.getElementById("console")!);
 
-/** A netsplit of a large cluster has a finding for each node that writes wait for. */
+/** A network partition in a large cluster produces one issue for each node with pending hints. */
 const MAX_FINDINGS_SHOWN = 12;
 
-/** The first line of each page, and what to do next. A screen reader says it when it changes. */
+/**
+ * The health summary and recommended action at the top of every page. Screen readers announce its changes.
+ */
 function VerdictBanner({ verdict }: { readonly verdict: ClusterHealth }) {
   const { level, headline, findings } = verdict;
   const [worst] = findings;
@@ -174,7 +179,7 @@ function VerdictBanner({ verdict }: { readonly verdict: ClusterHealth }) {
   );
 }
 
-/** Commands stand between backticks. */
+/** Renders text between backticks as code. */
 function withCommands(text: string) {
   return text.split("`").map((part, i) => (i % 2 === 1 ? <code key={i}>{part}</code> : part));
 }

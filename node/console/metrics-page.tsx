@@ -22,7 +22,7 @@ interface Measure {
   readonly series: Series;
   readonly title: string;
   readonly text: (value: number) => string;
-  /** The scale ends at a round number of these. */
+  /** The y axis ends at a round multiple of this unit. */
   readonly unit?: number;
 }
 
@@ -39,7 +39,7 @@ const CHARTS: readonly Measure[] = [
 ];
 
 const SHOWN_AT_FIRST = 5;
-/** A node has a new value each ten seconds. */
+/** A node takes a sample every ten seconds. */
 const POLL_MS = 10_000;
 
 interface Line {
@@ -48,17 +48,17 @@ interface Line {
   readonly history: AdminHistory;
 }
 
-/** Since when is it so? */
+/** The Metrics page: charts of each node's last hour. */
 export function MetricsPage({ cluster }: { readonly cluster: AdminCluster }) {
   const { nodes } = cluster;
   const [chosen, setChosen] = useState(() => shownAtFirst(nodes).map(({ id }) => id));
   const histories = useHistories(
     nodes.flatMap(({ id, answered }) => (answered && chosen.includes(id) ? [id] : [])),
   );
-  /** The moment that the pointer shows, in all charts at once. */
+  /** The time under the pointer, which is highlighted in all charts. */
   const [momentMs, setMomentMs] = useState<number>();
   const shown = nodes.filter(({ id }) => chosen.includes(id));
-  // A node has its colour of the other pages, unless there are too many to tell apart.
+  // Nodes keep their colors from the other pages, unless there are too many to have distinct ones.
   const colours =
     nodes.length <= MAX_NODES_APART
       ? nodeColours(nodes).filter((_, i) => shown.includes(nodes[i]!))
@@ -108,7 +108,7 @@ export function MetricsPage({ cluster }: { readonly cluster: AdminCluster }) {
   );
 }
 
-/** Of many nodes, a few that answer. More lines would hide one another. */
+/** In a large cluster, starts with a few responsive nodes, because more lines would obscure each other. */
 function shownAtFirst(nodes: readonly ClusterNode[]): readonly ClusterNode[] {
   if (nodes.length <= MAX_NODES_APART) return nodes;
   return troubledFirst(nodes)
@@ -190,7 +190,7 @@ function Chart({ measure, lines, span, momentMs, setMomentMs }: ChartProps) {
   );
 }
 
-/** By id of the node. A node that does not answer keeps what it said last. */
+/** Polls the histories, keyed by node ID. A node that does not respond keeps its last known history. */
 function useHistories(ids: readonly string[]): ReadonlyMap<string, AdminHistory> {
   const [histories, setHistories] = useState<ReadonlyMap<string, AdminHistory>>(new Map());
   useEffect(() => {

@@ -1,4 +1,4 @@
-/** The name of a node with its colour. */
+/** A node's name next to a dot in its color. */
 export function NodeChip({ name, colour }: { readonly name: string; readonly colour: string | undefined }) {
   return (
     <span class="chip">

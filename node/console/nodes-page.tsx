@@ -15,7 +15,7 @@ import {
 interface Fact {
   readonly title: string;
   readonly isNumber?: true;
-  /** Null if nobody knows, such as the keys of a node that is away. */
+  /** Returns null if the value is unknown, such as the key count of a node that is down. */
   readonly of: (node: ClusterNode) => string | null;
 }
 
@@ -34,7 +34,7 @@ const FACTS: readonly Fact[] = [
   { title: "Clients", of: ({ clientAddress }) => clientAddress || null },
 ];
 
-/** How is each one? */
+/** The Nodes page: the state of each node and the connectivity between them. */
 export function NodesPage({ cluster }: { readonly cluster: AdminCluster }) {
   const { nodes } = cluster;
   const colours = new Map(nodeColours(nodes).map((colour, i) => [nodes[i]!.id, colour]));
@@ -89,7 +89,7 @@ function NodeCard({ node, colour }: { readonly node: ClusterNode; readonly colou
   );
 }
 
-/** Forty cards would be a long way to the last one. */
+/** The compact alternative to cards, for large clusters. */
 function NodeTable({
   nodes,
   colours,
@@ -135,7 +135,7 @@ function NodeTable({
 
 const MAX_NAMED = 12;
 
-/** Which node believes which one up. It explains a netsplit at one look. */
+/** A matrix of how each node sees every other node, which shows a network partition at a glance. */
 function ReachTable({
   cluster: { reportedBy, nodes },
   colours,
@@ -143,7 +143,7 @@ function ReachTable({
   readonly cluster: AdminCluster;
   readonly colours: Colours;
 }) {
-  // Both sides of a netsplit stand together, so they are two blocks.
+  // Group the nodes by side, so that a network partition appears as two blocks.
   const sorted = nodes.toSorted((a, b) => Number(isAway(a)) - Number(isAway(b)));
   const chip = (id: string, name: string) => <NodeChip name={name} colour={colours.get(id)} />;
   return (
@@ -183,7 +183,7 @@ function ReachTable({
   );
 }
 
-/** The same for many nodes: only the nodes that others do not reach. */
+/** The alternative to the matrix for large clusters: lists only the unreachable nodes. */
 function UnreachedList({ cluster }: { readonly cluster: AdminCluster }) {
   const groups = unreachedGroups(cluster);
   const present = cluster.nodes.filter((node) => !isAway(node)).map(({ name }) => name);

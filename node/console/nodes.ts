@@ -1,7 +1,10 @@
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
 import { isAway } from "../../common/api/health.ts";
 
-/** In one or two words, for people. */
+/** Helpers for presenting nodes in the console: state labels, connectivity and colors. */
+
+
+/** A short label for the node's state. */
 export function stateShown(node: ClusterNode): string {
   const state = isAway(node) ? "away" : node.state.replace("_", " ") || "unknown";
   if (node.member === "active") return state;
@@ -12,12 +15,12 @@ export function isWell(node: ClusterNode): boolean {
   return !isAway(node) && node.state === "serving";
 }
 
-/** Nobody finds one of forty nodes at a look. So those in trouble come first. */
+/** Sorts unhealthy nodes first, so that they are easy to find in a large cluster. */
 export function troubledFirst(nodes: readonly ClusterNode[]): ClusterNode[] {
   return nodes.toSorted((a, b) => Number(isWell(a)) - Number(isWell(b)));
 }
 
-/** What a node believes of another one, as the asked node has heard it. Empty for a node itself. */
+/** One node's status for another, as known to the reporting node. Empty for the node itself. */
 export type Belief = ClusterNode["believed"] | "unknown" | "";
 
 export function beliefOf(reportedBy: string, from: ClusterNode, of: ClusterNode): Belief {
@@ -27,13 +30,15 @@ export function beliefOf(reportedBy: string, from: ClusterNode, of: ClusterNode)
   return of.suspectedBy.includes(from.name) ? "down" : "up";
 }
 
-/** Nodes that the same others do not reach, such as one side of a netsplit. */
+/**
+ * A group of nodes that are unreachable from the same other nodes, such as one side of a network partition.
+ */
 export interface Unreached {
   readonly nodes: readonly string[];
   readonly by: readonly string[];
 }
 
-/** The largest group first. */
+/** Returns the groups, largest first. */
 export function unreachedGroups({
   reportedBy,
   nodes,
@@ -50,8 +55,8 @@ export function unreachedGroups({
 }
 
 /**
- * Colours that people with colour blindness can tell apart as well (Paul Tol, "bright" and "muted"). A colour
- * never stands alone: names are beside it. Red and green come last, because they also say how a node is.
+ * A colorblind-safe palette (Paul Tol's "bright" and "muted"). Colors are always accompanied by names. Red
+ * and green come last, because they also indicate health.
  */
 const PALETTE = [
   "#4477aa",
@@ -68,10 +73,10 @@ const PALETTE = [
   "#882255",
 ];
 
-/** More nodes than colours: then nodes of one zone share a colour. */
+/** With more nodes than this, the nodes of a zone share a color. */
 export const MAX_NODES_APART = PALETTE.length;
 
-/** One for each node, in their order. */
+/** Returns one color per node, in the same order. */
 export function nodeColours(nodes: readonly Pick<ClusterNode, "zone">[]): string[] {
   if (nodes.length <= MAX_NODES_APART) return PALETTE.slice(0, nodes.length);
   const zones = [...new Set(nodes.map(({ zone }) => zone))].toSorted();

@@ -1,17 +1,17 @@
 import type { AdminLastExchange, AdminStatus } from "../../common/api/admin.ts";
 
-/** What two nodes with common partitions found when they last compared their copies. */
+/** The result of the last anti-entropy exchange between two nodes that share partitions. */
 export interface PairComparison {
-  /** Ids. */
+  /** Node IDs. */
   readonly nodes: readonly [string, string];
   readonly last: AdminLastExchange;
-  /** Time since they were found equal. Null if they never were since their start. */
+  /** Time since the nodes were last in sync. Null if they have not been since they started. */
   readonly lastSyncAgeMs: number | null;
 }
 
 /**
- * Either node can have begun the last comparison, so the later one counts. The pairs that were found equal
- * longest ago come first.
+ * Merges the nodes' reports into one entry per pair. Either node may have initiated the last exchange, so the
+ * more recent report wins. The pairs that have been out of sync the longest come first.
  */
 export function pairComparisons(
   statuses: readonly Pick<AdminStatus, "node" | "antiEntropy">[],

@@ -9,13 +9,15 @@ import { nodeColours, MAX_NODES_APART } from "./nodes.ts";
 import { type PairComparison, pairComparisons } from "./pair-comparisons.ts";
 
 const POLL_MS = 5_000;
-/** More would be too much for a page, and for the node that asks. `dynamokv doctor` lists all. */
+/**
+ * Querying more nodes would overload the page and the forwarding node. `dynamokv doctor` covers all of them.
+ */
 const MAX_ASKED = 40;
 const MAX_PAIRS_SHOWN = 30;
-/** Nodes compare themselves every minute or so. */
+/** A pair counts as in sync for this long. Anti-entropy runs about once a minute. */
 const EQUAL_MS = 10 * 60_000;
 
-/** Are the copies equal? */
+/** The Repair page: hinted handoff, tombstone GC and anti-entropy. */
 export function RepairPage({ cluster }: { readonly cluster: AdminCluster }) {
   const { nodes } = cluster;
   const statuses = useStatuses(nodes.flatMap(({ id, answered }) => (answered ? [id] : [])));
@@ -25,7 +27,7 @@ export function RepairPage({ cluster }: { readonly cluster: AdminCluster }) {
     return <NodeChip name={nodes[i]?.name ?? id.slice(0, 8)} colour={colours[i]} />;
   };
   const pairs = pairComparisons(statuses);
-  // The verdict says already who is away. Nobody can compare with such a node.
+  // Skip pairs with a node that is down. They cannot sync, and the health banner already reports the node.
   const away = new Set(nodes.filter(isAway).map(({ id }) => id));
   const present = pairs.filter((pair) => !pair.nodes.some((id) => away.has(id)));
   const equal = present.filter(isEqual).length;
@@ -64,7 +66,7 @@ function isEqual({ lastSyncAgeMs }: PairComparison): boolean {
   return lastSyncAgeMs !== null && lastSyncAgeMs < EQUAL_MS;
 }
 
-/** When each node was last found equal with each other one. */
+/** A matrix of the time since each pair of nodes was last in sync. */
 function PairMatrix({
   ids,
   pairs,
@@ -114,7 +116,7 @@ function PairMatrix({
   );
 }
 
-/** Pairs that were not equal when they last met. */
+/** Lists the pairs that were not in sync at their last exchange. */
 function PairTable({ pairs, chip }: { readonly pairs: readonly PairComparison[]; readonly chip: Chip }) {
   return (
     <div class="scroll" tabIndex={0}>
@@ -154,9 +156,9 @@ function PairTable({ pairs, chip }: { readonly pairs: readonly PairComparison[];
   );
 }
 
-/** Writes that other nodes keep for a node, and data that a node copies back. Both fall to 0. */
+/** Shows each node's pending hints and the partitions that it still has to recover. */
 function Waiting({ cluster, chip }: { readonly cluster: AdminCluster; readonly chip: Chip }) {
-  /** The most that has waited since the page was opened, so that one sees the rest fall. */
+  /** The peak number of pending hints since the page was opened, which scales the progress bar. */
   const most = useRef(new Map<string, number>());
   const rows = cluster.nodes.flatMap(({ id, pendingHints, report }) => {
     const peak = Math.max(pendingHints, most.current.get(id) ?? 0);
@@ -184,7 +186,7 @@ function Waiting({ cluster, chip }: { readonly cluster: AdminCluster; readonly c
   );
 }
 
-/** All nodes must agree before they forget what was deleted. */
+/** Shows the state of tombstone GC, which needs the agreement of all nodes. */
 function Forgetting({ statuses, chip }: { readonly statuses: readonly AdminStatus[]; readonly chip: Chip }) {
   const rounds = statuses.flatMap(({ seals }) => seals.lastRound ?? []).toSorted((a, b) => a.ageMs - b.ageMs);
   const tombstones = statuses.reduce((sum, status) => sum + status.tombstones, 0);

@@ -6,11 +6,14 @@ import { act, isSignedIn } from "./ask.tsx";
 
 interface RingChangesProps {
   readonly cluster: AdminCluster;
-  /** The id of the node that a person has chosen in the list. */
+  /** The ID of the node selected in the table. */
   readonly chosen: string | undefined;
 }
 
-/** Lets nodes join and leave. A person sees what moves before it begins, and can take it back. */
+/**
+ * Controls for adding and removing nodes. The user previews the plan before starting a change, and can cancel
+ * it.
+ */
 export function RingChanges({ cluster, chosen }: RingChangesProps) {
   const [plan, setPlan] = useState<RingPlan>();
   const [problem, setProblem] = useState("");

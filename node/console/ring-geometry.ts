@@ -3,17 +3,17 @@ import { isAway } from "../../common/api/health.ts";
 import { MAX_NODES_APART } from "./nodes.ts";
 
 /**
- * The picture of the ring, as paths of an SVG of `SIZE` × `SIZE`. The circle begins at the top and goes
- * clockwise. A turn is 0 at the top and 1 after the whole circle.
+ * Geometry of the ring diagram, as paths in an SVG of `SIZE` × `SIZE`. The circle starts at the top and runs
+ * clockwise. Angles are in turns, from 0 at the top to 1 after a full circle.
  */
 export const SIZE = 640;
 
 const CENTRE = SIZE / 2;
-/** The outermost band has the first owner of each partition. */
+/** The outermost band shows the first owner of each partition. */
 const BAND_OUTER = 300;
 const BAND_WIDTH = 22;
 const BAND_GAP = 3;
-/** Up to this number, partitions can be told apart, and get a gap between them. */
+/** Up to this many partitions, each is wide enough to be drawn with a gap around it. */
 const MAX_GAPS = 512;
 
 export type Point = readonly [x: number, y: number];
@@ -23,16 +23,16 @@ export function pointAt(radius: number, turn: number): Point {
   return [CENTRE + radius * Math.sin(angle), CENTRE - radius * Math.cos(angle)];
 }
 
-/** Radii of the band of the first, second … owners. */
+/** The radii of the band for the nth owners, counting from 0. */
 export function bandRadii(copy: number): { readonly inner: number; readonly outer: number } {
   const outer = BAND_OUTER - copy * (BAND_WIDTH + BAND_GAP);
   return { inner: outer - BAND_WIDTH, outer };
 }
 
 /**
- * One path for each node: its parts of the band. So a ring of 4,096 partitions is a few dozen paths. `owners`
- * has the indexes of the owners of each partition. `copy` chooses the first, second … of them, and `band` is
- * where they are drawn.
+ * Returns one path per node with all its segments of a band, so that even 4,096 partitions need only a few
+ * dozen paths. `owners` lists the owner indexes of each partition, `replica` selects which of them to draw,
+ * and `band` is where to draw them.
  */
 export function bandPaths(
   owners: readonly (readonly number[])[],
@@ -41,7 +41,7 @@ export function bandPaths(
   const paths = Array.from({ length: nodes }, () => "");
   const gap = owners.length <= MAX_GAPS ? 0.06 / owners.length : 0;
   const { inner, outer } = bandRadii(band);
-  // Without gaps, neighbours of one owner become one part, of a quarter of the circle at most.
+  // Without gaps, adjacent partitions of the same owner merge into one segment of at most a quarter circle.
   const maxLength = gap === 0 ? owners.length / 4 : 1;
   for (let from = 0; from < owners.length;) {
     const owner = owners[from]![copy];
@@ -54,13 +54,13 @@ export function bandPaths(
   return paths;
 }
 
-/** The outline of one partition over all bands. */
+/** The outline of one partition across all bands. */
 export function partitionOutline(partition: number, partitions: number, copies: number): string {
   const { inner } = bandRadii(copies - 1);
   return part(partition / partitions, (partition + 1) / partitions, inner - 4, BAND_OUTER + 4);
 }
 
-/** Part of a band. It must be less than half of the circle. */
+/** A segment of a band. It must span less than half of the circle. */
 function part(from: number, to: number, inner: number, outer: number): string {
   const arc = (radius: number, sweep: 0 | 1, end: Point): string =>
     `A${radius} ${radius} 0 0 ${sweep} ${text(end)}`;
@@ -68,17 +68,17 @@ function part(from: number, to: number, inner: number, outer: number): string {
   return `M${text(pointAt(outer, from))}${arc(outer, 1, pointAt(outer, to))}L${text(pointAt(inner, to))}${back}Z`;
 }
 
-/** Where the nodes sit inside the ring of that many copies. */
+/** The positions of the markers inside a ring with `replicas` bands. */
 export function seats(count: number, copies: number): Point[] {
   const radius = count === 1 ? 0 : 0.6 * bandRadii(copies - 1).inner;
   return Array.from({ length: count }, (_, i) => pointAt(radius, (i + 0.5) / count));
 }
 
-/** A curve from the place of a key to the seat of one of its owners. */
+/** A curve from a key's position to the marker of one of its owners. */
 export function chord(turn: number, copies: number, seat: Point): string {
   const { inner } = bandRadii(copies - 1);
   const start = pointAt(inner - 6, turn);
-  // It bends earlier for a near seat, or it would pass the seat and come back.
+  // Bend earlier for a nearby marker, or the curve would overshoot it.
   const bend = pointAt(inner - 0.7 * Math.hypot(seat[0] - start[0], seat[1] - start[1]), turn);
   return `M${text(start)}Q${text(bend)} ${text(seat)}`;
 }
@@ -87,18 +87,18 @@ export function text([x, y]: Point): string {
   return `${x.toFixed(1)} ${y.toFixed(1)}`;
 }
 
-/** What stands at one place inside the ring: a node, or all nodes of a zone if there are too many nodes. */
+/** A marker inside the ring. It represents one node or, if there are too many nodes, an entire zone. */
 export interface RingSeat {
   readonly name: string;
-  /** Below the name. Empty if there is nothing to say. */
+  /** The text below the name. May be empty. */
   readonly about: string;
-  /** In trouble: `about` says which. */
+  /** Whether `caption` describes a problem. */
   readonly isTroubled: boolean;
-  /** Indexes of its nodes. */
+  /** Indexes of the nodes that the marker represents. */
   readonly nodes: readonly number[];
 }
 
-/** Empty if there are also too many zones. */
+/** Returns no markers if there are too many zones as well. */
 export function seatsIn(nodes: readonly ClusterNode[]): RingSeat[] {
   if (nodes.length <= MAX_NODES_APART)
     return nodes.map(({ name, pendingHints }, i) => ({

@@ -12,7 +12,7 @@ interface RingPageProps {
   readonly owners: readonly (readonly number[])[];
 }
 
-/** Who has what? */
+/** The Ring page: which node owns which partitions. */
 export function RingPage({ cluster, owners }: RingPageProps) {
   const [place, setPlace] = useState<Place>();
   const [chosen, setChosen] = useState<string>();
@@ -53,7 +53,7 @@ interface OwnerTableProps {
   readonly choose: (id: string) => void;
 }
 
-/** All that the picture says. A node that is chosen here stands out there. */
+/** The diagram's information as a table. Selecting a node here highlights it in the diagram. */
 function OwnerTable({ nodes, owners, chosen, choose }: OwnerTableProps) {
   const colours = nodeColours(nodes);
   const rows = nodes.length <= MAX_NODES_APART ? nodes : troubledFirst(nodes);

@@ -4,12 +4,12 @@ import { arePartitionsUnserved, canRead, isAway } from "../../common/api/health.
 import { nodeColours } from "./nodes.ts";
 import { bandPaths, chord, partitionOutline, pointAt, seats, seatsIn, SIZE, text } from "./ring-geometry.ts";
 
-/** A key that was looked up. */
+/** The location of a key that the user looked up. */
 export interface Place {
   readonly partition: number;
-  /** Its place on the circle: 0 at the top, 1 after the whole circle. */
+  /** The position on the circle, from 0 at the top to 1 after a full circle. */
   readonly turn: number;
-  /** Ids, the first owner first. */
+  /** Node IDs, in preference order. */
   readonly owners: readonly string[];
 }
 
@@ -18,17 +18,17 @@ interface RingPictureProps {
   readonly ring: ClusterRing;
   readonly owners: readonly (readonly number[])[];
   readonly place: Place | undefined;
-  /** The id of the node whose parts stand out. */
+  /** The ID of the highlighted node. */
   readonly chosen: string | undefined;
   readonly choose: (id: string) => void;
 }
 
-/** Who has what: a band for the first, second … owner of each partition, and the nodes inside. */
+/** Draws one band each for the first, second, … owners of the partitions, with the nodes inside the ring. */
 export function RingPicture({ nodes, ring, owners, place, chosen, choose }: RingPictureProps) {
   const replicas = Math.min(ring.replicas, ring.members);
   const colours = nodeColours(nodes);
   const ids = nodes.map(({ id }) => id).join();
-  // Thousands of partitions take time to draw, so this happens only when the ring has changed.
+  // Thousands of partitions are slow to draw, so recompute the paths only when the ring changes.
   const bands = useMemo(
     () =>
       Array.from({ length: replicas }, (_, copy) =>

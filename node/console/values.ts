@@ -1,17 +1,19 @@
+/** Formatting, comparison and merging of values for the Data page. */
+
 /**
- * The answers of `GET /v1/kv/…` that the page shows (docs/reference/http-api.md). Names in them are written
- * as in a path.
+ * A response of `GET /v1/kv/{bucket}` (docs/reference/http-api.md). Keys are percent-encoded as in a URL
+ * path.
  */
 export interface KeyPage {
   readonly keys: readonly string[];
-  /** Which part of the store the walk has passed, from 0 to 1. */
+  /** Fraction of the store scanned so far, from 0 to 1. */
   readonly scanned: number;
-  /** Missing at the end. */
+  /** Omitted on the last page. */
   readonly next?: string;
 }
 
 export interface StoredKey {
-  /** A write with it replaces exactly these siblings. */
+  /** A write with this context replaces exactly these siblings. */
   readonly context: string;
   readonly siblings: readonly SiblingJson[];
 }
@@ -19,14 +21,14 @@ export interface StoredKey {
 export interface SiblingJson {
   /** Base64. */
   readonly value: string;
-  /** Missing if the value is no UTF-8. */
+  /** Omitted if the value is not valid UTF-8. */
   readonly text?: string;
   readonly contentType: string;
   readonly modified: string;
   readonly expires?: string;
 }
 
-/** For people. A name that is no UTF-8 stays as it is written in a path. */
+/** Decodes a name for display. A name that is not valid UTF-8 stays percent-encoded. */
 export function nameShown(escaped: string): string {
   try {
     return decodeURIComponent(escaped);
@@ -36,7 +38,8 @@ export function nameShown(escaped: string): string {
 }
 
 /**
- * A value as a person reads it: JSON with its structure, text as it is, and of other bytes only their number.
+ * Formats a value for display: JSON is indented, other text is unchanged, and binary data shows only its
+ * size.
  */
 export function shownValue({ text, value, contentType }: SiblingJson): {
   readonly text: string;
@@ -49,8 +52,8 @@ export function shownValue({ text, value, contentType }: SiblingJson): {
 }
 
 /**
- * What the page proposes as the new value of a key. Lists are merged: each item that any of them has, once.
- * For anything else only a person can decide, so it begins with the newest value. Empty if that is no text.
+ * Suggests the new value of a key. JSON arrays are merged into their union. Anything else needs a human
+ * decision, so the suggestion is the newest value, or empty if that is not text.
  */
 export function proposedValue(siblings: readonly SiblingJson[]): string {
   const byAge = siblings.toSorted((a, b) => a.modified.localeCompare(b.modified));
@@ -60,10 +63,10 @@ export function proposedValue(siblings: readonly SiblingJson[]): string {
   return indented(byAge.at(-1)?.text ?? "");
 }
 
-/** More marks would make the page slow. */
+/** Highlighting more lines would make the page slow. */
 const MAX_MARKED_LINES = 500;
 
-/** Each text in pieces. A line differs if one of the other texts lacks it. */
+/** Splits each text into lines, and flags those that at least one of the other texts lacks. */
 export function differences(texts: readonly string[]): { text: string; differs: boolean }[][] {
   const all = texts.map((text) => text.split(/(?<=\n)/));
   const known = all.map((lines) => new Set(lines.map(bare)));
@@ -74,20 +77,20 @@ export function differences(texts: readonly string[]): { text: string; differs: 
   );
 }
 
-/** The last item of a list has no comma, and is the same item. */
+/** Strips the trailing comma, so that an array item matches whether or not it is the last one. */
 function bare(line: string): string {
   return line.replace(/,?\n$/, "");
 }
 
 /**
- * Lays JSON out without reading its values. `JSON.parse` would round large numbers and reorder fields, and a
- * person would write that back unseen.
+ * Tokenizes JSON so that it can be indented without being parsed. `JSON.parse` would round large numbers and
+ * reorder fields, and the user would unknowingly write that back.
  */
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\[\s*\]|\{\s*\}|[[\]{},:]|[^\s[\]{},:"]+/g;
-/** The spaces of deeper levels would grow with the square of the text. */
+/** Without a limit, the indentation would grow quadratically with the length of the text. */
 const MAX_INDENTS = 16;
 
-/** Any other text stays as it is. */
+/** Indents JSON objects and arrays. Any other text is returned unchanged. */
 function indented(text: string): string {
   let depth = 0;
   const line = (): string => `\n${"  ".repeat(Math.min(depth, MAX_INDENTS))}`;
@@ -101,7 +104,7 @@ function indented(text: string): string {
   return pieces?.join("") ?? text;
 }
 
-/** The text of each item. Undefined if this is no list. */
+/** Returns the text of each array item, or undefined if this is not a JSON array. */
 function itemsOf(text: string): string[] | undefined {
   const tokens = tokensOf(text);
   if (tokens?.[0]?.startsWith("[") !== true) return undefined;

@@ -1,4 +1,4 @@
-// The core may use only these globals beside the language itself: text to bytes and back.
+// The only globals that the core may use apart from the language's own built-ins.
 declare class TextEncoder {
   encode(text: string): Uint8Array;
 }

@@ -1,6 +1,9 @@
 /**
- * The core returns expected errors as values. `code` is for programs; `message` tells a person what is wrong
- * and what to do about it.
+ * Error handling in the core: expected errors are returned as values, and only programming errors are thrown.
+ */
+
+/**
+ * An expected error. `code` is for programs; `message` tells a person what is wrong and what to do about it.
  */
 export interface CoreError<Code extends string = string> {
   readonly kind: "failed";
@@ -17,8 +20,8 @@ export function refuse<Code extends string>(code: Code, message: string): CoreEr
 }
 
 /**
- * A broken invariant is a programming error. The process must not continue with a state that it does not
- * understand. Expected outcomes, such as a silent peer or bad input, are values and never use this.
+ * Asserts a condition that only a programming error can violate. The process must not continue in an unknown
+ * state, so the error is fatal. Never use this for expected failures such as a timeout or invalid input.
  */
 export function invariant(condition: boolean, explanation: string): asserts condition {
   if (!condition) throw new InvariantBroken(explanation);

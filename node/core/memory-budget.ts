@@ -1,12 +1,12 @@
-/** A request with more than this is large. */
+/** Requests up to this size count as small. */
 const MAX_SMALL_BYTES = 64 * 1024;
-/** Large requests leave this share of the budget to small ones, so that a few do not shut out the others. */
+/** The share of the budget that only small requests may use, so that a few large ones cannot starve them. */
 const KEPT_FOR_SMALL = 1 / 8;
 
 /**
- * One budget for all bytes that clients make a node hold: request bodies, records that are read to answer
- * them, and answers until they have left. Bytes that are already here always count, even if there was no room
- * for them. The next request then sees that the budget is used up.
+ * Limits the memory that a node uses for in-flight client requests: request bodies, the records read to serve
+ * them, and responses that have not been sent yet. Bytes that are already in memory are always counted, even
+ * if they exceed the budget, so that the next request finds it exhausted.
  */
 export class MemoryBudget {
   readonly maxBytes: number;
@@ -25,9 +25,9 @@ export class MemoryBudget {
   }
 
   /**
-   * Opens the reservation of one request. If the other requests leave half of the budget free, this one always
-   * fits, however long its record is. Otherwise the siblings of a key could exceed the budget. Then no client
-   * could read them to reconcile them.
+   * Creates the reservation for one request. A request of any size fits as long as all others together use at
+   * most half of the budget. Otherwise a key's siblings could outgrow the budget, and no client could read
+   * them to reconcile them.
    */
   open(): Reservation {
     return new Reservation((bytes, own) => {
@@ -36,7 +36,7 @@ export class MemoryBudget {
     });
   }
 
-  /** `own`: the bytes of one request. `others`: those of all others. */
+  /** Whether a request of `own` bytes fits while all other requests use `others` bytes. */
   #fits(own: number, others: number): boolean {
     const share = own <= MAX_SMALL_BYTES ? 1 : 1 - KEPT_FOR_SMALL;
     return own + others <= share * this.maxBytes || others <= this.maxBytes / 2;
@@ -44,12 +44,12 @@ export class MemoryBudget {
 }
 
 /**
- * The bytes that one request takes up on this node. Invariant: they are released once, when the request no
- * longer needs them. Bytes that come later are dropped at once and never count. An example is a record that
- * arrives after its get was refused.
+ * The memory that one request uses on this node. It is released exactly once, when the request has finished.
+ * Bytes that arrive afterwards, such as a late record for a get that was already rejected, are not counted
+ * because they are discarded immediately.
  */
 export class Reservation {
-  /** `own`: the bytes of this request, these included. Returns true if they fit. */
+  /** Charges `bytes` to the budget and returns whether the request still fits. `own` is its new total. */
   readonly #add: (bytes: number, own: number) => boolean;
   #bytes = 0;
   #isOver = false;
@@ -59,7 +59,9 @@ export class Reservation {
     this.#add = add;
   }
 
-  /** True if the request exceeds the budget. Then drop what was read, and refuse the request. */
+  /**
+   * Whether the request has exceeded the budget. If so, the caller must discard what it read and reject it.
+   */
   get isOver(): boolean {
     return this.#isOver;
   }

@@ -1,11 +1,14 @@
+/** Node IDs and node names. */
+
 /**
- * A member's identity: a UUID that is stored on its volume (node.json). Its pod name and address can change.
+ * A member's permanent identity: a UUID stored on its volume (node.json). Its pod name and address can
+ * change.
  */
 export type NodeId = string & { readonly __brand: "NodeId" };
 
 const UUID = /^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$/;
 
-/** Throws a TypeError with the text if it is not a lower-case UUID. */
+/** Throws TypeError if the text is not a lowercase UUID. */
 export function parseNodeId(text: string): NodeId {
   if (!UUID.test(text)) throw new TypeError(`not a node id (lower-case UUID): ${JSON.stringify(text)}`);
   return text as NodeId;
@@ -16,23 +19,23 @@ export function isNodeId(value: unknown): value is NodeId {
 }
 
 /**
- * How log lines and error messages name a node. Where people read them, its name takes the place of this text
- * (common/format.ts).
+ * Refers to a node in a log or error message. Before the message is displayed, common/format.ts replaces this
+ * text with the node's name.
  */
 export function nodeName(id: string): string {
   return `node ${id}`;
 }
 
 /**
- * The short name of a node, such as "node-1" or the name of its pod. It is for people: all decisions use the
- * id, and two nodes can have the same name.
+ * Validates a node's display name, such as "node-1" or its pod name. Names need not be unique, because all
+ * decisions use the ID.
  *
- * Names come from other nodes, and go into logs, metrics, terminals and command lines. So each reader checks
- * them.
+ * Names are received from other nodes and end up in logs, metrics, terminals and command lines, so every
+ * consumer must validate them.
  */
 export function isNodeName(value: unknown): value is string {
   return typeof value === "string" && NAME.test(value);
 }
 
-/** Host names and names of pods fit. `~` is free for the digits of an id (common/format.ts). */
+/** Accepts host names and pod names. `~` is reserved for appending digits of the ID (common/format.ts). */
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/;

@@ -42,13 +42,13 @@ import { RecordCache } from "./storage/cache.ts";
 import { PacedPages, type StoreClient } from "./storage/client.ts";
 import { storedWithin } from "./storage/timeouts.ts";
 
-/** Everything that a member needs from outside. */
+/** The ports through which a node reaches the outside world. */
 export interface NodePorts extends Runtime {
-  /** Failure domain; empty if it has none. */
+  /** The node's failure domain, or empty if it has none. */
   readonly zone: string;
-  /** What the configuration says about this node: its name, addresses (host:port) and software version. */
+  /** The node's configured name, addresses (host:port) and software version. */
   readonly about: Pick<OwnDescription, "name" | "address" | "clientAddress" | "software">;
-  /** What this node tells the others about its state. */
+  /** The state that this node reports to its peers. */
   readonly condition: () => "serving" | "read_only" | "draining";
   readonly settings: NodeSettings;
   readonly transport: Transport;
@@ -57,30 +57,33 @@ export interface NodePorts extends Runtime {
   readonly acknowledgements: AcknowledgementStore;
   readonly ringStore: RingStore;
   readonly accessStore: AccessStore;
-  /** What requests without credentials may do while the cluster has no access document. */
+  /** The permissions of unauthenticated requests while the cluster has no ACL. */
   readonly anonymous: Anonymous;
   /**
-   * Gives up these parts of the volume: their copies may contain deleted keys (ring/ring.ts,
-   * repair/recovery/stale-data.ts). The process stops in good order and moves them aside. The next
-   * process starts without them, and the log says where they are.
+   * Quarantines these parts of the volume because they may contain deleted keys (ring/ring.ts,
+   * repair/recovery/stale-data.ts). The process shuts down gracefully and moves the files aside. The next
+   * process starts without them and logs their location.
    */
   readonly setCopiesAside: (parts: readonly VolumePart[]) => void;
   readonly answerQuestion: AnswerQuestion;
 }
 
 /**
- * One whole member without its I/O: coordinator, replica, handoff and ring, built on ports.
- * `node/start.ts` gives it sockets, threads and disks. The simulator gives the same class virtual
- * ones.
+ * A complete cluster member without I/O: the coordinator, replica, membership and repair components, wired to
+ * ports. node/start.ts supplies real sockets, threads and disks, and the simulator runs the same class on
+ * virtual ones.
  */
 export class DynamoNode {
   readonly ring: RingManager;
-  /** Proposes the next epochs of the ring. */
+  /** Proposes new ring epochs. */
   readonly ringChanges: RingChanges;
   readonly membership: Membership;
   readonly access: AclReplicator;
   readonly clusterClock: ClusterClock;
-  /** Limits the bytes held for clients. The HTTP servers count request bodies and answers here too. */
+  /**
+   * Limits the memory of in-flight client requests. The HTTP servers also charge their bodies and responses
+   * to it.
+   */
   readonly budget: MemoryBudget;
   readonly cache: RecordCache;
   readonly antiEntropy: AntiEntropy;
@@ -197,8 +200,8 @@ export class DynamoNode {
       pages,
       onCorrupt,
       store: this.cache,
-      // A node without a ring does not count for a quorum. It may be a member that lost its ring, and does not
-      // know yet what else it lost.
+      // A node without a ring does not count for a quorum. It may be a member that has lost its ring and does
+      // not yet know what else it has lost.
       isVoter: () => ring.kept().state !== "none" && isVoter(self),
     });
     this.#coordinator = new Coordinator({
@@ -286,7 +289,10 @@ export class DynamoNode {
     });
   }
 
-  /** Loads the ring, listens to peers and begins to deliver hints. Throws if the stored ring is broken. */
+  /**
+   * Loads the ring, starts receiving peer messages and starts background work. Throws if the stored ring is
+   * corrupt.
+   */
   start(): void {
     this.ring.load();
     this.access.load();
@@ -318,7 +324,9 @@ export class DynamoNode {
     this.sweeps.start();
   }
 
-  /** Saves what other nodes have acknowledged, if the disk allows it. Serving may go on. Never rejects. */
+  /**
+   * Saves the log of peers' acknowledgments on a best-effort basis. The node can keep serving. Never rejects.
+   */
   stop(): Promise<void> {
     return this.recovery.stop();
   }
@@ -367,7 +375,7 @@ export class DynamoNode {
     this.#rpc.disconnected(peer);
   }
 
-  /** Delivers and compares now what this node and the peer may have missed from each other. */
+  /** Starts hinted handoff, anti-entropy and transfers with a peer that has become reachable. */
   #catchUpWith(peer: NodeId): void {
     this.#handoff.deliverSoon(peer);
     this.antiEntropy.compareSoon(peer);
@@ -380,8 +388,8 @@ export class DynamoNode {
   }
 
   /**
-   * True if a node that is not a member may still have copies or hints. Without a ring it has not looked for
-   * copies: then only a new data.db is known to be empty.
+   * Whether a non-member may still hold data or hints. A node without a ring has not scanned for misplaced
+   * rows, so its data.db is known to be empty only if it is new.
    */
   #keepsCopies(): boolean {
     const { store } = this.#ports;
@@ -389,7 +397,7 @@ export class DynamoNode {
     return this.ring.current() === undefined ? !store.opened().isNew : this.transfers.misplaced().keys !== 0;
   }
 
-  /** True if the node refuses requests that were planned before the current change began, or flipped. */
+  /** Whether the node rejects requests that were planned before the current ring change began or cut over. */
   #isFencing(node: NodeId): boolean {
     const ring = this.ring.current();
     if (ring === undefined) return false;

@@ -18,12 +18,13 @@ import {
 import type { Rpc } from "./rpc/rpc.ts";
 
 /**
- * The replica's side of a request (Dynamo §4.5). It stores what a coordinator sends, and shows what it has
- * stored. It decides nothing: the store merges, and the coordinator counts.
+ * The replica's side of a request (Dynamo §4.5): stores the records that coordinators send, and serves their
+ * reads. It makes no decisions of its own, since the store merges versions and the coordinator counts the
+ * quorum.
  *
- * Invariant: whatever it acknowledges or shows was planned by a ring that it accepts at the moment of the
- * answer (ring/ring.ts). So the answer comes before any comparison that a ring change relies on. If
- * this node has lost its ring store, it does not know what it refused before. Then it acknowledges nothing
+ * Invariant: a request is acknowledged or served only if its ring is still accepted at the moment of the
+ * response (ring/ring.ts). The response therefore precedes any comparison that a ring change relies on. A
+ * node that has lost its ring store does not know which rings it used to reject, so it acknowledges nothing
  * until an epoch lists its new ring store.
  */
 export interface ReplicaDeps extends Runtime {
@@ -31,9 +32,9 @@ export interface ReplicaDeps extends Runtime {
   readonly rpc: Rpc;
   readonly store: ReplicaStore;
   readonly pages: PageStore;
-  /** False while this node is recovering. What it shows then does not count as a vote. */
+  /** False while this node is recovering from data loss. */
   readonly isVoter: () => boolean;
-  /** Called for each row that a read found corrupt. The row must be copied from another node. */
+  /** Called for each corrupt row that a read finds, so that it can be repaired from another replica. */
   readonly onCorrupt: (position: Uint8Array) => void;
 }
 
@@ -47,7 +48,7 @@ export class Replica {
     parts.rpc.handle(PAGE, (request, from, reservation) => this.#list(request, from, reservation));
   }
 
-  /** Resolves when the record is on stable storage: the reply is a durable acknowledgement. */
+  /** Responds only when the record is durable. */
   async #replicate(
     { planned, body: request }: Planned<ReplicateRequest>,
     from: NodeId,
@@ -58,14 +59,14 @@ export class Replica {
     if (verdict === "fetch") return { ok: false, code: "storage_failed", message: behind(planned) };
     if (!this.#parts.ring.mayAcknowledge()) return { ok: false, code: "storage_failed", message: unadmitted };
     const stored = await this.#parts.store.store(request);
-    // The ring may have changed while the disk wrote the record.
+    // The ring may have changed during the disk write.
     if (stored.ok && this.#verdict(planned) === "stale") return this.#refuse(from);
     if (stored.ok && request.handedOver === true)
       this.#parts.observer.event({ kind: "hint_received", peerId: from });
     return stored;
   }
 
-  /** `reservation` counts the record that is read, until the reply has left. */
+  /** The record is charged to `reservation` until the response has been sent. */
   async #read(
     { planned, body: request }: Planned<ReadRequest>,
     from: NodeId,
@@ -84,7 +85,7 @@ export class Replica {
     return isSilent ? read : { ...read, recovering: true };
   }
 
-  /** Lists this owner's rows for a scan. A node that may have lost rows lists none. */
+  /** Serves one page of a scan. Fails while recovering, because rows may be missing. */
   async #list(
     { planned, body: query }: Planned<PageQuery>,
     from: NodeId,
@@ -112,7 +113,7 @@ export class Replica {
   #verdict(planned: RingNumber): ReturnType<typeof fence> {
     const { ring } = this.#parts;
     const current = ring.current();
-    // Other members may serve the first ring before this node does.
+    // Other members may install the first ring before this node does.
     if (current === undefined) return "fetch";
     const verdict = fence(current, planned);
     return verdict === "serve" && !ring.isMember() ? "stale" : verdict;

@@ -6,7 +6,9 @@ export function sleep(delayMs: number, timers: Pick<Timers, "after">): Promise<v
   return new Promise((resolve) => void timers.after(delayMs, resolve));
 }
 
-/** Settles as `promise` does, or resolves to `fallback` after `timeoutMs`. The work itself is not cancelled. */
+/**
+ * Settles as `promise` does, or resolves to `fallback` after `timeoutMs`. The work itself is not canceled.
+ */
 export function withTimeout<T, F>(
   promise: Promise<T>,
   timeoutMs: number,
@@ -25,8 +27,8 @@ export function backoffMs(attempt: number, baseMs: number, maxMs: number): numbe
 }
 
 /**
- * Runs `task` repeatedly, with `intervalMs` before each run, until it is cancelled. The interval begins when the
- * previous run has finished, so runs never overlap.
+ * Runs `task` repeatedly, with `intervalMs` before each run, until it is canceled. The interval begins when
+ * the previous run has finished, so runs never overlap.
  */
 export function every(
   intervalMs: number,
@@ -71,7 +73,9 @@ export class Throttle {
     this.#lastRequestMs = this.#runtime.clock.monotonicMs();
   }
 
-  /** The pause that is due after a step that began at `startedMs` on the monotonic clock and ends now. */
+  /**
+   * How long to pause after a step that began at `startedMs` on the monotonic clock and has just finished.
+   */
   pauseMs(startedMs: number): number {
     if (this.#lastRequestMs < startedMs - RECENT_REQUEST_MS) return 0;
     return Math.min(MAX_PAUSE_MS, this.#runtime.clock.monotonicMs() - startedMs);
@@ -85,5 +89,5 @@ export class Throttle {
 }
 
 const RECENT_REQUEST_MS = 100;
-/** A longer step has waited for an unresponsive peer or disk rather than worked. */
+/** A step that takes longer than this was waiting for an unresponsive peer or disk rather than working. */
 const MAX_PAUSE_MS = 5_000;

@@ -1,63 +1,78 @@
 /**
- * Limits and defaults. They may differ from node to node without harm. What must be equal in the whole
- * cluster is in the ring document (ring/ring.ts).
+ * A node's limits and defaults, which can safely differ between nodes. Settings that must be the same across
+ * the cluster are in the ring document (ring/ring.ts).
  */
 export interface NodeSettings {
-  /** R and W of requests that do not name them. */
+  /** R and W for requests that do not specify them. */
   readonly readQuorum: number;
   readonly writeQuorum: number;
   readonly requestTimeoutMs: number;
-  /** A longer `timeout_ms` is cut to this. */
+  /** Caps a request's `timeout_ms`. */
   readonly maxRequestTimeoutMs: number;
   /**
-   * A write is refused if it would leave more siblings than this. Replication and repair are never refused.
+   * A client write is rejected if it would leave more siblings than this. Replication and repair are exempt.
    */
   readonly maxSiblings: number;
-  /** The same limit for the bytes of the whole record. */
+  /** Like `maxSiblings`, for the size of the entire record. */
   readonly maxRecordBytes: number;
-  /** Bounds of the hedge delay: if a replica is silent for that long, another node is asked too. */
+  /**
+   * Bounds of the hedge delay, after which a request to an unresponsive replica is also sent to another node.
+   */
   readonly minHedgeDelayMs: number;
   readonly maxHedgeDelayMs: number;
-  /** Silence after which a request is handed to the next node (coordinator/forward.ts). */
+  /**
+   * The longest that a forwarded request waits for an unresponsive node before failing over
+   * (coordinator/forward.ts).
+   */
   readonly maxHandOnDelayMs: number;
-  /** Read repairs that run at the same time. Further ones are dropped and counted. */
+  /** The limit on concurrent read repairs. Further ones are dropped and counted. */
   readonly maxReadRepairs: number;
-  /** Calls to one peer that wait for a reply. Further calls are not sent. */
+  /** The limit on in-flight calls to one peer. Further calls fail without being sent. */
   readonly callsPerPeerMax: number;
-  /** How often this node looks for hints to deliver. It also looks when an owner connects. */
+  /** How often this node checks for hints to deliver. It also checks whenever an owner connects. */
   readonly handoffIntervalMs: number;
-  /** Hints sent to one owner at the same time. Each of them counts for `callsPerPeerMax`. */
+  /** How many hints are sent to one owner concurrently. Each counts toward `maxCallsPerPeer`. */
   readonly handoffBatchRows: number;
-  /** Pause between two rounds of gossip, plus or minus a fifth. */
+  /** The interval between gossip rounds, with ±20% jitter. */
   readonly gossipIntervalMs: number;
-  /** Time from one comparison with a co-owner to the next, varied a little. */
+  /** The interval between anti-entropy exchanges with each peer replica, with some jitter. */
   readonly antiEntropyIntervalMs: number;
-  /** Leaves that differ are compared again after this time: a write in progress is not a difference. */
+  /**
+   * Differing leaves are compared again after this delay, so that in-flight writes are not mistaken for
+   * divergence.
+   */
   readonly antiEntropyRecheckMs: number;
-  /** Each row on this node's disk is checked once in this time. */
+  /** The scrub verifies every local row once per interval. */
   readonly scrubIntervalMs: number;
-  /** Time between two searches for tombstones that can be removed. 0: this node begins none. */
+  /** The interval between scans for collectable tombstones. With 0, this node starts no GC rounds. */
   readonly tombstoneGcIntervalMs: number;
-  /** Pause within a seal round (repair/gc-protocol.ts). The longest pause of all members applies. */
+  /**
+   * The grace period between the two passes of a GC round (repair/gc-protocol.ts). The longest of all members
+   * applies.
+   */
   readonly tombstoneGcGraceMs: number;
-  /** If a node has left the ring and is away for longer, its copies are given up (ring/ring.ts). */
+  /**
+   * A node that has left the ring is evicted, and its data abandoned, if it is down for longer than this
+   * (ring/ring.ts).
+   */
   readonly departedNodeTimeoutMs: number;
-  /** Limit of hints.db. Above it the node refuses further hints. It never drops one for space. */
+  /** The size limit of hints.db. Beyond it the node rejects new hints, but never drops existing ones. */
   readonly maxHintBytes: number;
-  /** If a write waits for longer than this in the store's queue, the node refuses to coordinate. */
+  /** The node stops coordinating new writes while its oldest queued write is older than this. */
   readonly maxStoreQueueAgeMs: number;
   /**
-   * Bytes held for clients at the same time: request bodies, records read for them, and answers not yet sent.
+   * The memory limit for in-flight client requests: request bodies, records read for them, and unsent
+   * responses.
    */
   readonly maxInflightBytes: number;
-  /** Memory for recently read records; 0 for none. */
+  /** The size of the read cache. 0 disables it. */
   readonly readCacheBytes: number;
 }
 
 /**
- * With a shorter `tombstoneGcGraceMs`, a deleted value could come back, because an old copy may be on its way for so
- * long. A connection is closed after 5 s of silence, and a record is sent again for up to 22 s
- * (repair/anti-entropy/sync.ts). Tests may be quicker.
+ * With a shorter `tombstoneGcGraceMs`, a deleted value could reappear, because an old version can be in
+ * flight for almost this long: a connection is closed after 5 s without traffic, and a record is resent for
+ * up to 22 s (repair/anti-entropy/sync.ts). Only tests may use less.
  */
 export const SAFE_TOMBSTONE_GC_GRACE_MS = 40_000;
 

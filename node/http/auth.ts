@@ -5,7 +5,7 @@ import { hashPassword, type SignIns } from "../server/authenticator.ts";
 import { HttpError } from "./errors.ts";
 import type { ConnectionState } from "./request.ts";
 
-/** Any other scheme is meant for a proxy on the way. */
+/** Credentials in any other scheme are assumed to be meant for a proxy. */
 const OWN_SCHEME = /^Basic(?: |$)/i;
 const BASIC = /^Basic +([A-Za-z0-9+/]{1,1000}={0,2})$/i;
 
@@ -28,8 +28,8 @@ const WRONG = new HttpError(
  * caches the last valid one and only its first request is hashed. Connections share nothing, so response
  * times reveal nothing about other clients.
  *
- * @param nowMs Returns cluster time, in milliseconds since 1970.
- * @throws HttpError 401. Wrong credentials are never treated as an anonymous request.
+ * @param nowMs Returns cluster time, in milliseconds since the Unix epoch.
+ * @throws HttpError 401. Invalid credentials are never treated as an anonymous request.
  */
 export function authenticate(
   { authorization }: IncomingHttpHeaders,
@@ -65,7 +65,7 @@ function verifyCredentials(authorization: string, signIns: SignIns): SignedIn | 
   const colon = text.indexOf(":");
   const password = text.slice(colon + 1);
   if (colon === -1 || password.length < MIN_PASSWORD_LENGTH) return undefined;
-  // The hash comes first, so that an unknown name takes as long as a known one.
+  // Hash before the lookup, so that an unknown user takes as long as a known one.
   return signIns.check(text.slice(0, colon), hashPassword(password));
 }
 

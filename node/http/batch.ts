@@ -41,9 +41,12 @@ import {
   siblingsText,
 } from "./responses.ts";
 
+/** The batch endpoint, `POST /v1/batch`: parsing, execution and the combined response. */
+
+
 const TARGET = /^\/v1\/batch(?:\?(.*))?$/;
 const MAX_BODY_BYTES = 8 * 1024 * 1024;
-/** Operations of one batch that are under way at once. */
+/** The number of operations of one batch that run concurrently. */
 const AT_ONCE = 16;
 
 interface Batch {
@@ -51,7 +54,7 @@ interface Batch {
   readonly caller: Caller;
   readonly options: RequestOptions;
   readonly attempt: Attempt;
-  /** By `performance.now()`. */
+  /** On the `performance.now()` clock. */
   readonly deadlineMs: number;
   readonly answer: BatchAnswer;
 }
@@ -61,15 +64,15 @@ export function isBatchRequest({ method, url = "" }: KvRequest): boolean {
 }
 
 /**
- * Serves `POST /v1/batch`: many single requests in one, without a transaction or an order. Each operation
- * passes admission control like a single request, and has its own result. Never rejects.
+ * Runs several independent operations from one request, with no atomicity or ordering. Each operation passes
+ * admission control like a single request and has its own result. Never rejects.
  */
 export async function handleBatch(exchange: Exchange, caller: Caller, deps: KvDeps): Promise<void> {
   try {
     const { options, attempt } = parseHead(exchange, deps.maxRequestTimeoutMs);
     const deadlineMs = performance.now() + (options.timeoutMs ?? deps.requestTimeoutMs);
 
-    // The operations are not known yet, so the head is admitted as a read.
+    // The operations are not known yet, so the request is admitted as a read.
     const reservation = exchange.admit(
       "read",
       caller.name,
@@ -77,7 +80,7 @@ export async function handleBatch(exchange: Exchange, caller: Caller, deps: KvDe
     );
     const body = await exchange.readBody(MAX_BODY_BYTES, tooLarge);
     const pending = parseBatch(body, deps.maxValueBytes).entries();
-    // The decoded values are copies, and the body stays in memory too.
+    // The decoded values are copies, and the body also stays in memory.
     reservation.grow(body.length);
     if (reservation.isOver) throw new OverloadedError("inflight_bytes");
     if (exchange.isBlocked) await exchange.waitForTurn();
@@ -95,7 +98,7 @@ export async function handleBatch(exchange: Exchange, caller: Caller, deps: KvDe
   }
 }
 
-/** Records the operation's result in `batch.answer`. Never rejects. */
+/** Records the operation's result in `batch.response`. Never rejects. */
 async function runOperation(
   { exchange, caller, options, attempt, deadlineMs, answer }: Batch,
   i: number,
@@ -160,8 +163,9 @@ function parseHead(
 }
 
 /**
- * A browser sends a POST for any web page, also to the loopback. Only for JSON does it ask the server first,
- * and a node never agrees. Browsers name an origin in every POST, and other clients do not.
+ * CSRF protection. Any web page can make a browser send a POST, even to a loopback address. A JSON POST
+ * requires a CORS preflight, which a node never approves. Browsers send Origin with every POST, and other
+ * clients do not.
  */
 function mayBeOfAnotherSite({ headers }: KvRequest): boolean {
   return headers.origin !== undefined && !/^application\/json\s*(?:;|$)/i.test(headers["content-type"] ?? "");
@@ -172,9 +176,8 @@ function tooLarge(): HttpError {
 }
 
 /**
- * The operations of a batch, read from its JSON. The fields mean what path, headers and query mean in a
- * single request, and the same functions check them. A mistake in one operation is that operation's own
- * answer.
+ * One parsed operation. Its fields correspond to the path, headers and query of a single request, and are
+ * validated by the same functions.
  */
 type BatchOperation = KeyOfBucket &
   (
@@ -192,7 +195,7 @@ type BatchOperation = KeyOfBucket &
 
 const MAX_BATCH_OPERATIONS = 100;
 
-/** An invalid operation is returned as its error. Throws HttpError if nothing of the batch may run. */
+/** An invalid operation is returned as its error. Throws HttpError if the entire batch is invalid. */
 function parseBatch(body: Uint8Array, maxValueBytes: number): readonly (BatchOperation | HttpError)[] {
   const list = listIn(body);
   if (list === undefined || list.length < 1 || list.length > MAX_BATCH_OPERATIONS) {
@@ -233,10 +236,13 @@ function listIn(body: Uint8Array): readonly unknown[] | undefined {
   }
 }
 
-/** An operation has eight fields at most. The rest is room for mistakes, which get an answer of their own. */
+/** An operation has at most eight fields. The margin lets a malformed operation get its own error. */
 const MAX_PARTS = 32 * MAX_BATCH_OPERATIONS;
 
-/** Besides op, bucket and key. A misspelt name is refused: without its ttlSeconds a session would stay. */
+/**
+ * The fields allowed in addition to op, bucket and key. Unknown fields are rejected, because ignoring a
+ * misspelled `ttlSeconds` would store a session forever.
+ */
 const FIELDS = {
   get: [],
   put: ["value", "contentType", "context", "ttlSeconds", "maxAgeSeconds"],
@@ -286,7 +292,9 @@ function putOf(
   return { op: "put", ...target, value, contentType, timeToLive };
 }
 
-/** Node.js skips what is not base64. Then the bytes are fewer than the text has room for. */
+/**
+ * Node.js silently skips invalid characters, so they are detected by comparing the input and output lengths.
+ */
 function base64In(text: string): Uint8Array | undefined {
   const bytes = Buffer.from(text, "base64");
   const padding = text.endsWith("==") ? 2 : text.endsWith("=") ? 1 : 0;
@@ -335,8 +343,9 @@ type Result =
     };
 
 /**
- * The answer to a batch: what each single request would have been answered, in the order of the operations. A
- * get shows none, one or many values in one shape. Each method takes the operation's index.
+ * Collects the result that each operation would have had as a single request, in the order of the operations.
+ * A get always uses the siblings format, whatever its number of values. The methods take the operation's
+ * index.
  */
 class BatchAnswer {
   readonly #exchange: Exchange;
@@ -351,7 +360,7 @@ class BatchAnswer {
     if (outcome.kind === "failed") return this.#failed(i, outcome, false);
     const { siblings, ownersAnswered, ownersTotal } = outcome;
     const bytes = siblings.reduce((sum, { value }) => sum + value.length, 0);
-    // The first value always fits. So a client that asks again for the others comes to an end.
+    // The first value is always included, so a client that retries the remaining gets makes progress.
     if (this.#valueBytes > 0 && this.#valueBytes + bytes > MAX_VALUE_BYTES) {
       const message = "the values of this batch are too long together: get this key again";
       return this.error(i, { status: 503, code: "response_too_large", message, maybeApplied: false });
@@ -407,7 +416,8 @@ class BatchAnswer {
         yield JSON.stringify(result);
         continue;
       }
-      // The status comes last, so that a node still recognises the siblings if they are stored by mistake.
+      // The status comes last, so that `checkNotSiblingsBody` still recognizes the result if a client stores
+      // it.
       let held = "";
       for (const piece of siblingsText(result)) {
         yield held;

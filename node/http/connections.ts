@@ -7,25 +7,32 @@ import type { HttpLimits, HttpObserver } from "./limits.ts";
 import { type ConnectionState, connectionState, endAndLinger, LINGER_MS, requestIdFor } from "./request.ts";
 
 /**
- * The open connections of one port, never more than `max`.
- * Intuition: suppose that a server turned new clients away at its limit. Then one stranger could block it: it
- * only has to hold that many connections and send nothing. So the new client comes in, and the connection
- * that has been idle longest is closed.
- * Invariant: no connection is closed for another while the node works on its request. A client may have to
- * send its body or to read its answer. Its connection is closed only if none is idle.
+ * Connection management for the HTTP ports: the connection limit, slow-client timeouts, responses to protocol
+ * errors, and fair scheduling of the parser.
+ */
+
+
+/**
+ * Tracks the open connections of one port and enforces `maxConnections`.
  *
- * Nothing here is moved at each request. A map in the order of the requests makes the collector copy twice as
- * much. That cost a seventh more CPU for each get (docs/explanation/benchmarks.md).
+ * At the limit, a new connection evicts the one that has been idle longest. Rejecting new connections instead
+ * would let a single client block the port by opening that many and sending nothing.
+ *
+ * Invariant: a connection is never evicted while the node is processing its request. One that is waiting for
+ * its client to send a body or read a response is evicted only if none is idle.
+ *
+ * There is deliberately no LRU list. Reordering a map on every request doubled the garbage collector's
+ * copying and cost a seventh more CPU per get (docs/explanation/benchmarks.md).
  */
 export class Connections {
   readonly #limits: HttpLimits;
   readonly #observer: Pick<HttpObserver, "connectionRefused">;
   readonly #open = new Set<Socket>();
-  /** Those that were idle longest when all were last looked at. The next one to close is the last. */
+  /** The connections that had been idle longest at the last scan. The last element is evicted first. */
   #idleLongest: Socket[] = [];
   #lookedMs = 0;
 
-  /** `server` must not listen yet. */
+  /** `server` must not be listening yet. */
   constructor(server: Server, limits: HttpLimits, observer: Pick<HttpObserver, "connectionRefused">) {
     this.#limits = limits;
     this.#observer = observer;
@@ -50,18 +57,19 @@ export class Connections {
       this.#open.delete(other);
     }
     this.#open.add(socket);
-    // This creates the state, so a new connection counts as heard now.
+    // This creates the connection's state, which marks it as active now.
     const { leaving } = connectionState(socket);
     socket.once("close", () => {
       this.#open.delete(socket);
-      // If an answer waits behind another one, Node does not tell it that the connection has closed.
+      // Node.js does not notify a response that is queued behind another one when the connection closes.
       for (const gone of leaving.keys()) gone();
     });
   }
 
   /**
-   * No byte went either way for as long as the socket allows (`answerTimeoutMs`, or less after `hurry`). If
-   * the node still works on the request, the connection stays. Otherwise the client may be gone.
+   * Called when no bytes were sent or received for the socket's timeout: `responseIdleTimeoutMs`, or less
+   * after `evictSlowClients`. The connection stays open if the node is still processing the request;
+   * otherwise the client may be gone.
    */
   #onTimeout(socket: Socket): void {
     const state = connectionState(socket);
@@ -69,8 +77,8 @@ export class Connections {
     if (isIdle(state)) {
       socket.destroy();
     } else if (awaitedSinceMs(state) === Infinity || (state.cutBody !== undefined && !isHurried)) {
-      // For a body that does not come, Node has a timeout of its own. This one would not come again by
-      // itself.
+      // Node.js has its own timeout for a stalled body. The socket timeout fires only once, so it must be
+      // rearmed.
       socket.setTimeout(this.#limits.answerTimeoutMs);
     } else {
       this.#refuse(socket, isHurried ? "too_slow" : "response_unread");
@@ -78,8 +86,8 @@ export class Connections {
   }
 
   /**
-   * Call this often while clients make the node hold almost all that it may. A client that the node waits for
-   * then has little time, and must not be silent. Otherwise a few such clients could shut out all others.
+   * Call this frequently under memory pressure. It shortens the timeouts of the clients that the node is
+   * waiting for, because a few slow clients could otherwise hold the entire memory budget.
    */
   hurry(nowMs: number): void {
     const { tightTimeoutMs, tightSilenceMs } = this.#limits;
@@ -105,7 +113,7 @@ export class Connections {
     }
     this.#lookedMs = performance.now();
     const idle = [...this.#open].filter((socket) => isIdle(connectionState(socket)));
-    // A look at all connections takes some milliseconds, so one look serves many new clients.
+    // Scanning all connections takes milliseconds, so one scan selects candidates for many evictions.
     this.#idleLongest = idle
       .sort((a, b) => connectionState(a).heardMs - connectionState(b).heardMs)
       .slice(0, Math.ceil(this.#limits.maxConnections / 8))
@@ -126,17 +134,17 @@ export class Connections {
   }
 }
 
-/** Whether every request that came has its answer, and the client has taken it. */
+/** Whether the response to every request on the connection has been flushed. */
 function isIdle({ last, isAnswering }: ConnectionState): boolean {
   return !isAnswering && (last === undefined || last.response.writableFinished);
 }
 
 /**
- * Since when the node can do nothing until the client sends the rest of a body, or reads an answer. Infinity
- * if it does not wait for the client.
+ * The time since which the node has been waiting for the client to send the rest of a body or to read a
+ * response. Infinity if it is not waiting for the client.
  */
 function awaitedSinceMs({ last, isAnswering, cutBody, pipeline, leaving, heardMs }: ConnectionState): number {
-  // A request whose body is still arriving has its place in the pipeline, too.
+  // A request whose body is still arriving also counts toward the pipeline length.
   if (pipeline.length > (cutBody === undefined ? 0 : 1)) return Infinity;
   if (cutBody !== undefined) return heardMs;
   const [leavingMs] = leaving.values();
@@ -147,16 +155,17 @@ function awaitedSinceMs({ last, isAnswering, cutBody, pipeline, leaving, heardMs
 }
 
 /**
- * Answers what never became a request: broken bytes, a head that is too long, a client that is too slow.
- * Node's own answers have no body. These are JSON like every other. The connection is always closed, because
- * the start of the next request is unknown.
- * Invariant: the requests before the broken bytes are answered first. What they wrote is stored, so their
- * client must be told.
+ * Responds to input that never became a request: malformed bytes, oversized headers or a request timeout. The
+ * default responses of Node.js have no body, whereas these are JSON like all other errors. The connection is
+ * always closed, because the start of the next request is unknown.
+ *
+ * Invariant: earlier requests on the connection get their responses first, because their writes have been
+ * applied and the client must know that.
  */
 export function answerConnectionErrors(server: Server, observer: HttpObserver): void {
   server.on("clientError", (error: NodeJS.ErrnoException, socket: Duplex) => {
     const state = connectionState(socket);
-    // Node's parser reports each further piece of a broken stream. These pieces are read and dropped.
+    // The parser raises an error for every further chunk of a malformed stream. Those chunks are discarded.
     if (state.isBroken) return;
     observer.connectionRefused(error.code ?? "unknown");
     if (socket.writable) answerBrokenInput(socket, state, ANSWERS.get(error.code ?? "") ?? NOT_HTTP);
@@ -164,21 +173,21 @@ export function answerConnectionErrors(server: Server, observer: HttpObserver): 
   });
   server.on("connect", (_request, socket) => {
     observer.connectionRefused("CONNECT");
-    // No method is allowed for a target that names another server.
+    // Allow is empty because no method is allowed for a target on another server.
     const answer = {
       status: 405,
       code: "method_not_allowed",
       message: "this is not a proxy",
       headers: ["Allow", ""],
     };
-    // Node's parser has left the socket, and another connection may have it by now. So no more bytes may
-    // reach it, neither of this piece nor of the next one. Without a reader, the end of the socket would go
-    // unnoticed.
+    // Node.js has detached its parser from the socket and may already have reused it for another connection,
+    // so no more bytes may reach it, from this chunk or a later one. The socket must still be read, or its
+    // end would go unnoticed.
     connectionState(socket).isBroken = true;
     for (const event of ["data", "end"]) socket.removeAllListeners(event);
-    // Node listens no more. An error that nobody hears ends the process.
+    // Node.js has removed its error listener, and an unhandled error would crash the process.
     socket.on("error", () => socket.destroy());
-    // An earlier answer may still be leaving, and the client must take it in time (connections.ts).
+    // An earlier response may still be unflushed, so the slow-client timeout must continue to apply.
     socket.on("timeout", () => server.emit("timeout", socket));
     socket.resume();
     afterwards(connectionState(socket).last?.response, () => refuse(socket, answer));
@@ -194,7 +203,7 @@ const ANSWERS: ReadonlyMap<string, ErrorAnswer> = new Map([
     "HPE_CHUNK_EXTENSIONS_OVERFLOW",
     { status: 413, code: "value_too_large", message: "chunk extensions are too long" },
   ],
-  // Which codings the parser refuses itself depends on the version of Node.js.
+  // Which transfer codings the parser rejects by itself depends on the Node.js version.
   [
     "HPE_INVALID_TRANSFER_ENCODING",
     {
@@ -221,7 +230,7 @@ function answerBrokenInput(socket: Duplex, state: ConnectionState, answer: Error
   if (last === undefined || last.request.complete) {
     afterwards(last?.response, () => refuse(socket, answer));
   } else if (last.response.headersSent) {
-    // The bytes belong to a request that was answered before it was complete.
+    // The malformed bytes belong to a request whose response was sent before its body was complete.
     afterwards(last.response, () => hangUp(socket));
   } else {
     refuseRequest(last.request, last.response, answer);
@@ -229,7 +238,10 @@ function answerBrokenInput(socket: Duplex, state: ConnectionState, answer: Error
   }
 }
 
-/** Answers leave in the order of the requests. When the last one has left, all have. */
+/**
+ * Runs `callback` once `last` has been flushed. Responses are sent in order, so all earlier ones have been
+ * too.
+ */
 function afterwards(last: ServerResponse | undefined, act: () => void): void {
   if (last === undefined || last.writableFinished) act();
   else last.once("finish", act);
@@ -252,7 +264,7 @@ function hangUp(socket: Duplex): void {
   setTimeout(() => socket.destroy(), LINGER_MS).unref();
 }
 
-/** Refuses a request as a whole, whatever would have served it, and ends its connection. */
+/** Rejects a request before it reaches any handler, and closes its connection. */
 export function refuseRequest(request: IncomingMessage, response: ServerResponse, answer: ErrorAnswer): void {
   const requestId = requestIdFor(request.headers);
   const text = errorText(answer, requestId);
@@ -261,27 +273,30 @@ export function refuseRequest(request: IncomingMessage, response: ServerResponse
   else endAndLinger(request, response, text);
 }
 
-/** The parser gets this much at once: at most some hundred requests. */
+/** The most that the parser is given at once: about a hundred requests. */
 const MAX_PIECE_BYTES = 2 * 1024;
 
-/** The same, while a body arrives. Requests may follow it. */
+/** The same limit while a body is arriving. Further requests may follow the body in the same chunk. */
 const MAX_BODY_PIECE_BYTES = 16 * 1024;
 
-/** Who gets the bytes of a connection, and its end. */
+/** Listeners for a socket's `data` and `end` events. */
 interface SocketReader {
   readonly data: (chunk: Buffer) => void;
   readonly end: () => void;
 }
 
-/** Gives connections of one server a parser. */
+/** Attaches Node's HTTP parser to connections of one server. */
 export interface ParserSource {
   readonly server: Server;
-  /** Node's own listener for connections. */
+  /** Node's own `connection` listener, which attaches a parser to the socket. */
   readonly takeIn: (socket: Socket) => void;
   readonly turns: ParserTurns;
 }
 
-/** Call this before the server has any other listener for connections. From now on, they get no parser. */
+/**
+ * Stops the server from attaching a parser to new connections. Call this before adding any `connection`
+ * listener.
+ */
 export function takeParsers(server: Server, observer: Pick<HttpObserver, "connectionRefused">): ParserSource {
   const [takeIn] = server.listeners("connection") as ((socket: Socket) => void)[];
   if (takeIn === undefined) throw new Error("this Node.js has no listener for the connections of a server");
@@ -289,7 +304,7 @@ export function takeParsers(server: Server, observer: Pick<HttpObserver, "connec
   return { server, takeIn, turns: new ParserTurns(observer) };
 }
 
-/** From now on, all connections of the server are read in turns. Call it as early as `takeParsers`. */
+/** Enables time-sliced parsing for all connections. Call this before adding any `connection` listener. */
 export function parseInTurns(server: Server, observer: Pick<HttpObserver, "connectionRefused">): void {
   const parsers = takeParsers(server, observer);
   server.on("connection", (socket) => {
@@ -300,14 +315,14 @@ export function parseInTurns(server: Server, observer: Pick<HttpObserver, "conne
   });
 }
 
-/** Stands between one connection and its parser, and gives the parser its bytes in small pieces. */
+/** Sits between a connection and its parser, and feeds the parser in small chunks. */
 export class ParserFeed {
   readonly #socket: Socket;
   readonly #state: ConnectionState;
   readonly #turns: ParserTurns;
   readonly #parser: SocketReader;
 
-  /** From now on, `reader` gets what the socket gives. It passes on what is for the parser. */
+  /** Redirects the socket's events to `reader`, which forwards whatever is meant for the parser. */
   constructor(socket: Socket, { server, takeIn, turns }: ParserSource, reader: SocketReader) {
     this.#socket = socket;
     this.#state = connectionState(socket);
@@ -319,18 +334,19 @@ export class ParserFeed {
     };
     for (const event of ["data", "end"] as const) {
       socket.removeListener(event, this.#parser[event]);
-      // The parser reads past all listeners until a new one comes. So the reader comes again.
+      // The parser reads the socket directly, bypassing listeners, until a new one is added. So re-add the
+      // reader.
       socket.removeListener(event, reader[event]);
       socket.on(event, reader[event]);
     }
   }
 
-  /** Returns how many bytes the parser took. The socket gives the rest again later. */
+  /** Returns the number of bytes that the parser consumed. The rest is pushed back onto the socket. */
   take(chunk: Buffer): number {
     const socket = this.#socket;
     let taken = 0;
     for (let pieces = 0; taken < chunk.length; pieces++) {
-      // Nobody wants the rest, and the parser may belong to another connection.
+      // The remaining bytes are not needed, and the parser may have been reused for another connection.
       if (socket.destroyed || this.#state.isBroken) return chunk.length;
       if (!this.#turns.mayWork(pieces)) {
         this.#turns.wait(socket, chunk.length - taken > MAX_PIECE_BYTES);
@@ -340,33 +356,34 @@ export class ParserFeed {
       const piece = chunk.subarray(taken, taken + (isBody ? MAX_BODY_PIECE_BYTES : MAX_PIECE_BYTES));
       this.#turns.work(() => this.#parser.data.call(socket, piece));
       taken += piece.length;
-      // Node stops a client that does not take its answers, and lets it go on by itself.
+      // Node.js pauses a client that is not reading its responses, and resumes it later by itself.
       if (socket.isPaused()) break;
     }
     if (taken < chunk.length && !socket.destroyed) socket.unshift(chunk.subarray(taken));
     return taken;
   }
 
-  /** The client has sent its last byte. */
+  /** Signals that the client has finished sending. */
   end(): void {
     this.#parser.end.call(this.#socket);
   }
 }
 
-/** In one turn of the event loop, Node's parser and what its requests begin take little more time. */
+/** The approximate time per event loop iteration for parsing, including the handlers that it starts. */
 const MAX_TURN_MS = 10;
 
-/** Connections that go on in one turn. */
+/** The number of connections resumed per event loop iteration. */
 const MAX_RESUMED = 64;
 
-/** If more connections wait, those that sent a lot are closed. Each can hold 64 KiB. */
+/** With more waiting connections than this, those with a large backlog are closed. Each can buffer 64 KiB. */
 const MAX_WAITING = 1_024;
 
 /**
- * Shares the time of the event loop among the connections of one port.
- * Intuition: a client may send a thousand requests at once, on hundreds of connections. If the parser took
- * all of them, nobody else would be heard for seconds. So each connection gets a little, and then it waits
- * until all others had their turn. What has not been read stays with the client.
+ * Shares event loop time fairly among the connections of one port.
+ *
+ * A client can pipeline a thousand requests on each of hundreds of connections, and parsing them all at once
+ * would starve other clients for seconds. So each connection gets a time slice and then waits until the
+ * others have had theirs. Unread bytes apply backpressure to the client.
  */
 export class ParserTurns {
   readonly #observer: Pick<HttpObserver, "connectionRefused">;
@@ -378,7 +395,9 @@ export class ParserTurns {
     this.#observer = observer;
   }
 
-  /** Whether the parser may take one more piece. Pass how many it has taken from this connection just now. */
+  /**
+   * Whether the parser may consume another chunk, given how many it has just consumed from this connection.
+   */
   mayWork(pieces: number): boolean {
     return this.#spentMs < MAX_TURN_MS && (pieces === 0 || this.#waiting.size === 0);
   }
@@ -390,7 +409,9 @@ export class ParserTurns {
     this.#spentMs += performance.now() - startMs;
   }
 
-  /** The socket gives nothing more until its next turn. `hasMuch`: it holds more than one piece. */
+  /**
+   * Pauses the socket until its next time slice. `hasBacklog` means that it has buffered more than one chunk.
+   */
   wait(socket: Socket, hasMuch: boolean): void {
     if (hasMuch && this.#waiting.size >= MAX_WAITING && !this.#waiting.has(socket)) {
       this.#observer.connectionRefused("flood");

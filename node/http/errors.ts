@@ -4,23 +4,27 @@ import type { Failure, FailureCode } from "../core/coordinator/types.ts";
 import type { OverloadedError } from "../server/admission.ts";
 
 /**
- * The one place where failures become HTTP. Every error of both ports is JSON of the same shape, never HTML
- * and never a stack. 4xx: the request is wrong and will stay wrong. 503: try again after Retry-After, here or
- * at another node, with the same request id. `maybeApplied` says whether the write may have left a trace.
+ * Maps errors to HTTP responses. Every error on both ports is JSON of the same form, never HTML or a stack
+ * trace. A 4xx means that the request is invalid and retrying will not help. A 503 can be retried after
+ * Retry-After, on any node, with the same request ID.
  */
+
+
 export interface ErrorAnswer {
   readonly status: number;
   readonly code: string;
   readonly message: string;
-  /** Present on 500 and 503. */
+  /** Whether the write may have been applied. Present on 500 and 503. */
   readonly maybeApplied?: boolean;
-  /** On a 409 of a ring change. */
+  /** The active ring. Present on a 409 for a ring change. */
   readonly ring?: AdminRing | undefined;
   /** Additional response headers, as flat name-value pairs. */
   readonly headers?: readonly string[];
 }
 
-/** A client error (4xx) found before the coordinator is called. Parsers throw it, and handlers catch it. */
+/**
+ * A client error (4xx) detected before the coordinator is called. Parsers throw it, and handlers catch it.
+ */
 export class HttpError extends Error implements ErrorAnswer {
   readonly status: number;
   readonly code: BadRequestCode | AdminRequestCode;
@@ -76,7 +80,9 @@ export const INTERNAL_ERROR: ErrorAnswer = {
   message: "this request failed because of a bug in the node: its log has the reason under this request id",
 };
 
-/** A read never applies anything, whatever the coordinator's failure says. */
+/**
+ * Converts a coordinator error. `maybeApplied` is always false for a read, whatever the coordinator reported.
+ */
 export function failureAnswer({ code, message, maybeApplied }: Failure, isWrite: boolean): ErrorAnswer {
   const status = statusOf(code);
   return { status, code, message, ...(status === 503 && { maybeApplied: isWrite && maybeApplied }) };
@@ -117,7 +123,7 @@ export function errorText(answer: ErrorAnswer, requestId: string): string {
   return JSON.stringify(body);
 }
 
-/** Flat name-value pairs, for writeHead and for answers written by hand. */
+/** Returns flat name-value pairs, for `writeHead` or for writing directly to a socket. */
 export function errorHeaders(
   { status, headers: extra = [] }: ErrorAnswer,
   requestId: string,
@@ -140,7 +146,7 @@ export function errorHeaders(
   return headers;
 }
 
-/** Whole seconds with jitter, so that clients that were refused together do not come back together. */
+/** An integer with jitter, so that clients that were rejected together do not all retry together. */
 function retryAfterSeconds(): string {
   return String(1 + Math.floor(Math.random() * 3));
 }

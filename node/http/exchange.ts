@@ -23,11 +23,11 @@ import {
   requestIdFor,
 } from "./request.ts";
 
-/** Node's parser reads most requests. fast-path.ts reads the plain ones, and writes their answers. */
+/** A request from Node's parser or from the fast path (fast-path.ts). */
 export type KvRequest = IncomingMessage | PlainRequest;
 export type KvResponse = ServerResponse | PlainAnswer;
 
-/** What all exchanges of one port share. */
+/** Shared by all requests on one port. */
 export interface ExchangeDeps {
   readonly admission: Admission;
   readonly limits: HttpLimits;
@@ -42,7 +42,7 @@ const WAITING_REQUEST_BYTES = 4 * 1024;
 
 /**
  * One key-value request and its response, with the resources that they hold: a position in the connection's
- * pipeline and a part of the memory budget. A handler calls `fail` or one of the `end…` methods, and then
+ * pipeline and a share of the memory budget. A handler calls `fail` or one of the `end…` methods, and then
  * `release`.
  */
 export class Exchange {
@@ -120,13 +120,13 @@ export class Exchange {
   }
 
   /**
-   * `headers`: flat name-value pairs, which this may change. They include Content-Length, except for 204 and
-   * 304.
+   * @param headers Flat name-value pairs, which this method may modify. They must include Content-Length,
+   * except for 204 and 304.
    */
   end(status: number, headers: string[], body?: Uint8Array | string): void {
     this.#writeHead(status, headers);
-    // A small value leaves with the head in one piece, as text of bytes. A Buffer would be a second piece to
-    // write. The request would then cost a tenth to a third more (measured on node:http alone, 1 KiB).
+    // Node.js sends a string body in the same write as the headers, whereas a Buffer takes a second write.
+    // That would make the request 10 to 33 % more expensive (measured on plain node:http with 1 KiB values).
     if (body instanceof Uint8Array && body.length <= MAX_ONE_PIECE_BYTES) {
       this.#response.end(Buffer.from(body.buffer, body.byteOffset, body.length).toString("latin1"), "latin1");
     } else {
@@ -134,7 +134,10 @@ export class Exchange {
     }
   }
 
-  /** Sends a long text, made while the client reads it. Whole, it would be in memory several times. */
+  /**
+   * Streams a long body as the client reads it, because building it up front would keep several copies in
+   * memory.
+   */
   endInPieces(status: number, headers: string[], pieces: Iterator<string>): void {
     this.#writeHead(status, headers);
     const response = this.#response;
@@ -154,7 +157,7 @@ export class Exchange {
     const text = errorText(answer, this.requestId);
     const headers = errorHeaders(answer, this.requestId, text);
     if (this.request.complete || !hasBody(this.request) || this.#restIsSmall()) {
-      // Node reads and drops the rest. For both sides this is cheaper than a new connection.
+      // Node.js discards the rest of the body, which is cheaper for both sides than a new connection.
       this.end(answer.status, headers, text);
     } else {
       this.#writeHead(answer.status, headers, true);
@@ -231,7 +234,7 @@ export class Exchange {
     return Number(this.request.headers["content-length"] ?? Infinity) <= MAX_DRAINED_BYTES;
   }
 
-  /** Draining can begin while a request runs, so `closesAfterwards` is evaluated only now. */
+  /** Draining can begin while a request is in flight, so `mustCloseConnection` is evaluated only now. */
   #writeHead(status: number, headers: string[], closes = this.#deps.closesAfterwards()): void {
     if (closes) headers.push("Connection", "close");
     this.#settle(status);

@@ -22,10 +22,14 @@ import {
   requestIdFor,
 } from "./request.ts";
 
+/** The Express setup shared by both ports, and a concurrency limit for the reads that it serves. */
+
+
 /**
- * Express as this project wants it, on both ports. Routes match exactly (case, trailing slash). Every answer
- * has a request id and is never cached. Every error is the same JSON. Express's own defaults are lax routing
- * and HTML. `versioned`: paths that read If-Match.
+ * Creates an Express app without the default lax routing and HTML errors. Routes match exactly, including
+ * case and trailing slash. Every response has a request ID and is not cacheable, and every error is JSON.
+ *
+ * @param versioned The paths that accept If-Match.
  */
 export function createApp({ versioned = [] }: { readonly versioned?: readonly string[] } = {}): Express {
   const app = express();
@@ -39,7 +43,7 @@ export function createApp({ versioned = [] }: { readonly versioned?: readonly st
     response.set(REQUEST_ID_HEADER, requestIdIn(response));
     response.set("Cache-Control", "no-store");
     checkSupported(request, { isVersioned: versioned.includes(request.url) });
-    // Express would read such a target by other rules than the checks and handlers do.
+    // Express would parse such a target differently from the checks and handlers.
     if (request.url.includes("#"))
       throw new HttpError(400, "invalid_target", "a request target has no #: write it as %23");
     if (isSafeMethod(request.method)) checkNoBody(request);
@@ -48,7 +52,7 @@ export function createApp({ versioned = [] }: { readonly versioned?: readonly st
   return app;
 }
 
-/** Says in OpenAPI what the port serves. The text is made once, when somebody asks for it. */
+/** Serves the port's OpenAPI document, which is generated on first request. */
 export function addOpenApi(app: Express, document: () => object): void {
   let text: string | undefined;
   app.get("/openapi.json", (_request, response) => {
@@ -58,13 +62,13 @@ export function addOpenApi(app: Express, document: () => object): void {
   app.all("/openapi.json", methodNotAllowed("GET", "HEAD"));
 }
 
-/** For requests that need no body. Nobody would read it, and the connection could not go on. */
+/** Middleware for routes that take no body. An unread body would block the connection. */
 export function refuseBody(request: Request, _response: Response, next: NextFunction): void {
   checkNoBody(request);
   next();
 }
 
-/** Comes after the last route. It answers what no route took, and what a route threw. */
+/** Adds the handlers for unmatched requests and thrown errors. Call this after the last route. */
 export function addFallbacks(app: Express, onFailure: (error: unknown, requestId: string) => void): void {
   app.use((request: Request, response: Response) => {
     const message = `nothing is served at ${request.method} ${request.path.slice(0, 200)} on this port; GET /openapi.json lists what is`;
@@ -88,7 +92,7 @@ export function addFallbacks(app: Express, onFailure: (error: unknown, requestId
   });
 }
 
-/** A route for the methods that a path has no handler for. */
+/** Returns a handler that responds with 405, for the methods that a path does not support. */
 export function methodNotAllowed(...allowed: readonly string[]) {
   return (request: Request, response: Response): void => {
     response.set("Allow", allowed.join(", "));
@@ -116,17 +120,17 @@ function requestIdIn(response: Response): string {
   return String(response.locals["requestId"]);
 }
 
-/** Express itself throws errors that have a status. */
+/** Errors thrown by Express itself carry a status. */
 function statusIn(error: unknown): number | undefined {
   if (typeof error !== "object" || error === null || !("status" in error)) return undefined;
   return typeof error.status === "number" ? error.status : undefined;
 }
 
 /**
- * Limits how many documents about the node, its members and its ring are read at once. Everyone may ask for
- * them, and they keep the event loop busy. Keys and values have their own admission (admission.ts), but wait
- * for the same event loop. A read counts until its answer has left and the turn of the event loop is over.
- * This matters because most are answered within their turn.
+ * The default limit on concurrent reads of node, member and ring status. Anyone can request these, and they
+ * occupy the event loop that key-value requests also need, although those have their own admission control
+ * (admission.ts). A read holds its slot until its response is flushed and the current event loop iteration
+ * has ended, because most reads complete within one iteration.
  */
 export const MAX_READS_AT_ONCE = 16;
 
@@ -148,12 +152,12 @@ export function readGate(
   };
 }
 
-/** One listener for each connection, however many answers wait on it. */
+/** The pending callbacks of each connection. They share one `close` listener. */
 const waiting = new WeakMap<Socket, Set<() => void>>();
 
 /**
- * Calls `over` once, when the answer has left or never will. Its own `close` is not enough. If it waits
- * behind another answer, Node does not tell it that the connection has closed.
+ * Calls `callback` once, when the response has been flushed or never will be. The response's `close` event is
+ * not enough, because Node.js does not emit it for a response that is queued behind another one.
  */
 function whenOver(response: ServerResponse, over: () => void): void {
   const { socket } = response.req;

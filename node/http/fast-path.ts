@@ -1,10 +1,3 @@
-/**
- * A fast path that serves simple GETs and PUTs straight from the socket, without the request and response
- * objects of node:http. It calls the same handler (kv.ts) and leaves everything unusual to node:http.
- *
- * Without it, a three-node cluster on Node.js 24 needs 20 % more CPU per cached get and 11 % more per put
- * (1 KiB values). A second parser risks request smuggling, so fast-path.test.ts fuzzes it against node:http.
- */
 import { type IncomingHttpHeaders, type IncomingMessage, type Server, STATUS_CODES } from "node:http";
 import type { Socket } from "node:net";
 import { ParserFeed, type ParserSource, takeParsers } from "./connections.ts";
@@ -12,20 +5,29 @@ import { MAX_HEADERS, type HttpLimits, type HttpObserver } from "./limits.ts";
 import { type ConnectionState, connectionState } from "./request.ts";
 
 /**
- * A GET or PUT of a key that came whole and alone in one piece. Nothing in its head changes where it ends. It
- * stands where Node's IncomingMessage stands otherwise, and has the same names.
+ * A fast path that serves simple GETs and PUTs straight from the socket, without the request and response
+ * objects of node:http. It calls the same handler (kv.ts) and leaves everything unusual to node:http.
+ *
+ * Without it, a three-node cluster on Node.js 24 needs 20 % more CPU per cached get and 11 % more per put (1
+ * KiB values). A second parser risks request smuggling, so fast-path.test.ts fuzzes it against node:http.
+ */
+
+
+/**
+ * A GET or PUT of a key that filled exactly one chunk and has no headers that affect framing. It implements
+ * the subset of IncomingMessage that the handlers use.
  */
 export interface PlainRequest {
   readonly socket: Socket;
   readonly method: "GET" | "PUT";
   readonly url: string;
   readonly httpVersionMinor: 1;
-  /** Names in lower case. None is there twice. */
+  /** Names are lowercase and unique. */
   readonly headers: IncomingHttpHeaders;
-  /** Empty, because it is only asked for names that are there twice, and for too many of them. */
+  /** Always empty, because it is only used to detect duplicate or excess headers. */
   readonly rawHeaders: readonly string[];
   readonly complete: true;
-  /** A view of the piece. */
+  /** A view into the received chunk. */
   readonly body: Uint8Array;
 }
 
@@ -34,19 +36,19 @@ const MAX_HEAD_BYTES = 4 * 1024;
 const HEAD_END = Buffer.from("\r\n\r\n");
 const FIRST_LINE = /^(GET|PUT) (\/v1\/kv\/[\x21-\x7e]+) HTTP\/1\.1\r\n/;
 /**
- * A name, and a value of plain characters. No folding, no bare CR or LF. No part of it can match in two ways:
- * otherwise a head of spaces would take a third of a second.
+ * A header line of printable characters, without folding or bare CR or LF. The pattern is unambiguous,
+ * because with backtracking a header full of spaces would take a third of a second to match.
  */
 const HEADER_LINE = /([A-Za-z0-9-]+):([\t\x20-\x7e]*)\r\n/y;
 const LENGTH = /^\d{1,6}$/;
-/** They change where the request ends, or what happens to its connection. */
+/** Headers that affect framing or the state of the connection. */
 const UNUSUAL = new Set(["transfer-encoding", "expect", "upgrade", "trailer", "te", "proxy-connection"]);
 const NOTHING: readonly string[] = [];
 
 /**
- * Reads a chunk of bytes if it is exactly one plain request. It must begin with the method and end with the
- * last byte of the body. This is strict on purpose: Node's parser gets everything unusual. A chunk that reads
- * like a request may still be part of a body. The caller must know whether it is.
+ * Parses a chunk if it is exactly one simple request, from the method to the last byte of the body. This is
+ * deliberately strict and leaves everything else to Node's parser. The caller must ensure that the chunk
+ * starts at a request boundary, because part of a body can also look like a request.
  */
 export function plainRequest(chunk: Buffer, socket: Socket): PlainRequest | undefined {
   if (chunk.length > MAX_CHUNK_BYTES) return undefined;
@@ -82,7 +84,7 @@ function headersOf(head: string, from: number): IncomingHttpHeaders | undefined 
     const line = HEADER_LINE.exec(head);
     if (line === null || ++lines > MAX_HEADERS) return undefined;
     const name = line[1]!.toLowerCase();
-    // This also refuses the names that every object has, such as "constructor".
+    // This also rejects names inherited from Object.prototype, such as "constructor".
     if (headers[name] !== undefined || UNUSUAL.has(name)) return undefined;
     headers[name] = line[2]!.trim();
   }
@@ -91,35 +93,33 @@ function headersOf(head: string, from: number): IncomingHttpHeaders | undefined 
   return connection === undefined || connection.toLowerCase() === "keep-alive" ? headers : undefined;
 }
 
-/**
- * Each piece that arrives is looked at here first. If it is one whole plain request, it is served
- * from here, and the parser never sees it. The parser gets everything else unchanged. It gets a connection
- * only with the first such piece, because a parser costs as much as a request.
- *
- * Two invariants keep one client's bytes from being taken for something else:
- *
- * - A piece counts as a request only if the parser would take it for one. So it is served here only at a
- *   proven boundary. Either it is the first piece of its connection, or the previous one was served here too.
- *   Or the parser found in the previous one exactly the one request that it spells, whole, with the same
- *   lines.
- * - No answer overtakes another. All answers of the parser have left before, and the next piece waits until
- *   this answer has left.
- */
 interface PlainService {
   readonly limits: Pick<HttpLimits, "answerTimeoutMs" | "headersTimeoutMs" | "keepAliveTimeoutMs">;
-  /** False while answers must end their connections. Then the parser gets everything. */
+  /** False while responses must close their connections, in which case the parser handles every request. */
   readonly isOpen: () => boolean;
   readonly serve: (request: PlainRequest, answer: PlainAnswer) => void;
   readonly observer: Pick<HttpObserver, "connectionRefused">;
 }
 
-/** Call this before the server has any other listener for connections. */
+/**
+ * Inspects every chunk before Node's parser does. A chunk that is exactly one simple request is served
+ * directly, and all others go to the parser unchanged. The parser is attached lazily, because attaching one
+ * costs as much as serving a request. Call this before adding any `connection` listener.
+ *
+ * Two invariants prevent request smuggling and reordering:
+ *
+ * - A chunk is served only at a proven request boundary, where the parser would also read it as a request.
+ *   Either it is the first chunk of the connection, or the previous chunk was served by the fast path, or the
+ *   parser read the previous chunk as exactly the request that the fast path sees in it.
+ * - Responses stay in order. All responses from the parser's path have been flushed beforehand, and the next
+ *   chunk waits until this response has been flushed.
+ */
 export function servePlainRequests(server: Server, service: PlainService): void {
   const parsers = takeParsers(server, service.observer);
   server.on("connection", (socket) => new PlainConnection(socket, service, parsers));
 }
 
-/** Node reads at most this much at once. */
+/** The most that Node.js reads from a socket at once. */
 const MAX_READ_BYTES = 64 * 1024;
 
 class PlainConnection {
@@ -128,11 +128,11 @@ class PlainConnection {
   readonly #parsers: ParserSource;
   readonly #state: ConnectionState;
   readonly #answerOptions: ConstructorParameters<typeof PlainAnswer>[1];
-  /** Undefined until the first piece that is no plain request. */
+  /** Undefined until the first chunk that the fast path cannot serve. */
   #parser: ParserFeed | undefined;
-  /** Whether the next byte certainly begins a request. */
+  /** Whether the next byte is known to start a request. */
   #isAtBoundary = true;
-  /** The client has sent its last byte, and its last answer has not left yet. */
+  /** The client half-closed the connection before its last response was flushed. */
   #hasEnded = false;
   #isPaused = false;
 
@@ -144,7 +144,7 @@ class PlainConnection {
     this.#state.hasParser = false;
     const { answerTimeoutMs, headersTimeoutMs, keepAliveTimeoutMs } = service.limits;
     this.#answerOptions = { answerTimeoutMs, keepAliveTimeoutMs, left: (isLast) => this.#left(isLast) };
-    // A client that sends nothing has as long as one that sends a slow head.
+    // A client that sends nothing gets the same timeout as one that sends its headers slowly.
     socket.setTimeout(headersTimeoutMs);
     socket.on("timeout", this.#timedOut);
     socket.on("error", this.#failed);
@@ -155,8 +155,8 @@ class PlainConnection {
   readonly #receive = (chunk: Buffer): void => {
     const socket = this.#socket;
     if (this.#state.isAnswering) {
-      // The client did not wait for its answer. This piece comes again after it. Before Node stops reading,
-      // another one may come. Both count for the request that the client did not wait for.
+      // The client is pipelining, so push the chunk back until the response is flushed. Node.js may read one
+      // more chunk before it pauses. Both are charged to the request in flight.
       if (!this.#isPaused) this.#state.reservation?.grow(chunk.length + MAX_READ_BYTES);
       this.#isPaused = true;
       socket.pause();
@@ -172,11 +172,11 @@ class PlainConnection {
     }
     this.#parser ??= this.#openParser();
     const { answerTimeoutMs, keepAliveTimeoutMs } = this.#service.limits;
-    // Node ends the idle time only if it has begun it.
+    // Node.js clears the keep-alive timeout only if it has set it itself.
     if (socket.timeout === keepAliveTimeoutMs) socket.setTimeout(answerTimeoutMs);
     const requestsBefore = this.#state.requests;
     const taken = this.#parser.take(chunk);
-    // The same piece comes again, and its beginning is still what it was.
+    // The whole chunk will be delivered again, so the boundary state is unchanged.
     if (taken === 0) return;
     const isWhole = taken === chunk.length;
     const found = this.#state.requests === requestsBefore + 1 ? this.#state.last?.request : undefined;
@@ -185,17 +185,17 @@ class PlainConnection {
 
   readonly #end = (): void => {
     if (this.#state.isAnswering) this.#hasEnded = true;
-    // The parser closes the socket here, unless it knows of an answer that is still to come.
+    // The parser closes the socket on `end` unless it knows of a pending response.
     else if (this.#parser === undefined) this.#socket.end();
     else this.#parser.end();
   };
 
-  /** Until there is a parser, its two duties for the socket are done here. */
+  /** Until a parser is attached, timeouts and errors are forwarded to the server from here. */
   readonly #timedOut = (): void => void this.#parsers.server.emit("timeout", this.#socket);
   readonly #failed = (error: Error): void =>
     void this.#parsers.server.emit("clientError", error, this.#socket);
 
-  /** Gives the connection to Node, but stays between the socket and the parser. */
+  /** Attaches Node's parser, while continuing to inspect every chunk first. */
   #openParser(): ParserFeed {
     const socket = this.#socket;
     socket.removeListener("timeout", this.#timedOut);
@@ -212,10 +212,11 @@ class PlainConnection {
 
   #left(isLast: boolean): void {
     const socket = this.#socket;
-    // The parser of a closed socket may belong to another one by now.
+    // The parser of a closed socket may already have been reused for another connection.
     if (socket.destroyed) return;
     if (isLast) {
-      // The state stays, so that nothing is served that came after the last answer (RFC 9112, section 9.6).
+      // Leave `isFastPathBusy` set, so that nothing is served after the final response (RFC 9112, section
+      // 9.6).
       socket.destroySoon();
       return;
     }
@@ -231,8 +232,9 @@ class PlainConnection {
 }
 
 /**
- * Whether the parser found exactly what the chunk spells, without one more line, and is through with it. The
- * length matters too: a body may spell a shorter request, and the beginning of the next one.
+ * Whether the parser read exactly the request that the fast path sees in the chunk, completely and with no
+ * extra header lines. The lengths must match too, because a body could contain a shorter request followed by
+ * the start of another.
  */
 function isThat({ method, url, headers }: PlainRequest, found: IncomingMessage): boolean {
   const isSame = found.method === method && found.url === url;
@@ -241,16 +243,16 @@ function isThat({ method, url, headers }: PlainRequest, found: IncomingMessage):
 }
 
 interface PlainAnswerOptions {
-  /** How long a client may take nothing of an answer. */
+  /** How long a client may go without reading any of a response. */
   readonly answerTimeoutMs: number;
   readonly keepAliveTimeoutMs: number;
-  /** Called once, when the kernel has the whole answer, or never will. */
+  /** Called once, when the response has been flushed to the kernel or never will be. */
   readonly left: (isLast: boolean) => void;
 }
 
 /**
- * The answer to a plain request, written to the socket itself. It stands where Node's ServerResponse stands
- * otherwise: it has the same names, and sends the same bytes.
+ * The response to a FastRequest, written directly to the socket. It implements the subset of ServerResponse
+ * that the handlers use, and produces the same bytes.
  */
 export class PlainAnswer {
   readonly #socket: Socket;
@@ -260,7 +262,7 @@ export class PlainAnswer {
   #finished: (() => void) | undefined;
   #head = "";
   #isLast = false;
-  /** Without a length, the body leaves in chunks (RFC 9112, section 7.1). */
+  /** A body without Content-Length uses chunked encoding (RFC 9112, section 7.1). */
   #isChunked = false;
   headersSent = false;
   writableEnded = false;
@@ -272,12 +274,14 @@ export class PlainAnswer {
     this.#left = left;
   }
 
-  /** Bytes that the client has not taken. */
+  /** Bytes not yet flushed to the kernel. */
   get writableLength(): number {
     return this.#socket.writableLength;
   }
 
-  /** `headers`: flat name-value pairs. Throws if a value could not be read as one header. */
+  /**
+   * `headers` are flat name-value pairs. Throws if a value contains characters that are invalid in a header.
+   */
   writeHead(status: number, headers: readonly string[]): void {
     let head = `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\n`;
     let hasLength = status === 204 || status === 304;
@@ -296,20 +300,20 @@ export class PlainAnswer {
   write(text: string, encoding: "latin1" | "utf8" = "utf8"): boolean {
     if (!this.headersSent) this.#sendHead();
     if (!this.#isChunked) return this.#socket.write(text, encoding);
-    // An empty chunk would end the body.
+    // A zero-length chunk would terminate the body.
     if (text === "") return true;
     this.#socket.write(`${Buffer.byteLength(text, encoding).toString(16)}\r\n`, "latin1");
     this.#socket.write(text, encoding);
     return this.#socket.write("\r\n", "latin1");
   }
 
-  /** `body` is undefined if the answer leaves in chunks. */
+  /** `body` must be undefined for a chunked response. */
   end(body?: Uint8Array | string, encoding: "latin1" | "utf8" = "utf8"): void {
     if (typeof body === "string" && !this.headersSent && encoding === "latin1") {
       this.headersSent = true;
       this.#socket.write(this.#head + body, "latin1");
     } else {
-      // Head and body leave in one piece.
+      // Send the headers and the body in one write.
       this.#socket.cork();
       if (!this.headersSent) this.#sendHead();
       if (typeof body === "string") this.#socket.write(body, encoding);
@@ -320,11 +324,13 @@ export class PlainAnswer {
     this.writableEnded = true;
     if (this.#socket.writableLength === 0) return this.#finish();
     this.#awaitClient();
-    // The callback of an empty write runs after all that was written before.
+    // The callback of an empty write runs once all earlier writes are flushed.
     this.#socket.write("", () => this.#finish());
   }
 
-  /** "finish": the kernel has the whole answer, or never will. It has one listener, and comes once. */
+  /**
+   * "finish" fires once, when the response has been flushed or never will be. It supports only one listener.
+   */
   once(event: "finish" | "drain", listener: () => void): void {
     if (event === "finish") this.#finished = listener;
     else this.#awaitClient().once("drain", listener);
@@ -334,7 +340,7 @@ export class PlainAnswer {
     this.#socket.destroy();
   }
 
-  /** Most answers leave at once. They are spared the timer. */
+  /** Called only when the client falls behind, so that most responses avoid the cost of a timer. */
   #awaitClient(): Socket {
     return this.#socket.setTimeout(this.#answerTimeoutMs);
   }
@@ -350,7 +356,7 @@ export class PlainAnswer {
   }
 }
 
-/** Bytes that would end a header's line, and those that Node.js refuses too. */
+/** Bytes that would end a header line, and the others that Node.js rejects. */
 const UNSAFE = /[^\t\x20-\x7e\x80-\xff]/;
 
 let dateSecond = 0;

@@ -32,11 +32,11 @@ export interface KvDeps {
   readonly service: KeyValueService;
   readonly admission: Admission;
   readonly maxValueBytes: number;
-  /** For requests that name no timeout. */
+  /** The default for requests that specify no timeout. */
   readonly requestTimeoutMs: number;
-  /** A longer timeout_ms is cut to this. */
+  /** The upper bound on timeout_ms. Larger values are clamped. */
   readonly maxRequestTimeoutMs: number;
-  /** Cluster time, in milliseconds since 1970. */
+  /** Cluster time, in milliseconds since the Unix epoch. */
   readonly nowMs: () => number;
 }
 
@@ -71,8 +71,8 @@ export function isKvRequest(request: KvRequest): boolean {
 
 /**
  * Serves `/v1/kv/{bucket}/{key}`, key listings and scans, on both ports and for both HTTP parsers. The port
- * has already authenticated `caller`. Everything that the head can reveal is checked before the body is read.
- * Never rejects.
+ * has already authenticated `principal`. Everything that can be validated from the headers is checked before
+ * the body is read. Never rejects.
  */
 export async function handleKv(exchange: Exchange, caller: Caller, deps: KvDeps): Promise<void> {
   const { request, requestId } = exchange;
@@ -91,8 +91,8 @@ export async function handleKv(exchange: Exchange, caller: Caller, deps: KvDeps)
     const value = isPut ? await exchange.readBody(maxValueBytes, tooLarge) : NO_BODY;
     checkNotSiblingsBody(value);
 
-    // Waiting for earlier pipelined requests counts against the timeout that the client gave. If it gave
-    // none, the wait is bounded by the longest timeout that it could have given.
+    // Waiting for earlier pipelined requests counts against the client's timeout. If the client specified
+    // none, the wait is bounded by the maximum timeout.
     let timeoutMs = operation.options.timeoutMs ?? deps.requestTimeoutMs;
     if (exchange.isBlocked) {
       const waitedMs = await exchange.waitForTurn();

@@ -1,33 +1,33 @@
 import type { ShedReason } from "../server/admission.ts";
 
 /**
- * Bounds of the HTTP servers, as docs/reference/http-api.md names them. The defaults suit one core and 1 KiB
+ * Limits of the HTTP servers, documented in docs/reference/http-api.md. The defaults suit one core and 1 KiB
  * values.
  */
 export interface HttpLimits {
-  /** When there are more, the connection that has been idle longest is closed. */
+  /** Beyond this limit, the connection that has been idle longest is closed. */
   readonly maxConnections: number;
-  /** Unanswered requests of one connection. If more are pipelined, they are turned away. */
+  /** The number of in-flight requests per connection. Further pipelined requests are rejected. */
   readonly maxPipelinedRequests: number;
   readonly headersTimeoutMs: number;
-  /** From a request's first byte to its last. */
+  /** The time allowed to receive a request, from its first byte to its last. */
   readonly requestTimeoutMs: number;
-  /** A client must take some of its answer within this time. */
+  /** How long a client may go without reading any of its response. */
   readonly answerTimeoutMs: number;
-  /** A client must take its whole answer within this time. */
+  /** The time allowed to read an entire response. */
   readonly wholeAnswerTimeoutMs: number;
-  /** While clients make the node hold almost all that it may: the time for a body, and for an answer. */
+  /** Under memory pressure, the time allowed to send a body or to read a response. */
   readonly tightTimeoutMs: number;
-  /** Then, too: how long a client that is waited for may send and take nothing. */
+  /** Under memory pressure, how long a client may stall while sending a body or reading a response. */
   readonly tightSilenceMs: number;
   readonly keepAliveTimeoutMs: number;
   readonly maxHeaderBytes: number;
 }
 
-/** Up to this length, the rest of a refused body is read and dropped. The connection stays open. */
+/** A rejected request's body is read and discarded up to this size, so that the connection can stay open. */
 export const MAX_DRAINED_BYTES = 64 * 1024;
 
-/** Headers of one request. If there are more, it is refused. */
+/** Requests with more headers than this are rejected. */
 export const MAX_HEADERS = 256;
 
 export const defaultHttpLimits: HttpLimits = {
@@ -43,7 +43,9 @@ export const defaultHttpLimits: HttpLimits = {
   maxHeaderBytes: 24 * 1024,
 };
 
-/** Probes, scrapes and people: few connections, and all of them short. */
+/**
+ * The admin port serves probes, scrapes and administrators, which need only a few short-lived connections.
+ */
 export const adminHttpLimits: HttpLimits = {
   ...defaultHttpLimits,
   maxConnections: 512,
@@ -51,23 +53,25 @@ export const adminHttpLimits: HttpLimits = {
   maxHeaderBytes: 16 * 1024,
 };
 
-/** What the HTTP servers tell metrics and logs. Called once or twice a request, so it must be cheap. */
+/**
+ * Events from the HTTP servers, for metrics and logs. Called once or twice per request, so it must be cheap.
+ */
 export interface HttpObserver {
   /**
-   * A key-value request was answered. `durationMs` is the time from its complete head until the last byte of
-   * the answer was handed over.
+   * A key-value request completed. `durationMs` runs from the end of its headers until its response is
+   * written.
    */
   answered(method: string, status: number, durationMs: number, requestId?: string): void;
   /** Admission control rejected a request. */
   shed(reason: ShedReason): void;
-  /** A client without credentials was let in. */
+  /** A request without credentials was admitted. */
   letInAnonymously(): void;
-  /** A request, or an operation of a batch, was refused because of who sent it. */
+  /** A request or batch operation failed authentication or authorization. */
   denied(code: "unauthenticated" | "forbidden"): void;
   /** A connection to the client port was opened. */
   connected(): void;
-  /** A connection was closed because of its input, or because there are too many. */
+  /** A connection was closed because of the client's behavior or the connection limit. */
   connectionRefused(code: string): void;
-  /** A handler threw an error. This is a bug, and is answered with 500. */
+  /** A handler threw an unexpected error. This is a bug, and the client receives a 500. */
   handlerFailed(error: unknown, requestId: string): void;
 }

@@ -6,21 +6,24 @@ import type { Connections } from "./connections.ts";
 import { MAX_HEADERS, type HttpLimits } from "./limits.ts";
 import { connectionState, type ConnectionState, ServedHosts } from "./request.ts";
 
+/** Lifecycle of the HTTP ports: creating a server, listening with or without TLS, and graceful shutdown. */
+
+
 export interface HostPort {
   readonly host: string;
-  /** 0: any free port. */
+  /** 0 selects any free port. */
   readonly port: number;
 }
 
 export interface PortOptions {
-  /** See request.ts. */
+  /** Additional names to accept in the Host header. See AllowedHosts in request.ts. */
   readonly allowedHosts?: readonly string[];
-  /** The port speaks TLS with it, and nothing else. Undefined: the port speaks plain HTTP. */
+  /** If set, the port accepts only TLS. Otherwise it serves plain HTTP. */
   readonly certificate?: Certificate | undefined;
   readonly sideDoors?: readonly SideDoor[];
 }
 
-/** A server with this project's bounds. Both ports use it. */
+/** Creates an http.Server with the given limits. */
 export function createServer(limits: HttpLimits): Server {
   const server = http.createServer({
     headersTimeout: limits.headersTimeoutMs,
@@ -29,25 +32,28 @@ export function createServer(limits: HttpLimits): Server {
     connectionsCheckingInterval: 1_000,
     maxHeaderSize: limits.maxHeaderBytes,
     requireHostHeader: false,
-    // Node would drop a second Host, Content-Type or Authorization. Joined to the first one, it is refused.
+    // Node.js would silently drop a second Host, Content-Type or Authorization. A joined value fails
+    // validation.
     joinDuplicateHeaders: true,
     insecureHTTPParser: false,
     noDelay: true,
   });
-  // Node silently drops headers beyond this number. One more than is served shows that there were more.
+  // Node.js silently drops headers beyond this count. Allowing one extra makes the excess detectable.
   server.maxHeadersCount = MAX_HEADERS + 1;
-  // A client that has sent its last request may end its side (RFC 9112, section 9.6). It still gets its
-  // answers. Node's types lack this option.
+  // A client that half-closes after its last request still gets its responses (RFC 9112, section 9.6). This
+  // option is missing from Node's type definitions.
   Object.assign(server, { httpAllowHalfOpen: true });
-  // At this timeout, Connections decides: it knows whether the node or the client is waited for.
+  // Connections handles this timeout, because it knows whether the node or the client is causing the delay.
   server.timeout = limits.answerTimeoutMs;
   return server;
 }
 
 /**
- * Binds and resolves with the real port. Rejects with the system's error (EADDRINUSE, …). The host `::` means
- * every IPv4 and IPv6 address. If the machine has no IPv6, Node takes 0.0.0.0 only if it is given no host.
- * All listeners of the server for connections must be there.
+ * Binds the server and resolves with the actual port, or rejects with the system error (such as EADDRINUSE).
+ * All `connection` listeners must already be registered.
+ *
+ * The host `::` means every IPv4 and IPv6 address. It is not passed to Node.js, which falls back to 0.0.0.0
+ * on a machine without IPv6 only if no host is given.
  */
 export async function listen(
   server: Server,
@@ -61,8 +67,8 @@ export async function listen(
 }
 
 /**
- * Stops accepting, and lets requests in progress finish and their answers leave. Closes idle connections at
- * once, and the others after `graceMs`. Resolves when every connection is closed.
+ * Stops accepting connections and lets in-flight requests finish. Idle connections are closed immediately,
+ * and any that remain after `graceMs` are destroyed. Resolves when all are closed.
  */
 export async function closeGracefully(
   listener: Listener<Server>,
@@ -79,17 +85,19 @@ export async function closeGracefully(
   } finally {
     clearInterval(sweep);
     clearTimeout(force);
-    // This ends http.Server's timer for its connections. The error is ignored: the server is already closed.
+    // Stops http.Server's connection-checking timer. The error that the server is already closed is ignored.
     server.close(() => undefined);
   }
 }
 
 /**
- * Node counts a connection as idle as soon as its answer is handed over, or if its parser has not seen the
- * request. So it would cut a slow client that has not taken its answer yet. Therefore it closes nothing while
- * such a connection is there: the shutdown could not end before that anyway. Two kinds are closed here at
- * once. Node counts a connection that never sent a byte as one with a request in progress. And it does not
- * know those without a parser.
+ * Closes idle connections. Node.js considers a connection idle as soon as its response has been written, or
+ * if its parser has not seen the request, so `closeIdleConnections` could truncate the response to a slow
+ * client. It is therefore skipped while such a connection exists, since shutdown has to wait for that
+ * connection anyway.
+ *
+ * Node.js would miss two kinds of idle connection, so they are closed here: those that never sent a byte,
+ * which it considers busy, and those without a parser, which it does not track.
  */
 function closeIdle(server: Server, connections: Connections): void {
   let mayNodeClose = true;
@@ -108,16 +116,16 @@ function cutAll(connections: Connections): void {
 const IDLE_SWEEP_MS = 20;
 
 /**
- * A second address of a port that speaks TLS. Here it speaks plain HTTP. Its connections count for the limits
- * of the port like all others.
+ * An additional address on which a TLS port accepts plain HTTP. Its connections count toward the port's
+ * limits.
  */
 export interface SideDoor {
   readonly address: { readonly host: string; readonly port: number };
-  /** `probes`: only what probes and Prometheus ask for. */
+  /** `probes` restricts the listener to health probes and metrics. */
   readonly serves: "all" | "probes";
 }
 
-/** Call this when all listeners of the server for connections are there, and before it speaks TLS. */
+/** Call this after all `connection` listeners are registered, and before TLS is enabled. */
 export async function openSideDoors(
   port: Listener<Server>,
   { sideDoors = [], allowedHosts = [] }: Pick<PortOptions, "sideDoors" | "allowedHosts">,
@@ -144,9 +152,9 @@ async function openSideDoor(
 }
 
 /**
- * From now on, the server speaks TLS on each new connection. Call this after all other listeners for
- * connections are there. They get the secure socket at once, before its handshake. So the bounds for silent
- * and slow clients count for handshakes too.
+ * Wraps every new connection in TLS. Call this after all other `connection` listeners are registered. They
+ * receive the TLS socket before its handshake, so the limits on idle and slow clients also apply to
+ * handshakes.
  */
 function speakTls(server: Server, certificate: Certificate): void {
   const listeners = server.listeners("connection") as ((socket: Socket) => void)[];
@@ -157,20 +165,17 @@ function speakTls(server: Server, certificate: Certificate): void {
   });
 }
 
-/**
- * Stops a node without an error for any client. It says "not ready", and goes on serving while load balancers
- * and peers notice. Then it stops accepting and finishes the requests in progress. Only then it closes what
- * the requests need. The order matters: a node that closes its port first drops the requests that are on
- * their way to it.
- */
 interface ShutdownSteps {
-  /** From now on readiness says "draining". */
+  /** Makes the readiness probe fail. */
   readonly becomeUnready: () => void;
-  /** How long to go on serving. */
+  /** How long to keep serving after that. */
   readonly serveMs: number;
-  /** Stops accepting and finishes the requests in progress, within its own grace time. */
+  /** Stops accepting connections and finishes in-flight requests, within its own grace period. */
   readonly stopClients: () => Promise<void>;
-  /** Closes peers, storage and ring, in order. Admin comes last, so that probes are answered to the end. */
+  /**
+   * Closes peer connections, storage and the ring, in order. The admin port closes last, so that probes keep
+   * working.
+   */
   readonly closeRest: () => Promise<void>;
 }
 

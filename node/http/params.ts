@@ -1,4 +1,3 @@
-/** Parsers for the target, query and headers of key-value requests. They throw HttpError. */
 import type { IncomingHttpHeaders, IncomingMessage } from "node:http";
 import {
   ATTEMPT_HEADER,
@@ -24,15 +23,14 @@ import { endOfShare } from "../core/ring/ring.ts";
 import { HttpError, type BadRequestCode } from "./errors.ts";
 
 /**
- * Reads a request target `/v1/kv/{bucket}/{key}?query` by hand. Buckets and keys are opaque bytes, so nothing
- * is normalised: no `..`, no `//`, no trailing slash, no case folding, no Unicode. A slash, a question mark,
- * a percent sign or a byte outside printable ASCII is written `%XX`. Any byte may be written like this,
- * including NUL. URL parsers would resolve `..` and reject `%ff`, so this file uses none.
+ * Parsers for the target, query and headers of key-value requests. They throw HttpError for invalid input.
  */
+
+
 const PREFIX = "/v1/kv/";
 
 interface KvTarget extends KeyOfBucket {
-  /** What follows the question mark. Empty without one. */
+  /** The text after the question mark, or "" if there is none. */
   readonly query: string;
 }
 
@@ -40,7 +38,14 @@ export function isKvTarget(target: string): boolean {
   return target.startsWith(PREFIX);
 }
 
-/** `target` must start with `/v1/kv/`. */
+/**
+ * Parses `/v1/kv/{bucket}/{key}?query`. `target` must start with `/v1/kv/`.
+ *
+ * Buckets and keys are opaque bytes, so nothing is normalized: not `..`, `//`, a trailing slash, case or
+ * Unicode. A slash, a question mark, a percent sign and any byte outside printable ASCII must be written as
+ * `%XX`, and any other byte may be. NUL is allowed. A URL parser is unsuitable because it would resolve `..`
+ * and reject `%ff`.
+ */
 export function parseKvTarget(target: string): KvTarget {
   const mark = target.indexOf("?", PREFIX.length);
   const path = mark === -1 ? target : target.slice(0, mark);
@@ -57,13 +62,13 @@ export function parseKvTarget(target: string): KvTarget {
   return { bucket, key, query: mark === -1 ? "" : target.slice(mark + 1) };
 }
 
-/** Decodes `{bucket}/{key}`, for the admin routes that have one. */
+/** Parses `{bucket}/{key}`, as used by admin routes and batches. */
 export function parseBucketAndKey(path: string): KeyOfBucket {
   const { bucket, key } = parseKvTarget(PREFIX + path);
   return { bucket, key };
 }
 
-/** The beginning of a key. It may be empty. */
+/** Unlike a key, a prefix may be empty. */
 function decodePrefix(text: string): Uint8Array {
   return text === "" ? new Uint8Array(0) : decodeSegment(text, prefixRules);
 }
@@ -79,7 +84,7 @@ const keyRules: SegmentRules = { code: "invalid_key", name: "key", maxBytes: MAX
 
 const prefixRules: SegmentRules = { code: "invalid_query", name: "prefix", maxBytes: MAX_KEY_BYTES };
 
-/** Printable ASCII without `#`, which would start a fragment. No client may send a fragment. */
+/** Printable ASCII except `#`, which would start a fragment. A request target must not have one. */
 const PLAIN = /^[\x21\x22\x24-\x7e]*$/;
 
 function decodeSegment(text: string, rules: SegmentRules): Uint8Array {
@@ -116,7 +121,7 @@ function percentDecode(text: string, into: Uint8Array): number {
   return length;
 }
 
-/** `unit` is NaN past the end of the text. */
+/** `charCode` is NaN past the end of the string. */
 function hexDigit(unit: number): number {
   if (unit >= 0x30 && unit <= 0x39) return unit - 0x30;
   const lower = unit | 0x20;
@@ -128,15 +133,15 @@ function tooLong({ code, name, maxBytes }: SegmentRules): HttpError {
 }
 
 /**
- * The query of a key-value request: r, w, pr, pw, timeout_ms, ttl_s, max_age_s, modified_ms. Each comes at
- * most once, and each is a plain decimal integer. An unknown name is refused, because a misspelt `w=3` that
- * is ignored is a durability bug. The coordinator checks whether a quorum fits N, and whether the value can
- * live as long as asked: N and the settings of the bucket are in the ring.
+ * The parsed query of a key-value request: r, w, pr, pw, timeout_ms, ttl_s, max_age_s and modified_ms. Each
+ * is a decimal integer and may appear once. Unknown names are rejected, because ignoring a misspelled `w=3`
+ * would silently weaken durability. The coordinator validates quorums against N and the TTL against the
+ * bucket settings, since both are stored in the ring.
  */
 interface KvQuery {
   readonly options: RequestOptions;
   readonly timeToLive: AskedTimeToLive;
-  /** When the value of a put was first written. */
+  /** For a put, the time at which the value was originally written. */
   readonly modifiedMs?: number | undefined;
 }
 
@@ -145,12 +150,12 @@ const noQuery: KvQuery = {
   timeToLive: {},
 };
 
-/** No ring has more replicas. See RingParameters. */
+/** The maximum replication factor. See RingParameters. */
 const MAX_QUORUM = 7;
 
 type Writable<T> = { -readonly [K in keyof T]: T[K] };
 
-/** A timeout beyond `maxTimeoutMs` is cut to it. */
+/** The timeout is clamped to `maxTimeoutMs`. */
 export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
   if (query === "") return noQuery;
   const options: Writable<RequestOptions> = { ...noQuery.options };
@@ -213,7 +218,7 @@ function fieldOf(name: string): keyof RequestOptions | undefined {
   }
 }
 
-/** Only digits: no sign, space or exponent. At most 15 of them, so that the number is exact. */
+/** Accepts only digits, with no sign, space or exponent. The limit of 15 keeps the number exact. */
 function parseInteger(text: string): number | undefined {
   return /^[0-9]{1,15}$/.test(text) ? Number(text) : undefined;
 }
@@ -223,14 +228,13 @@ function quoted(name: string): string {
 }
 
 /**
- * The headers of a key-value request, checked by hand and strictly. Content type and request id are stored,
- * and sent to other readers later. A context must decode to exactly what was sent.
+ * The content type is validated strictly, because it is stored and later sent to other clients as a header.
  */
 const CONTENT_TYPE = new RegExp(`^[\\x20-\\x7e]{1,${MAX_CONTENT_TYPE_LENGTH}}$`);
 const ATTEMPT = /^[1-9][0-9]{0,2}$/;
 const BASE64URL = /^[A-Za-z0-9_-]+$/;
 
-/** Which attempt of a write this is, and the context that a failed attempt was answered with. */
+/** The attempt number of a write, and the context that an earlier, failed attempt returned. */
 export type Attempt = Pick<PutRequest, "attempt" | "failedContext">;
 
 export function attemptOf(headers: IncomingHttpHeaders): Attempt {
@@ -250,10 +254,10 @@ export function attemptOf(headers: IncomingHttpHeaders): Attempt {
   throw new HttpError(400, "invalid_attempt", message);
 }
 
-/** What a write without a context has seen. */
+/** The empty context, which covers no versions. */
 export const NO_CONTEXT = new Uint8Array(0);
 
-/** A sealed context. Undefined if the client sent none. Only its spelling is checked here. */
+/** Returns the signed context, or undefined if the client sent none. Only the encoding is validated here. */
 export function contextOf(
   headers: IncomingHttpHeaders,
   name: typeof CONTEXT_HEADER | typeof FAILED_CONTEXT_HEADER = CONTEXT_HEADER,
@@ -274,8 +278,8 @@ export function contextOf(
 }
 
 /**
- * The last character of a partial group has bits that no byte holds. If they could have any value, two texts
- * would be one context.
+ * Whether the unused bits in the last character are nonzero. Rejecting these gives each context exactly one
+ * encoding.
  */
 function hasStrayBits(text: string): boolean {
   const rest = text.length % 4;
@@ -291,7 +295,7 @@ function invalidContext(name: string, reason: string): HttpError {
 export function contentTypeOf({ headers, rawHeaders }: HeadersAsSent): string {
   const type = headers["content-type"];
   if (type === undefined || type === "") return CONTENT_TYPE_DEFAULT;
-  // Two headers arrive as one with a comma. But a parameter of a single one may also have a comma.
+  // Duplicate headers are joined with a comma, but a parameter in a single header may also contain one.
   if (type.includes(",") && countOf("content-type", rawHeaders) > 1)
     throw new HttpError(400, "invalid_content_type", "Content-Type is given twice");
   if (CONTENT_TYPE.test(type)) return type;
@@ -303,14 +307,14 @@ interface HeadersAsSent extends Pick<IncomingMessage, "headers"> {
   readonly rawHeaders: readonly string[];
 }
 
-/** `rawHeaders` has names and values in turns. */
+/** `rawHeaders` alternates names and values. */
 function countOf(name: string, rawHeaders: readonly string[]): number {
   return rawHeaders.filter((text, i) => i % 2 === 0 && text.toLowerCase() === name).length;
 }
 
 /**
- * The two requests for one page of a scan: `GET /v1/scan` shows records, and `GET /v1/kv/{bucket}` lists the
- * keys of a bucket.
+ * A request for one scan page. `GET /v1/scan` returns records, and `GET /v1/kv/{bucket}` lists a bucket's
+ * keys.
  */
 export type PageTarget = Omit<PageRequest, "reservation">;
 
@@ -344,7 +348,7 @@ export function isPageRequest({
   return (method === "GET" || method === "HEAD") && PAGE.test(url);
 }
 
-/** `target` must be that of a page request. A timeout beyond `maxTimeoutMs` is cut to it. */
+/** `target` must satisfy `isPageRequest`. The timeout is clamped to `maxTimeoutMs`. */
 export function parsePageTarget(target: string, maxTimeoutMs: number): PageTarget {
   const [, bucket, query = ""] = PAGE.exec(target)!;
   const given = parametersOf(query, bucket === undefined ? SCAN_PARAMETERS : LIST_PARAMETERS);
@@ -363,7 +367,10 @@ export function parsePageTarget(target: string, maxTimeoutMs: number): PageTarge
   return { bucket: named, prefix, ...place, limit: limit ?? LIMIT_DEFAULT, shows, options };
 }
 
-/** As sent, by name. A misspelt name is refused: it would change what is listed. */
+/**
+ * Returns the raw values by name. Unknown names are rejected, because ignoring a typo would change the
+ * results.
+ */
 function parametersOf(query: string, known: readonly Parameter[]): Map<Parameter, string> {
   const given = new Map<Parameter, string>();
   for (const part of query === "" ? [] : query.split("&")) {
@@ -374,7 +381,7 @@ function parametersOf(query: string, known: readonly Parameter[]): Map<Parameter
       throw invalid(`unknown query parameter ${quoted(text)}; known are ${known.join(", ")}`);
     if (given.has(name)) throw invalid(`${name} is given twice`);
     const value = equals === -1 ? "" : part.slice(equals + 1);
-    // Forms write a space like this, paths a plus.
+    // A plus is ambiguous: it means a space in a form, but a literal plus in a path.
     if (value.includes("+")) throw invalid(`${name} has a +: write %20 for a space, or %2B for a plus`);
     given.set(name, value);
   }

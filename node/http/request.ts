@@ -9,49 +9,57 @@ import { OverloadedError } from "../server/admission.ts";
 import { HttpError } from "./errors.ts";
 import { MAX_DRAINED_BYTES, MAX_HEADERS } from "./limits.ts";
 
-/** Credentials that were good. */
+/**
+ * Request handling shared by both HTTP ports: per-connection state, the ordering of pipelined requests,
+ * header validation and reading bodies.
+ */
+
+
+/** The cached result of a successful authentication. */
 interface RememberedSignIn {
-  /** The whole header. */
+  /** The complete Authorization header. */
   readonly authorization: string;
-  /** It changes with the access document. Then the credentials are checked again. */
+  /** The ACL that was in effect. The credentials are verified again when it changes. */
   readonly access: Access;
   readonly caller: Caller;
-  /** By `performance.now()`. */
+  /** On the `performance.now()` clock. */
   readonly untilMs: number;
 }
 
-/** What the HTTP servers remember of a connection. */
+/** The state that the HTTP servers track for each connection. */
 export class ConnectionState {
   readonly pipeline = new Pipeline();
   /**
-   * For each answer that has not left: what to do when it has, or never will, and since when it is leaving.
-   * See exchange.ts.
+   * For each unflushed response: the callback to run when it is flushed or the connection closes, and the
+   * time at which it was written. See request-context.ts.
    */
   readonly leaving = new Map<() => void, number>();
 
-  /** Requests that Node's parser has found so far. `last` is the last of them, with its answer. */
+  /** The number of requests that Node's parser has read. `last` is the most recent one, with its response. */
   requests = 0;
   /**
-   * When the last request came, also if Node's parser did not see it. Before the first one: when the client
-   * connected.
+   * When the last request arrived through either parser, or when the client connected if it has sent none.
    */
   heardMs = performance.now();
   last: { readonly request: IncomingMessage; readonly response: ServerResponse } | undefined;
-  /** False while Node's parser has nothing to do with the connection (fast-path.ts). */
+  /** False until the fast path attaches Node's parser to the connection (fast-path.ts). */
   hasParser = true;
-  /** Where it came in, unless by the port's first address (listen.ts). */
+  /**
+   * Set if the connection arrived through a plaintext listener instead of the port's main address
+   * (listen.ts).
+   */
   sideDoor: { readonly serves: "all" | "probes"; readonly hosts: ServedHosts } | undefined;
   /** The last Host header that was accepted. */
   servedHost: string | undefined;
-  /** The last credentials that were good. */
+  /** The last valid credentials. */
   signIn: RememberedSignIn | undefined;
-  /** Gives up the body that is being read. Node does not tell its reader if the request is answered early. */
+  /** Aborts the body that is being read. Node.js does not notify the reader when a response is sent early. */
   cutBody: ((why: "cut_short" | "insufficient_capacity") => void) | undefined;
-  /** The input is broken. The start of the next request is unknown, so the connection ends. */
+  /** The input is malformed, so the start of the next request is unknown and the connection must close. */
   isBroken = false;
-  /** Node's parser has not seen the last request, and its answer has not left (fast-path.ts). */
+  /** The fast path is serving a request whose response has not been flushed yet (fast-path.ts). */
   isAnswering = false;
-  /** What the last request that was let in holds. It holds nothing more once its answer has left. */
+  /** The memory reservation of the last admitted request. It is released when the response is flushed. */
   reservation: Pick<Reservation, "grow"> | undefined;
 
   found(request: IncomingMessage, response: ServerResponse): void {
@@ -73,25 +81,24 @@ export function connectionState(socket: Duplex): ConnectionState {
 }
 
 /**
- * The requests of one connection that have no answer yet, in the order in which they came.
- * Intuition: a lock for many readers or one writer, first come, first served. A client that sends a PUT and a
- * GET of one key in one write wants to read what it wrote.
- * Invariant: requests are worked on at the same time only if all of them are safe (RFC 9112, section 9.3.2).
- * Node itself sends the answers in the order of the requests.
+ * Orders the in-flight requests of one connection, like a FIFO readers-writer lock, so that a client that
+ * pipelines a PUT and a GET of the same key reads its own write.
+ *
+ * Invariant: requests run concurrently only if all of them are safe (RFC 9112, section 9.3.2). Node.js itself
+ * keeps the responses in request order.
  */
 export class Pipeline {
-  /** Requests that may be worked on. */
   #running = 0;
-  /** Whether the running request changes something. Then it is alone. */
+  /** Whether the running request is a write, which runs alone. */
   #exclusive = false;
   readonly #waiting: Place[] = [];
 
-  /** Requests without an answer. */
+  /** The number of running and waiting requests. */
   get length(): number {
     return this.#running + this.#waiting.length;
   }
 
-  /** A request takes its place when its head is read, long before its body has arrived. */
+  /** Call this when a request's headers have been read, without waiting for its body. */
   enter(isSafe: boolean): Place {
     const place = new Place(isSafe);
     if (this.#waiting.length === 0 && this.#fits(place)) this.#admit(place);
@@ -99,7 +106,7 @@ export class Pipeline {
     return place;
   }
 
-  /** The request has its answer, or will get none. Call this once for each place. */
+  /** Call exactly once per entry, when its response has been sent or the request is abandoned. */
   leave(place: Place): void {
     if (place.isFirst) {
       this.#running -= 1;
@@ -129,7 +136,7 @@ export class Place {
   readonly isSafe: boolean;
   /** True when no earlier request blocks this one. */
   isFirst = false;
-  /** What to do when it becomes first. Set only if it was not first at once. */
+  /** Called when the entry starts running. Set only if it had to wait. */
   begin: (() => void) | undefined;
 
   constructor(isSafe: boolean) {
@@ -137,30 +144,34 @@ export class Place {
   }
 }
 
-/** RFC 9110, section 9.2.1, for the methods that are served here. */
+/** Safe as defined by RFC 9110, section 9.2.1, among the methods that are supported here. */
 export function isSafeMethod(method: string): boolean {
   return method === "GET" || method === "HEAD";
 }
 
 /**
- * Which Host a request may name.
- * Intuition: a page of evil.example can make its own name lead to 127.0.0.1 (DNS rebinding). The browser then
- * takes a node on this machine for that page's server, and lets the page read and write. But the browser
- * still sends `Host: evil.example`.
- * Invariant: if a node listens only on the loopback, it serves no name that a stranger can own. The same
- * holds for a node that was told its names: it may be in a container whose ports lead to a loopback.
+ * Validates the Host header, as a defense against DNS rebinding: a page on evil.example can point its own
+ * name at 127.0.0.1, after which the browser lets it read and write a local node as the same origin. The
+ * browser still sends `Host: evil.example`, however.
+ *
+ * Invariant: a node that listens only on a loopback address accepts no name that a third party could own.
+ * Neither does a node with configured names, because it may run in a container whose ports are published on a
+ * loopback address.
  */
 export class ServedHosts {
   readonly #isOpen: boolean;
   readonly #names: ReadonlySet<string>;
 
-  /** `listen`: the address listened on. `names`: names to serve, besides this machine's own. */
+  /** `listen` is the listen address. `names` are accepted in addition to IP addresses and localhost. */
   constructor(listen: string, names: readonly string[] = []) {
     this.#isOpen = !isLoopback(listen) && names.length === 0;
     this.#names = new Set(names.map((name) => name.toLowerCase()));
   }
 
-  /** Throws HttpError unless `host` is served. Two Host headers arrive as one with a comma, which is invalid. */
+  /**
+   * Throws HttpError unless `host` is allowed. Duplicate Host headers are joined with a comma, which is
+   * invalid.
+   */
   check(host: string): void {
     const name = HOST.exec(host)?.[1]?.toLowerCase();
     if (name === undefined)
@@ -174,13 +185,14 @@ export class ServedHosts {
 }
 
 const HOST = /^(\[[0-9a-f:.]+\]|[a-z0-9._~!$&'()*+;=%-]*)(?::\d{0,5})?$/i;
-/** IP addresses, and names that lead to this machine by definition (RFC 6761). No domain ends in a number. */
+/**
+ * IP addresses, and names that resolve to the loopback by definition (RFC 6761). No domain ends in a number.
+ */
 const OWN_NAME = /^(?:\[.*\]|[\d.]+|(?:.*\.)?localhost\.?)$/;
 
 /**
- * What both ports check in every head, whatever the request wants. Throws HttpError.
- * A target in absolute form becomes a path here, because every server must accept it (RFC 9112, section
- * 3.2.2).
+ * The validation that both ports apply to every request. Throws HttpError. Also rewrites an absolute-form
+ * target to a path, because every server must accept that form (RFC 9112, section 3.2.2).
  */
 export function checkHead(
   request: Pick<IncomingMessage, "headers" | "httpVersionMinor" | "url"> & {
@@ -190,12 +202,13 @@ export function checkHead(
   hosts: ServedHosts,
 ): void {
   if (request.rawHeaders.length > 2 * MAX_HEADERS) {
-    // Node silently drops the headers beyond its own bound. They could be a context, a condition or a token.
+    // Node.js silently drops headers beyond its limit, and they could include a context, a precondition or a
+    // token.
     throw new HttpError(431, "headers_too_large", `the request has more than ${MAX_HEADERS} headers`);
   }
   const { host } = request.headers;
   if (request.httpVersionMinor === 0 && request.headers["transfer-encoding"] !== undefined) {
-    // An older proxy on the way may have taken the body for something else (RFC 9112, section 6.1).
+    // An older proxy may have framed the body differently (RFC 9112, section 6.1).
     throw new HttpError(400, "invalid_request", "HTTP/1.0 has no Transfer-Encoding");
   }
   const { url = "" } = request;
@@ -211,7 +224,7 @@ export function checkHead(
 
 const ABSOLUTE = /^https?:\/\/([^/?#]+)(\/.*)?$/i;
 
-/** A client must name the same server in both places. If it names two, it takes this node for a proxy. */
+/** The target and Host must name the same server. Otherwise the client is treating this node as a proxy. */
 function pathOf(url: string, host: string | undefined): string {
   const [, authority, path = "/"] = ABSOLUTE.exec(url) ?? [];
   if (authority !== undefined && authority.toLowerCase() === host?.toLowerCase()) return path;
@@ -220,18 +233,20 @@ function pathOf(url: string, host: string | undefined): string {
   throw new HttpError(400, "invalid_target", message);
 }
 
-/** A header that is sent twice arrives with ", " in it, and is therefore invalid. */
+/** Duplicate headers are joined with ", ", so they fail this pattern. */
 const REQUEST_ID = new RegExp(`^[\\x21-\\x7e]{1,${MAX_REQUEST_ID_LENGTH}}$`);
 
-/** The client's request id, or a new one if it sent none or an invalid one (which `checkSupported` rejects). */
+/**
+ * The client's request ID, or a new one if it sent none or an invalid one (which `checkSupported` rejects).
+ */
 export function requestIdFor(headers: IncomingHttpHeaders): string {
   const id = headers["x-dynamo-request-id"] as string | undefined;
   return id !== undefined && REQUEST_ID.test(id) ? id : randomUUID();
 }
 
 /**
- * Throws HttpError for an invalid request id, and for HTTP features that would otherwise be ignored silently.
- * `isVersioned`: what the request is about has versions, and a write may depend on one.
+ * Throws HttpError for an invalid request ID, and for HTTP features that would otherwise be ignored silently.
+ * `isVersioned` allows If-Match, for resources that support conditional writes.
  */
 export function checkSupported(
   { method = "", headers }: Pick<IncomingMessage, "method" | "headers">,
@@ -244,7 +259,7 @@ export function checkSupported(
   }
   if (headers["if-match"] !== undefined && !isVersioned) throw unsupportedPrecondition("If-Match");
   const known = headers["if-none-match"];
-  // A read may name the version that its client has. A write may depend on none.
+  // If-None-Match is supported only on reads, and only with specific entity tags.
   if (known !== undefined && (known === "*" || !isSafeMethod(method)))
     throw unsupportedPrecondition("If-None-Match");
   if (headers["if-unmodified-since"] !== undefined) throw unsupportedPrecondition("If-Unmodified-Since");
@@ -264,7 +279,8 @@ export function checkSupported(
       "Content-Encoding is not supported: send the bytes without it, or name the encoding in Content-Type";
     throw new HttpError(415, "encoding_unsupported", message);
   }
-  // An offer of HTTP/2 (curl --http2, Java) may be ignored. Other protocols must be refused.
+  // An upgrade to HTTP/2 (offered by curl --http2 and Java) can be ignored. Any other protocol must be
+  // rejected.
   const upgrade = headers.upgrade;
   if (upgrade !== undefined && upgrade.toLowerCase() !== "h2c") {
     throw new HttpError(400, "invalid_request", "Upgrade is not supported: use HTTP/1.1");
@@ -277,9 +293,9 @@ function unsupportedPrecondition(name: string): HttpError {
 }
 
 /**
- * Judges a body by its head alone. A body that is declared too long is refused at once. By default, servers
- * wait for it, and one client can hold memory and a slot for as long as it likes. Node has already refused
- * two lengths, a length beside chunks, signs and the like. Returns `maxBytes` for a chunked body.
+ * Returns the body length declared in the headers, or `maxBytes` for a chunked body. An oversized body is
+ * rejected immediately, because waiting for it would let one client hold memory and a slot indefinitely.
+ * Node.js has already rejected duplicate or signed lengths, and a length combined with chunked encoding.
  */
 export function declaredLength(
   { headers }: Pick<IncomingMessage, "headers">,
@@ -304,7 +320,7 @@ export function valueTooLarge(maxValueBytes: number): HttpError {
   return new HttpError(413, "value_too_large", `the value is longer than ${maxValueBytes} bytes`);
 }
 
-/** Whether the request has a body. It must be read before the next request on the connection. */
+/** Whether the request has a body, which must be consumed before the next request on the connection. */
 export function hasBody({ headers }: Pick<IncomingMessage, "headers">): boolean {
   const length = headers["content-length"];
   return headers["transfer-encoding"] !== undefined || (length !== undefined && Number(length) > 0);
@@ -320,13 +336,15 @@ export class RequestAborted extends Error {}
 interface BodyLimits {
   readonly maxBytes: number;
   readonly tooLarge: () => HttpError;
-  /** Counts each byte when it arrives. */
+  /** Charged for each byte as it arrives. */
   readonly reservation?: Reservation;
 }
 
 const EMPTY = new Uint8Array(0);
 
-/** Each piece costs some 400 bytes beside its own. A client may send pieces of one byte. */
+/**
+ * Chunks are merged at this count, because each has about 400 bytes of overhead and may hold a single byte.
+ */
 const MAX_PIECES = 1_024;
 
 /**
@@ -345,7 +363,7 @@ export function readBody(
     const settle = (result: Uint8Array | Error): void => {
       isSettled = true;
       chunks.length = 0;
-      // The next request may already be read. Then `cutBody` belongs to that one.
+      // If the next request is already being read, `abortBody` belongs to that request.
       if (connection.cutBody === cut) connection.cutBody = undefined;
       if (result instanceof Error) reject(result);
       else resolve(result);
@@ -370,13 +388,13 @@ export function readBody(
   });
 }
 
-/** The time that a client has to read the answer. A close with unread bytes would reset the connection. */
+/** How long the client has to read the response. Closing with unread input would reset the connection. */
 export const LINGER_MS = 500;
 
 /**
- * Ends an answer while the client may still be sending. The whole answer goes out now. The connection is
- * closed a little later (RFC 9112, section 9.6), or when the client has stopped or sent too much. The head
- * must say `Connection: close`.
+ * Sends a response while the client may still be sending, followed by a lingering close (RFC 9112, section
+ * 9.6). The connection closes after LINGER_MS, or earlier if the client finishes or sends too much. The
+ * headers must include `Connection: close`.
  */
 export function endAndLinger(
   request: IncomingMessage,

@@ -24,13 +24,16 @@ import { failureAnswer, HttpError } from "./errors.ts";
 import type { Exchange } from "./exchange.ts";
 
 /**
- * Turns the coordinator's outcomes into HTTP: 200 for one value, 300 for several, 404 for none, 204 for a
- * write. If the key was deleted, the 404 has a context. A reader gets the context of all that it is shown. A
- * writer gets the context of what it saw and wrote. So the answer is all that a client needs for its next
- * write.
- *
- * A client that accepts SIBLINGS_TYPE gets 200 and one shape for all three. A client that has the version
- * already gets 304.
+ * Converts coordinator results to HTTP responses. A read returns the context of all the siblings in its
+ * response, and a write returns the context of what the client had read and has now written, so every
+ * response provides what the client needs for its next write.
+ */
+
+
+/**
+ * Responds with 200 for one value, 300 for several and 404 for none. The 404 for a deleted key carries a
+ * context. A client that accepts SIBLINGS_TYPE gets 200 and the siblings format in all three cases, and a
+ * client whose If-None-Match matches gets 304.
  */
 export function answerRead(exchange: Exchange, outcome: ReadResult): void {
   if (outcome.kind === "failed") {
@@ -51,7 +54,7 @@ export function answerRead(exchange: Exchange, outcome: ReadResult): void {
   );
   if (expiresAtMs < Infinity) headers.push(EXPIRES_HEADER, isoTime(expiresAtMs));
   const first = siblings[0];
-  // Proxies may send the tag without its "W/".
+  // Proxies may strip the tag's "W/" prefix.
   if (known?.includes(tag.slice(2)) === true) {
     exchange.end(304, headers);
   } else if (withText || siblings.length > 1) {
@@ -70,8 +73,8 @@ export function answerRead(exchange: Exchange, outcome: ReadResult): void {
 }
 
 /**
- * An entity tag. It changes exactly if other versions are shown. Mostly there is one, and its dot is the tag:
- * a hash would cost every read more than that.
+ * An entity tag that changes exactly when the visible versions change. In the common case of a single version
+ * the tag is its dot, which saves a hash on every read.
  */
 function tagOf(siblings: readonly ShownSibling[]): string {
   const [first] = siblings;
@@ -81,7 +84,7 @@ function tagOf(siblings: readonly ShownSibling[]): string {
   return `W/"${hash("md5", dots, "base64url")}"`;
 }
 
-/** A stored value is the user's data: a browser must neither guess its type nor run what is in it. */
+/** A stored value is untrusted user data, so a browser must neither sniff its type nor execute it. */
 function answerValue(exchange: Exchange, headers: string[], sibling: ShownSibling): void {
   const { contentType, value, modifiedMs } = sibling;
   headers.push("Content-Type", contentType, "Content-Length", String(value.length));
@@ -90,7 +93,7 @@ function answerValue(exchange: Exchange, headers: string[], sibling: ShownSiblin
   exchange.end(200, headers, sibling.value);
 }
 
-/** With more value bytes, the body is produced while the client reads it. */
+/** If the values total more than this, the body is streamed. */
 export const MAX_ONE_TEXT_BYTES = 64 * 1024;
 
 function answerSiblings(exchange: Exchange, status: number, headers: string[], body: SiblingsBody): void {
@@ -103,8 +106,8 @@ function answerSiblings(exchange: Exchange, status: number, headers: string[], b
     exchange.end(status, headers, text);
     return;
   }
-  // The length of a text is known when it is written. To write a long one twice would take the event loop too
-  // long. So it leaves in chunks, without a length.
+  // The length of the escaped text is known only after generating it, and generating it twice would block the
+  // event loop for too long. So a body with text uses chunked encoding.
   if (!body.withText) headers.push("Content-Length", String(siblingsLength(body)));
   exchange.endInPieces(status, headers, siblingsText(body));
 }
@@ -147,23 +150,25 @@ function answerFailure(exchange: Exchange, failure: Failure, isWrite: boolean): 
 }
 
 /**
- * The JSON that shows none, one or many values in one shape. It begins with a field of its own, so a node
- * recognises it when a client stores it by mistake.
+ * The siblings format: one JSON form for zero, one or many values. It starts with a marker field, so that a
+ * node can recognize it when a client tries to store it by mistake.
  */
 export interface SiblingsBody {
   readonly siblings: readonly ShownSibling[];
-  /** As in the header. */
+  /** Encoded as in the context header. */
   readonly context: string;
   readonly ownersAnswered: number;
   readonly ownersTotal: number;
-  /** Whether values that are valid UTF-8 are also shown as text. */
+  /** Whether values that are valid UTF-8 are also included as text. */
   readonly withText: boolean;
 }
 
-/** As text, a control character takes six bytes. So a long value is written in pieces. */
+/** Long values are escaped in chunks, because a control character expands to six bytes in JSON. */
 const PIECE_BYTES = 64 * 1024;
 
-/** Made while the client reads it: whole, a long body would be in memory several times. */
+/**
+ * Generates the body incrementally, because building a long one up front would keep several copies in memory.
+ */
 export function* siblingsText(
   body: SiblingsBody,
   base64Of: (value: Uint8Array) => string = base64,
@@ -190,7 +195,7 @@ export function* siblingsText(
   yield `${text}],${JSON.stringify({ context, owners: { answered, total } }).slice(1)}`;
 }
 
-/** In bytes, for a body without text. The values are not encoded for it. */
+/** The length in bytes of a body without text, computed without encoding the values. */
 function siblingsLength(body: SiblingsBody): number {
   let bytes = 0;
   for (const piece of siblingsText(body, () => "")) bytes += piece.length;
@@ -198,11 +203,11 @@ function siblingsLength(body: SiblingsBody): number {
   return bytes;
 }
 
-/** In any layout that JSON libraries use. */
+/** Matches the start of the siblings format, with any whitespace that a JSON library might add. */
 const OPENING = /^\{\s*"dynamokv"\s*:\s*"siblings"/;
 const MAX_OPENING_BYTES = 32;
 
-/** Throws HttpError if a client tries to store such a body as a value. */
+/** Throws HttpError if a client tries to store a siblings response as a value. */
 export function checkNotSiblingsBody(value: Uint8Array): void {
   if (value[0] !== 0x7b || !OPENING.test(asBuffer(value).toString("latin1", 0, MAX_OPENING_BYTES))) return;
   const message = "this is the answer of a GET, not a value: merge its siblings first, and put the result";
@@ -215,20 +220,16 @@ function* utf8Pieces(value: Uint8Array): Generator<string, void, void> {
     yield decoder.write(asBuffer(value.subarray(at, at + PIECE_BYTES)));
 }
 
-/**
- * The JSON of a page. Names are written as in a path. So they can be put into one as they are, and no byte is
- * lost.
- */
 type Page = Extract<PageResult, { kind: "page" }>;
 
 function keysText({ records, next }: Page): string {
   const keys = records.map(({ key }) => nameText(key));
-  // A position is as good as a random number. So its place says how much lies before it.
+  // Positions are uniformly distributed, so the cursor's position approximates the fraction scanned.
   const scanned = next === undefined ? 1 : asBuffer(next).readUInt32BE() / 2 ** 32;
   return JSON.stringify({ keys, scanned: Math.round(scanned * 1e4) / 1e4, next: tokenOf(next) });
 }
 
-/** Made while the client reads it, record by record. */
+/** Generates the body one record at a time. */
 function* recordsText(
   { records, next }: Page,
   { withValues }: { withValues: boolean },
@@ -260,7 +261,11 @@ function tokenOf(position: Uint8Array | undefined): string | undefined {
   return position === undefined ? undefined : asBuffer(position).toString("hex");
 }
 
-/** What `encodeURIComponent` escapes too. But a name may be no UTF-8. */
+/**
+ * The characters that `encodeURIComponent` escapes. That function cannot be used, because a name need not be
+ * valid UTF-8. Pages encode names as in a path, so that clients can use them in URLs as they are, without
+ * losing bytes.
+ */
 const ESCAPED = /[^A-Za-z0-9\-_.!~*'()]/g;
 
 function nameText(name: Uint8Array): string {
@@ -269,10 +274,12 @@ function nameText(name: Uint8Array): string {
   return asBuffer(name).toString("latin1").replace(ESCAPED, escape);
 }
 
-/** The range of a Date, in milliseconds from 1970. */
+/** The range of a Date, in milliseconds from the Unix epoch. */
 const MAX_DATE_MS = 8.64e15;
 
-/** Shows a time outside the range of a Date (a writer's broken clock) as 1970 instead of throwing. */
+/**
+ * Formats a time outside the range of a Date (from a writer with a broken clock) as 1970 instead of throwing.
+ */
 export function isoTime(epochMs: number): string {
   return new Date(Math.abs(epochMs) <= MAX_DATE_MS ? epochMs : 0).toISOString();
 }

@@ -24,11 +24,11 @@ import { checkHead, connectionState, ServedHosts } from "./request.ts";
 
 interface ClientServerOptions {
   readonly kv: KvDeps;
-  /** JSON. Undefined without a ring. */
+  /** Returns the routing table as JSON, or undefined if the node has no ring. */
   readonly routingTable: () => string | undefined;
   readonly signIns: SignIns;
   readonly limits: HttpLimits;
-  /** Whether the ring no longer lists this node. */
+  /** Whether this node has left the ring. */
   readonly hasLeft: () => boolean;
   readonly observer: HttpObserver;
 }
@@ -36,9 +36,9 @@ interface ClientServerOptions {
 const SLOW_CLIENT_CHECK_MS = 50;
 
 /**
- * The client port. Keys and batches are served on node:http directly: through Express, an answer would cost
- * five times as much. Everything else on the port is Express, with the same errors and headers. The admin API
- * cannot be reached here.
+ * The client port. Key-value requests and batches are served directly on node:http, because Express would
+ * make each one five times as expensive. All other routes use Express, with the same errors and headers. The
+ * admin API is not available on this port.
  */
 export class ClientServer {
   readonly listener: Listener<Server>;
@@ -76,7 +76,7 @@ export class ClientServer {
     answerConnectionErrors(server, observer);
   }
 
-  /** Resolves with the real address. Rejects if the port is not free. */
+  /** Resolves with the bound address. Rejects if the port is in use. */
   async start(address: HostPort, options: PortOptions = {}): Promise<HostPort> {
     this.#hosts = new ServedHosts(address.host, options.allowedHosts);
     await openSideDoors(this.listener, options);
@@ -87,12 +87,15 @@ export class ClientServer {
     return bound;
   }
 
-  /** From now on, each answer ends its connection. Clients move on while this node still serves. */
+  /**
+   * Makes every later response close its connection, so that clients move to other nodes while this one still
+   * serves.
+   */
   drain(): void {
     this.#isDraining = true;
   }
 
-  /** Resolves when all connections are closed. Those still busy after `graceMs` are cut. */
+  /** Resolves when all connections are closed. Those still busy after `graceMs` are destroyed. */
   async stop(graceMs: number): Promise<void> {
     this.drain();
     await closeGracefully(this.listener, this.#connections, graceMs);

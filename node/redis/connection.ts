@@ -26,14 +26,17 @@ import {
 } from "./resp.ts";
 import { BEFORE_SIGN_IN, checkTalk, isSmallTalk, Session, type SessionDeps } from "./session.ts";
 
-/** What the door tells metrics and logs. */
+/** One Redis client connection: reading commands, transactions, ordered replies and flow control. */
+
+
+/** Events from the Redis listener, for metrics and logs. */
 export interface RedisObserver {
-  /** `outcome`: "ok", or the code of the error in small letters. */
+  /** `result` is "ok", or the error code in lowercase. */
   answered(command: string, outcome: string, durationMs: number, group: CommandGroup): void;
-  /** A client wants a command of Redis that is not served. */
+  /** A client sent a valid Redis command that is not supported. */
   askedInVain(command: string, client: string): void;
   connectionRefused(code: string): void;
-  /** A command threw an error that is no answer. This is a bug. */
+  /** A command threw something other than a RedisError. This is a bug. */
   commandFailed(error: unknown, command: string): void;
 }
 
@@ -41,22 +44,22 @@ export interface ConnectionDeps extends SessionDeps {
   readonly node: NodeBehind;
   readonly observer: RedisObserver;
   readonly turns: CommandTurns;
-  /** A command had no answer in time. */
+  /** Called when a command fails with LOADING. */
   readonly onLoading: () => void;
 }
 
-/** Bytes of answers that the client has not taken yet. If there are more, it is not read. */
+/** Reading pauses while more than this many reply bytes are unflushed. */
 const MAX_UNTAKEN_BYTES = 1024 * 1024;
 
-/** What an answer takes beside its bytes, until it has left. */
+/** The estimated memory overhead of a reply until it is flushed. */
 const ANSWER_BYTES = 512;
-/** What has come of an unfinished command counts against the node's budget from this length on. */
+/** An incomplete command is charged to the memory budget once it exceeds this size. */
 const MAX_UNCOUNTED_BYTES = 16 * 1024;
 
-/** A command about one key has ended by then. */
+/** A single-key command always finishes within this time, so anything slower is long-running. */
 const LONG_MS = 2_500;
 
-/** All others wait for EXEC. */
+/** Inside MULTI, these run immediately. Other commands are queued until EXEC. */
 const ENDS_TRANSACTION: ReadonlySet<string> = new Set(["QUIT", "RESET"]);
 
 type Reservations = Pick<Reservation, "release">[];
@@ -64,12 +67,12 @@ type Reservations = Pick<Reservation, "release">[];
 interface Answer {
   parts: readonly (string | Uint8Array)[] | undefined;
   readonly sinceMs: number;
-  /** Of its command. Undefined for a message that nobody has asked for. */
+  /** The size of its command. Undefined for a push message. */
   readonly askedBytes: number | undefined;
   readonly release: () => void;
 }
 
-/** One Redis client. Its commands run side by side where they can, and are answered in their order. */
+/** Runs a client's commands concurrently where possible, and sends their replies in order. */
 export class RedisConnection {
   readonly session: Session;
   readonly #socket: Socket;
@@ -80,18 +83,18 @@ export class RedisConnection {
   readonly #stranger = new StrangerBounds();
   readonly #pace: ReadingPace;
   readonly #answers: Answer[] = [];
-  /** The commands since MULTI. */
+  /** The commands queued since MULTI. */
   #transaction: Transaction | undefined;
-  /** The connection closes when nothing is under way. Until then it is served. */
+  /** The connection closes as soon as nothing is in flight, and is served normally until then. */
   #isEnding = false;
-  /** Nothing more is taken: the client has said goodbye, or nobody knows where its next command begins. */
+  /** No more commands are read, because the client sent QUIT or its input is malformed. */
   #isOver = false;
-  /** Of the command that has not come as a whole. */
+  /** The memory reservation for the incomplete command. */
   #unfinished: Reservation | undefined;
   #unfinishedSinceMs = Infinity;
-  /** When the client last had nothing to take. */
+  /** The last time at which all replies had been flushed. */
   #tookMs = performance.now();
-  /** When the last command of a client came that may do anything. At first, when it connected. */
+  /** When the last command arrived while the client was authenticated. Initially, when it connected. */
   heardMs = performance.now();
 
   constructor(socket: Socket, id: number, parts: ConnectionDeps) {
@@ -113,29 +116,30 @@ export class RedisConnection {
   }
 
   /**
-   * Since when the client has to take an answer, to send the rest of a command, or to close its end. Infinity
-   * if nothing is awaited from it.
+   * The time since which the node has been waiting for the client to read a reply, complete a command or
+   * close its side. Infinity if it is not waiting for the client.
    */
   get awaitedSinceMs(): number {
     if (this.#socket.writableLength > 0 || this.#socket.writableEnded) return this.#tookMs;
     return this.#isCrowded ? Infinity : this.#unfinishedSinceMs;
   }
 
-  /** Closes the connection when all that has come is answered. */
+  /** Closes the connection once every received command has its reply. */
   end(): void {
     this.#isEnding = true;
     this.#goOn();
   }
 
-  /** Tells the client to connect again. It is served until it leaves. */
+  /** Sends MOVING, which asks the client to reconnect. The client is still served until it disconnects. */
   sendAway(message: readonly Reply[]): void {
     this.session.askedForMovingMs = Infinity;
     this.#push(message);
   }
 
   /**
-   * redis-py 8 gives up after 5 s of silence, and sends its command again. A long flush would never end for
-   * it. It passes over a message that it does not know, which other clients may not do.
+   * Sends a push message during a long-running command. redis-py 8 times out after 5 s without data and
+   * resends the command, so a long flush would never complete. Only redis-py gets the message, because it is
+   * known to ignore unknown push messages.
    */
   showLife(nowMs: number): void {
     const { knowsPushes, library } = this.session;
@@ -143,7 +147,7 @@ export class RedisConnection {
     if (isLong && knowsPushes && library.startsWith("redis-py")) this.#push([Buffer.from("WORKING")]);
   }
 
-  /** The message overtakes the answers that wait. */
+  /** A push message is sent ahead of pending replies. */
   #push(message: readonly Reply[]): void {
     if (this.#isOver || this.session.version !== 3) return;
     const parts = encodePush(message);
@@ -157,16 +161,20 @@ export class RedisConnection {
     this.#goOn();
   }
 
-  /** Takes as many commands as may be under way. */
+  /**
+   * Starts as many buffered commands as the limits allow, then pauses, resumes or closes the socket
+   * accordingly.
+   */
   readonly #goOn = (): void => {
     if (this.#socket.destroyed) return;
     this.#noteIfAllTaken();
     let hasMore = !this.#isOver;
-    // A stranger does not wait: he has few commands, and must not make the node keep more of them.
+    // An unauthenticated client is never deferred. It may send only a few commands, and must not make the
+    // node buffer more.
     const mayWait = hasMore && this.#reader.heldBytes > 0 && this.isWelcome;
     if (hasMore && !this.#isCrowded && (!mayWait || this.#pace.mayTake(this.#socket.writableLength))) {
       while (hasMore && !this.#isCrowded) hasMore = this.#takeNext();
-      // The limit must not part a write from the EXPIRE behind it.
+      // The window must not separate a write from the EXPIRE that follows it.
       if (hasMore && this.#commands.awaitsExpire) hasMore = this.#takeNext();
     }
     const hasRoom = this.#countUnfinished();
@@ -181,13 +189,13 @@ export class RedisConnection {
     if (this.#socket.writableLength === 0 && !this.#socket.writableEnded) this.#tookMs = performance.now();
   }
 
-  /** The rest of an unfinished command is awaited, unless the client has closed its end. */
+  /** An incomplete command delays closing, unless the client has closed its side. */
   get #mayClose(): boolean {
     const isBetween = this.#reader.heldBytes === 0 && this.#transaction === undefined;
     return this.#isOver || (this.#isEnding && (isBetween || this.#socket.readableEnded));
   }
 
-  /** Returns whether there may be another one. */
+  /** Starts the next buffered command. Returns whether another one may follow. */
   #takeNext(): boolean {
     const { isWelcome } = this;
     this.#reader.limits = isWelcome ? CLIENT_LIMITS : STRANGER_LIMITS;
@@ -197,7 +205,8 @@ export class RedisConnection {
       if (command === undefined) return false;
       if (isWelcome) this.#stranger.reset();
       if (this.#queuedBytes === 0) this.#unfinishedSinceMs = Infinity;
-      // So strangers can neither stay, nor shut out clients that are idle.
+      // Unauthenticated commands are not activity, so such clients can neither stay connected nor displace
+      // idle users.
       if (isWelcome) this.heardMs = performance.now();
       this.#take({ name: command[0]!.toString("latin1").toUpperCase(), args: command.slice(1) });
     } catch (error) {
@@ -214,13 +223,16 @@ export class RedisConnection {
     return this.#window.isFull || this.#socket.writableLength > MAX_UNTAKEN_BYTES;
   }
 
-  /** A long transaction counts like one unfinished command. A short one may be typed by a person. */
+  /**
+   * A large transaction counts as an incomplete command. A small one is exempt, because a person may be
+   * typing it.
+   */
   get #queuedBytes(): number {
     const bytes = this.#transaction?.heldBytes ?? 0;
     return bytes > MAX_UNCOUNTED_BYTES ? bytes : 0;
   }
 
-  /** Returns whether there is room for more of it. */
+  /** Charges incomplete input to the memory budget. Returns whether there is capacity for more. */
   #countUnfinished(): boolean {
     this.#unfinished?.release();
     this.#unfinished = undefined;
@@ -234,7 +246,9 @@ export class RedisConnection {
     return !this.#unfinished.isOver;
   }
 
-  /** A command takes user, database and version as they are when it comes. The next ones may change them. */
+  /**
+   * Starts a command with the current user, database and protocol version, which later commands may change.
+   */
   #take(asked: Asked): void {
     const own = this.#parts.node.admission.openReservation();
     const queuedBytes = asked.name === "EXEC" ? this.#queuedBytes : 0;
@@ -245,7 +259,7 @@ export class RedisConnection {
     let reply;
     try {
       reply = this.#run(asked, footprints);
-      // Other answers are short, or count as what was read for them.
+      // Other replies are either short or already charged when their values are read.
       if (asked.name === "COMMAND") own.grow(Array.isArray(reply) ? reply.length * ANSWER_BYTES : 0);
     } catch (error) {
       reply = this.#errorOf(error, asked.name);
@@ -257,7 +271,7 @@ export class RedisConnection {
     if (asked.name === "QUIT") this.#isOver = true;
   }
 
-  /** Whether its user may do anything now. */
+  /** Whether the client is authenticated, or allowed in anonymously. */
   get isWelcome(): boolean {
     try {
       return this.session.caller() !== undefined;
@@ -277,7 +291,7 @@ export class RedisConnection {
     return this.#runAlone(asked, footprints);
   }
 
-  /** Nothing is awaited before the command has its place behind the earlier ones. */
+  /** Must not await anything before the command is enqueued, or commands could be reordered. */
   #runAlone({ name, args }: Asked, footprints: Reservations, whole?: LongAnswer): Reply | Promise<Reply> {
     if (name === "COMMAND") return describeCommands(args);
     const said = this.session.answer(name, args);
@@ -302,7 +316,7 @@ export class RedisConnection {
 
   #queue(asked: Asked, transaction: Transaction): Reply {
     try {
-      // Its answer is a hundred times as long as the question, and nothing would count it.
+      // Its reply is a hundred times the size of the command, and would not be charged to the memory budget.
       if (asked.name === "COMMAND") throw new RedisError("UNSUPPORTED", "COMMAND is not served in a MULTI");
       if (isSmallTalk(asked.name)) checkTalk(asked.name, asked.args);
       else commandFor(asked.name, asked.args);
@@ -320,7 +334,10 @@ export class RedisConnection {
     return "OK";
   }
 
-  /** As a pipeline would: others see the steps, and one error does not stop the rest. */
+  /**
+   * EXEC runs like a pipeline: other clients see intermediate states, and an error does not stop later
+   * commands.
+   */
   async #execute(footprints: Reservations): Promise<Reply> {
     const waited = this.#transaction;
     this.#transaction = undefined;
@@ -336,7 +353,7 @@ export class RedisConnection {
     const answer: Answer = { parts: undefined, sinceMs: startMs, askedBytes, release };
     this.#answers.push(answer);
     const say = (said: Reply): void => {
-      // Trouble in a transaction is trouble too.
+      // An error inside a transaction counts as a failure of the EXEC.
       const failure = name === "EXEC" && Array.isArray(said) ? (said as Reply[]).find(isError) : said;
       const outcome = isError(failure) ? failure.code.toLowerCase() : "ok";
       this.#parts.observer.answered(labelOf(name), outcome, performance.now() - startMs, groupOf(name));
@@ -358,14 +375,16 @@ export class RedisConnection {
     );
   }
 
-  /** Sends the answers whose turn has come. What was read for them counts until they have left. */
+  /**
+   * Sends the completed replies at the head of the queue. Their memory stays reserved until they are flushed.
+   */
   #send(): void {
     const socket = this.#socket;
-    // The time in which the node has worked does not count against the client.
+    // The node's own processing time must not count against the client.
     this.#noteIfAllTaken();
     const hasSeveral = this.#answers.length > 1 || (this.#answers[0]?.parts?.length ?? 0) > 1;
     if (hasSeveral && socket.writableCorked === 0) {
-      // One sync to disk completes many commands. Their answers leave in one packet.
+      // One group commit completes many commands, so send their replies in one packet.
       socket.cork();
       process.nextTick(() => socket.uncork());
     }
@@ -384,7 +403,7 @@ function isError(reply: Reply | undefined): reply is RedisError {
   return reply instanceof RedisError;
 }
 
-/** `left` is called when the kernel has all of it, or when the connection is closed. */
+/** `onFlushed` is called when everything has been flushed to the kernel, or the connection has closed. */
 function writeAll(socket: Socket, parts: readonly (string | Uint8Array)[], left: () => void): void {
   const last = parts.length - 1;
   for (const [at, part] of parts.entries()) {
@@ -396,22 +415,25 @@ function writeAll(socket: Socket, parts: readonly (string | Uint8Array)[], left:
 
 const MAX_COMMANDS = 64;
 /**
- * For a run of writes, while they are quick. They share their syncs to disk, so each takes less CPU. On a
- * busy node more of them would only wait until their time is over.
+ * The largest window for a run of fast writes, which use less CPU each when they share a group commit. On a
+ * busy node, additional writes would only wait until they time out.
  */
 const MAX_WRITES = 256;
-/** A quarter of the time that a command has (keyspace.ts). */
+/** A quarter of a command's timeout (keyspace.ts). */
 const QUICK_MS = 200;
-/** Of their arguments. Otherwise a pipeline of long values would take the room that its own writes need. */
+/**
+ * The limit on argument bytes in flight. Without it, a pipeline of large values would use up the memory that
+ * its own writes need.
+ */
 const MAX_BYTES = 2 * 1024 * 1024;
 
-/** The commands of one connection that have no answer yet. While it is full, the connection is not read. */
+/** Limits the in-flight commands of one connection. The socket is not read while the window is full. */
 export class CommandWindow {
-  /** Each quick answer adds to it, and a slow one halves it. */
+  /** Adjusted by AIMD: each fast reply adds one, and a slow reply halves it. */
   #maxWrites = MAX_COMMANDS;
   #commands = 0;
   #bytes = 0;
-  /** Whether the last command writes one key, and has a short answer. */
+  /** Whether the last command writes a single key and has a short reply. */
   endsWithWrite = false;
 
   get isFull(): boolean {
@@ -441,19 +463,21 @@ interface PaceDeps {
   readonly node: Pick<NodeBehind, "admission">;
 }
 
-/** Lets one connection wait for its turn, or for room in the node's memory. */
+/** Defers reading from one connection until it has a time slice and memory is available. */
 class ReadingPace {
   readonly #parts: PaceDeps;
   readonly #goOn: () => void;
   #looksForRoom = false;
 
-  /** `goOn` is called when a wait is over. */
+  /** `resume` is called when a wait ends. */
   constructor(parts: PaceDeps, goOn: () => void) {
     this.#parts = parts;
     this.#goOn = goOn;
   }
 
-  /** While memory is short, a client first takes its answers. */
+  /**
+   * Under memory pressure, a client must read its pending replies before more of its commands are started.
+   */
   mayTake(untakenBytes: number): boolean {
     const mustTakeFirst = untakenBytes > 0 && this.#parts.node.admission.isTight;
     if (mustTakeFirst) this.lookForRoom();
@@ -470,21 +494,20 @@ class ReadingPace {
   }
 }
 
-/** In one turn of the event loop, commands and their answers take little more time. */
+/** The approximate time per event loop iteration for commands and their replies. */
 const MAX_TURN_MS = 10;
 
 /**
- * Shares the time of the event loop among the connections of the port.
- * Intuition: many commands are answered without any waiting, such as PING. The next ones of a pipeline then
- * follow in the same turn, and nobody else would be heard for seconds. So connections wait when the turn is
- * over, and go on in their order.
+ * Shares event loop time fairly among Redis connections. Commands such as PING complete without I/O, so a
+ * long pipeline of them would run in a single iteration and starve other clients for seconds. Once the time
+ * slice is used up, connections wait and are resumed in FIFO order.
  */
 export class CommandTurns {
   readonly #waiting = new Set<() => void>();
-  /** Undefined until a connection asks in this turn. */
+  /** Undefined until the first call in this event loop iteration. */
   #endMs: number | undefined;
 
-  /** Whether a connection may take commands now. If not, `goOn` is called once, in a later turn. */
+  /** Whether a connection may start commands now. If not, `resume` is called once, in a later iteration. */
   mayTake(goOn: () => void): boolean {
     if (this.#waiting.has(goOn)) return false;
     if (!this.#isOver()) return true;
@@ -509,16 +532,16 @@ export class CommandTurns {
   };
 }
 
-/** Clients sign in with one of their first commands. More would cost the node time and memory. */
+/** Clients authenticate within their first few commands. Allowing more would only cost time and memory. */
 const MAX_UNAUTHENTICATED_COMMANDS = 32;
-/** A stranger's longest command fits, unless it comes in thousands of pieces. */
+/** Enough for the largest unauthenticated command, unless it arrives in thousands of chunks. */
 const MAX_HELD_BYTES = 2 * STRANGER_LIMITS.maxBytes;
 
-/** How much one connection may send while it may do nothing. */
+/** Limits how much a connection may send before it authenticates. */
 class StrangerBounds {
   #commands = 0;
 
-  /** `heldBytes`: of what is no whole command yet. Throws ProtocolError. */
+  /** `bufferedBytes` is the memory used by incomplete input. Throws ProtocolError if a limit is exceeded. */
   heard(hasCommand: boolean, heldBytes: number): void {
     const isTooMuch = hasCommand
       ? ++this.#commands > MAX_UNAUTHENTICATED_COMMANDS
@@ -526,7 +549,7 @@ class StrangerBounds {
     if (isTooMuch) throw new ProtocolError("too much without a user: send AUTH USER PASSWORD first");
   }
 
-  /** The client is no stranger now. */
+  /** Called once the client has authenticated. */
   reset(): void {
     this.#commands = 0;
   }

@@ -17,28 +17,31 @@ import { withRoundEnd } from "../server/scan-cursor.ts";
 import type { KeyValueService } from "../server/service.ts";
 import { type ErrorCode, RedisError, type Reply } from "./resp.ts";
 
-/** The node behind the door for Redis clients. */
+/** Maps Redis key operations to coordinator requests, and coordinator errors to Redis errors. */
+
+
+/** The parts of the node that the Redis listener uses. */
 export interface NodeBehind {
   readonly service: KeyValueService;
-  /** For writes that depend on the value that is there. */
+  /** Performs a conditional write. */
   readonly change: (request: AskedChange) => Promise<ChangeResult>;
-  /** Requests of the door and those over HTTP share its places. */
+  /** Shared with the HTTP ports. */
   readonly admission: Admission;
-  /** How many owners of a key must answer a read, and have a write. */
+  /** The number of a key's owners that must respond to a read (PR) and acknowledge a write (PW). */
   readonly ownersNeeded: () => Pick<RequestOptions, "pr" | "pw">;
   readonly maxValueBytes: number;
-  /** For commands that walk through a database. */
+  /** The time limit for commands that scan an entire database. */
   readonly maxWalkMs: number;
-  /** Cluster time, in milliseconds since 1970. */
+  /** Cluster time, in milliseconds since the Unix epoch. */
   readonly nowMs: () => number;
 }
 
 export type Value = Pick<ShownSibling, "value" | "modifiedMs"> & {
-  /** Infinity: never. */
+  /** Infinity if the value never expires. */
   readonly expiresAtMs: number;
 };
 
-/** See node/core/coordinator/conditional-write.ts. Without a `timeToLive`, the default of the database counts. */
+/** See node/core/coordinator/conditional-write.ts. Without a `timeToLive`, the database's default applies. */
 type KeyChange =
   | {
       readonly kind: "create" | "update" | "replace";
@@ -49,18 +52,18 @@ type KeyChange =
   | { readonly kind: "take" }
   | { readonly kind: "add"; readonly amount: string };
 
-/** What a read has shown. With the context, a write replaces exactly that. */
+/** The result of a read. A write with its context replaces exactly the versions that were read. */
 export interface Seen {
   readonly value: Value | undefined;
   readonly context: Uint8Array;
 }
 
 interface HowToWrite {
-  /** Undefined: the default of the database. */
+  /** Undefined selects the database's default. */
   readonly life?: AskedTimeToLive | undefined;
-  /** What the value replaces; by default whatever is there. */
+  /** The read whose versions this write replaces. By default it replaces whatever is stored. */
   readonly seen?: Seen | undefined;
-  /** The stamp of the same value, which is written again. Then a write of the same moment wins. */
+  /** The original timestamp of a value that is being rewritten, so that a concurrent write wins. */
   readonly stampMs?: number | undefined;
 }
 
@@ -71,30 +74,31 @@ export interface WalkScope {
 
 export interface KeyPage {
   readonly keys: readonly Uint8Array[];
-  /** The same keys. They have their contexts if the scope shows outlines. */
+  /** The same keys as records. They include contexts if the scan requested metadata. */
   readonly records: readonly ListedRecord[];
-  /** The position up to which the walk has come. Undefined at its end. */
+  /** The position that the scan has reached. Undefined when it is complete. */
   readonly next: Uint8Array | undefined;
 }
 
-/** Of each database. */
+/** The bucket of each database. */
 export const BUCKETS: readonly Buffer[] = Array.from({ length: REDIS_DATABASES }, (_, database) =>
   Buffer.from(redisBucket(database)),
 );
 
-/** Rails gives up after a second. Each key of a command has this time. */
+/** The timeout for each key of a command. Rails times out after one second. */
 const KEY_MS = 800;
 const RETRY_MS = 20;
 const READ_AGAIN_MS = 100;
-/** Redis clients cannot send a context. Such a write replaces what it finds. */
+/** Redis clients cannot send a context, so their writes replace whatever is stored. */
 const BLIND = new Uint8Array(0);
 
 /**
- * The keys of one database, for one command. Trouble never looks like "not there": a session that seems to be
- * missing logs a user out. So each method returns what is true, or throws a RedisError.
+ * Access to the keys of one database, for one command. A failure is never reported as a missing key, because
+ * a session that appears to be missing logs its user out: each method returns an accurate result or throws a
+ * RedisError.
  *
- * Stand-ins never count. With them, the small side of a netsplit would show a session after its logout. It
- * would also take a login that the owners do not know.
+ * Fallback nodes never count toward a quorum. Otherwise the minority side of a network partition could return
+ * a session after its logout, or accept a login that the owners do not know about.
  */
 export class Keys {
   readonly node: NodeBehind;
@@ -111,12 +115,15 @@ export class Keys {
     this.#bucket = BUCKETS[database]!;
   }
 
-  /** The answer has left, or there will be none. What was read for it no longer counts. */
+  /**
+   * Releases the memory reserved for the values read. Call this when the reply is flushed or will not be
+   * sent.
+   */
   release(): void {
     for (const reservation of this.#footprints) reservation.release();
   }
 
-  /** For a step whose values are not in the answer. What it reads counts only until its end. */
+  /** Runs a step whose values are not part of the reply, and releases its memory as soon as it finishes. */
   async briefly<T>(step: (keys: Keys) => Promise<T>, database = this.#database): Promise<T> {
     const keys = new Keys(this.node, database, this.#user);
     try {
@@ -126,7 +133,7 @@ export class Keys {
     }
   }
 
-  /** For a part of a long answer. Throws if this node has no room for it. */
+  /** Reserves memory for part of a large reply. Throws if the memory budget is exhausted. */
   hold(bytes: number): void {
     this.#held ??= this.#open();
     this.#held.grow(bytes);
@@ -168,7 +175,7 @@ export class Keys {
     );
   }
 
-  /** `seen`: what is deleted; by default whatever is there. */
+  /** Deletes the versions in `prior`, or by default whatever is stored. */
   async remove(key: Uint8Array, seen?: Pick<Seen, "context">, timeoutMs = KEY_MS): Promise<void> {
     await this.#ask("write", { key, untilMs: performance.now() + timeoutMs }, (request) =>
       this.node.service.delete({ context: seen?.context, attempt: 1, ...request }),
@@ -176,8 +183,8 @@ export class Keys {
   }
 
   /**
-   * Returns when the value ends now, or 0 if there is none. It may end earlier than asked: no value outlives
-   * its greatest age.
+   * Returns the new expiry time, or 0 if the key does not exist. The time may be earlier than requested,
+   * because no value outlives its maximum age.
    */
   async renew(key: Uint8Array, ttlMs: number): Promise<number> {
     const untilMs = performance.now() + KEY_MS;
@@ -189,7 +196,7 @@ export class Keys {
     return outcome.expiresAtMs ?? Infinity;
   }
 
-  /** A write that depends on the value that is there. `isOnce`: a client must not repeat it blindly. */
+  /** A conditional write. `isNonIdempotent` means that a client must not retry it blindly. */
   async change(
     key: Uint8Array,
     change: KeyChange,
@@ -215,7 +222,7 @@ export class Keys {
       throw new RedisError("TOOLARGE", `a value has at most ${this.node.maxValueBytes} bytes`);
   }
 
-  /** The next keys in the order of positions, perhaps none. `after`: undefined to begin. */
+  /** Returns the next keys in position order, possibly none. `after` is undefined for the first page. */
   async page(
     after: Uint8Array | undefined,
     limit: number,
@@ -236,7 +243,7 @@ export class Keys {
     return { keys: records.map(({ key }) => key), records, next };
   }
 
-  /** Waits for a place, and asks the coordinator. It refuses nothing before the time is up. */
+  /** Acquires an admission slot and calls the coordinator. The command is not shed before its deadline. */
   async #ask<O extends { readonly kind: string }>(
     requestClass: RequestClass,
     asked: { readonly key: Uint8Array | undefined; readonly untilMs: number },
@@ -295,7 +302,7 @@ function isFailure(outcome: { readonly kind: string }): outcome is Failure {
   return outcome.kind === "failed";
 }
 
-/** Owners or room are missing. A moment later they may be there. */
+/** Owners are unreachable or memory is exhausted, so an immediate retry may succeed. */
 class Passing extends RedisError {}
 
 function asRedisError({ code, message }: Failure, { isOver }: Reservation): RedisError {
@@ -304,7 +311,7 @@ function asRedisError({ code, message }: Failure, { isOver }: Reservation): Redi
   return new RedisError(CODES.get(code) ?? "LOADING", message);
 }
 
-/** For all others, to send the command again does no harm. */
+/** All other errors map to LOADING, which is safe to retry. */
 const CODES: ReadonlyMap<FailureCode, ErrorCode> = new Map([
   ["read_only", "OOM"],
   ["record_too_large", "TOOLARGE"],
@@ -313,20 +320,20 @@ const CODES: ReadonlyMap<FailureCode, ErrorCode> = new Map([
   ["invalid_ttl", "UNSUPPORTED"],
 ]);
 
-/** To send the command again does no harm. */
+/** An error that is safe to retry. */
 export function busy(message: string): RedisError {
   return new RedisError("LOADING", message);
 }
 
 const MAX_ANSWER_BYTES = 64 * 1024 * 1024;
-/** A longer answer of an EXEC ends before it takes the last room of the node. */
+/** Beyond this size, an EXEC's reply stops growing when the node is under memory pressure. */
 const MAX_SHORT_BYTES = 1024 * 1024;
 
-/** Bounds an answer that grows with each key, or with each command of a transaction. */
+/** Limits the size of a reply that grows with each key, or with each command of a transaction. */
 export class LongAnswer {
   #bytes = 0;
 
-  /** Throws if the answer is too long. */
+  /** Throws if the reply exceeds the limit. */
   grow(bytes: number): void {
     this.#bytes += bytes;
     if (this.#bytes > MAX_ANSWER_BYTES)
@@ -334,8 +341,8 @@ export class LongAnswer {
   }
 
   /**
-   * For each reply in an EXEC. Nothing of it leaves before its last command has run. If it took all room,
-   * those commands would wait for it in vain, and all other clients with them.
+   * Adds the reply of one command in an EXEC. Nothing is sent until the last command has run, so a reply that
+   * exhausted the memory budget would starve its own remaining commands, and all other clients too.
    */
   growBy(reply: Reply, { node }: Keys): void {
     const bytes = valueBytesOf(reply);
@@ -346,7 +353,7 @@ export class LongAnswer {
   }
 }
 
-/** Of the keys and values in it. */
+/** The total size of the keys and values in a reply. */
 export function valueBytesOf(reply: Reply): number {
   if (reply instanceof Uint8Array) return reply.length;
   if (!Array.isArray(reply)) return 0;

@@ -4,32 +4,41 @@ import { addAll, setMany, type Sums } from "./commands/strings.ts";
 import { busy, type Keys, type LongAnswer, valueBytesOf } from "./keyspace.ts";
 import { BUFFER_BYTES, CLIENT_LIMITS, RedisError, type Reply } from "./resp.ts";
 
-/** An EXEC can bring thousands of commands. Each has its whole time from the moment when it begins. */
+/** Execution of a connection's pipelined commands: per-key ordering, write coalescing and MULTI. */
+
+
+/**
+ * An EXEC can contain thousands of commands. Limiting their concurrency gives each its full timeout once it
+ * starts.
+ */
 const OF_TRANSACTIONS_AT_ONCE = 64;
-/** Some clients send their commands and leave without the answers. */
+/**
+ * Commands may still start for this long after a close, because some clients disconnect without awaiting
+ * replies.
+ */
 const AFTER_CLOSE_MS = 1_000;
 
-/** Runs the commands about keys that one connection has brought. */
+/** Runs the key commands of one connection. */
 export class KeyCommands {
   readonly #order = new KeyOrder();
   readonly #joined = new JoinedWrites();
   readonly #ofTransactions = pLimit(OF_TRANSACTIONS_AT_ONCE);
   #beginBeforeMs = Infinity;
 
-  /** Whether the last command was a write that an EXPIRE can join. */
+  /** Whether the last command was a write that a following EXPIRE can be coalesced with. */
   get awaitsExpire(): boolean {
     return this.#joined.endsWithWrite;
   }
 
   /**
-   * The connection is closed. Its client may send the same commands over a new one, and then go on. So what
-   * still waits here must not begin much later: it would bring old values back.
+   * Called when the connection closes. The client may resend its commands on a new connection and then
+   * continue, so queued commands must not start much later, or they would restore old values.
    */
   abandon(): void {
     this.#beginBeforeMs = performance.now() + AFTER_CLOSE_MS;
   }
 
-  /** Call this for all commands, in their order. `whole`: the answer of the EXEC that runs it. */
+  /** Call this for every command, in order. `execReplySize` is set for a command that is run by EXEC. */
   run(asked: KeyCommand, whole: LongAnswer | undefined): Promise<Reply> {
     const work = this.#joined.workOf(asked);
     const run = async (): Promise<Reply> => {
@@ -41,7 +50,7 @@ export class KeyCommands {
         isInAnswer = valueBytesOf(reply) > 0;
         return reply;
       } finally {
-        // The answer may wait long for its turn.
+        // Release the memory early, because the reply may wait a long time behind earlier ones.
         if (!isInAnswer) asked.keys.release();
       }
     };
@@ -50,16 +59,16 @@ export class KeyCommands {
 }
 
 /**
- * The commands of one connection. Those on a common key run one after the other, as they came. All others run
- * side by side, so one slow key does not hold up an application that has a single connection.
+ * Orders the commands of one connection. Commands that share a key run sequentially in arrival order. All
+ * others run concurrently, so that one slow key does not block an application that uses a single connection.
  */
 export class KeyOrder {
-  /** The last command on each key. It never rejects. */
+  /** The most recent command on each key. These promises never reject. */
   readonly #last = new Map<string, Promise<unknown>>();
-  /** The last command on all keys. */
+  /** The most recent database-wide command. */
   #lastOnAll: Promise<unknown> | undefined;
 
-  /** `keys`: "all" for a command about the whole database. Databases need different names. */
+  /** `keys` is "all" for a database-wide command. The names must distinguish keys of different databases. */
   run<T>(keys: readonly string[] | "all", work: () => Promise<T>): Promise<T> {
     const earlier = this.#lastOnAll === undefined ? [] : [this.#lastOnAll];
     for (const key of keys === "all" ? this.#last.keys() : keys) {
@@ -74,7 +83,8 @@ export class KeyOrder {
     const over = result.then(forget, forget);
     if (keys === "all") {
       this.#lastOnAll = over;
-      // It stands for them now. Otherwise each further one would wait for all keys again.
+      // This command now subsumes the per-key entries, so later database-wide commands need not wait for each
+      // again.
       this.#last.clear();
     } else {
       for (const key of keys) this.#last.set(key, over);
@@ -83,14 +93,16 @@ export class KeyOrder {
   }
 }
 
-/** A write that has not begun. The next command on one of its keys may still become a part of it. */
+/**
+ * A write that has not started yet, so the next command on one of its keys can still be coalesced into it.
+ */
 interface OpenWrite {
-  /** Of INCR and its like, in their order. Empty for SET and MSET. */
+  /** The increments of INCR and its variants, in order. Empty for SET and MSET. */
   readonly amounts: bigint[];
-  /** What the EXPIREs behind it ask for, by key. */
+  /** The TTLs requested by subsequent EXPIREs, by key. */
   readonly ttlsMs: Map<string, number>;
   sums?: Promise<Sums>;
-  /** It is written with those lives. So the EXPIREs have nothing left to do. */
+  /** The write has applied those TTLs, so the EXPIREs have nothing left to do. */
   gaveLife: boolean;
 }
 
@@ -98,27 +110,28 @@ interface KeyCommand {
   readonly command: Command;
   readonly args: readonly Buffer[];
   readonly keys: Keys;
-  /** Its keys, as KeyOrder names them. */
+  /** The command's keys, as named in KeyOrder. */
   readonly places: readonly string[] | "all";
 }
 
 type Work = () => Promise<Reply>;
 
 /**
- * Makes one write of commands of one connection that wait for the same key.
+ * Coalesces a connection's queued commands on the same key into one write.
  *
- * - A write takes the life that the EXPIRE behind it asks for. Otherwise a value that ends would replace one
- *   that never ends, and only a seal round removes that.
- * - INCRs are added at once. Each gets its own number.
+ * - A write adopts the TTL of the EXPIRE that follows it. Otherwise an expiring value would replace a
+ *   persistent one, and only tombstone GC can remove the result.
+ * - Consecutive INCRs are applied together, and each returns its own running total.
  *
- * Each command keeps its place in the KeyOrder. The first one does the work, and the others find it done.
+ * Every command keeps its position in the KeyOrder. The first performs the write, and the others reuse its
+ * result.
  */
 class JoinedWrites {
   readonly #open = new Map<string, OpenWrite>();
-  /** Whether the last command was a write that an EXPIRE can join. */
+  /** Whether the last command was a write that a following EXPIRE can be coalesced with. */
   endsWithWrite = false;
 
-  /** What the command has to do when its turn comes. Call this for all commands, in their order. */
+  /** Returns the task to run once the command is unblocked. Call this for every command, in order. */
   workOf(asked: KeyCommand): Work {
     const { command, args, keys, places } = asked;
     const alone: Work = () => command.run(keys, args);
@@ -134,7 +147,8 @@ class JoinedWrites {
     if (part === undefined) return alone;
     if (part.kind === "set") return this.#set(asked, places);
     if (part.kind === "add") return this.#add(asked, places, part.amount, before);
-    // After a SET, NX depends on the default of the database. A new counter takes no default.
+    // After a SET, the effect of NX depends on the database's default TTL. A new counter never gets that
+    // default.
     if (before === undefined || (part.isForEternal && before.amounts.length === 0)) return alone;
     before.ttlsMs.set(args[0]!.toString("latin1"), part.ttlMs);
     return async () => (before.gaveLife ? 1 : alone());
@@ -153,7 +167,7 @@ class JoinedWrites {
 
   #add(asked: KeyCommand, places: readonly string[], amount: bigint, before: OpenWrite | undefined): Work {
     const { command, keys, args } = asked;
-    // With one sign, no step overflows unless the sum does.
+    // If all increments have the same sign, no intermediate total overflows unless the final one does.
     const write = (before?.amounts[0] ?? 0n) * amount > 0n ? before! : newWrite();
     const index = write.amounts.push(amount) - 1;
     this.#open.set(places[0]!, write);
@@ -167,7 +181,7 @@ class JoinedWrites {
     };
   }
 
-  /** First the connection takes the commands that came in the same piece. */
+  /** Yields first, so that the connection can enqueue the other commands from the same chunk. */
   async #close(write: OpenWrite, places: readonly string[]): Promise<void> {
     await Promise.resolve();
     for (const place of places) if (this.#open.get(place) === write) this.#open.delete(place);
@@ -178,27 +192,27 @@ function newWrite(): OpenWrite {
   return { amounts: [], ttlsMs: new Map(), gaveLife: false };
 }
 
-/** A command as it came. */
+/** A command as received. */
 export interface Asked {
-  /** In capital letters. */
+  /** In uppercase. */
   readonly name: string;
-  /** Without the name. */
+  /** Excludes the command name. */
   readonly args: readonly Buffer[];
 }
 
-/** The commands between MULTI and EXEC. Together they are as long as one command may be. */
+/** The commands between MULTI and EXEC. Together they are subject to the size limits of a single command. */
 export class Transaction {
   readonly #commands: Asked[] = [];
   #arguments = 0;
   #bytes = 0;
   #isBroken = false;
 
-  /** The memory of its commands. */
+  /** The memory used by the queued commands. */
   get heldBytes(): number {
     return this.#isBroken ? 0 : this.#bytes + this.#arguments * BUFFER_BYTES;
   }
 
-  /** Throws if there are too many. */
+  /** Throws if the transaction exceeds the limits. */
   add(asked: Asked): void {
     if (this.#isBroken) return;
     this.#arguments += 1 + asked.args.length;
@@ -211,13 +225,13 @@ export class Transaction {
     this.#commands.push(asked);
   }
 
-  /** One of its commands was refused, so EXEC runs none. */
+  /** Called when one of the commands is rejected, so that EXEC runs none of them. */
   break(): void {
     this.#isBroken = true;
     this.#commands.length = 0;
   }
 
-  /** For EXEC. */
+  /** Returns the commands for EXEC. Throws if the transaction was aborted. */
   commands(): readonly Asked[] {
     if (this.#isBroken)
       throw new RedisError("EXECABORT", "Transaction discarded because of previous errors.");

@@ -1,52 +1,50 @@
-/**
- * Finds commands in what a Redis client sends. A command is an array of byte strings (RESP 2 and 3):
- * `*2\r\n$3\r\nGET\r\n$1\r\nk\r\n`. Every length is checked before its bytes are awaited.
- */
+/** The Redis wire protocol (RESP2 and RESP3): an incremental command parser and a reply encoder. */
+
 interface CommandLimits {
-  /** The name of the command counts. */
+  /** Includes the command name. */
   readonly minArguments: number;
   readonly maxArguments: number;
-  /** Of all arguments of one command. */
+  /** The total size of one command's arguments. */
   readonly maxBytes: number;
 }
 
-/** Before a client has said who it is, nothing long is awaited from it. */
+/** Limits before authentication, so that an unknown client cannot make the node buffer much. */
 export const STRANGER_LIMITS: CommandLimits = { minArguments: 1, maxArguments: 10, maxBytes: 16 * 1024 };
-/** Session stores list all their sessions in one command. */
+/** Generous, because session stores name all their sessions in one command. */
 export const CLIENT_LIMITS: CommandLimits = {
   minArguments: 0,
   maxArguments: 100_000,
   maxBytes: 16 * 1024 * 1024,
 };
 
-/** What the client sends is no command. Nobody knows where the next one begins. */
+/** The input is not a valid command, so the start of the next one is unknown. */
 export class ProtocolError extends Error {}
 
-/** Longest line that says a length: a sign, eight digits, CR and LF. */
+/** The longest length line: a type byte, eight digits, CR and LF. */
 const MAX_LINE_BYTES = 12;
-/** A shorter argument is copied, so that it does not keep the whole piece in memory in which it came. */
+/** Arguments up to this size are copied, so that they do not keep their entire chunk in memory. */
 const MAX_COPIED_BYTES = 4 * 1024;
 
-/** What a Buffer takes beside its bytes. Otherwise 100,000 empty arguments would count for nothing. */
+/** The memory overhead of a Buffer. Without it, 100,000 empty arguments would count as zero bytes. */
 export const BUFFER_BYTES = 128;
 
 export class CommandReader {
   limits = STRANGER_LIMITS;
   #bytes: Buffer = Buffer.alloc(0);
   #at = 0;
-  /** What came since `#bytes` was put together. */
+  /** Chunks received since `#bytes` was last assembled. */
   #pieces: Buffer[] = [];
   #pieceBytes = 0;
-  /** Nothing new can be found before this many bytes are there. */
+  /** Parsing cannot advance until this many bytes are available. */
   #bytesNeeded = 1;
-  /** Of the present command. */
+  /** The arguments of the current command so far. */
   #arguments: Buffer[] = [];
   #argumentsLeft = 0;
   #argumentBytes = 0;
-  /** Of the argument that is being read. */
+  /** The length of the argument that is being read. */
   #length: number | undefined;
 
-  /** The memory of what belongs to no complete command yet. */
+  /** The memory used by input that is not yet part of a complete command. */
   get heldBytes(): number {
     const buffers = this.#pieces.length + this.#arguments.length;
     return this.#bytes.length - this.#at + this.#pieceBytes + this.#argumentBytes + buffers * BUFFER_BYTES;
@@ -57,7 +55,11 @@ export class CommandReader {
     this.#pieceBytes += piece.length;
   }
 
-  /** The next complete command, with its name. Undefined if a part of it is missing. Throws ProtocolError. */
+  /**
+   * Returns the next complete command including its name, or undefined if more input is needed. A command is
+   * an array of bulk strings, such as `*2\r\n$3\r\nGET\r\n$1\r\nk\r\n`. Every length is validated before its
+   * bytes are buffered. Throws ProtocolError.
+   */
   next(): readonly Buffer[] | undefined {
     if (this.#pieceBytes > 0 && this.#bytes.length - this.#at + this.#pieceBytes >= this.#bytesNeeded)
       this.#join();
@@ -65,7 +67,7 @@ export class CommandReader {
       const count = this.#number("*", this.limits.maxArguments, "arguments");
       if (count === undefined) return undefined;
       if (count < this.limits.minArguments) throw new ProtocolError("a command has no name");
-      // Redis, too, ignores an empty command.
+      // Like Redis, ignore an empty command.
       this.#argumentsLeft = count;
     }
     while (this.#argumentsLeft > 0) if (!this.#argument()) return undefined;
@@ -75,7 +77,7 @@ export class CommandReader {
     return found;
   }
 
-  /** False if a part of it is missing. */
+  /** Returns false if more input is needed. */
   #argument(): boolean {
     if (this.#length === undefined) {
       const left = this.limits.maxBytes - this.#argumentBytes;
@@ -95,7 +97,7 @@ export class CommandReader {
     return true;
   }
 
-  /** Undefined if the line is not complete. */
+  /** Returns undefined if the line is incomplete. */
   #number(sign: "*" | "$", max: number, what: string): number | undefined {
     const line = this.#bytes.toString("latin1", this.#at, this.#at + MAX_LINE_BYTES);
     if (line !== "" && line[0] !== sign)
@@ -114,7 +116,7 @@ export class CommandReader {
 
   #await(bytes: number): false {
     this.#bytesNeeded = bytes;
-    // An idle connection must not keep its last long command in memory.
+    // Compact the buffer, so that an idle connection does not keep its last large command in memory.
     if (this.#at > MAX_COPIED_BYTES) {
       this.#bytes = Buffer.from(this.#bytes.subarray(this.#at));
       this.#at = 0;
@@ -137,30 +139,30 @@ export class CommandReader {
 const CR = 13;
 const LF = 10;
 
-/** What a command answers. It is written in version 2 or 3 of the Redis protocol. */
+/** A command's reply, which can be encoded in RESP2 or RESP3. */
 export type Reply =
-  /** A short text without line breaks, such as OK. */
+  /** A simple string such as OK, without line breaks. */
   | string
   | number
   | bigint
-  /** Any bytes. */
+  /** A bulk string. */
   | Uint8Array
-  /** Nothing is there. */
+  /** A missing value. */
   | null
   | RedisError
   | readonly Reply[]
-  /** Version 2 has no maps: its clients get names and values in one array. */
+  /** RESP2 has no maps, so its clients receive a flat array of names and values. */
   | ReadonlyMap<string, Reply>;
 
 /**
- * Codes by which clients and people tell errors apart. Redis' own `ERR` stands only where Redis would say it:
- * some clients take it for "nothing is there".
+ * Error prefixes. `ERR` is used only where Redis would use it, because some clients treat it as a missing
+ * value.
  */
 export type ErrorCode =
   | "ERR"
-  /** No answer in time. To send the command again does no harm, and many clients do that by themselves. */
+  /** Temporarily unavailable. Retrying is safe, and many clients do so automatically. */
   | "LOADING"
-  /** The command may have been carried out, and to send it again would do it twice. */
+  /** The command may have been applied, and a retry could apply it twice. */
   | "UNCERTAIN"
   | "UNSUPPORTED"
   | "OOM"
@@ -173,7 +175,7 @@ export type ErrorCode =
   /** A bug in the node. */
   | "FAILED";
 
-/** A command failed. It can be thrown, and is then the answer. */
+/** A command error. When thrown, it becomes the reply. */
 export class RedisError extends Error {
   readonly code: ErrorCode;
 
@@ -185,12 +187,12 @@ export class RedisError extends Error {
 
 export type ProtocolVersion = 2 | 3;
 
-/** Longer values are written as they are. Shorter ones become a part of the text around them. */
+/** Values up to this size are copied into the surrounding string. Larger ones are written without a copy. */
 const MAX_INLINE_BYTES = 16 * 1024;
 
 const MAX_TEXT_LENGTH = 1024 * 1024;
 
-/** The parts of an answer, in the order in which they are written. Texts have one byte for each character. */
+/** Encodes a reply as chunks to write in order. Strings are Latin-1, with one byte per character. */
 export function encodeReply(reply: Reply, version: ProtocolVersion): (string | Uint8Array)[] {
   const parts: (string | Uint8Array)[] = [];
   let text = "";
@@ -204,7 +206,7 @@ export function encodeReply(reply: Reply, version: ProtocolVersion): (string | U
     else addArray(part as readonly Reply[]);
   };
   const addBytes = (bytes: Uint8Array): void => {
-    // A text has an end: some hundred MB.
+    // Start a new string, because strings are limited to a few hundred MB.
     if (text.length > MAX_TEXT_LENGTH) {
       parts.push(text);
       text = "";
@@ -234,12 +236,12 @@ export function encodeReply(reply: Reply, version: ProtocolVersion): (string | U
   return parts;
 }
 
-/** A message that no command has asked for. Only version 3 has them. */
+/** Encodes an out-of-band push message, which exists only in RESP3. */
 export function encodePush(items: readonly Reply[]): (string | Uint8Array)[] {
   return [`>${items.length}\r\n`, ...items.flatMap((item) => encodeReply(item, 3))];
 }
 
-/** An error ends with its line, and has one byte for each character. */
+/** An error must be a single line of printable ASCII. */
 function oneLine(text: string): string {
   return text.replaceAll(/[^ -~]+/g, " ");
 }

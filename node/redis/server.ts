@@ -4,8 +4,11 @@ import { acceptTls, BACKLOG, type Certificate, Listener, showing } from "../serv
 import { CommandTurns, type ConnectionDeps, RedisConnection } from "./connection.ts";
 import { encodePush, type Reply } from "./resp.ts";
 
+/** The Redis listener: accepting and evicting connections, and moving clients to other nodes with MOVING. */
+
+
 interface RedisServerOptions extends Omit<ConnectionDeps, "onLoading" | "turns"> {
-  /** Whether this node reaches no majority of the members, or has left the ring. */
+  /** Whether this node cannot reach a majority of the members, or has left the ring. */
   readonly isCutOff: () => boolean;
   readonly maxConnections: number;
 }
@@ -13,32 +16,33 @@ interface RedisServerOptions extends Omit<ConnectionDeps, "onLoading" | "turns">
 interface RedisPort {
   readonly host: string;
   readonly port: number;
-  /** Undefined: the port speaks no TLS. */
+  /** Undefined disables TLS. */
   readonly certificate?: Certificate | undefined;
   /** Whether clients may connect without TLS. */
   readonly isPlainAllowed: boolean;
 }
 
-/** A client that has not said who it is, or does not begin to speak. */
+/** The time that a client has to authenticate, or to send its first byte. */
 const MAX_STRANGER_MS = 10_000;
-/** A client that does not take its answers, or does not send the rest of a command. */
+/** The time that a client has to read its replies, or to complete a command. */
 const MAX_AWAITED_MS = 60_000;
-/** The same while clients make the node hold almost all that it may. */
+/** The same limit under memory pressure. */
 const MAX_TIGHT_MS = 5_000;
-/** Of all connections. This share may be honest clients that are about to sign in. */
+/** Up to this share of all connections is assumed to be legitimate clients that are about to authenticate. */
 const STRANGERS_SHARE = 1 / 8;
 const LOOK_EVERY_MS = 1_000;
 const SEND_AWAY_EVERY_MS = 100;
-/** So that a connection whose other end has vanished is noticed. */
+/** TCP keepalive, to detect dead clients. */
 const KEEP_ALIVE_MS = 60_000;
 
-/** The first byte of a TLS connection, and that of a command. */
+/** The first byte of a TLS handshake, and of a RESP command. */
 const TLS_RECORD = 0x16;
 const COMMAND = 0x2a;
 
 /**
- * The port for Redis clients. To them, the whole cluster is one plain server. The first byte tells TLS from
- * plain commands. Any other one closes the connection. So no web page can send commands through a browser.
+ * Presents the entire cluster to Redis clients as a single standalone server. The first byte of a connection
+ * distinguishes TLS from plaintext RESP. Any other byte closes the connection, which prevents a web page from
+ * sending commands through a browser.
  */
 export class RedisServer {
   readonly listener: Listener;
@@ -47,7 +51,7 @@ export class RedisServer {
   #port: Omit<RedisPort, "host" | "port"> = { isPlainAllowed: true };
   readonly #turns = new CommandTurns();
   #lastId = 0;
-  /** When a command last had no answer in time. */
+  /** When a command last failed with LOADING. */
   #loadingMs = -Infinity;
   #looks: NodeJS.Timeout | undefined;
   #sendsAway: NodeJS.Timeout | undefined;
@@ -62,7 +66,7 @@ export class RedisServer {
     return this.#open.size;
   }
 
-  /** Resolves with the real port. Rejects if it is not free. */
+  /** Resolves with the bound port. Rejects if the port is in use. */
   async start({ host, port, ...how }: RedisPort): Promise<number> {
     this.#port = how;
     const server: Server = this.listener.server;
@@ -72,7 +76,7 @@ export class RedisServer {
     return (server.address() as AddressInfo).port;
   }
 
-  /** The node has become unready, and stops in `serveMs`. Until then it sends its clients to other nodes. */
+  /** Moves clients to other nodes. Call this when the node becomes unready, `delayMs` before it stops. */
   drain(serveMs: number): void {
     this.#sendAway(leavingBeforeStop(performance.now(), serveMs), () => false);
   }
@@ -83,8 +87,9 @@ export class RedisServer {
   }
 
   /**
-   * A node on the small side of a netsplit stays ready, but serves few keys or none. An application with one
-   * connection would fail until the links are back. A load balancer may send it here again, so this lasts.
+   * Moves clients away if this node is isolated. On the minority side of a network partition a node stays
+   * ready but serves few keys or none, so an application with a single connection would fail until the
+   * partition heals. The load balancer may route a client back here, so this continues for a while.
    */
   #leaveIfCutOff(): void {
     const { isCutOff } = this.#options;
@@ -112,7 +117,10 @@ export class RedisServer {
     }, SEND_AWAY_EVERY_MS).unref();
   }
 
-  /** Ends each connection when its commands are answered. Those still busy after `graceMs` are cut. */
+  /**
+   * Closes each connection once its commands have their replies. Those still busy after `graceMs` are
+   * destroyed.
+   */
   async stop(graceMs: number): Promise<void> {
     if (!this.listener.server.listening) return;
     clearInterval(this.#looks);
@@ -172,8 +180,9 @@ export class RedisServer {
   }
 
   /**
-   * At the limit, the connection that is idle longest is closed, so that nobody can shut out the others. But
-   * many strangers give way to each other: the pools of users are always idle for longer than they.
+   * At the connection limit, evicts the connection that has been idle longest, so that no client can lock out
+   * the others. If many connections are unauthenticated, the oldest of those is evicted instead, because
+   * pooled connections of real users have always been idle for longer.
    */
   #makeRoom(): void {
     if (this.#open.size < this.#options.maxConnections) return;
@@ -191,16 +200,16 @@ export class RedisServer {
     const leaving = areMany ? strangers[0] : (longest ?? this.#open.keys().next().value);
     if (leaving === undefined) return;
     leaving.destroy();
-    // Its end is heard later. Until then another client may come, and needs another place.
+    // Free the slot now, because another client may connect before the `close` event.
     this.#open.delete(leaving);
   }
 
   /**
-   * Closes who may stay no longer: strangers, clients that are too slow, and users who have been removed.
-   * Others may hear that their answer is coming. Call this often.
+   * Closes connections that have not authenticated in time, are too slow, or belong to a removed user. Sends
+   * keepalives on the others where needed. Call this periodically.
    */
   look(nowMs: number): void {
-    // The first errors of a netsplit may come before the node knows that it is cut off.
+    // The first errors of a network partition may occur before the node detects that it is isolated.
     if (nowMs - this.#loadingMs < LEAVE_MS) this.#leaveIfCutOff();
     const maxAwaitedMs = this.#options.node.admission.isTight ? MAX_TIGHT_MS : MAX_AWAITED_MS;
     for (const [socket, connection] of this.#open) {
@@ -219,43 +228,52 @@ export class RedisServer {
 }
 
 /**
- * Before a planned stop, a node sends its clients away by the message MOVING. A client then connects again,
- * and awaits its last answers on the old connection. So it loses no call.
+ * The period in which a node sends MOVING, for example before a planned stop. The client then reconnects,
+ * while waiting for its outstanding replies on the old connection, so no command is lost.
  */
 interface Leaving {
-  /** From when on clients are told. */
+  /** When to start notifying clients. */
   readonly fromMs: number;
-  /** Until when they should be gone. */
+  /** When all clients should have moved. */
   readonly untilMs: number;
 }
 
-/** Load balancers get this share of the time to notice. Otherwise they would send the clients back. */
+/**
+ * The share of the shutdown delay that load balancers get to notice. Otherwise they would route clients back
+ * here.
+ */
 const NOTICE_SHARE = 2 / 5;
-/** A client that comes back nevertheless is told again. But it must have finished its last move. */
+/**
+ * A client that comes back anyway is notified again, but only after this time, so that its last move has
+ * completed.
+ */
 const SETTLE_MS = 1_000;
 const MAX_SILENT_MS = 2_000;
-/** The time that a client is given to leave a node that does not stop. */
+/** The time that a client is given to move away from a node that is not stopping. */
 const LEAVE_MS = 5_000;
 
-/** The node has just become unready, and stops in `serveMs`. */
+/** For a node that has just become unready and stops in `delayMs`. */
 function leavingBeforeStop(nowMs: number, serveMs: number): Leaving {
   return { fromMs: nowMs + serveMs * NOTICE_SHARE, untilMs: nowMs + serveMs };
 }
 
-/** `askedMs`: when the client asked for such messages. */
+/** `subscribedMs` is when the client subscribed to maintenance notifications. */
 function isTimeToMove({ fromMs }: Leaving, askedMs: number, nowMs: number): boolean {
   return nowMs >= Math.max(fromMs, askedMs + SETTLE_MS);
 }
 
-/** Clients ignore a `number` that they have just seen, also from another node. They keep the `address`. */
+/**
+ * Clients ignore a `sequence` number that they have just seen, even from another node. They retain `address`.
+ */
 function movingMessage(number: number, leftMs: number, address: string): readonly Reply[] {
   return [Buffer.from("MOVING"), number, Math.max(1, Math.round(leftMs / 1_000)), Buffer.from(address)];
 }
 
 /**
- * Once node-redis 6.4 has moved, it cannot recover from a lost connection. It connects again, never sends its
- * first command, and its application hangs for ever. Only another move frees it. So a client that says
- * nothing gets MOVING, and its connection is closed: no other client can take the message for an answer.
+ * Works around a bug in node-redis 6.4, which cannot recover from a lost connection once it has moved: it
+ * reconnects but never sends its first command, and the application hangs until the next move. So a client
+ * that sends nothing receives MOVING. The connection is then closed, so that no other client can mistake the
+ * message for a reply.
  */
 function sendAwayIfSilent(stream: Socket, message: () => readonly Reply[]): void {
   let isSilent = true;
@@ -264,7 +282,7 @@ function sendAwayIfSilent(stream: Socket, message: () => readonly Reply[]): void
     stream.pause();
     stream.end(encodePush(message()).join(""), "latin1", () => stream.destroy());
   };
-  // After a stall of this node, timers run before sockets are read.
+  // After an event loop stall, timers run before sockets are read, so wait for one more poll phase.
   const timer = setTimeout(() => setImmediate(sendAway), MAX_SILENT_MS).unref();
   const forget = (): void => {
     isSilent = false;

@@ -5,30 +5,41 @@ import { hashPassword, type SignIns } from "../server/authenticator.ts";
 import { checkArity, integerOf, syntaxError, wordOf, wrongCount } from "./commands/command.ts";
 import { type ProtocolVersion, RedisError, type Reply } from "./resp.ts";
 
-/** What clients expect of a server. They choose their own behaviour by it. */
+/** The state of a Redis connection, and the commands that do not access keys. */
+
+
+/** The version reported to clients, which use it for feature detection. */
 const REDIS_VERSION = "7.2.0";
 
 export interface SessionDeps {
   readonly signIns: Pick<SignIns, "access" | "check" | "letInAnonymously">;
-  /** Clients wait for this. */
+  /** Reported as `loading` in INFO, which clients wait on. */
   readonly servesRing: () => boolean;
   readonly nowMs: () => number;
-  /** Where clients go when this node stops. Undefined: they are not told. */
+  /** The address to which clients are redirected when this node stops. Undefined disables MOVING. */
   readonly address: string | undefined;
 }
 
-/** Who is at the other end of a connection, and what the next command means there. */
+/**
+ * A connection's user, database and protocol version, which determine how its next command is interpreted.
+ */
 export class Session {
   readonly id: number;
   readonly #parts: SessionDeps;
   version: ProtocolVersion = 2;
   database = 0;
   name = "";
-  /** As the client names it. */
+  /** The library name from CLIENT SETINFO. */
   library = "";
-  /** When the client asked to hear of a planned stop. Infinity if it has not, or has heard of it. */
+  /**
+   * When the client subscribed to maintenance notifications. Infinity if it has not, or has already received
+   * MOVING.
+   */
   askedForMovingMs = Infinity;
-  /** A client that asks for such messages can tell them from answers, whatever it was told. */
+  /**
+   * A client that tried to subscribe can distinguish push messages from replies, even if the subscription
+   * failed.
+   */
   knowsPushes = false;
   #signedIn:
     (SignedIn & { readonly name: string; readonly sha256: string; readonly access: Access }) | undefined;
@@ -39,8 +50,8 @@ export class Session {
   }
 
   /**
-   * Undefined if this client may do nothing. Throws if its password is no longer valid: a connection can live
-   * for weeks, and the rights of its user can change meanwhile.
+   * Undefined if the client is unauthenticated and anonymous access is disabled. Throws if its password is no
+   * longer valid. This is rechecked because a connection can stay open for weeks while the ACL changes.
    */
   caller(): Caller | undefined {
     const access = this.#parts.signIns.access();
@@ -50,7 +61,7 @@ export class Session {
     return this.#signIn(known.name, known.sha256);
   }
 
-  /** For each command that needs a user. Throws if nobody is let in. */
+  /** Call this for each command that requires authentication. Throws NOAUTH if there is no principal. */
   letIn(): void {
     if (this.caller() === undefined) throw NOT_SIGNED_IN;
     if (!this.hasUser) this.#parts.signIns.letInAnonymously();
@@ -69,12 +80,12 @@ export class Session {
     return found.caller;
   }
 
-  /** Whether somebody has signed in here, even if the password has ended since. */
+  /** Whether a user has authenticated on this connection, even if the password has since expired. */
   get hasUser(): boolean {
     return this.#signedIn !== undefined;
   }
 
-  /** For people, such as "checkout.shop (ioredis)". */
+  /** A description for administrators, such as "checkout.shop (ioredis)". */
   get description(): string {
     const user = this.#signedIn?.name ?? "a client without a user";
     return this.library === "" ? user : `${user} (${this.library})`;
@@ -88,7 +99,7 @@ export class Session {
     this.askedForMovingMs = Infinity;
   }
 
-  /** Answers commands that are not about keys. Undefined if it knows no such command. */
+  /** Runs a session command. Returns undefined if `command` is not one. */
   answer(command: string, args: readonly Buffer[]): Reply | undefined {
     const found = SMALL_TALK.get(command);
     if (found === undefined) return undefined;
@@ -172,7 +183,8 @@ function client(session: Session, [what, argument, value]: readonly Buffer[], pa
 
 function askForMoving(session: Session, word: string, { address }: SessionDeps): Reply {
   session.knowsPushes = true;
-  // A Redis without these messages says ERR too. Clients then go on without them.
+  // Redis versions without maintenance notifications also reply ERR, after which clients continue without
+  // them.
   if (address === undefined)
     throw new RedisError("ERR", "this node has no DYNAMOKV_REDIS_ADDRESS to which it could send clients");
   if (word !== "ON" && word !== "OFF") throw syntaxError();
@@ -196,7 +208,7 @@ function info(_session: Session, _args: readonly Buffer[], { servesRing }: Sessi
   return Buffer.from(`${lines.join("\r\n")}\r\n`);
 }
 
-/** Libraries ask for this to warn of a server that forgets values. This one does not. */
+/** Libraries read maxmemory-policy to warn about servers that evict keys. This one never does. */
 function config(_session: Session, [what, name]: readonly Buffer[]): Reply {
   if (wordOf(what) !== "GET")
     throw new RedisError("UNSUPPORTED", "nodes are set up by `dynamokv node`, not by CONFIG");
@@ -211,7 +223,7 @@ function time(_session: Session, _args: readonly Buffer[], { nowMs }: SessionDep
 
 const MAX_NAME_BYTES = 256;
 
-/** A connection keeps its name for weeks. */
+/** The length is limited because a connection can retain its name for weeks. */
 function nameOf(argument: Buffer | undefined): string {
   const name = textOf(argument);
   if (name.length > MAX_NAME_BYTES)
@@ -228,20 +240,20 @@ function textOf(argument: Buffer | undefined): string {
 const WRONG_PASSWORD = new RedisError("WRONGPASS", "invalid username-password pair or user is disabled.");
 const NOT_SIGNED_IN = new RedisError("NOAUTH", "Authentication required: AUTH USER PASSWORD");
 
-/** These need no user yet. */
+/** The commands that are allowed before authentication. */
 export const BEFORE_SIGN_IN: ReadonlySet<string> = new Set(["HELLO", "AUTH", "QUIT", "RESET"]);
 
-/** Throws if a transaction must not take this command. */
+/** Validates a session command before it is queued in a transaction. Throws if its arity is wrong. */
 export function checkTalk(command: string, args: readonly Buffer[]): void {
   checkArity(command, SMALL_TALK.get(command)?.[0] ?? -1, args);
 }
 
-/** Commands that are not about keys. The connection itself answers some of them. */
+/** Whether this is a command that does not access keys. RedisConnection handles some of them itself. */
 export function isSmallTalk(command: string): boolean {
   return SMALL_TALK.has(command) || ["COMMAND", "MULTI", "EXEC", "DISCARD"].includes(command);
 }
 
-/** The arity is that of a Command. */
+/** The arity has the same meaning as in Command. */
 const SMALL_TALK: ReadonlyMap<string, readonly [arity: number, talk: SmallTalk]> = new Map<
   string,
   readonly [number, SmallTalk]

@@ -1,18 +1,20 @@
+import type { MemoryBudget, Reservation } from "../core/memory-budget.ts";
+
 /**
  * Admission control for the HTTP and Redis listeners. Each request class has a fixed concurrency limit and
  * one bounded FIFO queue, and all classes share one memory budget. The classes are separate so that a slow
  * disk does not delay reads. A rejected request has not been applied.
  *
- * A request takes a slot only after its body has arrived, so slow clients cannot exhaust the slots.
- * See docs/explanation/decisions/0010-overload-and-memory.md.
+ * A request takes a slot only after its body has arrived, so slow clients cannot exhaust the slots. See
+ * docs/explanation/decisions/0010-overload-and-memory.md.
  */
-import type { MemoryBudget, Reservation } from "../core/memory-budget.ts";
+
 
 export type RequestClass = "read" | "write" | "scan";
 
 /** A request's share of the concurrency limit. */
 export interface Slot {
-  /** What remains of the request's timeout after its wait in the queue: a whole number, at least 1. */
+  /** What remains of the request's timeout after its wait in the queue: an integer, at least 1. */
   readonly timeoutMs: number;
   /** Call exactly once, when the coordinator has returned. */
   release(): void;
@@ -45,7 +47,7 @@ const MAX_BURST_MS = 1_000;
 const OVERLOAD_WAIT_MS = 100;
 /** The share of the concurrency limit that a user gets even while other users hold every slot. */
 const GUARANTEED_SHARE = 1 / 16;
-/** Above this share of the memory budget, the listeners disconnect slow clients. */
+/** Above this share of the memory budget, the node is under memory pressure and disconnects slow clients. */
 const TIGHT_SHARE = 0.75;
 
 /**

@@ -4,17 +4,19 @@ import type { Access, SignedIn } from "../core/auth/acl.ts";
 
 interface SignInDeps {
   readonly access: () => Access;
-  /** The keys of the cluster secret that are valid now. */
+  /** The currently valid keys of the cluster secret. */
   readonly clusterKeys: () => readonly Uint8Array[];
-  /** Cluster time, in milliseconds since 1970. */
+  /** Cluster time, in milliseconds since the Unix epoch. */
   readonly nowMs: () => number;
   readonly observer: { letInAnonymously(): void };
 }
 
-/** The cluster secret may change without the access document. So nothing is remembered for longer. */
+/**
+ * Results may be cached only this long, because the cluster secret can change without a change to the ACL.
+ */
 const REMEMBERED_MS = 60_000;
 
-/** Verifies the passwords of HTTP and Redis clients against the access document and the cluster secret. */
+/** Verifies the passwords of HTTP and Redis clients against the ACL and the cluster secret. */
 export class SignIns {
   readonly #parts: SignInDeps;
 
@@ -26,14 +28,16 @@ export class SignIns {
     return this.#parts.access();
   }
 
-  /** So that people see who would be shut out without anonymous access. */
+  /** Counts an anonymous request, so that administrators can see the impact of disabling anonymous access. */
   letInAnonymously(): void {
     this.#parts.observer.letInAnonymously();
   }
 
   /**
-   * `sha256`: of the password, in hex. Undefined if the user or the password is unknown, or has ended. A
-   * connection that has this answer checks again at `untilMs`, or when `access` changes.
+   * Returns undefined if the user is unknown or the password is wrong or expired. A connection may cache the
+   * result until it expires or the ACL changes.
+   *
+   * @param sha256 The hash of the password, in hex.
    */
   check(name: string, sha256: string): SignedIn | undefined {
     const found = this.#find(name, sha256);

@@ -6,28 +6,31 @@ import { extname } from "node:path";
 import { type SecureContext, type TlsOptions, TLSSocket, type TLSSocketOptions } from "node:tls";
 import { fileURLToPath } from "node:url";
 
+/** Listening sockets and server-side TLS, shared by all of a node's ports. */
+
+
 /**
- * Connections that the kernel keeps until the node accepts them. In an overload, the clients at the end of a
- * longer queue have given up. Each of them costs the node as much as a served one.
+ * The kernel's accept queue. It is short because under overload the clients at the end of a longer queue have
+ * already timed out, yet each costs the node as much as a client that is served.
  */
 export const BACKLOG = 256;
 
-/** A listening server that can have more than one handle on its socket. listener.ts says why. */
+/** A server that can have several handles on its listening socket. See `copyListeners` for the reason. */
 export class Listener<Kind extends Server = Server> {
   readonly server: Kind;
-  /** Other addresses of the same port. They are closed with it. */
+  /** Listeners on additional addresses of the same port, which are closed together with this one. */
   readonly sides: Listener[] = [];
   readonly #allowHalfOpen: boolean;
   readonly #copies: Server[] = [];
   #closed = false;
 
-  /** `allowHalfOpen` must be as in the server. */
+  /** `allowHalfOpen` must match the server's setting. */
   constructor(server: Kind, { allowHalfOpen }: { readonly allowHalfOpen: boolean }) {
     this.server = server;
     this.#allowHalfOpen = allowHalfOpen;
   }
 
-  /** `handle` is another handle on the same socket. The server gets its connections like its own. */
+  /** Adds another handle on the same socket, and forwards the connections that it accepts to the server. */
   add(handle: unknown): void {
     const takeIn = (socket: Socket): void => void this.server.emit("connection", socket);
     const copy = net.createServer({ allowHalfOpen: this.#allowHalfOpen, noDelay: true }, takeIn);
@@ -36,7 +39,7 @@ export class Listener<Kind extends Server = Server> {
     else this.#copies.push(copy);
   }
 
-  /** Accepts no new connections. Resolves when the last connection has ended. */
+  /** Stops accepting connections. Resolves when the last connection has closed. */
   async close(): Promise<void> {
     this.#closed = true;
     const handles = [this.server, ...this.#copies];
@@ -44,28 +47,28 @@ export class Listener<Kind extends Server = Server> {
       ...handles.map((each) => once(each, "close")),
       ...this.sides.map((side) => side.close()),
     ]);
-    // http.Server's own close would cut connections at once, even if their answer is still on its way out.
+    // http.Server's own `close` would destroy connections whose responses are still being flushed.
     for (const each of handles) net.Server.prototype.close.call(each);
     await closed;
   }
 }
 
-/**
- * More handles on the one listening socket of a server, so that it accepts more than one connection a turn.
- * Why: in a turn of the event loop, Node (libuv since 1.45) accepts one connection from each handle. A turn
- * of a busy node takes 20 ms and more, so it accepts 50 connections a second. Clients that wait unseen give
- * up and come again on new connections. The kernel's queue then fills with dead ones, and this outlasts the
- * overload that began it.
- * How: a short-lived process sends the handle back. The port stays taken by this process alone, which
- * SO_REUSEPORT would not ensure.
- */
 const COPIER = fileURLToPath(new URL(`./listener-copier${extname(import.meta.url)}`, import.meta.url));
 const TIMEOUT_MS = 10_000;
 
 /**
- * Gives each listener `copies` more handles. All must be listening. Resolves with the number of missing
- * handles. Some are missing if no process could be started, or if a listener was closed in the meantime.
- * Until it resolves, the ports are taken, because that process has the sockets too.
+ * Gives each listener `copies` additional handles on its socket. All of them must be listening.
+ *
+ * Node.js (libuv 1.45 and later) accepts only one connection per handle in each event loop iteration. On a
+ * busy node an iteration takes 20 ms or more, which limits it to 50 connections per second. Waiting clients
+ * time out and reconnect, so the accept queue fills with dead connections, a state that outlasts the overload
+ * that caused it.
+ *
+ * A short-lived child process duplicates the handles. Unlike SO_REUSEPORT, this keeps the port exclusive to
+ * this process. The child holds the sockets too, so the ports stay in use until the promise resolves.
+ *
+ * Resolves with the number of handles that could not be created, because the child failed to start or a
+ * listener was closed in the meantime.
  */
 export function copyListeners(listeners: readonly Listener[], copies: number): Promise<number> {
   return new Promise((resolve) => {
@@ -82,7 +85,7 @@ export function copyListeners(listeners: readonly Listener[], copies: number): P
       finish();
       resolve(missing);
     };
-    // This stays until the end: Node fails if it has read a message and finds no listener for it.
+    // Never remove this listener, because Node.js fails if it has read a message that has no listener.
     child.on("message", (index: Serializable, handle: unknown) => {
       if (isOver) return void (handle as Server | undefined)?.close();
       listeners[index as number]!.add(handle);
@@ -101,26 +104,28 @@ export function copyListeners(listeners: readonly Listener[], copies: number): P
   });
 }
 
-/** It may change at any time. New connections get the new one. */
+/** May change at any time, in which case new connections get the new certificate. */
 export interface Certificate {
   readonly context: SecureContext;
-  /** What a client gets that asks for this host name. Missing: `context`. */
+  /** Selects a context by SNI host name. Defaults to `context`. */
   readonly contextFor?: (name: string) => SecureContext;
 }
 
-/** The options of one connection. */
+/** The TLS options for one connection. */
 export function showing({ context, contextFor }: Certificate): TLSSocketOptions {
   if (contextFor === undefined) return { secureContext: context };
   return { secureContext: context, SNICallback: (name, done) => done(null, contextFor(name)) };
 }
 
-/** The server's side of TLS on an accepted connection. `error` also tells errors after the handshake. */
+/**
+ * Starts server-side TLS on an accepted connection. Errors after the handshake are also emitted as `error`.
+ */
 export function acceptTls(
   socket: Socket,
   options: TLSSocketOptions & Pick<TlsOptions, "pskCallback" | "ALPNProtocols">,
 ): TLSSocket {
   const secure = new TLSSocket(socket, { ...options, isServer: true });
-  // Node tells later errors to nobody else, unless a tls.Server has made the socket. If it stops to, such a
-  // connection falls silent, and is closed for that.
+  // Unless a tls.Server created the socket, Node.js reports later errors only through this internal event. If
+  // it stops doing so, such a connection goes idle and is closed by a timeout.
   return secure.on("_tlsError", (error: Error) => secure.destroy(error));
 }

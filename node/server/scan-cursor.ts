@@ -2,13 +2,14 @@ import { hash } from "node:crypto";
 import { endOfShare, positionOf } from "../core/ring/ring.ts";
 import type { PageResult, PageRequest } from "../core/coordinator/types.ts";
 
-/** The next page reads at most one part in this many again. */
+/** Rounding makes the next page re-read at most 1/64 of this page's range. */
 const PARTS = 64n;
 
 /**
- * A page of one bucket may end at a key of any other. That position is the MD5 of a name which the client may
- * not know. So the end is rounded down, but not below the last record of the page. No record lies between
- * both ends, so the next page shows the same either way.
+ * Rounds down a page's cursor so that it does not leak a key from another bucket. A page of one bucket can
+ * end at any other bucket's key, and that position is the MD5 hash of a name that the client may not be
+ * allowed to know. The cursor is never rounded below the page's last record, and no record of the bucket lies
+ * between the rounded and the exact position, so the next page is the same either way.
  */
 export function withRoundEnd(
   outcome: PageResult,

@@ -11,8 +11,8 @@ import type {
 } from "../core/coordinator/types.ts";
 
 /**
- * What the client port serves: the coordinator of this node. Promises settle within the request's deadline.
- * They never reject for an expected failure: it is a value.
+ * The coordinator's interface to the client listeners. Promises settle within the request's deadline.
+ * Expected failures are returned as values, never as rejections.
  */
 export interface KeyValueService {
   put(request: PutRequest): Promise<WriteResult>;

@@ -4,7 +4,10 @@ import { nodeName } from "../core/node-id.ts";
 import type { MembershipEvent, RingEvent } from "../core/ports/events.ts";
 import type { EventTable } from "./event-table.ts";
 
-/** What happens between nodes: lost calls, refused messages, gossip and changes of belief. */
+/** Metrics and log lines for membership and ring events. */
+
+
+/** Events between nodes: RPC timeouts, rejected messages, gossip and peer status changes. */
 export const membershipEvents: EventTable<MembershipEvent, ReturnType<typeof membershipMetrics>> = {
   peer_up: {
     count: ({ beliefs }, { peerId, reason }) => beliefs.inc({ peer: peerId, reason }),
@@ -104,7 +107,7 @@ const WHY_DOWN: Readonly<Record<string, string>> = {
   deaf: "it sends messages but answers nothing",
 };
 
-/** What this node proposes for the ring. Gauges show how far a change is. */
+/** Ring installations and this node's proposals. The progress of a change is exposed by gauges. */
 export const ringEvents: EventTable<RingEvent, ReturnType<typeof ringMetrics>> = {
   ring_installed: {
     log: ({ epoch, members }) => ({
@@ -177,7 +180,7 @@ export function ringMetrics(registry: Registry) {
   };
 }
 
-/** Some steps belong to no change. */
+/** Some steps are not part of a ring change and have no change ID. */
 function changeName(step: string, changeId: string): string {
   return changeId === "" ? step : `${step} of ring change ${changeId}`;
 }

@@ -11,7 +11,10 @@ import type { NodeStatus } from "../http/admin/status.ts";
 import type { RedisServer } from "../redis/server.ts";
 import type { Admission } from "../server/admission.ts";
 
-/** The parts of a node that know the values. They are asked only at a scrape, and nothing here waits. */
+/** Metrics that are read from the node's current state at scrape time. */
+
+
+/** The components that provide the values. They are read only during a scrape, and none of them blocks. */
 export interface GaugeDeps {
   readonly version: string;
   readonly node: DynamoNode;
@@ -20,14 +23,14 @@ export interface GaugeDeps {
   readonly status: Pick<NodeStatus, "ready">;
   readonly admission: Admission;
   readonly redis: Pick<RedisServer, "connections">;
-  /** Undefined if clients connect without TLS. */
+  /** Undefined if the client port does not use TLS. */
   readonly certificate: { readonly endsMs: number } | undefined;
   readonly cluster: Pick<ClusterView, "ownFindings">;
-  /** As it was when the process started. */
+  /** Measured when the node started. */
   readonly setAside: SetAside;
 }
 
-/** By the name of the metric. */
+/** Keyed by metric name. */
 type Readings<From> = Readonly<Record<string, readonly [help: string, read: (from: From) => number]>>;
 
 const GAUGES: Readings<GaugeDeps> = {
@@ -143,7 +146,7 @@ const OF_CLIENTS: Readings<ReturnType<Admission["load"]>> = {
   ],
 };
 
-/** Counters, one for each peer. */
+/** Counters with one series per peer. */
 const OF_PEERS: Readings<TransportCounters["peers"][number]> = {
   dynamokv_peer_messages_sent_total: ["messages sent to this peer", (peer) => peer.messagesSent],
   dynamokv_peer_messages_received_total: [
@@ -199,7 +202,10 @@ export function registerGauges(registry: Registry, parts: GaugeDeps): void {
   registerFindings(registry, parts);
 }
 
-/** The verdict of `GET /admin/v1/cluster`, as far as this node can tell it. The alerts are made of it. */
+/**
+ * Exposes the health issues of `GET /admin/v1/cluster` that this node can detect locally. The alerts use
+ * them.
+ */
 function registerFindings(registry: Registry, { cluster }: GaugeDeps): void {
   new Gauge({
     name: "dynamokv_health_issue",

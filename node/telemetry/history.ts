@@ -3,8 +3,8 @@ import type { AdminHistory, Measured } from "../../common/api/replicas.ts";
 import type { Clock, Timers } from "../core/ports/runtime.ts";
 
 /**
- * The last hour of a few metrics, for people without Prometheus. It reads the metrics that there are already,
- * so a request costs nothing more. It needs some 40 KB.
+ * Keeps the last hour of a few metrics, for installations without Prometheus. It samples existing metrics, so
+ * it adds no cost to requests, and uses about 40 KB.
  */
 const STEP_MS = 10_000;
 const MAX_STEPS = 360;
@@ -22,17 +22,17 @@ type Step = { readonly [Series in keyof AdminHistory]: AdminHistory[Series][numb
 export class History {
   readonly #parts: HistoryDeps;
   readonly #steps: Step[] = [];
-  /** Of the last minute, the oldest first. */
+  /** The readings of the last minute, oldest first. */
   readonly #readings: Reading[] = [];
 
   constructor(parts: HistoryDeps) {
     this.#parts = parts;
   }
 
-  /** Runs until the timers end. */
+  /** Samples until the timers are stopped. */
   start(): this {
     const again = (): void => void this.#parts.timers.after(STEP_MS, next);
-    // A step that fails leaves a gap. GET /metrics then fails too, and the log says why.
+    // A failed step leaves a gap. GET /metrics fails for the same reason, and logs it.
     const next = (): void => void this.step().then(again, again);
     next();
     return this;
@@ -104,7 +104,7 @@ interface Value {
   readonly value: number;
 }
 
-/** Totals since the process started, except the last four. */
+/** Cumulative values since the process started, except the last four, which are gauges. */
 interface Reading {
   readonly atMs: number;
   readonly answers: number;
@@ -116,7 +116,7 @@ interface Reading {
   readonly waiting: number;
   readonly freeBytes: number;
   readonly clockOffsetSeconds: number;
-  /** 0 without a certificate. */
+  /** 0 if there is no certificate. */
   readonly certificateEndMs: number;
 }
 
@@ -124,7 +124,7 @@ function stepOf(before: readonly Reading[], to: Reading, wallMs: number): Step {
   const from = before.at(-1)!;
   const perSecond = (total: "answers" | "errors" | "refused"): number =>
     short((to[total] - from[total]) / ((to.atMs - from.atMs) / 1_000))!;
-  // Ten seconds often have too few requests for a p99.
+  // Use the last minute, because ten seconds often contain too few requests for a p99.
   const requests = risen(before[0]!.requests, to.requests);
   return {
     atMs: Math.round(wallMs),
@@ -146,7 +146,7 @@ function sum(values: readonly Value[]): number {
   return values.reduce((total, { value }) => total + value, 0);
 }
 
-/** Over all labels but `le`. */
+/** Sums a histogram's buckets across all labels except `le`. */
 function bucketsOf(values: readonly Value[]): Buckets {
   const buckets = new Map<number, number>();
   for (const { labels, value } of values) {
@@ -162,28 +162,27 @@ function inMs(seconds: number | undefined): Measured {
   return short(seconds === undefined ? undefined : seconds * 1_000);
 }
 
-/** There is no half sibling. */
+/** Rounds up, because sibling counts are integers. */
 function whole(value: number | undefined): Measured {
   return value === undefined ? null : Math.ceil(value);
 }
 
-/** Three digits are enough for a graph, and keep the answer short. */
+/** Three significant digits are enough for a chart and keep the response small. */
 function short(value: number | undefined): Measured {
   return value === undefined ? null : Number(value.toPrecision(3));
 }
 
-/** The counts of a histogram: how many samples were at most as large as the bound, by bound, ascending. */
+/** Cumulative histogram counts, keyed by ascending upper bound. */
 export type Buckets = ReadonlyMap<number, number>;
 
-/** What was counted between two looks. */
+/** The samples added between two readings. */
 function risen(from: Buckets, to: Buckets): Buckets {
   return new Map([...to].map(([bound, count]) => [bound, count - (from.get(bound) ?? 0)]));
 }
 
 /**
- * The value that a part `q` of the samples does not exceed. Within a bucket the samples count as evenly
- * spread, as in Prometheus. Above the last bound nothing is known, so the answer is that bound. Undefined
- * without a sample.
+ * Estimates the `q`-quantile by interpolating linearly within a bucket, as Prometheus does. A quantile above
+ * the last finite bound is reported as that bound. Undefined if there are no samples.
  */
 function quantile(q: number, buckets: Buckets): number | undefined {
   const count = buckets.get(Infinity) ?? 0;

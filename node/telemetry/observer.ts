@@ -19,12 +19,12 @@ import {
 import { accessEvents, requestEvents, requestMetrics } from "./requests.ts";
 import { storageEvents, storageMetrics } from "./storage.ts";
 
-/** Counts an event. Returns its line for the log, if it has one. */
+/** Counts an event and returns its log line, if it has one. */
 type Report = (event: CoreEvent) => EventLine | undefined;
 
 /**
- * Counts the core's events, and logs those that a person on call wants to read. What happens in every request
- * is only counted.
+ * Turns the core's events into metrics, and logs those that matter to an administrator. Events that occur on
+ * every request are only counted.
  */
 export class TelemetryObserver implements Observer {
   readonly #reports: ReadonlyMap<string, Report>;
@@ -60,7 +60,7 @@ function reportsOf<Event extends CoreEvent, Metrics>(
   table: EventTable<Event, Metrics>,
   metrics: Metrics,
 ): readonly (readonly [kind: string, Report])[] {
-  // TypeScript does not see that the row of a kind takes events of that kind.
+  // TypeScript cannot infer that each entry handles the events of its own kind.
   const rows = Object.entries(table) as [string, EventTable<Event, Metrics>[Event["kind"]]][];
   return rows.map(([kind, { count, log }]) => [
     kind,
@@ -72,12 +72,12 @@ function reportsOf<Event extends CoreEvent, Metrics>(
 }
 
 /**
- * The log of one node. Every line has the name of this node in `node`. `peer` is the name of the other node
- * that the line is about. Their ids are in `nodeId` and `peerId`. In texts and lists, names take the place of
- * ids. So the rest of the node logs ids, and only this place knows names.
+ * Wraps a log for one node. Every line gets this node's name and ID in `node` and `nodeId`, and those of the
+ * peer that it concerns in `peer` and `peerId`. IDs in text and lists are replaced with names, so the rest of
+ * the node can log IDs without knowing any names.
  */
 export function nodeLog(log: Log, self: string, names: () => NodeNames): Log {
-  // Names cost a look at every known node. So repeated lines are dropped before.
+  // Resolving names iterates over all known nodes, so throttle first.
   const throttle = new Throttle();
   return (line) => {
     if (throttle.drops(line)) return;
@@ -96,8 +96,8 @@ function withNames(name: string, value: unknown, known: NodeNames): unknown {
 }
 
 /**
- * The metrics with the names of nodes in their label `peer`. Events are counted by id, which costs less and
- * stays right if a name changes. dynamokv_peer_info says which id belongs to a name.
+ * Replaces node IDs with names in the `peer` label. Events are counted by ID, which is cheaper and stays
+ * correct if a name changes. dynamokv_peer_info maps names to IDs.
  */
 export function withPeerNames(
   metrics: () => Promise<MetricsPage>,

@@ -11,7 +11,10 @@ import type {
 } from "../core/ports/events.ts";
 import type { EventTable } from "./event-table.ts";
 
-/** The scrub, and exchanges on both sides: the node that began them and the one that served them. */
+/** Metrics and log lines for anti-entropy, hinted handoff, tombstone GC and partition transfers. */
+
+
+/** Events of the scrub and of anti-entropy exchanges, on both the initiating and the serving side. */
 export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof antiEntropyMetrics>> = {
   anti_entropy_exchange_finished: {
     count: ({ exchanges, durations, records, bytes }, event) => {
@@ -165,7 +168,7 @@ const WHY_LOST = {
   rolled_back: "hints.db lacks commits that it had: an old copy, or a disk that lost synced data",
 } as const;
 
-/** Hints on both sides: the node that keeps and sends them, and the owner that gets them. */
+/** Hinted handoff events, on both the node that stores and sends hints and the owner that receives them. */
 export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMetrics>> = {
   hints_sent: {
     count: ({ hints, batches }, { fates, durationMs }) => {
@@ -224,7 +227,7 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
     }),
   },
   hint_received: { count: ({ received }, { peerId }) => received.inc({ peer: peerId }) },
-  // Metrics have it as a hint whose outcome is "record_lost".
+  // Already counted as a hint with the result "record_lost".
   hint_marker_dropped: {
     log: ({ peerId }) => ({
       level: "error",
@@ -284,7 +287,7 @@ export function handoffMetrics(registry: Registry) {
   };
 }
 
-/** The seal rounds that began here, and the rows that seal rounds removed or shortened here. */
+/** Tombstone GC rounds initiated by this node, and the local rows that any round purged or pruned. */
 export const sealEvents: EventTable<SealEvent, ReturnType<typeof sealMetrics>> = {
   tombstone_gc_round_finished: {
     count: ({ rounds }, { outcome }) => rounds.inc({ outcome }),
@@ -330,7 +333,7 @@ const WHY_NOT: Readonly<Record<Exclude<SealResult, "sealed">, (node: string) => 
   unsteady: (node) => `${node} was blocked or restarted`,
 };
 
-/** What moves because the ring changes: copies that come here, and copies given away afterwards. */
+/** Data movement caused by ring changes: incoming transfers, and the handoff of misplaced rows afterwards. */
 export const transferEvents: EventTable<TransferEvent, ReturnType<typeof transferMetrics>> = {
   partitions_transferred: {
     count: ({ exchanges, partitions, records, bytes }, event) => {
@@ -382,7 +385,7 @@ export const transferEvents: EventTable<TransferEvent, ReturnType<typeof transfe
       throttleBy: `${peerId} ${reason}`,
     }),
   },
-  // A gauge shows the copies after the node's next start.
+  // The size of the quarantined data appears in a gauge after the node restarts.
   data_abandoned: {
     log: ({ keys }) => ({
       level: "error",

@@ -8,6 +8,9 @@ import type { CommandGroup } from "../redis/commands/table.ts";
 import type { RedisObserver } from "../redis/connection.ts";
 import type { EventTable } from "./event-table.ts";
 
+/** Metrics and log lines for client requests: the coordinator, the HTTP and Redis servers, and the ACL. */
+
+
 export const requestEvents: EventTable<RequestEvent, ReturnType<typeof requestMetrics>> = {
   put_finished: {
     count: ({ requests, durations }, { outcome, durationMs }) => {
@@ -133,7 +136,7 @@ export function requestMetrics(registry: Registry) {
   };
 }
 
-/** Counts what the HTTP servers report, and logs what needs attention. */
+/** Counts the events of the HTTP servers, and logs those that need attention. */
 export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info"): HttpObserver {
   const counter = countersIn(registry);
   const answers = counter("dynamokv_http_requests_total", "key-value requests answered", "method", "status");
@@ -167,7 +170,7 @@ export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info
       const label = METHODS.includes(method) ? method : "other";
       answers.inc({ method: label, status });
       durations.observe({ method: label }, durationMs / 1_000);
-      // On other levels, no request pays for a line that is dropped.
+      // Avoid formatting a line for every request unless it will be logged.
       if (level !== "debug" || !requestId) return;
       const end = status === 0 ? "was given up" : `got ${status}`;
       const message = `${method} ${requestId} ${end} after ${Math.round(durationMs)} ms`;
@@ -204,7 +207,7 @@ const GROUPS: readonly CommandGroup[] = [
   "other",
 ];
 
-/** Counts what Redis clients ask for, and logs what needs attention. */
+/** Counts the commands of Redis clients, and logs those that need attention. */
 export function redisEvents(registry: Registry, log: Log, asks: UnservedAsks): RedisObserver {
   const counter = countersIn(registry);
   const commands = counter(
@@ -252,7 +255,7 @@ export function redisEvents(registry: Registry, log: Log, asks: UnservedAsks): R
   };
 }
 
-/** What becomes of the access document on this node. The HTTP servers count the requests that it refuses. */
+/** ACL events on this node. Denied requests are counted by the HTTP servers. */
 export const accessEvents: EventTable<AccessEvent, undefined> = {
   acl_changed: {
     log: ({ version, anonymous, users }) => ({
@@ -285,11 +288,11 @@ const MAY: Readonly<Record<string, string>> = { none: "do nothing", read: "read"
 const HOUR_MS = 3_600_000;
 const MAX_ASKS = 32;
 
-/** What Redis clients have asked for in vain in the last hour. `dynamokv doctor` shows it. */
+/** The unsupported commands that Redis clients sent in the last hour, for `dynamokv doctor`. */
 export class UnservedAsks {
   readonly #askedMs = new Map<string, { toldMs: number; lastMs: number }>();
 
-  /** Returns whether the log should say it: once an hour. */
+  /** Records an occurrence. Returns whether to log it, which is at most once an hour. */
   note(text: string, nowMs: number): boolean {
     const known = this.#askedMs.get(text);
     if (known !== undefined && nowMs - known.toldMs < HOUR_MS) {

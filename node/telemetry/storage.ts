@@ -5,6 +5,9 @@ import { nodeName } from "../core/node-id.ts";
 import type { LossReason, StorageEvent } from "../core/ports/events.ts";
 import type { EventTable } from "./event-table.ts";
 
+/** Metrics and log lines for storage and data recovery. */
+
+
 const LOSSES: Readonly<Record<LossReason, string>> = {
   new_database: "data.db is new or has lost its identity, but this node was a member before",
   replaced_database: "data.db is not the file that acknowledged earlier writes",
@@ -13,7 +16,7 @@ const LOSSES: Readonly<Record<LossReason, string>> = {
   restarted: "this process continues the recovery of an earlier one",
 };
 
-/** This node's databases: commits, damage, and how it gets back what its disk lost. */
+/** Events of this node's databases: commits, corruption and recovery from data loss. */
 export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMetrics>> = {
   batch_committed: {
     count: ({ commits, batchWrites }, { writes, durationMs }) => {
@@ -157,8 +160,11 @@ function filesOf(databases: readonly string[]): string {
   return databases.map((name) => `${name}.db`).join(" and ");
 }
 
-/** The number of a seal round is its time. Some numbers are a little later than their time. */
+/**
+ * Formats a GC epoch, which is a timestamp, though it can be slightly later than the actual time of its
+ * round.
+ */
 function timeOf(round: number): string {
-  // A wrong clock may lie outside the range of dates.
+  // A wrong clock can produce a value outside the range of Date.
   return round === 0 ? "none" : (new Date(round).toJSON() ?? String(round));
 }

@@ -6,20 +6,26 @@ import { RESTORE_KIND, RESTORE_PLURAL } from "./v1alpha1/restore.ts";
 import { statusSchema } from "./v1alpha1/status-schema.ts";
 import { USER_KIND, USER_PLURAL, userSpecSchema, userStatusSchema } from "./v1alpha1/user.ts";
 
-/** What all CRDs of this project have in common. */
+/**
+ * Builds the CRD manifests from the same schemas that define the TypeScript types. `npm run crds` writes them
+ * to disk, and a test checks that the files are up to date.
+ */
+
+
+/** The parts that differ between the project's CRDs. */
 export interface DefinedKind {
   readonly kind: string;
   readonly plural: string;
   readonly shortNames?: readonly string[];
-  /** Where Kubernetes finds the size, if `kubectl scale` can change it. */
+  /** The scale subresource, if the kind supports `kubectl scale`. */
   readonly scale?: object;
   readonly columns: readonly object[];
   readonly description: string;
-  /** Rules for `metadata.name`. */
+  /** Validation of `metadata.name`. */
   readonly name: object;
   readonly spec: object;
   readonly status: object;
-  /** Rules that compare several fields. */
+  /** Validation rules that span several fields. */
   readonly rules?: readonly object[];
 }
 
@@ -31,8 +37,8 @@ const column = (name: string, type: string, jsonPath: string, description: strin
 });
 
 /**
- * If a CRD is deleted, Kubernetes deletes every object of its kind. With these annotations Helm, Argo CD and
- * Flux keep the CRD when they remove the operator.
+ * Deleting a CRD deletes every object of its kind. These annotations make Helm, Argo CD and Flux retain the
+ * CRD when they uninstall the operator.
  */
 const KEPT = {
   "helm.sh/resource-policy": "keep",
@@ -85,18 +91,14 @@ function definitionOf({ kind, plural, shortNames, scale, columns, rules, ...defi
 }
 
 /**
- * Only `--output wide` shows these columns. The others have no `priority`: the API server drops a 0, so the
- * CRD in the cluster would always differ from the one in Git.
+ * A column that appears only with `--output wide`. Other columns omit `priority` because the API server drops
+ * a value of 0, which would make the live CRD differ permanently from the one in Git.
  */
 const wideColumn = (...[name, type, jsonPath, description]: Parameters<typeof column>) => ({
   ...column(name, type, jsonPath, description),
   priority: 1,
 });
 
-/**
- * The CRD of DynamoCluster. It is made of the schemas that the TypeScript types come from. `crds/` holds its
- * text, and a test compares the two.
- */
 const customResourceDefinition = definitionOf({
   kind: KIND,
   plural: PLURAL,
@@ -126,7 +128,7 @@ const customResourceDefinition = definitionOf({
 
 const READY = ".status.conditions[?(@.type=='Ready')]";
 
-/** The CRD of DynamoUser. Teams may make users in their own namespaces, and change no cluster. */
+/** A separate kind, so that teams can create users in their own namespaces without access to the cluster. */
 const userDefinition = definitionOf({
   kind: USER_KIND,
   plural: USER_PLURAL,
@@ -138,13 +140,13 @@ const userDefinition = definitionOf({
     column("Message", "string", `${READY}.message`, "What to do"),
   ],
   description: "A user of a DynamoCluster, and a Secret with its password for applications.",
-  // It becomes a label of the Secret.
+  // The name is used as a label value on the Secret.
   name: { maxLength: 63 },
   spec: userSpecSchema,
   status: userStatusSchema,
 });
 
-/** The CRD of DynamoRestore. Who may restore can be ruled apart from who may change clusters. */
+/** A separate kind, so that RBAC can grant restores independently of changes to clusters. */
 const restoreDefinition = definitionOf({
   kind: RESTORE_KIND,
   plural: RESTORE_PLURAL,
@@ -156,16 +158,12 @@ const restoreDefinition = definitionOf({
     column("Message", "string", ".status.message", "What happens now, or what to do"),
   ],
   description: "Writes the keys of a backup into a living DynamoCluster, once.",
-  // Its Job has the same name, which becomes a label of the pods.
+  // The Job has the same name, which is used as a label value on its pods.
   name: { maxLength: 52 },
   spec: restoreSpecSchema,
   status: restoreStatusSchema,
 });
 
-/**
- * Writes the text of the CRDs for people and for kubectl. The chart gets copies, because a chart cannot read
- * files outside itself. `npm run crds` runs this. A test compares the texts with the code.
- */
 const HEADER = "# Made of operator/api by `npm run crds`; do not edit.\n";
 
 export const CRDS = [customResourceDefinition, userDefinition, restoreDefinition] as const;

@@ -1,6 +1,4 @@
-/**
- * `npm run crds`: writes the CRD's text to every place that keeps it. Run it after a change of the schemas.
- */
+/** Entry point of `npm run crds`, which regenerates the CRD manifests. Run it after changing a schema. */
 import { writeCrds } from "./crds.ts";
 
 writeCrds(new URL("../../", import.meta.url));

@@ -1,10 +1,10 @@
 /**
- * Kubernetes writes amounts as "10Gi", "1.5G", "500m" or "1e3". It may return an amount in another form than
- * it was given: "1.4Gi" comes back as "1503238553600m". Unknown units are impossible, because the API server
- * checks them.
+ * Parses Kubernetes quantities such as "10Gi", "1.5G", "500m" and "1e3". The API server validates the unit
+ * and may return a quantity in a different form: "1.4Gi" comes back as "1503238553600m".
  */
+
 const BINARY = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
-/** Powers of ten. */
+/** Decimal suffixes and their powers of ten. */
 const DECIMAL: Readonly<Record<string, number>> = {
   n: -9,
   u: -6,
@@ -16,12 +16,12 @@ const DECIMAL: Readonly<Record<string, number>> = {
   P: 15,
   E: 18,
 };
-/** Quantities have no larger exponent. */
+/** The largest exponent that a quantity can have. */
 const MAX_EXPONENT = 24;
 
 /**
- * Whole bytes of a storage quantity, rounded up as Kubernetes does. NaN if the text is not a quantity: NaN
- * compares as neither smaller nor larger.
+ * Converts a storage quantity to bytes, rounding up as Kubernetes does. Returns NaN for invalid input, so
+ * that every comparison with the result is false.
  */
 export function bytesOf(quantity: string): number {
   const match = /^\+?(\d+\.?\d*|\.\d+)(?:[eE]([+-]?\d+)|([numkMGTPE]|[KMGTPE]i))?$/.exec(quantity);

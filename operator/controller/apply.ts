@@ -10,9 +10,9 @@ import { type DesiredObject, disruptionBudget } from "../resources/resources.ts"
 import { isOwn } from "./name-check.ts";
 
 /**
- * Applies what must exist. Repeating an apply is harmless, but it costs a request. So an object is applied
- * again only if the wanted object or the one in the API server has changed since the last time. A cluster at
- * rest costs no requests, and changes that others make are undone.
+ * Applies desired objects with server-side apply. Applying is idempotent but costs a request, so an object is
+ * reapplied only if its desired or live state has changed since the last apply. An idle cluster therefore
+ * causes no requests, and drift is still reverted.
  */
 export class ObjectApplier {
   readonly #client: KubeClient;
@@ -24,7 +24,7 @@ export class ObjectApplier {
     this.#caches = caches;
   }
 
-  /** NameCheck must have checked the name before. Rejects with ApiError. */
+  /** The caller must first check the name with NameCheck. Rejects with ApiError. */
   async apply(object: DesiredObject): Promise<void> {
     const key = `${object.kind} ${object.metadata!.namespace}/${object.metadata!.name}`;
     const wanted = digestOf(object);
@@ -36,8 +36,8 @@ export class ObjectApplier {
   }
 
   /**
-   * Deletes an object of the cluster that the spec no longer asks for. If it belongs to somebody else, it
-   * stays. Rejects with ApiError.
+   * Deletes an object that is no longer desired, unless it belongs to something other than this cluster.
+   * Rejects with ApiError.
    */
   async remove(cluster: DynamoCluster, resource: ResourceKind, name: string): Promise<void> {
     const { namespace } = cluster.metadata;
@@ -50,7 +50,8 @@ export class ObjectApplier {
   }
 
   /**
-   * Forgets the objects of a deleted cluster, and all others in its namespace. Those are applied once more.
+   * Evicts the cached digests of a deleted cluster. This clears its entire namespace, so the objects of other
+   * clusters there are applied once more.
    */
   forget(clusterKey: string): void {
     const namespace = clusterKey.slice(0, clusterKey.indexOf("/"));
@@ -59,15 +60,15 @@ export class ObjectApplier {
 }
 
 /**
- * Adds the version that was seen. If the API server has a later one, it refuses the apply as a conflict. What
- * is wanted may follow from what was seen, such as the number of pods of a StatefulSet. Without the version,
- * the apply would undo newer changes.
+ * Adds the observed resourceVersion, so that the apply fails with a conflict if the object has changed since.
+ * The desired state can depend on the observed one (a StatefulSet's replica count, for example), so an
+ * unconditional apply could revert newer changes.
  */
 function asSeen(object: DesiredObject, { metadata }: KubernetesObject): DesiredObject {
   return { ...object, metadata: { ...object.metadata, resourceVersion: metadata?.resourceVersion ?? "" } };
 }
 
-/** The parts of an object that others may change: not its status, not its bookkeeping. */
+/** Digest of the fields that can drift. Excludes the status and server-managed metadata. */
 function substanceOf(object: KubernetesObject): string {
   const { metadata, status: _status, ...rest } = object as KubernetesObject & { status?: unknown };
   const { labels, annotations, ownerReferences } = metadata ?? {};
@@ -75,8 +76,8 @@ function substanceOf(object: KubernetesObject): string {
 }
 
 /**
- * Keeps each cluster's disruption budget in step with the ring. It is applied after the nodes were asked and
- * before the next step. So it counts joining nodes before they join.
+ * Keeps each cluster's PodDisruptionBudget in sync with the ring. It is reconciled after querying the nodes
+ * and before executing the next step, so it counts new nodes before they join.
  */
 export class DisruptionBudgets {
   readonly #caches: ClusterCaches;
@@ -95,7 +96,7 @@ export class DisruptionBudgets {
     const nodes = budgetedNodes(observed);
     const wanted = disruptionBudget(observed.cluster, nodes ?? spec.size);
     if (wanted !== undefined) {
-      // If no node can tell how many members there are, the existing budget stays.
+      // Leave the existing budget unchanged if no node can report the member count.
       if (nodes !== undefined || live === undefined) await this.#applier.apply(wanted);
       return;
     }

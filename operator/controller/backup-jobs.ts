@@ -14,16 +14,17 @@ import { isOwn } from "./name-check.ts";
 type Backups = Pick<ObservedState, "backups" | "openBackup" | "backupPodRefusal">;
 
 /**
- * What became of a cluster's backups. The API server is asked when the CronJob has changed, which it does
- * when a Job begins and ends. While a Job runs, it is asked in every pass: the pod may be unable to start.
+ * Manages a cluster's backup CronJob and observes its runs. Pods are listed only when the CronJob has
+ * changed, which happens when a Job starts or finishes, and on every reconcile while a Job is active, because
+ * its pod may be unable to start.
  */
 export class BackupJobs {
   readonly #client: KubeClient;
   readonly #caches: ClusterCaches;
-  /** By cluster: the backups, and the version of the CronJob that they were read for. */
+  /** The last observation per cluster, with the CronJob's resourceVersion at that time. */
   readonly #seen = new Map<string, { readonly version: string; readonly found: Backups }>();
 
-  /** By cluster: why the API server refuses the CronJob. */
+  /** The API server's error per cluster, if it rejected the CronJob. */
   readonly #refusals = new Map<string, string>();
 
   constructor(client: KubeClient, caches: ClusterCaches) {
@@ -32,8 +33,8 @@ export class BackupJobs {
   }
 
   /**
-   * Applies the CronJob. If the API server refuses it, such as for the hour 24, only the condition BackedUp
-   * tells it. The cluster needs its other steps all the same. Rejects with other ApiErrors.
+   * Applies the CronJob. A rejection (of an invalid schedule, for example) is reported only in the BackedUp
+   * condition, so that it does not block the rest of the reconcile. Rejects with any other ApiError.
    */
   async apply(cluster: DynamoCluster, job: DesiredObject, applier: ObjectApplier): Promise<void> {
     const key = clusterKey(cluster);
@@ -50,7 +51,7 @@ export class BackupJobs {
     return this.#refusals.get(clusterKey(cluster));
   }
 
-  /** Nothing if there is no CronJob. Rejects with ApiError. */
+  /** Returns an empty object if there is no CronJob. Rejects with ApiError. */
   async of(cluster: DynamoCluster): Promise<Backups> {
     const live = this.#live(cluster);
     const version = live?.metadata?.resourceVersion;
@@ -72,7 +73,7 @@ export class BackupJobs {
     return found;
   }
 
-  /** Deletes the CronJob if the spec no longer asks for backups. The backups stay. Rejects with ApiError. */
+  /** Deletes the CronJob if `spec.backup` is unset. Existing backups are retained. Rejects with ApiError. */
   async removeUnasked(cluster: DynamoCluster): Promise<void> {
     const live = this.#live(cluster);
     if (cluster.spec.backup !== undefined || live?.metadata?.uid === undefined || !isOwn(live, cluster))

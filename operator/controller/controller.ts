@@ -13,16 +13,18 @@ import { RestoreController } from "./restore-controller.ts";
 import { WorkQueue } from "./work-queue.ts";
 
 /**
- * What runs while this operator leads: copies of the API server's objects, and a queue of clusters that need
- * work. Every cluster is also checked every five minutes. So a change that was missed is found then.
+ * The controller that runs while this operator is the leader. It connects the informer caches to a work queue
+ * of clusters, and requeues every cluster every five minutes in case a change was missed.
  */
+
+
 export interface ControllerOptions {
   readonly api: ApiConnection;
   readonly client: KubeClient;
   readonly watchNamespace: string;
   readonly identity: string;
   readonly image: string;
-  /** Of the operator itself. */
+  /** The operator's own namespace. */
   readonly namespace: string;
   readonly log: Log;
   readonly clock?: Clock;
@@ -55,7 +57,7 @@ export class Controller {
     this.#caches = new ClusterCaches({
       api,
       namespace: watchNamespace,
-      // Work begins when all lists are complete. Before that, a pod that is not listed yet would count as
+      // Wait until all caches have synced. Otherwise a pod that has not been listed yet would appear to be
       // missing.
       onChange: (key) => {
         if (this.#complete) this.#queue.add(key);
@@ -118,7 +120,7 @@ export class Controller {
     this.#nodes.close();
   }
 
-  /** Milliseconds since the quietest watch last heard from the API server. */
+  /** The longest time, in milliseconds, that any watch has gone without contact with the API server. */
   staleMs(): number {
     return this.#caches.staleMs();
   }
@@ -131,10 +133,13 @@ export class Controller {
     return this.#caches.clusters.list();
   }
 
-  /** By cluster with backups: the seconds since the last one succeeded, or since they were asked for. */
+  /**
+   * Seconds since each cluster's last successful backup, or since its CronJob was created if none has
+   * succeeded.
+   */
   backupAges(): (readonly [cluster: string, seconds: number])[] {
     return this.#caches.cronJobs.list().map(({ metadata, status }) => {
-      // The API server sends times as text, whatever the type says.
+      // Timestamps are strings at runtime, despite the declared type.
       const since = Date.parse(String(status?.lastSuccessfulTime ?? metadata?.creationTimestamp));
       const cluster = `${metadata?.namespace}/${metadata?.labels?.[CLUSTER_LABEL]}`;
       return [cluster, Math.max(0, (Date.now() - since) / 1_000)];

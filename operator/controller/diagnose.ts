@@ -11,13 +11,16 @@ import { existingPods } from "../plan/pods.ts";
 import { isOfCluster } from "../plan/volumes.ts";
 import { claimName } from "../resources/metadata.ts";
 
+/** Diagnoses pods that are missing or not ready: lost volumes and pod creation errors. */
+
+
 /**
- * Finds claims whose volumes are lost with their hosts. A volume is lost if it can live only on hosts that
- * have no Node in Kubernetes. A deleted Node says that the host is gone for good. A host that is merely
- * silent keeps its Node.
+ * Finds PVCs whose volumes were lost with their hosts. A volume is lost if it is pinned to hosts that have no
+ * Node object. A deleted Node means that the host is permanently gone, whereas a host that is only
+ * unreachable keeps its Node.
  *
- * Only claims whose pods are not ready are checked. With scope=namespace the operator may not read hosts and
- * volumes, so it finds no lost ones.
+ * Only the PVCs of pods that are not ready are checked. With scope=namespace the operator cannot read Nodes
+ * or PersistentVolumes, so it never finds a lost volume.
  */
 export class LostVolumes {
   readonly #client: KubeClient;
@@ -26,7 +29,7 @@ export class LostVolumes {
     this.#client = client;
   }
 
-  /** Returns the names of claims. Rejects with ApiError. */
+  /** Returns the names of the PVCs. Rejects with ApiError. */
   async of({ claims, pods, statefulSets }: ObservedState): Promise<readonly string[]> {
     const ready = new Set(pods.filter(isPodReady).map(({ metadata }) => claimName(metadata!.name!)));
     const suspects = claims.filter(
@@ -45,7 +48,7 @@ export class LostVolumes {
       const name = { namespace: "", name: spec!.volumeName! };
       const hosts = hostsOf(await this.#client.get<V1PersistentVolume>(RESOURCES.volumes, name));
       for (const host of hosts) {
-        // Volumes are bound by this label. The name of a Node can differ from it.
+        // Volumes are pinned by this label, which can differ from the Node's name.
         const nodes = await this.#client.list<V1Node>(RESOURCES.hosts, {
           labels: `${HOST_NAME_LABEL}=${host}`,
         });
@@ -59,7 +62,7 @@ export class LostVolumes {
   }
 }
 
-/** The hosts that a volume is bound to by name. Empty if it is bound in another way, or can move. */
+/** The host names that a volume is pinned to. Empty if it is not pinned by host name. */
 export function hostsOf({ spec }: V1PersistentVolume): readonly string[] {
   const terms = spec?.nodeAffinity?.required?.nodeSelectorTerms ?? [];
   const byTerm = terms.map(({ matchExpressions = [] }) =>
@@ -73,9 +76,9 @@ export function hostsOf({ spec }: V1PersistentVolume): readonly string[] {
 const HOST_NAME_LABEL = "kubernetes.io/hostname";
 
 /**
- * Finds out why pods are missing: a quota, an admission policy, a security context that is not allowed.
- * Kubernetes reports this only in events of the StatefulSet or Job. The operator reads them only while a pod
- * is missing.
+ * Finds out why a pod could not be created, for example because of a quota, an admission policy or a
+ * forbidden security context. Kubernetes reports this only in the events of the StatefulSet or Job, which are
+ * read only while a pod is missing.
  */
 export class RefusedPods {
   readonly #client: KubeClient;
@@ -84,7 +87,7 @@ export class RefusedPods {
     this.#client = client;
   }
 
-  /** Returns the refusals by pod name. Empty if the operator may not read events. Rejects with ApiError. */
+  /** Returns the errors by pod name, or none if the operator may not read events. Rejects with ApiError. */
   async of(
     observed: Pick<ObservedState, "cluster" | "statefulSets" | "pods">,
   ): Promise<ReadonlyMap<string, string>> {
@@ -105,7 +108,7 @@ export class RefusedPods {
     return refusals;
   }
 
-  /** Why that Job has no pod. Undefined if none was refused since its last one. Rejects with ApiError. */
+  /** Returns the error of the Job's latest attempt to create a pod, if it failed. Rejects with ApiError. */
   async ofJob(namespace: string, uid: string): Promise<string | undefined> {
     const events = await this.#eventsOf(namespace, `regarding.uid=${uid}`);
     const last = latest(events.filter(({ reason = "" }) => reason.endsWith("Create")));
@@ -122,7 +125,7 @@ export class RefusedPods {
   }
 }
 
-/** The refusal in the API server's words. Undefined if the pod was created since, or was never refused. */
+/** The API server's error for the latest attempt to create the pod. Undefined if that attempt succeeded. */
 export function lastRefusal(events: readonly EventsV1Event[], pod: string): string | undefined {
   const ofPod = events.filter(({ note = "" }) => note.split(" ").includes(pod));
   const [, refusal] = /failed error: (.*)/s.exec(latest(ofPod)?.note ?? "") ?? [];
@@ -133,7 +136,7 @@ function latest(events: readonly EventsV1Event[]): EventsV1Event | undefined {
   return events.toSorted((a, b) => (timeOf(a) < timeOf(b) ? -1 : 1)).at(-1);
 }
 
-/** As text, which is what the API server sends. */
+/** Returns the timestamp as the string that the API server sent. */
 function timeOf({ series, deprecatedLastTimestamp, eventTime }: EventsV1Event): string {
   return String(series?.lastObservedTime ?? deprecatedLastTimestamp ?? eventTime ?? "");
 }

@@ -4,9 +4,12 @@ import { EvictionRefused } from "../kube/client.ts";
 import type { Step } from "../plan/step.ts";
 import type { Failure, FailureReason } from "../status/facts.ts";
 
+/** Classifies reconcile errors and converts them for the status. */
+
+
 /**
- * Stops a pass until a person acts or time passes. It has a reason of its own. Any other error is `Failed` or
- * `Retrying`.
+ * An error that blocks reconciliation until an administrator acts or the cause goes away. It carries its own
+ * condition reason; all other errors are reported as `Failed` or `Retrying`.
  */
 export class ReconcileFailure extends Error {
   override readonly name = "ReconcileFailure";
@@ -18,29 +21,26 @@ export class ReconcileFailure extends Error {
   }
 }
 
-/** What the status shows in place of the step that failed, or that was not taken because of the failure. */
+/** The step that the status reports in place of one that failed or was skipped because of the error. */
 export function stepAfter(failure: Error): Step {
   const { message } = failure;
   if (isPassing(failure)) return { kind: "wait", reason: "WaitingForNodes", message, afterMs: 1_000 };
   return { kind: "none", reason: "Blocked", message };
 }
 
-/** `isLasting`: the failure did not pass by itself. */
+/** `isPersistent` means that retries have not resolved the error. */
 export function failureOf(error: Error, { isLasting }: { readonly isLasting: boolean }): Failure {
   const { message } = error;
   if (error instanceof ReconcileFailure) return { reason: error.reason, message };
   return { reason: isLasting ? "Failed" : "Retrying", message };
 }
 
-/**
- * "namespace/name". The queue holds these keys, and everything that is kept for a cluster is stored under its
- * key.
- */
+/** Returns "namespace/name", the key of a cluster in the work queue and in all per-cluster state. */
 export function clusterKey({ metadata }: DynamoCluster): string {
   return `${metadata.namespace}/${metadata.name}`;
 }
 
-/** Codes of node/core/reconfig, and of nodes that could not decide. */
+/** Transient error codes from ring reconfiguration (node/core/reconfig), including a lack of consensus. */
 const PASSING: ReadonlySet<string> = new Set([
   "change_in_progress",
   "already_member",
@@ -56,11 +56,11 @@ const PASSING: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * Whether a step was refused only for the moment. The operator then looks again. If that does not help, the
- * message tells a person what is wrong.
+ * Whether a step failed for a transient reason and should be retried. If the error persists, its message
+ * tells the administrator what is wrong. There are two cases:
  *
- * - A node refuses a ring change that was planned from an older state, or that it can accept a little later.
- * - The API server refuses an eviction while a drain uses up the disruption budget.
+ * - A node rejects a ring change that was planned from stale state, or that it cannot accept yet.
+ * - The API server rejects an eviction because a drain has exhausted the disruption budget.
  */
 export function isPassing(error: Error): boolean {
   return error instanceof EvictionRefused || (error instanceof DynamoError && PASSING.has(error.code));

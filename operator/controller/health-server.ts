@@ -4,7 +4,10 @@ import express from "express";
 import { Gauge, type Registry } from "prom-client";
 import { createRegistry, MetricReadings, sharedMetrics } from "../../common/metrics.ts";
 
-/** What the metrics need of a DynamoCluster. */
+/** Serves the operator's liveness, readiness and metrics endpoints. */
+
+
+/** The fields of a DynamoCluster that the metrics use. */
 interface ObservedCluster {
   readonly metadata: { readonly namespace: string; readonly name: string };
   readonly status?: {
@@ -12,22 +15,19 @@ interface ObservedCluster {
   };
 }
 
-/** Health and metrics of the operator, for its own Deployment. */
 export interface HealthSources {
   readonly leading: () => boolean;
-  /** Undefined while another operator leads. */
+  /** Undefined unless this operator is the leader. */
   readonly staleMs: () => number | undefined;
   readonly queueDepth: () => number;
-  /** Those that it looks after. */
+  /** The clusters that this operator manages. */
   readonly clusters: () => readonly ObservedCluster[];
   readonly backupAges: () => Iterable<readonly [cluster: string, seconds: number]>;
   readonly requestsSent: () => ReadonlyMap<string, number>;
   readonly logLinesDropped: () => number;
 }
 
-/**
- * A watch is opened again every five minutes. If the operator hears nothing for twice that time, it is blind.
- */
+/** Watches are reopened every five minutes, so twice that time without contact means they are broken. */
 const MAX_STALE_MS = 600_000;
 
 export async function startHealthServer(port: number, sources: HealthSources): Promise<Server> {
@@ -42,7 +42,7 @@ export async function startHealthServer(port: number, sources: HealthSources): P
       .type("text")
       .send(`the API server has been silent for ${Math.round(staleMs / 1_000)} s\n`);
   });
-  // Ready also while it waits to lead: a rollout of the Deployment must not wait for the lease.
+  // A standby is ready too, so that a rollout of the Deployment does not wait for the Lease.
   app.get("/readyz", (_request, response) => {
     response.type("text").send(sources.leading() ? "leading\n" : "waiting to lead\n");
   });

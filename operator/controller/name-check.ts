@@ -9,9 +9,9 @@ import { desiredObjects, disruptionBudget, type OperatorItself } from "../resour
 import { ReconcileFailure } from "./errors.ts";
 
 /**
- * Refuses names that belong to another application. Objects are applied with force, so the operator would
- * take over any object that has the same name. The clients of that application would reach DynamoKV, and its
- * object would be deleted with the cluster. So each name is checked before anything is created.
+ * Detects name conflicts before anything is created. Objects are force-applied, so without this check the
+ * operator would take over another application's object of the same name: that application's clients would be
+ * routed to DynamoKV, and its object would be deleted with the cluster.
  */
 export class NameCheck {
   readonly #client: KubeClient;
@@ -24,10 +24,7 @@ export class NameCheck {
     this.#operator = operator;
   }
 
-  /**
-   * Rejects with ReconcileFailure if a name that the cluster needs belongs to another application, or with
-   * ApiError.
-   */
+  /** Rejects with ReconcileError if a name that the cluster needs is already in use, or with ApiError. */
   async refuseTaken(observed: ObservedState): Promise<void> {
     const { cluster } = observed;
     const budget = disruptionBudget(cluster, cluster.spec.size);
@@ -42,7 +39,8 @@ export class NameCheck {
   }
 
   /**
-   * The caches hold only objects with our labels, and they can lag behind. So the API server is asked too.
+   * Falls back to the API server, because the caches can lag and hold only objects with the operator's
+   * labels.
    */
   async #live(object: KubernetesObject): Promise<KubernetesObject | undefined> {
     const cached = this.#caches.find(object);
@@ -59,8 +57,8 @@ export class NameCheck {
 }
 
 /**
- * The owner decides. If there is no owner, the labels decide: an object can lose its owner, and retained
- * claims have no owner.
+ * Whether the object belongs to the cluster, according to its owner reference. Falls back to its labels,
+ * because objects can be orphaned and retained PVCs have no owner.
  */
 export function isOwn({ metadata }: KubernetesObject, cluster: DynamoCluster): boolean {
   const owner = metadata?.ownerReferences?.find(({ kind }) => kind === KIND);
@@ -69,8 +67,8 @@ export function isOwn({ metadata }: KubernetesObject, cluster: DynamoCluster): b
 }
 
 /**
- * The claims that Kubernetes will create for future pods. If a claim of that name exists, Kubernetes gives it
- * to the pod, with any data that is on it.
+ * The PVCs that future pods will use. If a PVC with such a name already exists, Kubernetes attaches it to the
+ * pod along with any data on it.
  */
 function claimsToCome({ cluster, statefulSets }: ObservedState): readonly KubernetesObject[] {
   const { apiVersion, kind } = RESOURCES.claims;
@@ -89,8 +87,8 @@ export function nameTaken({ kind, metadata }: KubernetesObject, cluster: DynamoC
   const owner = metadata?.ownerReferences?.find((each) => each.kind === KIND);
   const whose = owner === undefined ? "another application" : `DynamoCluster ${owner.name}`;
   const labels = Object.entries(objectLabels(cluster)).map(([label, value]) => `${label}=${value}`);
-  // A person may have made the object for this cluster, such as a volume from a snapshot. Then these labels
-  // say so.
+  // The object may have been created for this cluster on purpose, such as a PVC restored from a snapshot.
+  // These labels let the cluster adopt it.
   const isOurs = `kubectl -n ${namespace} label ${kind} ${metadata?.name} ${labels.join(" ")}`;
   return new ReconcileFailure(
     "NameConflict",

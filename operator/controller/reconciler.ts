@@ -45,11 +45,14 @@ import { ClusterAccess } from "./users.ts";
 import type { WorkResult } from "./work-queue.ts";
 
 /**
- * One pass over one cluster: apply what must exist, observe everything, take the one next step, report.
+ * Reconciles one DynamoCluster: applies the desired objects, observes the cluster, executes a single step and
+ * updates the status.
  *
- * A pass may be interrupted anywhere, and it may see objects that are a little old. So every write is either
- * harmless to repeat, or names the exact object that was observed.
+ * A reconcile can be interrupted at any point and can see stale objects, so every write is either idempotent
+ * or conditional on the exact object that was observed.
  */
+
+
 export interface ReconcilerDeps {
   readonly client: KubeClient;
   readonly caches: ClusterCaches;
@@ -61,16 +64,16 @@ export interface ReconcilerDeps {
   readonly clock: Clock;
 }
 
-/** How soon the operator checks the outcome of a step, and how often it checks a cluster at rest. */
+/** Requeue delays after executing a step and for an idle cluster. */
 const AFTER_STEP_MS = 500;
 const AT_REST_MS = 30_000;
-/** While nodes deliver hints. The status shows how many are left. */
+/** Requeue delay while hints are pending, so that their count in the status stays current. */
 const DELIVERING_MS = 3_000;
-/** While nodes learn of new users. */
+/** Requeue delay while an ACL change propagates to the nodes. */
 const PENDING_MS = 1_000;
 const RECENT_MS = 120_000;
 const DAY_MS = 24 * 3_600_000;
-/** A failure that lasts this long does not pass by itself. */
+/** An error that lasts this long is considered persistent. */
 const LASTING_MS = 5_000;
 
 export class Reconciler {
@@ -84,7 +87,7 @@ export class Reconciler {
   readonly #refusedPods: RefusedPods;
   readonly #backups: BackupJobs;
   readonly #access: ClusterAccess;
-  /** By cluster. */
+  /** When each cluster's current run of failures began. */
   readonly #failingSinceMs = new Map<string, number>();
 
   constructor(parts: ReconcilerDeps) {
@@ -106,7 +109,7 @@ export class Reconciler {
     });
   }
 
-  /** `key`: "namespace/name". */
+  /** `key` is "namespace/name". */
   async reconcile(key: string): Promise<WorkResult> {
     const [namespace = "", name = ""] = key.split("/");
     const cluster = this.#parts.caches.clusters.get(namespace, name);
@@ -159,7 +162,7 @@ export class Reconciler {
     const failure = await this.#take(step, observed, access);
     if (failure === undefined) return { step, failure };
     if (step.kind !== "expand_claim") return outcomeOf(failure, observed);
-    // Some storage classes cannot grow volumes. That must not hold up the other steps.
+    // Some storage classes do not support expansion, which must not block the other steps.
     const { step: other, failure: another } = await this.#takeNext(
       { ...observed, isGrowthRefused: true },
       access,
@@ -184,7 +187,7 @@ export class Reconciler {
     }
   }
 
-  /** Asks a node what a leave would move, but only if a leave is due. */
+  /** If a scale-down is about to start, adds a node's estimate of the data that it would move. */
   async #withPreview(observed: ObservedState, access: NodeAccess | undefined): Promise<ObservedState> {
     const leave = leaveToPreview(observed, nodeViews(observed, existingPods(observed)));
     const pod = observed.pods.find(({ metadata }) => metadata?.name === leave?.via);
@@ -195,7 +198,7 @@ export class Reconciler {
     return { ...observed, preview };
   }
 
-  /** `reports`: undefined if the nodes could not be asked. */
+  /** `reports` is undefined if the nodes could not be queried. */
   #observed(cluster: DynamoCluster, reports: ObservedState["reports"] | undefined): ObservedState {
     const { pods, claims, services } = this.#parts.caches;
     const { namespace } = cluster.metadata;
@@ -237,7 +240,10 @@ export class Reconciler {
       if (isOfCluster(claim.metadata!.name!, observed)) await this.#ownClaim(claim, cluster);
   }
 
-  /** Volumes are deleted with the cluster only if the user said so. */
+  /**
+   * Makes the cluster the PVC's owner only if reclaimPolicy is Delete, so that it is garbage collected with
+   * it.
+   */
   async #ownClaim({ metadata }: V1PersistentVolumeClaim, cluster: DynamoCluster): Promise<void> {
     const owners = metadata?.ownerReferences ?? [];
     const isOwned = owners.some(({ uid }) => uid === cluster.metadata.uid);
@@ -264,8 +270,9 @@ export class Reconciler {
   }
 
   /**
-   * A conflict is not reported: an object has changed since it was read, and the next pass tries again. Other
-   * failures are reported only if they last, because an ordinary start has some too.
+   * Conflicts are not reported, because they only mean that an object changed after it was read and the next
+   * reconcile will retry. Other errors count as failures only once they persist, because some also occur
+   * during a normal startup.
    */
   #told(key: string, failure: Error | undefined): Failure | undefined {
     if (failure === undefined || isConflict(failure)) {
@@ -287,21 +294,21 @@ export class Reconciler {
   }
 }
 
-/** What a pass came to. If there is a failure, the status shows the step with it. */
+/** The step and the error, if any, that the status reports for a reconcile. */
 interface Outcome {
   readonly step: Step;
   readonly failure: Error | undefined;
 }
 
 function outcomeOf(failure: Error, observed: ObservedState): Outcome {
-  // After a conflict, the next pass plans the same from newer objects.
+  // After a conflict, the next reconcile plans the same step from newer objects.
   if (isPaused(observed) || isConflict(failure)) return { step: nextStep(observed), failure };
   return { step: stepAfter(failure), failure: isPassing(failure) ? undefined : failure };
 }
 
 /**
- * Only these pods are asked. Other applications may run pods with the same labels, and would get the admin
- * token of the nodes.
+ * Only these pods are queried. Another application could run pods with the same labels, and they must not
+ * receive the nodes' admin token.
  */
 function podsOfSets({ pods, cluster }: ObservedState): readonly V1Pod[] {
   const names = zoneShares(cluster).map(({ statefulSet }) => statefulSet);

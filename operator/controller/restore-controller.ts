@@ -21,20 +21,20 @@ export interface RestoreControllerOptions {
   readonly image: string;
   readonly events: EventRecorder;
   readonly clusterOf: (namespace: string, name: string) => DynamoCluster | undefined;
-  /** The restore of a cluster has changed. */
+  /** Called when a restore that targets this cluster changes. */
   readonly onChange: (clusterKey: string) => void;
   readonly log: Log;
   readonly clock: Clock;
 }
 
 const WORKERS = 2;
-/** While a restore waits for something, or its Job runs. */
+/** Poll interval while a restore is pending or running. */
 const LOOK_MS = 5_000;
 const JOBS = "app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=restore";
 
 /**
- * Looks after DynamoRestores. One pass makes the Job, or reports what became of it. A pass may be interrupted
- * anywhere: the Job has the name of its restore, so there is never a second one.
+ * Reconciles DynamoRestores by creating their Job and reporting its result. A reconcile can be interrupted at
+ * any point: the Job is named after the restore, so it is never created twice.
  */
 export class RestoreController {
   readonly #options: RestoreControllerOptions;
@@ -76,7 +76,9 @@ export class RestoreController {
     });
   }
 
-  /** Does not wait: if the CRD is missing, clusters need the operator all the same. */
+  /**
+   * Does not wait for the caches to sync, so that clusters are reconciled even if this CRD is not installed.
+   */
   start(): void {
     this.#restores.start();
     this.#jobs.start();
@@ -103,7 +105,7 @@ export class RestoreController {
     return this.#restores.get(namespace, name);
   }
 
-  /** Whether a restore writes keys into this cluster now. */
+  /** Whether a restore into this cluster is running. */
   isRestoring({ metadata }: DynamoCluster): boolean {
     return this.#restores
       .list()
@@ -115,7 +117,7 @@ export class RestoreController {
       );
   }
 
-  /** `key`: "namespace/name". */
+  /** `key` is "namespace/name". */
   async #reconcile(key: string): Promise<WorkResult> {
     const [namespace = "", name = ""] = key.split("/");
     const restore = this.#restores.get(namespace, name);
@@ -134,7 +136,7 @@ export class RestoreController {
     const { client, clusterOf } = this.#options;
     const { namespace, name } = restore.metadata;
     const cluster = clusterOf(namespace, restore.spec.cluster);
-    // A copy can lag behind. It must not make a Job look deleted that was made a moment ago.
+    // The cache can lag, and a Job that was just created must not be mistaken for a deleted one.
     const job = this.#jobs.get(namespace, name) ?? (await this.#liveJob(restore));
     const pods =
       job === undefined
@@ -166,14 +168,15 @@ export class RestoreController {
     }
   }
 
-  /** Returns why the API server refuses the Job, if it does. */
+  /** Returns the API server's error message if it rejects the Job. */
   async #makeJob({ restore, cluster }: ObservedRestore): Promise<string | undefined> {
     const { client, image } = this.#options;
     const job = restoreJob(restore, cluster!, cluster!.spec.image ?? image);
     try {
       await client.create(job!);
     } catch (error) {
-      // It was made by a pass that was interrupted. The next one looks whose it is.
+      // A conflict means that the Job exists, perhaps from an interrupted reconcile. The next one checks its
+      // owner.
       if (isRefused(error)) return error.message;
       if (!isConflict(error)) throw error;
     }
@@ -183,14 +186,14 @@ export class RestoreController {
   async #report(restore: DynamoRestore, status: DynamoRestoreStatus): Promise<void> {
     if (digestOf(status) === digestOf(restore.status)) return;
     const { apiVersion, kind, metadata } = restore;
-    // With the version, a late report cannot land on another restore of the same name. A uid would not do:
-    // the API server ignores it where the status of a custom resource is written.
+    // The resourceVersion prevents a late update from landing on a newer restore with the same name. A UID
+    // would not work, because the API server ignores it in status updates of custom resources.
     const { namespace, name, resourceVersion } = metadata;
     const object = { apiVersion, kind, metadata: { namespace, name, resourceVersion }, status };
     try {
       await this.#options.client.applyStatus(object);
     } catch (error) {
-      // The watch brings the newer one, and with it another pass.
+      // The watch will deliver the newer version and trigger another reconcile.
       if (isConflict(error)) return;
       throw error;
     }

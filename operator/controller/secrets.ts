@@ -19,8 +19,12 @@ import { keptSecret, secretGoesWith } from "../resources/resources.ts";
 import { clusterKey, ReconcileFailure } from "./errors.ts";
 import { isOwn, nameTaken } from "./name-check.ts";
 
+/** Manages the two Secrets that every cluster needs: the cluster secret and the CA. */
+
+
 /**
- * The cluster secret. With another one, the others would not trust a node, and would refuse every context.
+ * The cluster secret. A node with a different one would not be trusted by its peers, and contexts signed with
+ * the old one would be rejected.
  */
 const SECRET: SecretKind<string> = {
   nameOf: secretName,
@@ -37,7 +41,7 @@ const SECRET: SecretKind<string> = {
     `\`${create} --from-literal=${SECRET_FIELD}="1 $(head -c 32 /dev/urandom | base64)"\``,
 };
 
-/** The authority of the nodes' certificates. Clients trust it, and know nodes by it. */
+/** The CA that issues the node certificates. Clients use it to verify nodes. */
 const AUTHORITY: SecretKind<string> = {
   nameOf: authorityName,
   fields: [CA_FIELD, AUTHORITY_FIELD],
@@ -53,7 +57,7 @@ const AUTHORITY: SecretKind<string> = {
   needs: `${CA_FIELD} with the authority's certificate, and ${AUTHORITY_FIELD} with its key too`,
 };
 
-/** Both Secrets that the nodes of a cluster have, and what the operator needs of them. */
+/** Provides the credentials for a cluster's admin API from its two Secrets. */
 export class ClusterSecrets {
   readonly #secret: KeptSecret<string>;
   readonly #authority: KeptSecret<string>;
@@ -63,23 +67,26 @@ export class ClusterSecrets {
     this.#authority = new KeptSecret(client, AUTHORITY, options);
   }
 
-  /** Creates what a new cluster lacks. Rejects with ReconcileFailure or with ApiError. */
+  /** Creates the Secrets if the cluster is new. Rejects with ReconcileError or ApiError. */
   async access(observed: ObservedState): Promise<NodeAccess> {
     const { cluster, pods } = observed;
-    // Pods may be missing because they wait for a Secret. Or a person was told to change its owners.
+    // Bypass the cache if a pod may be waiting for a Secret, or if the administrator was asked to change its
+    // owners.
     const isAwaited = !pods.every(isPodReady);
     const isMended = this.owned(cluster) !== undefined;
     const token = await this.#secret.read(observed, isAwaited || isMended);
     return { token, ca: await this.#authority.read(observed, isAwaited || isMended) };
   }
 
-  /** What was read last. Undefined if anything of it is unknown. */
+  /** The credentials from the last read. Undefined unless both Secrets are cached. */
   last(key: string): NodeAccess | undefined {
     const [token, ca] = [this.#secret.last(key), this.#authority.last(key)];
     return token === undefined || ca === undefined ? undefined : { token, ca };
   }
 
-  /** The first Secret that would be deleted with the cluster, although the spec retains it. */
+  /**
+   * The first Secret that would be garbage collected with the cluster even though reclaimPolicy is Retain.
+   */
   owned(cluster: DynamoCluster): ObservedState["ownedSecret"] {
     const key = clusterKey(cluster);
     return [
@@ -95,26 +102,26 @@ export class ClusterSecrets {
 }
 
 /**
- * A Secret that each cluster needs as long as it lives. The operator creates it once, before anything else of
- * the cluster exists. It has no right to change Secrets.
+ * Describes a Secret that a cluster needs for its entire lifetime. The operator creates it once, before any
+ * other object of the cluster, and has no permission to update Secrets.
  *
- * If the Secret is gone, running nodes keep the files that they have. With others, they would not work
- * together. So the operator restores a deleted Secret from its memory. If this process does not know the
- * content, a message tells a person how to restore it.
+ * If the Secret is deleted, running nodes keep the files that they mounted, and nodes with different data
+ * could not interoperate with them. The operator therefore recreates a deleted Secret from its cache. If the
+ * data is not cached, it reports how an administrator can restore it.
  */
 export interface SecretKind<Value> {
   readonly nameOf: (cluster: DynamoCluster) => string;
-  /** Pods have them as files in CONTAINER_SECRET_DIRECTORY. */
+  /** The Secret's keys, which are mounted as files in CONTAINER_SECRET_DIRECTORY. */
   readonly fields: readonly string[];
-  /** A fresh content, by field. */
+  /** Generates the data for a new Secret. */
   readonly draw: (cluster: DynamoCluster) => Promise<Readonly<Record<string, string>>>;
-  /** Undefined if the Secret cannot be used. */
+  /** Returns undefined if the Secret is invalid. */
   readonly valueOf: (fieldOf: (field: string) => string) => Value | undefined;
-  /** What a usable Secret has, as the end of a sentence. */
+  /** What a valid Secret contains, phrased to complete an error message. */
   readonly needs: string;
   /**
-   * Why the cluster's volumes are of little use with another content, and the way out. Undefined if they do
-   * not depend on it.
+   * Explains the consequences of replacing the Secret while volumes exist, and how to do it. Undefined if the
+   * volumes do not depend on the Secret.
    */
   readonly withoutIt?: (create: string) => string;
 }
@@ -130,14 +137,14 @@ export interface KeptSecretOptions {
   readonly nowMs: () => number;
 }
 
-/** The operator may not list Secrets, so it cannot watch them. It notices a deleted one after this time. */
+/** The operator may not list or watch Secrets, so it polls them at this interval to notice a deletion. */
 const READ_AGAIN_MS = 300_000;
 
 class KeptSecret<Value> {
   readonly #client: KubeClient;
   readonly #kind: SecretKind<Value>;
   readonly #options: KeptSecretOptions;
-  /** By cluster. */
+  /** Keyed by cluster. */
   readonly #known = new Map<string, Known>();
 
   constructor(client: KubeClient, kind: SecretKind<Value>, options: KeptSecretOptions) {
@@ -146,10 +153,7 @@ class KeptSecret<Value> {
     this.#options = options;
   }
 
-  /**
-   * Creates the Secret if the cluster is new. `isDoubtful`: read it again, although it was read not long ago.
-   * Rejects with ReconcileFailure or with ApiError.
-   */
+  /** Reads the Secret, creating it if the cluster is new. Rejects with ReconcileError or ApiError. */
   async read(observed: ObservedState, isDoubtful: boolean): Promise<Value> {
     const { cluster } = observed;
     const { uid } = cluster.metadata;
@@ -173,7 +177,7 @@ class KeptSecret<Value> {
     throw new ReconcileFailure("SecretInvalid", message);
   }
 
-  /** What was read last. */
+  /** The value from the last read. */
   last(key: string): Value | undefined {
     const known = this.#known.get(key);
     return known === undefined ? undefined : this.#valueOf(known.secret);
@@ -216,7 +220,7 @@ class KeptSecret<Value> {
     return made;
   }
 
-  /** If another process created the Secret first, that one counts: nodes may already use it. */
+  /** If another process created the Secret first, returns that one, because nodes may already be using it. */
   async #create(secret: V1Secret): Promise<V1Secret> {
     const { namespace, name } = secret.metadata!;
     try {
@@ -267,16 +271,15 @@ function encoded(texts: Readonly<Record<string, string>>): Record<string, string
   return Object.fromEntries(fields) as Record<string, string>;
 }
 
-/** True if the object belongs to a deleted cluster of the same name, or is being deleted itself. */
+/** Whether the object is being deleted or belongs to a deleted cluster with the same name. */
 function isGoing({ metadata }: KubernetesObject, cluster: DynamoCluster): boolean {
   const owners = metadata?.ownerReferences ?? [];
   const isOfAnother = owners.some(({ kind, uid }) => kind === KIND && uid !== cluster.metadata.uid);
   return isOfAnother || metadata?.deletionTimestamp !== undefined;
 }
 
-// The next import needs it.
 
-/** An authority that signs the certificates of one cluster's nodes. Both texts are PEM. */
+/** A CA that issues the certificates of one cluster's nodes. Both fields are PEM. */
 export interface Authority {
   readonly certificate: string;
   readonly key: string;
@@ -284,21 +287,21 @@ export interface Authority {
 
 const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
 const DAY_MS = 24 * 60 * 60 * 1_000;
-/** The last day that the short form of times in certificates can name. Nobody has to renew an authority. */
+/** The last time that X.509's UTCTime format can represent, so the CA never needs to be renewed. */
 const END = new Date("2049-12-31T23:59:59Z");
 
-/** `name`: what people read in the certificate, at most 64 characters. */
+/** Generates a self-signed CA. `name` is its common name and is truncated to 64 characters. */
 export async function newAuthority(name: string): Promise<Authority> {
   const keys = await webcrypto.subtle.generateKey(ALGORITHM, true, ["sign", "verify"]);
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
     name: [{ CN: [name.slice(0, 64)] }],
-    // Clocks that are behind must accept it too.
+    // Backdated to tolerate clock skew.
     notBefore: new Date(Date.now() - 2 * DAY_MS),
     notAfter: END,
     keys,
     signingAlgorithm: ALGORITHM,
     extensions: [
-      // It signs certificates of nodes, and no other authority.
+      // Path length 0: the CA can issue node certificates but no intermediate CAs.
       new x509.BasicConstraintsExtension(true, 0, true),
       new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign, true),
       await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),

@@ -12,8 +12,8 @@ import { clientService } from "../resources/network.ts";
 import { clusterKey } from "./errors.ts";
 
 /**
- * Takes the step that the plan chose, and records its event on the cluster. Rejects if the step fails: the
- * next pass plans again.
+ * Executes the planned step and records its event on the cluster. If the step fails, the error propagates and
+ * the next reconcile plans again.
  */
 export class StepTaker {
   readonly #client: KubeClient;
@@ -87,7 +87,7 @@ export class StepTaker {
     }
   }
 
-  /** If it exists already, an interrupted pass has made it. */
+  /** A conflict means that an interrupted reconcile has already created the DynamoRestore. */
   async #beginRestore(cluster: DynamoCluster): Promise<void> {
     try {
       await this.#client.create(firstRestore(cluster));
@@ -96,7 +96,7 @@ export class StepTaker {
     }
   }
 
-  /** A healthy pod is evicted, so that its disruption budget counts. */
+  /** Healthy pods are evicted rather than deleted, so that the disruption budget applies. */
   #restartPod(
     { pod, uid, resourceVersion, how }: Extract<Step, { kind: "restart_pod" }>,
     cluster: DynamoCluster,
@@ -108,8 +108,8 @@ export class StepTaker {
   }
 
   /**
-   * With fewer pods, data goes out of reach. So the API server refuses if the StatefulSet has changed since
-   * the plan.
+   * Removing pods makes their data unreachable, so the patch is conditional on the StatefulSet being
+   * unchanged since it was observed.
    */
   #scale(
     { name, uid, resourceVersion, to }: Extract<Step, { kind: "scale_stateful_set" }>,
@@ -119,7 +119,7 @@ export class StepTaker {
     return this.#client.mergePatch(RESOURCES.statefulSets, nameIn(cluster, name), patch);
   }
 
-  /** If the claim was replaced meanwhile, its uid differs and the API server refuses the patch. */
+  /** The UID makes the API server reject the patch if the PVC has been replaced in the meantime. */
   #markClaim(
     { claim, uid, node }: Extract<Step, { kind: "mark_claim" }>,
     cluster: DynamoCluster,
@@ -129,8 +129,8 @@ export class StepTaker {
   }
 
   /**
-   * Deletes the claim first: it stays until its pod is gone. Then deletes the pod by force, because its lost
-   * host will never report that the pod has ended.
+   * Deletes the PVC first; it stays in Terminating until its pod is gone. The pod is then force-deleted,
+   * because a lost host never confirms termination.
    */
   async #replaceVolume(
     { pod, podUid, claim, claimUid, claimVersion }: Extract<Step, { kind: "replace_volume" }>,

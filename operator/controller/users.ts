@@ -26,11 +26,13 @@ import { type UserResult, userStatus } from "../status/user-status.ts";
 import { clusterKey } from "./errors.ts";
 
 /**
- * Gives each cluster its users, and each user a Secret.
+ * Reconciles the users of each cluster and their Secrets.
  *
- * The access document comes first. A Secret is made when all nodes have its password. So an application never
- * holds a password that does not work yet: its pod waits for the Secret.
+ * The ACL is updated first, and a Secret is created only after all nodes have its password. An application
+ * therefore never holds a password that does not work yet, because its pod waits for the Secret.
  */
+
+
 export interface ClusterAccessDeps {
   readonly client: KubeClient;
   readonly caches: Pick<ClusterCaches, "users">;
@@ -48,7 +50,7 @@ const PENDING: UserResult = {
 export class ClusterAccess {
   readonly #parts: ClusterAccessDeps;
   readonly #documents: AccessDocuments;
-  /** By cluster. */
+  /** Keyed by cluster. */
   readonly #passwords = new Map<string, UserPasswords>();
 
   constructor(parts: ClusterAccessDeps) {
@@ -56,7 +58,10 @@ export class ClusterAccess {
     this.#documents = new AccessDocuments(parts.nodes);
   }
 
-  /** Never rejects: trouble with users must not hold up the rest. The outcome says what is wrong. */
+  /**
+   * Never rejects, because a problem with users must not block the rest of the reconcile. Errors are
+   * returned.
+   */
   async keep(observed: ObservedState, access: NodeAccess): Promise<UsersState> {
     try {
       return await this.#keep(observed, access);
@@ -65,7 +70,9 @@ export class ClusterAccess {
     }
   }
 
-  /** The cluster does not exist. Rejects with ApiError. */
+  /**
+   * Discards the state of a cluster that does not exist and updates its users' status. Rejects with ApiError.
+   */
   async forget(key: string): Promise<void> {
     this.#passwords.delete(key);
     this.#documents.forget(key);
@@ -100,7 +107,8 @@ export class ClusterAccess {
       else if (outcome.reason !== "Applied" && outcome !== PENDING)
         state = { kind: "refused", message: outcome.message };
     }
-    // Anybody may make such a user, also one whose status cannot be written. That must not harm the cluster.
+    // Anyone can create such a user, including one whose status cannot be written, so errors here must not
+    // affect the cluster.
     for (const user of asked.filter((each) => !isAdmitted(cluster, each)))
       await this.#report(user, refusalOfNamespace(key)).catch((error: unknown) =>
         this.#notReported(user, error),
@@ -125,7 +133,7 @@ export class ClusterAccess {
     );
   }
 
-  /** Makes the Secret if it is missing. Never rejects. */
+  /** Creates the user's Secret if it is missing. Never rejects. */
   async #bind(
     cluster: DynamoCluster,
     user: ClusterUser,
@@ -140,7 +148,7 @@ export class ClusterAccess {
       await this.#passwords.get(clusterKey(cluster))!.create(user, secret, held.sha256);
       return APPLIED;
     } catch (error) {
-      // A Secret of this name is there, and may be going. The next pass looks again.
+      // A Secret with this name exists and may be about to be deleted. The next reconcile checks again.
       if (isConflict(error)) return PENDING;
       return { reason: "Failed", message: error instanceof Error ? error.message : String(error) };
     }
@@ -156,7 +164,7 @@ export class ClusterAccess {
   }
 }
 
-/** What is true of a user while the nodes may not have the latest document. */
+/** The result for a user while the nodes may not have the latest ACL. */
 function before({ asked }: ClusterUser, held: HeldPassword): UserResult {
   if (held.kind === "refused") return held;
   const ready = asked?.status?.conditions?.find(({ type }) => type === "Ready");
@@ -164,7 +172,7 @@ function before({ asked }: ClusterUser, held: HeldPassword): UserResult {
   return held.kind === "held" && wasApplied ? APPLIED : PENDING;
 }
 
-/** A DynamoUser and its Secret outlive their cluster. The operator has no right to change Secrets. */
+/** A DynamoUser and its Secret can outlive their cluster, and the operator may not update Secrets. */
 function formerAuthority({ secret: { namespace, name }, owner }: ClusterUser): UserResult {
   const remove = `kubectl -n ${namespace} delete secret ${name}`;
   const tell = `kubectl -n ${namespace} annotate ${owner.kind} ${owner.name} ${ROTATE_ANNOTATION}="$(date)" --overwrite`;
@@ -185,21 +193,23 @@ function refusalOfNamespace(key: string): UserResult {
 const DAY_MS = 24 * 60 * 60 * 1_000;
 
 /**
- * Keeps the access document of each cluster. The operator composes the whole document, and changes back what
- * a person changed by hand. Any one node takes it, and tells the others.
+ * Reconciles each cluster's ACL. The operator generates the entire ACL, which reverts any manual changes, and
+ * sends it to one node, which replicates it to the others.
  */
 class AccessDocuments {
   readonly #nodes: NodeInquiry;
-  /** By cluster: what was wanted when the document was last looked at, and what the nodes call it. */
+  /** Per cluster, the digest of the desired ACL at the last sync and the version that it has on the nodes. */
   readonly #kept = new Map<string, { readonly wanted: string; readonly stamp: AccessVersion }>();
-  /** By cluster. After each failure the next node is asked: one full disk must not keep a removed user in. */
+  /**
+   * Failures per cluster. Each one moves on to the next node, so one full disk cannot block revoking a user.
+   */
   readonly #failures = new Map<string, number>();
 
   constructor(nodes: NodeInquiry) {
     this.#nodes = nodes;
   }
 
-  /** True if every node that answers has the document. Rejects with DynamoError. */
+  /** Returns true if every responding node has the desired ACL. Rejects with DynamoError. */
   async keep(
     { cluster, reports, pods }: ObservedState,
     access: NodeAccess,
@@ -251,37 +261,37 @@ function isSame(one: AccessVersion, other: AccessVersion): boolean {
   return one.version === other.version && one.hash === other.hash;
 }
 
-/** What is known of a user's password. */
+/** The state of a user's password. */
 export type HeldPassword =
   /**
-   * The Secret has a password with this hash. Undefined: it cannot be read now. `ca`: the authority that
-   * the operator wrote into it, which may be that of an earlier cluster.
+   * The Secret holds a password with this hash, which is undefined if the Secret cannot be read right now.
+   * `ca` is the CA that the operator stored in it, which may belong to an earlier cluster.
    */
   | { readonly kind: "held"; readonly sha256: string | undefined; readonly ca?: string | undefined }
-  /** There is no Secret yet. It will have this password. */
+  /** The Secret does not exist yet and will be created with this password. */
   | { readonly kind: "drawn"; readonly sha256: string; readonly password: string }
-  /** The Secret cannot be used. `message` says why, and what to do. */
+  /** The Secret is unusable. `message` gives the cause and the fix. */
   | { readonly kind: "refused"; readonly reason: "NameConflict" | "Failed"; readonly message: string };
 
 interface Seen {
   readonly held: HeldPassword;
   readonly rotation: string;
   readonly ownerUid: string;
-  /** When the Secret is read again. */
+  /** When to reread the Secret. */
   readonly dueMs: number;
 }
 
-/** The operator may not list Secrets, so it cannot watch them. It reads each again within this time. */
+/** The operator may not list or watch Secrets, so it rereads each one within this interval. */
 const READ_AGAIN_MS = 3_600_000;
 
 /**
- * The passwords of users, from their Secrets. The operator keeps the hashes alone, except while it makes a
- * Secret. If it ends meanwhile, the next one draws another password.
+ * Caches the users' passwords from their Secrets. Only hashes are kept, except while a Secret is being
+ * created. If the operator exits during that time, its successor generates a new password.
  */
 class UserPasswords {
   readonly #client: KubeClient;
   readonly #nowMs: () => number;
-  /** By Secret. */
+  /** Keyed by Secret. */
   readonly #seen = new Map<string, Seen>();
 
   constructor(client: KubeClient, nowMs: () => number) {
@@ -303,7 +313,7 @@ class UserPasswords {
       found = await this.#read(user);
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
-      // Nobody loses access because the API server is busy.
+      // An API server error must not revoke anyone's access.
       return seen?.held ?? { kind: "held", sha256: undefined };
     }
     const held = found ?? (seen?.held.kind === "drawn" ? seen.held : draw());
@@ -311,13 +321,13 @@ class UserPasswords {
     return held;
   }
 
-  /** Forgets the users that are no more. */
+  /** Evicts the entries of users that no longer exist. */
   forgetExcept(users: readonly ClusterUser[]): void {
     const present = new Set(users.map(keyOf));
     for (const key of this.#seen.keys()) if (!present.has(key)) this.#seen.delete(key);
   }
 
-  /** Creates the Secret with the password that `of` has drawn. Rejects with ApiError. */
+  /** Creates the Secret with the password that `get` generated. Rejects with ApiError. */
   async create(user: ClusterUser, secret: V1Secret, sha256: string): Promise<void> {
     await this.#client.create(secret);
     this.#remember(user, { kind: "held", sha256, ca: secret.stringData?.[CA_FIELD] });
@@ -325,12 +335,12 @@ class UserPasswords {
 
   #remember(user: ClusterUser, held: HeldPassword): void {
     const { rotation, owner } = user;
-    // Not all at once, because a cluster may have thousands.
+    // Add jitter, because a cluster can have thousands of users.
     const dueMs = this.#nowMs() + READ_AGAIN_MS * (0.5 + Math.random() / 2);
     this.#seen.set(keyOf(user), { held, rotation, ownerUid: owner.uid, dueMs });
   }
 
-  /** Undefined if there is no Secret, or soon none. */
+  /** Returns undefined if the Secret does not exist or is about to be deleted. */
   async #read(user: ClusterUser): Promise<HeldPassword | undefined> {
     let secret: V1Secret;
     try {
@@ -346,7 +356,7 @@ class UserPasswords {
       const message = `Secret ${name} exists and belongs to something else. Use another name. If it has a password for this user, run \`${isOurs}\``;
       return { kind: "refused", reason: "NameConflict", message };
     }
-    // It belongs to a deleted object of the same name, and is deleted with it soon.
+    // The Secret belongs to a deleted object with the same name and will be garbage collected.
     if (ownerReferences.some(({ kind, uid }) => kind === user.owner.kind && uid !== user.owner.uid))
       return undefined;
     const textOf = (field: string): string => Buffer.from(secret.data?.[field] ?? "", "base64").toString();

@@ -1,22 +1,24 @@
 import type { Clock } from "../clock.ts";
 
 /**
- * Keys that wait for work.
+ * A work queue with the semantics of client-go's workqueue:
  *
- * - A key that is added twice waits once.
- * - If a key is added while a worker has it, it is worked on again afterwards.
- * - Two workers never have the same key.
- * - A key that fails is retried later and later. After a success the delays start from the beginning.
+ * - A key that is added twice is queued once.
+ * - A key that is added while it is being processed is processed again afterwards.
+ * - A key is never processed by two workers at once.
+ * - A key that fails is retried with exponential backoff, which a success resets.
  */
+
+
 export interface WorkQueueOptions {
   readonly work: (key: string) => Promise<WorkResult>;
-  /** Keys worked on at once. */
+  /** Maximum number of keys processed concurrently. */
   readonly workers: number;
   readonly onFailure: (key: string, error: unknown, retryMs: number) => void;
   readonly clock: Clock;
 }
 
-/** When to work on the key again without being told; undefined for never. */
+/** `requeueAfterMs` is the delay before the key is requeued, or undefined to wait for the next `add`. */
 export interface WorkResult {
   readonly againAfterMs: number | undefined;
 }
@@ -28,7 +30,7 @@ export class WorkQueue {
   readonly #options: WorkQueueOptions;
   readonly #waiting = new Set<string>();
   readonly #working = new Set<string>();
-  /** Functions that cancel the timer of a key. */
+  /** The cancel function of each key's pending timer. */
   readonly #timers = new Map<string, () => void>();
   readonly #failures = new Map<string, number>();
   #stopped = false;
@@ -38,7 +40,7 @@ export class WorkQueue {
     this.#options = options;
   }
 
-  /** Keys that wait or are worked on. */
+  /** Number of keys that are queued or being processed. */
   get depth(): number {
     return this.#waiting.size + this.#working.size;
   }
@@ -50,7 +52,7 @@ export class WorkQueue {
     this.#begin();
   }
 
-  /** Adds the key after the delay, unless `add` comes first. */
+  /** Adds the key after the delay, unless `add` is called first. */
   addAfter(key: string, delayMs: number): void {
     if (this.#stopped || this.#waiting.has(key)) return;
     this.#cancelTimer(key);
@@ -63,7 +65,7 @@ export class WorkQueue {
     );
   }
 
-  /** Takes no more keys. Resolves when the current work is done. */
+  /** Stops accepting keys. Resolves when the work in progress has finished. */
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#waiting.clear();
@@ -106,7 +108,7 @@ export class WorkQueue {
   }
 }
 
-/** 1 s, 2 s, 4 s, … 5 min. Each delay is shortened by up to half, so that many keys do not return at once. */
+/** Doubles from 1 s up to 5 min. Jitter shortens each delay by up to half, to spread out retries. */
 function backoffMs(failures: number): number {
   const ceilingMs = Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** Math.min(failures - 1, 20));
   return ceilingMs * (0.5 + Math.random() / 2);

@@ -3,16 +3,18 @@ import { request as httpRequest, type IncomingMessage } from "node:http";
 import { KubeConfig } from "@kubernetes/client-node";
 
 /**
- * Requests to the API server. The Kubernetes library provides credentials, TLS and proxies. The rest is plain
- * JSON over connections that are kept.
+ * A minimal JSON client for the Kubernetes API server, with keep-alive connections. The Kubernetes library
+ * supplies only credentials, TLS and proxy settings.
  *
- * The library's own API classes are not used. They open a TLS connection for each request and wait for ever.
- * They also turn timestamps into objects, which a server-side apply would send back changed. Here every
- * request has a deadline, and an object is what the API server sent.
+ * The library's API classes are not used because they open a TLS connection per request, have no timeout, and
+ * convert timestamps to objects, which a server-side apply would send back altered. Here every request has a
+ * deadline and objects are left exactly as the API server sent them.
  */
+
+
 export interface ApiRequest {
   readonly method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
-  /** With its query, e.g. "/api/v1/pods?limit=500". */
+  /** Includes the query string, e.g. "/api/v1/pods?limit=500". */
   readonly path: string;
   readonly body?: unknown;
   readonly contentType?: string;
@@ -22,7 +24,7 @@ export interface ApiRequest {
 const REQUEST_TIMEOUT_MS = 15_000;
 const MAX_ANSWER_BYTES = 64 * 1024 * 1024;
 
-/** The API server refused a request, or could not be reached (status 0). */
+/** The API server rejected a request or, with status 0, could not be reached. */
 export class ApiError extends Error {
   readonly status: number;
 
@@ -41,14 +43,14 @@ export function isConflict(error: unknown): boolean {
   return error instanceof ApiError && error.status === 409;
 }
 
-/** Bad request, forbidden (a quota, a policy) and invalid. */
+/** Whether the error is 400 Bad Request, 403 Forbidden (a quota or policy) or 422 Invalid. */
 export function isRefused(error: unknown): error is ApiError {
   return error instanceof ApiError && [400, 403, 422].includes(error.status);
 }
 
 export class ApiConnection {
   readonly #config: KubeConfig;
-  /** Requests sent since the process started, by method; for the metrics. */
+  /** Number of requests sent, by method, for metrics. */
   readonly sent = new Map<string, number>();
 
   constructor(config: KubeConfig) {
@@ -56,15 +58,13 @@ export class ApiConnection {
     keepAgents(config);
   }
 
-  /** Resolves with the parsed answer. Rejects with ApiError. */
+  /** Resolves with the parsed response body. Rejects with ApiError. */
   async json<T>(asked: ApiRequest): Promise<T> {
     const answer = await this.open({ ...asked, timeoutMs: asked.timeoutMs ?? REQUEST_TIMEOUT_MS });
     return JSON.parse(await textOf(answer)) as T;
   }
 
-  /**
-   * Resolves when the head of the answer is there, for a caller that reads a stream. Rejects with ApiError.
-   */
+  /** Resolves as soon as the response headers arrive, so the body can be streamed. Rejects with ApiError. */
   async open({
     method,
     path,
@@ -111,7 +111,7 @@ function exchange(
       else clearTimeout(timer);
       resolve(answer);
     });
-    // A stream may go on for ever, but its head must arrive in time.
+    // A streamed body has no deadline, but the headers must still arrive in time.
     const timer = setTimeout(
       () => outgoing.destroy(new Error(`no answer within ${timeoutMs ?? REQUEST_TIMEOUT_MS} ms`)),
       timeoutMs ?? REQUEST_TIMEOUT_MS,
@@ -146,14 +146,14 @@ function errorOf(status: number, text: string, request: string): ApiError {
     const parsed = JSON.parse(text) as { message?: unknown };
     if (typeof parsed.message === "string") message = parsed.message;
   } catch {
-    // Not JSON, for example a proxy's page. Its text is the message.
+    // Not JSON, such as a proxy's error page. Use the raw text as the message.
   }
   return new ApiError(`${request}: ${status} ${message}`, { status });
 }
 
 /**
- * The library makes an agent for each request, and with it a TLS connection. One agent for each set of
- * credentials is enough.
+ * The library creates an agent, and therefore a TLS connection, per request. This patches it to reuse one
+ * agent per set of credentials.
  */
 function keepAgents(config: KubeConfig): void {
   type CreateAgent = (cluster: unknown, options: Record<string, unknown>) => unknown;
@@ -166,7 +166,7 @@ function keepAgents(config: KubeConfig): void {
     );
     let agent = agents.get(credentials);
     if (agent === undefined) {
-      // Rotated credentials get a new agent. The previous one is no longer needed.
+      // Rotated credentials need a new agent, and the previous one can be dropped.
       agents.clear();
       agent = create(cluster, { ...options, keepAlive: true, maxSockets: 16 });
       agents.set(credentials, agent);
@@ -176,7 +176,7 @@ function keepAgents(config: KubeConfig): void {
 }
 
 /**
- * Loads the file that KUBECONFIG names, else the one in the home directory, else the pod's service account.
+ * Loads the file named by KUBECONFIG, falling back to the home directory and then the pod's ServiceAccount.
  */
 export function loadKubeConfig(): KubeConfig {
   const config = new KubeConfig();

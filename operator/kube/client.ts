@@ -2,25 +2,27 @@ import type { KubernetesObject } from "@kubernetes/client-node";
 import { type ApiConnection, ApiError } from "./api-connection.ts";
 
 /**
- * What the operator asks of the API server. The server applies the objects: each field has an owner, and the
- * fields of users and other controllers stay theirs. A request that destroys something names the exact object
- * that was observed.
+ * The operator's Kubernetes client. Objects are written with server-side apply, which leaves fields owned by
+ * users and other controllers untouched. Destructive requests carry preconditions that identify the exact
+ * object that was observed.
  */
+
+
 const FIELD_MANAGER = "dynamokv-operator";
 /**
- * The status has its own field manager. So applying the object never takes fields from the status, nor the
- * reverse.
+ * The status has a separate field manager, so that applying an object and its status never remove each
+ * other's fields.
  */
 const STATUS_MANAGER = "dynamokv-operator-status";
 const APPLY = "application/apply-patch+yaml";
 
-/** The object must still have this uid, and this version if one is given. */
+/** The object must still have this UID and, if given, this resourceVersion. */
 export interface Preconditions {
   readonly uid: string;
   readonly resourceVersion?: string;
 }
 
-/** A drain has used up the disruption budget. */
+/** The PodDisruptionBudget is exhausted, for example by a drain. */
 export class EvictionRefused extends Error {
   override readonly name = "EvictionRefused";
 
@@ -41,8 +43,8 @@ export class KubeClient {
   }
 
   /**
-   * The objects that match the label and field selectors, at most the first 500. An empty namespace means
-   * all.
+   * Lists up to 500 objects that match the label and field selectors. An empty namespace means all
+   * namespaces.
    */
   async list<T extends KubernetesObject>(
     resource: ResourceKind,
@@ -58,25 +60,25 @@ export class KubeClient {
     return this.#api.json<T>({ method: "POST", path: `${path}?fieldManager=${FIELD_MANAGER}`, body: object });
   }
 
-  /** Creates or changes the object, so that every field that it names has the given value. */
+  /** Creates or updates the object with a forced server-side apply. */
   apply<T extends KubernetesObject>(object: T): Promise<T> {
     const path = `${objectPath(resourceOf(object), nameOf(object))}?fieldManager=${FIELD_MANAGER}&force=true`;
     return this.#api.json<T>({ method: "PATCH", path, body: object, contentType: APPLY });
   }
 
-  /** The same, for the status alone. */
+  /** Applies the status subresource. */
   applyStatus<T extends KubernetesObject>(object: T): Promise<T> {
     const path = `${objectPath(resourceOf(object), nameOf(object))}/status?fieldManager=${STATUS_MANAGER}&force=true`;
     return this.#api.json<T>({ method: "PATCH", path, body: object, contentType: APPLY });
   }
 
-  /** Replaces the whole object. Rejects with Conflict if the object has changed since it was read. */
+  /** Replaces the entire object. Rejects with a conflict if it has changed since it was read. */
   replace<T extends KubernetesObject>(resource: ResourceKind, name: ObjectName, object: T): Promise<T> {
     const path = `${objectPath(resource, name)}?fieldManager=${FIELD_MANAGER}`;
     return this.#api.json<T>({ method: "PUT", path, body: object });
   }
 
-  /** Changes only the fields in `patch`; RFC 7396. */
+  /** Applies a JSON merge patch (RFC 7396). */
   mergePatch<T extends KubernetesObject>(
     resource: ResourceKind,
     name: ObjectName,
@@ -110,7 +112,7 @@ export class KubeClient {
     await this.#api.json({ method: "DELETE", path: objectPath(resource, name), body });
   }
 
-  /** Deletes a pod if its disruption budget allows it. Otherwise it rejects with EvictionRefused. */
+  /** Evicts a pod. Rejects with EvictionBlockedError if its disruption budget does not allow it. */
   async evict(name: ObjectName, preconditions: Preconditions): Promise<void> {
     const body = {
       apiVersion: "policy/v1",
@@ -132,7 +134,7 @@ function nameOf({ metadata }: KubernetesObject): ObjectName {
   return { namespace: metadata?.namespace ?? "", name: metadata?.name ?? "" };
 }
 
-/** Where the API server keeps each kind of object that the operator deals with. */
+// The resource types that the operator uses, and their API paths.
 
 export interface ResourceKind {
   readonly apiVersion: string;
@@ -165,7 +167,7 @@ export const RESOURCES = {
   events: { apiVersion: "events.k8s.io/v1", kind: "Event", plural: "events" },
 } as const satisfies Readonly<Record<string, ResourceKind>>;
 
-/** Path of a collection. An empty `namespace` means all namespaces. */
+/** An empty `namespace` means all namespaces. */
 export function collectionPath({ apiVersion, plural }: ResourceKind, namespace: string): string {
   const root = apiVersion.includes("/") ? `/apis/${apiVersion}` : `/api/${apiVersion}`;
   return namespace === "" ? `${root}/${plural}` : `${root}/namespaces/${namespace}/${plural}`;

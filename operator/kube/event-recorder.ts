@@ -2,7 +2,7 @@ import { randomBytes } from "node:crypto";
 import type { ClusterEvent } from "../status/cluster-events.ts";
 import { type KubeClient, RESOURCES } from "./client.ts";
 
-/** A DynamoCluster or a DynamoRestore. */
+/** The object that an event is about: a DynamoCluster or a DynamoRestore. */
 interface Regarded {
   readonly apiVersion: string;
   readonly kind: string;
@@ -14,8 +14,8 @@ const MAX_REMEMBERED = 1_000;
 const MAX_NOTE = 1_000;
 
 /**
- * Writes events about clusters and their restores. The same event is not written again within ten minutes.
- * An event that cannot be written is dropped, with a line in the log.
+ * Records Kubernetes events for clusters and restores. Identical events are suppressed for ten minutes. An
+ * event that cannot be written is logged and dropped.
  */
 export class EventRecorder {
   readonly #client: KubeClient;
@@ -45,7 +45,7 @@ export class EventRecorder {
       reportingInstance: this.#instance,
       type: event.type,
       reason: event.reason,
-      // The API server wants a word for what was done. The reason says it better.
+      // The API server requires an action, but the reason already carries that information.
       action: "Reconcile",
       note: event.note.slice(0, MAX_NOTE),
       regarding: { apiVersion: object.apiVersion, kind: object.kind, namespace, name, uid },

@@ -19,20 +19,21 @@ import { type ApiConnection, ApiError } from "./api-connection.ts";
 import { collectionPath, type ResourceKind, RESOURCES } from "./client.ts";
 
 /**
- * A copy of all objects of one kind, kept in step with the API server. It lists once, then watches from
- * there, for ever.
+ * Informers: local caches of Kubernetes objects, kept in sync by an initial list followed by a watch.
  *
- * If a request is refused, a stream is cut or a version is too old, it tries again. If a watch is silent for
- * too long, it opens the watch again. If a handler throws, it reports that and goes on. The library's
- * informer is not used: it stays dead after a single 5xx, and people notice that hours later.
+ * An informer retries when a request fails, a stream breaks or its resourceVersion expires, and reopens a
+ * watch that has been idle for too long. An error in a handler is reported and does not stop it. The
+ * library's informer is not used because it silently stops after a single 5xx response.
  */
+
+
 export interface WatcherOptions {
   readonly api: ApiConnection;
   readonly resource: ResourceKind;
   /** Empty for all namespaces. */
   readonly namespace: string;
   readonly labelSelector?: string;
-  /** The object has changed or was deleted. */
+  /** Called when an object is added, modified or deleted. */
   readonly onChange: (object: KubernetesObject) => void;
   readonly onTrouble: (message: string) => void;
   readonly clock: Clock;
@@ -40,7 +41,8 @@ export interface WatcherOptions {
 
 const PAGE = 500;
 /**
- * The API server ends a watch after this time. If nothing arrives for 30 seconds longer, the stream is dead.
+ * The API server closes a watch after this time. A stream that is idle for 30 seconds longer is considered
+ * dead.
  */
 const WATCH_SECONDS = 290;
 const MAX_SILENCE_MS = (WATCH_SECONDS + 30) * 1_000;
@@ -86,7 +88,7 @@ export class ResourceWatcher<T extends KubernetesObject> {
     return this.#objects.get(`${namespace}/${name}`);
   }
 
-  /** Milliseconds since the API server was last heard from: how old this copy may be. */
+  /** Milliseconds since the last contact with the API server, which bounds the staleness of the cache. */
   staleMs(): number {
     return this.#options.clock.nowMs() - this.#heardMs;
   }
@@ -139,7 +141,9 @@ export class ResourceWatcher<T extends KubernetesObject> {
     this.#synced?.();
   }
 
-  /** Returns when the API server ends the watch normally. Throws if the watch was cut or refused. */
+  /**
+   * Returns when the API server closes the watch normally. Throws if the watch is interrupted or rejected.
+   */
   async #watch(): Promise<void> {
     const query = {
       watch: "true",
@@ -190,7 +194,7 @@ export class ResourceWatcher<T extends KubernetesObject> {
     this.#heardMs = this.#options.clock.nowMs();
   }
 
-  /** Items of a list do not carry their own kind. */
+  /** List items omit their apiVersion and kind. */
   #kind() {
     const { apiVersion, kind } = this.#options.resource;
     return { apiVersion, kind };
@@ -216,8 +220,8 @@ export class ResourceWatcher<T extends KubernetesObject> {
 }
 
 /**
- * Ends with the stream. Throws if the stream is cut or destroyed, which the readline of Node.js does not
- * notice.
+ * Splits a stream into lines. Throws if the stream is interrupted or destroyed, which Node.js's readline does
+ * not detect.
  */
 async function* linesOf(stream: AsyncIterable<Buffer>): AsyncGenerator<string> {
   const decoder = new StringDecoder("utf8");
@@ -234,9 +238,9 @@ function keyOf({ metadata }: KubernetesObject): string {
 }
 
 /**
- * Copies of everything that the operator looks at, except Secrets, which it reads one by one. So it need not
- * ask the API server while nothing changes. Any change starts work on the cluster that it belongs to. The key
- * of a cluster is "namespace/name".
+ * Options for the caches of everything that the operator reads, except Secrets, which it fetches
+ * individually. The caches avoid API requests while nothing changes. Each change calls `onChange` with the
+ * "namespace/name" key of the affected cluster.
  */
 export interface CachesOptions {
   readonly api: ApiConnection;
@@ -293,7 +297,7 @@ export class ClusterCaches {
     this.users = watcher(RESOURCES.dynamoUsers);
   }
 
-  /** Resolves when every copy is complete. */
+  /** Resolves when all caches have synced. */
   async start(): Promise<void> {
     for (const watcher of this.#byKind.values()) watcher.start();
     await Promise.all([...this.#byKind.values()].map(({ synced }) => synced));
@@ -303,18 +307,18 @@ export class ClusterCaches {
     for (const watcher of this.#byKind.values()) watcher.stop();
   }
 
-  /** The copy of the object with this kind and name. Undefined if no such object has our labels. */
+  /** Looks up an object by kind and name. Objects without the operator's labels are not cached. */
   find({ kind, metadata }: KubernetesObject): KubernetesObject | undefined {
     return this.#byKind.get(kind ?? "")?.get(metadata?.namespace ?? "", metadata?.name ?? "");
   }
 
-  /** How old the oldest copy may be, in milliseconds. */
+  /** The staleness of the stalest cache, in milliseconds. */
   staleMs(): number {
     return Math.max(...[...this.#byKind.values()].map((watcher) => watcher.staleMs()));
   }
 }
 
-/** Objects of one cluster among those of all. */
+/** Selects the objects that are labeled as belonging to the cluster. */
 export function ofCluster<T extends KubernetesObject>(
   objects: readonly T[],
   { metadata }: DynamoCluster,
@@ -326,7 +330,7 @@ export function ofCluster<T extends KubernetesObject>(
   );
 }
 
-/** The key of the cluster that a user is for. */
+/** The key of the cluster that a user refers to. */
 export function clusterOfUser({ metadata, spec: { cluster } }: DynamoUser): string {
   return `${cluster.namespace ?? metadata.namespace}/${cluster.name}`;
 }

@@ -4,32 +4,34 @@ import { isConflict, isNotFound } from "./api-connection.ts";
 import { type KubeClient, type ObjectName, RESOURCES } from "./client.ts";
 
 /**
- * One operator leads: the one that holds the Lease. The others wait. The holder renews the Lease. If another
- * operator sees no renewal for the whole duration, by its own clock, it takes the Lease.
+ * Leader election based on a Kubernetes Lease. The leader renews the Lease periodically, and a standby takes
+ * it over after observing no renewal for the full lease duration on its own clock.
  *
- * If a holder cannot renew in time, it stops leading before another may start, and its process ends. So a
- * process that led once never leads again with half-known state.
+ * A leader that cannot renew in time steps down before anyone else can take over, and its process exits, so a
+ * former leader never resumes with stale state.
  */
+
+
 export interface LeaderElectionOptions {
   readonly client: Pick<KubeClient, "get" | "create" | "replace">;
   readonly lease: ObjectName;
-  /** Name of this operator: the pod's name and something random. */
+  /** The pod name plus a random suffix. */
   readonly identity: string;
   /**
-   * Whether that holder has certainly ended, because it was an earlier process of this very pod. Then this
-   * operator does not wait for the lease to run out.
+   * Whether the holder is known to have exited because it was an earlier process in this pod. If so, the
+   * Lease is taken over without waiting for it to expire.
    */
   readonly hasEnded?: (holder: string) => boolean;
   readonly onLeading: () => void;
-  /** The lease is lost: the process must end at once. */
+  /** Called when leadership is lost. The process must exit immediately. */
   readonly onLost: (why: string) => void;
   readonly onTrouble: (message: string) => void;
   readonly clock?: Clock;
 }
 
-/** Nodes serve without an operator. So few requests matter more than a quick change of leaders. */
+/** Nodes keep serving without an operator, so a low request rate matters more than fast failover. */
 export const LEASE_SECONDS = 20;
-/** If a holder cannot renew for this long, it gives up. Shorter than the duration. */
+/** A leader that cannot renew for this long steps down. Must be shorter than the lease duration. */
 const RENEW_WITHIN_MS = 14_000;
 const RENEW_EVERY_MS = 5_000;
 
@@ -47,11 +49,11 @@ export class LeaderElection {
   readonly #options: LeaderElectionOptions;
   readonly #clock: Clock;
   /**
-   * The record that another operator wrote last, and when this process first saw it. Clocks of two machines
+   * The other holder's latest record and when this process first observed it. Clocks of different machines
    * are never compared.
    */
   #seen: { readonly record: string; readonly atMs: number } | undefined;
-  /** The Lease as this process wrote it last. With it, a renewal costs one request. */
+  /** The Lease as this process last wrote it, which saves a read on each renewal. */
   #written: Lease | undefined;
   #renewedMs: number | undefined;
   #cancelTurn = (): void => undefined;
@@ -71,7 +73,7 @@ export class LeaderElection {
     void this.#turn();
   }
 
-  /** Gives the lease back, so that the next operator need not wait until it runs out. */
+  /** Releases the Lease, so that the next operator does not have to wait for it to expire. */
   async stop(): Promise<void> {
     const led = this.isLeading;
     this.#stopped = true;
@@ -87,7 +89,7 @@ export class LeaderElection {
         spec: { ...current.spec, holderIdentity: "", leaseDurationSeconds: 1 },
       });
     } catch {
-      // The lease runs out by itself.
+      // The Lease will expire anyway.
     }
   }
 
@@ -98,7 +100,8 @@ export class LeaderElection {
     if (this.#stopped) return;
     if (held) {
       const first = this.#renewedMs === undefined;
-      // Counted from before the request: other operators cannot have seen the renewal earlier.
+      // Measure from before the request, because other operators cannot have observed the renewal any
+      // earlier.
       this.#renewedMs = startedMs;
       this.#giveUpAt(startedMs + RENEW_WITHIN_MS);
       if (first) this.#options.onLeading();
@@ -107,7 +110,7 @@ export class LeaderElection {
     this.#cancelTurn = this.#clock.after(pauseMs, () => void this.#turn());
   }
 
-  /** This timer is separate from the requests: a request that hangs must not keep this process leading. */
+  /** Uses a timer that is independent of the requests, so that a hung request cannot extend leadership. */
   #giveUpAt(atMs: number): void {
     this.#cancelGivingUp();
     this.#cancelGivingUp = this.#clock.after(atMs - this.#clock.nowMs(), () => {
@@ -136,7 +139,7 @@ export class LeaderElection {
         return false;
       }
       const renewed = { ...current, spec: this.#record(isMine ? spec : undefined, spec) };
-      // If another operator was faster, the resourceVersion in `renewed` makes this fail.
+      // If another operator wrote first, the resourceVersion in `renewed` causes a conflict.
       this.#written = await client.replace(RESOURCES.leases, lease, renewed);
       return true;
     } catch (error) {

@@ -6,31 +6,32 @@ import type { LeavePreview, NodeReport } from "../observe/state.ts";
 
 const TIMEOUT_MS = 3_000;
 
-/** What the nodes of a cluster ask for, and how the operator knows that they are the right ones. */
+/** Credentials for a cluster's admin API. */
 export interface NodeAccess {
-  /** See common/api/credentials.ts. */
+  /** The admin token; see common/api/credentials.ts. */
   readonly token: string;
-  /** The authority of their certificates, as PEM. */
+  /** The CA of the node certificates, as PEM. */
   readonly ca: string;
 }
 
 /**
- * Asks nodes for their state, directly at the addresses of their pods, and tells them what to do. If a node
- * does not answer in time, its report says so.
+ * A pool of admin API clients that connect directly to pod IP addresses. It collects node reports and
+ * provides the clients through which steps are executed.
  */
 export class NodeInquiry {
-  /**
-   * Clients with open connections, by cluster ("namespace/name"), then by the pod's address and the access.
-   */
+  /** Keyed by cluster ("namespace/name"), then by endpoint and credentials. */
   readonly #clients = new Map<string, Map<string, AdminClient>>();
   readonly #endpointOf: (pod: V1Pod) => string;
 
-  /** @param endpointOf the URL of a pod's admin API; by default, the TLS admin port at the pod's IP address */
+  /**
+   * @param endpointOf returns the URL of a pod's admin API; defaults to the TLS admin port at the pod's IP
+   * address
+   */
   constructor(endpointOf = adminEndpointOf) {
     this.#endpointOf = endpointOf;
   }
 
-  /** One report for each pod of the cluster that has an address and is not terminating. Never rejects. */
+  /** Returns a report for each pod that has an IP address and is not terminating. Never rejects. */
   async reports(cluster: string, pods: readonly V1Pod[], access: NodeAccess): Promise<NodeReport[]> {
     this.#forgetExcept(cluster, pods);
     const running = pods.filter(
@@ -41,7 +42,7 @@ export class NodeInquiry {
     );
   }
 
-  /** What a leave would move, or why a node cannot tell. Never rejects. */
+  /** Requests a dry run of a leave, to find out how much data it would move. Never rejects. */
   async preview(
     cluster: string,
     pod: V1Pod,
@@ -55,7 +56,7 @@ export class NodeInquiry {
     }
   }
 
-  /** Every change at a node goes through this client. Its calls reject with DynamoError. */
+  /** Returns the client for a pod's node. Its methods reject with DynamoError. */
   at(cluster: string, pod: V1Pod, { token, ca }: NodeAccess): AdminClient {
     const endpoint = this.#endpointOf(pod);
     const key = `${endpoint} ${token} ${ca}`;
@@ -69,7 +70,7 @@ export class NodeInquiry {
     return client;
   }
 
-  /** For a cluster that was deleted. No request to its nodes may be under way. */
+  /** Closes the clients of a deleted cluster. No requests to its nodes may be in flight. */
   forget(cluster: string): void {
     this.#forgetExcept(cluster, []);
     this.#clients.delete(cluster);
@@ -100,8 +101,8 @@ export class NodeInquiry {
   }
 
   /**
-   * Kubernetes gives the addresses of deleted pods to other pods, so their connections are closed. Only those
-   * of this cluster: passes over other clusters run at the same time and may use theirs.
+   * Closes the connections to deleted pods, because Kubernetes reuses their addresses. Other clusters'
+   * clients are left alone, since concurrent reconciles may be using them.
    */
   #forgetExcept(cluster: string, pods: readonly V1Pod[]): void {
     const clients = this.#clients.get(cluster) ?? new Map<string, AdminClient>();
@@ -114,7 +115,7 @@ export class NodeInquiry {
   }
 }
 
-/** Number of keys in all partitions that the node has copies of. */
+/** Counts the keys in all partitions that the node still stores. */
 async function keysOf(client: AdminClient): Promise<number> {
   const { partitions } = await client.partitions();
   return partitions.reduce((sum, { keys }) => sum + keys, 0);
@@ -125,8 +126,9 @@ function adminEndpointOf({ status }: V1Pod): string {
 }
 
 /**
- * The pod's name in DNS, which its certificate has. The operator does not ask DNS, which may not know a new
- * pod yet. Another pod could have got the address meanwhile, but not a certificate for this name.
+ * The pod's DNS name, which its certificate must cover. The operator connects by IP address because DNS may
+ * not know a new pod yet. Another pod may have taken over the address, but it cannot have a certificate for
+ * this name.
  */
 function nameOf({ metadata, spec }: V1Pod): string {
   return `${metadata?.name}.${spec?.subdomain}.${metadata?.namespace}.svc`;

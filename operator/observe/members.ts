@@ -3,32 +3,34 @@ import { routesOf } from "../../node/core/ring/preference-list.ts";
 import { compareRings, type Ring } from "../../node/core/ring/ring.ts";
 import { type AnsweredReport, isUnbound, type NodeView, type ObservedState } from "./state.ts";
 
+/** Maps pods to ring members, including the pods whose nodes are not responding. */
+
+
 /**
- * What a pod's node is to the ring.
+ * A node's relation to the ring.
  *
  * - `member`: the ring lists it.
- * - `spare`: it answers, has no ring and waits to be made a member.
- * - `left`: it was a member and has left, or its joining was cancelled.
- * - `unknown`: it does not answer, and no member is known at its address.
+ * - `unjoined`: it responds, has no ring and is waiting to join.
+ * - `left`: it has left the ring, or its join was canceled.
+ * - `unknown`: it does not respond, and no member is known to have its address.
  */
 export type NodeStanding = "member" | "spare" | "left" | "unknown";
 
 export interface StandingNode {
   readonly node: NodeView;
   readonly standing: NodeStanding;
-  /** Id of the member, or of the node that answers there. Undefined if unknown. */
+  /** ID of the member or of the responding node. Undefined if unknown. */
   readonly id: string | undefined;
   readonly statefulSet: string;
   readonly ordinal: number;
   /**
-   * Whether the node may keep copies. An unknown node may be a member, or may have left and still hand over
-   * its copies. Nodes remember the addresses of others only while they run. So after a power cut, perhaps no
-   * node knows.
+   * Whether the node may hold data. An unknown node may be a member, or may have left and still be handing
+   * off data. Nodes track peer addresses only in memory, so after a power outage no node may be able to tell.
    */
   readonly mayKeepCopies: boolean;
 }
 
-/** In the order of the nodes. */
+/** Determines the membership of each node, preserving their order. */
 export function standings(nodes: readonly NodeView[], ring: AdminRing): readonly StandingNode[] {
   const silent = silentNodes(nodes, ring);
   return nodes.map((node) => {
@@ -52,17 +54,17 @@ function standingOf(
 
 interface SilentNodes {
   /**
-   * The silent members, by pod. Other nodes have heard from the member at that pod. Or it is the only member
-   * that no node has heard from, and only one pod is left for it.
+   * IDs of unresponsive members, by pod. A member is mapped to a pod if its peers last saw it there, or by
+   * elimination if it is the only member without a known address and only one candidate pod remains.
    */
   readonly memberAt: ReadonlyMap<string, string>;
-  /** Whether another node that the ring lists may be at this pod, by all that the nodes know. */
+  /** Whether, based on what the nodes know, this pod could hold some other node that the ring lists. */
   readonly mayBeAt: (pod: string) => boolean;
 }
 
 function silentNodes(nodes: readonly NodeView[], { members, departed }: AdminRing): SilentNodes {
   const answering = answeringIds(nodes);
-  // If another member answers at a pod now, the node that was heard there is somewhere else.
+  // If a different member now responds at a pod, the node that was last seen there must be elsewhere.
   const taken = nodes.filter(({ report }) => members.some((member) => member.id === report?.status.node.id));
   const heardAt = (id: string): string[] =>
     podsHeardOf(nodes, id).filter((pod) => !taken.some((node) => node.pod === pod));
@@ -72,7 +74,7 @@ function silentNodes(nodes: readonly NodeView[], { members, departed }: AdminRin
   const away = departed.filter((id) => !answering.has(id)).map(heardAt);
   const mayBeDeparted = (pod: string): boolean =>
     away.some((pods) => pods.length === 0 || pods.includes(pod));
-  // A pod that has no volume yet has never kept any data.
+  // A pod without a volume has never stored data.
   const places = nodes.filter(
     ({ pod, report, claim }) =>
       report === undefined && !memberAt.has(pod) && !(claim !== undefined && isUnbound(claim)),
@@ -82,7 +84,7 @@ function silentNodes(nodes: readonly NodeView[], { members, departed }: AdminRin
     memberAt.set(place, unheard[0]!);
     return { memberAt, mayBeAt: () => false };
   }
-  // If at most half of the members answer, their ring may be out of date.
+  // Unless a majority of the members respond, their ring may be stale.
   const areFew = 2 * (members.length - silent.length) <= members.length;
   return {
     memberAt,
@@ -91,45 +93,45 @@ function silentNodes(nodes: readonly NodeView[], { members, departed }: AdminRin
   };
 }
 
-/** Ids of the nodes that answer, members or not. */
+/** IDs of all responding nodes, whether or not they are members. */
 export function answeringIds(nodes: readonly NodeView[]): ReadonlySet<string> {
   return new Set(nodes.flatMap(({ report }) => report?.status.node.id ?? []));
 }
 
-/** Pods at which a node was, as the others remember. Empty if those that had heard from it have restarted. */
+/** The pods at which peers last saw a node. Empty if all the peers that knew have restarted. */
 export function podsHeardOf(nodes: readonly NodeView[], id: string): string[] {
   const heard = nodes.flatMap(({ report }) => report?.members ?? []);
-  // A node that has not heard from a member of its ring reports no address for it.
+  // A node reports an empty address for a member that it has not had contact with.
   return [...new Set(heard.filter((member) => member.id === id && member.address !== "").map(podAt))];
 }
 
-/** Pods advertise their names in the headless service. The first label is the name of the pod. */
+/** Nodes advertise their DNS name in the headless Service, whose first label is the pod name. */
 export function podAt({ address }: { readonly address: string }): string {
   return address.split(".")[0]!;
 }
 
 /**
- * The latest ring that a responding node reports. Undefined does not mean that there is no ring: the nodes
- * that have it may be down. See `wasFormed`.
+ * The latest ring that a responding node reports. Undefined does not mean that there is no ring, because the
+ * nodes that have it may be down. See `wasBootstrapped`.
  */
 export function latestRing(nodes: readonly NodeView[]): AdminRing | undefined {
   const rings = nodes.flatMap(({ report }) => report?.ring ?? []);
   return rings.toSorted((a, b) => compareRings(b, a))[0];
 }
 
-/** Whether this DynamoCluster has ever had a ring. The condition `Bootstrapped` never returns to False. */
+/** Whether this DynamoCluster has ever had a ring. The `Bootstrapped` condition never reverts to False. */
 export function wasFormed(observed: ObservedState): boolean {
   return formedSince(observed) !== undefined;
 }
 
-/** When the operator first saw a ring, in the time format of conditions. Undefined if it never has. */
+/** When the operator first observed a ring, as an RFC 3339 timestamp. Undefined if it never has. */
 export function formedSince({ cluster }: ObservedState): string | undefined {
   return cluster.status?.conditions?.find(({ type, status }) => type === "Bootstrapped" && status === "True")
     ?.lastTransitionTime;
 }
 
 /**
- * For each partition, the ids of the owners that serve its reads. During a ring change these are the old
+ * For each partition, the IDs of the owners that serve its reads. During a ring change these are the old
  * owners until the cutover, and the new ones after it.
  */
 export function readOwners(ring: AdminRing): (readonly string[])[] {

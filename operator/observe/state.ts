@@ -13,58 +13,61 @@ import { NODE_CONTAINER } from "../api/v1alpha1/pod.ts";
 import type { DynamoRestore } from "../api/v1alpha1/restore.ts";
 import { BACKUP_CONTAINER, claimName } from "../resources/metadata.ts";
 
+/** The observed state of a cluster, and helpers that interpret its pods, PVCs and Jobs. */
+
+
 /**
- * One look at everything that belongs to a cluster: what the user asked for, what Kubernetes has, and what
- * each node reports. Plan, desired objects and status are pure functions of it.
+ * A snapshot of a cluster: its spec, its Kubernetes objects and each node's report. The plan, the desired
+ * objects and the status are pure functions of it.
  *
- * The plan reads one fact from the status that the operator wrote before: whether the cluster has had a ring.
- * That fact only ever stops a step, and no volume is deleted because it is missing.
+ * The planner reads only one thing from the previous status: whether the cluster has ever had a ring. That
+ * can only prevent a step, and its absence never causes a volume to be deleted.
  */
 export interface ObservedState {
   readonly cluster: DynamoCluster;
   readonly statefulSets: readonly V1StatefulSet[];
-  /** By StatefulSet: digest of the template that its pods must be made of. */
+  /** Digest of the desired pod template, by StatefulSet. */
   readonly templates: ReadonlyMap<string, string>;
-  /** StatefulSets whose new template waits for a change of the spec. */
+  /** StatefulSets whose new template is deferred until the spec changes. */
   readonly heldBack: readonly string[];
-  /** Pods of the cluster's StatefulSets, terminating ones included. */
+  /** Pods of the cluster's StatefulSets, including terminating ones. */
   readonly pods: readonly V1Pod[];
   readonly claims: readonly V1PersistentVolumeClaim[];
-  /** Why the API server refuses to create missing pods, by pod name. */
+  /** The API server's errors for pods that could not be created, by pod name. */
   readonly refusals: ReadonlyMap<string, string>;
-  /** What the node of each running pod answered. A pod without an address is not in it. */
+  /** One report per running pod. Pods without an IP address have none. */
   readonly reports: readonly NodeReport[];
-  /** The operator does not know the cluster's Secrets, so it can ask no node. */
+  /** The operator could not read the cluster's Secrets, so it cannot query the nodes. */
   readonly isBlind?: boolean;
-  /** Whether the nodes know the users that the cluster must have. Undefined if nobody has looked. */
+  /** Whether the nodes have the desired users. Undefined if users were not reconciled. */
   readonly users?: UsersState | undefined;
-  /** A Secret that would be deleted with the cluster, although the spec retains it. */
+  /** A Secret that would be garbage collected with the cluster even though reclaimPolicy is Retain. */
   readonly ownedSecret?: { readonly name: string; readonly owners: readonly V1OwnerReference[] } | undefined;
-  /** Claims whose volumes can live only on hosts that Kubernetes no longer knows. */
+  /** PVCs whose volumes are pinned to hosts that no longer exist. */
   readonly lostClaims?: readonly string[] | undefined;
-  /** The backups that have ended, the newest first. Undefined if there is no CronJob for them. */
+  /** Finished backups, newest first. Undefined if there is no backup CronJob. */
   readonly backups?: readonly BackupRun[] | undefined;
-  /** Why the API server refuses the CronJob. Undefined if it does not. */
+  /** The API server's error, if it rejected the CronJob. */
   readonly backupRefusal?: string | undefined;
-  /** Why the API server refuses the pod of the backup that is due. Undefined if it does not. */
+  /** The API server's error, if it rejected the pod of the active backup Job. */
   readonly backupPodRefusal?: string | undefined;
-  /** The backup that runs now. */
+  /** The backup in progress. */
   readonly openBackup?: OpenPod | undefined;
-  /** Clients wait until the cluster is restored from `spec.restoreFrom`. */
+  /** Clients are blocked until the cluster has been restored from `spec.restoreFrom`. */
   readonly isHeld: boolean;
-  /** A DynamoRestore writes keys into the cluster now. */
+  /** A DynamoRestore is currently writing to the cluster. */
   readonly isRestoring: boolean;
-  /** The restore that this cluster was made from. */
+  /** The DynamoRestore created for `spec.restoreFrom`. */
   readonly firstRestore?: DynamoRestore | undefined;
-  /** That restore is not what `spec.restoreFrom` asks for now. */
+  /** The initial restore no longer matches `spec.restoreFrom`. */
   readonly isRestoreOutdated?: boolean;
-  /** What the leave that is due would move (operator/plan/scale.ts). Undefined if no leave is due. */
+  /** The dry run of the pending scale-down (operator/plan/scale.ts), if there is one. */
   readonly preview?: LeavePreview | undefined;
-  /** The API server has just refused to let a volume grow. */
+  /** The API server rejected a volume expansion in this reconcile. */
   readonly isGrowthRefused?: boolean;
-  /** In the format of conditions: "2026-01-01T00:00:00Z". */
+  /** An RFC 3339 timestamp as used in conditions, e.g. "2026-01-01T00:00:00Z". */
   readonly now: string;
-  /** Two minutes before `now`. Trouble that began later may be over in a moment. */
+  /** Two minutes before `now`. A problem that began after this time may be transient. */
   readonly recently: string;
   /** 24 hours before `now`. */
   readonly yesterday: string;
@@ -72,12 +75,11 @@ export interface ObservedState {
 
 export type UsersState =
   | { readonly kind: "set" | "pending" }
-  /** `message` is for people. */
   | { readonly kind: "refused"; readonly message: string };
 
 export type LeavePreview =
   | { readonly kind: "planned"; readonly plan: RingPlan }
-  /** Why a node could not plan the leave, or refused to; for people. */
+  /** The node could not plan the leave, or rejected it. */
   | { readonly kind: "refused"; readonly message: string };
 
 export type NodeReport =
@@ -88,36 +90,36 @@ export type NodeReport =
       /** Undefined if the node has no ring. */
       readonly ring: AdminRing | undefined;
       readonly members: readonly AdminMember[];
-      /** How far the ring change under way is, if the node knows of one. */
+      /** Progress of the current ring change, if the node knows of one. */
       readonly progress?: RingChangeProgress | undefined;
-      /** For a node that has left: the number of keys that it must still hand over. */
+      /** For a node that has left, the number of keys that it has yet to hand off. */
       readonly keysKept?: number | undefined;
     }
   | {
       readonly pod: string;
       readonly answered: false;
-      /** Why not, for people. */
+      /** A human-readable cause. */
       readonly reason: string;
     };
 
 export type AnsweredReport = Extract<NodeReport, { answered: true }>;
 
-/** What is known about a node: its pod, its claim and its own report, joined by the pod's name. */
+/** A node's pod, PVC and report, joined by pod name. */
 export interface NodeView {
   readonly pod: string;
-  /** Undefined while there is no such pod. */
+  /** Undefined if the pod does not exist. */
   readonly object: V1Pod | undefined;
   readonly claim: V1PersistentVolumeClaim | undefined;
   readonly report: AnsweredReport | undefined;
-  /** Why Kubernetes cannot create the pod, in the API server's words. Undefined if it can. */
+  /** The API server's error, if the pod could not be created. */
   readonly refusal: string | undefined;
-  /** Why the node gave no report. Empty if it gave one. */
+  /** Why the node has no report. Empty if it has one. */
   readonly silence: string;
   readonly isReady: boolean;
   readonly isTerminating: boolean;
 }
 
-/** One view for each name, in their order. Pods with other names are left out. */
+/** Returns one view per pod name, in the same order. Other pods are ignored. */
 export function nodeViews(observed: ObservedState, podNames: readonly string[]): readonly NodeView[] {
   const pods = new Map(observed.pods.map((pod) => [pod.metadata?.name, pod]));
   const claims = new Map(observed.claims.map((claim) => [claim.metadata?.name, claim]));
@@ -143,30 +145,26 @@ export function isPodReady(pod: V1Pod | undefined): boolean {
 }
 
 /**
- * Since when a pod is not ready. Empty if Kubernetes does not say. The API server sends times as text,
- * whatever their type is here.
+ * When the pod became not ready, or empty if unknown. Timestamps are strings at runtime, despite their type.
  */
 export function unreadySince({ status }: V1Pod): string {
   const ready = status?.conditions?.find(({ type }) => type === "Ready");
   return (ready?.lastTransitionTime as string | undefined) ?? "";
 }
 
-/**
- * Start time of the container that the node runs in, as text, which is what the API server sends. Undefined
- * while it does not run.
- */
+/** Start time of the node container as a timestamp string. Undefined if it is not running. */
 export function runningSince(pod: V1Pod | undefined): string | undefined {
   const container = pod?.status?.containerStatuses?.find(({ name }) => name === NODE_CONTAINER);
   const running = container?.state?.running;
   return running === undefined ? undefined : ((running.startedAt as string | undefined) ?? "");
 }
 
-/** The node's process exists, whether it answers at this moment or not. */
+/** Whether the node's process is running, even if it is not responding right now. */
 export function isRunning({ object, report }: NodeView): boolean {
   return report !== undefined || runningSince(object) !== undefined;
 }
 
-/** Why a node is not well, as the rest of a sentence that begins with its pod. */
+/** Why a node is unhealthy, as a clause that follows its pod name. */
 export function whyUnwell({ silence, report }: NodeView): string {
   return report === undefined ? silence : STATES[report.status.state];
 }
@@ -201,12 +199,12 @@ function whyUnasked({ metadata, status }: V1Pod): string {
   return "its pod belongs to no StatefulSet of this cluster, so it is not asked";
 }
 
-/** Only the claim's own events say why it has no volume. */
+/** Only the PVC's own events explain why it is unbound. */
 function lookAtClaim({ metadata }: V1Pod): string {
   return `. To see why, run \`kubectl describe pvc ${claimName(metadata!.name!)}\``;
 }
 
-/** What Kubernetes says is wrong with a pod, if it says so. */
+/** The problem that Kubernetes reports for a pod, if any. */
 export function troubleOf(pod: V1Pod): string | undefined {
   const unscheduled = pod.status?.conditions?.find(
     ({ type, status }) => type === "PodScheduled" && status === "False",
@@ -229,7 +227,9 @@ export function troubleOf(pod: V1Pod): string | undefined {
 
 const ORDINARY_WAITS = ["ContainerCreating", "PodInitializing"];
 
-/** The end of a log says most. Kubernetes keeps up to 2 KiB, which is too long for a table. */
+/**
+ * Kubernetes keeps up to 2 KiB of the log, which is too long for a table. The end is the most useful part.
+ */
 const MAX_LAST_WORDS = 400;
 
 function lastWords({ message = "" }: V1ContainerStateTerminated): string {
@@ -237,40 +237,40 @@ function lastWords({ message = "" }: V1ContainerStateTerminated): string {
   return words === "" ? "" : `: ${words}`;
 }
 
-/** How a container of a Job ended. */
+/** A Job's pod whose container has terminated. */
 export interface EndedPod {
   readonly pod: string;
-  /** In the format of conditions: "2026-01-01T00:00:00Z". */
+  /** An RFC 3339 timestamp. */
   readonly ended: string;
   readonly exitCode: number;
-  /** Its last words. */
+  /** The termination message. */
   readonly message: string;
 }
 
-/** The newest first. A service mesh may add containers of its own, so the container is named. */
+/** Returns the newest first. The container is selected by name because a service mesh may inject others. */
 export function endedPods(pods: readonly V1Pod[], container: string): readonly EndedPod[] {
   const ended = pods.flatMap(({ metadata, status }) => {
     const own = status?.containerStatuses?.find(({ name }) => name === container);
     const end = own?.state?.terminated;
     if (end === undefined) return [];
     const { exitCode, message = "", finishedAt } = end;
-    // The API server sends times as text, whatever the type says.
+    // Timestamps are strings at runtime, despite the declared type.
     const at = String(finishedAt ?? "");
     return [{ pod: metadata?.name ?? "", ended: at, exitCode, message: message.trim() }];
   });
   return ended.toSorted((a, b) => (a.ended < b.ended ? 1 : -1));
 }
 
-/** A pod of a Job that has not ended yet. */
+/** A Job's pod that has not finished yet. */
 export interface OpenPod {
   readonly pod: string;
-  /** When it was created, in the format of conditions. */
+  /** Creation time, as an RFC 3339 timestamp. */
   readonly since: string;
-  /** Why it does not run. Undefined if it runs, or if Kubernetes says nothing yet. */
+  /** Why the pod is not running. Undefined if it is running or Kubernetes has not reported a cause yet. */
   readonly trouble: string | undefined;
 }
 
-/** The oldest one. */
+/** Returns the oldest active pod. */
 export function openPod(pods: readonly V1Pod[], container: string): OpenPod | undefined {
   const open = pods.filter(
     ({ spec, status }) =>
@@ -296,29 +296,29 @@ function whyNotRunning(pod: V1Pod): string | undefined {
   return `its pod has not started yet. If this lasts, run \`kubectl describe pod ${pod.metadata?.name}\``;
 }
 
-/** A backup that has ended, as the pod of its Job tells it. */
+/** A finished backup, as reported by its Job's pod. */
 export interface BackupRun {
   readonly pod: string;
-  /** In the format of conditions: "2026-01-01T00:00:00Z". */
+  /** An RFC 3339 timestamp. */
   readonly ended: string;
-  /** Undefined if it failed. */
+  /** Undefined if the backup failed. */
   readonly summary: BackupSummary | undefined;
-  /** Its last words. */
+  /** The termination message. */
   readonly message: string;
 }
 
-/** What `dynamokv backup --output json` prints. */
+/** The output of `dynamokv backup --output json`. */
 export interface BackupSummary {
   readonly id: string;
   readonly complete: boolean;
   readonly doubts: readonly string[];
   readonly keys: number;
   readonly bytes: number;
-  /** Why older backups could not be removed. Undefined if they were. */
+  /** The error, if older backups could not be deleted. */
   readonly olderStay?: string;
 }
 
-/** The newest first. Pods that still run are left out. */
+/** Returns the finished backups, newest first. */
 export function backupRuns(pods: readonly V1Pod[]): readonly BackupRun[] {
   return endedPods(pods, BACKUP_CONTAINER).map(({ pod, ended, exitCode, message }) => {
     const summary = exitCode === 0 ? summaryOf(message) : undefined;
@@ -335,22 +335,21 @@ function summaryOf(message: string): BackupSummary | undefined {
   }
 }
 
-/** What a claim says about the node that its volume belongs to. */
 
-/** The id of the node that has left and handed everything over. Undefined if the claim has no such note. */
+/** The ID of the decommissioned node that the PVC is annotated with, if any. */
 export function notedNode({ metadata }: V1PersistentVolumeClaim): string | undefined {
   return metadata?.annotations?.[LEFT_CLAIM];
 }
 
-/** The claim has no volume yet, so no node has ever kept data there. */
+/** Whether the PVC has no volume yet, in which case no node has ever stored data in it. */
 export function isUnbound({ spec }: V1PersistentVolumeClaim): boolean {
   return spec?.volumeName === undefined || spec.volumeName === "";
 }
 
 /**
- * Whether the noted node has left for good. The note alone does not prove it: a spare may get it while it is
- * not wanted, and join after all. Then the ring lists it as a member. When it leaves, the ring lists it as
- * departed until it has handed everything over.
+ * Whether the PVC's node has left permanently. The annotation alone is not proof: an unjoined node can be
+ * annotated during a scale-down and then join after all, in which case the ring lists it as a member. If it
+ * later leaves, the ring lists it as departed until it has handed off all its data.
  */
 export function isOfLeft(claim: V1PersistentVolumeClaim, { members, departed }: AdminRing): boolean {
   const node = notedNode(claim);
@@ -358,10 +357,10 @@ export function isOfLeft(claim: V1PersistentVolumeClaim, { members, departed }: 
 }
 
 /**
- * Name of the StatefulSet that made the pod. Undefined if something else made it.
+ * Name of the StatefulSet that owns the pod. Undefined if something else does.
  *
- * While a StatefulSet is replaced, its pods have no owner for a moment. The digest of their template tells
- * that they are nodes, and their name tells the rest.
+ * Pods are briefly orphaned while their StatefulSet is recreated. The template digest then identifies them as
+ * nodes, and the StatefulSet's name is derived from the pod's.
  */
 export function statefulSetOf({ metadata }: V1Pod): string | undefined {
   const controller = metadata?.ownerReferences?.find((owner) => owner.controller === true);

@@ -8,12 +8,17 @@ import { marked, scaled } from "./pods.ts";
 import type { Step } from "./step.ts";
 import { isLost, isOfCluster, isVolumeGoing } from "./volumes.ts";
 
+/** Steps for a cluster that has no ring yet, plus ring conflict detection and bucket settings. */
+
+
 /**
- * What to do while no node reports a ring. It returns a step in every such case, so later steps have a ring.
+ * Plans the next step while no node reports a ring. It always returns a step in that case, so later planners
+ * can assume a ring.
  *
- * A DynamoCluster forms a ring at most once, and only if every one of its volumes is known to be empty: a new
- * DynamoCluster may have adopted retained volumes. To start over, an administrator creates a new DynamoCluster.
- * Its ring has another cluster id, so old nodes cannot join it and its backups do not expire the old ones.
+ * A DynamoCluster bootstraps a ring at most once, and only if all its volumes are known to be empty, because
+ * a new DynamoCluster may have adopted retained volumes. To start over, an administrator creates a new
+ * DynamoCluster. Its ring has a different cluster ID, so old nodes cannot join it and its backups do not
+ * expire the old ones.
  */
 export function formationStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   if (latestRing(nodes) !== undefined) return undefined;
@@ -21,7 +26,7 @@ export function formationStep(observed: ObservedState, nodes: readonly NodeView[
   return decideOnVolumes(observed, nodes) ?? formFirstRing(observed.cluster, nodes);
 }
 
-/** Asks for a decision once no node is left that may be about to return by itself, as after a restart. */
+/** Waits as long as any node may still come back by itself, as after a restart, then requests a decision. */
 function awaitMembers(observed: ObservedState, nodes: readonly NodeView[]): Step {
   const silent = nodes.filter(({ report }) => report === undefined);
   const expected = silent.find((node) => !isLost(observed, node) && !isLongDown(node, observed.recently));
@@ -49,12 +54,12 @@ function awaitMembers(observed: ObservedState, nodes: readonly NodeView[]): Step
 
 function isLongDown({ object, isReady }: NodeView, recently: string): boolean {
   if (object === undefined || isReady) return false;
-  // The API server sends times as text, whatever their type is here.
+  // Timestamps are strings at runtime, despite the declared type.
   const created = (object.metadata?.creationTimestamp as string | undefined) ?? "";
   return created <= recently && unreadySince(object) <= recently;
 }
 
-/** Asks for a decision on volumes that may hold data and that waiting will not show to be empty. */
+/** Requests a decision about volumes that may hold data and that waiting cannot prove to be empty. */
 function decideOnVolumes(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const doubtful = clusterClaims(observed).flatMap((claim) => {
     const pod = claim.metadata!.name!.slice(claimName("").length);
@@ -87,7 +92,7 @@ function formFirstRing(cluster: DynamoCluster, nodes: readonly NodeView[]): Step
     return { kind: "wait", reason: "WaitingForPods", message, afterMs: 1_000 };
   }
   const ids = nodes.map(({ report }) => report!.status.node.id);
-  // A node that has met all others proposes. The seeds lead the nodes to each other.
+  // The proposer must be able to reach all other nodes. Nodes discover each other through the seeds.
   const proposer = nodes.find(({ report }) => {
     const met = new Set(report!.members.filter(({ reachable }) => reachable).map(({ id }) => id));
     return ids.every((id) => met.has(id));
@@ -109,14 +114,14 @@ function formFirstRing(cluster: DynamoCluster, nodes: readonly NodeView[]): Step
   };
 }
 
-/** Differs from the id of a deleted cluster of the same name. At most 63 characters. */
+/** Includes part of the UID, to differ from a deleted cluster with the same name. At most 63 characters. */
 export function clusterIdOf({ metadata }: DynamoCluster): string {
   return `${metadata.name}-${metadata.uid.slice(0, 8)}`;
 }
 
 /**
- * Before there is a ring, each StatefulSet gets exactly as many pods as the size asks for. The ring is formed
- * when all pods answer. So a pod that will never answer and is no longer wanted must go.
+ * Before bootstrap, scales each StatefulSet to exactly the desired size. Bootstrap waits for every pod to
+ * respond, so a surplus pod that never responds has to be removed.
  *
  * If the cluster has had a ring and no member responds, pods are only added, because any pod may be a member.
  */
@@ -133,7 +138,7 @@ export function unformedSizeStep(observed: ObservedState, nodes: readonly NodeVi
     const replicas = set?.spec?.replicas;
     if (set === undefined || replicas === undefined) continue;
     let to = replicas;
-    // A new node must not get the volume of a node that has left.
+    // A new node must not reuse the volume of a decommissioned one.
     while (to < size && !isLeftAt(`${statefulSet}-${to}`, claims)) to++;
     while (
       to > size &&
@@ -154,23 +159,21 @@ function isLeftAt(pod: string, claims: ObservedState["claims"]): boolean {
 }
 
 /**
- * An unwanted pod that does not respond is removed once all wanted ones do. Its claim stays unmarked, so it is
- * never deleted automatically, and `formationStep` asks an administrator about it.
+ * An unresponsive surplus pod is removed once all desired pods respond. Its PVC is not annotated, so it is
+ * never deleted automatically and `bootstrapStep` asks an administrator about it.
  */
 function mayRemovePod(node: NodeView, areWantedHere: boolean): boolean {
   return isKnownEmpty(node) || (node.report === undefined && areWantedHere && !isVolumeGoing(node));
 }
 
-/** Then the claim is kept or deleted by the policy for nodes that have left. */
+/** Annotates the PVC as decommissioned, so that `storage.whenScaled` decides whether it is deleted. */
 function markOf({ claim, report }: NodeView): Step | undefined {
   const id = report?.status.node.id;
   if (claim === undefined || id === undefined || notedNode(claim) === id) return undefined;
   return marked(claim, id);
 }
 
-/**
- * Describes two rings where there must be one, as a sentence. Undefined if all nodes that have a ring agree.
- */
+/** Describes a disagreement between the nodes' rings. Undefined if all nodes that have a ring agree. */
 export function ringConflict(nodes: readonly NodeView[]): string | undefined {
   const seen = new Map<string, { readonly pod: string; readonly hash: string }>();
   let clusterId: { readonly pod: string; readonly id: string } | undefined;
@@ -195,9 +198,9 @@ export function ringConflict(nodes: readonly NodeView[]): string | undefined {
 }
 
 /**
- * Gives the ring the bucket settings of the spec. Undefined if it has them, or cannot take them now: members
- * change, or too few of them serve this ring to decide. No other step waits for this one, so a later pass
- * tries again.
+ * Applies the spec's bucket settings to the ring. Returns undefined if they already match or cannot be
+ * applied now, either because a membership change is in progress or because too few members serve this ring
+ * to reach consensus. No other step depends on this one, so it is simply retried in a later reconcile.
  */
 export function bucketStep({ cluster }: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const ring = latestRing(nodes);
@@ -229,7 +232,7 @@ const SETTINGS = [
   "conflicts",
 ] as const satisfies readonly (keyof BucketSettings)[];
 
-/** The order counts, as in the ring: it takes the order of the spec. */
+/** Order matters, because the ring preserves the order of the spec. */
 function isSame(ours: readonly BucketSettings[], theirs: readonly BucketSettings[]): boolean {
   return (
     ours.length === theirs.length &&

@@ -1,25 +1,27 @@
-/**
- * The evidence that the operator needs before it does anything that destroys a volume. Only responses count:
- * a node that does not respond may hold any data and any ring, and its host may return.
- */
 import type { AdminRing } from "../../common/api/admin.ts";
 import { answeringIds, standings } from "../observe/members.ts";
 import { isUnbound, type NodeView, type ObservedState } from "../observe/state.ts";
 import { claimName } from "../resources/metadata.ts";
 import type { Step } from "./step.ts";
 
-/** True if the node has no volume yet, or reports that it has neither a ring nor keys. */
+/**
+ * The evidence that the operator requires before any step that destroys a volume. Only responses count,
+ * because an unresponsive node may hold any data and any ring, and its host may come back.
+ */
+
+
+/** Whether the node has no volume yet, or reports that it has neither a ring nor keys. */
 export function isKnownEmpty({ report, claim }: NodeView): boolean {
   if (report === undefined) return claim === undefined || isUnbound(claim);
   return report.ring === undefined && report.status.storage.keys === 0;
 }
 
-/** Read from the ring, not from the spec, because a new DynamoCluster may adopt any retained volumes. */
+/** Uses the ring rather than the spec, because a new DynamoCluster can adopt arbitrary retained volumes. */
 export function hasSingleReplica({ parameters, members }: AdminRing): boolean {
   return Math.min(parameters.replicas, members.filter(({ state }) => state !== "joining").length) < 2;
 }
 
-/** The number of members that respond and have this very ring. */
+/** Counts the members that respond and have exactly this ring. */
 export function countConfirmingMembers(nodes: readonly NodeView[], { members, hash }: AdminRing): number {
   return members.filter(({ id }) =>
     nodes.some(({ report }) => report?.status.node.id === id && report.ring?.hash === hash),
@@ -27,8 +29,9 @@ export function countConfirmingMembers(nodes: readonly NodeView[], { members, ha
 }
 
 /**
- * Why data may exist on no volume but that of `node`, as a clause. Undefined if every other node that the ring
- * lists responds, including nodes that have left and may still hold hints. The caller checks their states.
+ * Explains, as a clause, why some data may exist only on the volume of `node`. Returns undefined if every
+ * other node that the ring lists responds, including departed nodes, which may still hold hints. The caller
+ * must check their states.
  */
 export function whyNotReplicated(
   node: NodeView,
@@ -40,18 +43,21 @@ export function whyNotReplicated(
   const isMissing = (id: string): boolean => id !== ownId && !responding.has(id);
   if (ring.members.some(({ id }) => isMissing(id)))
     return `all ${ring.members.length} members must have a pod`;
-  // An unidentified node may itself be the one that has left.
+  // An unidentified node may itself be the departed one.
   if (ring.departed.filter(isMissing).length > (ownId === undefined ? 1 : 0))
     return "the nodes that have left the ring must respond, because they may still hold writes";
   return undefined;
 }
 
-/** The operator waits for an administrator. `message` states the choice, with the command to run. */
+/** A step that waits for an administrator. `message` describes the options and the command to run. */
 export function decisionRequired(message: string): Step {
   return { kind: "wait", reason: "DecisionRequired", message, afterMs: 2_000 };
 }
 
-/** Gives up the volumes of these pods. `--force`, because a dead host never confirms that a pod has ended. */
+/**
+ * The command that discards these pods' volumes. It needs `--force` because a dead host never confirms pod
+ * termination.
+ */
 export function discardVolumesCommand({ cluster }: ObservedState, pods: readonly string[]): string {
   const objects = pods.map((pod) => `pvc/${claimName(pod)} pod/${pod}`).join(" ");
   return `\`kubectl -n ${cluster.metadata.namespace} delete ${objects} --force --wait=false --ignore-not-found\``;

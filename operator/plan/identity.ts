@@ -6,18 +6,17 @@ import type { Step } from "./step.ts";
 import { isLost, isOfCluster } from "./volumes.ts";
 
 /**
- * A member whose volume was lost comes back with a fresh id and no ring. This step gives it the id of the
- * member that the others knew at that pod's address. The node starts again under that id, and its co-owners
- * see that it lost its disk. It does not count in read quorums until anti-entropy has filled it.
+ * Lets a node rejoin after losing its volume. The node comes back with a new ID and no ring, so this step
+ * assigns it the ID of the member that its peers last saw at that pod. The node restarts under that ID, its
+ * peer replicas detect the data loss, and it does not count toward read quorums until anti-entropy has
+ * repopulated it.
  *
- * The step is taken only if all this holds:
+ * Nodes rejoin one at a time, and only if:
  *
  * - The new node has no ring.
- * - No node reaches the old member anywhere.
- * - All other members answer and have a ring, so that they can fill the new node. A node that still joins
- *   keeps nothing that others lack, so it does not matter.
- *
- * One node at a time.
+ * - No node can reach the old member at any address.
+ * - All other members respond and have a ring, so they can repopulate the new node. A member that is still
+ *   joining holds no unique data and is ignored.
  */
 export function identityStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const ring = latestRing(nodes);
@@ -28,7 +27,7 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
   );
   const answering = answeringIds(nodes);
   const strangers = nodes.filter(
-    // A member without a ring is not a stranger: the ring has yet to reach it.
+    // A member without a ring is excluded, because the ring has simply not reached it yet.
     ({ report }) => report !== undefined && report.ring === undefined && !isMember(report.status.node.id),
   );
   const silent = ring.members.map(({ id }) => id).filter((id) => !answering.has(id));
@@ -69,7 +68,7 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
   return undefined;
 }
 
-/** No step of the operator brings these members back, so a person must decide. */
+/** The operator cannot recover these members, so this tells the administrator how to proceed. */
 function wayOut(
   present: number,
   { members }: AdminRing,
@@ -94,9 +93,9 @@ function lostMemberAt(
 }
 
 /**
- * After a power cut, perhaps no node remembers where a member was. If every pod answers, only this one is a
- * stranger and only one member of its zone is missing, that member was here. No volume is left on which it
- * could come back elsewhere.
+ * Identifies the lost member by elimination, for when no node remembers its address, as after a power outage.
+ * This requires that every pod responds, only this pod's node is new, exactly one member is missing and it is
+ * in the same zone, and no other volume exists on which that member could come back.
  */
 function onlyOneLeft(
   silent: readonly string[],

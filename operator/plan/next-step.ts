@@ -10,15 +10,16 @@ import { restoringStep, sizeStep } from "./scale.ts";
 import type { Step } from "./step.ts";
 import { lostVolumeStep, volumeStep } from "./volumes.ts";
 
+/** The planner: a pure function from the observed state of a cluster to the next step. */
+
+
 /**
- * Decides what to do next for a cluster, from everything that is known about it. It is the first of these
- * steps that has something to do.
+ * Returns the step of the first planner that has something to do.
  *
- * Invariant: no step waits for something that only a later step can bring. So every possible remedy comes
- * before the steps that wait for health: broken pods of an old template, volumes that are too small, pods
- * that a person scaled away, changes that are no longer wanted. If the nodes' rings contradict each other,
- * every step that could make it worse is stopped. A ring change that has begun is finished before healthy
- * pods are replaced.
+ * Invariant: no step waits for something that only a later step can provide. Every remedy therefore precedes
+ * the steps that wait for health: replacing broken outdated pods, expanding volumes, restoring pods that were
+ * scaled away manually, and canceling ring changes that are no longer desired. A ring conflict stops every
+ * step that could make it worse. A ring change in progress finishes before healthy pods are restarted.
  */
 export function nextStep(observed: ObservedState): Step {
   if (isPaused(observed)) {
@@ -27,7 +28,8 @@ export function nextStep(observed: ObservedState): Step {
     return { kind: "none", reason: "Paused", message };
   }
   const nodes = nodeViews(observed, existingPods(observed));
-  // Nothing brings a pod back whose StatefulSet is missing. Each pass makes the StatefulSet before it plans.
+  // Nothing recreates a pod while its StatefulSet is missing. Every reconcile applies the StatefulSet before
+  // planning.
   const missing = missingSets(observed);
   if (nodes.length > 0 && missing.length > 0) {
     const message = `StatefulSet ${missing.join(", ")} is being made. Pods that it had before stay. If this lasts, see the condition Reconciled`;
@@ -54,8 +56,8 @@ export function nextStep(observed: ObservedState): Step {
 }
 
 /**
- * The size changes before pods are replaced. But a handover does not hold up the replacement: it may need the
- * new settings, such as a higher limit for values that the other nodes refuse.
+ * Scaling takes precedence over a rollout, except that decommissioning does not block one. The handoff may
+ * depend on the new settings, such as a higher size limit for values that the other nodes currently reject.
  */
 function changingStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const resizing = sizeStep(observed, nodes);
@@ -68,7 +70,7 @@ export function isPaused({ cluster }: Pick<ObservedState, "cluster">): boolean {
   return cluster.spec.paused || cluster.metadata.annotations?.[PAUSED_ANNOTATION] === "true";
 }
 
-/** If a node is down, the operator can only wait. Meanwhile it looks more often than the resync does. */
+/** While a node is unhealthy the operator can only wait, but it polls more often than the periodic resync. */
 function healthStep(nodes: readonly NodeView[]): Step | undefined {
   const unwell = nodes.find(({ isReady, report }) => !isReady || report?.status.state !== "serving");
   if (unwell === undefined) return undefined;
@@ -77,8 +79,8 @@ function healthStep(nodes: readonly NodeView[]): Step | undefined {
 }
 
 /**
- * Fills a new cluster from `spec.restoreFrom`, and then admits its clients. Undefined if they are admitted. A
- * cluster that took over the volumes of another one has its data, so it needs no backup.
+ * Restores a new cluster from `spec.restoreFrom`, then admits clients. Returns undefined once they are
+ * admitted. A cluster that adopted another cluster's volumes already has data, so the restore is skipped.
  */
 export function firstRestoreStep(
   { cluster, isHeld, reports, firstRestore, isRestoreOutdated = false }: ObservedState,
@@ -99,7 +101,7 @@ export function firstRestoreStep(
     return { kind: "wait", reason: "Restoring", message, afterMs: 10_000 };
   }
   if (isRestoreOutdated) {
-    // Another restore would keep these keys, and clients would get a mix of two backups.
+    // A second restore would leave these keys in place, so clients would see a mix of two backups.
     if (reports.some((report) => report.answered && report.status.storage.keys > 0)) {
       const goOn = `kubectl -n ${metadata.namespace} delete dynamorestore ${metadata.name}`;
       const message = `restoreFrom has changed, but keys are restored already. If they are of the wrong backup, delete the cluster and its volumes. To keep them and go on, run \`${goOn}\``;

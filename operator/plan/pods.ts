@@ -6,14 +6,18 @@ import { isOfLeft, isUnbound, type NodeView, type ObservedState, statefulSetOf }
 import { claimName, podsLeftBy, type ZoneShare, zoneShares } from "../resources/metadata.ts";
 import type { Step } from "./step.ts";
 
+/** Determines which pods a cluster needs and which of them are outdated. */
+
+
 export interface Ring {
   readonly ring: AdminRing;
   readonly nodes: readonly NodeView[];
 }
 
 /**
- * Gives each StatefulSet the pods that it lacks. It needs one for each wanted node, for each member, and for
- * each node that has left and still hands over. So pods that a person scaled away come back.
+ * Scales up any StatefulSet that has too few pods. A pod is needed for every desired node, every member and
+ * every departed node that is still handing off data, so this also restores pods that were scaled away
+ * manually.
  */
 export function grownSets(
   { statefulSets, claims, cluster }: ObservedState,
@@ -27,7 +31,7 @@ export function grownSets(
     if (set === undefined || replicas === undefined) continue;
     const wanted = Math.max(toSize ? share.nodes : 0, highestOrdinal(share, needed) + 1);
     let to = replicas;
-    // If the claim belongs to a node that has left, the name is used again only after the claim is gone.
+    // The ordinal of a decommissioned node is reused only after its PVC has been deleted.
     while (to < wanted && claimLeftAt(share, to, { claims, ring }) === undefined) to++;
     if (to > replicas) return scaled(set, replicas, to);
   }
@@ -35,9 +39,9 @@ export function grownSets(
 }
 
 /**
- * Pods of the silent nodes that the ring counts on. A node that has left is brought back only to the volume
- * from which it hands over. If no node knows where a silent node was, and no silent pod is left for it, any
- * volume may be its own.
+ * The pods of unresponsive nodes that the ring depends on. A departed node is brought back only if the volume
+ * that it hands off from still exists. If a node's address is unknown and no unresponsive pod can account for
+ * it, any volume could be that node's.
  */
 function neededPods(claims: readonly V1PersistentVolumeClaim[], { ring, nodes }: Ring): readonly string[] {
   const heard = (ids: readonly string[]): readonly string[] => ids.flatMap((id) => podsHeardOf(nodes, id));
@@ -54,20 +58,20 @@ function neededPods(claims: readonly V1PersistentVolumeClaim[], { ring, nodes }:
 }
 
 /**
- * Pods at which the silent nodes of the ring were. A node that answers is where it answers, whatever others
- * remember.
+ * The last known pods of the ring's unresponsive nodes. Responding nodes are excluded because their actual
+ * location overrides what peers remember.
  */
 export function listedPods(ring: AdminRing, nodes: readonly NodeView[]): readonly string[] {
   return silentListed(ring, nodes).flatMap((id) => podsHeardOf(nodes, id));
 }
 
-/** Silent members, and silent nodes that have left and may still keep something. */
+/** IDs of unresponsive members and of unresponsive departed nodes, which may still hold data. */
 function silentListed({ members, departed }: AdminRing, nodes: readonly NodeView[]): readonly string[] {
   const answering = answeringIds(nodes);
   return [...members.map(({ id }) => id), ...departed].filter((id) => !answering.has(id));
 }
 
-/** -1 if there is no such pod. */
+/** Returns -1 if the StatefulSet has none of these pods. */
 function highestOrdinal({ statefulSet }: ZoneShare, pods: readonly string[]): number {
   const ordinals = pods.flatMap((pod) => {
     const ordinal = pod.startsWith(`${statefulSet}-`) ? pod.slice(statefulSet.length + 1) : "";
@@ -102,7 +106,7 @@ export function scaled({ metadata }: V1StatefulSet, from: number, to: number): S
   };
 }
 
-/** Notes that the node keeps nothing that others lack. The policy then decides about its claim. */
+/** Annotates a PVC to record that its node holds no unique data. `storage.whenScaled` then applies to it. */
 export function marked({ metadata }: V1PersistentVolumeClaim, node: string): Step {
   const { name, uid } = metadata!;
   return {
@@ -117,10 +121,11 @@ export function marked({ metadata }: V1PersistentVolumeClaim, node: string): Ste
 }
 
 /**
- * Names of the pods that must exist now: as many as the StatefulSets have. While a change of size waits for
- * nodes to join or leave, the spec asks for another number.
+ * Names of the pods that should exist now, according to the StatefulSets' replica counts. This differs from
+ * the spec while scaling waits for nodes to join or leave.
  *
- * If a StatefulSet is being replaced, its pods still run, and the new one takes them over.
+ * The pods of a StatefulSet that is being recreated are included, because they keep running and will be
+ * adopted.
  */
 export function existingPods(
   observed: Pick<ObservedState, "cluster" | "statefulSets" | "pods">,
@@ -135,7 +140,7 @@ export function existingPods(
     .flatMap(({ name, replicas }) => Array.from({ length: replicas }, (_, ordinal) => `${name}-${ordinal}`));
 }
 
-/** Names of StatefulSets that must exist and do not. */
+/** Names of the desired StatefulSets that do not exist. */
 export function missingSets({
   cluster,
   statefulSets,
@@ -147,8 +152,8 @@ export function missingSets({
 }
 
 /**
- * Whether a pod differs from what the spec asks for now, even if its StatefulSet does not know that yet. Also
- * true if the pod is older than the last request for new ones (`kubectl rollout restart`).
+ * Whether a pod differs from the current spec, even if its StatefulSet has not been updated yet, or predates
+ * the last `kubectl rollout restart`.
  */
 export function isOutdated(
   { object }: NodeView,
@@ -166,7 +171,7 @@ export function isOutdated(
   );
 }
 
-/** Outdated nodes whose pods can be replaced. Pods that already terminate are left out. */
+/** The outdated nodes whose pods are not already terminating. */
 export function outdatedNodes(observed: ObservedState, nodes: readonly NodeView[]): readonly NodeView[] {
   return nodes.filter((node) => isOutdated(node, observed) && !node.isTerminating);
 }

@@ -4,31 +4,35 @@ import type { DynamoRestore, DynamoRestoreStatus, RestorePhase } from "../api/v1
 import type { EndedPod, OpenPod } from "../observe/state.ts";
 import { isPaused } from "./next-step.ts";
 
-/** What there is of one DynamoRestore. */
+/**
+ * The planner for DynamoRestores: a pure function from the observed state to the next action and the status.
+ */
+
+
+/** A snapshot of one DynamoRestore and its related objects. */
 export interface ObservedRestore {
   readonly restore: DynamoRestore;
-  /** Undefined if there is none of that name. */
+  /** Undefined if the target cluster does not exist. */
   readonly cluster: DynamoCluster | undefined;
-  /** Whether spec or cluster say where the backups are. */
+  /** Whether the restore or the cluster specifies a backup location. */
   readonly hasPlace: boolean;
-  /** The Job of the same name, also if it is of somebody else. */
+  /** The Job with the restore's name, even if something else owns it. */
   readonly job: V1Job | undefined;
-  /** Of the Job, the newest first. */
+  /** The Job's finished pods, newest first. */
   readonly endedPods: readonly EndedPod[];
   readonly openPod: OpenPod | undefined;
-  /** Why the API server refuses the pod of the Job. */
+  /** The API server's error, if it rejected the Job's pod. */
   readonly podRefusal?: string | undefined;
-  /** In the format of conditions. */
+  /** An RFC 3339 timestamp. */
   readonly now: string;
 }
 
 export interface RestorePlan {
-  /** Whether the Job is to be made now. */
   readonly makesJob: boolean;
   readonly status: DynamoRestoreStatus;
 }
 
-/** Decides the next step of a restore, and what its status says. After its end, it never runs again. */
+/** Decides whether to create the Job and computes the status. A finished restore never runs again. */
 export function planRestore(observed: ObservedRestore): RestorePlan {
   const { restore, job } = observed;
   const { status, metadata } = restore;
@@ -101,7 +105,7 @@ function statusOfJob(observed: ObservedRestore, job: V1Job): DynamoRestoreStatus
   return statusAs(observed, "Running", { message: `keys are written${before}`, started });
 }
 
-/** What `dynamokv restore --output json` prints. */
+/** The output of `dynamokv restore --output json`. */
 interface Summary {
   readonly backup: string;
   readonly stored: number;
@@ -134,7 +138,7 @@ function whyFailed({ pod, message }: EndedPod, summary: Summary | undefined): st
   return `${refused} keys were refused, and ${damaged} are in damaged files. The others are there. \`kubectl logs ${pod}\` names them`;
 }
 
-/** The Job could not be made. It is tried again, because a quota may be free later. */
+/** The status after the Job was rejected. It stays Pending and is retried, because a quota may free up. */
 export function withoutJob(observed: ObservedRestore, reason: string): DynamoRestoreStatus {
   return pending(observed, `the API server refuses the Job: ${reason}`).status;
 }

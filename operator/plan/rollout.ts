@@ -14,15 +14,17 @@ import type { Step } from "./step.ts";
 import { isVolumeGoing } from "./volumes.ts";
 
 /**
- * Replaces pods of an old template, one after the other.
+ * Rolling updates: replaces outdated pods one at a time.
  *
- * Broken pods come first and without waiting. They serve no clients, and waiting for their health would block
- * the very rollout that may repair them.
+ * Broken pods are replaced first and without waiting. They serve no clients, and waiting for them to become
+ * healthy would block the rollout that may fix them.
  *
- * Any other pod is replaced only if the other nodes serve, agree about the ring, and lack nothing that this
- * one may have. So at any moment, a key has lost at most one copy. Trouble of the pod itself does not stop
- * its replacement: the new template may be the remedy.
+ * Any other pod is replaced only if the other nodes are serving, agree on the ring and are not missing data
+ * that this one may have, so a key is never short of more than one replica. A problem with the pod itself
+ * does not block its replacement, because the new template may be the fix.
  */
+
+
 export function rolloutStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const outdated = outdatedNodes(observed, nodes);
   const [first] = outdated;
@@ -44,9 +46,9 @@ export function rolloutStep(observed: ObservedState, nodes: readonly NodeView[])
 }
 
 /**
- * Replaces broken pods of an old template. This comes before every step that waits for them, also before the
- * first ring and before a change of it. A pod stays if its volume would go with it and may have data: the
- * other nodes must be able to fill a fresh one.
+ * Replaces a broken outdated pod. This precedes every step that waits for pods, including bootstrap and ring
+ * changes. A pod is skipped if its volume may hold data and would be deleted with it, because the other nodes
+ * must first be able to repopulate a new volume.
  */
 export function brokenPodStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const mayHaveData = (node: NodeView): boolean => latestRing(nodes) !== undefined || !isKnownEmpty(node);
@@ -57,10 +59,10 @@ export function brokenPodStep(observed: ObservedState, nodes: readonly NodeView[
   return broken === undefined ? undefined : restart(broken, "delete", outdated);
 }
 
-/** States in which a node reads and writes for others, whatever the rest of its pod does. */
+/** States in which a node serves its peers, even if its pod is not ready. */
 const TAKES_PART: readonly NodeState[] = ["serving", "recovering", "read_only"];
 
-/** A node that runs and has been silent only for a moment may just be busy. */
+/** A running node that has been unresponsive only briefly may just be busy. */
 function isBroken(node: NodeView, recently: string): boolean {
   const { isReady, report, object } = node;
   if (isReady || object === undefined) return false;
@@ -69,8 +71,8 @@ function isBroken(node: NodeView, recently: string): boolean {
 }
 
 /**
- * Members, and nodes that have left and still hand over. Nodes that have yet to join are left out, and so are
- * silent ones that have left.
+ * Members, and departed nodes that are still handing off data. Excludes unjoined nodes and departed nodes
+ * that do not respond.
  */
 function nodesWithCopies(nodes: readonly NodeView[], ring: AdminRing): readonly NodeView[] {
   const placed = standings(nodes, ring);
@@ -82,15 +84,15 @@ function nodesWithCopies(nodes: readonly NodeView[], ring: AdminRing): readonly 
   return keepers.map(({ node }) => node);
 }
 
-/** Why this node may not be taken away now, as a sentence. Undefined if it may. */
+/** Why this node cannot be restarted now, as a sentence. Undefined if it can. */
 function obstacleTo(leaving: NodeView, keepers: readonly NodeView[]): string | undefined {
   const others = keepers.filter((node) => node !== leaving);
   for (const node of others) {
     const { pod, isTerminating, isReady, report, silence } = node;
     if (isTerminating || node.object === undefined) return `${pod} is being replaced`;
-    // It only hands over. Its hints count below.
+    // A node that has left only hands off data. Its hints are checked below.
     if (report?.status.state === "left") continue;
-    // If clients are sent to neither of two nodes, neither waits for the other.
+    // Two pods that are both not ready must not wait for each other.
     if (!isReady && leaving.isReady) return `${pod} must be ready first: ${whyUnwell(node)}`;
     if (report === undefined) return `${pod} must answer first: ${silence}`;
     if (report.status.state !== "serving") return `${pod} must serve first: ${whyUnwell(node)}`;
@@ -110,14 +112,15 @@ function obstacleTo(leaving: NodeView, keepers: readonly NodeView[]): string | u
 }
 
 /**
- * A node that has run for this long has received its hints, even from a node that does not answer the
- * operator.
+ * After this much uptime a node is assumed to have received its hints, even from a node that does not respond
+ * to the operator.
  */
 const SETTLED_SECONDS = 300;
 
 /**
- * Every node except the leaving one must have been compared with each older co-owner since it started. If two
- * nodes started in the same second, either may count as the older one.
+ * Every node except the one to be restarted must have completed an anti-entropy exchange with each
+ * longer-running peer replica since it started. If two nodes started in the same second, either can count as
+ * the older one.
  */
 function unequalTo(leaving: NodeView, nodes: readonly NodeView[]): string | undefined {
   const ring = latestRing(nodes);
@@ -125,7 +128,7 @@ function unequalTo(leaving: NodeView, nodes: readonly NodeView[]): string | unde
   const replicaSets = readOwners(ring);
   for (const node of nodes.filter((each) => each !== leaving)) {
     const seconds = uptimeOf(node);
-    // Nodes compare their keys only with the nodes that they share a partition with.
+    // Anti-entropy runs only between nodes that share a partition.
     const peers = new Set(replicaSets.filter((owners) => owners.includes(idOf(node))).flat());
     const older = nodes.filter(
       (other) => other !== node && peers.has(idOf(other)) && uptimeOf(other) >= seconds,
@@ -141,9 +144,10 @@ function unequalTo(leaving: NodeView, nodes: readonly NodeView[]): string | unde
 }
 
 /**
- * Whether the two were compared since `node` started. If `node` itself found all equal, that was since then.
- * If it had to repair something, the older one must report a comparison. That report alone would not do: the
- * uptime is in whole seconds, so a comparison soon after the start can seem to have been before it.
+ * Whether the two nodes have completed an exchange since `node` started. If `node` itself reports them in
+ * sync, that exchange must have happened since its start. If it had to repair something, the older node must
+ * report an exchange instead. The older node's report alone is not enough: uptime has a resolution of one
+ * second, so an exchange just after the start can appear to precede it.
  */
 function isComparedSince(node: NodeView, older: NodeView): boolean {
   if (node.report!.status.antiEntropy.lastExchange[idOf(older)]?.outcome === "equal") return true;

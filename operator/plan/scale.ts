@@ -19,16 +19,17 @@ import type { SizeChange, Step } from "./step.ts";
 import { isChangeStuck, isOfCluster, whyLost } from "./volumes.ts";
 
 /**
- * Leads from the existing ring to the size that is asked for, one step at a time. Each step follows only from
- * what is observed now. So the operator finds the same way if the size changes again, if it crashes, or if
- * another operator takes over.
+ * Scales the ring to the desired size, one step at a time. Each step depends only on the observed state, so
+ * scaling continues correctly if the size changes again, the operator crashes or another operator takes over.
  *
- *     up:    pods come, wait as spares, join the ring
- *     down:  leave the ring, hand everything over, noted on the claim, pods go, the claim by policy
+ *     up:    create the pods, wait for their nodes, join the ring
+ *     down:  leave the ring, hand off all data, annotate the PVC, remove the pods, apply the PVC policy
  *
- * A leave is never undone half-way. A change that still moves data is cancelled. A node that has left is
- * removed completely, and a fresh one takes its name.
+ * A leave is never partially undone. A ring change that is still transferring data is canceled, but a node
+ * that has already left is removed completely and a new node takes over its name.
  */
+
+
 export function sizeStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const ring = latestRing(nodes);
   if (ring === undefined) return undefined;
@@ -37,9 +38,9 @@ export function sizeStep(observed: ObservedState, nodes: readonly NodeView[]): S
     grownSets(observed, { ring, nodes }, { toSize: true }) ?? beginning(observed, placed, ring);
   return (
     changeUnderWay(placed, ring) ??
-    // New nodes may need the names.
+    // New nodes may need these PVC names.
     unusedClaims(observed, { ring, nodes }) ??
-    // Nodes that have left cannot hand over to full disks. More nodes are the remedy.
+    // Departed nodes cannot hand off to full disks, so add nodes first.
     (isFull(placed) ? larger() : undefined) ??
     handover(placed, ring) ??
     shrunkSets(observed, placed) ??
@@ -54,8 +55,9 @@ function isFull(placed: readonly Placed[]): boolean {
 }
 
 /**
- * Steps that a change, a handover or a lost volume may wait for. So these steps wait for none of them. Pods
- * that a person scaled away come back, and a change that is no longer wanted is cancelled.
+ * Steps that a ring change, a handoff or a volume replacement may depend on, and which therefore wait for
+ * none of them: canceling a ring change that is no longer desired and restoring pods that were scaled away
+ * manually.
  */
 export function restoringStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const ring = latestRing(nodes);
@@ -66,7 +68,7 @@ export function restoringStep(observed: ObservedState, nodes: readonly NodeView[
   );
 }
 
-/** Why the size cannot be reached until a person does something. */
+/** A reason why scaling cannot proceed until an administrator acts. */
 export interface SizeObstacle {
   readonly reason: "InsufficientCapacity" | "ClaimRetained" | "NodeLeft";
   readonly message: string;
@@ -79,7 +81,7 @@ export function sizeObstacle(observed: ObservedState, nodes: readonly NodeView[]
   return leftInTheMiddle(placed) ?? retainedClaim(observed, ring) ?? noRoom(observed, placed, ring);
 }
 
-/** The join or leave that the size asks for, if the nodes' health allows it to begin. */
+/** The join or leave that the desired size requires, if the nodes are healthy enough to start it. */
 function dueChange(observed: ObservedState, nodes: readonly NodeView[]): SizeChange | undefined {
   const ring = latestRing(nodes);
   if (ring === undefined || ring.change !== null) return undefined;
@@ -88,7 +90,7 @@ function dueChange(observed: ObservedState, nodes: readonly NodeView[]): SizeCha
   return mayBegin(placed, ring, replication) ? sizeChange(placed, ring) : undefined;
 }
 
-/** The leave that is due. Before it may begin, a node must tell what it would move. */
+/** The pending leave, if any. It cannot start until a node has estimated how much data it would move. */
 export function leaveToPreview(observed: ObservedState, nodes: readonly NodeView[]): SizeChange | undefined {
   const change = dueChange(observed, nodes);
   return change?.type === "leave" ? change : undefined;
@@ -125,8 +127,8 @@ function cancelled(observed: ObservedState, placed: readonly Placed[], ring: Adm
 }
 
 /**
- * The member that can most likely get a decision. A member that is behind, cannot write or is cut off would
- * fail each time.
+ * The member most likely to reach consensus. One that has a stale ring, cannot write or is isolated would
+ * fail on every attempt.
  */
 function bestConnected(placed: readonly Placed[], hash: string): Placed | undefined {
   const rank = ({ node: { report } }: Placed): readonly number[] => [
@@ -167,14 +169,12 @@ function changeUnderWay(placed: readonly Placed[], { change, members }: AdminRin
   };
 }
 
-/** Type of the operation that a ring change belongs to. Only people replace members. */
+/** The operation type for a ring change. A replace is only ever started by an administrator. */
 function operationOf(change: string): string {
   return change === "join" ? "ScaleUp" : change === "leave" ? "ScaleDown" : "Replace";
 }
 
-/**
- * Why the change must be cancelled: it is no longer wanted, or it can never end. Undefined if it may go on.
- */
+/** Why the ring change must be canceled: it is no longer desired or can never finish. Undefined otherwise. */
 function whyCancelled(
   observed: ObservedState,
   placed: readonly Placed[],
@@ -199,9 +199,9 @@ function whyCancelled(
 }
 
 /**
- * A node that has left is done when it keeps nothing that others lack and the ring no longer lists it as
- * departed. While the ring lists it, the members wait for it before they remove tombstones. When the node is
- * done, this is noted on its claim.
+ * Waits for nodes that have left to finish, then annotates their PVCs. A node is finished when it holds no
+ * unique data and the ring no longer lists it as departed. While it is listed, tombstone GC on the members
+ * waits for it.
  */
 function handover(placed: readonly Placed[], { departed }: AdminRing): Step | undefined {
   const remedy = isFull(placed)
@@ -230,7 +230,7 @@ function handingOver(message: string): Step {
   return { kind: "wait", afterMs: 1_000, reason: "Decommissioning", message, operation };
 }
 
-/** Removes the pods with the highest ordinals, as long as each has handed everything over. */
+/** Removes pods from the highest ordinal down, as long as each has handed off all its data. */
 function shrunkSets({ statefulSets, cluster }: ObservedState, placed: readonly Placed[]): Step | undefined {
   for (const { statefulSet } of zoneShares(cluster)) {
     const set = statefulSets.find(({ metadata }) => metadata?.name === statefulSet);
@@ -251,10 +251,10 @@ function isRemovable(ofSet: readonly Placed[], ordinal: number): boolean {
   const placed = ofSet.find((each) => each.ordinal === ordinal);
   if (placed === undefined) return false;
   const { claim } = placed.node;
-  // A pod that never came up. Perhaps the size was lowered because of it.
+  // A pod that never started, which may be why the size was reduced.
   if (placed.standing === "unknown") return !placed.isWanted && !placed.mayKeepCopies;
   if (placed.standing === "member") return false;
-  // A spare above a node that has left goes with it, and comes back. It has no data yet.
+  // An unjoined node above a departed one is removed with it and recreated later. It has no data yet.
   if (placed.standing === "spare" && placed.isWanted) return placed.node.report?.status.storage.keys === 0;
   return claim === undefined || notedNode(claim) === placed.id;
 }
@@ -264,7 +264,7 @@ function unusedClaims(
   { ring, nodes }: Ring,
 ): Step | undefined {
   if (cluster.spec.storage.whenScaled !== "Delete") return undefined;
-  // The ring of a minority may be out of date, and omit a marked spare that has joined since.
+  // A minority's ring may be stale and omit an annotated node that has joined since.
   if (2 * countConfirmingMembers(nodes, ring) <= ring.members.length) return undefined;
   const listed = listedPods(ring, nodes);
   for (const claim of claims) {
@@ -311,9 +311,9 @@ function beginning(observed: ObservedState, placed: readonly Placed[], ring: Adm
 }
 
 /**
- * A node that has left the ring, although the size asks for it and members have higher ordinals. A person
- * removed it, or the size was raised again before it had handed over. It is reported when its volume keeps
- * nothing that others lack. Until then the operator waits for its handover.
+ * Detects a node that has left the ring although members with higher ordinals need its pod to exist. Either
+ * an administrator removed it, or the size was increased again before its handoff finished. It is reported
+ * only once its volume holds no unique data; until then the operator waits for the handoff.
  */
 function leftInTheMiddle(placed: readonly Placed[]): SizeObstacle | undefined {
   const left = placed.find(
@@ -362,7 +362,7 @@ function noRoom(
 }
 
 /**
- * Why the claim can be deleted, if neither a pod nor a member uses it. Undefined if its data may be in use.
+ * Why the PVC can be deleted, provided that no pod or member uses it. Undefined if its data may be needed.
  */
 function whyUnused(claim: V1PersistentVolumeClaim, ring: AdminRing): string | undefined {
   if (isOfLeft(claim, ring)) return "its node has left and delivered all its data";
@@ -375,19 +375,18 @@ function isAskedFor(pod: string, statefulSets: readonly V1StatefulSet[]): boolea
   );
 }
 
-/** The ring change that the size asks for, and whether it may begin. */
 
-/** The operator's own changes begin with this. It waits for all other changes and never cancels them. */
+/** Prefix of the operator's own ring change IDs. It waits for all other changes and never cancels them. */
 const OPERATOR_CHANGE = "operator-";
 
 export interface Placed extends StandingNode {
-  /** Whether the size asks for a pod of this ordinal. */
+  /** Whether this pod's ordinal is within the desired size. */
   readonly isWanted: boolean;
 }
 
 /**
- * First all wanted spares join, in one change. Then all unwanted members leave, in another. Undefined if the
- * ring has the size that is asked for, or no member can be asked.
+ * The next ring change: first all desired unjoined nodes join together, then all surplus members leave
+ * together. Undefined if the ring has the desired size or no member can take the request.
  */
 function sizeChange(placed: readonly Placed[], ring: AdminRing): SizeChange | undefined {
   const joining = placed.filter(({ standing, isWanted }) => standing === "spare" && isWanted);
@@ -411,17 +410,14 @@ function sizeChange(placed: readonly Placed[], ring: AdminRing): SizeChange | un
   };
 }
 
-/**
- * If the operator sends it again for the same ring, it is the same change. That holds for another operator
- * too.
- */
+/** The ID is derived from the ring version, so the request is idempotent, even across operators. */
 function changeIdOf({ type, generation, epoch }: SizeChange): string {
   return `${OPERATOR_CHANGE}${type}-${generation}.${epoch}`;
 }
 
 /**
- * Whether a change may begin now. All new nodes must answer, because they join together. Every member must
- * have a pod, serve and have this ring.
+ * Whether a ring change can start. All new nodes must respond, because they join together, and every member
+ * must have a pod, be serving and have this ring.
  */
 function mayBegin(
   placed: readonly Placed[],
@@ -432,7 +428,7 @@ function mayBegin(
   const isJoin = placed.some(({ standing, isWanted }) => standing === "spare" && isWanted);
   const members = placed.filter(({ standing }) => standing === "member");
   const dispensable = isJoin ? undefined : silentLeaver(members, replication);
-  // A node whose disk is full can still give copies away. More nodes are the remedy.
+  // A node with a full disk can still transfer data out, and adding nodes is the fix for it.
   const states: readonly (NodeState | undefined)[] = isJoin ? ["serving", "read_only"] : ["serving"];
   const areWell = members.every(
     (each) =>
@@ -443,8 +439,8 @@ function mayBegin(
 }
 
 /**
- * A member that must leave and does not answer, perhaps never again. That it leaves may be the remedy. The
- * ring can change without it if every quorum is more than one copy: another owner has everything that it
+ * A surplus member that is not responding, possibly permanently, so removing it may be the fix. The ring can
+ * change without it if both quorums exceed one, because another owner then has every write that it
  * acknowledged.
  */
 function silentLeaver(
@@ -455,7 +451,7 @@ function silentLeaver(
   return members.find(({ node, isWanted }) => !isWanted && node.report === undefined);
 }
 
-/** Why the remaining nodes have no room for the copies of the leaving ones. Undefined if they have room. */
+/** Why the remaining nodes cannot store the data of the leaving ones. Undefined if they can. */
 function roomObstacle(placed: readonly Placed[], preview: LeavePreview): string | undefined {
   if (preview.kind === "refused") return preview.message;
   const free = placed.flatMap(({ node, id }) => {
@@ -473,11 +469,11 @@ function roomObstacle(placed: readonly Placed[], preview: LeavePreview): string 
 }
 
 /**
- * Number of nodes of which drains may take one at a time. It counts all members of the ring, also those that
- * a change adds or removes. It also counts the nodes that join next, before they are members. So the budget
- * never allows more than one, whenever the operator ends.
+ * The node count for the PodDisruptionBudget. It includes all ring members, even those that are joining or
+ * leaving, and the nodes that are about to join. The budget therefore never allows more than one disruption,
+ * no matter when the operator exits.
  *
- * Undefined if no node that answers has a ring.
+ * Undefined if no responding node has a ring.
  */
 export function budgetedNodes(observed: ObservedState): number | undefined {
   const nodes = nodeViews(observed, existingPods(observed));

@@ -2,20 +2,23 @@ import type { BucketSettings } from "../../common/api/admin.ts";
 import type { DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
 
 /**
- * The one thing to do next, besides applying the desired objects. Each step is safe to repeat. A crash may
- * interrupt it at any point: the next pass observes the result and plans again.
+ * The single action that a reconcile takes besides applying the desired objects. Every step is safe to repeat
+ * and can be interrupted by a crash at any point, because the next reconcile observes the result and plans
+ * again.
  */
 export type Step = StepWords & StepAction;
 
-/** What people read about a step. Conditions, status, events and log copy it. */
+/** The human-readable side of a step, which is copied to conditions, status, events and the log. */
 export interface StepWords {
-  /** Reason of the condition `Progressing`. */
+  /** The reason of the `Progressing` condition. */
   readonly reason: StepReason;
-  /** What happens, or what the operator waits for. It must be true before the step and after it. */
+  /**
+   * What the operator is doing or waiting for. It must be accurate both before and after the step executes.
+   */
   readonly message: string;
-  /** `status.operation`. Missing if the step is not part of one. */
+  /** The value of `status.operation`, if the step is part of an operation. */
   readonly operation?: Operation;
-  /** Recorded when the step was taken, with `message` as its note. Missing if people need not know. */
+  /** An event to record after the step has executed, with `message` as its note. */
   readonly event?: StepEvent;
 }
 
@@ -61,22 +64,22 @@ export type StepEventReason =
   | "RestoreStarted"
   | "ClientsAdmitted";
 
-/** What the operator does. controller/step-taker.ts does it. */
+/** The action of a step, which controller/step-executor.ts performs. */
 export type StepAction =
   /** Nothing to do until something changes. */
   | { readonly kind: "none" }
-  /** Nothing can be done now; look again after `afterMs` at the latest. */
+  /** Nothing can be done now. Requeue after at most `afterMs`. */
   | { readonly kind: "wait"; readonly afterMs: number }
-  /** Asks one node to propose the first ring. */
+  /** Requests that one node propose the first ring. */
   | {
       readonly kind: "bootstrap_ring";
       readonly via: string;
       readonly members: readonly string[];
       readonly clusterId: string;
     }
-  /** Tells a node without ring and data to take the id of the member whose volume was lost. */
+  /** Assigns the ID of a member that lost its volume to a node that has no ring and no data. */
   | { readonly kind: "adopt_identity"; readonly pod: string; readonly id: string }
-  /** Deletes a pod, so that its StatefulSet makes a new one. If a healthy pod is updated, it is evicted. */
+  /** Deletes a pod so that its StatefulSet recreates it. A healthy pod is evicted instead. */
   | {
       readonly kind: "restart_pod";
       readonly pod: string;
@@ -84,30 +87,30 @@ export type StepAction =
       readonly resourceVersion: string;
       readonly how: "evict" | "delete";
     }
-  /** Asks for a larger volume. */
+  /** Changes the storage request of a PVC. */
   | { readonly kind: "expand_claim"; readonly claim: string; readonly size: string }
-  /** Deletes a StatefulSet but not its pods, because its claim template cannot be changed in place. */
+  /** Deletes a StatefulSet and orphans its pods, because its PVC template is immutable. */
   | { readonly kind: "replace_stateful_set"; readonly name: string; readonly uid: string }
-  /** Asks a member for a ring change, on exactly the ring that was observed. */
+  /** Requests a ring change from a member, conditional on the observed ring. */
   | ({ readonly kind: "begin_change"; readonly changeId: string } & SizeChange)
-  /** Cancels a change that is no longer wanted. */
+  /** Cancels a ring change that is no longer desired. */
   | { readonly kind: "cancel_change"; readonly changeId: string; readonly via: string }
-  /** Asks a member to set the whole list of bucket settings, on exactly the ring that was observed. */
+  /** Replaces all bucket settings through a member, conditional on the observed ring. */
   | {
       readonly kind: "set_buckets";
       readonly via: string;
       readonly epoch: number;
       readonly buckets: readonly BucketSettings[];
     }
-  /** Makes the DynamoRestore that fills a new cluster. */
+  /** Creates the DynamoRestore for `spec.restoreFrom`. */
   | { readonly kind: "begin_restore" }
-  /** Deletes that DynamoRestore with its Job, because the spec asks for another one. */
+  /** Deletes that DynamoRestore and its Job, because `spec.restoreFrom` has changed. */
   | { readonly kind: "drop_restore"; readonly name: string; readonly uid: string }
-  /** Lets the Service lead clients to the nodes. */
+  /** Updates the client Service to select the nodes. */
   | { readonly kind: "admit_clients" }
-  /** Notes on a claim that its node has left and handed everything over. This proof outlives the pod. */
+  /** Records on a PVC that its node has left and handed off all its data. The record outlives the pod. */
   | { readonly kind: "mark_claim"; readonly claim: string; readonly uid: string; readonly node: string }
-  /** Changes the number of a StatefulSet's pods, if the StatefulSet is still as it was observed. */
+  /** Changes a StatefulSet's replica count, provided that it is unchanged since it was observed. */
   | {
       readonly kind: "scale_stateful_set";
       readonly name: string;
@@ -116,20 +119,20 @@ export type StepAction =
       readonly to: number;
     }
   /**
-   * Gives a node a new volume, because the old one is lost for good or never came. Deletes its claim and its
-   * pod, and Kubernetes makes new ones.
+   * Deletes a node's PVC and pod so that Kubernetes recreates them, because the volume is permanently lost or
+   * was never provisioned.
    */
   | {
       readonly kind: "replace_volume";
       readonly pod: string;
-      /** Undefined if there is no pod. */
+      /** Undefined if the pod does not exist. */
       readonly podUid: string | undefined;
       readonly claim: string;
       readonly claimUid: string;
-      /** An unbound claim may get a volume at any moment. */
+      /** Needed as a precondition because an unbound PVC can become bound at any time. */
       readonly claimVersion: string;
     }
-  /** Deletes the claim of a node that has left or never came up. Its pod is gone. */
+  /** Deletes the PVC of a node that has left or never started, after its pod is gone. */
   | {
       readonly kind: "delete_claim";
       readonly claim: string;
@@ -137,15 +140,15 @@ export type StepAction =
       readonly resourceVersion: string;
     };
 
-/** A join or leave that the size asks for. */
+/** A join or leave that the desired size requires. */
 export interface SizeChange {
   readonly type: "join" | "leave";
-  /** Pod of the member that is asked. */
+  /** Pod of the member that receives the request. */
   readonly via: string;
   readonly generation: number;
   readonly epoch: number;
   readonly joining: readonly string[];
   readonly leaving: readonly string[];
-  /** Pods of the nodes that join or leave, for people. */
+  /** Pods of the joining or leaving nodes, for messages. */
   readonly pods: readonly string[];
 }

@@ -15,13 +15,16 @@ import {
 } from "./data-safety.ts";
 import type { Step } from "./step.ts";
 
+/** Steps that expand volumes and replace lost ones. */
+
+
 /**
- * Volumes grow in two steps. First each existing claim grows. Then the template for new claims changes, which
- * needs a new StatefulSet (the pods stay). A claim that has no volume yet is replaced by one of the new
+ * Expands volumes in two stages. Each existing PVC is expanded first. The PVC template is then updated, which
+ * requires recreating the StatefulSet while its pods keep running. An unbound PVC is recreated from the new
  * template.
  *
- * This comes before every step that waits for health, because a node whose disk is full becomes healthy only
- * by this. If no volume can get the requested size, the user lowers it and the same two steps follow.
+ * This precedes every step that waits for health, because only expansion can make a node with a full disk
+ * healthy. If the requested size cannot be provisioned, the user lowers it and the same two stages follow.
  */
 export function volumeStep(observed: ObservedState): Step | undefined {
   const { cluster, claims, statefulSets, isGrowthRefused = false } = observed;
@@ -31,7 +34,7 @@ export function volumeStep(observed: ObservedState): Step | undefined {
     const asked = claim.spec?.resources?.requests?.["storage"];
     const name = claim.metadata?.name;
     if (asked === undefined || name === undefined || !isOfCluster(name, observed)) continue;
-    // Kubernetes does not change a claim before it has its volume. See `unboundClaimStep`.
+    // Kubernetes does not allow changing an unbound PVC. See `unboundClaimStep`.
     if (isUnbound(claim) || claim.status?.phase === "Pending") continue;
     const isTooLittle = bytesOf(asked) < bytesOf(wanted);
     if (!isTooLittle && !isTakenBack(claim, wanted)) continue;
@@ -55,10 +58,11 @@ export function volumeStep(observed: ObservedState): Step | undefined {
 }
 
 /**
- * A class that does not exist, or a size that nobody has: the claim never gets a volume, and Kubernetes does
- * not let it ask for something else. So a new one takes its place. No node has ever kept data there.
+ * Recreates an unbound PVC whose request no longer matches the spec. With a nonexistent class or an
+ * unavailable size it would never be bound, and Kubernetes does not allow changing its request. No node has
+ * ever stored data in it.
  *
- * A person may have made the claim, for example from a snapshot. Such a claim has no digest, and stays.
+ * A PVC that was created manually, for example from a snapshot, has no digest and is left alone.
  */
 function unboundClaimStep(observed: ObservedState): Step | undefined {
   const { storage } = observed.cluster.spec;
@@ -93,8 +97,8 @@ function inWords({ className, size }: Storage): string {
 const RESIZING = { reason: "VolumeResizing", operation: { type: "VolumeResize" } } as const;
 
 /**
- * More was requested than is wanted now, and the volume has less than either. Kubernetes allows a smaller
- * request only then.
+ * Whether the PVC requests more than the desired size while its volume is still smaller than that size. Only
+ * then does Kubernetes allow reducing the request.
  */
 function isTakenBack({ spec, status }: V1PersistentVolumeClaim, wanted: string): boolean {
   const asked = bytesOf(spec?.resources?.requests?.["storage"] ?? "");
@@ -103,23 +107,23 @@ function isTakenBack({ spec, status }: V1PersistentVolumeClaim, wanted: string):
 }
 
 /**
- * Whether the volume goes with its pod, because a person deleted its claim. Kubernetes waits with the
- * deletion until the pod ends, whatever ends it.
+ * Whether the volume will be deleted with its pod because someone deleted its PVC. Kubernetes defers the
+ * deletion until the pod terminates for any reason.
  */
 export function isVolumeGoing({ object, claim, isTerminating }: NodeView): boolean {
   if (object === undefined || isTerminating || claim === undefined) return false;
   return claim.metadata?.deletionTimestamp !== undefined || claim.status?.phase === "Lost";
 }
 
-/** The largest size that a volume has reached. Undefined if there is no volume yet. */
+/** The capacity of the largest volume. Undefined if there are no volumes yet. */
 export function volumeSize({ claims }: ObservedState): string | undefined {
   const sizes = claims.flatMap(({ status }) => status?.capacity?.["storage"] ?? []);
   return sizes.toSorted((a, b) => bytesOf(b) - bytesOf(a))[0];
 }
 
 /**
- * Claims whose volumes have not reached the requested size. Claims that no pod mounts are left out, because
- * no file system grows there.
+ * PVCs whose volumes have not reached the desired size. PVCs that no pod mounts are excluded, because their
+ * file systems cannot be expanded.
  */
 export function growingClaims({ claims, cluster, statefulSets }: ObservedState): readonly string[] {
   return claims.flatMap(({ metadata, status }) => {
@@ -134,7 +138,7 @@ function sizeOf(cluster: DynamoCluster): string {
   return cluster.spec.storage.size;
 }
 
-/** A claim of a StatefulSet that has no pod for it now. */
+/** Whether the PVC's ordinal is beyond its StatefulSet's replica count. */
 function isKeptForLater(claim: string, statefulSets: readonly V1StatefulSet[]): boolean {
   return statefulSets.some(({ metadata, spec }) => {
     const start = claimName(`${metadata!.name}-`);
@@ -143,8 +147,8 @@ function isKeptForLater(claim: string, statefulSets: readonly V1StatefulSet[]): 
 }
 
 /**
- * Whether the claim belongs to a pod, by its name. A person may have given a claim of their own the same
- * labels.
+ * Whether the PVC belongs to a node pod. This checks the name, because a user may have put the same labels on
+ * a PVC of their own.
  */
 export function isOfCluster(claim: string, { statefulSets }: Pick<ObservedState, "statefulSets">): boolean {
   const ofPods = statefulSets.map(({ metadata }) => claimName(`${metadata?.name}-`));
@@ -152,18 +156,18 @@ export function isOfCluster(claim: string, { statefulSets }: Pick<ObservedState,
 }
 
 /**
- * A node whose volume is lost with its host gets a fresh one. Its old pod cannot be scheduled anywhere, and
- * the new one comes back empty. If the node is a member, it takes its place again (identity.ts) and its
- * co-owners fill it. If not, it is a spare like any new node.
+ * Replaces a volume that was lost with its host. The old pod cannot be scheduled anywhere, and the new one
+ * starts empty. If the node was a member, it rejoins under its old ID (identity.ts) and recovers its data
+ * from its peer replicas. Otherwise it is unjoined, like any new node.
  *
- * A volume counts as lost if it can live only on hosts that Kubernetes no longer knows, or if a person marked
- * its claim. The disk may still be intact, so the claim is deleted only on evidence that others hold its data:
+ * A volume counts as lost if it is pinned to hosts that no longer exist, or if an administrator annotated its
+ * PVC. The disk may still be intact, so the PVC is deleted only on evidence that other nodes hold its data:
  *
- * - All other members respond and serve the same ring, and none of them reaches the node.
+ * - All other members respond and serve the same ring, and none of them can reach the node.
  * - Every acknowledged write has another replica.
- * - No ring change is under way, or it cannot end without this node.
+ * - No ring change is in progress, or it cannot finish without this node.
  *
- * One volume at a time. If no node reports a ring, there is no evidence (see bootstrap.ts).
+ * Volumes are replaced one at a time. If no node reports a ring, there is no evidence (see bootstrap.ts).
  */
 export function lostVolumeStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const lost = nodes.find((node) => isLost(observed, node));
@@ -195,12 +199,12 @@ export function lostVolumeStep(observed: ObservedState, nodes: readonly NodeView
   };
 }
 
-/** A node that responds has its volume, whatever Kubernetes or an annotation says. */
+/** A node that responds still has its volume, regardless of what Kubernetes or an annotation indicates. */
 export function isLost(observed: ObservedState, node: NodeView): boolean {
   return node.report === undefined && whyLost(observed, node) !== undefined;
 }
 
-/** Undefined if the volume is not lost. */
+/** Returns undefined if the volume is not lost. */
 export function whyLost({ lostClaims = [] }: ObservedState, node: NodeView): string | undefined {
   const name = node.claim?.metadata?.name;
   if (name === undefined) return undefined;
@@ -209,9 +213,10 @@ export function whyLost({ lostClaims = [] }: ObservedState, node: NodeView): str
 }
 
 /**
- * Whether the ring change under way waits for members whose volumes are lost. The flip needs N−W+1 of the
- * previous owners of each partition, and the end N−R+1 (docs/explanation/ring.md). A joining node does not
- * count. When members leave, each one that stays may gain partitions. So it counts as needed for the flip.
+ * Whether the current ring change is blocked by members whose volumes are lost. The cutover needs N−W+1 of
+ * each partition's previous owners, and completion needs N−R+1 (docs/explanation/ring.md). Joining nodes do
+ * not count. During a leave, any remaining member may gain partitions, so each one is considered necessary
+ * for the cutover.
  */
 export function isChangeStuck(
   observed: ObservedState,
@@ -229,7 +234,7 @@ export function isChangeStuck(
 
 const SEE_TWO_LOST = 'See "Two volumes are lost" in docs/how-to/operate-in-kubernetes.md';
 
-/** The choice that an administrator has if replacing the volume may lose data. Undefined if it cannot. */
+/** Describes the administrator's options if replacing the volume could lose data. Undefined if it is safe. */
 function decisionOn(
   lost: NodeView,
   { observed, nodes, ring }: { observed: ObservedState; nodes: readonly NodeView[]; ring: AdminRing },
@@ -254,18 +259,18 @@ function isMarkedLost({ claim }: NodeView): boolean {
   return claim?.metadata?.annotations?.[LOST_CLAIM] === "true";
 }
 
-/** What must happen first, as a clause. Undefined if the step may be taken. */
+/** What must happen before the volume can be replaced, as a clause. Undefined if nothing blocks it. */
 function obstacleTo(lost: NodeView, nodes: readonly NodeView[], ring: AdminRing): string | undefined {
-  // The operator has cancelled its own change before (scale.ts). One that has flipped needs the node.
+  // The operator has already canceled its own change (scale.ts). A change past its cutover needs the node.
   if (ring.change?.phase === "transfer")
     return `you must cancel ring change ${ring.change.changeId}, which waits for it: \`dynamokv ring cancel\``;
   for (const { node, standing } of standings(nodes, ring)) {
     if (node === lost || standing !== "member") continue;
     const { state } = node.report?.status ?? {};
-    // Such a node waits for its co-owners. If it waits for the lost one, it never serves by itself.
+    // Such a node waits for its peer replicas, and never finishes if it needs the lost one.
     if (state === "recovering" || state === "obsolete")
       return `${node.pod} must serve: ${whyUnwell(node)}. It may need ${lost.pod} for that. If it gets no further, you must decide: some keys may be lost. ${SEE_TWO_LOST}`;
-    // A node whose disk is full can still give copies away.
+    // A node with a full disk can still transfer data out.
     if (node.report === undefined || (state !== "serving" && state !== "read_only"))
       return `${node.pod} must serve: ${whyUnwell(node)}`;
     if (node.report.ring!.hash !== ring.hash) return `${node.pod} must receive ring epoch ${ring.epoch}`;

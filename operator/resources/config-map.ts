@@ -20,10 +20,10 @@ import {
 } from "./metadata.ts";
 
 /**
- * The settings of the nodes as environment variables.
+ * The ConfigMap that holds the node settings as environment variables.
  *
- * A change of the seeds restarts no node. Only a starting node reads them, and a growing cluster must not
- * restart its nodes. The same holds for the addresses that the dynamokv command in a pod uses.
+ * Changing the seeds does not restart nodes: they are read only at startup, and scaling up must not cause a
+ * rollout. The same applies to the endpoints that the dynamokv CLI uses inside a pod.
  */
 export function configMap(cluster: DynamoCluster): V1ConfigMap {
   return {
@@ -43,14 +43,14 @@ export function configMap(cluster: DynamoCluster): V1ConfigMap {
   };
 }
 
-/** That port of every node, as the dynamokv command takes a list. */
+/** The URLs of all nodes on this port, as the comma-separated list that the dynamokv CLI expects. */
 export function nodeUrls(cluster: DynamoCluster, port: number): string {
   return podNames(cluster)
     .map((pod) => `https://${pod}.${domainOf(cluster)}:${port}`)
     .join(",");
 }
 
-/** Where the dynamokv command finds the nodes, in their pods and in those that make backups. */
+/** Environment of the dynamokv CLI in node pods and backup pods. */
 export function commandSettings(cluster: DynamoCluster): Readonly<Record<string, string>> {
   return {
     [CLI_ENV.endpoints]: clientEndpoint(cluster),
@@ -59,7 +59,7 @@ export function commandSettings(cluster: DynamoCluster): Readonly<Record<string,
   };
 }
 
-/** Only a change of these settings restarts the nodes. */
+/** The settings that trigger a rolling restart when they change. */
 export function nodeSettings(cluster: DynamoCluster): Readonly<Record<string, string>> {
   const { replication, settings } = cluster.spec;
   const data: Record<string, string> = {
@@ -73,9 +73,7 @@ export function nodeSettings(cluster: DynamoCluster): Readonly<Record<string, st
   return data;
 }
 
-/**
- * Seeds are a few pods of each zone, by name. Any of them that is up tells a starting node about the others.
- */
+/** A few pods of each zone act as seeds. Any one that is up lets a starting node discover the rest. */
 const SEEDS_PER_ZONE = 3;
 
 function seeds(cluster: DynamoCluster): string[] {

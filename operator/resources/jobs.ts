@@ -38,19 +38,22 @@ import {
 } from "./metadata.ts";
 import { podSecurity, secretVolume } from "./pod.ts";
 
+/** Builds the backup CronJob and the restore Jobs. */
+
+
 type Backup = NonNullable<DynamoClusterSpec["backup"]>;
 
-/** What a Job does with the keys of a cluster, and where its backups are. */
+/** The parameters of a backup or restore pod. */
 export interface JobOrder {
   readonly image: string;
   /** Name of the container. */
   readonly name: string;
   readonly labels: Labels;
-  /** After `dynamokv`. */
+  /** Arguments to `dynamokv`. */
   readonly args: readonly string[];
   readonly to: Backup["to"];
   readonly serviceAccountName: string | undefined;
-  /** Secret with the private key of encrypted backups. */
+  /** The Secret that holds the private key of encrypted backups. */
   readonly privateKeySecretName?: string | undefined;
 }
 
@@ -58,19 +61,19 @@ const VOLUME = "backups";
 const VOLUME_PATH = "/backups";
 const KEY_VOLUME = "private-key";
 const KEY_PATH = "/private-key";
-/** In that Secret. */
+/** The key within that Secret. */
 const KEY_FILE = "backup.key";
-/** A Job that takes longer is ended. `dynamokv backup` counts on it (cli/backup/manifest.ts). */
+/** A Job is terminated after this time. `dynamokv backup` relies on this bound (cli/backup/manifest.ts). */
 const MAX_SECONDS = 3 * 24 * 3_600;
-/** If no Job could start for so long, this backup is left out. */
+/** A scheduled backup is skipped if its Job cannot start within this time. */
 const MAX_LATE_SECONDS = 3_600;
 /**
- * The outcome goes to the termination message, where the operator reads it. This needs no rights. What went
- * wrong is in the log, and Kubernetes takes the message from there.
+ * Redirects the result to the termination message, where the operator reads it, so the Job needs no API
+ * permissions. Errors go to the log, which Kubernetes uses as the fallback termination message.
  */
 const COMMAND = ["sh", "-c", 'exec dynamokv "$@" >/dev/termination-log', "sh"];
 
-/** Makes the backups that `spec.backup` asks for. Undefined if it asks for none. */
+/** Builds the CronJob for `spec.backup`. Undefined if backups are disabled. */
 export function backupJob(
   cluster: DynamoCluster,
   { image, isSuspended }: { readonly image: string; readonly isSuspended: boolean },
@@ -99,8 +102,8 @@ export function backupJob(
     spec: {
       schedule: backup.schedule,
       timeZone: "Etc/UTC",
-      // While the cluster is restored, a backup would have half of the keys. And `--keep` could remove the
-      // one that is being restored.
+      // A backup taken during a restore would be missing keys, and `--keep` could delete the backup that is
+      // being restored.
       ...(isSuspended ? { suspend: true } : {}),
       concurrencyPolicy: "Forbid",
       startingDeadlineSeconds: MAX_LATE_SECONDS,
@@ -111,7 +114,7 @@ export function backupJob(
   };
 }
 
-/** The pod of a Job that copies keys between a cluster and its backups. */
+/** The pod template of a backup or restore Job. */
 function jobPod(cluster: DynamoCluster, order: JobOrder): V1PodTemplateSpec {
   const { imagePullSecrets = [], pod } = cluster.spec;
   return {
@@ -124,7 +127,7 @@ function jobPod(cluster: DynamoCluster, order: JobOrder): V1PodTemplateSpec {
       serviceAccountName: order.serviceAccountName ?? serviceAccountName(cluster),
       enableServiceLinks: false,
       securityContext: podSecurity(cluster),
-      // Not the affinity: it often keeps pods away from the hosts of the nodes.
+      // The affinity is not inherited, because it often keeps pods off the nodes' hosts.
       ...(pod.nodeSelector === undefined ? {} : { nodeSelector: { ...pod.nodeSelector } }),
       ...(pod.tolerations === undefined ? {} : { tolerations: [...pod.tolerations] as object[] }),
       ...(imagePullSecrets.length === 0
@@ -132,7 +135,7 @@ function jobPod(cluster: DynamoCluster, order: JobOrder): V1PodTemplateSpec {
         : { imagePullSecrets: imagePullSecrets.map((name) => ({ name })) }),
       containers: [container(cluster, order)],
       volumes: [
-        // The nodes answer only those who know the secret. A Job needs no key of the authority.
+        // The Job needs the cluster secret to authenticate to the nodes, but not the CA's private key.
         secretVolume(cluster, [CA_FIELD]),
         { name: TEMPORARY_VOLUME, emptyDir: { sizeLimit: "64Mi" } },
         ...volumeOf(order),
@@ -157,7 +160,7 @@ function container(cluster: DynamoCluster, order: JobOrder): V1Container {
     args: [...args, ...keyVolumeOf(order).map(() => `--key=${KEY_PATH}/${KEY_FILE}`)],
     env: environment(cluster, order),
     ...(secretName === undefined ? {} : { envFrom: [{ secretRef: { name: secretName } }] }),
-    // Measured: less than 200 MiB, however much is copied. A record of 16 MiB needs some 100 MiB more.
+    // Measured usage is below 200 MiB regardless of the data size. A 16 MiB record adds about 100 MiB.
     resources: { requests: { cpu: "100m", memory: "256Mi" }, limits: { memory: "512Mi" } },
     terminationMessagePolicy: "FallbackToLogsOnError",
     securityContext: {
@@ -178,7 +181,7 @@ function keyVolumeOf({ privateKeySecretName }: JobOrder): V1Volume[] {
   return [{ name: KEY_VOLUME, secret: { secretName: privateKeySecretName } }];
 }
 
-/** As `dynamokv backup --to` takes it. */
+/** The location in the format of `dynamokv backup --to`. */
 function placeOf({ to: { s3 } }: Pick<Backup, "to">): string {
   return s3 === undefined ? VOLUME_PATH : `s3://${s3.bucket}/${s3.prefix ?? ""}`;
 }
@@ -191,25 +194,25 @@ function volumeOf({ to: { volumeClaim } }: Pick<Backup, "to">): V1Volume[] {
 function environment(cluster: DynamoCluster, { to: { s3 } }: Pick<Backup, "to">): V1EnvVar[] {
   const settings = {
     ...commandSettings(cluster),
-    // Not by the Service of the clients, which leads nowhere while a new cluster is restored.
+    // Bypass the client Service, which has no endpoints while a new cluster is being restored.
     [CLI_ENV.endpoints]: nodeUrls(cluster, TLS_CLIENT_PORT),
     [ENV.clusterSecretFile]: CONTAINER_SECRET_FILE,
   };
   return [
     ...Object.entries(settings).map(([name, value]) => ({ name, value })),
-    // The heap leaves room for the files that are on their way.
+    // Limit the heap to leave memory for the files in transit.
     { name: "NODE_OPTIONS", value: "--max-old-space-size=256 --max-semi-space-size=4" },
     ...(s3 === undefined ? [] : [{ name: "AWS_REGION", value: s3.region }]),
     ...(s3?.endpoint === undefined ? [] : [{ name: "AWS_ENDPOINT_URL_S3", value: s3.endpoint }]),
   ];
 }
 
-/** `dynamokv` ends with it if the order cannot be carried out, such as with a wrong key. */
+/** The exit code of `dynamokv` for errors that a retry cannot fix, such as a wrong key. */
 const EXIT_USAGE = 2;
-/** A restore looks at every key again, so it can be repeated. */
+/** A restore checks every key again, so it is safe to retry. */
 const MAX_REPEATS = 4;
 
-/** The restore that `spec.restoreFrom` asks for. */
+/** The DynamoRestore for `spec.restoreFrom`. */
 export function firstRestore(cluster: DynamoCluster): Omit<DynamoRestore, "metadata"> & {
   readonly metadata: object;
 } {
@@ -228,8 +231,8 @@ export function firstRestore(cluster: DynamoCluster): Omit<DynamoRestore, "metad
 }
 
 /**
- * Where the backups are that this restore reads: by default where the cluster's own go. Undefined if neither
- * says it.
+ * The backup location of a restore, which defaults to the cluster's backup destination. Undefined if neither
+ * is set.
  */
 export function placeOfRestore({ spec }: DynamoRestore, cluster: DynamoCluster) {
   const { s3, volumeClaim } = spec;
@@ -237,7 +240,7 @@ export function placeOfRestore({ spec }: DynamoRestore, cluster: DynamoCluster) 
   return volumeClaim === undefined ? cluster.spec.backup?.to : { volumeClaim };
 }
 
-/** Undefined if it is not said where the backups are. */
+/** Returns undefined if no backup location is specified. */
 export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image: string): V1Job | undefined {
   const { name, namespace, uid, creationTimestamp } = restore.metadata;
   const { backup, buckets = [], mode, privateKeySecretName } = restore.spec;
@@ -250,7 +253,7 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
     kind: "Job",
     metadata: { name, namespace, labels: { ...labels }, ownerReferences: [owner] },
     spec: {
-      // A second attempt would replace what clients have written since the first.
+      // A retry would overwrite what clients have written since the first attempt.
       backoffLimit: mode === "Replace" ? 0 : MAX_REPEATS,
       activeDeadlineSeconds: MAX_SECONDS,
       podFailurePolicy: {
@@ -271,7 +274,7 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
           placeOf({ to }),
           "--output",
           "json",
-          // A second attempt must not take a backup that was made since. It would have half of the keys.
+          // A retry must not pick a backup taken after the restore began, because it would be missing keys.
           backup === undefined ? `--before=${creationTimestamp}` : `--backup=${backup}`,
           ...buckets.map((bucket) => `--bucket=${bucket}`),
           ...(mode === "Replace" ? ["--replace"] : []),

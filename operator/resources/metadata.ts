@@ -6,16 +6,16 @@ import { API_GROUP, API_VERSION, type DynamoCluster, KIND } from "../api/v1alpha
 import { DATA_VOLUME } from "../api/v1alpha1/pod.ts";
 
 /**
- * The names of a cluster's objects. They are part of the contract: users and other programs find the objects
- * by name.
+ * Names, labels and owner references of a cluster's objects. The names are part of the public contract,
+ * because users and other tools look the objects up by name.
  */
 
-/** Where clients connect. */
+/** The Service that clients connect to. */
 export function clientServiceName(cluster: DynamoCluster): string {
   return cluster.metadata.name;
 }
 
-/** The name of that Service in DNS. */
+/** The DNS name of the client Service. */
 export function clientHost(cluster: DynamoCluster): string {
   return `${clientServiceName(cluster)}.${cluster.metadata.namespace}.svc`;
 }
@@ -24,7 +24,7 @@ export function clientEndpoint(cluster: DynamoCluster): string {
   return `https://${clientHost(cluster)}:${TLS_CLIENT_PORT}`;
 }
 
-/** The headless service that gives each pod its name in DNS. */
+/** The headless Service that gives each pod its DNS name. */
 export function nodesServiceName(cluster: DynamoCluster): string {
   return `${cluster.metadata.name}-nodes`;
 }
@@ -41,17 +41,17 @@ export function secretName(cluster: DynamoCluster): string {
   return `${cluster.metadata.name}-secret`;
 }
 
-/** The Secret with the authority of the nodes' certificates. */
+/** The Secret that holds the CA of the node certificates. */
 export function authorityName(cluster: DynamoCluster): string {
   return `${cluster.metadata.name}-ca`;
 }
 
-/** The Secret with the password of the user `app`. */
+/** The Secret that holds the password of the user `app`. */
 export function appSecretName(cluster: DynamoCluster): string {
   return `${cluster.metadata.name}-app`;
 }
 
-/** In the pods of that job. */
+/** The container name in backup pods. */
 export const BACKUP_CONTAINER = "backup";
 
 export function backupJobName(cluster: DynamoCluster): string {
@@ -62,10 +62,10 @@ export function networkPolicyName(cluster: DynamoCluster): string {
   return cluster.metadata.name;
 }
 
-/** In the pods of a restore. */
+/** The container name in restore pods. */
 export const RESTORE_CONTAINER = "restore";
 
-/** The DynamoRestore that fills a new cluster from `spec.restoreFrom`. */
+/** The DynamoRestore that is created for `spec.restoreFrom`. */
 export function firstRestoreName(cluster: DynamoCluster): string {
   return `${cluster.metadata.name}-restore`;
 }
@@ -79,12 +79,15 @@ function statefulSetName(cluster: DynamoCluster, zone: string): string {
   return zone === "" ? cluster.metadata.name : `${cluster.metadata.name}-${zone}`;
 }
 
-/** The claim of a pod. Kubernetes names it after the claim template, which has the name of its volume. */
+/** The name of a pod's PVC, which Kubernetes derives from the PVC template's name and the pod's name. */
 export function claimName(pod: string): string {
   return `${DATA_VOLUME}-${pod}`;
 }
 
-/** One more than the highest ordinal that a pod of this StatefulSet has, also if it does not exist now. */
+/**
+ * The replica count that covers this StatefulSet's existing pods (their highest ordinal plus one), even if
+ * the StatefulSet itself does not exist.
+ */
 export function podsLeftBy(name: string, { pods }: { readonly pods: readonly V1Pod[] }): number {
   const ordinals = pods.flatMap(({ metadata }) => {
     const pod = metadata?.name ?? "";
@@ -94,18 +97,15 @@ export function podsLeftBy(name: string, { pods }: { readonly pods: readonly V1P
   return Math.max(0, ...ordinals);
 }
 
-/**
- * The labels by which the objects of a cluster are found.
- *
- * None of them is `app.kubernetes.io/instance`. Argo CD may track what it deploys by that label. It deletes
- * an object that has the label, has no owner and is not in Git. That would be the Secret and the retained
- * claims. Claims get the labels that their StatefulSet selects by, so the label must not be among those
- * either.
- */
+// Labels that identify a cluster's objects.
+//
+// `app.kubernetes.io/instance` is deliberately not used. Argo CD can track resources by that label, and
+// prunes labeled objects that have no owner and are not in Git, which would include the Secret and retained
+// PVCs. PVCs inherit their StatefulSet's selector labels, so the label must not be in the selector either.
 
 export type Labels = Readonly<Record<string, string>>;
 
-/** On every pod of the cluster. The services select by these labels. */
+/** Set on every node pod. The Services select by these labels. */
 export function selectorLabels(cluster: DynamoCluster): Labels {
   return {
     "app.kubernetes.io/name": "dynamokv",
@@ -114,22 +114,22 @@ export function selectorLabels(cluster: DynamoCluster): Labels {
   };
 }
 
-/** On every object that the operator makes for the cluster. */
+/** Set on every object that the operator creates for the cluster. */
 export function objectLabels(cluster: DynamoCluster): Labels {
   return { ...selectorLabels(cluster), "app.kubernetes.io/managed-by": "dynamokv-operator" };
 }
 
-/** On the pods that make backups. No service selects them. */
+/** Set on backup pods, which no Service selects. */
 export function backupLabels(cluster: DynamoCluster): Labels {
   return { ...objectLabels(cluster), "app.kubernetes.io/component": "backup" };
 }
 
-/** On the Jobs that restore backups, and on their pods. No service selects them. */
+/** Set on restore Jobs and their pods, which no Service selects. */
 export function restoreLabels(cluster: DynamoCluster): Labels {
   return { ...objectLabels(cluster), "app.kubernetes.io/component": "restore" };
 }
 
-/** In the form that the scale subresource needs. */
+/** The selector as a string, as the scale subresource requires. */
 export function selectorText(cluster: DynamoCluster): string {
   return Object.entries(selectorLabels(cluster))
     .map(([name, value]) => `${name}=${value}`)
@@ -137,8 +137,8 @@ export function selectorText(cluster: DynamoCluster): string {
 }
 
 /**
- * Kubernetes deletes every object that has this owner together with the cluster. There is no finalizer, so a
- * deletion never waits.
+ * Objects with this owner reference are garbage collected with the cluster. There is no finalizer, so
+ * deletion never blocks.
  */
 export function ownerOf(cluster: DynamoCluster): V1OwnerReference {
   return {
@@ -152,8 +152,7 @@ export function ownerOf(cluster: DynamoCluster): V1OwnerReference {
 }
 
 /**
- * 16 hex digits over a value's JSON. The order of its fields does not matter, and undefined fields count as
- * absent.
+ * A hash of the value's canonical JSON, as 16 hex digits. Field order and undefined fields do not affect it.
  */
 export function digestOf(value: unknown): string {
   return createHash("sha256").update(canonical(value)).digest("hex").slice(0, 16);
@@ -170,8 +169,8 @@ function canonical(value: unknown): string {
 }
 
 /**
- * One StatefulSet for each zone, because a single one cannot choose the zone of its next pod. Without zones
- * there is one in all.
+ * The nodes of one zone. Each zone has its own StatefulSet, because a single StatefulSet cannot choose the
+ * zone of its next pod. A cluster without zones has one.
  */
 export interface ZoneShare {
   /** Empty if the cluster has no zones. */
@@ -181,8 +180,8 @@ export interface ZoneShare {
 }
 
 /**
- * Splits the nodes evenly. If they do not divide evenly, the first zones of the alphabet get one more. The
- * order in the spec does not count: a user may change it, and no node must move to another zone for that.
+ * Distributes the nodes evenly across the zones, giving any remainder to the alphabetically first ones. The
+ * order in the spec is ignored, so that reordering it does not move nodes between zones.
  */
 export function zoneShares(cluster: DynamoCluster): readonly ZoneShare[] {
   const { size, zones } = cluster.spec;
@@ -194,7 +193,7 @@ export function zoneShares(cluster: DynamoCluster): readonly ZoneShare[] {
   }));
 }
 
-/** Names of all pods that the cluster must have, zone by zone. */
+/** Names of all desired pods, zone by zone. */
 export function podNames(cluster: DynamoCluster): readonly string[] {
   return zoneShares(cluster).flatMap(({ statefulSet, nodes }) =>
     Array.from({ length: nodes }, (_, ordinal) => `${statefulSet}-${ordinal}`),

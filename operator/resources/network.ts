@@ -24,9 +24,12 @@ import {
   selectorLabels,
 } from "./metadata.ts";
 
+/** Builds a cluster's Services and its NetworkPolicy. */
+
+
 /**
- * Where clients connect: any node that is ready. While clients are held back, the Service leads to no pod. An
- * application that started on half of its data would write its own defaults, and they would stay.
+ * The Service that routes clients to any ready node. While clients are blocked it selects no pods, because an
+ * application that started on partially restored data would write its own defaults, and those would persist.
  */
 export function clientService(cluster: DynamoCluster, { isHeld }: { readonly isHeld: boolean }): V1Service {
   const { metadata, ...header } = headerOf(cluster, clientServiceName(cluster));
@@ -43,8 +46,8 @@ export function clientService(cluster: DynamoCluster, { isHeld }: { readonly isH
 }
 
 /**
- * Whether clients wait for the restore of a new cluster. The Service itself remembers that they were
- * admitted: that happens once.
+ * Whether clients are blocked by the initial restore. The Service's selector records that they have been
+ * admitted, which happens only once.
  */
 export function holdsClients({ spec }: DynamoCluster, live: V1Service | undefined): boolean {
   if (spec.restoreFrom === undefined) return false;
@@ -52,8 +55,8 @@ export function holdsClients({ spec }: DynamoCluster, live: V1Service | undefine
 }
 
 /**
- * Gives each pod its name in DNS, also before it is ready. Nodes need these names to find each other and
- * become ready.
+ * The headless Service. It publishes pods before they are ready, because nodes must find each other by DNS
+ * name in order to become ready.
  */
 export function nodesService(cluster: DynamoCluster): V1Service {
   return {
@@ -75,7 +78,7 @@ function clientPorts({ spec }: DynamoCluster): V1ServicePort[] {
   ];
 }
 
-/** Pods have a port of the same name. */
+/** Targets the container port with the same name. */
 function portOf(name: string, port: number): V1ServicePort {
   return { name, port, targetPort: name, protocol: "TCP" };
 }
@@ -94,8 +97,8 @@ function headerOf(cluster: DynamoCluster, name: string) {
 }
 
 /**
- * Who may connect to which port of the nodes. All of them ask who is there, except the one for probes and
- * metrics. So the policy is a second lock. Undefined if the spec wants none.
+ * The NetworkPolicy for the nodes, or undefined if it is disabled. Every port except the probe and metrics
+ * port authenticates its callers, so the policy is defense in depth.
  */
 export function networkPolicy(
   cluster: DynamoCluster,
@@ -104,7 +107,7 @@ export function networkPolicy(
   const { policy, clients, metrics } = cluster.spec.network;
   if (!policy) return undefined;
   const { "app.kubernetes.io/name": name } = selectorLabels(cluster);
-  // Nodes, and the Jobs of the cluster.
+  // The cluster's nodes and Jobs.
   const own: V1NetworkPolicyPeer = {
     podSelector: {
       matchLabels: { "app.kubernetes.io/name": name!, [CLUSTER_LABEL]: cluster.metadata.name },
@@ -135,14 +138,17 @@ export function networkPolicy(
           [TLS_CLIENT_PORT, CLIENT_PORT, REDIS_PORT],
           clients && [...(clients as V1NetworkPolicyPeer[]), own],
         ),
-        // For Kubernetes, an empty list means anywhere. A rule that is missing means nowhere.
+        // Kubernetes treats an empty list as "allow all", so denying all requires omitting the rule.
         ...(metrics?.length === 0 ? [] : [rule([ADMIN_PORT], metrics as V1NetworkPolicyPeer[] | undefined)]),
       ],
     },
   };
 }
 
-/** `from`: undefined for anywhere. The API server knows this field as `from`, and the library as `_from`. */
+/**
+ * An undefined `from` allows all sources. The API calls this field `from`, whereas the library calls it
+ * `_from`.
+ */
 function rule(ports: readonly number[], from: V1NetworkPolicyPeer[] | undefined): V1NetworkPolicyIngressRule {
   return {
     ports: ports.map((port) => ({ port, protocol: "TCP" })),

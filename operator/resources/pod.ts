@@ -55,16 +55,19 @@ import {
 } from "./metadata.ts";
 
 /**
- * A node's pod. It meets the restricted pod security standard, and only its volumes can be written.
+ * Builds the pod template of a node. The pod meets the restricted Pod Security Standard and has a read-only
+ * root file system.
  *
- * The template carries a digest of itself and of the settings. A rollout compares these digests.
+ * The template is annotated with a digest of itself and the node settings, which rollouts compare.
  */
+
+
 export interface PodTemplateInput {
   readonly zone: string;
   readonly image: string;
 }
 
-/** A user writes these fields as in a pod. The API server checks them together with the pod. */
+/** Fields that are passed through from `spec.pod`. The API server validates them as part of the pod. */
 interface AddedByUser {
   readonly env?: V1EnvVar[];
   readonly volumeMounts?: V1VolumeMount[];
@@ -81,18 +84,21 @@ function addedTo(cluster: DynamoCluster): AddedByUser {
 
 const SECURITY: V1PodSecurityContext = {
   runAsNonRoot: true,
-  // Of the user that the image runs as. Volumes are given to this group.
+  // The group of the image's user. Volumes are owned by this group.
   fsGroup: 1000,
   fsGroupChangePolicy: "OnRootMismatch",
   seccompProfile: { type: "RuntimeDefault" },
 };
 
-/** For every pod of the cluster. Some platforms, such as OpenShift, choose user and group themselves. */
+/**
+ * Applies to every pod of the cluster. Some platforms, such as OpenShift, assign the user and group
+ * themselves.
+ */
 export function podSecurity(cluster: DynamoCluster): V1PodSecurityContext {
   return addedTo(cluster).securityContext ?? SECURITY;
 }
 
-/** If a user adds a container to the pod, kubectl still takes logs and opens shells in this one. */
+/** Makes `kubectl logs` and `kubectl exec` default to the node container even if the user adds sidecars. */
 const DEFAULT_CONTAINER = { "kubectl.kubernetes.io/default-container": NODE_CONTAINER };
 
 export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1PodTemplateSpec {
@@ -153,7 +159,7 @@ function container(cluster: DynamoCluster, { zone, image }: PodTemplateInput): V
       { name: "peer", containerPort: PEER_PORT },
     ],
     resources: asQuantities(resources),
-    // What a node says before it ends is then in the status of its pod, and in that of the cluster.
+    // Surfaces a crashing node's last log lines in the pod status, and from there in the cluster status.
     terminationMessagePolicy: "FallbackToLogsOnError",
     securityContext: {
       allowPrivilegeEscalation: false,
@@ -172,20 +178,20 @@ function container(cluster: DynamoCluster, { zone, image }: PodTemplateInput): V
   };
 }
 
-/** With less the nodes keep less in memory too (node/config/memory.ts). */
+/** Below this limit, nodes reduce their memory usage (node/config/memory.ts). */
 const MEMORY_BYTES_FULL = 1024 ** 3;
 
 /**
- * If memory is short, buffers of this length and more go back to the kernel as soon as they are free.
- * Otherwise the C library raises the threshold to the longest buffer that it has seen. Then it keeps what
- * long values have used.
+ * With a low memory limit, pins malloc's mmap threshold so that large buffers are returned to the kernel as
+ * soon as they are freed. Otherwise the C library raises the threshold to the largest buffer it has seen and
+ * retains the memory that large values used.
  */
 function memoryReturn({ limits }: DynamoCluster["spec"]["resources"]): V1EnvVar[] {
   const isShort = bytesOf(String(limits?.["memory"])) < MEMORY_BYTES_FULL;
   return isShort ? [{ name: MMAP_THRESHOLD_ENV, value: String(256 * 1024) }] : [];
 }
 
-/** The address contains the pod's own name. DNS may know that name later than the peers do. */
+/** The advertised address contains the pod's name, which peers may learn before it resolves in DNS. */
 function environment(cluster: DynamoCluster, zone: string): V1EnvVar[] {
   const { metadata, spec } = cluster;
   const { namespace } = metadata;
@@ -215,8 +221,8 @@ function environment(cluster: DynamoCluster, zone: string): V1EnvVar[] {
 }
 
 /**
- * A node that stops sends its Redis clients to the Service, and they keep that address. So it is given only
- * if no client can have come by a name from outside Kubernetes.
+ * A node that shuts down redirects its Redis clients to the Service, and they keep using that address. It is
+ * therefore set only if no client can have connected by a name from outside Kubernetes.
  */
 function redisDoor(cluster: DynamoCluster): V1EnvVar[] {
   const { redis, access, tls } = cluster.spec;
@@ -229,8 +235,8 @@ function redisDoor(cluster: DynamoCluster): V1EnvVar[] {
 }
 
 /**
- * Each node makes its own certificate, for all names that Kubernetes gives to the Services. A node cannot
- * know the domain of this Kubernetes, but almost all have the usual one.
+ * Each node issues its own certificate for all DNS names of the Services. The cluster domain is unknown, so
+ * the near-universal default is assumed.
  */
 function certificates(cluster: DynamoCluster): V1EnvVar[] {
   const { namespace } = cluster.metadata;
@@ -251,7 +257,7 @@ function certificates(cluster: DynamoCluster): V1EnvVar[] {
   ];
 }
 
-/** Prefers different hosts, unless the user sets other constraints. */
+/** Prefers distinct hosts unless the user specifies other constraints. */
 function spreading(cluster: DynamoCluster): V1TopologySpreadConstraint[] {
   const labelSelector = { matchLabels: { ...selectorLabels(cluster) } };
   const preferred = {
@@ -278,7 +284,7 @@ function placement(cluster: DynamoCluster, zone: string) {
   };
 }
 
-/** The user's terms are alternatives, so the zone is added to each of them. */
+/** Node selector terms are ORed, so the zone requirement is added to each of them. */
 function inZone(affinity: V1Affinity | undefined, zone: string): V1Affinity {
   const wanted = { key: "topology.kubernetes.io/zone", operator: "In", values: [zone] };
   const required = affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution;
@@ -301,9 +307,7 @@ function probe(path: string, timing: Omit<V1Probe, "httpGet">): V1Probe {
   return { httpGet: { path, port: "probes" }, ...timing };
 }
 
-/**
- * The API server returns numbers as text. They are text here too, so that a second apply sees no difference.
- */
+/** Converts numbers to strings as the API server does, so that a second apply sees no difference. */
 function asQuantities({ requests, limits }: DynamoCluster["spec"]["resources"]) {
   const texts = (amounts: Readonly<Record<string, string | number>>) =>
     Object.fromEntries(Object.entries(amounts).map(([name, amount]) => [name, String(amount)]));
@@ -314,8 +318,8 @@ function asQuantities({ requests, limits }: DynamoCluster["spec"]["resources"]) 
 }
 
 /**
- * The cluster secret, and these fields of the authority, as files of one directory. `certificate`: a Secret
- * of the user, with a certificate and its key.
+ * Projects the cluster secret and the given keys of the CA Secret into one directory. `certificate` names an
+ * optional user-provided TLS Secret.
  */
 export function secretVolume(
   cluster: DynamoCluster,

@@ -26,9 +26,11 @@ import { clientService, networkPolicy, nodesService } from "./network.ts";
 import { statefulSet } from "./statefulset.ts";
 
 /**
- * Everything that must exist for a cluster, in the order in which it is applied. The Secret is handled
- * apart, in operator/controller/secrets.ts.
+ * Builds the desired objects of a cluster. Secrets are reconciled separately, in
+ * operator/controller/secrets.ts.
  */
+
+
 export type DesiredObject =
   | V1ServiceAccount
   | V1ConfigMap
@@ -38,14 +40,17 @@ export type DesiredObject =
   | V1StatefulSet
   | V1CronJob;
 
-/** What the objects of a cluster depend on in the operator. */
+/** The properties of the operator that a cluster's objects depend on. */
 export interface OperatorItself {
-  /** Nodes run it too, unless the spec names another. */
+  /** The default image of the nodes. */
   readonly image: string;
   readonly namespace: string;
 }
 
-/** All but the disruption budget, which depends on the ring. */
+/**
+ * Returns the objects in the order in which they are applied. Excludes the PodDisruptionBudget, which depends
+ * on the ring.
+ */
 export function desiredObjects(
   observed: Pick<ObservedState, "cluster" | "statefulSets" | "pods" | "isHeld" | "isRestoring">,
   operator: OperatorItself,
@@ -68,7 +73,7 @@ export function desiredObjects(
   ];
 }
 
-/** An identity without any rights: nodes never talk to the API server. */
+/** A ServiceAccount without permissions, because nodes never call the API server. */
 function serviceAccount(cluster: DynamoCluster): V1ServiceAccount {
   return {
     apiVersion: "v1",
@@ -84,12 +89,12 @@ function serviceAccount(cluster: DynamoCluster): V1ServiceAccount {
 }
 
 /**
- * A drain may take one of `nodes` at a time (operator/plan/scale.ts). The operator computes `minAvailable`
- * itself, because Kubernetes would compute it from the number of pods. A pod that has not joined yet, or has
- * left, is not ready. While such a pod exists, no member could be drained.
+ * Allows evicting one of `nodes` at a time (operator/plan/scale.ts). The operator computes `minAvailable`
+ * itself because Kubernetes would derive it from the pod count. Pods that have not joined yet or have left
+ * are not ready, and would then prevent any member from being drained.
  *
- * There is no budget where it could only block a drain for ever: with a single node, or a single copy of each
- * key. Pods that are not ready never block a drain.
+ * There is no budget with a single node or a single replica, where it could only block drains forever. Pods
+ * that are not ready can always be evicted.
  */
 export function disruptionBudget(cluster: DynamoCluster, nodes: number): V1PodDisruptionBudget | undefined {
   const { size, replication, disruptionBudget: wanted } = cluster.spec;
@@ -112,8 +117,8 @@ export function disruptionBudget(cluster: DynamoCluster, nodes: number): V1PodDi
 }
 
 /**
- * Whether the Secret is deleted with the cluster, although the spec asks to retain it. That happens if the
- * policy was `Delete` when the Secret was made. The operator has no right to change Secrets.
+ * Whether the Secret would be garbage collected with the cluster even though reclaimPolicy is Retain. This
+ * happens if the policy was Delete when the Secret was created, because the operator may not update Secrets.
  */
 export function secretGoesWith(
   { metadata, spec }: DynamoCluster,
@@ -123,10 +128,8 @@ export function secretGoesWith(
 }
 
 /**
- * A Secret that lives as long as the volumes (operator/controller/secrets.ts). The contexts that clients hold
- * depend on it, and so does the trust between nodes, and that of clients in nodes.
- *
- * `data`: by field, in base64.
+ * A Secret with the same lifetime as the volumes (operator/controller/secrets.ts). Client contexts, peer
+ * authentication and clients' trust in the nodes depend on it. The values in `data` are base64.
  */
 export function keptSecret(
   cluster: DynamoCluster,

@@ -14,21 +14,22 @@ import {
 import { podTemplate } from "./pod.ts";
 
 /**
- * The nodes of one zone.
+ * Builds the StatefulSet of one zone.
  *
- * - `Parallel`: a cluster that lost all its pods needs a majority at once.
+ * - `Parallel`: a cluster that has lost all its pods needs a majority to start at once.
  * - `OnDelete`: the operator decides when an update may replace a pod.
- * - `Retain`: Kubernetes never deletes claims by itself. The operator applies the user's policy. If a person
- *   scales the StatefulSet by hand, no data is lost.
+ * - `Retain`: Kubernetes never deletes PVCs; the operator applies the user's policy instead. Scaling the
+ *   StatefulSet manually therefore loses no data.
  */
+
+
 export interface StatefulSetInput {
   readonly share: ZoneShare;
   readonly image: string;
   /** The existing StatefulSet. */
   readonly live: V1StatefulSet | undefined;
   /**
-   * Number of pods that a replaced StatefulSet has left behind. Members may be among them, whatever the size
-   * is now.
+   * Number of pods orphaned by a deleted StatefulSet. They may include members, whatever the current size is.
    */
   readonly podsLeft?: number;
 }
@@ -50,7 +51,7 @@ export function statefulSet(
       ownerReferences: [ownerOf(cluster)],
     },
     spec: {
-      // The existing number. It changes step by step, as nodes join and leave (operator/plan/scale.ts).
+      // Keep the live count. The planner adjusts it as nodes join and leave (operator/plan/scale.ts).
       replicas: live?.spec?.replicas ?? Math.max(share.nodes, podsLeft),
       serviceName: nodesServiceName(cluster),
       podManagementPolicy: "Parallel",
@@ -65,14 +66,14 @@ export function statefulSet(
   };
 }
 
-/** Digest of a template. It is noted on the template and on the pods made from it. */
+/** Reads the digest annotation of a template, which its pods inherit. */
 export function templateHash(template: V1PodTemplateSpec | undefined): string | undefined {
   return template?.metadata?.annotations?.[TEMPLATE_HASH];
 }
 
 /**
- * A new version of the operator may build another template from the same spec. Unless the user allowed that,
- * the old template stays until the spec changes. So an upgrade of the operator alone restarts no node.
+ * A new operator version may build a different template from the same spec. Unless updatePolicy is Automatic,
+ * the live template is kept until the spec changes, so upgrading the operator does not restart nodes.
  */
 export function templateFor(
   cluster: DynamoCluster,
@@ -89,7 +90,7 @@ export function templateFor(
   return { template: current, specHash, isHeldBack: true };
 }
 
-/** The parts of the spec that a pod is made of. */
+/** Digest of the spec fields that the pod template is built from. */
 function specHashOf({ spec }: DynamoCluster): string {
   const { replication, settings, resources, image, imagePullPolicy, imagePullSecrets, pod, tls, access } =
     spec;
@@ -98,30 +99,28 @@ function specHashOf({ spec }: DynamoCluster): string {
   return digestOf({ ...ofContainer, imagePullSecrets, pod });
 }
 
-/**
- * Kubernetes makes the claim of each new pod from this template. Each claim carries a digest of what it asks
- * for. So the operator finds claims that ask for something that is no longer wanted.
- */
+// Kubernetes creates each new pod's PVC from the PVC template. Every PVC carries a digest of its request, so
+// the operator can detect those that no longer match the spec.
 
-/** What a claim asks for. Without a class, Kubernetes writes the default one into the claim. */
+/** A PVC's storage request. If no class is set, Kubernetes writes the default class into the PVC. */
 export interface Storage {
   readonly className?: string | undefined;
   readonly size: string;
 }
 
-/** The API server may write the size in other words. */
+/** Hashes the size in bytes, because the API server may rewrite the quantity in another form. */
 export function storageHash({ className, size }: Storage): string {
   return digestOf({ className, bytes: bytesOf(size) });
 }
 
-/** What the claims of new pods ask for. */
+/** The storage request in the StatefulSet's PVC template. */
 export function storageOf({ spec }: V1StatefulSet): Storage | undefined {
   const claim = spec?.volumeClaimTemplates?.[0]?.spec;
   const size = claim?.resources?.requests?.["storage"];
   return size === undefined ? undefined : { className: claim?.storageClassName, size };
 }
 
-/** A claim template cannot change in place. The live one stays until the StatefulSet is replaced. */
+/** The PVC template is immutable, so the live one is kept until the StatefulSet is recreated. */
 export function claimTemplate(
   cluster: DynamoCluster,
   live: V1StatefulSet | undefined,

@@ -7,24 +7,29 @@ import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import type { DynamoUser } from "../api/v1alpha1/user.ts";
 import { appSecretName, clientEndpoint, clientHost, ownerOf } from "./metadata.ts";
 
-/** A user of a cluster, and the Secret from which applications have its password. */
+/** Builds a cluster's ACL and its users' Secrets. */
+
+
+/** A user of a cluster and the Secret that provides its password to applications. */
 export interface ClusterUser {
-  /** With which clients sign in. */
+  /** The username that clients authenticate with. */
   readonly name: string;
   readonly buckets: readonly BucketPermissions[];
   readonly secret: { readonly namespace: string; readonly name: string };
-  /** The Secret has it. Another Secret of that name belongs to somebody else. */
+  /**
+   * The value of the Secret's user label. A Secret with the same name but without it belongs to someone else.
+   */
   readonly label: string;
   readonly owner: V1OwnerReference;
-  /** A person changes it to have the Secret looked at. */
+  /** The rotate annotation. Changing it makes the operator reread the Secret. */
   readonly rotation: string;
-  /** Undefined for the user `app`. */
+  /** Undefined for the built-in user `app`. */
   readonly asked: DynamoUser | undefined;
 }
 
 const APP = "app";
 
-/** `asked`: the DynamoUsers that are for this cluster. */
+/** `resources` are the DynamoUsers that refer to this cluster. */
 export function clusterUsers(cluster: DynamoCluster, asked: readonly DynamoUser[]): readonly ClusterUser[] {
   const app: ClusterUser = {
     name: APP,
@@ -41,7 +46,7 @@ export function clusterUsers(cluster: DynamoCluster, asked: readonly DynamoUser[
   ];
 }
 
-/** Whether the cluster takes users of that namespace. */
+/** Whether the cluster accepts users from this user's namespace. */
 export function isAdmitted({ metadata, spec }: DynamoCluster, user: DynamoUser): boolean {
   const { namespaces = [metadata.namespace] } = spec.access;
   return namespaces.includes("*") || namespaces.includes(user.metadata.namespace);
@@ -55,7 +60,7 @@ function userOf(user: DynamoUser): ClusterUser {
       : [{ name: `redis.${spec.redis.database}`, can: ["read", "write"] }];
   const { namespace, name, uid } = metadata;
   return {
-    // Namespaces have no dot, so two users never get one name.
+    // Namespace names cannot contain dots, so usernames are unique.
     name: `${name}.${namespace}`,
     buckets: buckets.map((bucket) => ({ name: bucket.name, can: [...bucket.can] })),
     secret: { namespace, name },
@@ -67,8 +72,8 @@ function userOf(user: DynamoUser): ClusterUser {
 }
 
 /**
- * What an application needs to use the cluster, as the service-binding specification has it
- * (servicebinding.io). `ca`: the authority of the nodes' certificates, as PEM.
+ * The Secret that an application needs to connect, in the format of the Service Binding specification
+ * (servicebinding.io). `ca` is the CA of the node certificates, as PEM.
  */
 export function bindingSecret(
   cluster: DynamoCluster,
@@ -101,7 +106,7 @@ export function bindingSecret(
   };
 }
 
-/** Redis clients take one URL, so theirs has the password in it. */
+/** Redis clients are configured with a single URL, so it includes the password. */
 function addressFor(
   cluster: DynamoCluster,
   { name, asked }: ClusterUser,
@@ -116,23 +121,24 @@ function addressFor(
 }
 
 /**
- * A user, and the hash of the password that its Secret has or will have. Without a hash, the Secret could not
- * be read. Then the user keeps the passwords that it has.
+ * A user and the hash of its current or future password. The hash is undefined if the Secret could not be
+ * read, in which case the user keeps its existing passwords.
  */
 export type RuledUser = Pick<ClusterUser, "name" | "buckets"> & { readonly sha256: string | undefined };
 
-/** A node takes eight. */
+/** The most passwords per user that a node accepts. */
 const MAX_PASSWORDS = 8;
-/** For two passwords of each user there is always room (users.ts). */
+/** The limit if the ACL would be too large. `findRejectedUsers` reserves space for two passwords per user. */
 const MAX_PASSWORDS_OF_FULL = 2;
-/** Nodes take 1 MiB, with the version. */
+/** Nodes accept 1 MiB, including the version. */
 const MAX_RULES_BYTES = 1023 * 1024;
 
 /**
- * The access document of a cluster (common/api/auth.ts). `present`: the one that counts now. Times
- * are in the format that `Date` prints, so they can be compared as texts. If a
- * user has another password than there, the former ones stay good for a day. So applications that have read
- * the old Secret go on until they are started again.
+ * Builds a cluster's ACL (common/api/auth.ts) from the desired users and the `current` ACL. Times are ISO
+ * strings as produced by `Date`, so they can be compared lexically.
+ *
+ * When a user's password changes, the previous ones stay valid for a day, so applications that read the old
+ * Secret keep working until they restart.
  */
 export function accessRules(
   { spec }: DynamoCluster,
@@ -167,21 +173,21 @@ export function accessRules(
   return fits ? rules : rulesWith(MAX_PASSWORDS_OF_FULL);
 }
 
-/** Nodes take 1 MiB. The rest is for users with more than two passwords (users.ts). */
+/** Nodes accept 1 MiB. The remainder is for users with more than two passwords. */
 const MAX_USERS_BYTES = 960 * 1024;
-/** A password, and the one before it. */
+/** Space for the current and the previous password. */
 const PASSWORDS_BYTES = 210;
 
 /**
- * The users for which nodes would refuse the whole access document, each with the reason. They are left out.
- * Otherwise one DynamoUser could keep every other from being added or removed. Users that are in the document
- * keep their place, unless they grow beyond the room that is left.
+ * Finds the users that would make the nodes reject the entire ACL, with a reason for each. They are omitted,
+ * because otherwise one DynamoUser could prevent all others from being added or removed. Users that are
+ * already in the ACL take precedence, unless they outgrow the remaining space.
  */
 export function unfitUsers(users: readonly ClusterUser[]): ReadonlyMap<ClusterUser, string> {
   const unfit = new Map<ClusterUser, string>();
   let bytes = 0;
   for (const user of users.toSorted((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1))) {
-    // The API server counts characters, and nodes count bytes.
+    // The API server counts characters, whereas nodes count bytes.
     const long = user.buckets.findIndex(({ name }) => bytesOf(name.replace(/\*$/, "")) > MAX_BUCKET_BYTES);
     const own = bytesOf(JSON.stringify({ [user.name]: { buckets: user.buckets } })) + PASSWORDS_BYTES;
     if (long >= 0)
@@ -195,7 +201,7 @@ export function unfitUsers(users: readonly ClusterUser[]): ReadonlyMap<ClusterUs
 const NO_ROOM =
   "the cluster has no room for more users and rights. Delete some, or name many buckets with one `*`";
 
-/** First come those with a Secret and the same rights, then those with other rights, then the rest. */
+/** Sort key: users with a Secret and unchanged permissions, then those with changed ones, then the rest. */
 function rankOf({ asked, name }: ClusterUser): string {
   if (asked === undefined) return "";
   const { metadata, status } = asked;

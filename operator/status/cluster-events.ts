@@ -2,9 +2,11 @@ import type { DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
 import type { StepEventReason } from "../plan/step.ts";
 
 /**
- * What happened to a cluster, as `kubectl describe` shows it. Events are for what changes, conditions for
- * what lasts. The events made here follow from two successive statuses. A step brings its own event.
+ * Derives Kubernetes events from the difference between two successive statuses. Events report transitions,
+ * whereas conditions report ongoing state. Steps record their own events.
  */
+
+
 export type EventReason =
   | StepEventReason
   | "ClusterCreated"
@@ -99,7 +101,7 @@ function rollout(before: DynamoClusterStatus, after: DynamoClusterStatus): reado
   return [];
 }
 
-/** The operator replaces no pod now, although some may be out of date. */
+/** Whether the operator is not restarting pods right now, even if some are outdated. */
 function isHeld(status: DynamoClusterStatus): boolean {
   return ["Paused", "Blocked"].includes(conditionOf(status, "Progressing")?.reason ?? "");
 }

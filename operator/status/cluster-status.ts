@@ -8,8 +8,8 @@ import { judge, type Judgement } from "./conditions.ts";
 import { type Facts, isJustFormed, isServing, isTold } from "./facts.ts";
 
 /**
- * The whole status, built from the facts. The old status supplies the times of unchanged conditions and, while
- * no member responds, `clusterId` and `Bootstrapped`.
+ * Builds a cluster's status from its summary. The previous status supplies only the transition times of
+ * unchanged conditions and, while no member responds, `clusterId` and `Bootstrapped`.
  */
 export function clusterStatus(facts: Facts): DynamoClusterStatus {
   const { cluster } = facts.observed;
@@ -57,18 +57,18 @@ export type Phase =
   | "Unavailable"
   | "Paused";
 
-/** One word for the table of `kubectl get`; the conditions say more. */
+/** Reduces the conditions to one word for `kubectl get`. */
 function phaseOf(facts: Facts, judgements: readonly Judgement[]): Phase {
   const holds = (type: Judgement["type"]): boolean =>
     judgements.some((judgement) => judgement.type === type && judgement.status === "True");
   const isFormed = facts.ring !== undefined || wasFormed(facts.observed);
   if (isFormed && facts.observed.isBlind === true) return "Degraded";
-  // Trouble comes first. A pause or a rollout must not hide it.
+  // Problems take precedence, so that a pause or a rollout cannot hide them.
   if (isFormed && !holds("Available")) return isJustFormed(facts.observed) ? "Starting" : "Unavailable";
   if (isFormed && (holds("Degraded") || judgements.some(isAtRisk) || isTold(facts.failure)))
     return "Degraded";
   if (facts.paused) return "Paused";
-  // Pods decide here, not answers: a node that misses one answer must not look as if it did not exist yet.
+  // Based on pods rather than responses, so that one missed response does not revert the phase to Pending.
   if (!isFormed) return facts.nodes.length > 0 && facts.nodes.every(isRunning) ? "Forming" : "Pending";
   if (facts.observed.isHeld) return "Restoring";
   if (facts.outdated.length > 0 || facts.nodes.some(({ isTerminating }) => isTerminating)) return "Updating";
@@ -77,7 +77,7 @@ function phaseOf(facts: Facts, judgements: readonly Judgement[]): Phase {
   return facts.nodes.some((node) => !node.isReady || !isServing(node)) ? "Starting" : "Updating";
 }
 
-/** Nothing is lost yet, but the next restart or deletion takes it. */
+/** Whether something is still intact but would be lost by the next restart or deletion. */
 function isAtRisk({ type, status }: Judgement): boolean {
   return (type === "VolumesRetained" || type === "SecretRetained") && status === "False";
 }
@@ -85,12 +85,12 @@ function isAtRisk({ type, status }: Judgement): boolean {
 function messageFor({ outdated, sizeObstacle, failure }: Facts, judgements: readonly Judgement[]): string {
   const progressing = judgements.find(({ type, status }) => type === "Progressing" && status === "True");
   if (isTold(failure)) return failure.message;
-  // During a rollout one node is always missing. What the rollout waits for says more.
+  // One node is always down during a rollout, so what the rollout is waiting for is more informative.
   if (outdated.length > 0 && progressing !== undefined) return progressing.message;
   const worth =
     judgements.find(({ type, status }) => type === "Degraded" && status === "True") ??
     judgements.find(isAtRisk);
-  // What a person must do comes before what the operator waits for.
+  // A required action takes precedence over what the operator is waiting for.
   return (worth ?? sizeObstacle ?? progressing ?? judgements[0]!).message;
 }
 

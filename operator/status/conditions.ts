@@ -7,10 +7,12 @@ import { backupJobName } from "../resources/metadata.ts";
 import { type Facts, isJustFormed, isServing, isStarting, quorumState } from "./facts.ts";
 
 /**
- * The aspects of a cluster's state. Each is a pure function of the same facts. Reasons are words for
- * programs. Messages are for people: what is wrong, then what to do. docs/reference/operator.md explains
- * each.
+ * Evaluates a cluster's conditions, each as a pure function of the same summary. Reasons are
+ * machine-readable; messages state the problem and then the fix. docs/reference/operator.md documents every
+ * condition and reason.
  */
+
+
 export type ConditionType =
   | "Ready"
   | "Available"
@@ -60,10 +62,13 @@ export function judge(facts: Facts): readonly Judgement[] {
   return [ready(facts, seen), ...seen];
 }
 
-/** What only the nodes can say. */
+/** Conditions that depend on reports from the nodes. */
 const SAID_BY_NODES: readonly ConditionType[] = ["Available", "Degraded", "Scaled"];
 
-/** A cluster that served before may well go on. So what is not seen is no alarm. */
+/**
+ * A bootstrapped cluster may well be healthy while the operator cannot query it, so report Unknown, not a
+ * failure.
+ */
 function isUnknown({ type }: Judgement, { observed }: Facts): boolean {
   return observed.isBlind === true && wasFormed(observed) && SAID_BY_NODES.includes(type);
 }
@@ -89,7 +94,7 @@ const MUST_HOLD: readonly ConditionType[] = [
   "Restored",
 ];
 
-/** Everything that was asked for is there. `kubectl wait --for=condition=Ready` waits for this. */
+/** True when the cluster fully matches its spec. `kubectl wait --for=condition=Ready` relies on this. */
 function ready(facts: Facts, others: readonly Judgement[]): Judgement {
   const unready = facts.serving.find((node) => !node.isReady || !isServing(node));
   if (facts.ring === undefined && !wasFormed(facts.observed))
@@ -107,7 +112,8 @@ function ready(facts: Facts, others: readonly Judgement[]): Judgement {
       (MUST_HOLD.includes(type) && status === "False") || (type === "Degraded" && status === "True"),
   );
   if (blocking !== undefined) return no("Ready", blocking.reason, blocking.message);
-  // `kubectl wait` waits for the access that this spec asks for. Later users do not make it less ready.
+  // `kubectl wait` must wait for this generation's access settings, but users added later do not affect
+  // readiness.
   const users = usersUnset(facts.observed);
   if (users !== undefined && !wasReady(facts.observed)) return { ...users, type: "Ready" };
   const { outdated, nodes } = facts;
@@ -143,7 +149,9 @@ function available(facts: Facts): Judgement {
   return no("Available", "QuorumLost", `${lost}: only ${servingNow}${firstOf(absent)}`);
 }
 
-/** Where to look first, as one more sentence. Empty if there is no such node. */
+/**
+ * A sentence about the first of these nodes, as the place to start investigating. Empty if there are none.
+ */
 function firstOf([first]: readonly NodeView[]): string {
   return first === undefined ? "" : `. ${first.pod}: ${whyUnwell(first)}`;
 }
@@ -170,8 +178,8 @@ function degraded(facts: Facts): Judgement {
 }
 
 /**
- * Members without a known pod, although every node that may be read serves. During a ring change they are not
- * reported, because the change may replace them.
+ * Reports members that have no known pod, even if all known nodes are serving. They are not reported during a
+ * ring change, which may be replacing them.
  */
 function membersMissing({ ring, memberPods, step }: Facts): string | undefined {
   if (ring === undefined || ring.change !== null) return undefined;
@@ -237,7 +245,7 @@ function sizeAsAsked({ observed, ring, nodes, sizeObstacle, step }: Facts): Judg
   return no("Scaled", "Changing", [...gap, step.message].join(": "));
 }
 
-/** A choice, not a fault: a cluster can be Ready with it. */
+/** Informational: does not affect Ready. */
 function zonesUnbalanced({ observed, ring }: Facts): Judgement {
   const { zones } = observed.cluster.spec;
   if (zones === undefined || ring === undefined)
@@ -250,7 +258,7 @@ function zonesUnbalanced({ observed, ring }: Facts): Judgement {
   return yes("ZonesUnbalanced", "UnequalZones", message);
 }
 
-/** A choice, not a fault: a cluster can be Ready without it. */
+/** Informational: does not affect Ready. */
 function quorumsOverlap({ observed }: Facts): Judgement {
   const { factor: n, readQuorum: r, writeQuorum: w } = observed.cluster.spec.replication;
   if (r + w > n)
@@ -281,7 +289,7 @@ function reconciled({ failure }: Facts): Judgement {
   return no("Reconciled", failure.reason, failure.message);
 }
 
-/** A choice, not a fault: a cluster can be Ready without it. */
+/** Informational: a cluster can be Ready without being Secured. */
 function secured({ observed }: Facts): Judgement {
   const { cluster, users } = observed;
   const { anonymous, plaintext } = cluster.spec.access;
@@ -310,7 +318,7 @@ function usersUnset({ users }: Facts["observed"]): Judgement | undefined {
     : undefined;
 }
 
-/** Backups do not decide whether a cluster is Ready: it serves without them. */
+/** Does not affect Ready, because a cluster serves without backups. */
 function backedUp({ observed }: Facts): Judgement {
   const { backups: [latest] = [], backupRefusal, backupPodRefusal, openBackup, cluster } = observed;
   if (backupRefusal !== undefined)
@@ -347,7 +355,7 @@ function backedUp({ observed }: Facts): Judgement {
   return no("BackedUp", "Incomplete", message);
 }
 
-/** A pod that cannot start may still be made to. A backup that takes longer than a day needs a person. */
+/** A backup is stalled if its pod has been unable to start for two minutes, or has been running for a day. */
 function isStuck({ since, trouble }: OpenPod, { yesterday, recently }: Facts["observed"]): boolean {
   return since <= (trouble === undefined ? yesterday : recently);
 }

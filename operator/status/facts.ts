@@ -18,36 +18,36 @@ import { growingClaims, isVolumeGoing } from "../plan/volumes.ts";
 import { podsLeftBy } from "../resources/metadata.ts";
 
 /**
- * What the conditions are made of. The facts are derived once, so that the conditions cannot contradict each
- * other.
+ * The values that conditions are evaluated from. They are derived once, so that the conditions cannot
+ * contradict each other.
  */
 export interface Facts {
   readonly observed: ObservedState;
   readonly step: Step;
   readonly nodes: readonly NodeView[];
-  /** The latest ring that a node serves. */
+  /** The latest ring that any node reports. */
   readonly ring: AdminRing | undefined;
   /**
-   * Nodes that keys are, or may be, read from. These are left out:
+   * Nodes that serve reads, or may do so. This excludes:
    *
-   * - spares, and nodes that have left
-   * - joining nodes before the flip, and leaving nodes after it
-   * - silent nodes, if every member has its pod
+   * - unjoined nodes and nodes that have left
+   * - joining nodes before the cutover, and leaving nodes after it
+   * - unresponsive non-members, if every member's pod is known
    */
   readonly serving: readonly NodeView[];
-  /** Pods of members, also of silent ones. */
+  /** Pods of all members, including unresponsive ones. */
   readonly memberPods: ReadonlySet<string>;
-  /** Why the size cannot be reached without a person. */
+  /** Why scaling cannot proceed without an administrator. */
   readonly sizeObstacle: SizeObstacle | undefined;
   readonly conflict: string | undefined;
   readonly paused: boolean;
   readonly outdated: readonly NodeView[];
   readonly growing: readonly string[];
-  /** StatefulSets that are being replaced, so that new pods get other volumes. */
+  /** StatefulSets that are being recreated to change their PVC template. */
   readonly replaced: readonly string[];
-  /** Pods whose volumes a person deleted while they run. */
+  /** Running pods whose PVCs have been deleted. */
   readonly doomed: readonly string[];
-  /** Why the last pass could not do what it wanted. Undefined if it could. */
+  /** Why the last reconcile failed, if it did. */
   readonly failure: Failure | undefined;
 }
 
@@ -99,18 +99,18 @@ function mayBeRead(
   return standing === "member" || (node.report === undefined && members < ring.members.length);
 }
 
-/** A node that takes part in quorums: it answers, is in the ring and can read and write. */
+/** Whether the node takes part in quorums: it responds, is in the ring and can read and write. */
 export function isServing({ report }: NodeView): boolean {
   return report?.status.state === "serving";
 }
 
 /**
- * Judged as the nodes themselves do (common/api/health.ts). Owners with full disks answer reads, and
- * recovering ones take writes.
+ * Evaluated the same way as on the nodes (common/api/health.ts). Owners with full disks still serve reads,
+ * and recovering owners still accept writes.
  */
 export interface QuorumState {
   readonly held: boolean;
-  /** Partitions with fewer than R owners that answer reads. */
+  /** Number of partitions with fewer than R owners that serve reads. */
   readonly partitionsWithout: number;
   readonly serving: number;
 }
@@ -134,11 +134,11 @@ export function quorumState({ ring, nodes, observed }: Facts): QuorumState {
   };
 }
 
-/** What proceeds normally is no trouble, so neither the phase nor an event reports it as trouble. */
+// A normal startup is not a problem, so neither the phase nor an event may report it as one.
 
 /**
- * The pod was just created or is being replaced. It was not ready yet, and Kubernetes reports nothing wrong
- * with it.
+ * Whether the pod was just created or is being replaced: it has not been ready yet, and Kubernetes reports no
+ * problem with it.
  */
 export function isStarting(
   { object, report, refusal, isReady }: NodeView,
@@ -146,7 +146,7 @@ export function isStarting(
 ): boolean {
   if (object === undefined) return refusal === undefined;
   const { creationTimestamp, deletionTimestamp } = object.metadata ?? {};
-  // The time by which a deleted pod must have ended.
+  // deletionTimestamp is the deadline by which the pod must have terminated.
   if (deletionTimestamp !== undefined) return textOf(deletionTimestamp) > recently;
   if (textOf(creationTimestamp) <= recently || troubleOf(object) !== undefined) return false;
   const since = runningSince(object);
@@ -154,12 +154,12 @@ export function isStarting(
   return report === undefined || ["starting", "no_ring"].includes(report.status.state);
 }
 
-/** The API server sends times as text, whatever their type is here. */
+/** Timestamps are strings at runtime, despite the declared type. */
 function textOf(time: Date | undefined): string {
   return (time as unknown as string | undefined) ?? "";
 }
 
-/** Whether the first ring is fresh: the nodes take it over one after the other. */
+/** Whether the ring was bootstrapped so recently that the nodes may still be installing it. */
 export function isJustFormed(observed: ObservedState): boolean {
   const { cluster, recently } = observed;
   const available = cluster.status?.conditions?.find(({ type }) => type === "Available");
@@ -169,9 +169,9 @@ export function isJustFormed(observed: ObservedState): boolean {
 }
 
 /**
- * Why a pass could not do what it wanted. The condition `Reconciled` and an event report it. Most messages
- * are the API server's or a node's own words. Failures that a person can repair have their own reasons.
- * `Retrying` may be over with the next pass, so it is no trouble yet.
+ * Why a reconcile failed, as reported in the `Reconciled` condition and an event. Most messages come verbatim
+ * from the API server or a node. Failures that an administrator can fix have their own reasons. `Retrying`
+ * may be resolved by the next reconcile, so it is not yet treated as a problem.
  */
 export type FailureReason =
   "Retrying" | "Failed" | "NameConflict" | "SecretMissing" | "SecretInvalid" | "SecretTerminating";
@@ -181,7 +181,7 @@ export interface Failure {
   readonly message: string;
 }
 
-/** Whether a person should hear of it. */
+/** Whether the failure should be brought to an administrator's attention. */
 export function isTold(failure: Failure | undefined): failure is ToldFailure {
   return failure !== undefined && failure.reason !== "Retrying";
 }

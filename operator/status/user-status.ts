@@ -1,8 +1,6 @@
 import type { DynamoUser, DynamoUserStatus } from "../api/v1alpha1/user.ts";
 
-/**
- * Why applications can use a user's Secret, or cannot yet. docs/reference/operator.md explains each reason.
- */
+/** Whether a user's Secret is usable, and why. docs/reference/operator.md documents each reason. */
 export interface UserResult {
   readonly reason:
     | "Applied"
@@ -16,14 +14,14 @@ export interface UserResult {
   readonly message: string;
 }
 
-/** `now`: in the format of conditions. */
+/** `now` is an RFC 3339 timestamp. */
 export function userStatus(
   { metadata, status }: DynamoUser,
   { reason, message }: UserResult,
   now: string,
 ): DynamoUserStatus {
   const isReady = reason === "Applied";
-  // Applications keep their Secret while rights change.
+  // Keep the binding while a permission change propagates.
   const isBound = isReady || (reason === "Pending" && status?.binding !== undefined);
   const before = status?.conditions?.find(({ type }) => type === "Ready");
   const is = isReady ? "True" : "False";

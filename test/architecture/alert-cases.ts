@@ -1,8 +1,16 @@
-/** Values of series, one a minute, as promtool reads them: `1x9` is ten times 1, and `0+2x9` rises by 2. */
+/**
+ * Test cases for the chart's Prometheus alerts: input series that must trigger each alert, and series that
+ * must not.
+ */
+
+/**
+ * Series values in promtool's notation, one sample per minute: `1x9` is ten samples of 1, and `0+2x9`
+ * increases by 2 per sample.
+ */
 export type Series = Readonly<Record<string, string>>;
 
 export interface AlertCase {
-  /** When the alert is looked at. 150 if missing. */
+  /** The time at which the alert is evaluated. Defaults to 150. */
   readonly minutes?: number;
   readonly fires: readonly Series[];
   readonly quiet: readonly Series[];
@@ -13,7 +21,7 @@ function finding(code: string, instance: string, node = ""): string {
 }
 
 const epoch = (instance: string): string => `dynamokv_ring_epoch{cluster="c",instance="${instance}"}`;
-/** Three members of a ring, and three spare nodes, which find nothing. */
+/** Three ring members and three unjoined nodes, which report no health issues. */
 const THREE_MEMBERS = {
   [epoch("a")]: "4x200",
   [epoch("b")]: "4x200",
@@ -23,19 +31,22 @@ const THREE_MEMBERS = {
   [epoch("f")]: "0x200",
 };
 
-/** Two of three nodes find it; or only one does, which is cut off from the others. */
+/**
+ * Fires if two of three nodes report the issue. Stays quiet if only one does, because that node is the
+ * isolated one.
+ */
 function foundByMost(code: string): AlertCase {
   const one = { ...THREE_MEMBERS, [finding(code, "a", "b")]: "1x200", [finding(code, "a", "c")]: "1x200" };
   return { fires: [{ ...one, [finding(code, "b")]: "1x200" }], quiet: [one] };
 }
 
-/** It lasts; or it is over after a few minutes. */
+/** Fires if the issue persists. Stays quiet if it clears after a few minutes. */
 function lasting(code: string): AlertCase {
   const found = finding(code, "a", "b");
   return { fires: [{ [found]: "1x200" }], quiet: [{ [found]: "1x20 _x180" }] };
 }
 
-/** The counter begins to exist, or rises; or it rose long ago. */
+/** Fires if the counter appears or increases. Stays quiet if its last increase was long ago. */
 function counted(series: string): AlertCase {
   return {
     fires: [{ [series]: "_x140 1x60" }, { [series]: "1x140 2x60" }],
@@ -52,7 +63,7 @@ const REQUESTS = 'dynamokv_http_requests_total{cluster="c",status="200"}';
 export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
   no_ring: {
     fires: [{ 'dynamokv_ring_epoch{instance="a"}': "0x200", 'dynamokv_ring_epoch{instance="b"}': "0x200" }],
-    // A spare node.
+    // An unjoined node.
     quiet: [{ 'dynamokv_ring_epoch{instance="a"}': "0x200", 'dynamokv_ring_epoch{instance="b"}': "4x200" }],
   },
   split_brain: {
@@ -62,7 +73,7 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
   quorum_lost: {
     fires: [
       ...foundByMost("quorum_lost").fires,
-      // Only the operator is left to say so.
+      // All nodes are down, so only the operator can report it.
       { [condition("Available")]: "0x200", [condition("Bootstrapped")]: "1x200" },
     ],
     quiet: [
@@ -94,7 +105,7 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
     quiet: [{ 'dynamokv_handoff_hints_rejected_total{instance="a"}': "0x10 7x190" }],
   },
   node_down: {
-    // Two of three nodes miss c; or a has lost its own network.
+    // Fires if two of three nodes cannot reach c. Stays quiet if a has lost its own network connection.
     fires: [
       {
         ...THREE_MEMBERS,
@@ -113,7 +124,7 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
   disk_full: lasting("disk_full"),
   certificate_expiring: {
     fires: [{ dynamokv_certificate_expiry_timestamp_seconds: "1000000x200" }],
-    // A fresh one, and a node without TLS.
+    // A recently issued certificate, and a node without TLS.
     quiet: [
       { dynamokv_certificate_expiry_timestamp_seconds: "2000000x200" },
       { dynamokv_certificate_expiry_timestamp_seconds: "0x200" },

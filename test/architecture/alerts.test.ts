@@ -1,6 +1,6 @@
 /**
- * The verdict, the alerts, the dashboard and the runbook speak of the same things. A trouble has one name in
- * all of them, and every metric that they use exists.
+ * Checks that the health report, the alerts, the dashboard and the runbook are consistent: a health issue has
+ * the same code in all of them, and every metric that they use exists.
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -11,7 +11,7 @@ import { allMetrics } from "./all-metrics.ts";
 import { ALERTS, dashboardQueries } from "./chart-queries.ts";
 import { projectRoot } from "./source-tree.ts";
 
-/** Prometheus or the chart adds them, or they belong to a histogram. */
+/** Labels that Prometheus or the chart adds, plus the histogram bucket label. */
 const ADDED_LABELS = ["namespace", "cluster", "instance", "pod", "le"];
 
 describe("architecture: alerts", () => {
@@ -43,7 +43,7 @@ describe("architecture: alerts", () => {
   });
 });
 
-/** Metrics of a query that do not exist, and labels that their metric does not have. */
+/** Returns the metrics in a query that do not exist, and the labels that their metric does not declare. */
 function unknownNames(query: string): string[] {
   const metrics = new Map(allMetrics().map(({ name, labelNames }) => [name, labelNames]));
   const inQuery = [...query.matchAll(/dynamokv_\w+?(?=(?:_bucket)?\b)/g)].flatMap(

@@ -12,7 +12,7 @@ export interface KnownMetric {
   readonly labelNames: readonly string[];
 }
 
-/** The metrics of nodes and operator, as the code declares them. */
+/** Returns the metrics that the node and the operator declare in code. */
 export function allMetrics(): KnownMetric[] {
   const registries = [nodeRegistry(), metricsOf({} as HealthSources)];
   return registries

@@ -1,4 +1,4 @@
-/** The PromQL of the Helm chart: its alerting rules and its dashboard. */
+/** Loads the Helm chart's PromQL: the alerting rules and the dashboard queries. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { load } from "js-yaml";
@@ -16,7 +16,9 @@ const { groups } = load(readFileSync(RULES, "utf8")) as {
 
 export const ALERTS = groups.flatMap(({ rules }) => rules);
 
-/** The queries of the panels, the verdict first, and those of the variables. */
+/**
+ * Returns the panel queries, starting with cluster health, followed by the queries of the template variables.
+ */
 export function dashboardQueries(): string[] {
   const dashboard = readFileSync(join(projectRoot(), "charts/dynamokv/files/dashboard.json"), "utf8");
   const texts = (name: string): string[] =>

@@ -68,9 +68,11 @@ function sourceFile(path: string, text: string): SourceFile {
 }
 
 /**
- * A document explains every variable that a node reads, and every variable in a document exists.
+ * Finds environment variables that the code reads but no document explains, and documented variables that do
+ * not exist.
  *
- * @param ofSettings variables whose names follow from settings, so that the code does not spell them
+ * @param settingVariables variables whose names are derived from settings and so do not appear literally in
+ * the code
  */
 function undocumentedVariables(files: readonly SourceFile[], ofSettings: readonly string[]): string[] {
   const variable = /\bDYNAMOKV_[A-Z0-9_]*[A-Z0-9]\b/g;
@@ -96,7 +98,7 @@ function undocumentedVariables(files: readonly SourceFile[], ofSettings: readonl
   ];
 }
 
-/** Links of Markdown files must lead to existing files and headings. Links to the web are not checked. */
+/** Finds Markdown links to files or headings that do not exist. External links are not checked. */
 function danglingLinks(files: readonly SourceFile[]): string[] {
   const byPath = new Map(files.map((file) => [file.path, file]));
   const folders = new Set(files.flatMap(({ path }) => ancestors(path)));
@@ -119,7 +121,10 @@ function danglingLinks(files: readonly SourceFile[]): string[] {
     );
 }
 
-/** Finds source files that a Markdown file names but that do not exist. A name may omit leading folders. */
+/**
+ * Finds source files that a Markdown file mentions but that do not exist. A mention may omit leading
+ * directories.
+ */
 function missingSources(files: readonly SourceFile[]): string[] {
   const endings = new Set(files.flatMap(({ path }) => endingsOf(path)));
   const named = /(?<![\w.*/@-])(?:\.{1,2}\/)*((?:[\w.-]+\/)*[\w-][\w.-]*\.(?:ts|c|cjs|lua|sh))(?![\w*-])/g;
@@ -136,7 +141,10 @@ function lineAt(text: string, index: number): number {
   return text.slice(0, index).split("\n").length;
 }
 
-/** The path itself, then without its first folder, and so on until only the name is left. */
+/**
+ * Returns every suffix of the path that starts at a segment boundary, from the full path down to the file
+ * name.
+ */
 function endingsOf(path: string): string[] {
   const parts = path.split("/");
   return parts.map((_, index) => parts.slice(index).join("/"));
@@ -155,12 +163,15 @@ function ancestors(path: string): string[] {
   return ["", ...parts.map((_, index) => parts.slice(0, index + 1).join("/"))].map((folder) => folder || ".");
 }
 
-/** Blanks fenced and inline code. Every index stays the same. */
+/** Replaces fenced and inline code with spaces, so that offsets are preserved. */
 function withoutCode(markdown: string): string {
   return markdown.replaceAll(/^(```|~~~)[\s\S]*?^\1|`[^`\n]+`/gm, (code) => code.replaceAll(/[^\n]/g, " "));
 }
 
-/** The anchors that GitHub makes of headings. Equal headings also get -1, -2 and so on. */
+/**
+ * Returns the anchors that GitHub generates for the headings. Duplicate headings get the suffixes -1, -2 and
+ * so on.
+ */
 function headings(markdown: string): Set<string> {
   const fenced = markdown.replaceAll(/^(```|~~~)[\s\S]*?^\1/gm, "");
   const anchors = new Set<string>();

@@ -1,8 +1,10 @@
 /**
- * `npm ci` refuses a lockfile that lacks a package of any platform. CI and everyone's first `make` run
- * `npm ci`. npm writes such a lockfile if the registry did not have that package at the time. The machine
- * that wrote it shows no error, because its `node_modules` already exists. The package also stays without a
- * hash, even after the registry has it.
+ * Checks the lockfile and the package manifests.
+ *
+ * `npm ci`, which CI and a first `make` run, rejects a lockfile that lacks a package for any platform. npm
+ * writes such a lockfile if the registry did not have the package at the time, and the machine that wrote it
+ * sees no error because its `node_modules` already exists. The package also remains without an integrity hash
+ * after the registry has it.
  *
  * To repair the lockfile, remove the package's entry and run `npm install --package-lock-only`.
  */

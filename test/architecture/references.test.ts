@@ -1,6 +1,6 @@
 /**
- * Tables of the reference must say what the code says. The meaning of a metric is also its help text in
- * Prometheus, and the meaning of a setting is what `--help` shows.
+ * Checks that the tables in the reference documentation match the code. A metric's description must equal its
+ * Prometheus help text, and a setting's description must equal its `--help` text.
  */
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -14,7 +14,10 @@ import { specSchema } from "../../operator/api/v1alpha1/cluster.ts";
 import { allMetrics } from "./all-metrics.ts";
 import { projectFiles, projectRoot } from "./source-tree.ts";
 
-/** All rows whose first cell begins with `prefix`, as plain text, with the cells of these columns only. */
+/**
+ * Returns the table rows whose first cell starts with `prefix`, as plain text and reduced to the given
+ * columns.
+ */
 function rowsOf(markdown: string, prefix: string, columns: readonly string[]): string[] {
   let header: readonly string[] = [];
   return markdown.split("\n").flatMap((line) => {
@@ -115,13 +118,13 @@ describe("architecture: tables of the reference", () => {
 });
 
 /**
- * docs/reference/operator.md must explain every word that a user can meet. Words of unions are read from the
- * sources.
+ * The operator reference must explain every field and enum value that a user can see. Enum values are
+ * extracted from the union types in the source.
  */
 
 const operatorPage = read("docs/reference/operator.md");
 
-/** The alternatives of `type NAME = "a" | "b"` in a file. */
+/** Returns the members of the union `type NAME = "a" | "b"` in a file. */
 function wordsOf(path: string, name: string): string[] {
   const union = new RegExp(`type ${name} =([^;]+);`).exec(read(path))?.[1] ?? "";
   return [...union.matchAll(/"(\w+)"/g)].map(([, word]) => word!);
@@ -136,7 +139,7 @@ interface AnySchema {
   readonly properties?: Readonly<Record<string, AnySchema>>;
 }
 
-/** Names of the fields that have no fields below them. */
+/** Returns the names of the schema's leaf fields. */
 function leaves({ properties = {} }: AnySchema): string[] {
   return Object.entries(properties).flatMap(([name, field]) => {
     const below = leaves(field);

@@ -1,27 +1,26 @@
 /**
- * The files that the architecture tests check: all files of the project on disk, without those that `.gitignore`
- * leaves out. They are read from disk and not from git, so a tree without a `.git` directory is checked in
- * the same way. Every rule is a function of `SourceFile[]`, so a test can pass made-up files instead of the
- * real ones.
+ * Lists the files that the architecture tests check: all project files except those in `.gitignore`. They are
+ * read from disk rather than from git, so a tree without a `.git` directory is checked the same way. Every
+ * rule is a function of `SourceFile[]`, which lets a test pass synthetic files instead.
  */
 import { readdirSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 
 export interface SourceFile {
-  /** Relative to the project's root, with forward slashes. */
+  /** Relative to the project root, with forward slashes. */
   readonly path: string;
   readonly text: string;
 }
 
-/** The names in the root `.gitignore`, and `.git`. In a linked work tree, `.git` is a file. */
+/** The names in the root `.gitignore`, plus `.git`, which is a file in a linked worktree. */
 const LEFT_OUT = new Set(["node_modules", "dist", "coverage", ".local", ".git"]);
 
 export function projectRoot(): string {
   return dirname(fileURLToPath(new URL("../../package.json", import.meta.url)));
 }
 
-/** Every text file of the project. A file with a NUL byte is binary and is left out. */
+/** Returns the project's text files. A file that contains a NUL byte is considered binary and skipped. */
 export function projectFiles(wanted: (path: string) => boolean = () => true): SourceFile[] {
   const root = projectRoot();
   return pathsUnder(root, "")

@@ -24,7 +24,7 @@ describe("the chart's alerts and dashboard in promtool", () => {
     const cases: readonly (readonly [Series, number])[] = [
       [members, 0],
       [{ ...members, ...found("degraded", "a") }, 1],
-      // A netsplit: c is alone.
+      // A network partition isolates c.
       [{ ...members, ...found("degraded", "a", "b"), ...found("down", "c") }, 1],
       [{ ...members, ...found("down", "a", "b") }, 2],
     ];
@@ -33,7 +33,7 @@ describe("the chart's alerts and dashboard in promtool", () => {
       input_series: Object.entries(series).map(([name, values]) => ({ series: name, values })),
       promql_expr_test: [
         { expr: verdict, eval_time: "5m", exp_samples: [{ labels: "{}", value }] },
-        // The others have nothing to count here. But Prometheus reads them.
+        // The other queries have no input series here, so this only checks that Prometheus can evaluate them.
         ...queries.slice(1).map((query) => ({ expr: `(${query}) unless on () vector(1)`, eval_time: "5m" })),
       ],
     }));
@@ -41,7 +41,7 @@ describe("the chart's alerts and dashboard in promtool", () => {
   });
 
   it("Prometheus itself fires them in these cases", () => {
-    // Each rule has its own file. So each case computes one rule, not all.
+    // One rule file per alert, so that each case evaluates only its own rule.
     const files = ALERTS.map((alert) => {
       const { minutes = 150, fires, quiet } = ALERT_CASES[alert.alert]!;
       const tests = [
@@ -59,7 +59,7 @@ interface PromtoolFile {
   readonly tests: readonly object[];
 }
 
-/** Throws with what promtool says, unless all tests of all files succeed. */
+/** Runs `promtool test rules` on these files. Fails with promtool's output unless every test passes. */
 function askPromtool(files: Readonly<Record<string, PromtoolFile>>): void {
   const directory = mkdtempSync(join(tmpdir(), "dynamokv-alerts-"));
   try {

@@ -11,11 +11,15 @@ import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
-/** The client supports an older Node.js than the server does. Set CLIENT_NODE to its path to test that. */
+/**
+ * The client supports older Node.js versions than the server. Set CLIENT_NODE to such a binary to test it.
+ */
 const CLIENT_NODE = process.env["CLIENT_NODE"] ?? process.execPath;
 const run = promisify(execFile);
 
-/** The client as people get it: packed, installed in an empty folder, and used from there. */
+/**
+ * Tests the client as users receive it: packed, installed into an empty directory and imported from there.
+ */
 describe("the package dynamokv", function () {
   this.timeout(120_000);
   const harness = new LocalClusterHarness();
@@ -32,7 +36,7 @@ describe("the package dynamokv", function () {
     await harness.remove();
   });
 
-  /** Offline, so npm fails if the client needs anything but undici. */
+  /** Installs offline, so npm fails if the client depends on anything other than undici. */
   async function install(): Promise<void> {
     mkdirSync(shop);
     writeFileSync(path.join(shop, "package.json"), `{ "type": "module" }`);
@@ -46,7 +50,7 @@ describe("the package dynamokv", function () {
     await run("npm", ["install", ...quiet, ...packages.map((name) => `../${name}`)], { cwd: shop });
   }
 
-  /** Runs a program in the folder where the package is installed. */
+  /** Runs a program in the directory where the package is installed. */
   async function program(source: string, type: "module" | "commonjs" = "module"): Promise<string> {
     const args = [`--input-type=${type}`, "--eval", source];
     return (await run(CLIENT_NODE, args, { cwd: shop })).stdout.trim();

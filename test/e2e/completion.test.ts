@@ -3,8 +3,8 @@ import { expect } from "chai";
 import { cli } from "../unit/cli/run-cli.ts";
 
 /**
- * Each asks the real shell what may follow the words of `$line`. zsh completes only at a terminal. So there
- * the last step is replaced, which shows what the script hands over.
+ * For each shell, a script that prints the completions for `$line`. zsh only completes at a terminal, so its
+ * script stubs out `_describe` and prints the candidates passed to it.
  */
 const ASK = {
   bash: `eval "$script"; COMP_WORDS=($line ''); COMP_CWORD=$((\${#COMP_WORDS[@]} - 1))

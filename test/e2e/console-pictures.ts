@@ -1,6 +1,6 @@
 /**
- * `npm run pictures -- NODES FOLDER`: takes pictures of every page of the console, for people to look at.
- * Up to nine nodes are real, and some of them are killed. For more nodes, the answers are made up.
+ * `npm run pictures -- NODES DIRECTORY` takes screenshots of every console page for manual review. Up to nine
+ * nodes run as real processes, some of which are then killed. Larger clusters are faked.
  */
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -15,7 +15,7 @@ import { serveMadeCluster } from "./made-cluster.ts";
 const WIDTHS = { wide: 1_360, narrow: 390 };
 const MAX_WAIT_MS = 60_000;
 const PAUSE_MS = 100;
-/** What each page has drawn last. */
+/** For each page, a selector for the element that is rendered last. */
 const PAGES = { ring: ".chord", nodes: "table", data: "table", repair: "text=/pairs of/", metrics: ".chart" };
 
 const [, , count = "3", folder = ".local/pictures"] = process.argv;
@@ -31,7 +31,7 @@ const browser = await chromium.launch({
   args: ["--no-sandbox"],
   handleSIGINT: false,
 });
-// What waits for the page then fails, and the nodes are ended.
+// Closing the browser fails any pending wait, so the `finally` block stops the nodes.
 process.once("SIGINT", () => void browser.close());
 const isReal = nodes.length <= MAX_LOCAL_NODES;
 try {
@@ -117,7 +117,7 @@ async function takePictures(page: Page, state: string): Promise<void> {
   }
 }
 
-/** Failures belong to the picture. */
+/** Generates background load. Errors are ignored because the screenshots should show them. */
 async function keepBusy(): Promise<void> {
   for (let i = 0; !ended.signal.aborted; i++)
     await Promise.allSettled([client.update("sessions", `user-${i}`, () => i), sleep(PAUSE_MS)]);

@@ -2,7 +2,10 @@ import { expect } from "chai";
 import type { Page } from "playwright-core";
 import type { DynamoClient } from "../../client/client.ts";
 
-/** What a person does in the console. test/faults/console.test.ts plants bugs that these steps must catch. */
+/**
+ * User interactions with the console. test/faults/console.test.ts injects mutants that these steps must
+ * catch.
+ */
 export const AWAY = /Every key is served\. node-3 has been away/;
 const HTML = "<img src=x onerror=alert(1)>";
 const MAX_TABS = 30;
@@ -11,7 +14,7 @@ export async function seeNodeAway(page: Page): Promise<void> {
   await page.getByText(AWAY).waitFor();
 }
 
-/** Makes a conflict in this bucket, and finds it by keyboard. One of its values is HTML. */
+/** Creates two siblings in the bucket, one of which contains HTML, and navigates to them by keyboard. */
 export async function seeConflict(page: Page, client: DynamoClient, bucket: string): Promise<void> {
   for (const value of [HTML, "other"]) await client.putBlind(bucket, "a/b", value, { w: 3 });
   await page.getByLabel("Bucket").waitFor();
@@ -24,7 +27,7 @@ export async function seeConflict(page: Page, client: DynamoClient, bucket: stri
   expect(await page.locator("pre").allTextContents(), "values as text").to.have.members([HTML, "other"]);
 }
 
-/** Merges it by keyboard, after somebody else has written once more. */
+/** Merges the siblings by keyboard after another client has made a concurrent write. */
 export async function mergeConflict(page: Page, client: DynamoClient, bucket: string): Promise<void> {
   await client.putBlind(bucket, "a/b", "later", { w: 3 });
   await tabTo(page, "New value");
@@ -40,7 +43,7 @@ export async function mergeConflict(page: Page, client: DynamoClient, bucket: st
   ).to.have.members(["merged", "later"]);
 }
 
-/** Goes on with the key Tab until the element with this label or text has the focus. */
+/** Presses Tab until the element with this label or text has the focus. */
 async function tabTo(page: Page, name: string): Promise<void> {
   for (let i = 0; i < MAX_TABS; i++) {
     await page.keyboard.press("Tab");

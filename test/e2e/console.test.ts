@@ -10,7 +10,7 @@ import { adminAnswer } from "../integration/admin-answer.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { AWAY, mergeConflict, seeConflict, seeNodeAway } from "./console-steps.ts";
 
-/** What a person sees of four real nodes, in a real browser. */
+/** Drives the console of a real four-node cluster in a real browser. */
 const WAIT_MS = 60_000;
 const CHROMIUM = "/usr/bin/chromium";
 const MAX_CONSOLE_BYTES = 40 * 1_024;
@@ -22,7 +22,7 @@ describe("cluster: the web console", function () {
   const nodes = harness.nodes(4);
   const fifth = harness.nodes(5)[4]!;
   const address = `http://${nodes[0]!.admin}`;
-  /** What the browser itself complains about, such as a file that its policy refuses. */
+  /** Errors and warnings from the browser, such as Content Security Policy violations. */
   const complaints: string[] = [];
   let browser: Browser;
   let page: Page;
@@ -78,7 +78,7 @@ describe("cluster: the web console", function () {
     await page.getByRole("cell", { name: "down" }).first().waitFor();
     for (const command of ["status", "doctor"])
       expect(expectCode(await harness.command(4, [command]), 1).out, command).to.match(AWAY);
-    // The alert is made of this.
+    // The alert is based on this series.
     const metrics = await (await fetch(`${address}/metrics`)).text();
     expect(metrics).to.include('dynamokv_health_issue{code="node_down",level="degraded",node="node-3"} 1');
   });
@@ -178,7 +178,7 @@ describe("cluster: the web console", function () {
       const other = await context.newPage();
       await other.goto(`${address}/console/`);
       await other.addScriptTag({ path: AXE });
-      // Only colours depend on the scheme.
+      // Only the color rules depend on the color scheme.
       const rules = colorScheme === "light" ? "" : `{ runOnly: ["color-contrast"] }`;
       for (const name of ["Ring", "Nodes", "Data", "Repair", "Metrics"]) {
         await other.getByRole("link", { name }).click({ timeout: WAIT_MS });
@@ -196,7 +196,7 @@ describe("cluster: the web console", function () {
     expect(complaints).to.deep.equal([]);
   });
 
-  /** Of the nodes that no test kills. */
+  /** Creates a client of the two nodes that no test kills. */
   function clientOfOthers(): DynamoClient {
     return new DynamoClient({ endpoints: [nodes[0]!, nodes[1]!].map((node) => `http://${node.client}`) });
   }

@@ -9,7 +9,7 @@ import { shellBlocksOf } from "../shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
-/** With the last line that their commands print. */
+/** The pages under test, each with a pattern for the last line that its commands print. */
 const PAGES = {
   "README.md": /^Settle it: /,
   "docs/tutorials/cart-in-nodejs.md": /^\["bread","honey","jam","milk","tea"\]$/,
@@ -21,28 +21,26 @@ const PAGES = {
   "docs/how-to/sessions.md": /^404$/,
   "docs/how-to/users.md": /^Clients without a password may do nothing\.$/,
 };
-/** It needs three machines, so it has a test of its own: three-machines.test.ts. */
+/** Needs three machines, so three-machines.test.ts covers it. */
 const THREE_MACHINES = "docs/how-to/three-machines.md";
-/** It needs a Kubernetes, so test/kubernetes/applications.test.ts runs it. */
+/** Needs Kubernetes, so test/kubernetes/applications.test.ts covers it. */
 const IN_KUBERNETES = "docs/how-to/operate-in-kubernetes.md";
 
-/**
- * Runs all `sh` blocks of a page in one shell, in their order, on a fresh cluster with the usual ports.
- */
+/** Runs all `sh` blocks of a page in order in one shell, against a fresh cluster on the default ports. */
 describe("the commands of a page run as they are written", function () {
   this.timeout(180_000);
   let checkout: string;
 
-  // A checkout of its own, so that the pages change nothing in this one.
+  // Each test gets its own checkout, so that the commands cannot modify this one.
   beforeEach(() => {
     checkout = mkdtempSync(path.join(os.tmpdir(), "dynamokv-page-"));
     for (const name of readdirSync(ROOT)) {
       const [from, to] = [path.join(ROOT, name), path.join(checkout, name)];
-      // Two tests make the client's package, perhaps at the same time.
+      // Copied rather than linked, because two tests build the client package, possibly concurrently.
       if (["client", "node"].includes(name)) cpSync(from, to, { recursive: true });
       else if (![".git", ".local", ".ci", "shop"].includes(name)) symlinkSync(from, to);
     }
-    // npm takes what is there. So it needs no registry.
+    // npm reuses the installed copy, so it needs no registry.
     mkdirSync(path.join(checkout, "shop/node_modules"), { recursive: true });
     cpSync(path.join(ROOT, "node_modules/undici"), path.join(checkout, "shop/node_modules/undici"), {
       recursive: true,
@@ -81,14 +79,14 @@ describe("the commands of a page run as they are written", function () {
     it(page, async () => {
       const commands = shellBlocksOf(page)
         .join("")
-        // Everything is compiled already.
+        // Everything is already compiled.
         .replaceAll("mkdir shop", "true")
         .replaceAll("make wipe && ", "./dynamokv local wipe && ")
         .replaceAll("make up", "./dynamokv local up")
         .replaceAll("make wipe", "echo && true")
-        // A longer load shows no more here, and it keeps all cores busy.
+        // A longer benchmark would test nothing more and would keep all cores busy.
         .replaceAll("bench --seconds 10", "bench --seconds 2")
-        // This page shows a conflict, and 4 is the code for one.
+        // This command demonstrates a conflict, which has exit code 4.
         .replaceAll("get carts bob\n", "get carts bob 2>&1 || [ $? = 4 ]\n");
       expect((await shell(commands)).trimEnd().split("\n").at(-1)).to.match(last);
     });

@@ -12,7 +12,7 @@ import { expectCode, LocalClusterHarness } from "../integration/local-cluster-ha
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const run = promisify(execFile);
 
-/** What people copy into their own programs and machines, as it is in the repository. */
+/** Runs the examples that users copy, exactly as they are in the repository. */
 describe("examples on a cluster of three nodes", function () {
   this.timeout(120_000);
   const harness = new LocalClusterHarness();

@@ -1,4 +1,4 @@
-/** These cases restart a whole cluster a dozen times, which is too slow for `make test`. */
+/** These tests restart a whole cluster a dozen times, which is too slow for `make test`. */
 import { readFileSync, renameSync, rmSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
@@ -14,7 +14,7 @@ function idOf(node: LocalNode): string {
   return (JSON.parse(readFileSync(inData(node, "node.json"), "utf8")) as { id: string }).id;
 }
 
-/** Asks for the node's own copy, because for a normal read the other nodes could answer. */
+/** Reads the node's local replica, because a normal read could be served by the other nodes. */
 async function copyAt(node: LocalNode, key: string): Promise<number> {
   return (await fetch(`http://${node.admin}/admin/v1/replica/demo/${key}`)).status;
 }
@@ -44,7 +44,7 @@ describe("local cluster after concurrent starts and lost files", () => {
 
   it("a node whose folder was removed under it takes its place again, and is filled", async () => {
     const id = idOf(third);
-    // The node still writes there. A file that appears in the middle would make the removal fail.
+    // Rename first: the node is still writing, and a file created during the removal would make it fail.
     renameSync(third.directory, `${third.directory}-gone`);
     rmSync(`${third.directory}-gone`, { recursive: true });
     expectCode(await harness.up(), 0);

@@ -6,14 +6,14 @@ import { expectCode, LocalClusterHarness } from "../integration/local-cluster-ha
 import { RawConnection, request } from "../unit/node/http/raw-http.ts";
 
 /**
- * Fifteen siblings of 1 MB under one key make a record of 15 MB, and an answer of 20 MB. Many clients request
- * it at the same time, and some of them do not read the answer. They must not fill any node's memory, and
- * must not block other clients.
+ * Fifteen 1 MB siblings under one key make a 15 MB record and a 20 MB response. Many clients request it
+ * concurrently, and some never read the response. This must neither exhaust a node's memory nor block other
+ * clients.
  */
 const SIBLINGS = 15;
 const GETS = 40;
 const NOT_READING = 60;
-/** Before nodes had a memory budget, these gets took 2 GiB. */
+/** Without the memory budget, these gets use 2 GiB. */
 const MAX_MEMORY_MIB = 1_024;
 
 describe("cluster: many gets of a long record at once: N=3 W=2 R=2", function () {
@@ -55,7 +55,7 @@ async function statusOf(url: string): Promise<number> {
   return answer.status;
 }
 
-/** The most memory that the node's process has used since its start. */
+/** Returns the peak resident memory of the node's process. */
 async function mostMemoryMib(node: LocalNode): Promise<number> {
   const status = readFileSync(`/proc/${await runningPid(node)}/status`, "utf8");
   return Number(/^VmHWM:\s+(\d+) kB$/m.exec(status)![1]) / 1024;

@@ -11,13 +11,13 @@ import { preferenceLists } from "../../node/core/ring/preference-list.ts";
 import { addConsole } from "../../node/http/admin/console.ts";
 
 /**
- * What the console asks for, of a cluster that does not run. So its pages can be looked at with forty nodes.
- * Ring and verdict come from the code that real nodes use. Keys and values are missing: console.test.ts has
- * them, from real nodes.
+ * Fakes the admin API responses that the console needs, so that its pages can be reviewed with forty nodes.
+ * The ring and the health come from production code. Keys and values are not faked; console.test.ts covers
+ * them with real nodes.
  */
 export interface MadeCluster {
   readonly nodes: number;
-  /** One node in eight is dead, and the next one has a full disk. */
+  /** If true, one node in eight is down and the next one has a full disk. */
   readonly isInTrouble: boolean;
 }
 
@@ -27,7 +27,7 @@ const GIB = 2 ** 30;
 const HISTORY_STEPS = 240;
 const HISTORY_STEP_MS = 10_000;
 
-/** Serves the console with these answers on a free port of loopback. */
+/** Serves the console and the fake admin API on a free loopback port. */
 export async function serveMadeCluster(made: MadeCluster): Promise<{ server: Server; address: string }> {
   const answers = answersOf(made);
   const app = express();
@@ -149,7 +149,7 @@ function answersOf({ nodes: count, isInTrouble }: MadeCluster) {
   return { cluster, statusOf, preferenceList };
 }
 
-/** An hour with a busy moment. Each node has lines of its own. */
+/** Generates an hour of history with one load spike, different for each node. */
 function historyOf(i: number): AdminHistory {
   const nowMs = Date.now();
   const steps = Array.from({ length: HISTORY_STEPS }, (_, step) => step);

@@ -4,7 +4,10 @@ import { fileURLToPath } from "node:url";
 import type { CaseOrder, ClientRunner } from "../integration/clients/client-case.ts";
 
 const SOURCES = new URL("../../", import.meta.url);
-/** Without installed packages: the client needs only the standard library. Warnings are errors. */
+/**
+ * Disables installed packages, because the client needs only the standard library, and turns warnings into
+ * errors.
+ */
 const FLAGS = ["-I", "-S", "-B", "-X", "dev", "-W", "error"];
 
 export class PythonRunner implements ClientRunner {

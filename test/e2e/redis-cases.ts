@@ -1,11 +1,11 @@
 /**
- * What Redis clients ask, and where our door answers something else than a Redis. Each case begins with an
- * empty database.
+ * A sequence of Redis commands, with the places where the Redis listener deliberately replies differently
+ * from Redis. Each case starts with an empty database.
  */
 export interface RedisCase {
   readonly name: string;
   readonly commands: readonly (readonly string[])[];
-  /** Answers of the door that differ from those of Redis, by the number of the command. */
+  /** The replies that differ from those of Redis, by command index. */
   readonly differs?: Readonly<Record<number, unknown>>;
 }
 
@@ -70,7 +70,7 @@ export const REDIS_CASES: readonly RedisCase[] = [
       ["TTL", "b"],
       ["SETEX", "b", "0", "1"],
     ],
-    // No value lives longer than ten years.
+    // The TTL is capped at ten years.
     differs: { 10: "ten years from now" },
   },
   {

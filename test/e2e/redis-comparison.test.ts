@@ -36,7 +36,7 @@ describe("the Redis listener replies as a real Redis server does", () => {
         const [expected, given] = [await said(real, command!, args), await said(ours, command!, args)];
         const what = `${number}: ${[command, ...args].join(" ")}`;
         const other = differs[number];
-        // TTL rounds to seconds. So it may differ once the case has taken half a second.
+        // TTL rounds to seconds, so the replies may differ once the case has run for half a second.
         const passed = Math.round((performance.now() - startMs) / 1_000);
         if (other === undefined && command === "TTL" && Number(expected) > 0)
           expect(given, what).to.be.closeTo(Number(expected), passed);
@@ -47,7 +47,10 @@ describe("the Redis listener replies as a real Redis server does", () => {
     });
 });
 
-/** The answer, or the error as text. A SCAN goes on to its end: its pages may be empty before that. */
+/**
+ * Returns the reply or the error message. A SCAN is followed to its end, because intermediate pages may be
+ * empty.
+ */
 async function said(client: Redis, command: string, args: readonly string[]): Promise<unknown> {
   try {
     const answer = await client.call(command, ...args);

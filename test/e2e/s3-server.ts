@@ -9,12 +9,13 @@ import { setTimeout as pause } from "node:timers/promises";
 
 const KEY = { id: "dynamokv", secret: "a-secret-of-the-test" };
 const LOOK_MS = 20;
-/** Of a body, that a cut connection lets through. */
+/** How much of a body is forwarded before the connection is dropped. */
 const CUT_AFTER_BYTES = 1_000;
 
 /**
- * A real S3 server behind a proxy. While `isFaulty`, the proxy answers 503 to the first attempt of each
- * request. It cuts the second one in the middle, and is slow with the third one.
+ * A real S3 server behind a fault-injecting proxy. While `isFaulty` is set, the proxy responds with 503 to
+ * the first attempt of each request, drops the connection midway through the second, and slows down the
+ * third.
  */
 export class S3Server {
   readonly bucket = "backups";
@@ -24,9 +25,9 @@ export class S3Server {
   #server: ChildProcess | undefined;
   #port = 0;
   isFaulty = false;
-  /** As a bucket that locks its objects: it refuses deletes, and files without a checksum. */
+  /** Emulates Object Lock: denies deletes, and uploads without a checksum. */
   isWriteOnce = false;
-  /** How many requests were refused or cut. */
+  /** The number of requests that got a 503 or had their connection dropped. */
   faults = 0;
 
   async start(): Promise<void> {
@@ -38,7 +39,7 @@ export class S3Server {
     await once(this.#proxy.listen(0, "127.0.0.1"), "listening");
   }
 
-  /** The variables with which a program finds this server. */
+  /** Returns the environment variables that point a program at this server. */
   variables(secret = KEY.secret): Record<string, string> {
     return {
       AWS_ENDPOINT_URL_S3: `http://127.0.0.1:${(this.#proxy.address() as AddressInfo).port}`,
@@ -101,7 +102,7 @@ async function passOn(
     if (cut === undefined) to.end();
     else setImmediate(cut);
   } catch {
-    // One side has gone, and the other one goes with it.
+    // One side closed its connection, so close the other one too.
     to.destroy();
   }
 }

@@ -7,9 +7,7 @@ import { expect } from "chai";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
-/**
- * Runs the page's commands as they are written. Three addresses of this machine stand for the three machines.
- */
+/** Runs the commands of the page as written, with three loopback addresses in place of the three machines. */
 describe("the page on three machines without Kubernetes", function () {
   this.timeout(120_000);
   const scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-machines-"));
@@ -33,7 +31,7 @@ describe("the page on three machines without Kubernetes", function () {
   });
 
   function run(block: string): string {
-    // A busy machine needs more time to start nodes.
+    // Nodes take longer to start on a busy machine.
     const env = { ...process.env, DYNAMOKV_TIMEOUT_MS: "60000" };
     const done = spawnSync("sh", ["-ec", block], { cwd: machines[0], env, encoding: "utf8" });
     expect(done.status, done.stderr).to.equal(0);

@@ -9,9 +9,9 @@ import { expectCode, LocalClusterHarness, startNode } from "../integration/local
 import { endAtOnce } from "./harness/node-signals.ts";
 
 /**
- * A node loses its databases, or gets old copies back, and keeps its identity. The node or its peers must
- * notice this. The node must not vote in reads until it has compared its keys with every co-owner. It accepts
- * writes all the time.
+ * A node keeps its identity but loses its databases or has them rolled back. The node or its peers must
+ * detect this. Until it has synchronized with every peer replica, the node must not count toward read
+ * quorums, but it keeps accepting writes.
  */
 const MAX_STATE_MS = 60_000;
 const POLL_MS = 50;
@@ -133,7 +133,7 @@ async function metric(node: LocalNode, name: string): Promise<number> {
   return Number(new RegExp(`^${name} (\\d+)$`, "m").exec(text)?.[1]);
 }
 
-/** Waits until `isSo` answers true. A node that does not answer yet is not an error. */
+/** Polls until `condition` is true. An error counts as false, because the node may still be starting. */
 async function until(what: string, isSo: () => Promise<boolean>): Promise<void> {
   const deadlineMs = performance.now() + MAX_STATE_MS;
   for (;;) {
@@ -156,7 +156,7 @@ function countOf(text: string, part: string): number {
   return text.split(part).length - 1;
 }
 
-/** The flags that the node's process was started with. The test uses them to start this node alone. */
+/** Returns the flags of the node's running process, so that the test can restart only this node. */
 async function flagsOf(node: LocalNode): Promise<string[]> {
   const pid = await runningPid(node);
   if (pid === undefined) throw new Error(`node ${node.index} is not running`);

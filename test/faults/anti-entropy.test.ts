@@ -10,8 +10,8 @@ import { expectCode, LocalClusterHarness } from "../integration/local-cluster-ha
 import { endAtOnce } from "./harness/node-signals.ts";
 
 /**
- * Different copies become equal without reads and hints. A node comes back without its databases, or with old
- * copies of them. Equal roots show that the copies are equal. The metrics show how much was moved.
+ * Replicas converge without reads or hints after a node restarts with missing or rolled-back databases. Equal
+ * Merkle roots prove convergence, and the metrics show how much data was transferred.
  */
 const MAX_EQUAL_MS = 120_000;
 const POLL_MS = 200;
@@ -107,7 +107,7 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
     expectCode(await harness.up(), 0);
     await untilEqual(nodes);
     for (let i = 0; i < 10; i++) expect((await replica(third, `late-${i}`)).dots.length).to.equal(1);
-    // Both other nodes may begin at the same time and send the same ten records.
+    // Both peers may start an exchange at the same time and send the same ten records.
     expect(await movedRecords(nodes, 10)).to.be.within(10, 30);
     expect(await sumOf(nodes, "dynamokv_anti_entropy_bytes_total")).to.be.lessThan(400_000);
   });
@@ -118,7 +118,7 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
   });
 });
 
-/** Waits until all nodes have the same keys and roots. Returns the partitions of the first node. */
+/** Waits until all nodes have the same key counts and Merkle roots. Returns the first node's partitions. */
 async function untilEqual(nodes: readonly LocalNode[]): Promise<AdminPartitions["partitions"]> {
   const deadlineMs = performance.now() + MAX_EQUAL_MS;
   for (;;) {
@@ -138,8 +138,8 @@ async function untilEqual(nodes: readonly LocalNode[]): Promise<AdminPartitions[
 }
 
 /**
- * Waits until the expected number is reached. An exchange is counted when it ends, a little after its last
- * row has made the roots equal.
+ * Waits until the metric reaches `expected` and returns its value. An exchange is counted when it finishes,
+ * slightly after its last row has made the roots equal.
  */
 async function movedRecords(nodes: readonly LocalNode[], expected: number): Promise<number> {
   const deadlineMs = performance.now() + MAX_EQUAL_MS;

@@ -7,12 +7,18 @@ import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
 const KEYS = Number(process.env["DRILL_KEYS"] ?? "1000");
-/** Keys that an application counts up all the time. */
+/** The number of keys that the application increments continuously. */
 const COUNTERS = 20;
-/** Between two counts of a key. Without it they keep all cores busy, and the backup gives way to them. */
+/**
+ * The pause between increments of a key. Without it the load saturates the CPU and the backup throttles
+ * itself.
+ */
 const PAUSE_MS = 200;
 
-/** The drill of docs/how-to/backups.md: a whole cluster is lost, and one of another size takes its place. */
+/**
+ * The restore drill from docs/how-to/backups.md: an entire cluster is lost and restored into one of a
+ * different size.
+ */
 describe("cluster: a lost cluster comes back from its backup, in another size", function () {
   this.timeout(120_000 + KEYS * 60);
   const clusters = [new LocalClusterHarness(), new LocalClusterHarness()] as const;
@@ -33,7 +39,9 @@ describe("cluster: a lost cluster comes back from its backup, in another size", 
     return client;
   }
 
-  /** An application: it reads a count, and writes the next one. Returns what was acknowledged last. */
+  /**
+   * Increments counters by read-modify-write until stopped, and tracks the last acknowledged value of each.
+   */
   function countUp(client: DynamoClient): { readonly acknowledged: number[]; stop: () => Promise<void> } {
     const acknowledged = Array.from({ length: COUNTERS }, () => 0);
     const end = new AbortController();

@@ -13,12 +13,15 @@ import { FaultCluster } from "./harness/fault-cluster.ts";
 import { shownBy, Workload } from "./harness/workload.ts";
 
 const RUNS = Number(process.env["BACKUP_RUNS"] ?? "20");
-/** They overlap. Then the node comes back, and the next one is killed at once. So hints are under way. */
+/**
+ * The number of overlapping backups while one node is down. That node then restarts and the next is killed
+ * immediately, so hints are still pending.
+ */
 const RUNS_PER_VICTIM = 10;
-/** A small backup has one file for each segment. */
+/** A small backup has one file per segment. */
 const FILES = 16;
 
-/** The history checker reads each backup as if it were a get of every key, asked when the backup began. */
+/** The history checker treats each backup as a read of every key, invoked when the backup started. */
 describe("faults: backups of five nodes under load", function () {
   this.timeout(300_000 + RUNS * 30_000);
   let cluster: FaultCluster;
@@ -43,7 +46,7 @@ describe("faults: backups of five nodes under load", function () {
     await cluster.remove();
   });
 
-  /** Checks all backups that are there, and returns them. */
+  /** Checks every existing backup against the history and returns the manifests. */
   async function checked(): Promise<Manifest[]> {
     const place = new DirectoryPlace(folder);
     const manifests = await readManifests(place, (each) => each, { onUnread: (name) => expect.fail(name) });
@@ -72,7 +75,7 @@ describe("faults: backups of five nodes under load", function () {
     expectCode(await cli(backup), 0);
     const [data, manifests] = [path.join(folder, "data/faults"), path.join(folder, "manifests/faults")];
     let unfinished = 0;
-    // At each file, at the manifest, and while the older backup is removed.
+    // Kill it at each data file, at the manifest, and while it deletes the older backup.
     for (let step = 1; step <= FILES + 2; step++) {
       const [older, told] = [readdirSync(data), readdirSync(manifests)];
       const killWhen = (): boolean => {

@@ -11,36 +11,36 @@ import { ringOf } from "./harness/ring-change-load.ts";
 import { readBack, Workload } from "./harness/workload.ts";
 
 /**
- * A ring of three nodes and two spares, each on its own address. Clients read, write and delete all the time,
- * through the client library with all five nodes as endpoints. They must not notice any change of the
- * cluster: `expectUnnoticed` and `expectWhole` check that.
+ * A fixture for ring change tests: three members and two unjoined nodes, each on its own address. Clients
+ * continuously read, write and delete through the client library, with all five nodes as endpoints. Ring
+ * changes must be invisible to them, which `expectNoClientImpact` and `expectConverged` check.
  */
 const KEYS = 200;
 const CLIENTS = 4;
 const MAX_THINK_MS = 40;
-/** With this many partitions a change takes some seconds, so that a test can act in the middle of it. */
+/** With this many partitions a change takes several seconds, so a test can inject a fault midway. */
 const PARTITIONS = 128;
-/** Acknowledged writes to wait for after each change. */
+/** The number of acknowledged writes to wait for after each change. */
 const STEP = 40;
 const MAX_ADMIN_MS = 30_000;
 const MAX_WAIT_MS = 120_000;
-/** Each look costs every node some processor time, which other tests lack. */
+/** Each poll costs CPU time on every node, which other tests need. */
 const POLL_MS = 200;
-/** A moment of a change can be short. */
+/** Shorter, because a stage of a change can be brief. */
 const MOMENT_POLL_MS = 20;
-/** Less than the time that copies take to move. */
+/** Less than the duration of a transfer. */
 const MAX_MOVING_MS = 500;
 /**
- * Refusals that end by themselves. `not_joinable`: the joining node has not yet reported its ring store.
- * `stale_epoch`: the ring has a new epoch, because it has just dropped a node that left.
+ * Transient rejections. `not_joinable`: the joining node has not yet reported its ring store. `stale_epoch`:
+ * the ring has just advanced its epoch to drop a departed node.
  */
 const EARLY = ["not_joinable", "stale_epoch"];
 
 /**
- * Moments of a change:
- * - moving: copies move, and some are still incomplete.
- * - moved: all copies are complete, and the flip is next.
- * - flipped: the new owners take over.
+ * The stages of a ring change:
+ * - moving: the transfer is in progress and some replicas are incomplete.
+ * - moved: all replicas are complete and the cutover is next.
+ * - cutover: the new owners take over.
  */
 export type Moment = "moving" | "moved" | "flipped";
 
@@ -67,7 +67,7 @@ export class ChangingCluster {
     });
   }
 
-  /** Starts the nodes and the ring, but not the clients. */
+  /** Starts the nodes and bootstraps the ring without starting the clients. */
   async form(): Promise<void> {
     await this.cluster.form();
     const { token } = this.cluster;
@@ -103,7 +103,7 @@ export class ChangingCluster {
     return nodes.map((node) => this.cluster.idOf(node));
   }
 
-  /** Members of the latest ring. The node that leads changes first comes first. */
+  /** Returns the members of the latest ring, starting with the preferred leader of ring changes. */
   async members(): Promise<FaultNode[]> {
     const { members } = await this.ring();
     return members
@@ -112,7 +112,7 @@ export class ChangingCluster {
       .map((id) => this.cluster.byId(id));
   }
 
-  /** The latest ring that a running node serves. */
+  /** Returns the latest ring that any running node has. */
   async ring(): Promise<AdminRing> {
     const rings = (await Promise.all(this.nodes.map(ringOf))).filter((ring) => ring !== undefined);
     const [latest] = rings.toSorted((a, b) => b.generation - a.generation || b.epoch - a.epoch);
@@ -121,8 +121,8 @@ export class ChangingCluster {
   }
 
   /**
-   * Asks that node for a change of the latest ring. Retries if the refusal is one that ends by itself.
-   * Rejects with DynamoError for any other refusal.
+   * Submits a change of the latest ring to `node`, retrying transient rejections. Any other rejection is
+   * thrown as a DynamoError.
    */
   async ask(node: FaultNode, asked: Asked): Promise<RingChangeResult> {
     const endMs = performance.now() + MAX_WAIT_MS;
@@ -150,8 +150,8 @@ export class ChangingCluster {
   }
 
   /**
-   * Resolves when the change has reached this moment, as `node` reports it. A node that is asked for the
-   * progress also drives the change. Rejects if the change is over.
+   * Resolves when `node` reports that the change has reached this stage, and rejects if the change finishes
+   * first. Polling a node for progress also makes it drive the change.
    */
   async untilMoment(moment: Moment, node: FaultNode): Promise<void> {
     let begun = false;
@@ -168,7 +168,10 @@ export class ChangingCluster {
     if (moment === "moving") await new Promise((resolve) => setTimeout(resolve, randomInt(MAX_MOVING_MS)));
   }
 
-  /** Resolves when the ring is settled on these members, and every running one of them knows it. */
+  /**
+   * Resolves when every running node in `members` has a ring with exactly these members and no change in
+   * progress.
+   */
   async untilSettled(members: readonly FaultNode[]): Promise<void> {
     const ids = this.idsOf(members).toSorted();
     await this.until(`the ring is settled on ${ids.join(", ")}`, async () => {
@@ -181,14 +184,14 @@ export class ChangingCluster {
     this.cluster.settled(ids);
   }
 
-  /** Clients have seen no error and no violation so far, and their writes go on. */
+  /** Checks that writes are still being acknowledged and that clients have seen no errors or violations. */
   async expectUnnoticed(): Promise<void> {
     await this.load.history.moreAcknowledged(STEP);
     expect(this.load.history.errors).to.deep.equal([]);
     expect(this.load.violations).to.deep.equal([]);
   }
 
-  /** Resolves when a node that has left has no data any longer. Then it may join again. */
+  /** Resolves when a departed node holds no keys or hints, after which it can rejoin. */
   async untilEmpty(node: FaultNode): Promise<void> {
     await this.until(`node ${node.index} keeps nothing`, async () => {
       const { storage, hints } = await this.cluster.status(node);
@@ -197,8 +200,8 @@ export class ChangingCluster {
   }
 
   /**
-   * Ends the load and checks the cluster. Every acknowledged write must be there, and nothing deleted or
-   * replaced may return. All copies must be equal, and only owners may have them.
+   * Stops the load and checks the final state: no acknowledged write is lost, no deleted or superseded value
+   * is resurrected, all replicas are in sync, and only owners hold them.
    */
   async expectWhole(): Promise<void> {
     await this.load.stop();
@@ -207,7 +210,7 @@ export class ChangingCluster {
     expect(await readBack(this.load.history, endpoints)).to.deep.equal([]);
   }
 
-  /** Resolves with the first answer that is not false. A call that fails counts as false. */
+  /** Polls until the result is not false and returns it. An error counts as false. */
   async until<T>(what: string, ask: () => Promise<T | false>, pollMs = POLL_MS): Promise<T> {
     const endMs = performance.now() + MAX_WAIT_MS;
     for (;;) {

@@ -8,7 +8,10 @@ import { runNft } from "./harness/packet-filter.ts";
 
 const CLIENT = new URL("../../dist/client/client.js", import.meta.url).href;
 
-/** What unit tests cannot do to a client: very many calls, many writers, forgotten connections. */
+/**
+ * Covers what unit tests cannot: very many concurrent calls, many writers, and connections dropped by a
+ * firewall.
+ */
 describe("the client under strain", function () {
   this.timeout(120_000);
   const harness = new LocalClusterHarness();
@@ -19,7 +22,7 @@ describe("the client under strain", function () {
   });
   after(() => harness.remove());
 
-  /** Runs a program in a process of its own. `client` is there, with time enough for a busy machine. */
+  /** Runs a program in its own process. It gets a `client` whose timeouts allow for a busy machine. */
   async function program(source: string): Promise<string> {
     const options = { endpoints, timeoutMs: 20_000, waitMs: 100_000 };
     const client = `import { DynamoClient } from "${CLIENT}";
@@ -67,7 +70,7 @@ describe("the client under strain", function () {
   });
 });
 
-/** This machine's ports of the open connections to a port. */
+/** Returns the local ports of the established connections to `port`. */
 function localPortsTo(port: number): number[] {
   const portOf = (address: string): number => parseInt(address.split(":")[1]!, 16);
   return readFileSync("/proc/net/tcp", "utf8")
@@ -80,7 +83,7 @@ function localPortsTo(port: number): number[] {
 
 const OPEN = "01";
 
-/** Drops all packets from and to these ports. */
+/** Drops all packets to and from these ports. */
 function forget(ports: readonly number[]): Promise<void> {
   const list = `{ ${ports.join(", ")} }`;
   const rules = `tcp sport ${list} drop\ntcp dport ${list} drop\n`;

@@ -11,7 +11,7 @@ import { adminAnswer } from "../integration/admin-answer.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { endAtOnce } from "./harness/node-signals.ts";
 
-/** Changes a module of the console on its way to the browser. */
+/** A text replacement applied to a console module on its way to the browser. */
 type Bug = readonly [file: string, right: string, wrong: string];
 
 const NINE_HOURS_AGO = "--import=data:text/javascript,const{now}=Date;Date.now=()=>now()-9*3600000";
@@ -50,7 +50,7 @@ describe("cluster: the web console with planted bugs, strangers and a dead node"
   });
 
   it("shows a p99 within 10 % of what /metrics gives for the same minute", async () => {
-    // These are the only requests of this node, and they last for more than one step of its history.
+    // These are the only requests to this node, and they span more than one step of its history.
     for (const endMs = performance.now() + 20_000; performance.now() < endMs; await sleep(40))
       await (await fetch(`http://${second.client}/v1/kv/html/a%2Fb`)).arrayBuffer();
     const endedMs = Date.now();
@@ -130,7 +130,7 @@ describe("cluster: the web console with planted bugs, strangers and a dead node"
   }
 });
 
-/** Of gets, by the rule of Prometheus: even within its bucket. */
+/** Computes the p99 of GET requests as Prometheus does, by linear interpolation within a bucket. */
 function p99MsIn(metrics: string): number {
   const lines = metrics.matchAll(
     /^dynamokv_http_request_duration_seconds_bucket(?=.*"GET").*le="(.+?)".* (\d+)$/gm,

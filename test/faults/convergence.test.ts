@@ -6,8 +6,8 @@ import type { FaultNode } from "./harness/fault-node.ts";
 import { deleteDatabases } from "./harness/node-disks.ts";
 
 /**
- * Three nodes with N=3 leave no node to stand in for another. A node still gets back what it missed or lost,
- * without a read. Other nodes remember what it missed, and replicas compare their Merkle trees.
+ * Three nodes with N=3 leave no fallback node. A node must still recover missed or lost writes without any
+ * read, because its peers track the writes it missed and replicas compare their Merkle trees.
  */
 const BUCKET = "convergence";
 const KEYS = 1_000;

@@ -69,13 +69,14 @@ for (const writeQuorum of [2, 3]) {
       }
     }
 
-    /** Fails as soon as a healthy node is affected. */
+    /** Like `until`, but fails as soon as a healthy node is affected. */
     async function untilUnharmed(what: string, condition: () => Promise<boolean>): Promise<void> {
       await until(what, condition, expectUnaffected);
     }
 
     it("ignores ack-log.json with a flipped bit in each store id", async () => {
-      // A node ignores claims about its current process, so the healthy nodes must restart too.
+      // A node ignores data loss reports about its current incarnation, so the healthy nodes must restart
+      // too.
       await cluster.restart(cluster.nodes, () => {
         const file = path.join(faulty.dataDir, "ack-log.json");
         const flip = (digit: string): string => String.fromCharCode(digit.charCodeAt(0) ^ 1);
@@ -91,7 +92,7 @@ for (const writeQuorum of [2, 3]) {
     it("refills a node with a flipped bit in its GC clock", async () => {
       await cluster.restart([faulty], () =>
         editIdentity(faulty, (row) => {
-          // The leading digit of the time becomes 3.
+          // Changes the leading digit of the timestamp to 3.
           row[row.indexOf('"passed":1') + '"passed":'.length]! ^= 2;
           return row;
         }),

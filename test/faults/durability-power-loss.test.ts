@@ -11,7 +11,7 @@ const TITLE = "cluster: durability: N=3 W=2 R=2, power loss of all three nodes a
 const ROUNDS = 3;
 const CLIENTS = { clients: 16, retries: 0, timeoutMs: 5_000, maxThinkMs: 10 };
 
-/** The library needs Linux's LD_PRELOAD. */
+/** The shim needs LD_PRELOAD, so the test runs only on Linux. */
 if (process.platform === "linux") describe(TITLE, powerLoss);
 
 function powerLoss(this: Mocha.Suite): void {
@@ -61,7 +61,7 @@ function powerLoss(this: Mocha.Suite): void {
   it("on disks that do not keep the log's syncs the same loses acknowledged writes: this test can fail", async () => {
     expectCode(await harness.local("down"), 0);
     const { history, violations, isBroken } = await loadAndLosePower("lying", { forget: "-wal" });
-    // Such a disk may store half of a checkpoint. Then no node starts with the file, and all data is lost.
+    // Such a disk may persist half a checkpoint. No node can then open its database, so all data is lost.
     if (isBroken) return;
     const lost = violations.filter(({ kind }) => kind === "lost");
     expect(lost.length).to.be.greaterThan(history.acknowledged / 10);

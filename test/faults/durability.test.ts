@@ -6,7 +6,7 @@ import { expectCode, LocalClusterHarness } from "../integration/local-cluster-ha
 
 const ROUNDS = 3;
 
-/** Each call is one attempt, because a retry would only reach another dead node. */
+/** No retries, because a retry would only reach another dead node. */
 const CLIENTS = { clients: 16, retries: 0, timeoutMs: 5_000, maxThinkMs: 10 };
 
 describe("cluster: durability: N=3 W=2 R=2, kill -9 of all three nodes at once", function () {

@@ -16,24 +16,24 @@ import {
 import { readBack, Workload } from "./harness/workload.ts";
 
 /**
- * A cluster grows and shrinks while clients read, write and delete. No client may see an error. Every read
- * must show all that was acknowledged before it began. Nothing may be lost or come back, and little more may
- * move than necessary.
+ * A cluster scales out and in while clients read, write and delete. No client may see an error, and every
+ * read must reflect all writes acknowledged before it started. Nothing may be lost or resurrected, and the
+ * amount of data moved must be close to the minimum.
  *
- * TEST_ELASTIC_KEYS is the number of keys before the changes, such as 50000. If it is set, the test prints
- * its figures.
+ * TEST_ELASTIC_KEYS sets the number of preloaded keys, for example 50000, and makes the test print its
+ * measurements.
  */
 const KEYS = Number(process.env["TEST_ELASTIC_KEYS"] ?? 2_000);
 const TELLS = process.env["TEST_ELASTIC_KEYS"] !== undefined;
 const CLIENTS = 8;
 const MAX_THINK_MS = 20;
 const MAX_PADDING = 2_000;
-/** Acknowledged writes to wait for before, between and after the changes. */
+/** The number of acknowledged writes to wait for before, between and after the changes. */
 const STEP = 500;
 const MOVES_FACTOR = 1.1;
 /**
- * The bound for the bytes of all messages, as a multiple of the records that must move. Roots, digests of
- * rows and positions come on top of the records.
+ * The limit on transferred bytes, as a multiple of the size of the records that must move. The overhead
+ * consists of Merkle roots, row digests and positions.
  */
 const BYTES_FACTOR = 1.1;
 
@@ -42,7 +42,8 @@ describe(`cluster: three nodes with ${KEYS} keys grow to five and shrink to thre
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(5);
   const three = nodes.slice(0, 3);
-  // All five nodes at all times. The client library must hide nodes that have not joined yet or have left.
+  // Always all five nodes, because the client library must cope with nodes that have not joined yet or have
+  // left.
   const endpoints = nodes.map(({ client }) => `http://${client}`);
   const load = new Workload({
     name: "elastic",
@@ -107,7 +108,10 @@ describe(`cluster: three nodes with ${KEYS} keys grow to five and shrink to thre
     expect(load.violations).to.deep.equal([]);
   }
 
-  /** The bytes of each partition when its copies began to move. Later writes go to old and new owners. */
+  /**
+   * Returns the size of each partition when the transfer starts. Later writes go to both the old and the new
+   * owners.
+   */
   async function bytesAtBegin(
     from: readonly LocalNode[],
     changed: Promise<CommandRun>,
@@ -120,7 +124,7 @@ describe(`cluster: three nodes with ${KEYS} keys grow to five and shrink to thre
     }
   }
 
-  /** The duration of each call that began since then, in milliseconds. */
+  /** Returns the latency in milliseconds of each finished call that started at or after `startedMs`. */
   function callsSince(startedMs: number): number[] {
     return [...load.history.writes(), ...load.history.reads]
       .filter((call) => call.startedMs >= startedMs && Number.isFinite(call.endedMs))

@@ -12,8 +12,8 @@ import { storedRows } from "./stored-rows.ts";
 import { countTombstones } from "./tombstones.ts";
 
 /**
- * A node is removed while it is dead. The other members delete the keys that it still has, and then forget
- * the tombstones. After that, the node comes back with its old disk. Intervals and pauses are far below the
+ * A dead node is removed from the ring. The remaining members delete the keys that it still holds and purge
+ * the tombstones. The node then restarts with its old disk. Intervals and grace periods are far below the
  * defaults.
  */
 const ENV = {
@@ -21,7 +21,7 @@ const ENV = {
   DYNAMOKV_TOMBSTONE_GC_GRACE_MS: "6000",
   DYNAMOKV_MAX_REQUEST_TIMEOUT_MS: "3000",
   DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "2000",
-  // Longer than killing and removing the node takes. So the test still sees it listed as departed.
+  // Longer than it takes to kill and remove the node, so that the test still sees it listed as departed.
   DYNAMOKV_DEPARTED_NODE_TIMEOUT_MS: "40000",
 };
 const KEYS = Array.from({ length: 200 }, (_, i) => `key-${i}`);
@@ -60,7 +60,7 @@ describe("cluster: a node that left dead and comes back for good", function () {
     await until("its copies to be put aside", async () => setAside().length > 0);
     expect(members.map(rowsOf)).to.deep.equal([0, 0, 0]);
 
-    // The node learns either of the ring without it or of the seal round that it missed.
+    // The node learns either about the ring that excludes it or about the GC round that it missed.
     const isOutside = async () => ["left", "no_ring"].includes((await status(old)).state);
     await until("it to be back", () => isOutside().catch(() => false));
     await until("it to join", async () => (await harness.command(3, ["ring", "join", id, "--yes"])).code === 0);
@@ -83,7 +83,7 @@ async function until(what: string, isSo: () => Promise<boolean>): Promise<void> 
   }
 }
 
-/** Counts the rows in the data.db file itself, and does not ask the node. 0 if there is no file. */
+/** Counts the rows directly in data.db, bypassing the node. Returns 0 if the file does not exist. */
 function rowsOf(node: LocalNode): number {
   const isThere = readdirSync(node.dataDir).includes("data.db");
   return isThere ? storedRows(path.join(node.dataDir, "data.db")) : 0;

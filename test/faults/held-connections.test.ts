@@ -6,16 +6,16 @@ import { runningPid } from "../../cli/local/process.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
 /**
- * One stranger holds thousands of connections to a real node. Unit tests check the rules with small limits.
- * These tests check that the default limits fit the process: its files and its memory.
+ * One unauthenticated client holds thousands of connections to a real node. Unit tests cover the rules with
+ * small limits; these tests check that the default limits fit the process's file descriptors and memory.
  */
 const LIVEZ = "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n";
 const GET = "GET /v1/kv/a/b HTTP/1.1\r\nHost: localhost\r\n\r\n";
-/** More than any port keeps. */
+/** More than the connection limit of any listener. */
 const CONNECTIONS = 8_300;
-/** Fewer than the kernel's queue of new connections holds. */
+/** Fewer than the kernel's accept backlog. */
 const AT_ONCE = 100;
-/** Heads of 100,000 bytes once made a node grow by 815 MiB. */
+/** Without a limit, 100,000-byte headers grow a node by 815 MiB. */
 const MAX_GROWTH_MIB = 450;
 
 describe("a stranger who holds thousands of connections", function () {
@@ -32,7 +32,7 @@ describe("a stranger who holds thousands of connections", function () {
   });
   after(() => harness.remove());
 
-  /** Sends `text` on each connection, and closes none. */
+  /** Opens CONNECTIONS connections, sends `text` on each, and leaves them open. */
   async function hold(address: string, text: string): Promise<void> {
     const { hostname, port } = new URL(`http://${address}`);
     const bytes = Buffer.from(text);

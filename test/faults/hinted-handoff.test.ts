@@ -8,8 +8,9 @@ import { expectCode, LocalClusterHarness } from "../integration/local-cluster-ha
 import { endAtOnce } from "./harness/node-signals.ts";
 
 /**
- * Two of a key's three owners are killed, writes go on, and the two come back. The test reads no key while
- * hints are delivered. `/admin/v1/replica` shows only one node's own copy, and repairs nothing.
+ * Two of a key's three owners are killed, writes continue, and the owners restart. The test reads no key
+ * while hints are delivered: `/admin/v1/replica` returns only one node's local replica and triggers no read
+ * repair.
  */
 const KEYS = 300;
 const keys = ["ada", ...Array.from({ length: KEYS }, (_, i) => `key-${i}`)];
@@ -37,7 +38,7 @@ describe("cluster: hinted handoff: N=3 W=2 on five nodes", function () {
   });
   after(() => harness.remove());
 
-  /** The pending hints of these nodes, by owner. */
+  /** Counts the pending hints on these nodes, by owner. */
   async function pending(of: readonly LocalNode[]): Promise<Record<string, number>> {
     const sums: Record<string, number> = {};
     for (const node of of) {
@@ -48,7 +49,7 @@ describe("cluster: hinted handoff: N=3 W=2 on five nodes", function () {
     return sums;
   }
 
-  /** The nodes that have a copy, by index, and whether the copy is their own or for other nodes. */
+  /** Returns the nodes that hold the key, by index, and whether they hold it as a replica or as a hint. */
   async function copiesOf(key: string): Promise<Record<number, "own" | "for others">> {
     const copies: Record<number, "own" | "for others"> = {};
     for (const node of nodes) {
@@ -86,7 +87,7 @@ describe("cluster: hinted handoff: N=3 W=2 on five nodes", function () {
       client.close();
     }
     const counts = await pending(standIns);
-    // A living owner that was slow for a moment may have hints as well. So only the dead ones are checked.
+    // There may also be hints for a live owner that was briefly slow, so check only the dead ones.
     for (const id of deadIds) expect(counts[id], id).to.be.greaterThan(0);
   });
 
@@ -119,7 +120,7 @@ describe("cluster: hinted handoff: N=3 W=2 on five nodes", function () {
   });
 });
 
-/** Each call is one attempt, so that the test sees what a node itself answers. */
+/** Retries are disabled so that the test sees each node's own response. */
 function clientOf(nodes: readonly LocalNode[]): DynamoClient {
   return new DynamoClient({ endpoints: nodes.map((node) => `http://${node.client}`), retries: 0 });
 }

@@ -7,7 +7,7 @@ import { FaultCluster } from "./harness/fault-cluster.ts";
 import { type FaultNode, PORTS } from "./harness/fault-node.ts";
 import { between } from "./harness/packet-filter.ts";
 
-/** The partition outlasts a quarter of the request timeout, which is shorter for Redis commands. */
+/** The network partition outlasts a quarter of the request timeout, which is shorter for Redis commands. */
 const HTTP_PARTITION_MS = 600;
 const REDIS_PARTITION_MS = 250;
 const CONVERGENCE_TIMEOUT_MS = 120_000;
@@ -43,7 +43,7 @@ describe("faults: a write that follows a delete in a last-write-wins bucket", fu
     return { status: response.status, text, context: response.headers.get("X-Dynamo-Context")! };
   }
 
-  /** Sends one command, and repeats it while the node reports that too few owners are reachable. */
+  /** Sends one command, retrying while the node reports that too few owners are reachable. */
   async function redis(node: FaultNode, command: string, ...args: string[]): Promise<unknown> {
     const client = new Redis(PORTS.redis, node.host);
     try {
@@ -57,14 +57,14 @@ describe("faults: a write that follows a delete in a last-write-wins bucket", fu
     }
   }
 
-  /** Writes through node 3, and repeats the request while it reports that its quorum is unreachable. */
+  /** Writes through node 3, retrying while it reports that its quorum is unreachable. */
   async function put(path: string, value: string, context?: string): Promise<void> {
     let status = 503;
     while (status === 503) ({ status } = await http(node3, "PUT", path, value, context));
     expect(status).to.equal(204);
   }
 
-  /** Node 3 misses the delete, and is still cut off when the write starts. */
+  /** Node 3 misses the delete and is still partitioned when the write starts. */
   async function deleteThenWrite(
     path: string,
     write: () => Promise<unknown>,

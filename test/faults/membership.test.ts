@@ -8,9 +8,7 @@ import type { AdminMember, AdminMembers, AdminStatus } from "../../common/api/ad
 import { adminAnswer } from "../integration/admin-answer.ts";
 import { FaultNode } from "./harness/fault-node.ts";
 
-/**
- * Gossip and failure detection between real processes: which nodes know each other, and what they believe.
- */
+/** Gossip and failure detection between real processes. */
 const MIN_STOPPED_MS = 1_500;
 
 describe("cluster: membership", function () {
@@ -27,7 +25,7 @@ describe("cluster: membership", function () {
 
   after(() => rmSync(directory, { recursive: true, force: true }));
 
-  /** A node at 127.0.2.`place`, with its data in `name`. At first it knows only `seed`. */
+  /** Creates a node at 127.0.2.`index` with its data in the directory `name` and a single seed. */
   function nodeAt(place: number, name: string, seed: string): FaultNode {
     const data = path.join(directory, name);
     mkdirSync(data, { recursive: true });
@@ -97,7 +95,7 @@ describe("cluster: membership", function () {
 
     const moved = nodeAt(14, "moving-13", seed);
     await moved.start();
-    // A node is up as soon as it is connected. What it says of itself arrives a moment later.
+    // A node is marked up as soon as it connects, but its gossip entry arrives slightly later.
     const after = await eventually(
       second,
       id,
@@ -131,12 +129,12 @@ describe("cluster: membership", function () {
       expect(member).to.include({ reason: "silent", reachable: true });
     }
     await eventually(first, id, ({ suspectedBy }) => suspectedBy.length === 1);
-    // If the others notice the silence within 0.6 s, the stop would be too short for the stopped node to
-    // count it as a stall.
+    // If the peers detected the pause within 0.6 s, it would be too short for the paused node to count it as
+    // a stall.
     await pause(Math.max(0, MIN_STOPPED_MS - (performance.now() - stoppedMs)));
     third.signal("SIGCONT");
     for (const node of [first, second]) await eventually(node, id, ({ believed }) => believed === "up");
-    // The node may answer waiting messages before the timer runs that measures the pause.
+    // The node may handle queued messages before the timer that measures the pause fires.
     let metrics = "";
     while (!/^dynamokv_node_stalls_total [1-9]/m.test(metrics)) {
       await pause(1_000);
@@ -161,7 +159,10 @@ async function memberOf(node: FaultNode, id: string): Promise<AdminMember | unde
   return (await adminAnswer<AdminMembers>(node, "members")).members.find((member) => member.id === id);
 }
 
-/** Returns what `node` says of the member when it fulfils the condition. Throws after 60 s. */
+/**
+ * Polls `node` until its view of the member satisfies the condition, and returns that view. Throws after 60
+ * s.
+ */
 async function eventually(
   node: FaultNode,
   id: string,

@@ -5,9 +5,9 @@ import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
 import { adminAnswer } from "../integration/admin-answer.ts";
 
-/** What a ring change has moved between real nodes: which copies, and how many bytes. */
+/** Measures how many partition replicas and bytes a ring change moves between real nodes. */
 
-/** The partitions of which each node has a copy, by the node's index. */
+/** The partitions that each node owns, by node index. */
 export type Copies = ReadonlyMap<number, ReadonlySet<number>>;
 
 export async function copiesAt(nodes: readonly LocalNode[]): Promise<Copies> {
@@ -23,7 +23,7 @@ export async function copiesAt(nodes: readonly LocalNode[]): Promise<Copies> {
 
 const MAX_GONE_MS = 300_000;
 
-/** Resolves when no node has keys that only other nodes own. */
+/** Resolves when no node holds keys that it does not own. */
 export async function misplacedGone(nodes: readonly LocalNode[]): Promise<void> {
   const deadlineMs = performance.now() + MAX_GONE_MS;
   for (;;) {
@@ -35,12 +35,12 @@ export async function misplacedGone(nodes: readonly LocalNode[]): Promise<void> 
   }
 }
 
-/** Copies that a node has now and did not have before. */
+/** Returns the partitions that nodes have gained, once per gaining node. */
 export function gained(before: Copies, after: Copies): number[] {
   return [...after].flatMap(([index, now]) => [...now].filter((each) => !before.get(index)?.has(each)));
 }
 
-/** The fewest moves that are possible: copies that a node has more than before must have moved to it. */
+/** Returns the lower bound on moves: each node's net gain in replicas must have been transferred to it. */
 export function movesLeast(before: Copies, after: Copies): number {
   return [...after].reduce(
     (sum, [index, now]) => sum + Math.max(0, now.size - (before.get(index)?.size ?? 0)),
@@ -51,7 +51,7 @@ export function movesLeast(before: Copies, after: Copies): number {
 const PARTITION_SQL = `
   SELECT substr(position, 1, 1) AS first, sum(length(record)) AS bytes FROM record GROUP BY substr(position, 1, 1)`;
 
-/** The bytes of the records in one copy, for each of the 256 partitions. */
+/** Returns the record bytes of one replica of each of the 256 partitions. */
 export function recordBytes(nodes: readonly LocalNode[]): Map<number, number> {
   const bytesOf = new Map<number, number>();
   for (const { dataDir } of nodes) {
@@ -68,7 +68,7 @@ export function recordBytes(nodes: readonly LocalNode[]): Map<number, number> {
   return bytesOf;
 }
 
-/** The bytes of all messages by which these nodes got copies, in both directions. */
+/** Returns the bytes of all transfer messages of these nodes, in both directions. */
 export async function bytesTransferred(nodes: readonly LocalNode[]): Promise<number> {
   const pages = await Promise.all(
     nodes.map(async (node) => (await fetch(`http://${node.admin}/metrics`)).text()),

@@ -7,7 +7,7 @@ import { FaultCluster } from "./harness/fault-cluster.ts";
 import { assertAdvised, assertFiring } from "./harness/firing-alerts.ts";
 import { between } from "./harness/packet-filter.ts";
 
-/** What people hear of a netsplit, on both sides. The troubles of nodes and disks are in troubles.test.ts. */
+/** How a network partition is reported on both sides. health-issues.test.ts covers node and disk problems. */
 const MAX_WAIT_MS = 60_000;
 const POLL_MS = 200;
 const CHROMIUM = "/usr/bin/chromium";
@@ -94,7 +94,7 @@ describe("cluster: a netsplit that doctor and alerts tell from a dead node: four
     }
   });
 
-  /** Like a person who names these nodes. */
+  /** Runs `dynamokv doctor` against these admin addresses. */
   async function doctor(...admins: readonly string[]): Promise<ClusterHealth> {
     const named = admins.map((admin) => `http://${admin}`).join();
     const { out, err } = await dynamokv(["doctor", "--output", "json", "--admin", named]);

@@ -6,8 +6,8 @@ import type { FaultNode } from "./harness/fault-node.ts";
 import { between } from "./harness/packet-filter.ts";
 
 /**
- * Five nodes and a packet filter that drops packets. Connections stay open and no answer arrives, which is
- * the worst case in a network. Clients do not retry, so they see exactly what a node answers.
+ * Five nodes behind a packet filter that drops packets. Connections stay open but no response arrives, which
+ * is the worst case. Clients do not retry, so they see each node's own response.
  */
 const BUCKET = "carts";
 const MAX_CONVERGE_MS = 60_000;
@@ -22,7 +22,7 @@ function hostsOf(nodes: readonly FaultNode[]): string[] {
 
 describe("cluster: netsplit that drops: N=3 W=2 R=2, two of a key's three owners are cut off", function () {
   this.timeout(180_000);
-  // Other tests stall the real disk. Small ones are in memory.
+  // Small disks are in memory, so other tests that stall the real disk do not affect this one.
   const cluster = new FaultCluster({ members: 5, spares: 0 }, "small");
   const earlier = Array.from({ length: 100 }, (_, i) => `earlier-${i}`);
   const keys = ["ada", ...Array.from({ length: 400 }, (_, i) => `key-${i}`)];

@@ -12,9 +12,9 @@ import { endAtOnce } from "./harness/node-signals.ts";
 import { countTombstones } from "./tombstones.ts";
 
 /**
- * Data directories are restored from copies that are older than the last seal round. In that round, the
- * members forgot the tombstones of deleted keys. No deleted value may come back. Intervals and pauses are far
- * below the defaults.
+ * Restores data directories from snapshots older than the last GC round, in which the members purged the
+ * tombstones of deleted keys. No deleted value may be resurrected. Intervals and grace periods are far below
+ * the defaults.
  */
 const ENV = {
   DYNAMOKV_TOMBSTONE_GC_INTERVAL_MS: "1000",
@@ -135,7 +135,7 @@ describe("cluster: copies of before the last seal round are put back, N=3 R=2 W=
     await up();
   }
 
-  /** Also removes what the node has moved aside before. Looking after that is not part of this test. */
+  /** Also deletes the node's earlier quarantine directories, which this test does not cover. */
   function replaceDirectory(node: LocalNode, backup: string): void {
     rmSync(node.dataDir, { recursive: true });
     cpSync(backup, node.dataDir, { recursive: true });
@@ -175,7 +175,7 @@ function statusOf(node: LocalNode): Promise<AdminStatus> {
   return adminAnswer<AdminStatus>(node, "status");
 }
 
-/** Waits until `isSo` answers true. A node that does not answer yet is not an error. */
+/** Polls until `condition` is true. An error counts as false, because the node may still be starting. */
 async function until(what: string, isSo: () => Promise<boolean>): Promise<void> {
   const deadlineMs = performance.now() + MAX_WAIT_MS;
   while (!(await isSo().catch(() => false))) {

@@ -7,18 +7,20 @@ import { endAtOnce, signalAtOnce } from "./harness/node-signals.ts";
 import { readBack, Workload } from "./harness/workload.ts";
 
 /**
- * One of three nodes is killed, stopped normally or frozen, and then comes back. What callers notice:
- * - Through the client library with its defaults, and all nodes as endpoints: no error.
- * - At the two other nodes, without retries: no error either, because R = W = 2 and two nodes are left.
- * - At the node that is stopped normally: its answers stay valid. If a connection closes during a request,
- *   the client gets one error for that. After that, its errors say that the node cannot be reached.
+ * One of three nodes is killed, stopped gracefully or paused, and then returns. What clients observe:
+ * - With the client library's defaults and all nodes as endpoints: no errors.
+ * - At the other two nodes, without retries: no errors either, because R = W = 2 and two nodes remain.
+ * - At the gracefully stopped node: its responses remain valid. A connection that closes during a request
+ *   causes one error, and all later errors report the node as unreachable.
  *
- * In each case, every read shows what was acknowledged before it. At the end, no acknowledged write is
- * missing.
+ * In every case, each read reflects all writes acknowledged before it, and no acknowledged write is lost.
  */
 const STOP_MS = 5_000;
 const STEP = 150;
-/** The clients of the stopping node. Each has one connection, which may close just as it sends a request. */
+/**
+ * The number of clients of the stopping node. Each has one connection, which may close just as it sends a
+ * request.
+ */
 const LEAVING_CLIENTS = 8;
 
 describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
@@ -31,7 +33,7 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
   before(async () => void expectCode(await harness.up("--nodes", "3"), 0));
   after(() => harness.remove());
 
-  /** Starts both loads, runs `story`, and checks what the clients were told. */
+  /** Runs `scenario` under both loads and then checks their histories. */
   async function underLoad(
     name: string,
     story: (loads: { all: History; others: History; step: () => Promise<unknown> }) => Promise<void>,
@@ -64,7 +66,7 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
   it("kill -9, then its restart: no caller sees an error, nothing acknowledged is lost", async () => {
     await underLoad("kill", async ({ all, step }) => {
       await endAtOnce([victim], "SIGKILL");
-      // Which calls meet the dead node is chance. So the load runs until at least one call was retried.
+      // Which calls hit the dead node is random, so keep going until at least one was retried.
       do await step();
       while (all.writes().every(({ attempts }) => attempts <= 1));
       expectCode(await harness.up(), 0);

@@ -7,7 +7,7 @@ import { expect } from "chai";
 
 const LAUNCHER = fileURLToPath(new URL("../private-network.ts", import.meta.url));
 
-/** Runs the command as if no private network existed yet. */
+/** Runs the command as if it were not already in a private network namespace. */
 function fromOutside(command: readonly string[]): { status: number | null; out: string } {
   const env = { ...process.env };
   delete env["FAULTS_HOST_NETWORK"];

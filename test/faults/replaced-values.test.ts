@@ -6,12 +6,12 @@ import { FaultCluster } from "./harness/fault-cluster.ts";
 import type { FaultNode } from "./harness/fault-node.ts";
 
 /**
- * Most writes go through nodes that pass them on to an owner, because there are five nodes. No two clients
- * share a key. A client puts a value, reads it, and deletes or replaces what it has read. Meanwhile each node
- * in turn stops answering.
+ * With five nodes, many writes reach a node that forwards them to an owner. Each client puts a value under
+ * its own key, reads it, and deletes or overwrites what it read, while each node in turn becomes
+ * unresponsive.
  *
- * A silent owner may still carry out a write after the next owner has also done so. Replaced values must not
- * come back.
+ * An unresponsive owner may still apply a write after the request has failed over to the next owner.
+ * Superseded values must not be resurrected.
  */
 const BUCKET = "carts";
 const CLIENTS = 24;
@@ -22,7 +22,7 @@ describe("cluster: deleted and replaced values: N=3 W=2 R=2 on five nodes", func
   this.timeout(240_000);
   const cluster = new FaultCluster({ members: 5, spares: 0 });
   let client: DynamoClient;
-  /** Mocha does not stop a test that has timed out. Its loops would keep the process alive. */
+  /** Mocha does not stop a test that has timed out, and its loops would keep the process alive. */
   const suite = new AbortController();
   let isNodeStarting = false;
 
@@ -34,7 +34,9 @@ describe("cluster: deleted and replaced values: N=3 W=2 R=2 on five nodes", func
   after(() => client.close());
   after(() => cluster.remove());
 
-  /** Puts, reads and replaces values until `signal`. Returns the keys for which every call was answered. */
+  /**
+   * Puts, reads and supersedes values until `signal` aborts. Returns the keys for which every call succeeded.
+   */
   async function replaceValues(
     name: string,
     signal: AbortSignal,
@@ -46,13 +48,14 @@ describe("cluster: deleted and replaced values: N=3 W=2 R=2 on five nodes", func
       try {
         await client.putBlind(BUCKET, key, "old");
         const entry = await client.get(BUCKET, key);
-        // A read may miss a value that is still waiting as a hint. A value that was not read is not replaced.
+        // A read may miss a value that so far exists only as a hint, and an unread value cannot be
+        // superseded.
         if (entry.siblings.length === 0) continue;
         const isDeleted = n % 2 === 0;
         await (isDeleted ? client.delete(entry) : client.put(entry, "new"));
         done.push({ key, left: isDeleted ? [] : ["new"] });
       } catch (error) {
-        // If a call got no answer, the test expects nothing of its key.
+        // If a call failed, the test makes no assertion about its key.
         if (!(error instanceof DynamoError)) throw error;
       }
     }
@@ -70,7 +73,7 @@ describe("cluster: deleted and replaced values: N=3 W=2 R=2 on five nodes", func
     }
     const done = (await Promise.all(clients)).flat();
     expect(done.length, "the clients were hardly served").to.be.above(CLIENTS);
-    // Late values have reached all owners when all hints are delivered.
+    // Once all hints are delivered, delayed writes have reached every owner.
     while (!suite.signal.aborted && Object.keys(await cluster.hintsPending()).length > 0) await pause(200);
     const wrong: string[] = [];
     for (let at = 0; at < done.length; at += 100) {
@@ -86,8 +89,8 @@ describe("cluster: deleted and replaced values: N=3 W=2 R=2 on five nodes", func
   }
 
   /**
-   * Clients are slow while the node starts. On busy cores, its start would take half a minute. They are at
-   * full speed again before the next node ends.
+   * Clients slow down while the node starts, because on busy cores the start would take half a minute. They
+   * are back at full speed before the next node stops.
    */
   async function restart(node: FaultNode, signal: "SIGTERM" | "SIGKILL"): Promise<void> {
     await node.end(signal);

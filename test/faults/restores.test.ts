@@ -7,7 +7,10 @@ import { DynamoClient } from "../../client/client.ts";
 import { dynamokv, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { readBack, Workload } from "./harness/workload.ts";
 
-/** The table of docs/how-to/backups.md, and the history checker. A backup of three nodes goes into five. */
+/**
+ * Restores a three-node backup into five nodes and checks the result against the table in
+ * docs/how-to/backups.md and with the history checker.
+ */
 describe("faults: restores", function () {
   this.timeout(240_000);
   const [three, five] = [new LocalClusterHarness(), new LocalClusterHarness()];
@@ -29,7 +32,7 @@ describe("faults: restores", function () {
   );
   let puts = 0;
 
-  /** Between the restore's get and its put, a client writes the key `raced`. */
+  /** A proxy that writes the key `raced` between the restore's get and its put. */
   const relay = http.createServer((request, response) => {
     const { method, url = "", headers } = request;
     const raced = method === "PUT" ? /^\/v1\/kv\/([^/]+)\/raced/.exec(url)?.[1] : undefined;
@@ -78,7 +81,7 @@ describe("faults: restores", function () {
       await target.delete(await target.putBlind(bucket, "deleted", "new"));
       if (replaces) await target.putBlind(bucket, "raced", "between");
       const order = ["--bucket", bucket, ...(replaces ? ["--replace"] : [])];
-      // The second time, the keys have had these writes before.
+      // The second round covers keys that have already received these writes.
       for (let round = 1; round <= 2; round++) {
         expectCode(await restore(order), 0);
         expect(await Promise.all(KEYS.map((key) => valuesOf(bucket, key))), `round ${round}`).to.deep.equal([

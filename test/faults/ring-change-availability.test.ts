@@ -8,7 +8,7 @@ import { ringOf } from "./harness/ring-change-load.ts";
 
 const KEYS = 100;
 const CONCURRENCY = 4;
-/** Only catches hangs: a request that lacks its quorum fails at once. */
+/** Only catches hangs, because a request without a quorum fails immediately. */
 const TIMEOUT_MS = 30_000;
 
 function links(left: readonly FaultNode[], right: readonly FaultNode[]): Cut[] {
@@ -38,7 +38,9 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
   before(() => changing.form());
   after(() => changing.remove());
 
-  /** Sends one request for each key, to the nodes in turn. Resolves to the keys whose response passed. */
+  /**
+   * Sends one request per key, round-robin across the nodes. Resolves to the keys whose request succeeded.
+   */
   async function sendAll(
     method: "PUT" | "GET",
     keys: readonly string[],
@@ -60,7 +62,10 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
     return passed;
   }
 
-  /** The percentages of puts, and of gets of the same keys, that succeed once this side has noticed the rest. */
+  /**
+   * Returns the success rates of puts and of gets of the same keys, in percent, once this side has marked the
+   * rest down.
+   */
   async function measure(name: string, side: readonly FaultNode[]): Promise<{ puts: number; gets: number }> {
     await changing.until("exactly the other nodes are marked down", async () => {
       const ids = changing.idsOf(side);
@@ -77,8 +82,8 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
   }
 
   /**
-   * Begins the change while nodes 2 and 3 have the only link between the sides. That is enough for every member
-   * to learn of it, but not for the transfer to finish before the test injects its fault.
+   * Starts the change while nodes 2 and 3 have the only link between the sides. That is enough for every
+   * member to learn about it, but not for the transfer to finish before the test injects its fault.
    */
   async function begin(change: Asked): Promise<void> {
     await cluster.network.cut([...links([first], sides[1]), ...links([second], [fourth, fifth])], "drop");
@@ -98,7 +103,7 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
     });
   }
 
-  /** Every acknowledged put is on its owners, and no other node holds anything. */
+  /** Checks that every acknowledged put is on its owners and that non-members hold nothing. */
   async function expectNoLoss(members: readonly FaultNode[]): Promise<void> {
     await changing.untilSettled(members);
     for (const node of nodes) if (!members.includes(node)) await changing.untilEmpty(node);

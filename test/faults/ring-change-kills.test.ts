@@ -2,16 +2,15 @@ import { type Asked, ChangingCluster, type Moment } from "./changing-cluster.ts"
 import type { FaultNode } from "./harness/fault-node.ts";
 
 /**
- * Nodes die in the middle of a ring change: the joining node, a node that gives its copies, or the node that
- * leads the change. Each dies at every phase. No client may see an error, and no read may miss a write. The
- * change must end without the dead node. If copies still have to move to that node, the change ends when the
- * node is back.
+ * Kills the joining node, a transfer source or the leader of a ring change, each at every stage. No client
+ * may see an error, and no read may miss a write. The change must finish without the dead node, unless data
+ * still has to be transferred to it, in which case it finishes after the node restarts.
  */
 type Victim = "joining" | "source" | "leader";
 
 /**
- * Nodes 4 and 5 join and leave by turns. The test asks only the victim for the progress, and a node that is
- * asked also drives the change.
+ * Nodes 4 and 5 take turns joining and leaving. The test polls only the victim for progress, and a node that
+ * is polled also drives the change.
  */
 const CASES: readonly {
   readonly victim: Victim;
@@ -61,7 +60,7 @@ describe("cluster: nodes die while the ring changes under load: N=3 W=2 R=2", fu
       await changing.ask(members[0]!, asked);
       await changing.untilMoment(moment, killed);
       await killed.end("SIGKILL");
-      // Copies can move to this node only when it is back. Otherwise the others end the change without it.
+      // A node that gains data must restart first. Otherwise the others finish the change without it.
       const isGaining = killed === moving ? join !== undefined : join === undefined;
       if (!isGaining || moment === "flipped") await changing.untilSettled(after);
       await killed.start();
@@ -75,7 +74,7 @@ describe("cluster: nodes die while the ring changes under load: N=3 W=2 R=2", fu
   });
 });
 
-/** @param members the members before the change, with the leader first */
+/** @param members the members before the change, leader first */
 function victimOf(victim: Victim, moving: FaultNode, members: readonly FaultNode[]): FaultNode {
   if (victim === "joining") return moving;
   if (victim === "leader") return members[0]!;

@@ -9,9 +9,9 @@ import { ringOf } from "./harness/ring-change-load.ts";
 import { readBack } from "./harness/workload.ts";
 
 /**
- * All members must always agree on one ring. Here are a netsplit in the middle of a change, two changes at
- * the same time, and changes on both sides of a netsplit. Then a ring store is lost, and most members for
- * good.
+ * All members must always agree on one ring. These tests cover a network partition during a change, two
+ * concurrent changes, changes on both sides of a partition, a lost ring store, and the permanent loss of a
+ * majority.
  */
 const SPLIT_MS = 6_000;
 
@@ -77,7 +77,7 @@ describe("cluster: one ring, through netsplits, rivals and losses: N=3 W=2 R=2",
     const [refusal, ...more] = refusals.filter((each) => each !== undefined);
     expect(more).to.deep.equal([]);
     expect(refusal?.status).to.equal(409);
-    // On a busy machine, the fifth node has not yet told all others that it knows the ring.
+    // On a busy machine, node 5 may not yet have reported to all others that it knows the ring.
     expect(["overtaken", "change_in_progress", "stale_epoch", "not_joinable"]).to.include(refusal?.code);
     const stays = members.filter((node) => node !== fourth);
     await expectOneRing(refusals[0] === undefined ? [...members, fifth] : stays);
@@ -128,7 +128,7 @@ describe("cluster: one ring, through netsplits, rivals and losses: N=3 W=2 R=2",
       if (refusal !== undefined) expect([refusal.status, refusal.code]).to.deep.equal([503, "undecided"]);
       return refusal === undefined;
     });
-    // One epoch admits the node again, and one begins the change.
+    // One epoch readmits the node, and another starts the change.
     expect((await changing.ring()).epoch).to.be.at.least(epoch + 2);
     await expectOneRing(members.filter((node) => node !== leaving));
   });

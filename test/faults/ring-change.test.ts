@@ -14,7 +14,9 @@ import { until } from "../unit/until.ts";
 /** Long enough for a machine that also runs other tests. */
 const MAX_REQUEST_MS = 30_000;
 
-/** Writes one key after the other, and remembers which writes were acknowledged. No request may fail. */
+/**
+ * Writes keys sequentially, reads earlier ones back, and records the acknowledged writes and any failures.
+ */
 class SteadyWrites {
   readonly acknowledged: string[] = [];
   readonly failures: string[] = [];
@@ -29,7 +31,7 @@ class SteadyWrites {
     this.#done = this.#write();
   }
 
-  /** Keeps writing until `work` has ended, with or without an error. */
+  /** Keeps writing until `work` settles. */
   async during<T>(work: Promise<T>): Promise<T> {
     try {
       return await work;
@@ -116,7 +118,7 @@ describe("a local cluster of three that grows and shrinks", function () {
     const left = expectCode(await writes.during(run("ring", "leave", nodes[4]!.client, "--yes")), 0);
     expect(left.out).to.match(/change leave-[0-9a-f]+ is done/);
     expect(writes.failures).to.deep.equal([]);
-    // The node learns of the last epoch by the next gossip.
+    // The node learns about the final epoch in the next gossip round.
     while ((await adminAnswer<AdminStatus>(nodes[4]!, "status")).state !== "left") await delay(50);
     const { status, headers } = await fetch(`http://${nodes[4]!.client}/v1/kv/demo/old-1`);
     expect([status, headers.get("connection")]).to.deep.equal([503, "close"]);

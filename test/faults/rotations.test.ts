@@ -17,7 +17,7 @@ import { dynamokv, expectCode, LocalClusterHarness } from "../integration/local-
 
 const MAX_WAIT_MS = 90_000;
 
-/** A closed cluster with TLS. No client repeats a request, so each failure shows. */
+/** A cluster with TLS and mandatory authentication. Clients do not retry, so every failure is visible. */
 describe("faults: no request fails under load while", function () {
   this.timeout(240_000);
   const harness = new LocalClusterHarness();
@@ -75,7 +75,10 @@ describe("faults: no request fails under load while", function () {
         .finally(() => client.close());
     };
 
-  /** Each client reads at one node, and writes with that context at the next. Readers often reconnect. */
+  /**
+   * Runs `change` while each client reads from one node and writes with that context to the next. Readers
+   * reconnect often.
+   */
   async function underLoad(change: () => Promise<void>): Promise<void> {
     const failures: string[] = [];
     let requests = 0;
@@ -136,12 +139,12 @@ describe("faults: no request fails under load while", function () {
       for (const [lines, secret] of [
         [[old, next], { signs: 1, accepts: [1, 2] }],
         [[next, old], { signs: 2, accepts: [2, 1] }],
-        // Long ago, so that it counts no more.
+        // Retired long ago, so it is no longer accepted.
         [[next, `${old} retired 2020-01-01`], { signs: 2, accepts: [2] }],
       ] as const) {
         replace("cluster-secret", lines.join("\n"));
         await untilAllSay(secret, async (node) => (await statusOf(node)).secret);
-        // Clients use up the contexts that they hold.
+        // Gives clients time to use the contexts that they hold.
         await pause(1_000);
       }
     }));

@@ -10,8 +10,8 @@ import { storedRows } from "./stored-rows.ts";
 import { countTombstones } from "./tombstones.ts";
 
 /**
- * All members forget tombstones together. They must not do so while a stand-in is away that still has deleted
- * values as hints for an owner. Intervals and pauses are far below the defaults.
+ * Tombstone GC needs all members. It must not purge anything while a fallback node is down that still holds
+ * hints with deleted values. Intervals and grace periods are far below the defaults.
  */
 const KEYS = 10_000;
 const AT_ONCE = 32;
@@ -22,7 +22,7 @@ const ENV = {
   DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "2000",
 };
 const MAX_COLLECTED_MS = 240_000;
-/** Many intervals and one pause. No tombstone may be forgotten in this time. */
+/** Many GC intervals plus one grace period, during which no tombstone may be purged. */
 const AWAY_MS = 12_000;
 const MAX_STARTED_MS = 120_000;
 const POLL_MS = 500;
@@ -80,7 +80,7 @@ describe("cluster: seal rounds: N=3 W=2 on five nodes", function () {
     });
   });
 
-  /** Starts only this node. The other nodes are left alone. */
+  /** Starts only this node and waits until it is connected to its running peers. */
   async function startAlone(node: LocalNode): Promise<void> {
     harness.startAlone(node, nodes, ENV);
     const deadlineMs = performance.now() + MAX_STARTED_MS;
@@ -95,7 +95,7 @@ describe("cluster: seal rounds: N=3 W=2 on five nodes", function () {
   }
 });
 
-/** Runs `act` for each key, for several keys at the same time. */
+/** Runs `action` for every key, several keys at a time. */
 async function each(
   nodes: readonly LocalNode[],
   keys: readonly string[],
@@ -136,7 +136,7 @@ async function outcomes(nodes: readonly LocalNode[]): Promise<string[]> {
   return (await Promise.all(nodes.map(status))).map(({ seals }) => seals.lastRound?.outcome ?? "none");
 }
 
-/** Counts the rows in the files themselves, and does not ask the node. */
+/** Counts the rows directly in the database files, bypassing the node. */
 function rowsOf(node: LocalNode): { data: number; hints: number } {
   const count = (file: string): number => storedRows(path.join(node.dataDir, file));
   return { data: count("data.db"), hints: count("hints.db") };

@@ -12,7 +12,7 @@ import { assertAdvised, assertFiring } from "./harness/firing-alerts.ts";
 import { makeDiskSmall, removeSmallDisk } from "./harness/node-disks.ts";
 import { endAtOnce, signalAtOnce } from "./harness/node-signals.ts";
 
-/** Like troubles.test.ts, for troubles that take their time. */
+/** Like health-issues.test.ts, but for issues that take longer to appear. */
 const ENV = {
   DYNAMOKV_TOMBSTONE_GC_INTERVAL_MS: "2000",
   DYNAMOKV_TOMBSTONE_GC_GRACE_MS: "1000",
@@ -22,7 +22,7 @@ const ENV = {
 };
 const MAX_WAIT_MS = 90_000;
 const POLL_MS = 1_000;
-/** Longer than the alert `rebalancing` waits. */
+/** Longer than the `for` duration of the `rebalancing` alert. */
 const STUCK_MINUTES = 70;
 const LEAPING_CLOCK = new URL("harness/leaping-clock.ts", import.meta.url).href;
 const MINUTE_AHEAD = "--import=data:text/javascript,const{now}=Date;Date.now=()=>now()+60000";
@@ -55,7 +55,7 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
     let looks = 0;
     await until(async ({ verdict }) => {
       appendFileSync(filler, Buffer.alloc(1_000_000));
-      // A node notes its free space every ten seconds.
+      // A node samples its free space every ten seconds.
       if ([15, 25].includes(++looks)) await signalAtOnce(nodes, "SIGWINCH");
       return verdict.findings.some(({ code }) => code === "disk_filling");
     });
@@ -118,7 +118,8 @@ describe("cluster: slow troubles that doctor names, and what mends them: three r
 
   it("a ring change that waits for a dead node: `ring cancel`", async () => {
     const fourth = harness.nodes(4)[3]!;
-    // With two of three away there is no majority. So it is the new node that dies, while it lacks copies.
+    // With two of three nodes down there would be no majority, so kill the new node during its transfer
+    // instead.
     for (let i = 0; i < 40; i++) await send(first, "PUT", `large-${i}`, "x".repeat(200_000));
     harness.startAlone(fourth, nodes, ENV);
     await until((cluster) => cluster.nodes.filter(({ answered }) => answered).length === 4);

@@ -8,9 +8,9 @@ import type { AdminPreferenceList } from "../../common/api/admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
 /**
- * A write is forwarded to an owner whose process is healthy, but whose disk accepts no writes for a while. If
- * the write were handed on and then also begun there, it would have two dots. The unseen one would come back
- * beside later values.
+ * A write is forwarded to an owner whose process is healthy but whose disk is stalled. If the write failed
+ * over to another owner and was later applied on the stalled one too, it would have two dots, and the unseen
+ * one would be resurrected as a sibling of later values.
  */
 const RUNS = 4;
 
@@ -36,7 +36,7 @@ describe("cluster: a stalled disk: N=3 on four nodes", function () {
     return { owners, outside: nodes.find((node) => !owners.includes(node))! };
   }
 
-  /** Locks the node's data.db for this long, so that the node cannot write to it. */
+  /** Locks the node's data.db for `stallMs`, so that the node cannot write to it. */
   function stall(node: LocalNode, stallMs: number): Promise<unknown> {
     const database = new Sqlite(path.join(node.dataDir, "data.db"), { timeout: 3_000 });
     database.exec("BEGIN IMMEDIATE");

@@ -1,6 +1,6 @@
 import Sqlite from "better-sqlite3";
 
-/** Counts the rows in a data.db or hints.db file, and does not ask the node. */
+/** Counts the rows directly in a data.db or hints.db file, bypassing the node. */
 export function storedRows(file: string): number {
   const database = new Sqlite(file, { readonly: true });
   try {

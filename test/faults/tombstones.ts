@@ -1,7 +1,9 @@
 import path from "node:path";
 import Sqlite from "better-sqlite3";
 
-/** Tombstones in the data.db files of these nodes. Unlike the count in their status, this is never stale. */
+/**
+ * Counts the tombstones in these nodes' data.db files. Unlike the count in their status, this is never stale.
+ */
 export function countTombstones(nodes: readonly { readonly dataDir: string }[]): number {
   return nodes.reduce((sum, { dataDir }) => {
     const file = new Sqlite(path.join(dataDir, "data.db"), { readonly: true });

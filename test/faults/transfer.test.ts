@@ -13,7 +13,8 @@ import { type CommandRun, expectCode, LocalClusterHarness, startNode } from "../
 import { endAtOnce, signalAtOnce } from "./harness/node-signals.ts";
 
 /**
- * Copies move while processes die. No acknowledged write may be lost, and the owners' copies must be equal.
+ * Kills and pauses nodes during partition transfers. No acknowledged write may be lost, and the replicas must
+ * converge.
  */
 const KEYS = 2_000;
 const MAX_WAIT_MS = 120_000;
@@ -49,7 +50,7 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
     acknowledged.set(key, value);
   }
 
-  /** A put may fail while a node dies. Such a put promises nothing. */
+  /** A put may fail while a node is killed, and nothing is guaranteed about such a put. */
   async function writeOn(): Promise<void> {
     while (!load.signal.aborted) {
       written += 1;
@@ -67,8 +68,8 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
   }
 
   /**
-   * Nodes check the progress once a second, and all copies may move in that time. A test that needs longer
-   * stops a node.
+   * Nodes check the progress once a second, and the entire transfer may finish within that time. A test that
+   * needs longer pauses a node.
    */
   function untilTransfer(): Promise<void> {
     return until("a change is in its transfer, and not all copies are complete", async () => {
@@ -92,7 +93,7 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
       .slice(2, -1);
   }
 
-  /** Reads every acknowledged value, and checks that each partition is the same at all of its owners. */
+  /** Reads back every acknowledged value and waits until each partition is identical on all of its owners. */
   async function expectWhole(owners: readonly LocalNode[]): Promise<void> {
     for (const [key, value] of acknowledged)
       expect((await client.get("demo", key)).text(), key).to.equal(value);
@@ -162,10 +163,10 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
   it("a change that is cancelled in the middle leaves no copy where none belongs", async () => {
     expectCode(await harness.up("--nodes", "3"), 0);
     expectCode(await harness.up("--nodes", "4"), 0);
-    // A node that has left had the same name and address. The name means the one that is there.
+    // A departed node had the same name and address. The name must resolve to the current member.
     const leave = harness.command(3, ["ring", "leave", fourth.name, "--yes"]);
     await untilTransfer();
-    // Copies move to this node. While it is stopped, the change cannot reach its flip.
+    // This node receives data, so the change cannot reach its cutover while the node is paused.
     await signalAtOnce([third], "SIGSTOP");
     await until("some copies are complete, and some are not", async () => {
       const { moved, total } = await progress();

@@ -11,8 +11,9 @@ import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "./harness/no
 import { endAtOnce } from "./harness/node-signals.ts";
 
 /**
- * Each trouble is made on real nodes. `dynamokv doctor` names it, the metric of the alert names it too, and
- * what `doctor` advises mends it. Those that take longer are in slow-troubles.test.ts.
+ * Provokes each health issue on real nodes. `dynamokv doctor` must report it, the matching alert must fire,
+ * and the recommended action must fix it. Issues that take longer to appear are in
+ * slow-health-issues.test.ts.
  */
 const MAX_WAIT_MS = 60_000;
 const POLL_MS = 200;
@@ -41,7 +42,7 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
     expect(next).to.include("`dynamokv ring bootstrap`");
     expectCode(await harness.command(3, ["ring", "bootstrap"]), 0);
     await untilWell();
-    // From now on the local cluster's own commands know these nodes.
+    // Registers these nodes with the `local` commands.
     expectCode(await harness.up(), 0);
   });
 
@@ -89,7 +90,7 @@ describe("cluster: troubles that doctor names, and what mends them: three real n
     await untilWell();
   });
 
-  /** What `doctor` says to somebody who names all nodes, whichever of them run. */
+  /** Runs `doctor` against all nodes, whether or not they are running. */
   async function verdict(): Promise<ClusterHealth | undefined> {
     const { out } = await harness.command(3, ["doctor", "--output", "json"]);
     return out === "" ? undefined : (JSON.parse(out) as ClusterHealth);

@@ -23,13 +23,13 @@ describe("faults: the clock of one of three nodes is wrong", () => {
     return answer.status;
   }
 
-  /** Each node puts a key of its own. */
+  /** Writes a separate key through each node. */
   async function putAll(name: string, seconds: number): Promise<void> {
     for (const node of cluster.nodes)
       expect(await ask(node, "PUT", `${name}-${node.name}?ttl_s=${seconds}&w=3`)).to.equal(204);
   }
 
-  /** What the nodes answer for each of these keys. */
+  /** Reads each of these keys from every node and returns the distinct status codes. */
   async function statuses(name: string): Promise<number[]> {
     const asked = cluster.nodes.flatMap((node) =>
       cluster.nodes.map((writer) => ask(node, "GET", `${name}-${writer.name}?r=1`)),
@@ -49,7 +49,7 @@ describe("faults: the clock of one of three nodes is wrong", () => {
       expect(await statuses(`long${days}`)).to.deep.equal([200]);
       while ((await statuses(`short${days}`)).join() !== "404") await pause(200);
 
-      // Sweeps come at each whole minute.
+      // Expiry sweeps run at the start of each minute.
       await pause(62_000 - (Date.now() % 60_000));
       for (const name of [`before${days}`, `long${days}`]) {
         for (const writer of cluster.nodes)

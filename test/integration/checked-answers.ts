@@ -1,19 +1,19 @@
 /**
- * Loaded by the harnesses of real nodes: it compares every answer that a test gets with the OpenAPI documents. An
- * answer that differs fails the test. It sees `fetch` and our own client, which uses undici. It does not see
- * the answers to other processes, nor bytes on a raw connection.
+ * Imported by the harnesses of real nodes. Validates every response that a test receives against the OpenAPI
+ * documents and fails the test on a mismatch. It covers `fetch` and the Node.js client, which uses undici,
+ * but not other processes or raw connections.
  */
 import { subscribe } from "node:diagnostics_channel";
 import { adminDocument } from "../../common/api/openapi/admin-api.ts";
 import { clientDocument } from "../../common/api/openapi/client-api.ts";
 import { DocumentedPort, type PortAnswer } from "./documented-port.ts";
 
-/** The paths of both ports differ, but for two that both serve alike. */
+/** The two ports have different paths, except for two that both serve identically. */
 const PORTS = [new DocumentedPort(clientDocument()), new DocumentedPort(adminDocument())];
-/** A longer answer would cost the test more than it shows. */
+/** Longer responses are skipped, because validating them would slow the test down for little benefit. */
 const MAX_CHARACTERS = 1_000_000;
 
-/** How many answers were compared so far. */
+/** The number of responses validated so far. */
 export const compared = { fetch: 0, client: 0 };
 
 function check(answer: PortAnswer, receiver: keyof typeof compared): void {
@@ -34,7 +34,7 @@ globalThis.fetch = async (input, init) => {
   const answer = await plainFetch(input, init);
   const url = new URL(input instanceof Request ? input.url : input);
   const method = init?.method ?? (input instanceof Request ? input.method : "GET");
-  // Somebody else's server, such as one that a test scripted, promises nothing.
+  // Skip responses that are not from a node, such as those of a test's fake server.
   if (!answer.headers.has("x-dynamo-request-id")) return answer;
   const copy = answer.clone();
   check(
@@ -76,7 +76,7 @@ subscribe("undici:request:trailers", (message) => {
   const { request } = message as { request: UndiciRequest };
   const answer = received.get(request);
   if (answer === undefined || !answer.headers.has("x-dynamo-request-id")) return;
-  // The undici behind `fetch` does not tell the bytes.
+  // The copy of undici behind `fetch` does not publish body chunks.
   if (answer.chunks.length === 0 && answer.headers.get("content-length") !== "0" && answer.status !== 204)
     return;
   check(

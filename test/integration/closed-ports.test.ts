@@ -10,7 +10,10 @@ import { newAuthority } from "../../operator/controller/secrets.ts";
 import { certificate } from "../certificates.ts";
 import { LoneNode } from "./lone-node.ts";
 
-/** The ports of a node as the operator sets them: TLS, and beside it what needs none. */
+/**
+ * A node's listeners as the operator configures them: TLS, plus plaintext listeners for what does not need
+ * it.
+ */
 describe("cluster: closed ports", () => {
   const node = new LoneNode();
   const at = (offset: number): string => `127.0.0.1:${node.clientPort + offset}`;
@@ -36,7 +39,7 @@ describe("cluster: closed ports", () => {
         "tls-key-file": own.keyFile,
       },
     });
-    // This uses the ports without TLS.
+    // Uses the plaintext listeners.
     await node.serves();
   });
   after(() => node.remove());

@@ -7,7 +7,7 @@ import { type CommandOptions, type CommandRun, expectCode, LocalClusterHarness }
 
 const KEYS = 300;
 
-/** What people use to see what is in a store, and to move it into another cluster. */
+/** The commands for inspecting a cluster's data and moving it to another cluster. */
 describe("cluster: list, count, export, import and bench on real nodes", () => {
   const clusters = { from: new LocalClusterHarness(), to: new LocalClusterHarness() };
   const nodes = { from: 3, to: 5 };
@@ -61,7 +61,7 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
   it("an export that was killed goes on, and has every key once", async () => {
     const kill = () => run("from", ["export", file], { killWhen: () => existsSync(`${file}.part`) });
     let killed = await kill();
-    // If this process stalls, the export may be whole before the signal comes.
+    // If this process stalls, the export may finish before the signal arrives.
     for (let tries = 1; tries < 5 && existsSync(file); tries++) {
       rmSync(file);
       killed = await kill();
@@ -79,7 +79,7 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
   it("an import that was killed can be repeated: all values, types and expiries are there, and nothing twice", async () => {
     let isBegun = false;
     const looking = (async () => {
-      // A page with values would rest for the other client, until the import is over.
+      // Scan keys only, because a scan with values would be throttled until the import had finished.
       while (!isBegun) isBegun = (await clients.to.scanKeys({ limit: 1 })).items.length > 0;
     })();
     const killed = await run("to", ["import", file], { killWhen: () => isBegun });
@@ -90,7 +90,7 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
     expect(moved.size).to.equal(KEYS);
     for (const [name, entry] of original) {
       expect(valuesOf(moved.get(name)!), name).to.deep.equal(valuesOf(entry));
-      // What is left of a life is rounded up to whole seconds. It also counts from when the put arrives.
+      // The remaining TTL is rounded up to whole seconds and counts from the arrival of the put.
       const [ends, ended] = [moved.get(name)!, entry].map(
         ({ siblings }) => siblings[0]!.expires?.getTime() ?? 0,
       );
@@ -109,7 +109,7 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
       writeFileSync(some, JSON.stringify({ bucket: "half", key: "k", siblings: values.map(shown) }));
       return expectCode(await run("to", ["import", some]), 0).out;
     };
-    // So the store is left by an import that is killed between the two values.
+    // This is the state after an import that was killed between the two values.
     await importOf("one");
     expect(await importOf("one", "two")).to.equal("imported 1 keys\n");
     expect((await clients.to.get("half", "k")).siblings).to.have.length(2);

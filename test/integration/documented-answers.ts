@@ -2,11 +2,11 @@ import { expect } from "chai";
 import { DocumentedPort } from "./documented-port.ts";
 
 /**
- * Asks a real port, and compares each answer with the OpenAPI document that the port serves. A field that the
- * document does not have is a difference too.
+ * An HTTP client that validates each response against the OpenAPI document served by the same port. An
+ * undocumented field is an error too.
  */
 export class DocumentedAnswers {
-  /** The operations that were asked. */
+  /** The IDs of the operations that have been called. */
   readonly asked = new Set<string>();
   readonly #url: string;
   readonly #port: DocumentedPort;
@@ -27,7 +27,7 @@ export class DocumentedAnswers {
     return this.#port.operationIds;
   }
 
-  /** `target` is the documented path with the names in their places, and maybe a query. */
+  /** `target` is the documented path with its parameters filled in, and optionally a query string. */
   async ask(
     [method, path]: readonly [method: string, path: string],
     { target = path, status, ...init }: { target?: string; status: number } & RequestInit,

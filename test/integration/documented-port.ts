@@ -1,23 +1,20 @@
 import { Errors } from "typebox/schema";
 
-/** An answer of a port, as its receiver got it. */
+/** An HTTP response, with the method and target of its request. */
 export interface PortAnswer {
   readonly method: string;
-  /** Path and query. */
+  /** The path and query string. */
   readonly target: string;
   readonly status: number;
   readonly contentType: string;
   readonly text: string;
 }
 
-/**
- * Compares answers with the OpenAPI document of their port. A field that the document does not have is a
- * difference too.
- */
+/** Validates responses against the OpenAPI document of a port. An undocumented field is an error too. */
 export class DocumentedPort {
   readonly #document: Document;
   readonly #paths: readonly { readonly pattern: RegExp; readonly operations: Operations }[];
-  /** Without room for unknown fields. */
+  /** Caches the variants of the schemas that forbid additional properties. */
   readonly #closedSchemas = new Map<unknown, object>();
 
   constructor(document: object) {
@@ -39,7 +36,10 @@ export class DocumentedPort {
     return this.#paths.find(({ pattern }) => pattern.test(path))?.operations[method.toLowerCase()];
   }
 
-  /** What is not as documented. Nothing is said of an operation that the document does not have. */
+  /**
+   * Returns the ways in which the response differs from the document. Undocumented operations are not
+   * checked.
+   */
   differences(answer: PortAnswer): string[] {
     const { status, contentType, text } = answer;
     const operation = this.operationOf(answer);
@@ -48,7 +48,7 @@ export class DocumentedPort {
     if (response === undefined) return [`status ${status} is not documented`];
     const type = contentType.split(";")[0]!;
     const content = response.content?.[type];
-    // What users have stored can be anything.
+    // Stored values can have any content type.
     if (content === undefined && response.content?.["*/*"] !== undefined) return [];
     if ((content === undefined) !== (text === "")) return [`the body has the undocumented type "${type}"`];
     return content !== undefined && type.endsWith("json") ? this.differencesFrom(content.schema, text) : [];
@@ -61,7 +61,7 @@ export class DocumentedPort {
     return errors.map(({ instancePath, message }) => `${instancePath} ${message}`);
   }
 
-  /** The schema with its references resolved. */
+  /** Resolves the schema's references and forbids additional properties. */
   #closed(schema: unknown): unknown {
     if (Array.isArray(schema)) return schema.map((item) => this.#closed(item));
     if (typeof schema !== "object" || schema === null) return schema;

@@ -2,7 +2,10 @@ import { expect } from "chai";
 import { SIBLINGS_TYPE } from "../../common/api/http.ts";
 import type { DocumentedAnswers } from "./documented-answers.ts";
 
-/** Every operation of both ports, asked once or more. Those that would change the ring are refused. */
+/**
+ * Calls every operation of both ports at least once. Requests that would change the ring are chosen to be
+ * rejected.
+ */
 
 const KEY = "/v1/kv/{bucket}/{key}";
 
@@ -32,7 +35,7 @@ export async function askClientPort(port: DocumentedAnswers): Promise<void> {
   await port.ask(["delete", KEY], { target, status: 204 });
   const table = await port.ask(["get", "/v1/ring"], { status: 200 });
   expect([...port.asked]).to.have.members(port.operations);
-  // The comparison would see a field that nobody has documented.
+  // Negative control: validation must detect an undocumented field.
   const planted = { type: "object", properties: { epoch: { type: "integer" } } };
   expect(port.differences(planted, table)).to.not.deep.equal([]);
 }

@@ -3,7 +3,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { endAtOnce } from "../faults/harness/node-signals.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
-/** Values that expire, on real nodes with real clocks. The simulator shows that no fault brings them back. */
+/** Expiry on real nodes with real clocks. The simulator checks that no fault resurrects an expired value. */
 describe("cluster: values that expire: N=3 W=2 R=2, three real nodes", () => {
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(3);
@@ -74,7 +74,8 @@ describe("cluster: values that expire: N=3 W=2 R=2, three real nodes", () => {
       });
     const all = async (method: string): Promise<number[]> =>
       (await Promise.all(nodes.map((_, node) => at(node, method)))).map(({ status }) => status);
-    // The other nodes hear of it a moment later. From then on, each answer there has a context.
+    // The other nodes learn the setting slightly later. From then on, every response for this bucket has a
+    // context.
     for (const node of [0, 1, 2])
       while (!(await at(node, "GET")).headers.has("x-dynamo-context")) await pause(50);
     const puts = await Promise.all(Array.from({ length: 60 }, (_, i) => at(i % 3, "PUT")));

@@ -1,15 +1,15 @@
 import { randomInt } from "node:crypto";
 import { createServer, type Server } from "node:net";
 
-/** Below the ports that Linux and macOS assign to outgoing connections. */
+/** Below the ephemeral port ranges of Linux and macOS. */
 const [FIRST_PORT, END_PORT] = [10_000, 30_000];
 const BLOCK = 10;
 const MAX_ATTEMPTS = 100;
 
 /**
- * Finds an offset at which each of `bases` (multiples of ten) begins a block of ten free ports. No other test
- * process gets these blocks while this one lives, even while the nodes on them are stopped: each block has a
- * lock, which is a listening socket above END_PORT.
+ * Finds an offset at which each of `bases` (multiples of ten) starts a block of ten free ports. No other test
+ * process gets these blocks while this one runs, even while their nodes are stopped, because each block is
+ * locked by a listening socket above END_PORT.
  */
 export function reservePorts(bases: readonly number[]): number {
   const [least, end] = [FIRST_PORT - Math.min(...bases), END_PORT - Math.max(...bases)];
@@ -30,7 +30,9 @@ function isFree(block: number): boolean {
   return allListen;
 }
 
-/** Without a host to resolve, Node.js binds synchronously, so tests can know their ports as they are declared. */
+/**
+ * Without a host to resolve, Node.js binds synchronously, so tests know their ports when they are declared.
+ */
 function listen(port: number): Server {
   return createServer((socket) => socket.destroy())
     .on("error", () => undefined)

@@ -9,11 +9,11 @@ import "./checked-answers.ts";
 import { reservePorts } from "./free-ports.ts";
 
 /**
- * A real local cluster. The real command starts it, in its own directory and on its own ports. So it does not
- * disturb other programs on the machine.
+ * Runs a real local cluster through the real CLI, in its own directory and on its own ports, so that it does
+ * not interfere with other programs on the machine.
  */
 const MAIN = fileURLToPath(new URL("../../dist/cli/main.js", import.meta.url));
-/** The compiled module, because it starts the node program that lies beside it. */
+/** Imports the compiled module, because it locates the node program relative to its own path. */
 export const { startNode } = (await import(
   new URL("../../dist/cli/local/process.js", import.meta.url).href
 )) as typeof NodeProcess;
@@ -31,13 +31,13 @@ export interface CommandRun {
 export interface CommandOptions {
   readonly stdin?: string;
   readonly env?: Readonly<Record<string, string>>;
-  /** The command is killed as soon as this is true. */
+  /** Kills the command as soon as this returns true. */
   readonly killWhen?: () => boolean;
 }
 
 /**
- * Runs `dynamokv` in its own process, with `env` added to this process's variables. Nodes that it starts
- * inherit them all.
+ * Runs `dynamokv` in a child process with `env` added to the environment, which any nodes that it starts
+ * inherit.
  */
 export function dynamokv(
   args: readonly string[],
@@ -78,7 +78,7 @@ export class LocalClusterHarness {
     return dynamokv(["local", command, "--dir", this.directory, ...more]);
   }
 
-  /** Runs a command of the client against the first `count` nodes. */
+  /** Runs a CLI command against the first `count` nodes. */
   command(count: number, args: readonly string[], options: CommandOptions = {}): Promise<CommandRun> {
     const nodes = this.nodes(count);
     const at = (port: "client" | "admin"): string => nodes.map((node) => `http://${node[port]}`).join(",");
@@ -90,7 +90,7 @@ export class LocalClusterHarness {
     return localNodes(this.directory, { nodes: count, portOffset: this.portOffset });
   }
 
-  /** Starts one of `nodes` as `up` does with this `env`. The other nodes are left alone. */
+  /** Starts only `node`, configured as `upWith(env)` would, with `nodes` as its seeds. */
   startAlone(node: LocalNode, nodes: readonly LocalNode[], env: Readonly<Record<string, string>>): void {
     const flags: Record<string, string> = {
       name: node.name,
@@ -115,7 +115,7 @@ export class LocalClusterHarness {
   }
 }
 
-/** Throws with all output of the command, unless it ended with `code`. */
+/** Throws with the command's output unless it exited with `code`. */
 export function expectCode(run: CommandRun, code: number): CommandRun {
   if (run.code !== code) throw new Error(`exit code ${run.code} instead of ${code}\n${run.out}\n${run.err}`);
   return run;

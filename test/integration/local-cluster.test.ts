@@ -188,7 +188,7 @@ describe("dynamokv dev, as in a container", () => {
     for (const node of nodes) expect(said).to.include(`http://${node.client}`);
     expect((await ask(nodes[0]!, "k", { method: "PUT", body: "x" })).status).to.equal(204);
     expect((await ask(nodes[2]!, "k")).body).to.equal("x");
-    // fetch sets the Host header by itself.
+    // Uses http.get because fetch overrides the Host header.
     const asked = http.get(`http://${nodes[0]!.client}/v1/ring`, { headers: { Host: "evil.example" } });
     const [answer] = (await once(asked, "response")) as [http.IncomingMessage];
     answer.resume();

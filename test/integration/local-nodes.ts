@@ -1,4 +1,4 @@
-/** Requests to the nodes of a local cluster, and their processes. */
+/** Helpers for sending requests to the nodes of a local cluster and for inspecting their processes. */
 import { readFileSync } from "node:fs";
 import type { LocalNode } from "../../cli/local/layout.ts";
 
@@ -33,7 +33,7 @@ export function pidOf(node: LocalNode): number {
   return Number(readFileSync(node.pidFile, "utf8"));
 }
 
-/** An ended process may stay as a zombie without a command line, until init removes it. */
+/** A process that has exited may remain as a zombie with an empty command line until init reaps it. */
 export function hasEnded(pid: number): boolean {
   try {
     process.kill(pid, 0);

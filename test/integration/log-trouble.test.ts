@@ -6,7 +6,7 @@ import { expect } from "chai";
 import { ENV } from "../../common/api/deployment.ts";
 import { LoneNode } from "./lone-node.ts";
 
-/** A node must serve even if the reader of its log has ended, or if the log's disk is full. */
+/** A node must keep serving even if its log reader has exited or the log's disk is full. */
 describe("cluster: a node whose log goes nowhere", () => {
   let node: LoneNode;
 
@@ -25,7 +25,7 @@ describe("cluster: a node whose log goes nowhere", () => {
   });
 
   it("serves on while the disk of its log is full", async () => {
-    // macOS has no /dev/full. Writes to a read-only descriptor fail too.
+    // macOS has no /dev/full, but writes to a read-only descriptor fail too.
     const full = process.platform === "linux" ? openSync("/dev/full", "a") : openSync("/dev/null", "r");
     await node.spawn({ stdio: ["ignore", full, full] });
     closeSync(full);
@@ -35,7 +35,7 @@ describe("cluster: a node whose log goes nowhere", () => {
   });
 
   it("neither waits for a reader that stands still nor grows, and says how much it dropped", async () => {
-    // The node also logs the warnings of its runtime. Here these are ten thousand bytes each millisecond.
+    // The node also logs runtime warnings, so emit 10,000 bytes of them every millisecond.
     const chatter = path.join(node.directory, "chatter.mjs");
     writeFileSync(chatter, `setInterval(() => process.emitWarning("x".repeat(10_000)), 1);`);
     const { stdout, stderr } = await node.spawn({

@@ -12,17 +12,17 @@ import "./checked-answers.ts";
 import { reservePorts } from "./free-ports.ts";
 
 /**
- * One node process that is a whole cluster by itself, as a child of the test. It is for faults outside the
- * store: streams, signals, limits and files. Signals go through its handle, and never to a pid that was read
- * from somewhere.
+ * A single-node cluster that runs as a child process of the test, for faults outside the store: streams,
+ * signals, limits and files. Signals are sent through the child process handle, never to a PID read from a
+ * file.
  */
 export interface LoneNodeOptions {
   readonly stdio?: StdioOptions;
   readonly env?: Readonly<Record<string, string>>;
-  /** Shell text before the node's command line, such as `ulimit -n 64;`. */
+  /** Shell commands to run before the node, such as `ulimit -n 64;`. */
   readonly shell?: string;
   readonly flags?: readonly string[];
-  /** Values of flags, in place of the usual ones. Without the two dashes. */
+  /** Flags that override the defaults, named without the leading dashes. */
   readonly settings?: Readonly<Record<string, string>>;
 }
 
@@ -46,7 +46,7 @@ export class LoneNode {
     return this.#port;
   }
 
-  /** Resolves when the process runs. The node may not answer yet. */
+  /** Resolves when the process has started, which may be before the node is listening. */
   async spawn({
     stdio = "ignore",
     env = {},
@@ -76,7 +76,7 @@ export class LoneNode {
     return this.child;
   }
 
-  /** Resolves when the node serves a ring of its own. If there is no ring, this forms one. */
+  /** Resolves when the node is ready, bootstrapping a ring if it has none. */
   async serves(): Promise<void> {
     const token = await adminTokenFrom(path.join(this.directory, "secret"));
     const admin = new AdminClient({ endpoint: this.admin, token, timeoutMs: 30_000 });
@@ -104,7 +104,7 @@ export class LoneNode {
     }
   }
 
-  /** Puts a value and checks that a get finds it. */
+  /** Puts a value and returns whether a get finds it. */
   async holds(value: string): Promise<boolean> {
     await this.client.putBlind("beside", value, value);
     return (await this.client.get("beside", value)).siblings.length > 0;
@@ -116,7 +116,7 @@ export class LoneNode {
     return Number(line?.slice(name.length + 1) ?? Number.NaN);
   }
 
-  /** Returns the exit code, or the signal that ended the node. */
+  /** Signals the node and returns its exit code, or the signal that killed it. */
   async end(signal: NodeJS.Signals = "SIGTERM"): Promise<number | string | undefined> {
     const { child } = this;
     if (child === undefined) return undefined;

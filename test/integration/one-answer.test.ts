@@ -9,7 +9,7 @@ import { endAtOnce, signalAtOnce } from "../faults/harness/node-signals.ts";
 import { adminAnswer } from "./admin-answer.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
-/** One node tells how the whole cluster is, and what it says is true. */
+/** Any single node reports the health of the entire cluster, and its report is accurate. */
 const MAX_WAIT_MS = 60_000;
 const CALLERS = 100;
 const GETS_AT_ONCE = 16;
@@ -65,7 +65,7 @@ describe("cluster: one node answers for all four, N=3 R=2 W=2", function () {
       unserved.flatMap((isUnserved, partition) => (isUnserved ? [partition] : [])),
     );
     expect(verdict.headline).to.include(`Reads in ${failing.length} of ${ring!.partitions} partitions fail`);
-    // Some fail and some do not, or this shows nothing.
+    // The test is meaningful only if some partitions fail and others do not.
     expect(failing.length).to.be.within(1, ring!.partitions - 1);
   });
 
@@ -73,7 +73,7 @@ describe("cluster: one node answers for all four, N=3 R=2 W=2", function () {
     return adminAnswer<AdminCluster>(first!, "cluster?owners=true");
   }
 
-  /** Partitions in which a get does not hear two owners. */
+  /** Returns the partitions in which a get cannot reach two owners. */
   async function failingPartitions(partitions: number): Promise<number[]> {
     const keys = [...keyOfEach(partitions)];
     const failing: number[] = [];

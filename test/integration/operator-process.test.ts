@@ -17,7 +17,7 @@ describe("the operator's process", () => {
     const [health, nobody] = [reservePorts([0]), 2];
     const kubeConfig = path.join(scratch, "config");
     writeFileSync(kubeConfig, JSON.stringify(configOf(`http://127.0.0.1:${nobody}`)));
-    // macOS has no /dev/full. Writes to a read-only descriptor fail too.
+    // macOS has no /dev/full, but writes to a read-only descriptor fail too.
     const full = process.platform === "linux" ? openSync("/dev/full", "a") : openSync("/dev/null", "r");
     const operator = spawn(process.execPath, [MAIN], {
       stdio: ["ignore", full, full],
@@ -31,7 +31,7 @@ describe("the operator's process", () => {
     });
     closeSync(full);
     try {
-      // The operator logs two lines: that it has started, and that there is no API server.
+      // The operator logs two lines: that it has started, and that the API server is unreachable.
       for (let dropped = 0; dropped < 2; await pause(50)) {
         expect(operator.exitCode).to.equal(null);
         const metrics = await textOf(`http://127.0.0.1:${health}/metrics`);
@@ -46,7 +46,7 @@ describe("the operator's process", () => {
   });
 });
 
-/** Empty if the server does not listen yet. */
+/** Returns an empty string if the server is not listening yet. */
 function textOf(url: string): Promise<string> {
   return fetch(url).then(
     (answer) => answer.text(),

@@ -14,7 +14,7 @@ describe("cluster: files of a node", () => {
     const files = readdirSync(node.dataDir);
     expect(files).to.include.members(["data.db", "data.db-wal", "hints.db", "node.json", "ring.json"]);
     const paths = [node.dataDir, ...files.map((file) => path.join(node.dataDir, file))];
-    // A file that is being replaced may have disappeared by now.
+    // A temporary file may already have been renamed.
     const modeOf = (each: string): number => statSync(each, { throwIfNoEntry: false })?.mode ?? 0;
     expect(paths.filter((each) => (modeOf(each) & 0o077) !== 0)).to.deep.equal([]);
   });

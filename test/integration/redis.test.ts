@@ -1,4 +1,4 @@
-/** Redis clients at real nodes. To them, the cluster is one plain server. */
+/** Redis clients against real nodes. To the clients, the cluster looks like a single standalone server. */
 import { once } from "node:events";
 import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -91,7 +91,7 @@ describe("Redis clients", () => {
     const numbers = Array.from({ length: 500 }, (_, i) => i + 1);
     const earlier = await writes();
     expect(await Promise.all(numbers.map(() => client.incr("many")))).to.deep.equal(numbers);
-    // Scrapes within a second share their figures.
+    // Scrapes within the same second return cached values.
     await untilAnswered(async () => expect(await writes()).to.be.above(earlier));
     expect((await writes()) - earlier).to.be.at.most(100);
   });
@@ -117,11 +117,14 @@ describe("Redis clients", () => {
       const client = connect(portOf(1));
       const keys = ["SET", "EXPIRE", "PEXPIRE", "PERSIST"].flatMap(keysOf);
       for (const key of keys) await client.set(key, 1_000_000, "EX", 1_000);
-      // Between writes of one moment, the clocks of the nodes would decide.
+      // Wait, because the nodes' clocks would decide the order of nearly simultaneous writes.
       await untilAnswered(async () => expect(await client.pttl("SET-9")).to.be.below(999_500));
     });
 
-    /** Does `change` to each of ten counters while it counts up from a million. Returns their keys. */
+    /**
+     * Applies `change` to each of ten counters while it is being incremented from a million. Returns their
+     * keys.
+     */
     async function whileCounting(name: string, change: (key: string) => Promise<unknown>): Promise<string[]> {
       const counter = connect(portOf(2));
       const keys = keysOf(name);
@@ -236,7 +239,7 @@ describe("Redis clients", () => {
   });
 });
 
-/** The reply, or the message of the error. */
+/** Returns the reply or the error message. */
 function said(client: Redis, command: string, args: readonly string[]): Promise<unknown> {
   return client.call(command, ...args).catch((error: Error) => error.message);
 }

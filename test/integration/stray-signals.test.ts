@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { createInterface } from "node:readline";
 import { LoneNode } from "./lone-node.ts";
 
-/** Scripts that rotate logs or reload daemons send signals that mean nothing to a node. */
+/** Scripts that rotate logs or reload daemons send signals that a node does not use. */
 describe("cluster: a node that gets signals meant for others", () => {
   const node = new LoneNode();
   after(() => node.remove());

@@ -5,7 +5,7 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
 import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
-/** How long a change may take to all nodes that can be reached. */
+/** How long an ACL change may take to propagate to all reachable nodes. */
 const SPREADS_MS = 60_000;
 
 describe("cluster: users on three nodes", () => {
@@ -21,7 +21,7 @@ describe("cluster: users on three nodes", () => {
   });
   after(() => harness.remove());
 
-  /** Asks the first node alone. */
+  /** Runs a `user` command against the first node only. */
   const user = (...args: string[]): Promise<CommandRun> => harness.command(1, ["user", ...args]);
 
   async function statusAt(
@@ -36,7 +36,7 @@ describe("cluster: users on three nodes", () => {
     return answer.status;
   }
 
-  /** Fails if a node still answers otherwise after `SPREADS_MS`. */
+  /** Polls each node until it responds with `expected`, and fails after `PROPAGATION_MS`. */
   async function soon(at: readonly LocalNode[], expected: number, as = ""): Promise<void> {
     const endsMs = performance.now() + SPREADS_MS;
     for (const node of at) {
@@ -83,7 +83,7 @@ describe("cluster: users on three nodes", () => {
     expect(await statusAt(second, { as: `shop:${password}` })).to.equal(401);
     expectCode(await harness.up(), 0);
     await soon(nodes, 401, `shop:${password}`);
-    // And all of them after a restart.
+    // The removal also survives a restart of all nodes.
     expectCode(await harness.local("down"), 0);
     expectCode(await harness.up(), 0);
     await soon(nodes, 401);

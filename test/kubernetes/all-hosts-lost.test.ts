@@ -17,7 +17,7 @@ const SPECS = { triple: { size: 3, pod: QUICK_STOP }, single: SINGLE, abandoned:
 const NAMES = Object.keys(SPECS);
 const TIMEOUT_MS = 240_000;
 
-// Only the harness has hosts that a test may stop.
+// Only the harness's own Kubernetes has hosts that a test may stop.
 if (faultProgram() !== undefined)
   describe("kubernetes: all hosts of a cluster are lost", function () {
     this.timeout(600_000);
@@ -52,7 +52,8 @@ if (faultProgram() !== undefined)
     it("deletes no claim and asks for a decision", async () => {
       for (const host of lostHosts) await run(faultProgram()!, ["kill", host]);
       await kubectl(["delete", "node", ...lostHosts]);
-      // Kubernetes deletes the pods of a missing Node after about a minute, and cannot schedule their successors.
+      // Kubernetes deletes the pods of a missing Node after about a minute and cannot schedule their
+      // replacements.
       await until("no pod is on a lost host", TIMEOUT_MS, async () => {
         const pods = await namespace.labelled<V1Pod>("pod");
         const isDone =
@@ -95,7 +96,7 @@ if (faultProgram() !== undefined)
       return namespace.kubectl(["exec", `${name}-0`, "--", "dynamokv", ...args]);
     }
 
-    /** The uids of the claims that are not being deleted, by name. */
+    /** Returns the UIDs of the claims that are not being deleted, by name. */
     async function claims(): Promise<Record<string, string>> {
       const all = await namespace.list<V1PersistentVolumeClaim>("pvc");
       const live = all.filter(({ metadata }) => metadata?.deletionTimestamp === undefined);
@@ -112,7 +113,7 @@ if (faultProgram() !== undefined)
       });
     }
 
-    /** Starting one host starts all that are down. */
+    /** Starting one host also starts all others that are down. */
     async function startHosts(): Promise<void> {
       await run(faultProgram()!, ["start", lostHosts[0]!], { timeoutMs: TIMEOUT_MS });
     }

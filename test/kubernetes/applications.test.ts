@@ -1,6 +1,6 @@
 /**
- * Applications in another namespace use a cluster by the documents alone. Manifests and programs come from
- * the pages and examples. Only the names of the namespaces differ.
+ * Applications in another namespace use a cluster exactly as documented. The manifests and programs come from
+ * the docs and examples, with only the namespaces changed.
  */
 import { readFileSync } from "node:fs";
 
@@ -23,8 +23,8 @@ const REDIS_PAGE = "docs/how-to/redis-clients.md";
 const OPERATIONS_PAGE = "docs/how-to/operate-in-kubernetes.md";
 
 /**
- * Follows the page's Express application. Eight visitors count their requests in their sessions, and repeat
- * none. They stop when the file `stop` is there.
+ * Appended to the documented Express application. Eight visitors count their requests in their sessions,
+ * without retries, until the file `stop` exists.
  */
 const VISITORS = `
   import { existsSync, writeFileSync } from "node:fs";
@@ -118,7 +118,7 @@ describe("kubernetes: applications in another namespace", function () {
   it("go on after all commands of the page on operations, of which the last replace a volume", async () => {
     const volume = () => data.kubectl(["get", "pvc", "data-demo-1", "-o", "jsonpath={.metadata.uid}"]);
     const before = await volume();
-    // The page begins with a cluster that is well, and a rolling update has just ended.
+    // The guide assumes a healthy cluster, but a rolling update has only just finished.
     await until("all is well", 60_000, () => data.kubectl(["exec", "demo-0", "--", "dynamokv", "doctor"]));
     const commands = `
       own=$(mktemp -d) && trap 'rm -r "$own"' EXIT
@@ -136,7 +136,10 @@ describe("kubernetes: applications in another namespace", function () {
     expect((await pod.connected("node", `${SHOP}/cart.mjs`)).trim()).to.equal("apples");
   });
 
-  /** Replaces all pods, while the visitors come. Resolves with the phases on the way. */
+  /**
+   * Triggers a rolling update while the visitors are active. Resolves with the phases that the cluster went
+   * through.
+   */
   async function update(): Promise<string[]> {
     await pod.run("sh", "-c", `until [ -e ${SHOP}/begun ]; do sleep 0.2; done`);
     const before = (await nodes()).map(({ metadata }) => metadata!.uid);
@@ -154,7 +157,7 @@ describe("kubernetes: applications in another namespace", function () {
     await data.kubectl(["wait", "dyn/demo", "--for=condition=Ready", "--timeout=50s"]);
   }
 
-  /** What each node answers to a put without a password. */
+  /** Returns each node's status code for an anonymous put. */
   async function putsOfStranger(): Promise<string> {
     const program = `
       const url = (i) => "https://demo-" + i + ".demo-nodes.${data.name}.svc:8443/v1/kv/open/" + i;
@@ -164,7 +167,7 @@ describe("kubernetes: applications in another namespace", function () {
   }
 });
 
-/** The first block of code on that page that has these words. */
+/** Returns the first code block on the page that contains `text`. */
 function blockOf(page: string, words: string): string {
   const blocks = readFileSync(projectFile(page), "utf8").matchAll(/^```\w+\n([^]*?)^```/gm);
   const found = [...blocks].find(([, code]) => code!.includes(words));
@@ -172,7 +175,7 @@ function blockOf(page: string, words: string): string {
   return found[1]!;
 }
 
-/** What both pages put into the pod of an application. */
+/** Returns the variables and volumes that the two pages add to an application's pod. */
 function documentedParts(): MountedDeps {
   const { spec } = load(
     blockOf(OPERATOR_PAGE, "SERVICE_BINDING_ROOT").replace("demo-app", "checkout"),

@@ -1,13 +1,13 @@
-/** Measures what the operator costs while it has nothing to do: ten real clusters, and no changes. */
+/** Measures the resource usage of an idle operator that manages ten real clusters. */
 import { expect } from "chai";
 
 import { installOperator, operatorMetrics } from "./harness/installed-operator.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
 
 const CLUSTERS = 10;
-/** Longer than the 30 seconds in which the operator asks the nodes of every cluster once. */
+/** Longer than the 30-second interval at which the operator polls the nodes of every cluster. */
 const MEASURED_MS = 40_000;
-/** The operator renews its lease every five seconds, and reopens thirteen watches every five minutes. */
+/** The operator renews its lease every five seconds and reopens thirteen watches every five minutes. */
 const MAX_REQUESTS_A_MINUTE = 16;
 const MAX_RESIDENT_BYTES = 160 * 1024 * 1024;
 
@@ -22,7 +22,7 @@ describe("kubernetes: an operator at rest", function () {
   after(() => namespace.delete());
 
   it(`needs next to nothing for ${CLUSTERS} clusters`, async () => {
-    // Only the operator is measured, and it does the same work for one node as for more.
+    // Only the operator is measured, and its work is the same for one node as for several.
     const spec = {
       size: 1,
       partitions: 8,
@@ -35,7 +35,7 @@ describe("kubernetes: an operator at rest", function () {
     await namespace.kubectl(["wait", "dyn", "--all", "--for=condition=Ready", "--timeout=240s"], {
       timeoutMs: 250_000,
     });
-    // This is the last thing that the operator writes.
+    // This condition is the operator's last write.
     await namespace.kubectl(["wait", "dyn", "--all", "--for=condition=Progressing=False", "--timeout=60s"]);
     const before = await operatorMetrics();
     await new Promise((resolve) => setTimeout(resolve, MEASURED_MS));

@@ -1,6 +1,7 @@
 /**
- * The drill of docs/how-to/backups.md: the whole cluster is lost with its volumes. A new one, of another
- * size, gets the keys of the backup, and the applications go on. DRILL_KEYS sets how many keys there are.
+ * The restore drill from docs/how-to/backups.md: a cluster is lost along with its volumes, a new one of a
+ * different size is restored from the backup, and the applications resume. DRILL_KEYS sets the number of
+ * keys.
  */
 import type { V1Job, V1Service } from "@kubernetes/client-node";
 import { expect } from "chai";
@@ -14,7 +15,7 @@ import { LoadPod, ShellPod } from "./workload/pods.ts";
 const NAME = "shop";
 const KEYS = Number(process.env["DRILL_KEYS"] ?? "600");
 const STORAGE = { size: "1Gi", reclaimPolicy: "Delete" };
-/** The time of a Job that copies all keys, on a busy machine. */
+/** How long a backup or restore Job may take on a busy machine. */
 const MAX_COPY_MS = 120_000 + KEYS * 40;
 
 describe("kubernetes: a cluster that comes back from its backup", function () {
@@ -22,7 +23,7 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
   const namespace = new TestNamespace("drill");
   const shell = new ShellPod(namespace);
   const load = new LoadPod(namespace);
-  /** Of the application's keys, just before the backup began. */
+  /** The values of the application's counters just before the backup started. */
   let counts: Record<string, number>;
   let publicKey = "";
 
@@ -51,7 +52,7 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
 
   after(() => namespace.delete());
 
-  /** Runs a program in that pod, with a client of the cluster. It prints JSON. */
+  /** Runs a program in the shell pod with a `client` for the cluster, and parses its JSON output. */
   async function withClient<T>(program: string): Promise<T> {
     const whole = `
       import { DynamoClient } from "/app/dist/client/client.js";
@@ -106,7 +107,7 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
     expect(service?.spec?.selector).to.have.property("dynamokv.io/restoring");
 
     await namespace.untilSettled(NAME, MAX_COPY_MS);
-    // The new cluster has another authority and other passwords.
+    // The new cluster has a different CA and different passwords.
     await shell.start();
     const wrong = await withClient(`
       const wrong = [];

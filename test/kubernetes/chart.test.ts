@@ -1,6 +1,5 @@
 /**
- * Tests the chart as text: what it promises to people who read it before they install it. This needs helm and
- * skaffold. Only the NOTES need a cluster.
+ * Tests the rendered chart without installing it. Requires helm and skaffold; only the NOTES need a cluster.
  */
 import { spawnSync } from "node:child_process";
 import { mkdtemp, readFile, rm } from "node:fs/promises";
@@ -114,7 +113,10 @@ describe("kubernetes: the chart", function () {
   }
 });
 
-/** It takes minutes to compile, so `harness/build.sh --skaffold` is for those who change skaffold.yaml. */
+/**
+ * skaffold takes minutes to compile, so `harness/build.sh --skaffold` is needed only when changing
+ * skaffold.yaml.
+ */
 const hasSkaffold = spawnSync("skaffold", ["version"]).status === 0;
 if (!hasSkaffold) process.stdout.write("left out: skaffold.yaml, because there is no skaffold\n");
 
@@ -136,22 +138,23 @@ describe("kubernetes: skaffold.yaml", function () {
     const objects = manifests.filter((object) => object !== null && object !== undefined) as Rendered[];
     const operator = objects.find(({ kind }) => kind === "Deployment");
     expect(JSON.stringify(operator?.spec)).to.match(/"image":"dynamokv(:[^"]+)?"/);
-    // Helm checks every kind before it creates the CRD, so the first cluster must come later.
+    // Helm validates every kind before it creates the CRD, so the first DynamoCluster must be applied
+    // afterward.
     expect(objects.map(({ kind }) => kind))
       .to.include("CustomResourceDefinition")
       .and.to.not.include("DynamoCluster");
   });
 });
 
-/** Builds nothing, contacts no cluster and reports nothing to the makers of skaffold. */
+/** Runs skaffold without building, contacting a cluster or checking for updates. */
 function skaffold(...args: string[]): Promise<string> {
   const quiet = ["--interactive=false", "--update-check=false", "--filename", projectFile("skaffold.yaml")];
   return run("skaffold", [...args, ...quiet], { timeoutMs: 100_000, directory: projectFile("") });
 }
 
 /**
- * The text that helm prints after an installation. Helm first asks the cluster for its version and for the
- * owner of the CRD.
+ * Returns the NOTES that helm prints after an installation. Helm first queries the cluster for its version
+ * and for the owner of the CRD.
  */
 async function notes(): Promise<string> {
   const chart = projectFile("charts/dynamokv");

@@ -1,4 +1,4 @@
-/** The API server refuses what cannot work, and says what the user must change. It asks no webhook. */
+/** The API server rejects invalid specs and says what to change, without any admission webhook. */
 import type { V1Service } from "@kubernetes/client-node";
 import { expect } from "chai";
 import { CRDS } from "../../operator/api/crds.ts";
@@ -13,7 +13,7 @@ import { beyondLimits } from "./schema-limits.ts";
 
 const FACTOR_1 = { factor: 1, readQuorum: 1, writeQuorum: 1 };
 
-/** What is wrong, the spec, and what the API server must say. */
+/** Each entry has a description, an invalid spec and the expected error. */
 const REFUSED: readonly (readonly [string, object, string])[] = [
   ["no size", {}, "spec.size: Required value"],
   ["a size of none", { size: 0 }, "spec.size in body should be greater than or equal to 1"],
@@ -169,7 +169,7 @@ const REFUSED: readonly (readonly [string, object, string])[] = [
   ["a field that does not exist", { size: 3, replicas: 3 }, 'unknown field "spec.replicas"'],
 ];
 
-/** Names that are too long for pods: the name, the zones, and what the API server must say. */
+/** Names that are too long for pods. Each entry has the name, the zones and the expected error. */
 const REFUSED_NAMES: readonly (readonly [string, readonly string[] | undefined, string])[] = [
   ["n".repeat(41), undefined, "metadata.name: Too long: may not be more than 40 bytes"],
   [
@@ -179,7 +179,7 @@ const REFUSED_NAMES: readonly (readonly [string, readonly string[] | undefined, 
   ],
 ];
 
-/** Changes that the API server must refuse. Each is tried on a cluster with the spec `BEFORE`. */
+/** The initial spec for the changes in `IMMUTABLE_CHANGES`, which the API server must reject. */
 const BEFORE = {
   size: 3,
   zones: ["a", "b", "c"],
@@ -219,7 +219,7 @@ const UNCHANGEABLE: readonly (readonly [string, object, string])[] = [
   ],
 ];
 
-/** Specs that look like a refused one, and are right. */
+/** Valid specs that resemble invalid ones. */
 const ACCEPTED: readonly (readonly [string, object])[] = [
   [
     "mounts beside the node's own",
@@ -375,13 +375,15 @@ function header(name: string) {
   return { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoCluster", metadata: { name } };
 }
 
-/** The messages of all rules in the schema. The API server answers with one if its rule does not hold. */
+/**
+ * Returns the messages of all validation rules in the schema. The API server returns one when its rule fails.
+ */
 function messagesOf(schema: Schema): readonly string[] {
   const own = (schema["x-kubernetes-validations"] ?? []).map(({ message }) => message);
   return [...own, ...Object.values(schema.properties ?? {}).flatMap(messagesOf)];
 }
 
-/** What the API server said when it refused. Throws if it accepted. */
+/** Returns the API server's error for a request that must be rejected. Throws if the request is accepted. */
 async function refusal(asked: Promise<unknown>): Promise<string> {
   try {
     await asked;

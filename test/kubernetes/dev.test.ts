@@ -1,14 +1,16 @@
-/** `dynamokv dev` of the image, started by a container runtime. */
+/** Tests `dynamokv dev` from the image in a real container runtime. */
 import { expect } from "chai";
 
 import { TestNamespace } from "./harness/test-namespace.ts";
 
 const IMAGE = process.env["DYNAMOKV_TEST_IMAGE"]!;
-/** All three nodes and the command that started them. */
+/** The memory limit for all three idle nodes plus the command that started them. */
 const MAX_BYTES_AT_REST = 600 * 1000 * 1000;
 const REST_MS = 10_000;
 
-/** Puts as soon as a node answers. Prints how long after the container's first process that was, in ms. */
+/**
+ * Retries a put until it succeeds, then prints the milliseconds since the container's first process started.
+ */
 const FIRST_PUT = `
   const { readFileSync } = require("node:fs");
   const put = () => fetch("http://127.0.0.1:8081/v1/kv/carts/eve", { method: "PUT", body: "milk" });
@@ -21,7 +23,7 @@ const FIRST_PUT = `
     console.log(Math.round(ageMs()));
   })();`;
 
-/** Prints the memory of all processes, with what they share counted once. */
+/** Prints the total proportional set size (PSS) of all processes, which counts shared memory once. */
 const MEMORY = `
   const { readdirSync, readFileSync } = require("node:fs");
   const pids = readdirSync("/proc").filter((name) => /^[0-9]+$/.test(name) && name !== String(process.pid));

@@ -1,4 +1,4 @@
-/** Tests what the documents promise a new user: from nothing to a cluster that answers, and back. */
+/** Tests the documented path for a new user: from nothing to a working cluster, and back. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { readFile } from "node:fs/promises";
@@ -91,7 +91,7 @@ describe("kubernetes: a new user", function () {
     const plugin = projectFile("deploy/kubectl-dynamokv");
     const status = await run(plugin, ["-n", namespace.name, NAME, "status"]);
     expect(status).to.contain("Every key is served by all of its owners.");
-    // In a process group of its own, so that kubectl ends with it.
+    // Uses its own process group, so that kubectl is killed with it.
     const forward = spawn(plugin, ["-n", namespace.name, NAME, "console"], { detached: true });
     try {
       const [line] = (await once(createInterface(forward.stdout), "line")) as [string];
@@ -126,7 +126,7 @@ describe("kubernetes: a new user", function () {
   });
 
   it("finds everything as it was after the operator has gone over it once more, and after another one has", async () => {
-    // The changed metadata makes the operator look at the cluster, and it must find nothing to do.
+    // The metadata change triggers a reconciliation, which must change nothing.
     await namespace.kubectl(["annotate", "dyn", NAME, "example.org/touched=yes"]);
     await namespace.untilSettled(NAME, 120_000);
     const before = await versions(namespace);
@@ -168,7 +168,9 @@ describe("kubernetes: a new user", function () {
   });
 });
 
-/** resourceVersion of the cluster and of all that the operator makes for it, by kind and name. */
+/**
+ * Returns the versions of the cluster and of all objects that the operator creates for it, by kind and name.
+ */
 async function versions(namespace: TestNamespace): Promise<Record<string, string>> {
   const kinds =
     "statefulsets,services,configmaps,serviceaccounts,poddisruptionbudgets,persistentvolumeclaims,secrets,pods";
@@ -196,8 +198,8 @@ interface Versioned {
 }
 
 /**
- * Kubernetes' own controller counts pods in a StatefulSet's status, on a busy machine seconds late. So the
- * resourceVersion of a StatefulSet says nothing about the operator.
+ * Kubernetes' own controller updates the pod counts in a StatefulSet's status, seconds late on a busy
+ * machine. The resourceVersion of a StatefulSet therefore does not show whether the operator changed it.
  */
 function versionOf(
   kind: string,

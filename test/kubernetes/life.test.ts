@@ -1,6 +1,4 @@
-/**
- * What the owner of a cluster does over the years: drain hosts, grow volumes, pause, delete, create again.
- */
+/** Day-2 operations: draining hosts, expanding volumes, pausing, deleting and recreating a cluster. */
 import { isDeepStrictEqual } from "node:util";
 import type {
   CoreV1Event,
@@ -23,7 +21,7 @@ const NAME = "kept";
 const SINGLE = "single";
 const ZONED = "zoned";
 const DELETED_TOO = { size: "1Gi", reclaimPolicy: "Delete" };
-/** As Argo CD and Flux mark what they deploy. They delete what has these marks and is not in Git. */
+/** Carries the tracking metadata of Argo CD and Flux, which prune objects that have it but are not in Git. */
 const FROM_GIT = {
   apiVersion: "dynamokv.io/v1alpha1",
   kind: "DynamoCluster",
@@ -34,7 +32,7 @@ const FROM_GIT = {
   },
   spec: { size: 3, storage: { size: "1Gi" }, pod: QUICK_STOP },
 };
-/** Without an fsGroup. The platform gives the pods a user and the group 0, as OpenShift does. */
+/** Has no fsGroup. As on OpenShift, the platform assigns the pods a user and the group 0. */
 const OF_PLATFORM = {
   runAsNonRoot: true,
   runAsUser: 1_000_700_000,
@@ -42,14 +40,14 @@ const OF_PLATFORM = {
   seccompProfile: { type: "RuntimeDefault" },
 };
 
-/** What users add to the pods and the Service of a cluster. */
+/** Returns typical user additions to the pods and the Service of a cluster. */
 function withAdditions(): { pod: object; service: object } {
   const volumeMounts = [{ name: "shared", mountPath: "/shared" }];
   const shipper = {
     name: "shipper",
     image: testImage(),
     command: ["node"],
-    // The first process of a container ignores SIGTERM unless it listens, and each stop would take 30 s.
+    // PID 1 ignores SIGTERM unless it has a handler, and each stop would then take 30 s.
     args: ["--eval", "setInterval(() => {}, 60_000); process.on('SIGTERM', () => process.exit())"],
     securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ["ALL"] } },
     volumeMounts,
@@ -123,7 +121,7 @@ describe("kubernetes: the life of a cluster", function () {
   });
 
   it("is in sync with Git, and nothing that it makes looks as if it had been deleted there", async () => {
-    // This command fails if anything differs.
+    // kubectl diff fails if anything differs.
     await namespace.kubectl(["diff", "-f", "-"], { input: JSON.stringify(FROM_GIT) });
     const kinds = "all,secrets,configmaps,serviceaccounts,pvc,poddisruptionbudgets,networkpolicies";
     const made = await namespace.list<KubernetesObject>(kinds, "--selector", `dynamokv.io/cluster=${NAME}`);
@@ -139,7 +137,7 @@ describe("kubernetes: the life of a cluster", function () {
       until("the ring has the settings", 60_000, async () => {
         const list = ["exec", `${NAME}-0`, "--", "dynamokv", "bucket", "list", "--output", "json"];
         const shown = JSON.parse(await namespace.kubectl(list)) as { buckets: unknown };
-        // The API server sorts the fields of an object.
+        // A deep comparison, because the API server reorders the fields of an object.
         return isDeepStrictEqual(shown.buckets, buckets) ? true : undefined;
       });
     await namespace.patchCluster(NAME, { buckets: [sessions] });
@@ -258,7 +256,7 @@ describe("kubernetes: the life of a cluster", function () {
     await namespace.kubectl(["delete", "dyn", NAME, "--timeout=10s"]);
     await until("no pod of it", 90_000, async () => ((await podsOf(NAME)).length === 0 ? true : undefined));
     expect(await claimsOf(NAME)).to.have.length(3);
-    // Argo CD may track objects by this label. It deletes those that have no owner and no place in Git.
+    // Argo CD may track objects by this label, and it prunes those that have no owner and are not in Git.
     expect(await namespace.list("pvc,secrets", "--selector", "app.kubernetes.io/instance")).to.deep.equal([]);
     await namespace.applyCluster(NAME, { size: 3, storage: { size: "3Gi" }, pod: QUICK_STOP });
     const after = await namespace.untilSettled(NAME, 120_000);
@@ -299,14 +297,14 @@ describe("kubernetes: the life of a cluster", function () {
   }
 });
 
-/** Takes the pods of that cluster alone. The others, the shell pod and the operator stay. */
+/** Evicts only the pods of this cluster, not those of other clusters, the shell pod or the operator. */
 async function drain(host: string, cluster: string): Promise<void> {
   const selector = `app.kubernetes.io/component=node,dynamokv.io/cluster=${cluster}`;
   const options = ["--ignore-daemonsets", "--delete-emptydir-data", "--force", "--timeout=90s"];
   await kubectl(["drain", host, ...options, "--pod-selector", selector], { timeoutMs: 100_000 });
 }
 
-/** Of the first three zones. */
+/** Returns the first three zones of the hosts. */
 async function zonesOfHosts(): Promise<string[]> {
   const path = '{range .items[*]}{.metadata.labels.topology\\.kubernetes\\.io/zone}{"\\n"}{end}';
   const zones = await kubectl(["get", "nodes", "--output", `jsonpath=${path}`]);

@@ -1,6 +1,6 @@
 /**
- * Nodes in containers with little memory. The kernel kills a node that uses more, and clients decide how much
- * they ask for.
+ * Nodes in containers with a low memory limit. The kernel OOM-kills a node that exceeds it, and the demand is
+ * up to the clients.
  */
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
@@ -13,7 +13,7 @@ const NAME = "little";
 const CLIENTS = 16;
 const SECONDS = 12;
 
-/** Each client puts and gets values of 1 MB as fast as it can. Prints how many requests had which status. */
+/** Each client puts and gets 1 MB values as fast as it can. Prints the number of responses by status. */
 const LONG_VALUES = `
   const value = new Uint8Array(1_000_000).fill(120);
   const counts = {};
@@ -60,7 +60,7 @@ describe("kubernetes: nodes with little memory", function () {
       const why = `${metadata?.name}: ${JSON.stringify(node?.lastState)}`;
       expect(node?.restartCount, why).to.equal(0);
     }
-    // 300: a key was put twice. 404: its only put was refused. 503: more than a node may hold at once.
+    // 300: a key was put twice. 404: its only put was rejected. 503: the node shed load.
     expect(Object.keys(counts)).to.include.members(["200", "204"]);
     for (const status of Object.keys(counts)) expect(status).to.be.oneOf(["200", "204", "300", "404", "503"]);
   });

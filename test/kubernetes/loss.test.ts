@@ -1,6 +1,6 @@
 /**
- * What breaks by itself: a pod, a volume, a host, all of Kubernetes. Requests are still served, and repair
- * needs no manual step.
+ * Failures of a pod, a volume, a host and the control plane. Requests must still be served, and recovery must
+ * need no manual step.
  */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -75,7 +75,7 @@ describe("kubernetes: losses", function () {
     const before = await key();
     const member = { id: await idOf(`${NAME}-0`), gone: await uidOf(`${NAME}-0`) };
     await namespace.kubectl(["delete", "secret", `${NAME}-secret`]);
-    // The replacement of this pod needs the Secret to start.
+    // This pod's replacement needs the Secret to start.
     await namespace.kubectl(["delete", "pod", `${NAME}-0`, "--wait=false"]);
     await until("the Secret is back", 60_000, key);
     expect(await key()).to.equal(before);
@@ -91,7 +91,7 @@ describe("kubernetes: losses", function () {
     const told = status?.conditions?.find(({ type }) => type === "Reconciled");
     expect(told?.reason).to.equal("SecretMissing");
     expect(await namespace.get("secret", name)).to.equal(undefined);
-    // Runs exactly the text between the backticks, as a person would paste it.
+    // Run exactly the text between the backticks, as a user would paste it.
     const command = /`([^`]+)`/.exec(told?.message ?? "")?.[1] ?? "";
     const directory = await mkdtemp(join(tmpdir(), "dynamokv-secret-"));
     await run("bash", ["-c", command], { directory });
@@ -101,7 +101,7 @@ describe("kubernetes: losses", function () {
     await untilMemberServes(`${NAME}-0`, member);
   });
 
-  // Only the harness has hosts that a test may kill.
+  // Only the harness's own Kubernetes has hosts that a test may kill.
   if (faultProgram() !== undefined) {
     it("serves on while a host is dead, and is whole again without a manual step when it is back", async () => {
       const host = await hostWithoutOperator(namespace);
@@ -145,7 +145,7 @@ describe("kubernetes: losses", function () {
       const report = await load.stop();
       expect(report.failures).to.deep.equal([]);
       expect(report.lost).to.deep.equal([]);
-      // Not under load: the nodes are asked one after the other.
+      // Checked without load, because the nodes are queried at slightly different times.
       await until("every copy is equal", 120_000, async () =>
         (await unequalRoots()) === 0 ? true : undefined,
       );
@@ -178,14 +178,14 @@ describe("kubernetes: losses", function () {
     return (await namespace.get<V1Pod>("pod", pod))?.metadata?.uid;
   }
 
-  /** Waits until a new pod serves under the old pod's name and node id. */
+  /** Waits until a new pod is serving under the old pod's name and node ID. */
   async function untilMemberServes(
     pod: string,
     { id, gone }: { readonly id: string; readonly gone: string | undefined },
   ): Promise<void> {
     await until(`${pod} serves as ${id}`, 240_000, async () => {
       const now = await namespace.get<V1Pod>("pod", pod);
-      // Before that, the status may still be about the old pod.
+      // Until the new pod is ready, the status may still describe the old one.
       if (now === undefined || now.metadata?.uid === gone || !isPodReady(now)) return undefined;
       const found = (await namespace.cluster(NAME)).status?.nodes?.find((node) => node.pod === pod);
       return found?.id === id && found.state === "serving" && found.ready ? true : undefined;
@@ -193,7 +193,7 @@ describe("kubernetes: losses", function () {
     await namespace.untilSettled(NAME, 120_000);
   }
 
-  /** Counts the partitions of which the three nodes report different copies. */
+  /** Counts the mismatches between the three nodes' Merkle roots. */
   async function unequalRoots(): Promise<number> {
     const roots = await Promise.all(
       [0, 1, 2].map(async (ordinal) => {
@@ -206,7 +206,7 @@ describe("kubernetes: losses", function () {
     return roots[0]!.length === 256 ? all.size - 256 : -1;
   }
 
-  /** How many of the keys this node itself reports to have. */
+  /** Counts the test keys in this node's local replicas. */
   async function keysHeldBy(pod: string): Promise<number> {
     const program = `
       let held = 0;
@@ -224,7 +224,7 @@ async function fault(what: "kill" | "start", whom: string): Promise<void> {
   await run(faultProgram()!, [what, whom], { timeoutMs: 240_000 });
 }
 
-/** A host that runs a node but no operator, so that an operator is left to report the loss. */
+/** Returns a host that runs a node but no operator, so that the operator survives to report the loss. */
 async function hostWithoutOperator(namespace: TestNamespace): Promise<string> {
   const jsonpath = "jsonpath={.items[*].spec.nodeName}";
   const busy = await kubectl(["get", "pods", "--namespace", OPERATOR_NAMESPACE, "--output", jsonpath]);

@@ -1,6 +1,6 @@
 /**
- * Clusters that never came up, because of mistakes that newcomers and pipelines make. Editing the spec must
- * be enough to repair them.
+ * Clusters that never start because of typical mistakes in the spec. Editing the spec must be enough to fix
+ * them.
  */
 import { installOperator } from "./harness/installed-operator.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
@@ -10,7 +10,7 @@ const STORAGE = { size: "1Gi", reclaimPolicy: "Delete" };
 /** One node each, so that all clusters fit at the same time. */
 const ONE = { size: 1, replication: { factor: 1, readQuorum: 1, writeQuorum: 1 }, storage: STORAGE };
 
-/** What is wrong, what the status must say about it, and what repairs it. */
+/** Each case has a faulty spec, the expected text in the status, and the patch that fixes it. */
 const CASES = [
   {
     name: "typo",

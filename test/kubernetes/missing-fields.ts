@@ -1,4 +1,4 @@
-/** The paths of all values in `wanted` that `live` lacks or has differently. */
+/** Returns the paths of all values in `desired` that are missing or different in `live`. */
 export function missingFrom(live: unknown, wanted: unknown, path = ""): readonly string[] {
   if (typeof wanted !== "object" || wanted === null) return live === wanted ? [] : [path];
   const fields = (live ?? {}) as Readonly<Record<string, unknown>>;

@@ -1,7 +1,7 @@
 /**
- * SIGKILL ends the operator in the middle of its work: while it makes a cluster, forms its ring, grows its
- * volumes, gives a lost volume's node its id back, and while a cluster is deleted. The operator that starts
- * next must finish everything, and must do nothing twice.
+ * Kills the operator with SIGKILL in the middle of its work: while it creates a cluster, bootstraps the ring,
+ * expands volumes or restores the ID of a node that lost its volume, and while a cluster is being deleted.
+ * The next operator process must finish the work and must not do anything twice.
  */
 import type { V1PersistentVolumeClaim, V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
@@ -14,7 +14,7 @@ import { askNode, ShellPod } from "./workload/pods.ts";
 
 const NAME = "hardy";
 const NODES = "app.kubernetes.io/component=node";
-/** Longer than a new process needs to become leader, so that each one gets some work done. */
+/** Longer than a new process needs to become the leader, so that each one makes some progress. */
 const BETWEEN_KILLS_MS = 3_000;
 
 describe("kubernetes: an operator that is killed", function () {
@@ -33,7 +33,8 @@ describe("kubernetes: an operator that is killed", function () {
       ["the Secret is there", seen({ kind: "secrets" }, "{.metadata.name}", /^hardy-secret$/)],
       ["the StatefulSet is there", seen({ kind: "statefulsets" }, "{.metadata.name}", /^hardy$/)],
       ["a node runs", seen({ kind: "pods", labels: NODES }, "{.status.phase}", /^Running$/)],
-      // The killed operator may have formed the ring without reporting it. So the later phases count too.
+      // The killed operator may have bootstrapped the ring without reporting it, so the later phases count
+      // too.
       ["the ring is being formed", seen({ kind: "dyn" }, "{.status.phase}", /^(Forming|Starting|Ready)$/)],
     ];
     await namespace.applyCluster(NAME, { size: 3, storage: { size: "1Gi" } });
@@ -102,7 +103,7 @@ describe("kubernetes: an operator that is killed", function () {
       return idOf(now) === before?.nodes?.find((node) => node.pod === pod)?.id ? true : undefined;
     });
     await namespace.untilSettled(NAME, 120_000);
-    // The node has a new ring store. The other nodes let it vote again, and that takes one epoch.
+    // The node has a new ring store, and readmitting it as a voter takes one epoch.
     const ring = await until("the ring store is admitted", 90_000, async () => {
       const { status } = await namespace.cluster(NAME);
       return status?.ring?.epoch === before!.ring!.epoch! + 1 ? status.ring : undefined;
@@ -114,7 +115,7 @@ describe("kubernetes: an operator that is killed", function () {
     const before = (await namespace.cluster(NAME)).status;
     await namespace.kubectl(["delete", "dyn", NAME, "--wait=false"]);
     await killOperator();
-    // The old pods are still stopping at this time.
+    // The old pods are still terminating at this point.
     await namespace.applyCluster(NAME, { size: 3, storage: { size: "2Gi" } });
     await killOperator();
     const { status } = await namespace.untilSettled(NAME, 120_000);
@@ -133,7 +134,7 @@ describe("kubernetes: an operator that is killed", function () {
     });
     await namespace.kubectl(["delete", "dyn", NAME, "--wait=false"]);
     await killOperator();
-    // The Secret was made under `Retain`, so it stays. The operator has no right to change Secrets.
+    // The Secret was created under `Retain` and remains, because the operator may not update Secrets.
     const kinds =
       "statefulsets,pods,services,configmaps,serviceaccounts,poddisruptionbudgets,persistentvolumeclaims";
     await until("nothing is left", 90_000, async () => {
@@ -151,7 +152,10 @@ describe("kubernetes: an operator that is killed", function () {
     return namespace.firstSeen(what, jsonpath, matches, 120_000);
   }
 
-  /** Asks each node: all three must have one ring, formed once. */
+  /**
+   * Waits until all three nodes report the same ring at epoch 1, which shows that it was bootstrapped only
+   * once.
+   */
   async function expectOneRing(name: string): Promise<void> {
     const wanted = new RegExp(`^${name}-[0-9a-f]{8} 1 [0-9a-f]+ 3$`);
     await until(`one ring of ${name}`, 30_000, async () => {

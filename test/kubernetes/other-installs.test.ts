@@ -1,6 +1,6 @@
 /**
- * Installs the operator in other ways than the other tests do: by the quickstart, without Helm, and with
- * rights in one namespace only.
+ * Covers the installation methods that the other tests do not use: the quickstart, plain manifests without
+ * Helm, and permissions in a single namespace.
  */
 import { readFile } from "node:fs/promises";
 
@@ -24,14 +24,14 @@ describe("kubernetes: other ways to install it", function () {
   before(() => uninstallOperator());
 
   describe("from the quickstart alone", () => {
-    /** The name and the namespace in the quickstart. */
+    /** The cluster name and the namespace that the quickstart uses. */
     const [QUICKSTART_CLUSTER, QUICKSTART_NAMESPACE] = ["demo", "dynamokv"];
     const image = (): string => `${fromEnvironment("DYNAMOKV_TEST_REGISTRY")}/dynamokv`;
     const inNamespace = (...args: string[]): Promise<string> =>
       kubectl(["--namespace", QUICKSTART_NAMESPACE, ...args]);
 
     before(async () => {
-      // A new user has no CRDs yet, but other tests may have left some. These labels let Helm take them over.
+      // A new user has no CRDs yet, but other tests may have left some. This metadata lets Helm adopt them.
       const all = (await kubectl(["get", "crd", "--output", "name"])).split("\n");
       const ours = all.filter((name) => name.endsWith(".dynamokv.io"));
       if (ours.length === 0) return;
@@ -74,7 +74,7 @@ describe("kubernetes: other ways to install it", function () {
         manifests.split(`${image()}:`),
         "the operator's image, and the one that it gives to nodes",
       ).to.have.length(3);
-      // docs/how-to/install-in-kubernetes.md describes this change from Helm to kubectl.
+      // docs/how-to/install-in-kubernetes.md describes this switch from Helm to kubectl.
       await kubectl(["apply", "--server-side", "--force-conflicts", "-f", "-"], { input: manifests });
       await inNamespace("rollout", "status", "deployment/dynamokv-operator", "--timeout=60s");
       await inNamespace(
@@ -112,7 +112,7 @@ describe("kubernetes: other ways to install it", function () {
       await elsewhere.applyCluster(NAME, spec);
       await namespace.applyCluster(NAME, spec);
       await namespace.untilSettled(NAME, 90_000);
-      // The CRD sets this status by default, so that tools do not take the cluster for ready.
+      // The CRD sets this status by default, so that tools do not consider the cluster ready.
       const { status } = await elsewhere.cluster(NAME);
       expect(status?.message).to.contain("no operator has looked at this cluster yet. Check that it runs");
       expect(status?.conditions?.map(({ type, status: is }) => `${type} ${is}`)).to.deep.equal([

@@ -1,4 +1,6 @@
-/** What is wrong about buckets, backups or restores, the spec, and what the API server must say. */
+/**
+ * Invalid bucket, backup and restore settings. Each entry has a description, the spec and the expected error.
+ */
 export const REFUSED_DATA: readonly (readonly [string, object, string])[] = [
   [
     "renewals that end before the value",

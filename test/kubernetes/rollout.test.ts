@@ -1,4 +1,4 @@
-/** Changes that replace every pod, one at a time. An application in use meanwhile must notice nothing. */
+/** Changes that replace every pod, one at a time. A running application must not be affected. */
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 
@@ -44,12 +44,13 @@ describe("kubernetes: a change that replaces every pod", function () {
 
   it("goes on where it was when the operator is killed at one stage after the other", async () => {
     await load.start(NAME);
-    // The pods that stop now still have the default. No client uses the new ones while they stop.
+    // The pods that stop now still have the default shutdown delay, and no client uses the new ones while
+    // they stop.
     await namespace.patchCluster(NAME, { settings: { logLevel: "warn" }, pod: QUICK_STOP });
     for (let stage = 0; stage < 3; stage++) {
       const seen = await until("a pod is being replaced", 150_000, async () => {
         if ((await readyPods(namespace)) < 3) return "replacing";
-        // A pod may have been replaced while the operator was killed, and this test did not see it.
+        // The test may have missed a replacement that happened while it was killing the operator.
         return stage > 0 && (await isUpToDate(namespace)) ? "over" : undefined;
       });
       if (seen === "over") break;
@@ -79,7 +80,7 @@ describe("kubernetes: a change that replaces every pod", function () {
   });
 
   it("leaves pods alone when only the operator is upgraded, says so, and follows with the next change", async () => {
-    // The nodes run this image already. From here on, they run it because it is the operator's own.
+    // The nodes already run this image. From here on, they run it because it is the operator's default.
     await namespace.kubectl([
       "patch",
       "dyn",
@@ -98,7 +99,7 @@ describe("kubernetes: a change that replaces every pod", function () {
   });
 });
 
-/** Waits in the way that pipelines do. */
+/** Uses `kubectl wait`, as deployment pipelines do. */
 async function isReadyWithin(namespace: TestNamespace, seconds: number): Promise<boolean> {
   const wait = ["wait", `dyn/${NAME}`, "--for=condition=Ready", `--timeout=${seconds}s`];
   const timeoutMs = 1_000 * (seconds + 30);
@@ -137,7 +138,7 @@ async function allRun(namespace: TestNamespace, image: string): Promise<true | u
   return all ? true : undefined;
 }
 
-/** The largest number of the three pods that were not ready at the same time, until `isDone`. */
+/** Returns the maximum number of pods that were unready at the same time, polling until `isDone`. */
 async function mostMissing(
   namespace: TestNamespace,
   isDone: () => Promise<true | undefined>,

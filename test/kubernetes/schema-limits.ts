@@ -1,7 +1,4 @@
-/**
- * Makes specs that break each limit of the schema, one spec for each limit. They are made from the schema
- * itself, so a new limit is tested automatically.
- */
+/** Generates one invalid spec for each limit in the schema, so that a new limit is tested automatically. */
 import { specSchema } from "../../operator/api/v1alpha1/cluster.ts";
 import type { Schema } from "../../operator/api/v1alpha1/schema-type.ts";
 
@@ -9,11 +6,11 @@ export interface BeyondLimit {
   /** For example "spec.settings.maxSiblings: below its minimum". */
   readonly what: string;
   readonly spec: object;
-  /** What the API server must say. */
+  /** The expected error from the API server. */
   readonly sentence: string;
 }
 
-/** For each minimum, maximum, list of allowed words and length in the spec. */
+/** Returns a violation for each minimum, maximum, enum and length limit in the spec. */
 export function beyondLimits(): readonly BeyondLimit[] {
   return limitsOf(specSchema, []).map(({ path, what, value, says }) => ({
     what: `${dotted(path)}: ${what}`,

@@ -1,4 +1,4 @@
-/** A cluster grows and shrinks under load and changes direction halfway. This needs no manual step. */
+/** A cluster scales out and in under load and reverses direction midway, without any manual step. */
 import type { V1PersistentVolumeClaim, V1PodDisruptionBudget } from "@kubernetes/client-node";
 import { expect } from "chai";
 
@@ -9,7 +9,7 @@ import { until } from "./harness/until.ts";
 import { LoadPod, ShellPod } from "./workload/pods.ts";
 
 const NAME = "elastic";
-/** Enough keys that a ring change takes some time, so that the test can act in the middle of it. */
+/** Enough keys that a ring change takes a while, so that the test can intervene in the middle. */
 const KEYS = 1_000;
 const VALUE_BYTES = 8_000;
 
@@ -128,8 +128,8 @@ describe("kubernetes: size", function () {
   }
 
   /**
-   * Runs the code `what` for each key, sixteen keys at a time, inside the cluster. Returns the `count` that
-   * the code adds up.
+   * Runs `code` inside the cluster for each key, sixteen keys at a time, and returns the `count` that it
+   * accumulates.
    */
   async function forEachKey(what: string): Promise<number> {
     const program = `

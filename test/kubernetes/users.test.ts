@@ -1,4 +1,7 @@
-/** A cluster is closed, and an application in another namespace gets what it needs by one manifest. */
+/**
+ * A cluster requires authentication, and an application in another namespace gets its credentials from one
+ * manifest.
+ */
 import type { V1Pod, V1Secret } from "@kubernetes/client-node";
 import { expect } from "chai";
 
@@ -31,7 +34,10 @@ kind: DynamoUser
 metadata: { name: sessions }
 spec: { cluster: { name: demo, namespace: ${data.name} }, redis: { database: 3 } }`;
 
-/** Says what a Redis client says first. Its argument is the URL. It trusts the cluster's authority. */
+/**
+ * A minimal Redis client that authenticates and sends a few commands. It takes the URL as its argument and
+ * trusts the cluster's CA.
+ */
 const REDIS_CLIENT = `
   import { readFileSync } from "node:fs";
   import { connect } from "node:tls";
@@ -58,7 +64,7 @@ describe("kubernetes: users", function () {
   before(() => Promise.all([installOperator(), data.create(), shop.create()]));
   after(() => Promise.all([data.delete(), shop.delete()]));
 
-  /** Runs an ES module in the application's pod. `client` uses the Secret. */
+  /** Runs an ES module in the application's pod, with a `client` that uses the Secret. */
   const program = (code: string): Promise<string> => {
     const prelude = `
       import { DynamoClient } from "/app/dist/client/client.js";
@@ -74,7 +80,7 @@ describe("kubernetes: users", function () {
   it("need ten lines, and their pod starts when it can put and get", async () => {
     expect(`${CLUSTER}${USER}`.trim().split("\n")).to.have.length.at.most(10);
     await Promise.all([data.apply(CLUSTER), shop.apply(USER)]);
-    // The pod waits for its Secret, which comes when the nodes know the password.
+    // The pod waits for its Secret, which is created once the nodes know the password.
     await until("the application runs", 120_000, () => shell.start({ binding: "checkout" }).then(() => true));
     const said = await program(`
       await client.putBlind("carts-1", "ada", "apples");

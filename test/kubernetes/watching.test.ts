@@ -1,4 +1,4 @@
-/** What people and Prometheus see of a cluster. In an outage, all of them see the same. */
+/** What users and Prometheus see of a cluster. During an outage, all sources must agree. */
 import { readFileSync } from "node:fs";
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
@@ -35,7 +35,7 @@ describe("kubernetes: watching a cluster", function () {
 
   before(async () => {
     await Promise.all([installOperator(), namespace.create()]);
-    // No day has this hour. So the condition BackedUp is False, and has a series.
+    // This schedule is invalid, so the BackedUp condition is False and has a series.
     const backup = { schedule: "0 24 * * *", to: { volumeClaim: "backups" } };
     const storage = { size: "1Gi", reclaimPolicy: "Delete" };
     await namespace.applyCluster(NAME, { size: 3, storage, pod: QUICK_STOP, backup });
@@ -115,7 +115,10 @@ describe("kubernetes: watching a cluster", function () {
     await untilAllSay({ level: "down", code: "quorum_lost", words, phase: "Unavailable", available: 0 });
   });
 
-  /** Asks at one moment: the source of the console, `status`, `doctor`, the conditions and their metric. */
+  /**
+   * Waits until the console's API, `status`, `doctor`, the conditions and their metric all agree at the same
+   * time.
+   */
   async function untilAllSay(said: {
     level: string;
     code: string;
@@ -149,7 +152,7 @@ describe("kubernetes: watching a cluster", function () {
     });
   }
 
-  /** The answer of `kubectl dynamokv`. In an outage its exit code is not 0. */
+  /** Returns the JSON output of `kubectl dynamokv`, which exits with a nonzero code during an outage. */
   async function plugin<T>(command: string): Promise<T> {
     const args = ["-n", namespace.name, NAME, command, "--output", "json"];
     const said = await run(projectFile("deploy/kubectl-dynamokv"), args).catch((error: unknown) => {
@@ -159,7 +162,7 @@ describe("kubernetes: watching a cluster", function () {
     return JSON.parse(/^\{.*/m.exec(said)?.[0] ?? said) as T;
   }
 
-  /** The metrics of each pod there that has the labels and a port of the PodMonitor. */
+  /** Scrapes every pod in the namespace that matches the PodMonitor's labels and ports. */
   async function scrape(where: string): Promise<string[]> {
     const { selector, podMetricsEndpoints } = (await namespace.list<PodMonitor>("podmonitors"))[0]!.spec;
     const labels = Object.entries(selector.matchLabels).map((label) => label.join("="));
@@ -175,7 +178,7 @@ describe("kubernetes: watching a cluster", function () {
   }
 });
 
-/** A Kubernetes that has these CRDs keeps its own. */
+/** Installs the prometheus-operator CRDs unless they already exist. */
 async function defineMonitoring(): Promise<void> {
   for (const plural of ["podmonitors", "prometheusrules"]) {
     const name = `crd/${plural}.monitoring.coreos.com`;

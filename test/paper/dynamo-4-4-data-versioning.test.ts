@@ -18,8 +18,9 @@ import {
 } from "../../node/core/version/record.ts";
 
 /**
- * Tests Dynamo §4.4, "Data Versioning", passage by passage. Our vector clock also has a dot for each value.
- * So the clocks of Figure 3 are the vectors of the records here, and "the version" of a value is its dot.
+ * Tests Dynamo §4.4, "Data Versioning", passage by passage. DynamoKV uses dotted vector clocks, so the clocks
+ * in Figure 3 correspond to the records' vectors, and the paper's "version" of a value corresponds to its
+ * dot.
  */
 const [Sx, Sy, Sz] = ["aa", "bb", "cc"].map((name) => parseActorId(`${name.padStart(16, "0")}#1`)) as [
   ActorId,
@@ -38,7 +39,9 @@ function value(content: string): NewValue {
   return { tombstone: false, value: text(content), contentType: "text/plain", modifiedMs: 0, requestId };
 }
 
-/** A client that has read `read` writes through the node `at`. That node's own copy is `held`. */
+/**
+ * Applies a put from a client that has read `read`, coordinated by node `at`, whose local replica is `local`.
+ */
 function written(
   held: KeyRecord,
   { at, n, read, content }: { at: ActorId; n: number; read: KeyRecord; content: string },
@@ -50,7 +53,7 @@ function shownBy(record: KeyRecord): string[] {
   return visibleSiblings(record, 0).map((sibling) => new TextDecoder().decode(sibling.value));
 }
 
-/** In the notation of Figure 3: [(Sx,2),(Sy,1)]. */
+/** Formats the record's vector clock in the notation of Figure 3: [(Sx,2),(Sy,1)]. */
 function clockOf(record: KeyRecord): string {
   const names = new Map([
     [Sx, "Sx"],

@@ -4,9 +4,9 @@ import { emptyRecord, type KeyRecord, merge, put, visibleSiblings } from "../../
 import { ActorMint, type VectorClock, emptyVectorClock, withDot } from "../../node/core/version/vector-clock.ts";
 
 /**
- * The application of Dynamo §4.4: a shopping cart. The client reconciles its siblings by taking their union
- * (semantic reconciliation). Replicas that cannot reach each other still accept writes. A customer adds or
- * removes items in the version that the contacted replica has.
+ * The example application of Dynamo §4.4: a shopping cart. The client reconciles siblings by taking their
+ * union (semantic reconciliation). Replicas that cannot reach each other still accept writes, so a customer
+ * adds or removes items in whichever version the contacted replica has.
  */
 class CartReplica {
   record: KeyRecord = emptyRecord({ bucket: new Uint8Array([1]), key: new Uint8Array([2]) });
@@ -17,7 +17,7 @@ class CartReplica {
     this.#mint = new ActorMint(number.toString(16).padStart(16, "0"));
   }
 
-  /** The union of the branches, and the context that names these branches. */
+  /** Returns the union of all branches and the context that covers them. */
   read(): { cart: Set<string>; context: VectorClock } {
     const branches = visibleSiblings(this.record, 0).map(({ value }) => itemsOf(value));
     return { cart: new Set(branches.flat()), context: this.record.coverage };

@@ -33,7 +33,7 @@ const BROKEN: readonly (() => Uint8Array | string)[] = [
   () => `*${pick(ODD_WORDS)}\r\n$${pick(ODD_WORDS)}\r\n`,
 ];
 
-/** How each begins, and what follows again and again. */
+/** Never-ending inputs, each as a prefix and a chunk that is repeated. */
 const ENDLESS: readonly (readonly [Buffer | string, Buffer | string])[] = [
   ["*", "1".repeat(60_000)],
   ["*2\r\n$4\r\nECHO\r\n$16000000\r\n", Buffer.alloc(200_000)],
@@ -74,7 +74,7 @@ describe("redis: bad input", () => {
     const sent = { connections: 0, bytes: 0 };
     const [mib, tookMs]: [number[], number[]] = [[], []];
     const failures: string[] = [];
-    /** It reads no answer. */
+    /** Sends input without ever reading a reply. */
     const send = async (first: Uint8Array | string, again: Buffer | string, times: number): Promise<void> => {
       const socket = connect(PORTS.redis, node.host).on("error", () => undefined);
       socket.write(first);
@@ -120,7 +120,7 @@ describe("redis: bad input", () => {
       medianMs: Math.round(median(tookMs)),
       slowestMs,
     });
-    // One long command is in memory twice while it is put together.
+    // A large command is in memory twice while it is being assembled.
     expect(thirds[2]).to.be.below(thirds[1]! + 48);
     expect(readFileSync(node.logFile, "utf8")).to.not.include('"level":"error"');
     expect(failures).to.deep.equal([]);

@@ -43,13 +43,13 @@ describe("redis: libraries and frameworks", () => {
       const input = steps.map((step) => `${step.words.join("\t")}\n`).join("");
       const answersOf = async (url: string): Promise<string[]> => {
         const lines = (await cluster.run({ words }, { REDIS_URL: url }).output(input)).split("\n");
-        // Errors quote the command in different ways.
+        // Error messages quote the command in different ways.
         return lines.map((line) => (line.startsWith("error ") ? line.split("'")[0]! : line));
       };
       const [real, ours] = [await answersOf(`redis://${REAL_REDIS}`), await answersOf(REDIS_URL)];
       expect(ours).to.have.length(steps.length);
       const wrong = steps.flatMap(({ words: asked, isSame }, i) => {
-        // Each server cuts its pages in its own way. test/integration/redis.test.ts follows a SCAN to its end.
+        // Each server paginates differently. test/integration/redis.test.ts follows a SCAN to its end.
         const isPage = asked[0] === "SCAN" && ![real[i]!, ours[i]!].some((line) => line.startsWith("error "));
         return isPage || (real[i] === ours[i]) === isSame
           ? []
@@ -75,7 +75,7 @@ describe("redis: libraries and frameworks", () => {
     });
 
   it("no call of ioredis, node-redis and redis-py fails in a rolling restart", async () => {
-    // So calls are under way at any moment, and the load is small.
+    // Slow disks keep calls in flight at all times, even under a light load.
     slowDisks(50);
     const ioredis = new Redis(REDIS_URL, { maxRetriesPerRequest: 0 }).on("error", () => undefined);
     const nodeRedis = await createClient({ url: REDIS_URL })

@@ -33,7 +33,7 @@ describe(`redis: five nodes are killed, frozen, restarted and parted for ${SECON
       await pause(FAULT_MS);
       node!.signal("SIGCONT");
     },
-    // One node sees both sides.
+    // A bridge: one node can reach both sides.
     (nodes) => forAWhile(network.cut(between(hostsOf(nodes.slice(0, 2)), hostsOf(nodes.slice(3))), "drop")),
     ([node]) => cluster.restart(node!, "SIGTERM"),
     (nodes) =>
@@ -58,7 +58,7 @@ describe(`redis: five nodes are killed, frozen, restarted and parted for ${SECON
     }
   }
 
-  /** A SET that has failed may take effect after the DEL. So only values with two answers count. */
+  /** A failed SET may still take effect after the DEL, so a value counts only if both commands succeeded. */
   async function fillAndDelete(number: number): Promise<void> {
     const [key, value] = [`cached-${number}`, randomUUID()];
     const stored = await anyNode()
@@ -82,7 +82,7 @@ describe(`redis: five nodes are killed, frozen, restarted and parted for ${SECON
         about(5_000).then(() => shops[user % shops.length]!.shoppers.shop(() => about(8_000))),
       ),
       ...repeat(10, fillAndDelete),
-      // All clients ask at the same moment.
+      // All clients contend for the lock at the same moment.
       ...repeat(20, () => pause(1_000 - (performance.now() % 1_000)).then(() => locks.takeTurn(anyNode()))),
       ...repeat(1, async () => {
         await pause(FAULT_MS);

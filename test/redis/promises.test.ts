@@ -31,7 +31,10 @@ describe("redis: promises on five nodes, and planted bugs that break them", () =
   afterEach(() => plant(""));
   after(() => cluster.remove());
 
-  /** Returns how many sessions are there afterwards. Some touches renew, and some write the value again. */
+  /**
+   * Returns how many sessions still exist afterward. Some touches only renew the TTL, and others rewrite the
+   * value.
+   */
   async function logOutBesideTouches(count: number): Promise<number> {
     const keys = Array.from({ length: count }, () => randomUUID());
     const logOut = async (key: string): Promise<void> => {
@@ -44,7 +47,7 @@ describe("redis: promises on five nodes, and planted bugs that break them", () =
     await forEachOf(keys, logOut);
     await convergedAfter(cluster.faults, 120_000);
     let found = 0;
-    // One key that has no answer in time fails its whole command.
+    // Check in batches, because a timeout on one key fails the entire command.
     for (let first = 0; first < count; first += 100)
       await untilAnswered(() =>
         clients[2]!.exists(keys.slice(first, first + 100)).then((some) => (found += some)),
@@ -86,7 +89,7 @@ describe("redis: promises on five nodes, and planted bugs that break them", () =
     await first!.end("SIGKILL");
     await untilAnswered(() => at(second!).incrby("views", 0));
     for (let i = 0; i < 20; i++) await at(second!).incr("views");
-    // The first owner cannot catch up, because it meets nobody before the INCR is on its way.
+    // The first owner cannot catch up, because it reaches no peer before the INCR is sent.
     await cluster.part([first!], "reject");
     await first!.start();
     await untilAnswered(() => at(first!).ping());
@@ -99,7 +102,7 @@ describe("redis: promises on five nodes, and planted bugs that break them", () =
 
   describe("on the side of two nodes", () => {
     let small: Redis;
-    /** The two nodes own none of the first key's copies, and one of the second's. */
+    /** The two minority nodes own no replica of `unownedKey` and one replica of `sharedKey`. */
     const far = "session";
     let near = "";
 

@@ -9,7 +9,10 @@ const rules = (name: string): AccessRules => ({
   users: { [name]: { passwords: [{ sha256: "ab".repeat(32) }], buckets: [] } },
 });
 
-/** Whole nodes, with their own gossip. test/unit/node/core/auth/acl-replicator.test.ts tests what one node decides. */
+/**
+ * Runs complete nodes with gossip. test/unit/node/core/auth/acl-replicator.test.ts covers the logic of a
+ * single node.
+ */
 describe("simulator: a change of users", () => {
   it("is at 30 nodes within 5 s, also without a majority, and at those that were away once they are back", async () => {
     const world = new ScaleWorld({ nodes: NODES, seed: 1, partitions: 64 });
@@ -19,7 +22,7 @@ describe("simulator: a change of users", () => {
       world.hosts.every(({ node }) => node === undefined || node.access.stamp()?.version === version);
     void world.nodes[0]!.access.replace(rules("first"), 0);
     await world.until("the first change", SPREADS_MS, hasVersion(1));
-    // It counts at once, and is on their disks a moment later.
+    // The change takes effect immediately and is persisted shortly afterwards.
     await world.until("all disks", SPREADS_MS, () =>
       world.hosts.every(({ disk }) => disk.access !== undefined),
     );

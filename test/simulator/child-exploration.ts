@@ -8,15 +8,23 @@ import {
   type ExplorationRange,
 } from "./exploration.ts";
 
-/** The most seeds of one child. The first fifty run at half speed, until the compiler knows the hot code. */
+/** Runs ranges of seeds in child processes. */
+
+
+/**
+ * The maximum number of seeds per child. The first fifty run at half speed while the JIT compiler warms up.
+ */
 const MAX_SEEDS_PER_CHILD = 1_000;
 
 /**
- * A seed leaves little long-lived garbage. So a large nursery is collected rarely, and is then mostly empty.
+ * A seed creates little long-lived garbage, so a large young generation is collected rarely and has few
+ * survivors.
  */
 const NODE_OPTIONS = ["--max-semi-space-size=32", "--single-threaded-gc"];
 
-/** A stopped child ends after its seed, within a second. A child that hangs is killed after this time. */
+/**
+ * A stopped child exits after its current seed, within a second. One that hangs is killed after this time.
+ */
 const MAX_STOP_MS = 10_000;
 
 interface Progress {
@@ -24,8 +32,8 @@ interface Progress {
 }
 
 /**
- * Explores in several processes of this program. If one of them dies, the others are stopped too. The result
- * then has what was seen until then, and `seeds` says how many seeds ran.
+ * Runs a range of seeds in parallel child processes. If one child dies, the others are stopped, and the
+ * result contains only the seeds that ran until then.
  */
 export async function exploreInChildren(
   range: Omit<ExplorationRange, "progress">,
@@ -68,7 +76,7 @@ export async function exploreInChildren(
   return sum;
 }
 
-/** Throws if the child did not end by itself, or did not end after it was told to stop. */
+/** Runs seeds in one child process. Throws if the child crashes or has to be killed. */
 export async function exploreInChild(
   main: string,
   range: Omit<ExplorationRange, "progress"> & Progress,

@@ -42,7 +42,10 @@ import { SimulatedHost } from "./world/simulated-host.ts";
 import { SimulatedNetwork } from "./world/simulated-network.ts";
 import type { Trace } from "./world/trace.ts";
 
-/** One simulated world. It decides nothing: the nemesis breaks it, clients use it, checkers look at it. */
+/**
+ * A simulated cluster: its hosts, network and checkers. It is passive; the nemesis injects faults, clients
+ * send requests, and checkers inspect it.
+ */
 export class Cluster {
   readonly scenario: Scenario;
   readonly random: SeededRandom;
@@ -64,7 +67,7 @@ export class Cluster {
     host: (node) => this.host(node),
     keys: () => this.history.keys(),
     preferenceList: (key) => this.preferenceList(key),
-    // An exchange uses the ring that it began with, and this check cannot see which ring that was.
+    // An exchange uses the ring that was active when it started, which this checker cannot determine.
     isSpoilt: (node) => this.changesRing || this.#destroyedMs.has(node) || this.treeSpoilt.has(node),
     violated: (kind, detail) => this.violated(kind, detail),
     concurrent: () => this.marks.hit("anti-entropy merged concurrent copies"),
@@ -114,7 +117,9 @@ export class Cluster {
   readonly claims = new ClaimChecker((detail) => this.violated("intact_node_excluded", detail));
   readonly #gossip = new GossipLedger();
   readonly #piles = new PileLedger((detail) => this.violated("latest_piled_up", detail));
-  /** Hosts that lost a row or have a rotten leaf. Their trees are wrong until a scrub has finished. */
+  /**
+   * Nodes that lost a row or have a corrupt leaf. Their Merkle trees are inconsistent until a scrub finishes.
+   */
   readonly treeSpoilt = new Set<NodeId>();
   readonly violations: Violation[] = [];
   readonly #parts = new ChangeDeps();
@@ -165,7 +170,7 @@ export class Cluster {
     this.hosts = scenario.nodes.map((node) => this.#hostOf(node));
   }
 
-  /** The keys of all workloads that run while there are faults. */
+  /** The keys of all workloads that run during fault injection. */
   get keys(): readonly string[] {
     const { keys, lwwKeys = [], outageKeys = [] } = this.scenario;
     return [...keys, ...lwwKeys, ...outageKeys];
@@ -179,12 +184,12 @@ export class Cluster {
     return this.scenario.restMs !== undefined;
   }
 
-  /** A node got a request, and may work on it until `untilMs`. */
+  /** Records that a node received a request and may work on it until `untilMs`. */
   requested(untilMs: number): void {
     this.#requestsUntilMs = Math.max(this.#requestsUntilMs, untilMs);
   }
 
-  /** After this time, nothing happens that a client or a fault caused before. */
+  /** The time by which all requests, messages and pauses that have started so far are finished. */
   get settledAtMs(): number {
     const pausedUntilMs = this.hosts.map(({ incarnation }) => incarnation?.pausedUntilMs ?? 0);
     return Math.max(this.#requestsUntilMs, this.network.latestArrivalMs, ...pausedUntilMs);
@@ -199,15 +204,15 @@ export class Cluster {
     if (this.violations.length < 20) this.violations.push({ kind, atMs: this.loop.nowMs, detail });
   }
 
-  /** Something happened to these nodes that may cost them a message or an answer. */
+  /** Records an event that may cause these nodes to lose a message or miss a response. */
   disturbed(what: string, nodes: readonly NodeId[]): void {
     for (const node of nodes) this.#disturbedMs.set(node, this.loop.nowMs);
     this.trace.line(this.loop.nowMs, `${what}: ${nodes.map((node) => node.slice(-2)).join(" ")}`);
   }
 
   /**
-   * Whether the node was up, connected and intact since then. If so, a node that asked it must have waited
-   * for its answer.
+   * Whether the node has been up, connected and intact since the given time, in which case any node that sent
+   * it a request must have waited for the response.
    */
   isUndisturbedSince(node: NodeId, sinceMs: number): boolean {
     const pausedUntilMs = this.host(node).incarnation?.pausedUntilMs ?? Infinity;
@@ -215,7 +220,7 @@ export class Cluster {
     return this.#destroyedMs.get(node) === undefined && this.network.isReachable(node);
   }
 
-  /** Whether all nodes were up, connected and undisturbed for this long. */
+  /** Whether all nodes have been up, connected and free of disruptions for this long. */
   isCalmSince(durationMs: number): boolean {
     const sinceMs = this.loop.nowMs - durationMs;
     return this.hosts.every(
@@ -226,40 +231,43 @@ export class Cluster {
     );
   }
 
-  /** Whether every running node believes that this node answers. */
+  /** Whether every running node considers this node healthy. */
   isBelievedUp(node: NodeId): boolean {
     return this.hosts.every((host) => host.node?.membership.isHealthy(node) ?? true);
   }
 
-  /** Whether every running node counts its answers: it has lost no data, and its ring store is admitted. */
+  /**
+   * Whether every running node counts this node's responses toward a quorum: it is not recovering and its
+   * ring store is admitted.
+   */
   isVoter(node: NodeId): boolean {
     const isAdmitted = this.host(node).node?.ring.mayAcknowledge() ?? true;
     return isAdmitted && this.hosts.every((host) => host.node?.recovery.isVoter(node) ?? true);
   }
 
-  /** A majority was lost, and the survivors continue with a ring of their own. */
+  /** Called when the survivors of a lost majority have recovered the ring. */
   recovered(): void {
     this.marks.hit("ring recovered");
     this.moves.end();
   }
 
-  /** A running host is about to crash. Marks the part that it has in a ring change. */
+  /** Called just before a running host crashes, to mark its role in any membership change. */
   falls(host: SimulatedHost): void {
     if (this.changesRing) for (const mark of this.#parts.of(host, this.loop.nowMs)) this.marks.hit(mark);
   }
 
-  /** Some of this host's durable copies are gone. */
+  /** Records that this host has lost some of its durable data. */
   destroyed(host: SimulatedHost): void {
     this.#destroyedMs.set(host.id, this.loop.nowMs);
     this.disturbed("copies destroyed", [host.id]);
   }
 
-  /** The virtual time of its last loss of copies. Undefined if it never lost any. */
+  /** The virtual time at which the node last lost data, or undefined if it never did. */
   destroyedMs(node: NodeId): number | undefined {
     return this.#destroyedMs.get(node);
   }
 
-  /** One host for each ring that running nodes serve, with the latest ring first. */
+  /** Returns one host for each distinct active ring, newest ring first. */
   servedRings(): readonly SimulatedHost[] {
     const served = new Map<string, SimulatedHost>();
     for (const host of this.hosts) {
@@ -269,13 +277,16 @@ export class Cluster {
     return [...served.values()].sort((a, b) => compareRings(ringOf(b), ringOf(a)));
   }
 
-  /** Where reads and writes of a key go, by the ring that this host serves. */
+  /** Returns the read and write routes of a key under this host's active ring. */
   routesAt(host: SimulatedHost, key: string): PartitionRoutes {
     const position = positionOf(bucketAndKey(key), simulatedHash);
     return host.node!.ring.routes(partitionOf(position, this.scenario.partitions));
   }
 
-  /** Owners and stand-ins of a key in the formed ring, or in the latest one if the ring changes. */
+  /**
+   * Returns the owners and fallback nodes of a key in the initial ring, or in the latest ring if membership
+   * changes.
+   */
   preferenceList(key: string): PreferenceList {
     if (this.changesRing) {
       const [latest] = this.servedRings();
@@ -292,12 +303,12 @@ export class Cluster {
     return list;
   }
 
-  /** The nodes that take part in writes of a key, by each ring that is served. */
+  /** Returns the owners that receive writes for a key under each active ring. */
   ownerSets(key: string): (readonly NodeId[])[] {
     return this.servedRings().map((host) => this.routesAt(host, key).writeOwners);
   }
 
-  /** What no node needs to know of a key by now, and the writes that were there until then. */
+  /** Returns the vector clock and write IDs of a key that tombstone GC or expiry may have purged by now. */
   forgotten(key: string): { coverage: VectorClock; writes: Set<string> } {
     const { seals, ends } = this;
     const place = placeOfKey(key);
@@ -343,7 +354,7 @@ export class Cluster {
       observer: { event: (event) => this.#observed(id, event) },
       hooks: {
         wrote: (row) => {
-          // A rotten row may be written back for other owners.
+          // A corrupt hint may be written back for its remaining owners.
           const record = soundRecord(row);
           if (record === undefined) return;
           registry.stored(record, Buffer.from(row.mine).toString());
@@ -387,7 +398,7 @@ export class Cluster {
     if (message[0] === KIND.forward) checkForwarded(this, from, message);
   }
 
-  /** From now on, `by` asks other nodes and no longer waits for the peer. */
+  /** From now on, `by` routes around the peer and no longer waits for it. */
   #believedDown(by: NodeId, peer: NodeId, reason: string): void {
     this.disturbed(`believed down by ${by.slice(-2)}, ${reason}`, [peer]);
     if (reason === "silent") this.#convictions.convicted(this.host(by), peer);
@@ -399,7 +410,7 @@ export class Cluster {
     markEvent(event, this.marks, this.scenario);
     if (event.kind === "fallback_used" && event.standInId === id) this.marks.hit("stand-in coordinated");
     if (event.kind === "peer_down") this.#believedDown(id, event.peerId as NodeId, event.reason);
-    // The ring no longer lists the node, so it starts again on empty databases. All its copies are gone.
+    // The node was evicted from the ring, so it restarts with empty databases.
     if (event.kind === "data_abandoned") this.destroyed(this.host(id));
     this.claims.check(this.host(id), this.rings.everLost(id));
     if (event.kind === "recovery_started" || event.kind === "stale_data_detected") lossFound(this, id, event);
@@ -424,13 +435,13 @@ function ringOf({ node }: SimulatedHost): RingNumber {
 type Found = Extract<CoreEvent, { kind: "recovery_started" | "stale_data_detected" }>;
 
 /**
- * I13, first half: only a node that lost copies may find a loss. Otherwise every restart would cost votes. A
- * node with obsolete copies starts again without them. If data.db is one of them, the node also starts
- * without its ring store.
+ * I13, first half: only a node that actually lost data may detect a loss, because otherwise every restart
+ * would remove a replica from read quorums. A node with stale data restarts without the affected databases,
+ * and also without its ring store if data.db is among them.
  */
 function lossFound(cluster: Cluster, id: NodeId, event: Found): void {
   if (event.kind === "stale_data_detected") {
-    // checkers/false-claims.ts decides whether the node may do this.
+    // checkers/false-claims.ts checks whether the node was allowed to do this.
     cluster.destroyed(cluster.host(id));
     if (event.databases.includes("data")) cluster.rings.lost(id);
   } else if (cluster.destroyedMs(id) !== undefined) cluster.marks.hit("loss found");
@@ -439,9 +450,7 @@ function lossFound(cluster: Cluster, id: NodeId, event: Found): void {
     cluster.violated("loss_made_up", `${id.slice(-2)} lost nothing and is recovering: ${event.reason}`);
 }
 
-/**
- * Delays links that carry orders to forget deleted keys. So new writes may come before such an order arrives.
- */
+/** Clogs the links that carry purge requests, so that new writes can overtake a purge. */
 class LateOrders {
   readonly #cluster: Cluster;
   #orders = 0;
@@ -450,7 +459,7 @@ class LateOrders {
     this.#cluster = cluster;
   }
 
-  /** Call this before the order is sent. */
+  /** Must be called before the purge request is sent. */
   given(from: NodeId, to: NodeId): void {
     const { scenario, network, random, loop } = this.#cluster;
     const { maxLateSealsMs = 0 } = scenario;
@@ -460,7 +469,7 @@ class LateOrders {
   }
 }
 
-/** Only a node that a client asked may hand a write on. The node that gets it must keep it. */
+/** Checks that a write is forwarded at most once, by the node that received it from the client. */
 function checkForwarded(cluster: Cluster, from: NodeId, message: Uint8Array): void {
   const { operation, request } = decodeRequest(FORWARD, decodeEnvelope(message)).request.body;
   const write = cluster.history.write(request.requestId);

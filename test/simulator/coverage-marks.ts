@@ -1,7 +1,7 @@
 /**
- * `sometimes` marks are situations that an exploration must meet. Without them, a clean exploration proves
- * nothing. Each run counts them. A long exploration must reach all of them. The fixed seeds of the tests must
- * reach those that are not rare.
+ * Counts coverage marks, also known as "sometimes" assertions: situations that an exploration must reach,
+ * because a run without violations proves nothing about code that it never exercised. A long exploration must
+ * hit all marks, and the fixed seeds of the test suite must hit all that are not rare.
  */
 export class CoverageMarks {
   readonly #counts = new Map<Mark, number>();
@@ -15,7 +15,7 @@ export class CoverageMarks {
   }
 }
 
-/** Situations that the fixed seeds of the tests must meet. */
+/** Marks that the fixed seeds of the test suite must hit. */
 export const REQUIRED_MARKS = [
   "siblings shown",
   "siblings reconciled",
@@ -143,7 +143,7 @@ export const REQUIRED_MARKS = [
   "write owed during an outage, ring flipped",
 ] as const;
 
-/** Situations that occur only once in hundreds of seeds. */
+/** Marks that are hit only once in hundreds of seeds. */
 export const RARE_MARKS = [
   "rotten row lost for good",
   "rotten hint struck off",

@@ -31,8 +31,8 @@ describe("simulator: determinism", () => {
       if (faults.size === 0) calm += 1;
       for (const kind of faults) counts.set(kind, (counts.get(kind) ?? 0) + 1);
     }
-    // Some seeds with seal rounds or ring changes have no destructive faults. Seeds that focus on one thing
-    // have few faults.
+    // Some seeds with tombstone GC or ring changes have no destructive faults, and targeted scenarios have
+    // few faults.
     for (const kind of FAULT_KINDS)
       expect(counts.get(kind), kind).to.be.within(DESTRUCTIVE_FAULTS.has(kind) ? 70 : 100, 220);
     expect(calm).to.be.greaterThan(10);

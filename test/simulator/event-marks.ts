@@ -7,9 +7,12 @@ import type { Scenario } from "./scenario.ts";
 import type { Changes } from "./world/simulated-disk.ts";
 import type { SimulatedHost } from "./world/simulated-host.ts";
 
-/** Marks the situations that a node's own events report. */
+/** Derives coverage marks from node events, hint commits and crashes. */
+
+
+/** Hits the marks that correspond to a node event. */
 export function markEvent(event: CoreEvent, marks: CoverageMarks, scenario: Scenario): void {
-  // TypeScript does not see that the entry of a kind takes events of that kind.
+  // TypeScript cannot infer that the handler for a kind accepts events of that kind.
   const situations = SITUATIONS[event.kind] as ((event: CoreEvent, scenario: Scenario) => Told) | undefined;
   const told = situations?.(event, scenario);
   if (typeof told === "string") marks.hit(told);
@@ -91,7 +94,10 @@ const SITUATIONS: Situations = {
   peer_call_timed_out: () => "peer call timed out",
 };
 
-/** Marks what a commit of hints.db does to markers. Call this before the file has the rows. */
+/**
+ * Hits the marks for hint markers that a hints.db commit stores or deletes. Must be called before the changes
+ * are applied to the file.
+ */
 export function markMarkers({ disk }: SimulatedHost, changes: Changes, marks: CoverageMarks): void {
   for (const [place, row] of changes) {
     const before = disk.hints.rows.get(place);
@@ -101,17 +107,18 @@ export function markMarkers({ disk }: SimulatedHost, changes: Changes, marks: Co
 }
 
 /**
- * Finds a node's part in a ring change. So the marks show whether kills have hit every part in every phase.
+ * Tracks each node's role in a membership change, so that the marks show whether every role has been killed
+ * in every phase.
  */
 export class ChangeDeps {
-  /** When each proposer last asked for votes. */
+  /** When each proposer last requested votes. */
   readonly #proposedMs = new Map<NodeId, number>();
 
   sent({ id }: SimulatedHost, message: Uint8Array, nowMs: number): void {
     if (message[0] === KIND["ring.vote"]) this.#proposedMs.set(id, nowMs);
   }
 
-  /** The parts of a running node. */
+  /** Returns the marks to hit if this running node is killed now. */
   of({ id, node }: SimulatedHost, nowMs: number): readonly Mark[] {
     const ring = node?.ring.current();
     if (ring === undefined) return [];
@@ -124,7 +131,7 @@ export class ChangeDeps {
   }
 }
 
-/** The time from a ballot's question to its decision. */
+/** The time from a vote request to the decision. */
 const BALLOT_MS = 200;
 
 const PROPOSER_KILLED = {

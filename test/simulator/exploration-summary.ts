@@ -2,30 +2,33 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { type Mark, RARE_MARKS, REQUIRED_MARKS } from "./coverage-marks.ts";
 import { type Exploration, missingMarks } from "./exploration.ts";
 
-/** An exploration of this many seeds must have met every situation that is not rare. */
+/** Summarizes an exploration, decides whether it passed, and stores the summary in exploration.json. */
+
+
+/** An exploration of this many seeds must hit every mark that is not rare. */
 export const SEEDS_FOR_MARKS = 1_000;
 /**
- * An exploration this long must have met the rare ones too. The rarest comes about once in a thousand seeds.
+ * An exploration of this many seeds must also hit the rare marks. The rarest occurs about once in a thousand
+ * seeds.
  */
 export const SEEDS_FOR_RARE_MARKS = 10_000;
 
-/** What is published about an exploration. */
+/** The published result of an exploration. */
 export interface ExplorationSummary {
-  /** The end of the exploration, in ISO 8601. */
+  /** When the exploration finished, in ISO 8601. */
   readonly at: string;
-  /** The commit of the sources, from test/tree-commit.ts. */
+  /** The commit that was tested, from test/tree-commit.ts. */
   readonly commit: string;
   readonly firstSeed: number;
   /** The last seed that was requested. */
   readonly lastSeed: number;
-  /** The number of seeds that ran. It is smaller than requested if the exploration was cut short. */
+  /** The number of seeds that ran, which is less than requested if the exploration was interrupted. */
   readonly seeds: number;
   readonly operations: number;
   readonly acknowledgedWrites: number;
   readonly events: number;
-  /** The seeds that broke a promise. */
+  /** The seeds that violated an invariant. */
   readonly violated: readonly number[];
-  /** Situations that the exploration never met. */
   readonly marksNeverHit: readonly Mark[];
 }
 
@@ -52,7 +55,7 @@ export function isCutShort({ firstSeed, lastSeed, seeds }: ExplorationSummary): 
   return seeds < lastSeed - firstSeed + 1;
 }
 
-/** Why the exploration did not show what it had to. Empty if it did. Each entry is one line of text. */
+/** Returns one line for each reason why the exploration failed, or an empty list if it passed. */
 export function shortcomings(summary: ExplorationSummary): string[] {
   const { seeds, violated, marksNeverHit, firstSeed, lastSeed } = summary;
   const lines: string[] = [];
@@ -73,7 +76,7 @@ function isRare(mark: Mark): boolean {
   return RARE_MARKS.some((rare) => rare === mark);
 }
 
-/** One line, in the same form for every exploration. */
+/** Formats the summary as one line. */
 export function summaryLine(summary: ExplorationSummary): string {
   const { seeds, firstSeed, lastSeed, commit, operations, acknowledgedWrites, events } = summary;
   const never = summary.marksNeverHit.length === 0 ? "none" : summary.marksNeverHit.join(", ");

@@ -2,7 +2,10 @@ import type { Mark } from "./coverage-marks.ts";
 import { simulate } from "./simulation.ts";
 import type { Violation } from "./violation.ts";
 
-/** The result of many seeds. It is plain data, so that child processes can send it to their parent. */
+/** Runs a range of seeds in this process and aggregates the results. */
+
+
+/** The aggregate result of many seeds. It is plain data so that a child process can send it to its parent. */
 export interface Exploration {
   seeds: number;
   operations: number;
@@ -11,7 +14,7 @@ export interface Exploration {
   virtualMs: number;
   reads: number;
   staleReads: number;
-  /** For each seed that converged: the time from the last fault until then. */
+  /** For each seed that converged, the time from the last fault to convergence. */
   readonly convergedMs: number[];
   readonly failed: { readonly seed: number; readonly violations: readonly Violation[] }[];
   readonly marks: Partial<Record<Mark, number>>;
@@ -21,13 +24,12 @@ export interface ExplorationRange {
   readonly from: number;
   readonly count: number;
   readonly stopAtFirst: boolean;
-  /** Ends the exploration after the current seed. The result has what was seen until then. */
+  /** Stops the exploration after the current seed. The result covers the seeds that ran until then. */
   readonly signal?: AbortSignal | undefined;
   /** Called after each seed. */
   readonly progress: (so: Exploration) => void;
 }
 
-/** How far an exploration has come. */
 export interface ExplorationProgress {
   readonly seeds: number;
   readonly violated: number;
@@ -71,7 +73,7 @@ export async function explore({
     progress(sum);
     if (stopAtFirst && sum.failed.length > 0) break;
     if (signal === undefined) continue;
-    // A seed runs almost only microtasks. Without this pause, a signal would wait for the last seed.
+    // A seed runs almost entirely in microtasks, so yield to the event loop to let signal handlers run.
     await new Promise((resolve) => setImmediate(resolve));
     if (signal.aborted) break;
   }
@@ -95,7 +97,7 @@ function addMarks(sum: Partial<Record<Mark, number>>, part: Partial<Record<Mark,
   for (const [mark, count] of Object.entries(part) as [Mark, number][]) sum[mark] = (sum[mark] ?? 0) + count;
 }
 
-/** The wanted situations that an exploration never met. */
+/** Returns the required marks that the exploration never hit. */
 export function missingMarks({ marks }: Exploration, wanted: readonly Mark[]): Mark[] {
   return wanted.filter((mark) => (marks[mark] ?? 0) === 0);
 }

@@ -21,6 +21,9 @@ import type { Schedule } from "./schedule.ts";
 import { shrink } from "./shrink.ts";
 import { simulate } from "./simulation.ts";
 
+/** The simulator's command line: replays, explores and shrinks seeds, and runs the mutants. */
+
+
 const HELP = `DynamoKV's simulator: the core on virtual time, networks, disks and threads.
 
   npm run sim -- --seed N             replay one seed and print its trace and verdict
@@ -40,13 +43,13 @@ const HELP = `DynamoKV's simulator: the core on virtual time, networks, disks an
 An exploration or hunt that gets SIGINT or SIGTERM ends after the seeds under way and tells what it has seen.
 `;
 
-/** The most seeds that are described one by one. */
+/** The maximum number of failed seeds that are listed individually. */
 const MAX_SHOWN = 20;
 const MAX_SHRINK_RUNS = 1_500;
 const EXPLORATION = join(ROOT, "test/simulator/exploration.json");
-/** How often progress is shown. On a terminal, each line replaces the one before. */
+/** The interval between progress lines. On a terminal, each line overwrites the previous one. */
 const [TERMINAL_PROGRESS_MS, LOG_PROGRESS_MS] = [250, 15_000];
-/** A child process reports to its parent after this many seeds. */
+/** A child process reports its progress to the parent after this many seeds. */
 const SEEDS_PER_MESSAGE = 10;
 let failuresShown = 0;
 let progressShownMs = 0;
@@ -116,7 +119,10 @@ async function replay(what: number | Schedule): Promise<number> {
   return report.violations.length === 0 ? 0 : 1;
 }
 
-/** Aborts at the first SIGINT or SIGTERM. A second signal ends this process at once. */
+/**
+ * Returns a signal that aborts on the first SIGINT or SIGTERM. A second signal terminates the process
+ * immediately.
+ */
 function stopSignal(): AbortSignal {
   const stop = new AbortController();
   for (const name of ["SIGINT", "SIGTERM"] as const) process.once(name, () => stop.abort());
@@ -140,7 +146,7 @@ async function run(): Promise<number> {
   const show = (so: ExplorationProgress): void =>
     showProgress(so, range.count, performance.now() - startedMs);
   const progress = (so: Exploration): void => {
-    // Child processes name their failed seeds themselves, as soon as they know them.
+    // Child processes print their own failed seeds as soon as they find them.
     showFailures(so);
     show({ seeds: so.seeds, violated: so.failed.length });
   };
@@ -152,13 +158,13 @@ async function run(): Promise<number> {
   return shortcomings(summary).length === 0 ? 0 : 1;
 }
 
-/** An interrupted exploration is not stored, because the stored one may show more. */
+/** An interrupted exploration is not saved, because the stored summary may cover more seeds. */
 function keep(summary: ExplorationSummary): void {
   if (isCutShort(summary)) process.stderr.write(`cut short: ${EXPLORATION} is left as it is\n`);
   else writeSummary(EXPLORATION, summary);
 }
 
-/** Names a violated seed at once, because a long exploration may be interrupted. */
+/** Prints failed seeds immediately, because a long exploration may be interrupted. */
 function showFailures({ failed }: Exploration): void {
   for (const { seed, violations } of failed.slice(failuresShown))
     process.stderr.write(`seed ${seed} ${violations[0]!.kind}: ${violations[0]!.detail}\n`);

@@ -3,14 +3,17 @@ import { type Schedule, scheduleFromJson, scheduleToJson } from "./schedule.ts";
 import type { ViolationKind } from "./violation.ts";
 
 /**
- * A run that once broke a promise. It was made small and stored in test/simulator/regressions, and must never
- * break that promise again.
+ * A minimized run that once violated an invariant. It is stored in test/simulator/regressions and must keep
+ * passing.
  */
 export interface Regression {
   readonly violation: ViolationKind;
-  /** The seed that it was shrunk from. The meaning of a seed may change, but a regression stays the same. */
+  /**
+   * The seed that it was shrunk from. Unlike the seed, the schedule does not change with the scenario
+   * generator.
+   */
   readonly seed: number;
-  /** The name of the planted bug that it shows. Undefined if the code itself was wrong. */
+  /** The mutant that it detects, or undefined if it found a real bug. */
   readonly mutant: string | undefined;
   readonly schedule: Schedule;
 }
@@ -20,13 +23,13 @@ export function writeRegression(path: string, { violation, seed, mutant, schedul
   writeFileSync(path, `${JSON.stringify(json, undefined, 2)}\n`);
 }
 
-/** Trusts the file, because it is part of the repository. */
+/** Does not validate the file, because it is part of the repository. */
 export function readRegression(path: string): Regression {
   const { schedule, ...rest } = JSON.parse(readFileSync(path, "utf8")) as Regression;
   return { ...rest, schedule: scheduleFromJson(schedule) };
 }
 
-/** A line for each operation and fault, in the order of time. */
+/** Lists the operations and faults in chronological order, one per line. */
 export function describeRegression({ violation, seed, schedule }: Regression): string {
   const { operations, faults } = schedule;
   const lines = [

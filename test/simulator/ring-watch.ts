@@ -18,16 +18,16 @@ interface WatchedCluster {
   violated(kind: "config_mismatch", detail: string): void;
 }
 
-/** Watches rings as nodes begin to serve them, and remembers what checkers need. */
+/** Observes the rings that nodes activate and records the history that the checkers need. */
 export class RingWatch {
   readonly #cluster: WatchedCluster;
-  /** By node: the owners that took part in writes, for each ring that the node has served. */
+  /** For each node, the write owners under every ring that it has activated. */
   readonly #setsServed = new Map<NodeId, SetsServed[]>();
-  /** The phase of the ring at each epoch of each generation. */
+  /** The phase of the ring at each generation and epoch. */
   readonly #phases = new Map<string, "settled" | "transfer" | "flipped">();
-  /** The settings of buckets, as text, by the same number. */
+  /** The serialized bucket settings at each generation and epoch. */
   readonly #settings = new Map<string, string>();
-  /** Nodes that serve a ring that does not list them. */
+  /** Nodes whose active ring no longer lists them. */
   readonly #left = new Set<NodeId>();
 
   constructor(cluster: WatchedCluster) {
@@ -61,8 +61,8 @@ export class RingWatch {
   }
 
   /**
-   * The owners by each ring that this node served lately. A command that takes effect now may have been given
-   * under any of them.
+   * Returns a row's owners under each ring that was recently active on this node, because a storage command
+   * that commits now may have been issued under any of them.
    */
   setsLately(id: NodeId, place: string): readonly OwnerSets[] {
     const sinceMs = this.#cluster.loop.nowMs - MAX_COMMAND_MS;
@@ -106,12 +106,12 @@ interface SetsServed {
   readonly byPartition: readonly OwnerSets[];
 }
 
-/** One set of owners, or two if a change moves the partition: those before and after. */
+/** One owner set, or two (before and after) if a membership change moves the partition. */
 type OwnerSets = readonly (readonly NodeId[])[];
 
 function ownerSets({ writeSets }: PartitionRoutes): OwnerSets {
   return writeSets.map(({ owners }) => owners);
 }
 
-/** The longest time from a command to remove rows until its commit, on the slowest disk. */
+/** The maximum time from a command that deletes rows until its commit, on the slowest disk. */
 const MAX_COMMAND_MS = 5_000;

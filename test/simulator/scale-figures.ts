@@ -5,31 +5,34 @@ import type { NumberedRing, Ring } from "../../node/core/ring/ring.ts";
 import { nodeIdOf, type ScaleOptions, ScaleWorld, type Sent, zoneOf } from "./scale-world.ts";
 import { simulatedHash } from "./world/simulated-hash.ts";
 
-/** Messages and bytes that one node sent, on average. */
+/** Measures traffic and ring propagation times on a large simulated cluster. */
+
+
+/** The average number of messages and bytes that one node sent. */
 export type SentByNode = Readonly<Record<"messages" | "bytes", number>>;
 
-/** What one cluster of the simulator showed. */
+/** The measurements of one simulated cluster. */
 export interface ClusterFigures {
   readonly nodes: number;
-  /** From the start of the first process until all nodes are connected and know each other. */
+  /** Traffic from the start of the first process until all nodes are connected and know each other. */
   readonly boot: SentByNode;
-  /** From the request for a ring until all nodes serve it. */
+  /** Traffic from the bootstrap request until the ring is active on all nodes. */
   readonly form: SentByNode & { readonly formedMs: number };
   readonly decided: readonly DecidedSpread[];
   readonly gossiped: readonly GossipSpread[];
-  /** What was sent per second, for each kind of message. */
+  /** Traffic per second on an idle cluster, by message kind. */
   readonly rest: ReadonlyMap<string, SentByNode>;
-  /** The longest message of each kind, in bytes. */
+  /** The size of the largest message of each kind, in bytes. */
   readonly longest: ReadonlyMap<string, number>;
 }
 
 export interface ClusterPlan extends ScaleOptions {
-  /** The number of epochs for each of the two ways to spread them. */
+  /** The number of epochs to measure for each of the two propagation methods. */
   readonly epochs: number;
   readonly restMs: number;
 }
 
-/** After this time, nodes have no more news of each other to pass on. */
+/** After this time, gossip has no more updates to propagate. */
 const SETTLE_MS = 5_000;
 const MAX_KNOWN_MS = 120_000;
 
@@ -71,35 +74,35 @@ function perSecond(
   return new Map([...byName].map(([name, sent]) => [name, byNode(sent, nodes * seconds)]));
 }
 
-/** Times are virtual milliseconds. */
+/** The propagation of an epoch that its proposer announces. Times are in virtual milliseconds. */
 export interface DecidedSpread {
-  /** From the proposal to its decision. */
+  /** From the proposal to the decision. */
   readonly decidedMs: number;
-  /** From the proposal until half of the nodes served it, and until all did. */
+  /** From the proposal until the ring was active on half of the nodes, and on all of them. */
   readonly halfMs: number;
   readonly allMs: number;
-  /** Messages of the type "ring.…": ballots, votes, and the news of the decision. */
+  /** The number of "ring.…" messages: ballots, votes and announcements of the decision. */
   readonly messages: number;
   readonly bytes: number;
-  /** What the proposer alone sent of this. */
+  /** The part of `bytes` that the proposer sent. */
   readonly bytesOfProposer: number;
 }
 
 export interface GossipSpread {
   readonly halfMs: number;
   readonly allMs: number;
-  /** Until every node knew of every other node that it serves the epoch. */
+  /** Until every node knew that every other node had activated the epoch. */
   readonly knownMs: number;
-  /** Everything that one node sent until then, including its usual traffic. */
+  /** All bytes that one node sent until then, including background traffic. */
   readonly bytesPerNode: number;
 }
 
 const MAX_SPREAD_MS = 120_000;
 
 /**
- * Spreads one epoch in the normal way: a member proposes it, the members decide, and the proposer tells all
- * nodes. The epochs are a join of a node that does not exist, and its cancellation. They move nothing, and
- * cause no further epochs.
+ * Propagates one epoch normally: a member proposes it, the members decide it, and the proposer announces it
+ * to all nodes. The epochs alternate between the join of a nonexistent node and its cancellation, so they
+ * move no data and trigger no further epochs.
  */
 async function spreadByProposer(world: ScaleWorld, proposer: number): Promise<DecidedSpread> {
   const before = world.ringOf(proposer);
@@ -115,7 +118,7 @@ async function spreadByProposer(world: ScaleWorld, proposer: number): Promise<De
   return { decidedMs, ...served, ...sum(byName, "ring."), bytesOfProposer: bytesOfBusiest };
 }
 
-/** Spreads a decided epoch that its proposer did not announce. At first, only one node serves it. */
+/** Propagates a decided epoch that its proposer did not announce, starting from the only node that has it. */
 async function spreadByGossip(world: ScaleWorld, first: number): Promise<GossipSpread> {
   const next = nextOf(world.ringOf(first));
   world.messages.take();
@@ -143,7 +146,7 @@ async function servedMs(
   return { halfMs: halfMs - startedMs, allMs: allMs - startedMs };
 }
 
-/** The join of a node that does not exist, or its cancellation if the join is in progress. */
+/** Returns a step that joins a nonexistent node, or that cancels that join if it is in progress. */
 function stepOn(ring: Ring): Step {
   if (ring.change !== null) return { kind: "cancel", changeId: ring.change.changeId };
   const index = ring.members.length;
@@ -160,7 +163,7 @@ function nextOf(ring: Ring): NumberedRing {
   return { ring: taken.ring, digest: ringDigest(taken.ring, simulatedHash) };
 }
 
-/** The sum over all kinds of messages whose name begins with `prefix`. */
+/** Sums the traffic of all message kinds whose name starts with `prefix`. */
 export function sum(
   byName: ReadonlyMap<string, Sent>,
   prefix: string,

@@ -10,8 +10,8 @@ import { SimulatedHost } from "./world/simulated-host.ts";
 import { type NetworkWeather, SimulatedNetwork } from "./world/simulated-network.ts";
 
 /**
- * A cluster of many nodes with simulated time, network and disks. It has default settings, one network with
- * three zones, and no faults. No client asks for a key. Messages are counted, and no promise is checked.
+ * A large simulated cluster with default settings, three zones, no faults and no client traffic. It counts
+ * messages and checks no invariants.
  */
 export interface ScaleOptions {
   readonly nodes: number;
@@ -19,7 +19,7 @@ export interface ScaleOptions {
   readonly partitions: number;
 }
 
-/** Latencies between the zones of one region. */
+/** Typical latencies between the zones of one region. */
 const WEATHER: NetworkWeather = {
   kind: "connections",
   minLatencyMs: 0.3,
@@ -31,7 +31,7 @@ const WEATHER: NetworkWeather = {
 };
 const ZONES = 3;
 const REPLICAS = 3;
-/** A thousand nodes at rest cause a million events in some seconds. */
+/** A thousand idle nodes generate a million events within seconds. */
 const MAX_EVENTS = 2_000_000_000;
 const LOOK_MS = 10;
 
@@ -41,7 +41,7 @@ export class ScaleWorld {
   readonly hosts: readonly SimulatedHost[];
   readonly #options: ScaleOptions;
   readonly #random: SeededRandom;
-  /** The epoch of the ring that each node began to serve last. */
+  /** The epoch of each node's active ring. */
   readonly #epochs = new Map<NodeId, number>();
 
   constructor(options: ScaleOptions) {
@@ -61,14 +61,14 @@ export class ScaleWorld {
     return this.hosts.map(({ node }) => node!);
   }
 
-  /** The ring that this node serves. Throws before there is one. */
+  /** Returns the node's active ring. Throws if it has none. */
   ringOf(index: number): Ring {
     const ring = this.nodes[index]?.ring.current();
     if (ring === undefined) throw new Error(`node ${index} serves no ring`);
     return ring;
   }
 
-  /** Starts all nodes within a second, and waits until all of them are connected. */
+  /** Starts all nodes within one second and waits until they are connected. */
   async boot(): Promise<void> {
     for (const host of this.hosts)
       this.loop.after(this.#random.fork("boot", host.id).between(0, 1_000), () => host.start());
@@ -76,7 +76,7 @@ export class ScaleWorld {
     await this.until("a connection of all with all", MAX_BOOT_MS, () => this.#isConnected());
   }
 
-  /** Forms the first ring. Resolves with the time until all nodes serve it. */
+  /** Bootstraps the ring and resolves to the time until it is active on all nodes. */
   async form(): Promise<number> {
     const { partitions } = this.#options;
     const members = this.hosts.map(({ id }, index) => ({ id, zone: zoneOf(index) }));
@@ -95,7 +95,7 @@ export class ScaleWorld {
     return (await this.until("a formed ring", FORM_TIMEOUT_MS, isServed)) - startedMs;
   }
 
-  /** How many nodes serve this epoch or a later one. */
+  /** Counts the nodes whose active ring has this epoch or a later one. */
   serving(epoch: number): number {
     let count = 0;
     for (const served of this.#epochs.values()) if (served >= epoch) count += 1;
@@ -103,7 +103,8 @@ export class ScaleWorld {
   }
 
   /**
-   * Runs until `isSo` is true, and resolves with the virtual time. Throws if it takes more than `limitMs`.
+   * Runs until `condition` holds and resolves to the virtual time. Throws if that takes longer than
+   * `limitMs`.
    */
   async until(what: string, limitMs: number, isSo: () => boolean): Promise<number> {
     const endMs = this.loop.nowMs + limitMs;
@@ -119,8 +120,8 @@ export class ScaleWorld {
   }
 
   /**
-   * Whether each node knows of every node that it serves this epoch or a later one. A barrier in a ring
-   * change waits for this.
+   * Whether every node knows that every other node has activated this epoch or a later one, which is what a
+   * barrier in a ring change waits for.
    */
   isKnownEverywhere({ generation, epoch }: Ring): boolean {
     const ids = this.hosts.map(({ id }) => id);
@@ -168,23 +169,22 @@ export function zoneOf(index: number): string {
   return `zone-${index % ZONES}`;
 }
 
-/** What was sent of one kind of message. */
+/** The traffic of one message kind. */
 export interface Sent {
   messages: number;
   bytes: number;
 }
 
 /**
- * Counts messages between nodes by endpoint, responses included. Bytes
- * are those of the message. A frame adds 4 (node/core/rpc/frames.ts), and TCP and IP add about 50 for each
- * packet.
+ * Counts the messages between nodes by endpoint, including responses. Byte counts exclude the 4-byte frame
+ * header (node/core/rpc/frames.ts) and about 50 bytes of TCP/IP headers per packet.
  */
 class MessageLedger {
   #sent = new Map<string, Sent>();
   #bytesBySender = new Map<NodeId, number>();
-  /** The longest message of each kind since the start, in bytes. */
+  /** The size of the largest message of each kind since the start, in bytes. */
   readonly longest = new Map<string, number>();
-  /** The endpoint of each call in flight, by caller, because a response does not name it. */
+  /** The endpoint of each call in flight, by caller, because a response does not identify its endpoint. */
   readonly #asked = new Map<NodeId, Map<number, string>>();
 
   sent(from: NodeId, to: NodeId, message: Uint8Array): void {
@@ -197,7 +197,7 @@ class MessageLedger {
     this.#bytesBySender.set(from, (this.#bytesBySender.get(from) ?? 0) + message.length);
   }
 
-  /** Everything since the last call, which began a new count. */
+  /** Returns the counts since the previous call and resets them. */
   take(): { readonly byName: ReadonlyMap<string, Sent>; readonly bytesOfBusiest: number } {
     const byName = this.#sent;
     const bytesOfBusiest = Math.max(0, ...this.#bytesBySender.values());

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { type ClusterFigures, figuresOf } from "./scale-figures.ts";
 
-/** Checks at small sizes what docs/explanation/scale.md says of all sizes. */
+/** Verifies the claims of docs/explanation/scale.md on small clusters. */
 describe("simulator: scale", () => {
   const clusters: ClusterFigures[] = [];
 
@@ -12,8 +12,8 @@ describe("simulator: scale", () => {
       for (const { decidedMs, allMs, messages } of figures.decided) {
         expect(decidedMs).to.be.below(200);
         expect(allMs).to.be.below(300);
-        // Prepare, accept and decided, each with its answer. A peer that first hears of the epoch by gossip
-        // also asks for it.
+        // Prepare, accept and decided messages, each with a response. A peer that first learns of the epoch
+        // through gossip also fetches it.
         expect(messages).to.be.at.most(6 * nodes);
       }
       for (const { allMs } of figures.gossiped) expect(allMs / 1_000).to.be.at.most(Math.log2(nodes) + 3);

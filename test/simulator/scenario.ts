@@ -5,9 +5,11 @@ import { SeededRandom } from "./world/seeded-random.ts";
 import type { NetworkWeather } from "./world/simulated-network.ts";
 
 /**
- * What a seed decides before anything runs: the cluster, the weather, the clients, and which kinds of faults
- * there are. This is swarm testing: each kind is off in about half of the seeds. A fault that always happens
- * would hide what happens only without it (Groce et al. 2012).
+ * Generates a scenario from a seed: the cluster, the network conditions, the clients and the enabled fault
+ * kinds. This is swarm testing (Groce et al. 2012): each fault kind is disabled in about half of the seeds,
+ * because a fault that always occurs would mask the bugs that appear only without it.
+ *
+ * The names in `FAULT_KINDS` also label random streams, so renaming one changes what the seeds generate.
  */
 export const FAULT_KINDS = [
   "netsplit",
@@ -34,19 +36,19 @@ export const FAULT_KINDS = [
 ] as const;
 
 /**
- * Four kinds happen only in certain seeds:
- * - ring_change, with spares: nodes join, leave or replace others, or a change is cancelled.
- * - lost_majority, with spares: at least half of the voters go down once, and the survivors recover the ring.
- *   The others come back when all is healed.
- * - old_copy, with seal rounds: a disk is restored from a copy made before the last round.
- * - corrupt_metadata: a node restarts with a wrong identity row or wrong acknowledgements.
+ * Four more kinds occur only in certain seeds:
+ * - ring_change, with unjoined nodes: nodes join, leave or replace others, or a change is canceled.
+ * - lost_majority, with unjoined nodes: at least half of the voters go down once, and the survivors recover
+ *   the ring. The others restart when the faults are healed.
+ * - pre_gc_restore, with tombstone GC: a disk is restored from a snapshot taken before the last GC round.
+ * - corrupt_metadata: a node restarts with a corrupt identity row or corrupt acknowledgements.
  */
 export type FaultKind =
   (typeof FAULT_KINDS)[number] | "ring_change" | "lost_majority" | "old_copy" | "corrupt_metadata";
 
 /**
- * Kinds that destroy durable data for good. Only hosts in `Scenario.fragile` may meet them. So a copy of each
- * acknowledged write, and of the ring, is left.
+ * Faults that permanently destroy durable data. They target only `Scenario.dataLossNodes`, so that a copy of
+ * the ring and of every acknowledged write survives.
  */
 export const DESTRUCTIVE_FAULTS: ReadonlySet<FaultKind> = new Set([
   "rotten_row",
@@ -58,8 +60,7 @@ export const DESTRUCTIVE_FAULTS: ReadonlySet<FaultKind> = new Set([
 ]);
 
 /**
- * Kinds that take nothing from a disk and end no process. So every node still remembers the owners that
- * missed a put.
+ * Faults that neither lose data nor kill a process, so no node loses track of which owners missed a write.
  */
 export const HARMLESS_FAULTS: ReadonlySet<FaultKind> = new Set([
   "netsplit",
@@ -71,7 +72,10 @@ export const HARMLESS_FAULTS: ReadonlySet<FaultKind> = new Set([
   "wall_jump",
 ]);
 
-/** Kinds that make a replica forget, or cut it off from the nodes that could tell it or return its data. */
+/**
+ * Faults that make a replica lose data, or that cut it off from the peers that could detect and repair the
+ * loss.
+ */
 const FORGETFUL_FAULTS: ReadonlySet<FaultKind> = new Set([
   "lost_database",
   "old_snapshot",
@@ -81,8 +85,8 @@ const FORGETFUL_FAULTS: ReadonlySet<FaultKind> = new Set([
 ]);
 
 /**
- * Settings that a seed draws. Intervals are far below the defaults, so that a run of some seconds includes
- * many of them.
+ * The node settings that a seed chooses. Intervals are far below the defaults so that a run of a few seconds
+ * covers many of them.
  */
 export type ScenarioSettings = Pick<
   NodeSettings,
@@ -96,15 +100,15 @@ export type ScenarioSettings = Pick<
   | "maxSiblings"
   | "readCacheBytes"
 > &
-  /** Only with seal rounds. */
+  /** Set only if tombstone GC is enabled. */
   Partial<Pick<NodeSettings, "tombstoneGcIntervalMs" | "tombstoneGcGraceMs" | "maxRequestTimeoutMs">>;
 
 export interface Scenario {
   readonly seed: number;
   readonly nodes: readonly { readonly id: NodeId; readonly zone: string }[];
-  /** Those nodes that are not in the formed ring, and may join it. If undefined, the ring never changes. */
+  /** Nodes that are not in the initial ring and may join it. If undefined, the ring never changes. */
   readonly spares?: readonly NodeId[];
-  /** A member dies while the first ring is formed. If undefined, none does. */
+  /** If set, a member crashes during bootstrap. */
   readonly fallWhileForming?: FallWhileForming;
   readonly replicas: number;
   readonly partitions: number;
@@ -116,67 +120,64 @@ export interface Scenario {
   readonly operationsPerClient: number;
   readonly maxThinkMs: number;
   /**
-   * How long all clients rest halfway, so that seal rounds can succeed. If it is undefined, they do not rest.
+   * How long all clients are idle halfway through the run, so that GC rounds can succeed. Set only if
+   * tombstone GC is enabled.
    */
   readonly restMs?: number;
-  /** Last-write-wins keys that further clients write meanwhile (workload/lww-clients.ts). */
+  /** Last-write-wins keys that additional clients write concurrently (workload/lww-clients.ts). */
   readonly lwwKeys?: readonly string[];
   /** Last-write-wins keys that are written around a long outage at the end of the run (phases/long-outage.ts). */
   readonly outageKeys?: readonly string[];
-  /** True if clients also scan the store. */
+  /** Whether clients also run scans. */
   readonly scans?: boolean;
-  /** Some values expire, and clients renew them. If undefined, none does. */
+  /** If set, some values have a TTL, and clients renew them. */
   readonly expiry?: ExpiryScenario;
-  /**
-   * The longest delay of orders to forget deletes, and of later messages on the same link. If undefined,
-   * there is no delay.
-   */
+  /** If set, the maximum delay of purge requests and of later messages on the same link. */
   readonly maxLateSealsMs?: number;
   /**
-   * When a node is killed for longer than a seal round lasts. This is then the only fault. If undefined, it
-   * does not happen.
+   * If set, the time at which a node is killed for longer than a GC round. No other fault is injected then.
    */
   readonly absentFromMs?: number;
   /**
-   * When a disk is copied, to be restored after a seal round. This is then the only fault. If undefined, it
-   * does not happen.
+   * If set, the time at which a disk snapshot is taken, to be restored after a GC round. No other fault is
+   * injected then.
    */
   readonly copiedFromMs?: number;
-  /** The longest padding of a value, in bytes. */
+  /** The maximum padding of a value, in bytes. */
   readonly maxPadding: number;
-  /** Probabilities that a client drops its context, or sends an old one. */
+  /** The probabilities that a client omits its context, and that it sends a stale one. */
   readonly dropsContext: number;
   readonly replaysContext: number;
   readonly weather: NetworkWeather;
   readonly maxPipeDelayMs: number;
   readonly settings: ScenarioSettings;
-  /** How many changes of leaves the tree collects before it folds them into a block. */
+  /** The number of leaf changes that the Merkle tree accumulates before folding them into a block. */
   readonly changesPerFold: number | undefined;
-  /** The largest error of a quartz: 0.001 is a millisecond each second. */
+  /** The maximum clock drift: 0.001 is one millisecond per second. */
   readonly clockDrift: number;
   readonly faults: ReadonlySet<FaultKind>;
-  /** Mean milliseconds between two faults. */
+  /** The mean interval between faults. */
   readonly faultEveryMs: number;
   /**
-   * The fault budget. An acknowledged write has W copies. If W-1 hosts have disks that may lose or corrupt
-   * rows, one copy survives. With W=1, no disk may lose anything.
+   * The fault budget: the nodes whose disks may lose or corrupt rows. An acknowledged write is on W nodes, so
+   * one replica survives if there are at most W-1 of these. With W=1, no disk may lose anything.
    */
   readonly fragile: ReadonlySet<NodeId>;
 }
 
 export interface ExpiryScenario {
-  /** The longest time to live of a value, without renewals. */
+  /** The maximum TTL of a value, excluding renewals. */
   readonly maxTtlMs: number;
-  /** How long all clients rest halfway, so that nodes forget what has ended. */
+  /** How long all clients are idle halfway through the run, so that nodes purge expired records. */
   readonly restMs: number;
 }
 
 export interface FallWhileForming {
   readonly node: NodeId;
-  /** Counted from the first request for a ring. */
+  /** Relative to the first bootstrap request. */
   readonly afterMs: number;
   readonly downMs: number;
-  /** Its ring store is gone when it starts again. */
+  /** Whether the node also loses its ring store. */
   readonly losesRing: boolean;
 }
 
@@ -184,7 +185,7 @@ export function scenarioOf(seed: number): Scenario {
   const random = SeededRandom.ofSeed(seed).fork("scenario");
   const drawn = clusterOf(random.fork("cluster"));
   const seals = sealsOf(random.fork("seals"));
-  // With N=1, a change may leave a single node. That node seals without any message (checkers/seals.ts).
+  // With N=1, a change could leave a single node, which purges without sending messages (checkers/seals.ts).
   const some = drawn.replicas === 1 ? [] : sparesOf(random.fork("spares"), drawn.nodes);
   const changes = some.length === 0 ? undefined : changesOf(random.fork("changes"), seals !== undefined);
   const expiry = seals === undefined ? expiryOf(random.fork("expiry")) : undefined;
@@ -197,12 +198,12 @@ export function scenarioOf(seed: number): Scenario {
   const { nodes, writeQuorum } = cluster;
   const faults = focus?.faults ?? faultsOf(random.fork("faults"));
   const hasHarmfulFaults = focus === undefined && [...faults].some((kind) => !HARMLESS_FAULTS.has(kind));
-  // More often with GC rounds, because only then does a corrupt identity row lead to a quarantine.
+  // More likely with tombstone GC, because only then does a corrupt identity row lead to a quarantine.
   const corruptsMetadata =
     hasHarmfulFaults && random.fork("metadata").chance(seals === undefined ? 0.35 : 0.7);
   const clients = random.fork("clients");
-  // A recovered ring may have fewer owners than W. Then all of them have a write, and none of these copies
-  // may be lost.
+  // A recovered ring may have fewer than W owners. A write is then stored only on those, so none of them may
+  // lose data.
   const recovers = changes?.faults.includes("lost_majority") === true;
   const fragileCount = recovers ? 0 : Math.min(writeQuorum - 1, nodes.length);
   return {
@@ -228,7 +229,8 @@ export function scenarioOf(seed: number): Scenario {
     settings: { ...settingsOf(random.fork("settings")), ...changes?.settings, ...seals?.settings },
     changesPerFold: random.fork("folds").pick([undefined, 1, 3]),
     clockDrift: random.fork("drift").pick([0.0001, 0.001, 0.003]),
-    // If a disk often goes back by some seconds, no round succeeds. "old_copy" goes back to before a round.
+    // No GC round succeeds if disks are frequently rolled back by a few seconds, so only "pre_gc_restore"
+    // rolls them back here.
     faults: new Set([
       ...(changes?.faults ?? []),
       ...(seals === undefined ? faults : without(faults, "old_snapshot")),
@@ -244,7 +246,10 @@ export function scenarioOf(seed: number): Scenario {
   };
 }
 
-/** Of the seeds with several replicas, three in ten write these keys during their faults, and one in twelve ends with an outage. */
+/**
+ * Of the seeds with several replicas, three in ten write these keys during fault injection, and one in twelve
+ * ends with a long outage.
+ */
 function lwwKeysOf(random: SeededRandom): Pick<Scenario, "lwwKeys" | "outageKeys"> {
   const keys = (name: string, length: number): string[] =>
     Array.from({ length }, (_, i) => `${LWW_PREFIX}-${name}${i}`);
@@ -254,7 +259,10 @@ function lwwKeysOf(random: SeededRandom): Pick<Scenario, "lwwKeys" | "outageKeys
   };
 }
 
-/** In one of four seeds. With fewer than three members, none could admit the one that lost its ring store. */
+/**
+ * Adds a crash to one in four seeds. The ring store is lost only with three or more members, because
+ * otherwise the node could not be readmitted.
+ */
 function fallOf(random: SeededRandom, nodes: Scenario["nodes"]): Pick<Scenario, "fallWhileForming"> {
   if (!random.chance(0.25)) return {};
   const losesRing = nodes.length > 2 && random.chance(0.5);
@@ -262,7 +270,7 @@ function fallOf(random: SeededRandom, nodes: Scenario["nodes"]): Pick<Scenario, 
   return { fallWhileForming: { node: random.pick(nodes).id, afterMs, downMs, losesRing } };
 }
 
-/** Up to three spares, in one of four seeds. */
+/** Adds up to three unjoined nodes to one in four seeds. */
 function sparesOf(random: SeededRandom, nodes: Scenario["nodes"]): Scenario["nodes"] {
   if (!random.chance(0.25)) return [];
   const zones = new Set(nodes.map(({ zone }) => zone)).size;
@@ -272,17 +280,20 @@ function sparesOf(random: SeededRandom, nodes: Scenario["nodes"]): Scenario["nod
   });
 }
 
-/** What a changing ring adds to a seed. A few seeds have a recovery. */
+/**
+ * Generates the additional faults and settings of a seed with ring changes. A few of these seeds lose a
+ * majority.
+ */
 function changesOf(random: SeededRandom, hasSeals: boolean) {
-  // Seal rounds do not ask a node that a recovery left out. It would bring sealed values back.
+  // GC rounds do not consult a node that a ring recovery removed, so it could resurrect purged values.
   const recovers = !hasSeals && random.chance(0.12);
   const faults: readonly FaultKind[] = recovers ? ["ring_change", "lost_majority"] : ["ring_change"];
-  // So late that hints outlive the ownership that they were written for.
+  // Delays handoff so that hints outlive the ownership that they were written for.
   const settings = random.chance(0.15) ? { handoffIntervalMs: 60_000 } : {};
   return { faults, settings };
 }
 
-/** In one of five seeds. Undefined in the others. */
+/** Enables tombstone GC in one in five seeds. */
 function sealsOf(random: SeededRandom) {
   if (!random.chance(0.2)) return undefined;
   const tombstoneGcIntervalMs = random.pick([1_000, 5_000]);
@@ -290,18 +301,19 @@ function sealsOf(random: SeededRandom) {
     tombstoneGcIntervalMs,
     tombstoneGcGraceMs: TOMBSTONE_GC_GRACE_MS,
     maxRequestTimeoutMs: TOMBSTONE_GC_GRACE_MS / 4,
-    // So late that hints outlive rounds. Otherwise no hint is left when all members are up.
+    // The long intervals make hints outlive GC rounds. Otherwise no hints would remain once all members are
+    // up.
     handoffIntervalMs: random.pick([2_000, 150_000, 300_000]),
   };
   return {
     settings,
-    // The last choice ends while a round is forgetting deletes, so that deleted keys are written then.
+    // The last option ends while a GC round is purging, so that clients write deleted keys at that moment.
     restMs: random.pick([70_000, 110_000, random.fork("rest").between(TOMBSTONE_GC_GRACE_MS, TOMBSTONE_GC_GRACE_MS + 6_000)]),
     faultEveryMs: random.pick([400, 5_000, 20_000]),
   };
 }
 
-/** In one of five seeds without seal rounds. */
+/** Enables TTLs in one in five seeds without tombstone GC. */
 function expiryOf(random: SeededRandom): ExpiryScenario | undefined {
   if (!random.chance(0.2)) return undefined;
   return { maxTtlMs: random.pick([2_000, 10_000, 30_000]), restMs: random.pick([0, 150_000]) };
@@ -378,7 +390,7 @@ function weatherOf(random: SeededRandom): NetworkWeather {
   };
 }
 
-/** One line that says what a seed means. */
+/** Describes a scenario in one line. */
 export function describe(scenario: Scenario): string {
   const { nodes, replicas, readQuorum, writeQuorum, weather, clients, operationsPerClient } = scenario;
   const zones = new Set(nodes.map(({ zone }) => zone)).size;
@@ -390,7 +402,7 @@ export function describe(scenario: Scenario): string {
   );
 }
 
-/** What a seed draws if it looks for one thing that seldom happens in other seeds. */
+/** Scenario overrides that target one situation that random scenarios rarely reach. */
 interface Focus {
   readonly cluster: Pick<Scenario, "nodes" | "replicas" | "readQuorum" | "writeQuorum" | "requestTimeoutMs">;
   readonly spares: Scenario["nodes"];
@@ -405,9 +417,9 @@ interface Focus {
 }
 
 /**
- * In some seeds with ring changes, requests may last longer than a change needs until its flip. So a delayed
- * message may be planned by a ring that other nodes have left behind. There are only three nodes, so no
- * stand-in can replace a delayed one.
+ * In some seeds with ring changes, a request can last longer than a change takes to cut over, so a delayed
+ * message may have been planned with an outdated ring. There are only three members, so no fallback node can
+ * replace a delayed owner.
  */
 function patienceOf(random: SeededRandom): Focus | undefined {
   if (!random.chance(0.3)) return undefined;
@@ -430,7 +442,7 @@ function patienceOf(random: SeededRandom): Focus | undefined {
     keys: random.pick([2, 5]),
     clients: 6,
     operationsPerClient: 25 + random.below(20),
-    // Clients think long, so that they still work when the ring changes.
+    // Long think times keep the clients active until the ring changes.
     maxThinkMs: 1_500,
     faultEveryMs: 4_000,
     weather: { kind: "connections", maxLatencyMs: random.pick([1, 10, 60]) },
@@ -438,9 +450,9 @@ function patienceOf(random: SeededRandom): Focus | undefined {
 }
 
 /**
- * In some seeds with seal rounds, a round succeeds where it should not, or late. In the first case, a member
- * is away for longer than a round lasts, and has not heard of the deletes before the others rest. In the
- * second case, deleted keys are written again while orders to forget them are on their way.
+ * Some seeds with tombstone GC target one of two races. In the first, a member is down for longer than a GC
+ * round and has missed the deletes when the clients go idle, so the round must not succeed. In the second,
+ * deleted keys are written again while their purge requests are in flight.
  */
 function forgettingOf(random: SeededRandom): Focus | undefined {
   if (!random.chance(0.5)) return undefined;
@@ -469,8 +481,8 @@ function forgettingOf(random: SeededRandom): Focus | undefined {
 }
 
 /**
- * In some seeds with seal rounds, a disk is restored once or twice from a copy made before a round. All other
- * nodes have forgotten what was deleted in between.
+ * In some seeds with tombstone GC, a disk is restored once or twice from a snapshot taken before a GC round,
+ * after all other nodes have purged the keys that were deleted since.
  */
 function restoringOf(random: SeededRandom): Focus | undefined {
   if (!random.chance(0.4)) return undefined;
@@ -498,10 +510,10 @@ function plainNodes(count: number): Scenario["nodes"] {
   return Array.from({ length: count }, (_, i) => ({ id: nodeIdOf(i), zone: "" }));
 }
 
-/** The timeout of requests. Seeds with seal rounds allow no more. */
+/** The request timeout of those seeds, which is the most that seeds with tombstone GC allow. */
 const PATIENCE_MS = 8_000;
 
-/** Longer than the content of a row can be on its way, even if an exchange pushes it in its last attempt. */
+/** Longer than a row can be in flight, even if an anti-entropy exchange pushes it in its last attempt. */
 export const TOMBSTONE_GC_GRACE_MS = 40_000;
 
 export function nodeIdOf(index: number): NodeId {

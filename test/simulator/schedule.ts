@@ -4,9 +4,9 @@ import type { FaultKind, Scenario } from "./scenario.ts";
 import type { ScheduledOperation } from "./workload/history.ts";
 
 /**
- * A whole run as data: the cluster, what its clients did and when, and its faults. Everything else, such as
- * the delay of a message, follows from the seed by named streams. So one operation or fault can be removed,
- * and the rest stays the same. This makes it possible to shrink a failing seed and to store it.
+ * A complete run as data: the scenario, the client operations and the faults, with their times. Everything
+ * else, such as message delays, comes from named random streams of the seed, so removing one operation or
+ * fault leaves the rest unchanged. This is what allows a failing seed to be shrunk and saved.
  */
 export interface Schedule {
   readonly scenario: Scenario;
@@ -19,7 +19,7 @@ export interface ScheduledFaults {
   readonly commits: readonly CommitCrash[];
 }
 
-/** JSON has no sets, so they become lists. */
+/** Converts sets to arrays, because JSON has no sets. */
 export function scheduleToJson(schedule: Schedule): object {
   const { faults, fragile, changesPerFold, ...scenario } = schedule.scenario;
   return {
@@ -33,7 +33,7 @@ export function scheduleToJson(schedule: Schedule): object {
   };
 }
 
-/** Trusts files that `scheduleToJson` wrote, because they are part of the repository. */
+/** Does not validate its input, which `scheduleToJson` wrote and which is part of the repository. */
 export function scheduleFromJson(json: unknown): Schedule {
   const { scenario, ...rest } = json as Omit<Schedule, "scenario"> & { scenario: WrittenScenario };
   const { changesPerFold, faults, fragile } = scenario;

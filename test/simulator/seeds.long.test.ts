@@ -3,23 +3,24 @@ import { REQUIRED_MARKS } from "./coverage-marks.ts";
 import { type Exploration, addExploration, emptyExploration, explore, missingMarks } from "./exploration.ts";
 import { describe as describeScenario, scenarioOf } from "./scenario.ts";
 
-/** These seeds run for every change. A failure prints how to replay it. */
+/** The number of seeds that run on every change. A failure prints the command to replay it. */
 const FIXED_SEEDS = 60;
 const SEEDS_PER_TEST = 12;
 /**
- * Seeds for situations that the first ones miss. Choose other ones if scenarios are drawn in another way.
+ * Seeds that reach situations the first ones miss. They must be chosen again when the scenario generator
+ * changes.
  *
  * - 1610: a retry is dropped before any node has stored it.
- * - 6148: two recovering nodes both gain partitions, and the flip needs their copies.
- * - 6698: a node with a wrong clock has heard only one other.
- * - 6986: the disk of a node that has left loses its last hint.
- * - 10647: most clocks are wrong, and a hint is over as soon as it is written.
- * - 11369: an owner loses a row, and its log still says that an attempt in it was replaced.
- * - 11692: a put replaces the newer of two concurrent tombstones, and the older one was dropped before.
- * - 12215: a seal round begins after all copies have converged.
- * - 13402: an old copy comes back between two orders of one seal round.
- * - 14444: a node that has heard only its own wrong clock coordinates a scan.
- * - 16029: a paused node reads by an older ring, and R + W ≤ N promises nothing.
+ * - 6148: two recovering nodes both gain partitions, and the cutover needs their data.
+ * - 6698: a node with a wrong clock has sampled only one other clock.
+ * - 6986: the disk of a departed node loses its last hint.
+ * - 10647: most clocks are wrong, and a hint has expired as soon as it is written.
+ * - 11369: an owner loses a row, but its log still lists one of the row's writes as superseded.
+ * - 11692: a put supersedes the newer of two concurrent tombstones after the older one was dropped.
+ * - 12215: a GC round starts after all replicas have converged.
+ * - 13402: a snapshot is restored between two purge requests of one GC round.
+ * - 14444: a node that has sampled only its own, wrong clock coordinates a scan.
+ * - 16029: a paused node reads with an older ring, and R + W ≤ N guarantees nothing.
  */
 const FURTHER_SEEDS = [
   105, 157, 208, 1610, 6148, 6698, 6986, 10647, 11369, 11692, 12215, 13402, 14444, 16029,

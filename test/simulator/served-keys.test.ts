@@ -9,7 +9,7 @@ const NODES = 7;
 const PARTITIONS = 32;
 const R = 2;
 
-/** The rule behind the finding `quorum_lost`, against what whole nodes do. */
+/** Checks the rule behind the health issue `quorum_lost` against the behavior of complete nodes. */
 describe("simulator: partitions that the verdict calls unserved", () => {
   it("are exactly those in which a get from R owners fails, while one node after the other dies", async () => {
     const world = new ScaleWorld({ nodes: NODES, seed: 1, partitions: PARTITIONS });

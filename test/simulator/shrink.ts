@@ -5,9 +5,9 @@ import type { NetworkWeather } from "./world/simulated-network.ts";
 import type { ViolationKind } from "./violation.ts";
 
 /**
- * Makes a failing run small. It removes operations and faults, first halves and quarters, and at the end
- * single ones (ddmin: Zeller and Hildebrandt 2002). The same promise must still be broken. Then it calms the
- * weather. What remains is mostly what the failure needs.
+ * Minimizes a failing run with delta debugging (ddmin: Zeller and Hildebrandt 2002). It removes operations
+ * and faults, first in halves and quarters and finally one at a time, as long as the same violation still
+ * occurs, and then simplifies the network conditions. What remains is mostly what the failure requires.
  */
 export interface Shrunk {
   readonly violation: ViolationKind;
@@ -15,13 +15,13 @@ export interface Shrunk {
   readonly runs: number;
 }
 
-/** What can be removed. */
+/** A removable element of a schedule. */
 type Part =
   | { readonly kind: "operation"; readonly operation: ScheduledOperation }
   | { readonly kind: "fault"; readonly fault: ScheduledFaults["timed"][number] }
   | { readonly kind: "commit"; readonly crash: ScheduledFaults["commits"][number] };
 
-/** Undefined if the seed breaks no promise. */
+/** Returns undefined if the seed has no violation. */
 export async function shrink(
   seed: number,
   { maxRuns, progress }: { maxRuns: number; progress: (parts: number, runs: number) => void },
@@ -44,7 +44,7 @@ export async function shrink(
   return { violation, schedule, runs };
 }
 
-/** The smallest list found for which `fails` is true. No single item of it can be left out. */
+/** Returns a sublist for which `fails` is true and from which no single item can be removed. */
 export async function ddmin<T>(
   items: readonly T[],
   fails: (left: readonly T[]) => Promise<boolean>,
@@ -67,7 +67,7 @@ export async function ddmin<T>(
   return left;
 }
 
-/** Later parts come first, because the end of a run is usually not needed. */
+/** Lists the steps latest first, because the end of a run is usually irrelevant to the failure. */
 function partsOf({ operations, faults }: Schedule): Part[] {
   const timed = [
     ...operations.map((operation) => ({

@@ -18,35 +18,36 @@ import type { ScheduledOperation } from "./workload/history.ts";
 import { LwwClients } from "./workload/lww-clients.ts";
 import { Trace } from "./world/trace.ts";
 
-/** A run that has not ended by then hangs. That is a violation too. */
+/** Runs one simulation through all of its phases. */
+
+
+/** A workload that has not finished by this time is considered hung, which is a violation. */
 const VIRTUAL_LIMIT_MS = 600_000;
-/** The operations on last-write-wins keys start within this time. */
+/** Operations on last-write-wins keys start within this time. */
 const LWW_SPAN_MS = 6_000;
 
 export interface RunReport {
   readonly scenario: Scenario;
   readonly violations: readonly Violation[];
   readonly marks: CoverageMarks;
-  /** Equal for two runs of the same seed. */
+  /** Identical for every run of the same seed. */
   readonly traceHash: string;
   readonly events: number;
   readonly operations: number;
   readonly acknowledged: number;
   readonly virtualMs: number;
-  /**
-   * The time from the last fault until all owners had the same copies. Undefined if the run ended earlier.
-   */
+  /** The time from the last fault until all replicas converged. Undefined if the run ended before that. */
   readonly convergedMs: number | undefined;
-  /** The number of checked reads, and of those that showed less than their client had seen before. */
+  /** The number of checked reads, and of those that returned less than their client had already observed. */
   readonly reads: number;
   readonly staleReads: number;
-  /** What was done, so that it can be repeated. */
+  /** The operations and faults of this run, for replay. */
   readonly schedule: Schedule;
 }
 
 /**
- * One run: forms the ring, makes faults while clients work, heals the cluster, and checks what is left.
- * `what` is a seed, which decides everything, or a schedule of what a seed once decided.
+ * Runs one simulation: bootstraps the ring, injects faults while clients send requests, heals the cluster and
+ * checks the final state. `source` is either a seed, which determines everything, or a recorded schedule.
  */
 export async function simulate(
   what: Schedule | number,

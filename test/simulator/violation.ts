@@ -1,115 +1,129 @@
-/** What a checker found wrong. One is enough to fail a seed. */
+/** An invariant violation that a checker found. A single one fails the seed. */
 export interface Violation {
-  /**
-   * The broken promise, in snake_case. The names are stable, because results name them for each planted bug.
-   */
+  /** Kinds are stable names, because detections.json and the saved regressions refer to them. */
   readonly kind: ViolationKind;
   readonly atMs: number;
   readonly detail: string;
 }
 
 export type ViolationKind =
-  /** I1: an acknowledged write is in no sibling, and no write that saw it has replaced it. */
+  /**
+   * I1: an acknowledged write is not among the siblings and was not superseded by a write that observed it.
+   */
   | "acknowledged_write_lost"
-  /** An acknowledgement was sent with fewer than W copies on stable storage. */
+  /** A write was acknowledged before W nodes had persisted it. */
   | "acknowledged_before_durable"
-  /** I3: a value is left beside a write that had seen it. */
+  /** I3: a value survives a write that had observed it. */
   | "superseded_value_resurrected"
-  /** I3: a tombstone was forgotten while a disk still had a value that it deletes. */
+  /** I3: a tombstone was purged while a disk still had a value that it deleted. */
   | "sealed_too_early"
-  /** I3: a deleted value was stored again after its tombstone was forgotten. */
+  /** I3: a deleted value was stored again after its tombstone was purged. */
   | "sealed_value_resurrected"
-  /** I3: the clock lets a record go, and a disk has a value that it replaced and that is still shown. */
+  /** I3: a record became purgeable by expiry while a disk still had a visible value that it superseded. */
   | "forgotten_too_early"
-  /** A value is shown after its expiry, by the median of the clocks. */
+  /** A value was returned after it expired according to the median clock. */
   | "expired_value_shown"
-  /** An acknowledged value, or an acknowledged renewal, has ended before its expiry. */
+  /** A value expired before the time that was acknowledged for its put or renewal. */
   | "expired_too_early"
-  /** Long after all was healed, a row is left that the clock should have removed, or it is not listed. */
+  /** Long after healing, an expired row has not been purged, or a row is missing from the expiry index. */
   | "expired_row_left"
-  /** I4: long after all was healed, a deleted key is still in a table. */
+  /** I4: long after healing, a tombstone has not been purged. */
   | "tombstone_not_collected"
-  /** One write is shown twice in one answer. */
+  /** A response contains the same write twice. */
   | "duplicate_sibling"
-  /** I11: one dot names two values. */
+  /** I11: one dot identifies two values. */
   | "dot_reused"
-  /** A context covers a write that its client was not shown, and that no shown write replaced. */
+  /** A context covers a write that was neither returned to its client nor superseded by a returned write. */
   | "context_covers_too_much"
-  /** A context does not cover what was shown or written. */
+  /** A context does not cover what was returned or written. */
   | "context_covers_too_little"
-  /** I12: an answer has bytes that no client wrote, or that belong to another key. */
+  /** I12: a response contains bytes that no client wrote or that belong to another key. */
   | "corrupt_value_served"
-  /** A read does not show what N-R+1 owners had when it began. */
+  /** A read misses a write that N-R+1 owners had when it started. */
   | "read_missed_durable_write"
-  /** A page of a scan lacks what N-R+1 owners had from the question to the answer, or is out of order. */
+  /** A scan page misses a write that N-R+1 owners had throughout the request, or is out of order. */
   | "page_missed_durable_item"
-  /** A scan lacks a key that N-R+1 owners had all the time, whatever the members did meanwhile. */
+  /** A scan misses a key that N-R+1 owners had throughout, regardless of membership changes. */
   | "scan_missed_key"
-  /** A delete was acknowledged and wrote nothing, although N-R+1 owners had a value when it began. */
+  /**
+   * A delete was acknowledged without writing anything, although N-R+1 owners had a value when it started.
+   */
   | "delete_missed_durable_write"
-  /** A stand-in's "not found" was counted, although owners were there to be asked. */
+  /** A "not found" from a fallback node was counted although owners were available. */
   | "not_found_too_early"
-  /** I5: a hint was removed, and its owner does not have everything that the hint held. */
+  /** I5: a hint was deleted before its owner had everything that it contained. */
   | "hint_lost"
-  /** I9: a node removed a row that was not sealed, and an owner does not have everything that it held. */
+  /** I9: a node deleted a row that was not purged, and an owner lacks some of its data. */
   | "dropped_too_early"
-  /** I9: R + W > N over a ring change. Too few owners that are read have what was acknowledged before. */
+  /**
+   * I9: at cutover, too few of the new read owners have a previously acknowledged write, although R + W > N.
+   */
   | "flipped_too_early"
-  /** I9: R + W > N. Owners in an earlier ring acknowledged a write that reads by the latest ring can miss. */
+  /**
+   * I9: owners in an earlier ring acknowledged a write that reads in the latest ring can miss, although R + W
+   * > N.
+   */
   | "acknowledged_by_too_few_owners"
-  /** I13: a node that lost nothing believes that it lost data. */
+  /** I13: a node detected data loss although it lost nothing. */
   | "loss_made_up"
-  /** A node with intact, current data stops serving or quarantines it because of another node. */
+  /** A node with intact, current data stopped serving or quarantined its data because of another node. */
   | "intact_node_excluded"
   /**
-   * I4: long after all was healed, owners differ, a hint is left, a tree is wrong, or a node is recovering.
+   * I4: long after healing, replicas differ, a hint is pending, a Merkle tree is inconsistent, or a node is
+   * still recovering.
    */
   | "not_converged"
-  /** I4: no hint is left and nothing was lost, but an owner lacks what the others have. */
+  /** I4: all hints were delivered and no data was lost, but an owner lacks a write that the others have. */
   | "owner_left_behind"
-  /** I4: the cluster had converged, and then it changed without a write. */
+  /** I4: the data changed without a write after the cluster had converged. */
   | "did_not_rest"
-  /** A Merkle leaf is not the sum of its rows, although no disk lost anything. */
+  /** A Merkle leaf does not match its rows although no disk was corrupted. */
   | "tree_wrong"
-  /** I8: two rings have one number, or a node went back to an older ring. */
+  /** I8: two different rings have the same generation and epoch, or a node returned to an older ring. */
   | "ring_forked"
   | "ring_regressed"
-  /** The settings of buckets changed while nodes joined or left. */
+  /** Bucket settings changed during a membership change. */
   | "config_mismatch"
   /** In a last-write-wins bucket, a coordinated write left more than four siblings. */
   | "latest_piled_up"
-  /** A write started after another was acknowledged, carried no older context, and is hidden by it. */
+  /**
+   * A write is hidden by one that was acknowledged before it started, although it carried no older context.
+   */
   | "later_write_hidden"
-  /** In a last-write-wins bucket, a put with a context from before a delete has brought the key back. */
+  /** In a last-write-wins bucket, a put with a context from before a delete resurrected the key. */
   | "delete_undone"
-  /** Clients have counted at one key, and the number is not how many they were. */
+  /** A counter's value differs from the number of acknowledged increments. */
   | "increment_lost"
-  /** Two clients have created one key, though nobody has deleted it. */
+  /** Two clients both created the same key without a delete in between. */
   | "two_holders"
-  /** Gossip: an older entry of a node replaced a later one, or nodes did not hear of a running node. */
+  /**
+   * Gossip: an older entry for a node replaced a newer one, or a node's current incarnation did not reach all
+   * nodes.
+   */
   | "gossip_regressed"
   | "gossip_not_spread"
-  /** I13: a replica that lost data was counted for R. */
+  /** I13: a replica that had lost data counted toward R. */
   | "amnesiac_voted"
-  /**
-   * I13: a node says that it is whole, but lacks something that it lost and that a co-owner had all the time.
-   */
+  /** I13: a node finished recovery but lacks a lost write that a peer replica had throughout. */
   | "whole_too_early"
-  /** I4: an exchange of copies left nothing to do, but the node that began it lacks what the peer had. */
+  /**
+   * I4: an anti-entropy exchange reported no remaining differences, but the initiator lacks data that the
+   * peer had.
+   */
   | "compared_and_left"
-  /** A write was refused as provably not applied, and yet it was applied. */
+  /** A write was rejected as definitely not applied, but was applied. */
   | "refused_write_applied"
-  /** A node handed on a write that had been handed to it. */
+  /** A node forwarded a write that had been forwarded to it. */
   | "forwarded_twice"
-  /** A node believes a peer down because of a silence in which the node itself was not running. */
+  /** A node marked a peer down based on time during which the node itself was paused. */
   | "convicted_too_early"
-  /** A node believes a peer up although it was running and has heard nothing from the peer for long. */
+  /** A running node still considers a peer up long after its last message. */
   | "silent_peer_believed_up"
-  /** I14: a request has no answer by its deadline. */
+  /** I14: a request got no response by its deadline. */
   | "answer_overdue"
-  /** A request with default quorums failed during a stable outage, although its quorum was reachable. */
+  /** A request with default quorums failed during a stable outage although a quorum was reachable. */
   | "unavailable_with_quorum"
-  /** A valid request was refused as invalid, or a healed cluster does not serve. */
+  /** A valid request was rejected as invalid, or a healed cluster does not serve requests. */
   | "wrongly_refused"
-  /** The core threw an error: an invariant is broken, or a promise was rejected without a handler. */
+  /** The core threw an error, either a failed invariant or an unhandled promise rejection. */
   | "core_threw";

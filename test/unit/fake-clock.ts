@@ -6,7 +6,10 @@ const realNow = performance.now.bind(performance);
 export class FakeClock {
   #nowMs = 0;
 
-  /** Create it first in a `describe`: it restores real time after each test, before the other hooks run. */
+  /**
+   * Create it first in a `describe`, so that it restores real time after each test before the other hooks
+   * run.
+   */
   constructor() {
     afterEach(() => {
       mock.timers.reset();
@@ -21,7 +24,10 @@ export class FakeClock {
     mock.timers.enable({ apis: ["setTimeout", "setInterval"] });
   }
 
-  /** Moves frozen time forward. After each millisecond, due timers and one turn of the event loop run. */
+  /**
+   * Advances frozen time. After each millisecond, it runs the expired timers and one iteration of the event
+   * loop.
+   */
   async advance(durationMs: number): Promise<void> {
     for (let i = 0; i < durationMs; i++) {
       this.#nowMs += 1;

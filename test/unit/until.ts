@@ -1,13 +1,19 @@
-/** Only catches hangs. It is below mocha's timeout, so that the error says what the test waited for. */
+/**
+ * The timeout that detects hangs. It is below mocha's timeout so that the error can name what the test was
+ * waiting for.
+ */
 export const HANG_MS = 45_000;
 
-// Bound before any test installs the fake clock, so that polling always runs in real time.
+// Captured before any test installs the fake clock, so that polling always runs in real time.
 const realSetTimeout = setTimeout;
 const realNow = performance.now.bind(performance);
 
 type Condition = () => boolean;
 
-/** Polls until the condition holds. After `HANG_MS` it rejects with `what`, or with the condition's source. */
+/**
+ * Polls until the condition holds. Rejects after `HANG_MS` with the description, or else the condition's
+ * source code.
+ */
 export async function until(...args: [holds: Condition] | [what: string, holds: Condition]): Promise<void> {
   const [what, holds] = args.length === 2 ? args : [String(args[0]), args[0]];
   const deadlineMs = realNow() + HANG_MS;

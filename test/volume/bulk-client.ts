@@ -3,7 +3,7 @@ import { Agent } from "undici";
 
 export const BATCH_OPERATIONS = 100;
 
-/** What a batch answers for one operation. */
+/** The result of one operation in a batch. */
 export interface Result {
   readonly status: number;
   readonly context?: string;
@@ -18,7 +18,9 @@ interface Port {
 const MAX_ATTEMPTS = 20;
 const RETRY_MS = 500;
 
-/** Plain HTTP for millions of operations. The test chooses the node, and sees each status. */
+/**
+ * A plain HTTP client for millions of operations, which lets the test choose the node and see every status.
+ */
 export class BulkClient {
   readonly #agent = new Agent({ headersTimeout: 60_000 });
   #batches = 0;
@@ -38,7 +40,7 @@ export class BulkClient {
     return { status: statusCode, text: await body.text() };
   }
 
-  /** Sends the batch again while a part of it is answered with 503. Throws after `MAX_ATTEMPTS`. */
+  /** Retries the batch while any of its operations gets a 503. Throws after `MAX_ATTEMPTS`. */
   async batch(node: Port, operations: readonly object[]): Promise<readonly Result[]> {
     const id = `batch-${this.#batches++}`;
     for (let attempt = 1; ; attempt++) {
@@ -58,7 +60,7 @@ export class BulkClient {
     }
   }
 
-  /** Runs the operations 0 to `count` - 1 as fast as the nodes can. Throws unless each gets a 204. */
+  /** Runs the operations 0 to `count` - 1 as fast as the nodes allow. Throws unless every one returns 204. */
   async fill(nodes: readonly Port[], count: number, operation: (index: number) => object): Promise<void> {
     await inParallel({ count: count / BATCH_OPERATIONS, atOnce: 8 * nodes.length }, async (batch) => {
       const results = await this.batch(nodes[batch % nodes.length]!, indexesOf(batch).map(operation));
@@ -72,7 +74,7 @@ export class BulkClient {
   }
 }
 
-/** The numbers of the operations in this batch. */
+/** Returns the indexes of the operations in this batch. */
 export function indexesOf(batch: number): number[] {
   return Array.from({ length: BATCH_OPERATIONS }, (_, i) => batch * BATCH_OPERATIONS + i);
 }

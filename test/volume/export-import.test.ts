@@ -5,9 +5,12 @@ import { expect } from "chai";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { BulkClient } from "./bulk-client.ts";
 
-/** With fewer keys, the export could end before it has saved its progress once. */
+/** With fewer keys, the export could finish before it first saves its progress. */
 const KEYS = 20_000;
-/** An import rounds what is left of a life up to seconds, and that counts from when the put arrives. */
+/**
+ * The tolerance for expiry times. An import rounds the remaining TTL up to seconds and counts it from the
+ * put's arrival.
+ */
 const EXPIRY_MS = 60_000;
 
 interface Shown {

@@ -43,14 +43,14 @@ describe(`volume: a scan of ${KEYS} keys while two nodes join three`, () => {
     }
   }
 
-  /** Prints the rate of the scan, and the p99 of other clients meanwhile. */
+  /** Scans while other clients generate load, and prints the scan rate and their p99 latency. */
   async function scanBesideOtherClients(): Promise<void> {
     const others = new Worker(new URL("other-clients.ts", import.meta.url));
     const baseUrls = cluster.members.map(({ client }) => `http://${client}`);
     const startedMs = Date.now();
     try {
       others.postMessage({ baseUrls, seconds: LOAD_SECONDS, keys: KEYS } satisfies Turn);
-      // The rest of the keys are left for the scan across the ring change.
+      // Leave the remaining keys for the scan across the ring change.
       const scanning = scanWhile(
         () => Date.now() < startedMs + LOAD_SECONDS * 1_000 && scan.keys < 0.5 * KEYS,
       );

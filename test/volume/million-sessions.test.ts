@@ -12,9 +12,9 @@ const PER_SECOND = 1_500;
 const LIFE_S = 60;
 const AWAY_MS = 120_000;
 const MAX_GONE_MS = 600_000;
-/** Of this many batches, one is read right after its end, and one more is renewed. */
+/** One in this many batches is read right after it expires, and another one is renewed. */
 const WATCHED_EVERY = 40;
-/** The nodes learn each other's clocks from messages, so the cluster's time is a little behind. */
+/** The nodes learn each other's clocks from messages, so cluster time lags slightly. */
 const CLOCK_MS = 1_000;
 const value = Buffer.alloc(200, "s").toString("base64");
 
@@ -39,7 +39,7 @@ describe(`volume: ${SESSIONS} sessions of ${LIFE_S} s on three nodes, of which o
   const shown = async (batch: number): Promise<number> =>
     (await send(batch, { op: "get" })).filter(({ siblings }) => siblings!.length > 0).length;
 
-  /** Returns when the sessions of the batch end. */
+  /** Returns the expiry times of the batch's sessions. */
   async function write(batch: number, operation: object): Promise<number[]> {
     const results = await send(batch, operation);
     expect(results.filter(({ status }) => status !== 204)).to.deep.equal([]);
@@ -55,7 +55,7 @@ describe(`volume: ${SESSIONS} sessions of ${LIFE_S} s on three nodes, of which o
     seen.readAfterEnd += BATCH_OPERATIONS;
   }
 
-  /** The new life is long enough for a sweep to meet the rows at their first expiry. */
+  /** The new TTL is long enough for an expiry sweep to visit the rows at their original expiry time. */
   async function watchRenewal(batch: number): Promise<void> {
     await pause((LIFE_S / 2) * 1_000);
     const endsMs = await write(batch, { op: "renew", ttlSeconds: 3 * LIFE_S });
@@ -69,7 +69,7 @@ describe(`volume: ${SESSIONS} sessions of ${LIFE_S} s on three nodes, of which o
   async function killForAWhile(afterMs: number): Promise<void> {
     await pause(afterMs);
     serving = cluster.nodes.slice(1);
-    // Its last batches end first: the test's client does not ask another node.
+    // Let its in-flight batches finish first, because this client does not fail over.
     await pause(10_000);
     await cluster.nodes[0]!.end("SIGKILL");
     await pause(AWAY_MS);
@@ -86,7 +86,7 @@ describe(`volume: ${SESSIONS} sessions of ${LIFE_S} s on three nodes, of which o
       await pause(Math.max(0, startMs + (lengthMs * batch) / count - Date.now()));
       const endsMs = await write(batch, put);
       if (batch % WATCHED_EVERY === 0) watches.push(watchEnd(batch, endsMs));
-      // Later renewals would move the last expiry, and so give the sweeps more time.
+      // Later renewals would postpone the last expiry and give the sweeps extra time.
       if (batch % WATCHED_EVERY === 1 && batch < 0.75 * count) watches.push(watchRenewal(batch));
     });
     const perSecond = Math.round((SESSIONS / (Date.now() - startMs)) * 1_000);
@@ -108,7 +108,7 @@ describe(`volume: ${SESSIONS} sessions of ${LIFE_S} s on three nodes, of which o
   it("later writes take their space", async () => {
     const before = cluster.nodes.map(dataBytes);
     await http.fill(cluster.nodes, SESSIONS / 20, (index) => ({ ...session(SESSIONS + index), ...put }));
-    // A node that stops moves its log into the file.
+    // A graceful stop checkpoints the WAL into the database file.
     await Promise.all(cluster.nodes.map((node) => node.end("SIGTERM")));
     process.stdout.write(`      bytes of data.db: ${before.join(", ")}\n`);
     expect(cluster.nodes.map(dataBytes)).to.deep.equal(before);

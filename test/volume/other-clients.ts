@@ -3,14 +3,14 @@ import { parentPort } from "node:worker_threads";
 import { runOpenLoop } from "../../bench/overload/generator.ts";
 
 /**
- * A thread with ordinary clients: half gets, half puts, in an open loop. It answers each turn with their p99
- * in milliseconds, or with Infinity if a request failed. In the test's own thread, they would wait while it
- * reads a page.
+ * A worker thread that generates an open-loop load of half gets and half puts. For each job it posts the p99
+ * latency in milliseconds, or Infinity if a request failed. On the test's own thread, the requests would
+ * stall while it processes a scan page.
  */
 export interface Turn {
   readonly baseUrls: readonly string[];
   readonly seconds: number;
-  /** The bucket `all` has the keys from 0 up to this number. */
+  /** The number of keys in the bucket `all`, which are numbered from 0. */
   readonly keys: number;
 }
 

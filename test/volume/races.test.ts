@@ -7,7 +7,10 @@ import { BATCH_OPERATIONS, BulkClient, indexesOf, inParallel } from "./bulk-clie
 const LOGOUTS = 10_000;
 const WRITERS = 100;
 const REFILL_MS = 60_000;
-/** A coordinator leaves three at most, and a copy can be the merge of what three coordinators left. */
+/**
+ * A coordinator leaves at most three siblings, and a replica can hold the merge of three coordinators'
+ * results.
+ */
 const MAX_SIBLINGS = 9;
 
 describe("volume: writes that race in a bucket that shows the latest value", () => {
@@ -19,7 +22,7 @@ describe("volume: writes that race in a bucket that shows the latest value", () 
   before(async () => {
     expectCode(await harness.up("--nodes", "3"), 0);
     expectCode(await harness.command(3, ["bucket", "set", "sessions", "--conflicts", "latest"]), 0);
-    // A node that knows the setting gives a context for a missing key too.
+    // A node that knows the setting returns a context even for a missing key.
     for (const { client } of nodes)
       while (!(await fetch(`http://${client}/v1/kv/sessions/none`)).headers.has("x-dynamo-context"))
         await pause(50);

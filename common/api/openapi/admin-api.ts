@@ -32,9 +32,9 @@ import { BUCKET, CONTEXT, KEY, LIST_KEYS, SCAN, VALUE } from "./client-api.ts";
 import { Siblings } from "./client-schemas.ts";
 import { type Api, json, openApiDocument, type Operation, type Parameter } from "./document.ts";
 
-/** Everything that the admin port serves, but the web console. docs/reference/http-api.md explains it. */
+/** The OpenAPI description of the admin port, except the web console. See docs/reference/http-api.md. */
 
-/** An operation that answers JSON. */
+/** Describes a read-only operation that returns JSON. */
 function reads(operationId: string, summary: string, answer: TSchema, parameters: readonly Parameter[] = []) {
   const responses = { 200: { description: "As asked.", content: json(answer) } };
   return { operationId, summary, parameters, responses } satisfies Operation;
@@ -50,7 +50,7 @@ function changes(
   return { ...reads(operationId, summary, answer), ...requestBody, needsToken: true };
 }
 
-/** As on the client port, but the context is required. */
+/** Describes a put or delete like the one on the client port, except that the context is required. */
 function replaces(operationId: string, summary: string): Operation {
   const parameters = [BUCKET, KEY, { ...CONTEXT, required: true }];
   return {
@@ -68,7 +68,7 @@ const query = (name: string, description: string, schema: TSchema): Parameter =>
   description,
   schema,
 });
-/** Another node can answer these questions through the asked one. */
+/** On the operations that take this parameter, the receiving node forwards the request to the named node. */
 const NODE = query(
   "node",
   "Name or id of the node that the question is for. By default the asked one.",

@@ -30,7 +30,7 @@ import {
   type Parameter,
 } from "./document.ts";
 
-/** Everything that the client port serves. docs/reference/http-api.md explains it. */
+/** The OpenAPI description of the client port. See docs/reference/http-api.md. */
 
 const path = (name: string, description: string): Parameter => ({
   name,
@@ -118,14 +118,14 @@ const OF_READS = {
   ...shown("ETag", "Changes exactly if other values are shown."),
 };
 
-/** Older programs know this type as a file. */
+/** Older OpenAPI tools recognize this type as a file. */
 const BYTES = Type.Unsafe<Uint8Array>({
   type: "string",
   format: "binary",
   description: "The bytes of the value.",
 });
 
-/** Any type is stored and comes back. Programs that generate clients know only the first one. */
+/** Any media type is stored and returned as is, but client generators use only the first one listed. */
 export const VALUE: Content = { "application/octet-stream": { schema: BYTES }, "*/*": { schema: BYTES } };
 
 const get: Operation = {

@@ -4,8 +4,8 @@ import type { RoutingTable } from "../http.ts";
 import { closed, type Shape } from "../schema.ts";
 
 /**
- * The JSON of the client port. It is described here, and not checked when a node runs: the path of keys and
- * values has its own, faster code. Tests compare it with what nodes answer.
+ * JSON schemas of the client API. They are for documentation only: the data path uses its own, faster code
+ * instead of validating against them. Tests check them against real responses.
  */
 export const ClientError = Type.Object({ error: ErrorBody.properties.error }, { title: "Error" });
 
@@ -155,6 +155,9 @@ export const RoutingTableSchema = Type.Object(
   { title: "RoutingTable" },
 );
 
-/** The package for clients has the type without this library. If the two differ, this does not compile. */
+/**
+ * A compile-time check that the schema matches RoutingTable, which is declared separately because the client
+ * package does not depend on TypeBox.
+ */
 type Same<A, B> = [A, B] extends [B, A] ? true : never;
 export const ROUTING_TABLE_IS_SAME: Same<Shape<typeof RoutingTableSchema>, RoutingTable> = true;

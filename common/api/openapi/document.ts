@@ -1,10 +1,10 @@
 import type { TSchema } from "typebox";
 
-/** An OpenAPI document, made from the operations of a port and the schemas of this folder. */
+/** Builds an OpenAPI document from the operations of a port and the schemas in this directory. */
 export interface Api {
   readonly title: string;
   readonly description: string;
-  /** Whether the port has users. A cluster may also let clients in without. */
+  /** Whether the port authenticates users. A cluster may additionally allow anonymous access. */
   readonly hasUsers?: boolean;
   readonly paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>;
 }
@@ -15,9 +15,9 @@ export interface Operation {
   readonly description?: string;
   readonly parameters?: readonly Parameter[];
   readonly requestBody?: { readonly required: true; readonly content: Content };
-  /** By status. Every other answer is an error. */
+  /** By HTTP status. Any other response is an error. */
   readonly responses: Readonly<Record<string, Answer>>;
-  /** Whether a request needs the admin token. */
+  /** Whether the operation requires the admin token. */
   readonly needsToken?: boolean;
 }
 
@@ -40,7 +40,7 @@ export type Content = Readonly<Record<string, { readonly schema: TSchema }>>;
 
 export const json = (schema: TSchema): Content => ({ "application/json": { schema } });
 
-/** `error` is the schema of every answer that an operation does not name. */
+/** `error` is the schema of every response that an operation does not list. */
 export function openApiDocument(
   { title, description, hasUsers = false, paths }: Api,
   error: TSchema,
@@ -81,7 +81,10 @@ const USER = {
   description: "A user of the cluster: see docs/how-to/users.md.",
 };
 
-/** Moves each schema with a title into `schemas`, and refers to it. So generated programs can name it. */
+/**
+ * Moves each titled schema into `schemas` and replaces it with a `$ref`, so that generated clients get named
+ * types.
+ */
 function withReferences(value: unknown, schemas: Record<string, unknown>): unknown {
   if (Array.isArray(value)) return value.map((item) => withReferences(item, schemas));
   if (typeof value !== "object" || value === null) return value;

@@ -1,5 +1,6 @@
 /**
- * `npm run openapi`: writes the documents that nodes serve to docs/reference. Run it when a schema changes.
+ * `npm run openapi`: writes the OpenAPI documents that nodes serve to docs/reference. Run it after changing a
+ * schema.
  */
 import { writeFileSync } from "node:fs";
 import { adminDocument } from "./admin-api.ts";

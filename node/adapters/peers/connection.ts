@@ -14,32 +14,34 @@ import type { Hello } from "../../core/rpc/handshake.ts";
 import { lingeringClose, linkFailure } from "./handshake.ts";
 
 /**
- * One open connection to a peer: a queue of messages before the socket, and a frame reader behind it.
- * Intuition: the socket is fed a little at a time (maxSocketBytes). Control messages cannot overtake what the
- * socket holds, and no window counts that memory.
- * Invariant: after `closed` was called, nothing more is delivered.
+ * An established connection to a peer, with a send queue in front of the socket and a frame reader behind it.
+ *
+ * The socket is fed only maxSocketBytes at a time, because control messages cannot overtake data that the
+ * socket has buffered and no flow-control window accounts for that memory.
+ *
+ * Invariant: nothing is delivered after `closed` has been called.
  */
 export interface PeerLinkOptions {
   readonly socket: Socket;
-  /** The hello that the peer has proven. */
+  /** The peer's authenticated hello. */
   readonly peer: Hello;
   readonly dialled: boolean;
   readonly limits: PeerLimits;
   message(lane: Lane, bytes: Uint8Array): void;
   pong(roundTripMs: number): void;
-  /** The peer has joined the cluster with this id. */
+  /** Called when the peer announces that it has joined a cluster. */
   cluster(link: PeerLink, clusterId: string): void;
-  /** Called once. */
+  /** Called exactly once. */
   closed(link: PeerLink, reason: string): void;
 }
 
-/** Ticks in one ping interval. Silence is counted in ticks. */
+/** Ticks per ping interval. The idle timeout is counted in ticks. */
 export const TICKS_PER_PING = 4;
 
 export class PeerLink implements FrameSink {
   readonly peer: Hello;
   readonly dialled: boolean;
-  /** True while the transport has this link on its list of links to flush. */
+  /** Whether the transport has scheduled this link for a flush. */
   dirty = false;
   readonly #options: PeerLinkOptions;
   readonly #socket: Socket;
@@ -78,7 +80,7 @@ export class PeerLink implements FrameSink {
     return `${this.#socket.remoteAddress ?? "?"}:${this.#socket.remotePort ?? 0}`;
   }
 
-  /** Only queues the message. The transport calls flush() once for all messages of an event loop turn. */
+  /** Only queues the message. The transport calls flush() once per event loop iteration. */
   offer(message: Uint8Array, lane: Lane): boolean {
     return this.#open && this.#queue.offer(message, lane);
   }
@@ -109,9 +111,9 @@ export class PeerLink implements FrameSink {
   }
 
   /**
-   * Called TICKS_PER_PING times in a ping interval. Silence is counted in ticks, not read from a clock. When
-   * a process continues after it was stopped for a while, it gets one tick. Before the next tick it reads
-   * what its peers have sent.
+   * Called TICKS_PER_PING times per ping interval. Idle time is counted in ticks rather than read from a
+   * clock, so a process that resumes after a pause gets only one tick and reads what its peers sent before
+   * the next.
    */
   tick(): void {
     if (!this.#open) return;
@@ -127,8 +129,8 @@ export class PeerLink implements FrameSink {
   }
 
   /**
-   * Another connection claims this peer's place. If the peer sends a byte within two ping intervals, calls
-   * `alive`. Otherwise closes this link.
+   * Checks that the peer is alive, because another connection claims its identity. Calls `onAlive` if
+   * anything arrives within two ping intervals, and closes this link otherwise.
    */
   challenge(alive: () => void): void {
     this.#challenge ??= { ticksLeft: 2 * TICKS_PER_PING, alive };
@@ -141,7 +143,7 @@ export class PeerLink implements FrameSink {
     this.flush();
   }
 
-  /** Tells the peer the reason, drops what is queued, and closes. */
+  /** Sends the reason to the peer, discards queued messages and closes the link. */
   close(reason: string): void {
     if (!this.#open) return;
     this.#open = false;
@@ -173,7 +175,7 @@ export class PeerLink implements FrameSink {
     this.#options.cluster(this, clusterId);
   }
 
-  /** Only the first unanswered ping is timed. Later ones show the other side that this node is alive. */
+  /** Only the oldest outstanding ping is timed. Later ones just serve as keepalives. */
   #ping(): void {
     this.#pingSentMs ??= performance.now();
     this.#queue.offerLinkFrame(linkFrame(FRAME.ping, Uint8Array.of(1)));
@@ -198,31 +200,31 @@ export class PeerLink implements FrameSink {
   }
 }
 
-/** Counted since the process started, one set for each peer. Plain numbers: every message changes them. */
+/** Per-peer counters since the process started. Plain numbers, because every message updates them. */
 export interface PeerCounters {
   messagesSent: number;
   bytesSent: number;
   messagesReceived: number;
   bytesReceived: number;
-  /** Messages that `send` refused. "Window full" includes messages that are too long for the peer. */
+  /** Messages that `send` rejected. "Window full" includes messages that exceed the peer's size limit. */
   refusedNotConnected: number;
   refusedWindowFull: number;
-  /** Foreground connections made so far. */
+  /** Foreground connections established. */
   connects: number;
   disconnects: number;
-  /** Last round trip of a ping; undefined before the first. */
+  /** Round-trip time of the last ping. Undefined before the first. */
   pingMs: number | undefined;
 }
 
 export interface TransportCounters {
-  /** Connections to the peer port that have not proven themselves yet. */
+  /** Inbound connections that have not authenticated yet. */
   readonly strangers: number;
-  /** Handshakes that failed, by refusal code or by "garbage", "timeout" or "closed". */
+  /** Failed handshakes, by rejection code or by "garbage", "timeout" or "closed". */
   readonly handshakesFailed: ReadonlyMap<string, number>;
   readonly peers: readonly (PeerCounters & {
     readonly id: NodeId;
     readonly connected: boolean;
-    /** Bytes that wait in this node's memory for the peer's two connections. */
+    /** Bytes queued in memory for the peer's two connections. */
     readonly queuedBytes: number;
   })[];
 }
@@ -241,34 +243,38 @@ export function newPeerCounters(): PeerCounters {
   };
 }
 
-/** Bounds of the peer links. When one is reached, a counter or a log line shows it. */
+/** Limits on peer connections. Reaching one is visible in a counter or the log. */
 export interface PeerLimits {
-  /** Bytes queued to one peer on one connection, for each class: small and long messages. */
+  /** Maximum bytes queued per connection, for small and for large messages separately. */
   readonly windowBytes: number;
   readonly controlWindowBytes: number;
-  /** Bytes handed to the socket that the kernel has not taken yet. Control messages cannot overtake them. */
+  /**
+   * Maximum bytes written to the socket but not yet to the kernel. Control messages cannot overtake these.
+   */
   readonly maxSocketBytes: number;
   readonly maxMessageBytes: number;
-  /** From the first packet to the accepted proof, including the dial. */
+  /** Timeout from the first packet until the proof is accepted, including the dial. */
   readonly handshakeMs: number;
-  /** An inbound connection must send its first byte within this time. A peer sends it at once. */
+  /** An inbound connection must send its first byte within this time. A real peer sends it immediately. */
   readonly firstByteMs: number;
-  /** Inbound connections that have not proven themselves. Includes refused ones that still read why. */
+  /**
+   * Maximum unauthenticated inbound connections, including rejected ones that are still reading the reason.
+   */
   readonly maxStrangers: number;
-  /** What one of them may send. */
+  /** Maximum bytes that an unauthenticated connection may send. */
   readonly maxStrangerBytes: number;
-  /** Peers that said hello and are not forgotten yet, connected or not. */
+  /** Maximum known peers, whether connected or not. */
   readonly maxPeers: number;
-  /** If a node is not a member and was not connected for this long, it is forgotten and no longer dialled. */
+  /** A non-member that has been disconnected for this long is evicted and no longer dialed. */
   readonly forgetAfterMs: number;
-  /** Addresses that are dialled. */
+  /** Maximum addresses to dial. */
   readonly maxAddresses: number;
   readonly pingIntervalMs: number;
-  /** A connection that receives no byte for this long is closed. */
+  /** A connection that receives nothing for this long is closed. */
   readonly silenceMs: number;
   readonly minBackoffMs: number;
   readonly maxBackoffMs: number;
-  /** How often the names among the seeds are looked up again. */
+  /** How often seed host names are resolved again. */
   readonly resolveIntervalMs: number;
 }
 

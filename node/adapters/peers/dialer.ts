@@ -6,19 +6,23 @@ import type { NodeId } from "../../core/node-id.ts";
 import type { PeerLimits } from "./connection.ts";
 
 /**
- * Decides which addresses are dialled, and when.
- * Intuition: seeds, and the addresses that peers gave, are places to try while the peer behind them is not
- * connected. Only a hello tells which peer is behind an address. Names among the seeds are looked up again
- * and again, because behind a Kubernetes Service the answer changes.
- * Invariant: each address has one attempt at a time. The pause between attempts grows from minBackoffMs to
- * maxBackoffMs. It has jitter, so that restarted peers do not all dial at the same time.
+ * Decides which addresses to dial and when.
+ *
+ * Seeds and addresses learned from peers are dialed whenever the peer behind them is not connected. Only a
+ * hello reveals which peer that is. Seed host names are resolved periodically, because the addresses behind a
+ * Kubernetes Service change.
+ *
+ * Invariant: at most one attempt per address is in flight. The backoff between attempts grows from
+ * minBackoffMs to maxBackoffMs, with jitter so that restarted peers do not all dial at once.
  */
 export type DialResult =
   | { readonly kind: "connected"; readonly peer: NodeId }
-  /** Another connection to this peer was quicker, in either direction. */
+  /** Another connection to this peer, in either direction, was established first. */
   | { readonly kind: "already_connected"; readonly peer: NodeId }
   | { readonly kind: "self" }
-  /** The other side refused, and will not change its answer soon: wrong secret, other cluster. */
+  /**
+   * The remote side rejected the connection for a lasting reason, such as a wrong secret or another cluster.
+   */
   | { readonly kind: "refused" }
   | { readonly kind: "failed" };
 
@@ -27,20 +31,20 @@ export interface DialerOptions {
   readonly log: Log;
   dial(target: DialTarget, done: (outcome: DialResult) => void): void;
   isConnected(peer: NodeId): boolean;
-  /** Whether the ring that this node serves lists the peer. */
+  /** Whether the peer is a member of the active ring. */
   isMember(peer: NodeId): boolean;
 }
 
 export interface DialTarget {
   readonly address: PeerAddress;
-  /** The peer that answered last time, or that is said to listen there. */
+  /** The peer that last responded at this address, or that is reported to listen there. */
   readonly peer: NodeId | undefined;
 }
 
 interface Target extends DialTarget {
   /**
-   * Given at the start, or found behind a name that was. If it leads back to this node, it is tried less
-   * often, but kept.
+   * Configured as a seed, or resolved from a seed host name. A seed that turns out to be this node is retried
+   * less often but not removed.
    */
   seed: boolean;
   /** Learned from a peer's hello or from gossip. */
@@ -53,14 +57,16 @@ interface Target extends DialTarget {
   timer: NodeJS.Timeout | undefined;
 }
 
-/** A seed that led back to this node may lead elsewhere later (a load-balanced name). There is no hurry. */
+/**
+ * A seed that points to this node may point elsewhere later (a load-balanced name), so it is retried slowly.
+ */
 const SELF_RETRY_MS = 30_000;
 
 export class PeerDialer {
   readonly #options: DialerOptions;
   readonly #targets = new Map<string, Target>();
   readonly #names: PeerAddress[] = [];
-  /** The addresses that each name led to. */
+  /** The addresses that each host name last resolved to. */
   readonly #resolved = new Map<string, Set<string>>();
   #resolveTimer: NodeJS.Timeout | undefined;
   #closed = false;
@@ -74,12 +80,12 @@ export class PeerDialer {
     if (this.#names.length > 0) void this.#resolveNames();
   }
 
-  /** `peer` is said to listen at `address`. The dialer tries it whenever the peer is not connected. */
+  /** Records that `peer` listens at `address`, which is then dialed whenever the peer is not connected. */
   learn(peer: NodeId, address: PeerAddress): void {
     this.#add(address, { seed: false, peer });
   }
 
-  /** The peer gave a newer address. The old one is removed if it is not a seed. */
+  /** Removes an outdated address of the peer, unless it is also a seed. */
   forget(peer: NodeId, address: PeerAddress): void {
     const key = formatHostAndPort(address);
     const target = this.#targets.get(key);
@@ -88,7 +94,7 @@ export class PeerDialer {
     if (!target.seed) this.#remove(key, target);
   }
 
-  /** The connection to `peer` was lost: try its addresses now. */
+  /** Redials the addresses of `peer` promptly after its connection was lost. */
   wake(peer: NodeId): void {
     for (const target of this.#targets.values()) {
       if (target.peer !== peer || target.dialling) continue;
@@ -153,7 +159,7 @@ export class PeerDialer {
     target.timer = undefined;
     const key = formatHostAndPort(target.address);
     if (this.#closed || target.dialling || this.#targets.get(key) !== target) return;
-    // When the connection to that peer is lost, wake() schedules the next attempt.
+    // wake() schedules the next attempt when the connection to that peer is lost.
     if (target.peer !== undefined && this.#options.isConnected(target.peer)) return;
     target.dialling = true;
     this.#options.dial(target, (outcome) => {
@@ -184,13 +190,16 @@ export class PeerDialer {
     }
   }
 
-  /** The node connected once and left without joining. If it comes back, it dials its own seeds. */
+  /**
+   * Whether the address belongs to a node that left without ever joining. If it returns, it dials its own
+   * seeds.
+   */
   #isGone({ seed, peer, seenMs }: Target): boolean {
     if (seed || (peer !== undefined && this.#options.isMember(peer))) return false;
     return performance.now() - seenMs > this.#options.limits.forgetAfterMs;
   }
 
-  /** 100 ms, 200 ms … 5 s. Jitter takes between half and all of it. */
+  /** Exponential backoff (100 ms, 200 ms, … 5 s by default), with jitter between 50% and 100%. */
   #pauseMs(failures: number): number {
     const { minBackoffMs, maxBackoffMs } = this.#options.limits;
     const whole = Math.min(maxBackoffMs, minBackoffMs * 2 ** Math.min(failures, 16));
@@ -233,13 +242,13 @@ export class PeerDialer {
   }
 }
 
-/** Where a peer listens. Written as host:port, with an IPv6 host in brackets. */
+/** A peer's listen address, written as host:port with an IPv6 host in brackets. */
 export interface PeerAddress {
   readonly host: string;
   readonly port: number;
 }
 
-/** Undefined if the text is not host:port with a port from 1 to 65535. */
+/** Returns undefined unless the text is host:port with a port from 1 to 65535. */
 export function parsePeerAddress(text: string): PeerAddress | undefined {
   const match = /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]/]{1,253})):(\d{1,5})$/.exec(text);
   if (match === null) return undefined;

@@ -8,45 +8,51 @@ import { acceptTls } from "../../server/listener.ts";
 import type { ClusterSecret } from "../secret.ts";
 
 /**
- * Runs the opening exchange (node/core/rpc/handshake.ts) on one socket, inside TLS (handshake.ts).
- * Intuition: the listener proves itself first. So a dialer reserves a peer's place only for a process that
- * knows the secret. Then the dialer proves itself, and the listener admits it.
- * Invariant: `done` is called exactly once, synchronously with the last byte, with no listener left on the
- * socket. The new owner of the socket attaches its own listeners in the same turn, and loses no byte.
+ * Sets up TLS on a peer socket and runs the handshake protocol (node/core/rpc/handshake.ts) over it.
+ *
+ * The listener authenticates first, so that a dialer reserves a peer's slot only for a process that knows the
+ * secret. Then the dialer authenticates, and the listener admits it.
+ *
+ * Invariant: `done` is called exactly once, synchronously with the last byte and with no event listeners left
+ * on the socket. The socket's new owner attaches its own in the same event loop iteration, so no byte is
+ * lost.
  */
 export interface HandshakeOptions {
   readonly role: HandshakeRole;
-  /** The lane that a dialer opens. A listener has none: it answers for the lane that it is asked for. */
+  /**
+   * The channel that a dialer opens. Undefined for a listener, which uses the channel that the dialer
+   * requests.
+   */
   readonly lane: LinkLane | undefined;
   readonly helloFor: (lane: LinkLane) => OwnHello;
   readonly secret: ClusterSecret;
   readonly timeoutMs: number;
-  /** The peer has proven itself: is there a place for it? If this returns a refusal, the peer is told. */
+  /** Decides whether to admit an authenticated peer. A returned rejection is sent to the peer. */
   admit(theirs: Hello): HandshakeRefusal | undefined;
   done(result: HandshakeResult): void;
 }
 
 export interface OwnHello {
   readonly hello: Hello;
-  /** encodeHello(hello): exactly the bytes that are sent, and that the proofs cover. */
+  /** encodeHello(hello): the exact bytes that are sent and that the proofs cover. */
   readonly body: Uint8Array;
 }
 
 export type HandshakeResult =
-  | { readonly ok: true; readonly theirs: Hello; /** First bytes of frames. */ readonly rest: Uint8Array }
+  | { readonly ok: true; readonly theirs: Hello; /** Frame bytes that followed the handshake. */ readonly rest: Uint8Array }
   | HandshakeFailure;
 
 export interface HandshakeFailure {
   readonly ok: false;
   readonly code: exchange.RefusalCode | "garbage" | "timeout" | "closed";
   readonly reason: string;
-  /** The side that ended it. */
+  /** The side that ended the handshake. */
   readonly by: "us" | "them";
-  /** What the peer says that it is. It may not have proven it. */
+  /** The peer's hello, which may not have been authenticated. */
   readonly theirs?: Hello | undefined;
 }
 
-/** The time that a refused peer has to read the reason. */
+/** How long a rejected peer is given to read the reason. */
 const LINGER_MS = 1_000;
 
 export class PeerHandshake {
@@ -71,15 +77,15 @@ export class PeerHandshake {
   }
 
   /**
-   * Ends the handshake at once, and tells the other side nothing. If it has already ended, cuts the
-   * connection, even if a refusal is still on its way.
+   * Aborts the handshake without notifying the remote side. If it has already finished, destroys the socket,
+   * even if a rejection is still being sent.
    */
   turnAway(reason: string): void {
     if (this.#finished) this.#socket.destroy();
     else this.#drop("busy", reason);
   }
 
-  /** Ends the handshake for a reason of this node, and tells the other side that reason. */
+  /** Ends the handshake and sends the reason to the remote side. */
   refuse(refusal: HandshakeRefusal): void {
     if (this.#finished) return;
     this.#detach();
@@ -89,7 +95,7 @@ export class PeerHandshake {
 
   /** Only a dialer's socket emits this. */
   readonly #onSecure = (): void => {
-    // Node has checked both already. A hello must not reach a stranger, should it ever be set up wrongly.
+    // Node.js has already checked both. Check again so that a misconfiguration cannot leak a hello.
     if (this.#socket.authorized && this.#socket.isSessionReused()) this.#sendHello(this.#options.lane!);
     else this.#drop("garbage", "the listener has not proven that it knows the cluster secret");
   };
@@ -218,8 +224,8 @@ export class PeerHandshake {
 }
 
 /**
- * Sends last words and closes. Until then, it reads and drops what the other side still sends. A close with
- * unread bytes would reset the connection, and the last words could be lost.
+ * Sends a final message and closes the socket, discarding further input until then. Closing with unread data
+ * would reset the connection, and the final message could be lost.
  */
 export function lingeringClose(socket: Socket, lastWords: Uint8Array): void {
   const timer = setTimeout(() => socket.destroy(), LINGER_MS);
@@ -229,15 +235,13 @@ export function lingeringClose(socket: Socket, lastWords: Uint8Array): void {
   socket.end(lastWords);
 }
 
-/**
- * TLS 1.3 between peers. The key is made from the cluster secret, so there is no certificate that could
- * expire. Each connection also exchanges a key of its own: who learns the secret later cannot read what was
- * recorded before.
- * Invariant: there is no other way to prove oneself. No context has a certificate, and a dialer accepts none.
- */
+// Peers use TLS 1.3 with a pre-shared key derived from the cluster secret, so there is no certificate to
+// expire. Each connection also performs an ephemeral key exchange, which provides forward secrecy.
+// Invariant: the pre-shared key is the only way to authenticate. No context has a certificate, and a dialer
+// accepts none.
 const LABEL = "dynamokv peer tls 1";
 const IDENTITY = /^dkv1:(\d{1,3})$/;
-/** The first byte of every TLS connection: the type of a record with handshake messages. */
+/** The first byte of every TLS connection: the content type of a handshake record. */
 export const TLS_FIRST_BYTE = 0x16;
 
 const secureContext = createSecureContext({
@@ -245,28 +249,28 @@ const secureContext = createSecureContext({
   maxVersion: "TLSv1.3",
   ciphers: "TLS_AES_128_GCM_SHA256",
   ecdhCurve: "X25519",
-  // Without this, Node trusts every public certificate.
+  // Without this, Node.js trusts all public CAs.
   ca: [],
-  // Some versions of OpenSSL fail to resume sessions beside such keys (openssl#7433, #15951).
+  // Some OpenSSL versions fail to resume sessions when pre-shared keys are in use (openssl#7433, #15951).
   secureOptions: constants.SSL_OP_NO_TICKET,
 });
 
 /**
- * `secureConnect` is emitted when the listener has proven that it knows the secret. A caller must not write
- * before.
+ * Opens a TLS connection to a peer. The caller must not write until `secureConnect`, which is emitted once
+ * the listener has proven that it knows the secret.
  */
 export function dialTls(target: TcpSocketConnectOpts, secret: ClusterSecret): TLSSocket {
   const socket = connect({
     ...target,
     secureContext,
     pskCallback: () => ({ identity: `dkv1:${secret.current.id}`, psk: keyFrom(secret.current.bytes) }),
-    // Only called if the listener has ignored the key and shows a certificate.
+    // Called only if the listener ignored the pre-shared key and presented a certificate.
     checkServerIdentity: () => new Error("it shows a certificate, and no peer has one"),
   });
   return socket.setNoDelay(true);
 }
 
-/** Takes the connection over. `first` are the bytes that were already read from it. */
+/** Wraps an inbound socket in TLS. `firstBytes` are the bytes already read from it. */
 export function answerTls(socket: Socket, first: Uint8Array, secret: ClusterSecret): TLSSocket {
   socket.pause();
   socket.unshift(first);
@@ -286,11 +290,14 @@ function keyFrom(secretKey: Uint8Array): Buffer {
 export interface TlsFailure {
   readonly code: "secret" | "garbage" | "closed";
   readonly reason: string;
-  /** The side that ended it. */
+  /** The side that ended the connection. */
   readonly by: "us" | "them";
 }
 
-/** Ends of the codes that OpenSSL gives. Its versions differ in their beginnings, and in one alert. */
+/**
+ * Suffixes of the OpenSSL error codes for a secret mismatch. The prefixes, and one alert, vary between
+ * versions.
+ */
 const SECRET_DIFFERS = [
   ["ALERT_HANDSHAKE_FAILURE", "them", "the other node does not know the key that this one signs with"],
   ["ALERT_ILLEGAL_PARAMETER", "them", "the other node has a key with the same id and other bytes"],
@@ -301,24 +308,24 @@ const SECRET_DIFFERS = [
 
 type SocketError = Error & { readonly code?: string };
 
-/** Why a connection failed before it was secure. */
+/** Classifies an error that occurred before TLS was established. */
 function tlsFailure(error: SocketError): TlsFailure {
   const { code = "" } = error;
-  // The operating system's errors have one word, such as ECONNRESET.
+  // Operating system error codes are a single word, such as ECONNRESET.
   if (/^E[A-Z]+$/.test(code)) return { code: "closed", reason: error.message, by: "them" };
   for (const [end, by, what] of SECRET_DIFFERS)
     if (code.endsWith(end)) return { code: "secret", reason: `cluster secret differs: ${what}`, by };
   return { code: "garbage", reason: `the other side is not a DynamoKV peer: ${plainText(error)}`, by: "us" };
 }
 
-/** Why a secure connection failed. */
+/** Describes an error on an established TLS connection. */
 export function linkFailure(error: SocketError): string {
   return error.code?.startsWith("ERR_SSL_") === true
     ? `bytes that are not of the peer: ${plainText(error)}`
     : error.message;
 }
 
-/** OpenSSL's own messages have its source files in them. */
+/** Derives the text from the error code, because OpenSSL's own messages include source file names. */
 function plainText({ code = "", message }: SocketError): string {
   return code === "" ? message : code.replace("ERR_SSL_", "").toLowerCase().replaceAll("_", " ");
 }

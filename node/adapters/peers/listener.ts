@@ -18,9 +18,10 @@ import {
 } from "./handshake.ts";
 
 /**
- * Every connection to or from a peer passes here. It is a stranger until its handshake is done.
- * Invariant: strangers are bounded in number (maxStrangers), in time (handshakeMs) and in what they send
- * (maxStrangerBytes). Each one that is turned away is counted.
+ * Accepts and dials peer connections, and owns each of them until its handshake completes.
+ *
+ * Invariant: unauthenticated connections are limited in number (maxUnauthenticated), in duration
+ * (handshakeMs) and in bytes received (maxUnauthenticatedBytes). Every rejection is counted.
  */
 export interface PeerDoorOptions {
   readonly self: NodeId;
@@ -31,24 +32,27 @@ export interface PeerDoorOptions {
   helloFor(lane: LinkLane): OwnHello;
   /** See HandshakeOptions.admit. */
   admit(theirs: Hello, socket: Socket, dialled: boolean): HandshakeRefusal | undefined;
-  /** The handshake has ended. The place that `admit` may have reserved is free again. */
+  /** Called when a handshake ends, to release the slot that `admit` may have reserved. */
   release(theirs: Hello, socket: Socket): void;
-  /** The handshake succeeded. Called before `dial` reports its outcome. `rest`: first bytes of the frames. */
+  /**
+   * Called when a handshake succeeds, before `dial` reports its result. `rest` holds frame bytes already
+   * read.
+   */
   takeIn(socket: Socket, theirs: Hello, dialled: boolean, rest: Uint8Array): void;
 }
 
-/** These happen now and then between healthy peers, so they are logged at level debug. */
+/** These failures occur occasionally between healthy peers, so they are logged at debug level. */
 const QUIET: ReadonlySet<string> = new Set(["already_connected", "self", "no_session"]);
 
 export class PeerDoor {
-  /** Where the listener is bound. If port 0 was asked for, this has the real port. */
+  /** The bound address, with the actual port if port 0 was requested. */
   readonly listening: PeerAddress;
   readonly #options: PeerDoorOptions;
   readonly #sockets = new Set<Socket>();
   readonly #failures = new Map<string, number>();
-  /** Inbound connections that have not sent a byte, the oldest first. */
+  /** Inbound connections that have not sent anything yet, oldest first. */
   readonly #silent = new Map<Socket, FirstBytes>();
-  /** Inbound connections that speak and have not proven themselves, the oldest first. */
+  /** Inbound connections that have sent data but not authenticated, oldest first. */
   readonly #strangers = new Map<Socket, PeerHandshake>();
   #closed = false;
 
@@ -64,7 +68,7 @@ export class PeerDoor {
     });
   }
 
-  /** Handshakes that failed, by code. */
+  /** Failed handshakes, by code. */
   get failures(): ReadonlyMap<string, number> {
     return this.#failures;
   }
@@ -89,8 +93,8 @@ export class PeerDoor {
   }
 
   /**
-   * Call this a few times a second. OpenSSL reads up to 128 KiB of a stranger's first message before it looks
-   * at it, and needs twice the memory.
+   * Enforces maxUnauthenticatedBytes; call it a few times per second. OpenSSL buffers up to 128 KiB of a
+   * first message before validating it, and uses twice that much memory.
    */
   tick(): void {
     for (const [socket, handshake] of this.#strangers)
@@ -98,7 +102,7 @@ export class PeerDoor {
         handshake.turnAway("its handshake is longer than that of a peer");
   }
 
-  /** Cuts the connections that were not ended yet. */
+  /** Destroys all connections that are not already closing. */
   close(): void {
     this.#closed = true;
     for (const first of this.#silent.values()) first.turnAway("this node is shutting down");
@@ -106,8 +110,8 @@ export class PeerDoor {
   }
 
   /**
-   * Outgoing connections leave from the host that this node listens on. Packet filters on loopback addresses,
-   * and people who read `ss`, recognise the node by it.
+   * Binds outgoing connections to the address that this node listens on, so that packet filters on loopback
+   * addresses, and anyone reading `ss` output, can identify the node.
    */
   #localHostFor(address: PeerAddress): string | undefined {
     const { host } = this.listening;
@@ -132,7 +136,7 @@ export class PeerDoor {
     this.#silent.set(socket, first);
   }
 
-  /** `secure` is the TLS on `socket`. */
+  /** `secure` is the TLS socket that wraps `socket`. */
   #meet(socket: Socket, secure: TLSSocket, remote: string): void {
     const handshake = this.#shake(secure, undefined, (result) => {
       if (result.ok) this.#strangers.delete(socket);
@@ -142,7 +146,10 @@ export class PeerDoor {
     secure.once("close", () => this.#strangers.delete(socket));
   }
 
-  /** A peer speaks at once and is done in milliseconds. So a silent stranger goes first, then the oldest. */
+  /**
+   * Closes one unauthenticated connection. A real peer sends immediately and finishes in milliseconds, so
+   * connections that have sent nothing go first, then the oldest.
+   */
   #turnOneAway(): void {
     const reason = "too many connections wait for their handshake";
     for (const first of this.#silent.values()) return first.turnAway(reason);
@@ -152,7 +159,7 @@ export class PeerDoor {
     }
   }
 
-  /** Never calls `done` before it returns. */
+  /** Never calls `done` synchronously. */
   #shake(
     socket: TLSSocket,
     lane: LinkLane | undefined,
@@ -177,7 +184,7 @@ export class PeerDoor {
     });
   }
 
-  /** `dialled`: the peer that was expected at the other end. */
+  /** `expectedPeer` is the peer that an outbound connection was meant to reach. */
   #noteFailure(result: HandshakeFailure, remote: string, dialled?: NodeId): void {
     if (this.#closed) return;
     const { code, reason, by, theirs } = result;
@@ -188,8 +195,8 @@ export class PeerDoor {
       : by === "us"
         ? `this node refused a connection with ${remote}`
         : `${remote} refused a connection with this node`;
-    // It is an alarm if this process itself is one of the two. If another node runs twice, the registry first
-    // checks that both processes live, then logs it.
+    // Log an error if this process is one of the duplicates. If another node is duplicated, the registry logs
+    // it after verifying that both processes are alive.
     const alarm = code === "duplicate_identity" && (by === "them" || theirs?.nodeId === this.#options.self);
     this.#options.log({
       level: QUIET.has(code) ? "debug" : alarm ? "error" : "warn",
@@ -200,7 +207,7 @@ export class PeerDoor {
       code,
       reason,
       peerId: theirs?.nodeId ?? dialled,
-      // If it was never connected, its name is known from nowhere else.
+      // For a peer that has never connected, the hello is the only source of its name.
       ...(theirs === undefined ? {} : { peer: theirs.name }),
     });
   }
@@ -233,10 +240,11 @@ function outcomeOf(result: HandshakeResult): DialResult {
 }
 
 /**
- * Waits for the first bytes of an inbound connection. A peer sends them at once. Until they are there, the
- * connection costs no TLS.
- * Invariant: `done` is called exactly once, with no listener left on the socket. Unless the bytes are those
- * of TLS, the socket is destroyed.
+ * Waits for the first bytes of an inbound connection, which a real peer sends immediately, so that an idle
+ * connection costs no TLS state.
+ *
+ * Invariant: `done` is called exactly once, with no event listeners left on the socket. The socket is
+ * destroyed unless the bytes start a TLS handshake.
  */
 export type FirstBytesResult = { readonly ok: true; readonly bytes: Uint8Array } | HandshakeFailure;
 
@@ -249,7 +257,7 @@ class FirstBytes {
   constructor(socket: Socket, withinMs: number, done: (result: FirstBytesResult) => void) {
     this.#socket = socket;
     this.#done = done;
-    // The bytes may have arrived while this process was busy. They are read before `setImmediate` calls.
+    // Data may have arrived while this process was busy. `setImmediate` lets it be read first.
     this.#timer = setTimeout(
       () => setImmediate(() => this.#fail("timeout", `not a byte within ${withinMs} ms`, "us")),
       withinMs,

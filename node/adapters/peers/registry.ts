@@ -8,13 +8,15 @@ import { newPeerCounters, type PeerCounters, type PeerLink } from "./connection.
 import { parsePeerAddress, type PeerAddress } from "./dialer.ts";
 
 /**
- * Which peers are connected, and which may connect.
- * Intuition: two nodes may dial each other at the same time. Of each pair, the node with the lower id
- * decides. It keeps the first foreground connection that it gives a place, and refuses the others. The node
- * with the higher id accepts that decision, because the lower one has already let go of any older connection.
- * The node that dialled the foreground connection also dials bulk.
- * Invariant: each peer has at most one foreground and one bulk connection, both with the same incarnation of
- * it. While a process with some identity is alive, a second process with that identity is refused.
+ * Tracks which peers are connected and decides which may connect.
+ *
+ * Two nodes may dial each other simultaneously, so the node with the lower ID arbitrates: it keeps the first
+ * foreground connection that it admits and rejects the others. The node with the higher ID accepts that
+ * choice, because the lower one has already dropped any older connection. Whichever node dialed the
+ * foreground connection also dials the bulk connection.
+ *
+ * Invariant: each peer has at most one foreground and one bulk connection, both to the same incarnation.
+ * While a process with a given identity is alive, a second process with that identity is rejected.
  */
 export interface Peer {
   readonly id: NodeId;
@@ -23,7 +25,7 @@ export interface Peer {
   foreground: PeerLink | undefined;
   bulk: PeerLink | undefined;
   bulkTimer: NodeJS.Timeout | undefined;
-  /** When the peer was last connected. Valid only while it is not. */
+  /** When the peer was last connected. Meaningful only while it is disconnected. */
   seenMs: number;
   readonly counters: PeerCounters;
 }
@@ -33,7 +35,7 @@ export class PeerRegistry {
   readonly #log: Log;
   readonly #maxPeers: number;
   readonly #peers = new Map<NodeId, Peer>();
-  /** Places reserved for connections that this node dialled, and that the peer has not accepted yet. */
+  /** Slots reserved for outbound connections that the peer has not accepted yet. */
   readonly #reserved = new Map<NodeId, Socket>();
   #descriptions: readonly PeerDescription[] | undefined;
 
@@ -51,7 +53,7 @@ export class PeerRegistry {
     return this.#peers.values();
   }
 
-  /** Refuses a proven peer if there is no place for it. May reserve the place if this node dialled. */
+  /** Admits or rejects an authenticated peer. May reserve the peer's slot if this node dialed. */
   admit(theirs: Hello, socket: Socket, dialled: boolean): HandshakeRefusal | undefined {
     const peer = this.#peers.get(theirs.nodeId);
     const live = peer?.foreground;
@@ -68,7 +70,7 @@ export class PeerRegistry {
     }
     if (this.#self > theirs.nodeId) return undefined;
     if (live !== undefined || this.#reserved.has(theirs.nodeId)) {
-      // The peer may have lost its connection, although it still looks open from here.
+      // The peer may have lost the existing connection even though it still appears open here.
       live?.challenge(() => {});
       return { code: "already_connected", reason: "you are connected to this node already" };
     }
@@ -76,12 +78,12 @@ export class PeerRegistry {
     return undefined;
   }
 
-  /** The handshake on `socket` has ended, with or without success. */
+  /** Releases any slot reserved for `socket` once its handshake has ended, successfully or not. */
   release(id: NodeId, socket: Socket): void {
     if (this.#reserved.get(id) === socket) this.#reserved.delete(id);
   }
 
-  /** Stores what a connected peer says about itself. Returns it, and its old address if that has changed. */
+  /** Stores a connected peer's hello. Returns the peer, and its previous address if that has changed. */
   record(theirs: Hello, socket: Socket): { peer: Peer; addressBefore: PeerAddress | undefined } {
     this.changed();
     const address = reachableAddress(theirs.address, socket);
@@ -106,7 +108,9 @@ export class PeerRegistry {
     return { peer, addressBefore: undefined };
   }
 
-  /** Removes peers that are not members and were not connected for `afterMs`. They make room for others. */
+  /**
+   * Evicts non-members that have been disconnected for longer than `afterMs`, to make room for other peers.
+   */
   forgetGone(afterMs: number, isMember: (id: NodeId) => boolean): void {
     const nowMs = performance.now();
     for (const { id, foreground, seenMs } of this.#peers.values()) {
@@ -128,8 +132,8 @@ export class PeerRegistry {
   #refuseDuplicate(live: PeerLink, theirs: Hello, socket: Socket): HandshakeRefusal {
     const remote = `${socket.remoteAddress ?? "?"}:${socket.remotePort ?? 0}`;
     const liveRemote = live.remote;
-    // Often the older process has just died, and only its connection looks open. If it answers, there are
-    // two.
+    // Often the older process has just died and its connection only appears open. If it responds, both are
+    // alive.
     live.challenge(() => {
       this.#log({
         level: "error",
@@ -155,7 +159,7 @@ function describe(peer: Peer): PeerDescription {
   return { id: peer.id, name, address: peer.address, clientAddress, zone, version, connected };
 }
 
-/** If a peer advertises "every interface", its address is the one that its packets come from. */
+/** If a peer advertises a wildcard address, substitutes the host that its connection comes from. */
 function reachableAddress(advertised: string, socket: Socket): string {
   const address = parsePeerAddress(advertised);
   if (address === undefined || !isWildcard(address.host) || socket.remoteAddress === undefined)

@@ -39,38 +39,42 @@ import { PeerDoor } from "./listener.ts";
 import { type Peer, PeerRegistry } from "./registry.ts";
 
 /**
- * Peer links over TCP: listens, dials, and carries messages between members.
- * Intuition: messages of one turn of the event loop are gathered and written at its end (setImmediate). Under
- * load, one system call then carries many. A single message still leaves in the same turn.
- * Ownership: `send` takes over the bytes, so the caller must not change them afterwards. Bytes given to the
- * message handler are never reused, but may be a view into a 64 KiB chunk. A handler that keeps them for
- * long, or posts them to a thread, must copy them.
+ * The TCP transport between peers: listens, dials and carries messages.
+ *
+ * Messages sent during one event loop iteration are batched and written at its end (setImmediate). Under
+ * load, one system call carries many messages, and a lone message still leaves in the same iteration.
+ *
+ * Buffer ownership: `send` takes ownership of the bytes, so the caller must not modify them afterwards. Bytes
+ * passed to the message handler are never reused, but may be a view into a 64 KiB chunk, so a handler that
+ * retains them or posts them to a thread must copy them.
  */
 export interface PeerTransportOptions {
   readonly self: NodeId;
   readonly name: string;
-  /** Random for each start of the node, at most 64 characters. */
+  /** A random value for each start of the node, at most 64 characters. */
   readonly incarnation: string;
   readonly zone: string;
   readonly version: string;
-  /** Port 0 takes a free one. Outgoing connections also leave from this host, unless it is a wildcard. */
+  /** Port 0 picks a free port. Outgoing connections are bound to this host too, unless it is a wildcard. */
   readonly listen: PeerAddress;
-  /** host:port that peers are told. By default, where it listens. */
+  /** host:port advertised to peers. Defaults to the listen address. */
   readonly advertise?: string | undefined;
-  /** host:port of the client listener. Peers are told it for the routing table. Empty by default. */
+  /** host:port of the client listener, advertised to peers for the routing table. Defaults to empty. */
   readonly clientAddress?: string | undefined;
-  /** Each is host:port. This node's own address may be among them. */
+  /** host:port addresses, which may include this node's own. */
   readonly seeds: readonly string[];
   readonly secret: ClusterSecret;
   /** Empty while the node has no ring. */
   readonly clusterId: () => string;
-  /** Whether the ring that this node serves lists the node. */
+  /** Whether the given node is a member of the active ring. */
   readonly isMember: (id: NodeId) => boolean;
   readonly log: Log;
   readonly limits?: Partial<PeerLimits>;
 }
 
-/** Listens before it resolves. Rejects with the listener's error, or a TypeError with all malformed seeds. */
+/**
+ * Resolves once listening. Rejects with the listener's error, or a TypeError that lists all malformed seeds.
+ */
 export async function startPeerTransport(options: PeerTransportOptions): Promise<PeerTransport> {
   const seeds: PeerAddress[] = [];
   const malformed: string[] = [];
@@ -82,7 +86,7 @@ export async function startPeerTransport(options: PeerTransportOptions): Promise
   if (malformed.length > 0) throw new TypeError(`seeds must be host:port, not ${malformed.join(", ")}`);
   const server = createServer({ noDelay: true });
   const { host, port } = options.listen;
-  // For `::`, listens on IPv4 and IPv6, or on the one that exists. See node/http/listen.ts.
+  // For `::`, listen on both IPv4 and IPv6, or on whichever is available. See node/http/listen.ts.
   server.listen({ port, ...(host === "::" ? {} : { host }) });
   await once(server, "listening");
   return new PeerTransport(server, seeds, options);
@@ -94,14 +98,13 @@ export class PeerTransport implements Transport, PeerDirectory {
   readonly #options: PeerTransportOptions;
   readonly #limits: PeerLimits;
   readonly #log: Log;
-  /** The listener on the peer port. */
   readonly listener: Listener;
   readonly #registry: PeerRegistry;
   readonly #dialer: PeerDialer;
   readonly #door: PeerDoor;
   readonly #advertised: string;
   readonly #ticker: NodeJS.Timeout;
-  /** The last address that gossip gave for each peer. */
+  /** The latest address of each peer according to gossip. */
   readonly #hearsay = new Map<NodeId, PeerAddress>();
   #onMessage: MessageHandler = () => {};
   #onPeer: (event: PeerEvent) => void = () => {};
@@ -142,7 +145,7 @@ export class PeerTransport implements Transport, PeerDirectory {
     this.#ticker = setInterval(() => this.#tick(), this.#limits.pingIntervalMs / TICKS_PER_PING);
   }
 
-  /** Where it listens. If port 0 was asked for, this has the real port. */
+  /** The bound address, with the actual port if port 0 was requested. */
   get listening(): PeerAddress {
     return this.#door.listening;
   }
@@ -171,7 +174,10 @@ export class PeerTransport implements Transport, PeerDirectory {
     return this.#registry.get(peer)?.foreground !== undefined;
   }
 
-  /** Messages that arrive before a handler is set are dropped. Set it in the turn of the start. */
+  /**
+   * Messages that arrive before a handler is set are dropped, so set it right after starting, without
+   * yielding.
+   */
   onMessage(handler: MessageHandler): void {
     this.#onMessage = handler;
   }
@@ -184,7 +190,7 @@ export class PeerTransport implements Transport, PeerDirectory {
     return this.#registry.descriptions();
   }
 
-  /** A hello or gossip says that `peer` listens at `address`. False if it cannot be dialled. */
+  /** Records an address of `peer` from a hello or from gossip. Returns false if it cannot be dialed. */
   learnAddress(peer: NodeId, address: string): boolean {
     const parsed = parsePeerAddress(address);
     if (parsed === undefined || isWildcard(parsed.host) || peer === this.#options.self) return false;
@@ -192,7 +198,7 @@ export class PeerTransport implements Transport, PeerDirectory {
     return true;
   }
 
-  /** Called by gossip. If the peer has moved, its former address is no longer dialled for it. */
+  /** Called by gossip. If the peer has moved, its previous address is no longer dialed. */
   learn(peer: NodeId, address: string): void {
     const parsed = parsePeerAddress(address);
     if (parsed === undefined || !this.learnAddress(peer, address)) return;
@@ -212,7 +218,7 @@ export class PeerTransport implements Transport, PeerDirectory {
     return { strangers: this.#door.strangers, handshakesFailed: this.#door.failures, peers };
   }
 
-  /** Tells every peer and closes every connection. Resolves when the port is free. */
+  /** Notifies all peers and closes all connections. Resolves when the port has been released. */
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
@@ -287,7 +293,8 @@ export class PeerTransport implements Transport, PeerDirectory {
     peer.foreground?.close("replaced by a newer connection of yours");
     const link = this.#open(peer, socket, theirs, dialled);
     peer.foreground = link;
-    // This node may have joined after its hello, and told the others before this link existed.
+    // This node may have joined a cluster after sending its hello, and announced that before this link
+    // existed.
     if (this.#toldClusterId !== "") link.tellCluster(this.#toldClusterId);
     this.#connected(peer, dialled);
     if (rest.length > 0) link.receive(rest);
@@ -295,7 +302,7 @@ export class PeerTransport implements Transport, PeerDirectory {
 
   #takeBulkIn(socket: Socket, theirs: Hello, dialled: boolean, rest: Uint8Array): void {
     const peer = this.#registry.get(theirs.nodeId);
-    // The foreground connection may have closed after bulk was admitted.
+    // The foreground connection may have closed since the bulk connection was admitted.
     if (peer?.foreground?.peer.incarnation !== theirs.incarnation) {
       socket.destroy();
       return;
@@ -369,7 +376,9 @@ export class PeerTransport implements Transport, PeerDirectory {
     this.#dialer.wake(peer.id);
   }
 
-  /** Keeps bulk open beside the foreground connection that this node dialled, as long as that one is open. */
+  /**
+   * Maintains a bulk connection for as long as the foreground connection that this node dialed stays open.
+   */
   #dialBulk(id: NodeId, address: PeerAddress, failures: number): void {
     const peer = this.#registry.get(id);
     const session = peer?.foreground;

@@ -4,18 +4,20 @@ import { Checkpointer } from "./checkpointer.ts";
 import { SHARED, storageFiles } from "./data-dir.ts";
 import { serveThread } from "./worker.ts";
 
-/** The thread that keeps both write-ahead logs short. It also says how much of data.db is free. */
+/**
+ * The thread that checkpoints both write-ahead logs. It also publishes the number of free pages in data.db.
+ */
 interface CheckpointThreadData {
   readonly dataDir: string;
   readonly minPages: number;
-  /** Of data.db and hints.db. They stay open until all threads have ended. */
+  /** File descriptors of data.db and hints.db, which stay open until all threads have exited. */
   readonly descriptors: { readonly data: number; readonly hints: number };
   /** See SHARED in data-dir.ts. */
   readonly shared: Int32Array;
 }
 
 const BUSY_LOOK_MS = 50;
-/** Not 500 ms: in that time a fast disk wrote 37 MiB of log, before the first look at a burst. */
+/** At 500 ms, a fast disk wrote 37 MiB of WAL before the first poll noticed a burst. */
 const IDLE_LOOK_MS = 100;
 
 const { dataDir, minPages, descriptors, shared } = workerData as CheckpointThreadData;
@@ -50,7 +52,9 @@ serveThread(() => {
   };
 });
 
-/** A failed checkpoint loses nothing: the log keeps its pages. Failed writes report a disk in trouble. */
+/**
+ * A failed checkpoint loses nothing, because the pages stay in the WAL. Disk errors surface as failed writes.
+ */
 function tryLook(checkpointer: Checkpointer): boolean {
   try {
     return checkpointer.look();

@@ -3,35 +3,40 @@ import Sqlite from "better-sqlite3";
 import { openConnection } from "./schema.ts";
 
 /**
- * Moves pages from one write-ahead log into its database, beside the writer. A passive checkpoint blocks no
- * other connection. But while the writer keeps appending, the log never starts again from its beginning. So
- * when little is left to copy, the writer is asked to finish between two commits (SqliteDatabase.restartLog).
- * That bounds the log under any steady load.
+ * Checkpoints one write-ahead log (WAL) concurrently with the writer. A passive checkpoint blocks no other
+ * connection, but the WAL never restarts from its beginning while the writer keeps appending. So once little
+ * remains to be copied, the writer is asked to finish the checkpoint between two commits
+ * (SqliteDatabase.restartWal). This bounds the WAL under any steady load.
  *
- * If nothing is left to copy, a file that shrinks (schema.ts) returns unused pages to the volume.
- * Each look makes one small step. Hints may fill a volume, and after their delivery other writes need that
- * space. A batch that writes to the same file waits for a step, as it would for another commit.
+ * When there is nothing to copy, a shrinkable file (see schema.ts) returns free pages to the volume, one
+ * small step per poll, because hints may fill a volume and other writes need that space once they are
+ * delivered. A batch that writes to the same file waits for such a step as it would for another commit.
  */
 interface CheckpointerOptions {
   readonly path: string;
-  /** Of the same file. It must stay open as long as any connection: closing it drops the process's locks. */
+  /**
+   * A descriptor of the same file. It must outlive every connection, because closing it drops the process's
+   * locks.
+   */
   readonly descriptor: number;
-  /** A copy is worth it when this many pages wait in the log. */
+  /** Number of pending WAL pages that makes a checkpoint worthwhile. */
   readonly minPages: number;
-  /** Called when the log should start again from its beginning. */
+  /** Asks the writer to restart the WAL from its beginning. */
   askForRestart(): void;
 }
 
 interface LogState {
-  /** Pages in the log, and how many of them are in the database already. */
+  /** Pages in the WAL, and how many of them have been copied to the database. */
   readonly log: number;
   readonly checkpointed: number;
 }
 
 const CACHE_BYTES = 1024 * 1024;
-/** The value of auto_vacuum in a file that shrinks. */
+/** The auto_vacuum value of a shrinkable file. */
 const INCREMENTAL = 2;
-/** 1 MiB. A look returns at most this many pages, all through the log. Fewer are not worth a step. */
+/**
+ * 1 MiB: the most that one poll frees, all of it written through the WAL. Fewer pages are not worth a step.
+ */
 const SHRINK_PAGES = 256;
 
 export class Checkpointer {
@@ -50,8 +55,8 @@ export class Checkpointer {
   }
 
   /**
-   * Looks once. Copies if it is worth it, or if the writer has paused since the last look. True while there
-   * is work. A full disk or a busy database is not an error: the next look tries again.
+   * Checkpoints if enough pages are pending or the writer has been idle since the last poll. Returns true
+   * while there is work to do. A full disk or a busy database is not an error; the next poll retries.
    */
   look(): boolean {
     const { log, checkpointed } = this.#run("NOOP");
@@ -66,8 +71,9 @@ export class Checkpointer {
   }
 
   /**
-   * SQLite syncs the database only in the checkpoint that reaches the end of the log. That would be the
-   * writer's, and all puts would wait for these pages. The second round takes what came during the first.
+   * SQLite syncs the database only in the checkpoint that reaches the end of the WAL. That would be the
+   * writer's, which would stall all puts, so sync here first. The second pass covers pages written during the
+   * first.
    */
   #prepareRestart(): void {
     this.#sync();
@@ -80,11 +86,11 @@ export class Checkpointer {
     try {
       fdatasyncSync(this.#options.descriptor);
     } catch {
-      // Nothing relies on this sync. Linux reports the failure to SQLite's own one too.
+      // Nothing depends on this sync, and Linux also reports the failure to SQLite's own sync.
     }
   }
 
-  /** Pages of the file that later writes use again; 0 if the file cannot be read. */
+  /** Number of free pages that later writes can reuse, or 0 if the file cannot be read. */
   freePages(): number {
     try {
       return Number(this.#freePages.get());
@@ -94,7 +100,7 @@ export class Checkpointer {
     }
   }
 
-  /** True if it returned pages: there may be more. */
+  /** Returns true if it freed pages, in which case there may be more. */
   #shrink(): boolean {
     if (!this.#shrinks || this.freePages() < SHRINK_PAGES) return false;
     this.#connection.exec(`PRAGMA incremental_vacuum(${SHRINK_PAGES})`);

@@ -14,15 +14,15 @@ import Sqlite from "better-sqlite3";
 import { DatabaseFailure, type VolumePart } from "../../core/ports/database.ts";
 import { isDamage, toDatabaseFailure } from "./schema.ts";
 
-/** The storage files in a data directory. */
+/** The layout of a node's data directory, its lock, and the quarantine of stale data. */
 export interface StorageFiles {
-  /** The node's own keys. */
+  /** The keys that this node owns. */
   readonly data: string;
-  /** Keys kept for other owners. */
+  /** Hints for other owners. */
   readonly hints: string;
-  /** The ring document, and this node's promises and votes on the next one. */
+  /** The ring document, and this node's Paxos state for the next one. */
   readonly ring: string;
-  /** Who may read and write. Missing until somebody decides that. */
+  /** The ACL. Does not exist until one is configured. */
   readonly access: string;
   /** Locked by the process that uses the directory. */
   readonly lock: string;
@@ -41,35 +41,34 @@ export function storageFiles(dataDir: string): StorageFiles {
   };
 }
 
-/** The write-ahead log beside a database. */
+/** The path of a database's write-ahead log. */
 export function logOf(database: string): string {
   return `${database}-wal`;
 }
 
-/** Places in the memory that the storage threads share. */
+/** Indexes into the Int32Array that the storage threads share. */
 export const SHARED = {
-  /** 1 asks the writer to restart the log of data.db. */
+  /** Set to 1 to ask the writer to restart the WAL of data.db. */
   restartData: 0,
   /** The same for hints.db. */
   restartHints: 1,
-  /** Pages of data.db that later writes use again. */
+  /** Number of reusable free pages in data.db. */
   freePages: 2,
   words: 3,
 } as const;
 
-/** Of each database. */
+/** The page size of both databases. */
 export const PAGE_BYTES = 4_096;
 
 /**
- * Allows one process for each data directory. The process holds an exclusive transaction on a tiny SQLite
- * file as long as it lives. When the process dies, however it dies, the kernel releases the lock. So there is
- * no stale lock to clean up. Without the lock, two processes would each take their counters for the only
- * ones.
+ * Restricts a data directory to one process, because two processes would allocate the same counters. The lock
+ * is an exclusive transaction on a tiny SQLite file. The kernel releases it however the process dies, so
+ * there is never a stale lock to clean up.
  */
 export class StorageLock {
   readonly #connection: Sqlite.Database;
 
-  /** Throws DatabaseFailure not_writable if another process holds the directory. */
+  /** Throws a DatabaseFailure with code not_writable if another process holds the lock. */
   constructor(path: string) {
     const connection = openLock(path);
     try {
@@ -92,7 +91,10 @@ export class StorageLock {
   }
 }
 
-/** The file holds nothing, so a damaged one is emptied. In place: another process keeps its lock on it. */
+/**
+ * The file holds no data, so a corrupt one is truncated. Truncating in place preserves another process's
+ * lock.
+ */
 function begin(connection: Sqlite.Database, path: string): void {
   try {
     connection.exec("BEGIN EXCLUSIVE");
@@ -112,9 +114,10 @@ function openLock(path: string): Sqlite.Database {
 }
 
 /**
- * Copies that no longer count (node/core/ring/ring.ts, node/core/repair/recovery/stale-data.ts).
- * The databases are moved into a directory of their own beside node.json. A ring store that was restored with
- * them moves too. So no node serves them, and a person can still look at them. Nothing here ever removes one.
+ * Quarantined data: databases that must no longer be served (see node/core/ring/ring.ts and
+ * node/core/repair/recovery/stale-data.ts). They are moved to a subdirectory next to node.json, along with a
+ * ring store that was restored with them, where an administrator can still inspect them. The node never
+ * deletes them.
  */
 export interface SetAside {
   readonly directories: readonly string[];
@@ -127,24 +130,26 @@ export const SET_ASIDE_ADVICE =
 const PREFIX = "quarantine-";
 
 /**
- * The databases must be closed. Returns the directory. `now` is ISO 8601. Throws the file system's errors.
- * A crash in between leaves some files where they were. Then a database may be there without its log, but
- * never a log without its database. The next call moves them.
+ * Moves the given files to a new quarantine directory and returns its path. The databases must be closed, and
+ * `now` is ISO 8601. Throws file system errors.
+ *
+ * A crash midway leaves some files in place for the next call to move. That can leave a database without its
+ * WAL, but never a WAL without its database.
  */
 export function setCopiesAside(dataDir: string, parts: readonly VolumePart[], now: string): string {
   const directory = join(dataDir, PREFIX + now.replaceAll(":", "-"));
   mkdirSync(directory, { recursive: true });
   const files = storageFiles(dataDir);
-  // The log goes first. If it stayed behind alone, SQLite would read it into the next database.
+  // Move the WAL first. If it were left behind alone, SQLite would replay it into the next database.
   const moved = parts.flatMap((name) => [`${files[name]}-shm`, logOf(files[name]), files[name]]);
   for (const file of moved) if (existsSync(file)) renameSync(file, join(directory, basename(file)));
   for (const folder of [directory, dataDir]) syncDirectory(folder);
   return directory;
 }
 
-/** What was set aside so far. This reads the disk, so call it rarely. */
+/** Lists the quarantine directories and their total size. Reads the disk synchronously, so call it rarely. */
 export function setAsideIn(dataDir: string): SetAside {
-  // A person may have packed one of the directories into a file beside it.
+  // An administrator may have archived a directory into a file with the same prefix.
   const directories = readdirSync(dataDir, { withFileTypes: true })
     .filter((entry) => entry.name.startsWith(PREFIX) && entry.isDirectory())
     .map(({ name }) => name)
@@ -152,7 +157,7 @@ export function setAsideIn(dataDir: string): SetAside {
   const files = directories.flatMap((name) =>
     readdirSync(join(dataDir, name)).map((file) => join(dataDir, name, file)),
   );
-  // A person may remove files while this runs.
+  // An administrator may delete files concurrently.
   const sizes = files.map((file) => statSync(file, { throwIfNoEntry: false })?.size ?? 0);
   return { directories, bytes: sizes.reduce((sum, size) => sum + size, 0) };
 }

@@ -36,7 +36,9 @@ import {
   unreadableRow,
 } from "./tables.ts";
 
-/** One SQLite file behind the core's Database port. Statements are prepared once and bound by position. */
+/**
+ * Implements the core's Database port on one SQLite file. Statements are prepared once and bound by position.
+ */
 export class SqliteDatabase implements Database {
   readonly tree: SqliteTree;
   readonly due: SqliteDue;
@@ -59,11 +61,17 @@ export class SqliteDatabase implements Database {
   readonly #usedBytes: Sqlite.Statement;
   readonly #identity: SqliteIdentity;
   readonly #isWriter: boolean;
-  /** A statement met damage. Most often an index is damaged, so the next transaction rebuilds the indexes. */
+  /**
+   * A statement hit corruption. That is usually in an index, so the next transaction rebuilds the indexes.
+   */
   #areIndexesSuspect = false;
-  /** A rebuild did not help, because rows are damaged too. Each further rebuild would read all rows. */
+  /**
+   * A rebuild did not help because rows are corrupt too. Further rebuilds would only read every row again.
+   */
   #isBeyondRebuilding = false;
-  /** Rows that lost their place in a rebuild by the open transaction. */
+  /**
+   * Rows displaced by an index rebuild in the open transaction, because a newer row has the same position.
+   */
   #displaced: StoredRow[] | undefined;
   readonly #countKeptFor: Sqlite.Statement;
   readonly #nextKeptFor: Sqlite.Statement;
@@ -76,12 +84,13 @@ export class SqliteDatabase implements Database {
     this.#isWriter = options.role === "write";
     this.#connection = connection;
     this.#begin = connection.prepare(options.role === "write" ? "BEGIN IMMEDIATE" : "BEGIN");
-    // A reader has nothing to commit. And a transaction that met a damaged page cannot be committed.
+    // A reader has nothing to commit, and a transaction that hit a corrupt page cannot be committed.
     this.#commit = connection.prepare(options.role === "write" ? "COMMIT" : "ROLLBACK");
     this.#rollback = connection.prepare("ROLLBACK");
     const columns = "position, digest, mine, hint_for, record";
     this.#read = connection.prepare(`SELECT ${columns} FROM record WHERE position = ?`).raw(true);
-    // Reads the row by its id. SQLite would answer a query by position from the index, not from the row.
+    // Reads the row by rowid, because SQLite would serve a query by position from the index rather than the
+    // row.
     this.#positionInRow = connection
       .prepare("SELECT position FROM record WHERE id = (SELECT id FROM record WHERE position = ?)")
       .pluck();
@@ -99,11 +108,11 @@ export class SqliteDatabase implements Database {
         `SELECT position, digest FROM record WHERE position > ? AND position < ? ORDER BY position LIMIT ?`,
       )
       .raw(true);
-    // The index has all of it.
+    // Served entirely from the index.
     this.#positions = connection
       .prepare("SELECT position FROM record WHERE position > ? AND position < ? ORDER BY position LIMIT ?")
       .pluck();
-    // Reads in the order of the file. In the order of positions, each row would cost a random page.
+    // Reads in file order, because position order would cost a random page read per row.
     const hints = "record INDEXED BY record_hint_for WHERE hint_for <> ''";
     this.#countKeptFor = connection
       .prepare(`SELECT hint_for, count(*) FROM ${hints} GROUP BY hint_for`)
@@ -163,13 +172,16 @@ export class SqliteDatabase implements Database {
     this.#run(this.#commit);
   }
 
-  /** After some failures SQLite has already rolled back. Then no transaction is open. */
+  /** After some failures, SQLite has already rolled back and no transaction is open. */
   rollback(): void {
     this.#displaced = undefined;
     if (this.#connection.inTransaction) this.#run(this.#rollback);
   }
 
-  /** In a damaged file, a reader returns a row that fails its check. Other reads of its message go on. */
+  /**
+   * On corruption, a reader returns a row that fails validation, so that other reads in the same message
+   * proceed.
+   */
   read(position: Uint8Array): StoredRow | undefined {
     try {
       const columns = this.#read.get(position) as unknown[] | undefined;
@@ -207,15 +219,15 @@ export class SqliteDatabase implements Database {
   }
 
   /**
-   * The owners of a row share one column. So this steps through the index, one step for each set of owners
-   * that exists. It reads the positions of the sets that include `owner`.
+   * All owners of a hint share one column, so this skip-scans the index, one step per distinct set of owners,
+   * and reads the positions of the sets that include `owner`.
    */
   positionsKeptFor(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[] {
     const positions: Uint8Array[] = [];
     const seen = new Set<unknown>();
     try {
       for (let set = this.#setAfter(""); set !== undefined; set = this.#setAfter(set)) {
-        // If the order of the index is damaged, the loop would otherwise never end.
+        // A corrupt index order would otherwise make this loop forever.
         if (typeof set !== "string" || seen.has(set)) throw this.#ownersDamaged();
         seen.add(set);
         if (!isSetOf(ownersOf(set), owner)) continue;
@@ -314,8 +326,8 @@ export class SqliteDatabase implements Database {
   }
 
   /**
-   * Ends a checkpoint that another connection has nearly finished. Then the next commit starts the log from
-   * its beginning again. Gives up after `waitMs` if a reader still needs the log.
+   * Completes a checkpoint that another connection has nearly finished, so that the next commit restarts the
+   * WAL from its beginning. Gives up after `waitMs` if a reader still needs the WAL.
    */
   restartLog(waitMs: number): void {
     try {
@@ -333,8 +345,8 @@ export class SqliteDatabase implements Database {
   }
 
   /**
-   * If a bit rots in an index or in an indexed column, the two disagree. Then each attempt to change or
-   * remove such a row would fail, until the indexes are rebuilt.
+   * Runs a write, rebuilding the indexes if necessary. A bit flip in an index or an indexed column makes the
+   * two disagree, and every update or delete of that row would fail until the rebuild.
    */
   #change(statement: Sqlite.Statement, ...values: readonly unknown[]): void {
     try {
@@ -346,7 +358,7 @@ export class SqliteDatabase implements Database {
     }
   }
 
-  /** After SQLITE_CORRUPT a transaction cannot write again. So only the next one can rebuild the indexes. */
+  /** A transaction cannot write after SQLITE_CORRUPT, so the index rebuild is left to the next one. */
   #failureOf(error: unknown): unknown {
     if (isDamage(error)) {
       if (this.#displaced !== undefined) this.#isBeyondRebuilding = true;
@@ -372,7 +384,7 @@ export class SqliteDatabase implements Database {
   }
 }
 
-/** The empty owner stands for the sets that cannot be read. */
+/** The empty owner matches owner sets that are corrupt. */
 function isSetOf(owners: readonly string[] | undefined, owner: string): boolean {
   return owner === "" ? owners === undefined : owners?.includes(owner) === true;
 }

@@ -3,30 +3,31 @@ import { open, rm, stat, statfs } from "node:fs/promises";
 import type { CancelTimer, Clock, Timers } from "../../core/ports/runtime.ts";
 
 /**
- * Makes the node read-only before the disk is full, and writable when there is room again. It looks once a
- * second. A commit that fails for lack of space counts at once.
+ * Makes the node read-only before its disk fills up, and writable again when space is available. Free space
+ * is polled every second, and a commit that fails for lack of space takes effect immediately.
  *
- * To avoid flapping, the node becomes writable only when a quarter more than the watermark is free, and the
- * ballast fits too. Some seconds must also have passed since the last failed commit.
+ * To avoid flapping, the node becomes writable again only when 25% more than the watermark is free in
+ * addition to the ballast, and several seconds have passed since the last failed commit.
  *
- * data.db never shrinks, but it uses free pages again. So they count as free. Otherwise a disk that is full
- * of sessions would stay full when they have expired. The logs still need some space of the volume itself.
+ * data.db never shrinks but reuses its free pages, so those count as free space. Otherwise a disk full of
+ * sessions would remain full after they expire. The write-ahead logs still need some space on the volume
+ * itself.
  */
 interface WatermarkOptions {
   readonly dataDir: string;
   readonly ballastPath: string;
   readonly ballastBytes: number;
-  /** Less free space than this makes the node read-only. */
+  /** The watermark: the node becomes read-only below this much free space. */
   readonly minFreeBytes: number;
   readonly timers: Timers;
   readonly clock: Clock;
-  /** Called after each change. `reason` tells clients and the person on call why the node is read-only. */
+  /** Called on every mode change. `reason` explains the read-only mode to clients and administrators. */
   onChange(mode: StorageMode, reason: string): void;
-  /** Called after each look. */
+  /** Called after every poll. */
   onLook(freeBytes: number): Promise<void>;
-  /** Bytes inside data.db that later writes use again. */
+  /** Bytes inside data.db that later writes can reuse. */
   readonly reusableBytes: () => number;
-  /** Free bytes for unprivileged users. If undefined, the volume is asked. */
+  /** Returns the bytes available to unprivileged users. Defaults to statfs on the volume. */
   readonly measureFreeBytes?: (() => Promise<number>) | undefined;
 }
 
@@ -35,7 +36,9 @@ export type StorageMode = "read_write" | "read_only";
 const LOOK_MS = 1_000;
 const SETTLE_MS = 10_000;
 const COMEBACK_FACTOR = 1.25;
-/** Shares of the watermark that must be free on the volume: to stay writable, and to become so again. */
+/**
+ * Fractions of the watermark that must be free on the volume itself to stay writable and to become so again.
+ */
 const VOLUME_SHARE = 0.25;
 const COMEBACK_VOLUME_SHARE = 0.5;
 
@@ -55,19 +58,19 @@ export class DiskWatermark {
     return this.#mode;
   }
 
-  /** Empty while the node takes writes. */
+  /** Empty while the node accepts writes. */
   get readOnlyReason(): string {
     return this.#readOnlyReason;
   }
 
-  /** Resolves after the first look. */
+  /** Resolves after the first poll. */
   async start(): Promise<void> {
     await this.#look();
     if (this.#mode === "read_write") await this.#layBallast();
     this.#schedule();
   }
 
-  /** A commit found no space. The disk counts as full, whatever the numbers say. */
+  /** Reports that a commit ran out of space. The disk then counts as full, whatever the measurements show. */
   reportFull(message: string): void {
     this.#lastFullMs = this.#options.clock.monotonicMs();
     void this.#turnReadOnly(`the disk is full: ${message}`);
@@ -99,7 +102,10 @@ export class DiskWatermark {
     if (settled && room >= minFreeBytes * COMEBACK_FACTOR) await this.#turnReadWrite();
   }
 
-  /** Bytes for later writes. `volumeShare` of the watermark must be free on the volume itself. */
+  /**
+   * Bytes available for writes. Reusable pages count only if `volumeRatio` of the watermark is free on the
+   * volume.
+   */
   #room(free: number, volumeShare: number): number {
     const { minFreeBytes, reusableBytes } = this.#options;
     return free < volumeShare * minFreeBytes ? free : free + reusableBytes();
@@ -125,7 +131,9 @@ export class DiskWatermark {
     await layBallast(ballastPath, ballastBytes).catch(ignoreUnlessUnexpected);
   }
 
-  /** Undefined if the volume cannot be asked. Failed writes will then show what is wrong. */
+  /**
+   * Returns undefined if the volume cannot be queried, in which case failed writes will reveal the problem.
+   */
   async #freeBytes(): Promise<number | undefined> {
     const { measureFreeBytes, dataDir } = this.#options;
     try {
@@ -146,18 +154,16 @@ export class DiskWatermark {
 }
 
 /**
- * File system errors have a code. They mean that the disk is in trouble, which failed commits report. Other
- * errors are bugs.
+ * Swallows file system errors, recognized by their code, because failed commits already report a failing
+ * disk. Any other error is a bug and is rethrown.
  */
 function ignoreUnlessUnexpected(error: unknown): void {
   if (!(error instanceof Error && "code" in error)) throw error;
 }
 
-/**
- * A file that only takes up space. On a full disk, SQLite can neither delete nor checkpoint. When the ballast
- * is removed, SQLite can finish what it has. The file has random bytes and is fsynced: a sparse or compressed
- * file would reserve no space.
- */
+// The ballast is a file that only reserves space. On a full disk SQLite can neither delete nor checkpoint, so
+// removing the ballast lets it finish its work. The file is filled with random bytes and fsynced, because a
+// sparse or compressed file would reserve nothing.
 const CHUNK_BYTES = 1024 * 1024;
 
 async function layBallast(path: string, bytes: number): Promise<void> {
@@ -182,15 +188,15 @@ async function dropBallast(path: string): Promise<void> {
 }
 
 /**
- * The default limit for hints, in bytes: at most a quarter of the volume. When an owner is away for long,
- * this node then refuses hints, and other stand-ins take them. Without the limit, hints could fill the disk,
- * and the node would refuse its own writes.
+ * The default limit on hint storage: at most a quarter of the volume. During a long outage of an owner, this
+ * node then rejects further hints and other fallback nodes take them. Without a limit, hints could fill the
+ * disk and make the node reject its own writes.
  */
 export function hintRoom(volumeBytes: number, maxBytes: number): number {
   return Math.min(maxBytes, Math.max(1, Math.floor(volumeBytes / VOLUME_PARTS)));
 }
 
-/** The same for the volume of `directory`. Returns `maxBytes` if the volume cannot be asked. */
+/** Computes `defaultHintLimit` for the volume of `directory`. Returns `maxBytes` if it cannot be queried. */
 export async function hintRoomIn(directory: string, maxBytes: number): Promise<number> {
   try {
     const { blocks, bsize } = await statfs(directory);

@@ -5,7 +5,7 @@ import { storageFiles } from "./data-dir.ts";
 import { SqliteDatabase } from "./database.ts";
 import { PortPipe, serveThread } from "./worker.ts";
 
-/** A thread that reads committed rows on connections of its own, so that no get waits for an fsync. */
+/** A thread that reads committed rows on its own connections, so that gets never wait for an fsync. */
 interface ReaderThreadData {
   readonly dataDir: string;
   readonly cacheBytes: number;

@@ -3,19 +3,22 @@ import Sqlite from "better-sqlite3";
 import { DatabaseFailure, type DatabaseFailureCode } from "../../core/ports/database.ts";
 
 /**
- * The schema of data.db and hints.db, which is the same. It is a rowid table plus a unique index on the
- * 16-byte position. Rows are appended, and only the small index is written at random. Measured: four times
- * the inserts of a table that is clustered on the position. The small columns come before the record, so they
- * never lie on overflow pages.
+ * The schema shared by data.db and hints.db, connection setup, and the translation of SQLite errors.
+ *
+ * Records are stored in a rowid table with a unique index on the 16-byte position, so rows are appended and
+ * only the small index is written randomly. This measured four times the insert rate of a table clustered on
+ * the position. The small columns precede the record so that they never land on overflow pages.
  */
+
+
 const SCHEMA_VERSION = 1;
 
-/** "DKV1": tells the `file` command and this software whose database it is. */
+/** "DKV1": identifies a DynamoKV database, to this software and to the `file` command. */
 const APPLICATION_ID = 0x444b5631;
 
 /**
- * The second one finds one owner's hints among millions for others. Only hints are in it, so data.db pays
- * nothing. The third one serves only to count tombstones.
+ * record_hint_for finds one owner's hints among millions for others. It contains only hints, so it costs
+ * data.db nothing. record_tombstone exists only to count tombstones.
  */
 const INDEXES = `
   CREATE UNIQUE INDEX record_position ON record (position);
@@ -23,7 +26,10 @@ const INDEXES = `
   CREATE INDEX record_tombstone ON record (tombstone) WHERE tombstone = 1;
 `;
 
-/** Run these in this order. REINDEX would fail if a row that its index had lost was written again. */
+/**
+ * Run these three in order to rebuild the indexes. REINDEX would fail if a row missing from the index had
+ * been written again.
+ */
 export const DROP_INDEXES =
   "DROP INDEX record_position; DROP INDEX record_hint_for; DROP INDEX record_tombstone;";
 export const READ_DISPLACED = `
@@ -34,11 +40,11 @@ export const REBUILD_INDEXES = `
   ${INDEXES}
 `;
 
-/** A node can work without their content (tables.ts). */
+/** Tables whose contents the node can afford to lose (see SideTable in tables.ts). */
 const SIDE_TABLES = {
   /**
-   * When a row can go (node/core/storage/writer/gc.ts). It is clustered, because rows that go together lie together in
-   * it.
+   * When each row can be purged (node/core/storage/writer/gc.ts). Clustered, so that rows that expire
+   * together are stored together.
    */
   due: `
     CREATE TABLE IF NOT EXISTS due (
@@ -46,7 +52,10 @@ const SIDE_TABLES = {
       position BLOB NOT NULL,
       PRIMARY KEY (minute, position)
     ) STRICT, WITHOUT ROWID;`,
-  /** See node/core/storage/writer/superseded-log.ts. The constraint is an index without a name, so it leaves with its table. */
+  /**
+   * See node/core/storage/writer/superseded-log.ts. The constraint is an anonymous index, so it follows the
+   * table when that is dropped or renamed.
+   */
   replaced: `
     CREATE TABLE IF NOT EXISTS replaced (
       id INTEGER PRIMARY KEY,
@@ -59,8 +68,8 @@ export type SideTableName = keyof typeof SIDE_TABLES;
 const CREATE_SIDE_TABLES = Object.values(SIDE_TABLES).join("");
 
 /**
- * The two tables in the middle are the Merkle tree of data.db (node/core/storage/merkle/tree.ts). In hints.db they are
- * empty.
+ * The two merkle_ tables hold the Merkle tree of data.db (node/core/storage/merkle/tree.ts). They are empty
+ * in hints.db.
  */
 const CREATE = `
   CREATE TABLE record (
@@ -99,8 +108,8 @@ function prepareSchema(connection: Sqlite.Database, file: string): void {
 }
 
 /**
- * Begins a new table, after a page of the old one was damaged. Call this in a transaction. If SQLite cannot
- * walk the old table to free its pages, set it aside: the file keeps them.
+ * Replaces a corrupt side table with an empty one. Must be called in a transaction. Use "rename" if SQLite
+ * cannot traverse the old table to free its pages, which then remain in the file.
  */
 export function renewTable(
   connection: Sqlite.Database,
@@ -117,7 +126,7 @@ export function renewTable(
   connection.exec(SIDE_TABLES[name]);
 }
 
-/** Throws DatabaseFailure, for the same reason. */
+/** Throws DatabaseFailure if this release cannot use the file. */
 function checkSchema(connection: Sqlite.Database, file: string): void {
   if (numberOf(connection, "application_id") !== APPLICATION_ID) {
     throw new DatabaseFailure(
@@ -143,31 +152,34 @@ function numberOf(connection: Sqlite.Database, pragma: string): number {
   return Number(connection.pragma(pragma, { simple: true }));
 }
 
-/**
- * Opens a SQLite file. Every file is opened here.
- * `synchronous` is set and read back each time, because it belongs to the connection, not to the file. This
- * build of SQLite reopens a WAL file with NORMAL, which loses acknowledged commits at power loss. A commit
- * never runs a checkpoint: the checkpoint thread does.
- */
+/** Options for `openConnection`. */
 export interface ConnectionOptions {
   readonly path: string;
-  /** "write" creates a missing file. The other roles need an existing one. */
+  /** "write" creates the file if it is missing. The other roles require an existing file. */
   readonly role: "write" | "read" | "checkpoint";
   readonly cacheBytes: number;
   /**
-   * The file can shrink (Checkpointer): pages that it no longer needs can go back to the volume. This is
-   * decided when the file is created. It has no effect on an existing file.
+   * Lets the file return free pages to the volume (see Checkpointer). Takes effect only when the file is
+   * created.
    */
   readonly shrinks?: boolean;
-  /** A quota: the file never grows beyond it, and writes fail as on a full disk. Undefined: no limit. */
+  /** A quota beyond which writes fail as if the disk were full. Undefined means no limit. */
   readonly maxFileBytes?: number | undefined;
 }
 
 const FULL = 2;
-/** How long a connection waits for another one's lock: a checkpoint's last step or a reader's last page. */
+/**
+ * How long a connection waits for another's lock, such as a checkpoint's final step or a reader's last page.
+ */
 const BUSY_TIMEOUT_MS = 5_000;
 
-/** Throws DatabaseFailure. */
+/**
+ * Opens a database file. Throws DatabaseFailure.
+ *
+ * `synchronous` is set and verified on every open, because it is a property of the connection, not the file.
+ * This build of SQLite reopens a WAL file with NORMAL, which loses acknowledged commits on power loss.
+ * Automatic checkpoints are disabled, because the checkpoint thread runs them.
+ */
 export function openConnection(options: ConnectionOptions): Sqlite.Database {
   const { path, role } = options;
   let connection: Sqlite.Database | undefined;
@@ -190,7 +202,7 @@ function configure(
   connection: Sqlite.Database,
   { path, role, cacheBytes, maxFileBytes, shrinks = false }: ConnectionOptions,
 ): void {
-  // This comes before the journal mode, which writes the first page.
+  // This must precede setting the journal mode, which writes the first page.
   if (role === "write" && shrinks && isNew(connection)) connection.pragma("auto_vacuum = INCREMENTAL");
   if (role === "write") connection.pragma("journal_mode = WAL");
   const journal = connection.pragma("journal_mode", { simple: true });
@@ -205,8 +217,8 @@ function configure(
     );
   }
   connection.pragma("wal_autocheckpoint = 0");
-  // Without this, a deleted value stays readable in the file until its pages are reused. Puts cost the same.
-  // A delete writes as much as the put of that value.
+  // Without this, a deleted value stays readable in the file until its pages are reused. Puts cost the same,
+  // but a delete writes as much as the put of that value did.
   connection.pragma("secure_delete = ON");
   connection.pragma(`cache_size = -${Math.ceil(cacheBytes / 1024)}`);
   if (role === "write") prepareSchema(connection, path);
@@ -221,8 +233,8 @@ function isNew(connection: Sqlite.Database): boolean {
 }
 
 /**
- * Translates SQLite's errors into the core's terms. The message names the file and what to do, because the
- * person on call reads it. Other errors are bugs and pass through unchanged.
+ * Translates a SQLite error into a DatabaseFailure whose message names the file and the remedy. Other errors
+ * are bugs and are returned unchanged.
  */
 export function toDatabaseFailure(error: unknown, file: string): unknown {
   if (!(error instanceof Sqlite.SqliteError)) return error;
@@ -231,12 +243,12 @@ export function toDatabaseFailure(error: unknown, file: string): unknown {
   return new DatabaseFailure(code, `${file}: ${error.message} (${error.code}). ${advice}`);
 }
 
-/** For a file that SQLite reads without an error, but whose content cannot have been written. */
+/** The error for content that SQLite reads successfully but that the node cannot have written. */
 export function damagedFile(file: string, what: string): DatabaseFailure {
   return new DatabaseFailure("damaged", `${file}: ${what} cannot be read. ${adviceOfDamage(file)}`);
 }
 
-/** Whether SQLite reports pages that contradict each other. A retry would find the same. */
+/** Whether SQLite reported corruption, which a retry would not fix. */
 export function isDamage(error: unknown): boolean {
   return error instanceof Sqlite.SqliteError && isDamaged(error.code);
 }
@@ -249,7 +261,7 @@ const DAMAGED =
   "The file is damaged. Stop this node, move the file with its -wal and -shm away, and start it again. The other owners " +
   "fill it. Delete the old file when the log says recovery_finished, and check the disk.";
 
-/** Other owners have no copy of hints.db. */
+/** Unlike data.db, hints.db cannot be recovered from other replicas. */
 const DAMAGED_HINTS =
   "The file is damaged. Stop this node, move the file with its -wal and -shm away, and start it again. Keep the old file: " +
   "it may have the only copy of writes for absent owners. All members then compare their copies. Check the disk.";

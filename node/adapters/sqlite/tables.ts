@@ -18,19 +18,22 @@ import { decodeIdentity, encodeIdentity } from "../../core/storage/identity-code
 import { md5Digester } from "../runtime.ts";
 import { damagedFile, isDamage, renewTable, type SideTableName, toDatabaseFailure } from "./schema.ts";
 
-/**
- * Converts a row's columns as SQLite gives them. If a bit rots in the header of a row, the type of a column
- * changes. What was a blob comes back as null or as a number, whatever the schema says. Such a row is passed
- * on as one that fails its check (storage/rows.ts). So it is reported and copied from another owner, like any
- * damaged row.
- */
+/** Row conversion, and the SQLite implementations of the tables that accompany the records. */
+
+
 const POSITION_BYTES = 16;
 const DIGEST_BYTES = 16;
 const nothing = new Uint8Array(0);
 const noDigest = new Uint8Array(DIGEST_BYTES);
 const nobody: readonly string[] = [];
 
-/** @param columns position, digest, mine, hint_for, record */
+/**
+ * Converts a row from SQLite. A bit flip in a row header changes a column's type, so a blob can come back as
+ * null or a number regardless of the schema. Such a row is returned as one that fails validation
+ * (storage/rows.ts), so that it is reported and repaired like any other corrupt row.
+ *
+ * @param columns position, digest, local_actor, hint_for, record
+ */
 export function toRow(columns: readonly unknown[], position: Uint8Array): StoredRow {
   const [, digest, mine, owners, record] = columns;
   const hintFor = typeof owners === "string" ? ownersOf(owners) : undefined;
@@ -39,12 +42,12 @@ export function toRow(columns: readonly unknown[], position: Uint8Array): Stored
   return { ...unreadableRow(position), hintFor: hintFor ?? nobody };
 }
 
-/** There is, or was, a row at this position. It fails its check. */
+/** A placeholder that fails validation, for a row at this position that cannot be read. */
 export function unreadableRow(position: Uint8Array): StoredRow {
   return { position, digest: noDigest, mine: nothing, hintFor: nobody, record: UNREADABLE_RECORD };
 }
 
-/** Skips rows without a valid position, because no request can ask for them. */
+/** Skips rows without a valid position, because no request can address them. */
 export function toRows(rows: readonly (readonly unknown[])[]): StoredRow[] {
   return rows.flatMap((columns) => (isPosition(columns[0]) ? [toRow(columns, columns[0])] : []));
 }
@@ -55,26 +58,29 @@ export function toDigests([position, digest]: readonly unknown[]): RowDigest[] {
   return [{ position, digest: isBytes(digest, DIGEST_BYTES) ? digest : noDigest }];
 }
 
-/** Comes before the owners of a marker. So markers can be counted without reading a row. */
+/** Precedes the owners of a hint marker, so that markers can be counted from the index alone. */
 export const MARKER = "marker ";
 
 /** Separates the owners from their checksum. */
 const SEAL = " #";
 const SEAL_HEX = 8;
 
-/** The column hint_for: "marker "? · owners · " #" · checksum. The row's digest does not cover it. */
+/** Encodes the hint_for column: "marker "? · owners · " #" · checksum. The row's digest does not cover it. */
 export function textOf(hintFor: readonly string[], record: Uint8Array): string {
   if (hintFor.length === 0) return "";
   const owners = hintFor.join(" ");
   return sealed(record.length === 0 ? MARKER + owners : owners);
 }
 
-/** Adds the checksum. It is equal for all rows with the same owners: they stay together in the index. */
+/** The checksum depends only on the owners, so rows with the same owners stay adjacent in the index. */
 export function sealed(owners: string): string {
   return owners + SEAL + createHash("md5").update(owners).digest("hex").slice(0, SEAL_HEX);
 }
 
-/** Undefined if a bit rotted. Then the owners of the row are unknown. */
+/**
+ * Decodes the hint_for column. Returns undefined if it is corrupt, in which case the row's owners are
+ * unknown.
+ */
 export function ownersOf(hintFor: string): readonly string[] | undefined {
   if (hintFor === "") return nobody;
   const owners = hintFor.slice(0, -(SEAL.length + SEAL_HEX));
@@ -90,7 +96,7 @@ function isBytes(value: unknown, length?: number): value is Uint8Array {
   return value instanceof Uint8Array && (length === undefined || value.length === length);
 }
 
-/** The list of due rows behind the core's port. If it was damaged and begins again, the scrub fills it. */
+/** The expiry index. If it is recreated after corruption, the scrub repopulates it. */
 export class SqliteDue implements DueTable {
   readonly #table: SideTable;
   readonly #add: Sqlite.Statement;
@@ -139,7 +145,7 @@ export class SqliteDue implements DueTable {
   }
 }
 
-/** The log of replaced attempts behind the core's port. Row 0 is the tail, and the pages count up from 1. */
+/** The log of superseded writes. Row 0 is the tail, and pages are numbered from 1. */
 export class SqliteReplaced implements ReplacedTable {
   readonly #table: SideTable;
   readonly #tail: Sqlite.Statement;
@@ -151,7 +157,7 @@ export class SqliteReplaced implements ReplacedTable {
   constructor(connection: Sqlite.Database, table: SideTable) {
     this.#table = table;
     this.#tail = connection.prepare("SELECT entries FROM replaced WHERE id = 0").pluck();
-    // It leaves the index alone, so a commit writes one page for it.
+    // Does not touch the index, so it adds only one page to a commit.
     this.#writeTail = connection.prepare(
       `INSERT INTO replaced (id, latest_ms, entries) VALUES (0, 0, ?)
        ON CONFLICT (id) DO UPDATE SET entries = excluded.entries`,
@@ -186,8 +192,8 @@ export class SqliteReplaced implements ReplacedTable {
 }
 
 /**
- * The tables of the Merkle tree behind the core's port. They share the connection of the rows, and so their
- * transactions. The small columns of a block come before its leaves: heads are read without the leaves.
+ * The Merkle tree tables. They share the records' connection and therefore their transactions. A block's
+ * small columns precede its leaves, so that heads can be read without the leaves.
  */
 export class SqliteTree implements TreeTables {
   readonly #file: string;
@@ -262,7 +268,7 @@ export class SqliteTree implements TreeTables {
     this.#try(() => this.#dropChanges.run(through));
   }
 
-  /** If a bit rots in the header of a row, the types of its columns change. */
+  /** A bit flip in a row header changes the types of its columns. */
   #requireBytes(...values: readonly unknown[]): void {
     if (!values.every((value) => value instanceof Uint8Array)) throw damagedFile(this.#file, "its hash tree");
   }
@@ -277,9 +283,9 @@ export class SqliteTree implements TreeTables {
 }
 
 /**
- * What a database says about itself (node/core/storage/writer/identity.ts), as one row. Every commit writes it, so its place
- * matters. In a table of its own, it would cost each commit one more page of 4 KiB: a quarter of what a
- * single put writes. So it is the last row of the list of changes, on a page that every commit writes anyway.
+ * The row that holds the store identity (node/core/storage/writer/identity.ts). Every commit writes it, so a
+ * separate table would cost each commit another 4 KiB page, a quarter of what a single put writes. It is
+ * therefore the last row of merkle_changes, on a page that every commit writes anyway.
  */
 export const IDENTITY_SEQ = Number.MAX_SAFE_INTEGER;
 
@@ -297,7 +303,10 @@ export class SqliteIdentity {
     );
   }
 
-  /** Undefined if it was never written or is damaged: then the file counts as new. Throws DatabaseFailure. */
+  /**
+   * Returns undefined if the identity is missing or corrupt, so that the file counts as new. Throws
+   * DatabaseFailure.
+   */
   read(): StoreIdentity | undefined {
     try {
       const stored = this.#read.get();
@@ -318,15 +327,15 @@ export class SqliteIdentity {
 }
 
 /**
- * A table beside the rows, whose damage must not stop the writes. If it is damaged, a reader finds nothing in
- * it. The writer begins a new one in its next transaction.
+ * An auxiliary table whose corruption must not block writes. Readers treat a corrupt table as empty, and the
+ * writer recreates it in its next transaction.
  */
 export class SideTable {
   readonly #connection: Sqlite.Database;
   readonly #name: SideTableName;
   readonly #file: string;
   readonly #isWriter: boolean;
-  /** What happens to the damaged table in the next transaction; undefined if it is sound. */
+  /** How the next transaction disposes of the corrupt table. Undefined if the table is intact. */
   #renewal: "drop" | "set_aside" | undefined;
 
   constructor(connection: Sqlite.Database, name: SideTableName, of: { file: string; isWriter: boolean }) {
@@ -336,12 +345,12 @@ export class SideTable {
     this.#isWriter = of.isWriter;
   }
 
-  /** True if the next transaction must begin with `renew`. */
+  /** Whether the next transaction must start with `recreate`. */
   get isDamaged(): boolean {
     return this.#renewal !== undefined;
   }
 
-  /** Throws DatabaseFailure. Then roll back, and call it once more. */
+  /** Throws DatabaseFailure, in which case the caller should roll back and call it once more. */
   renew(): void {
     const how = this.#renewal!;
     this.#renewal = how === "drop" ? "set_aside" : undefined;
@@ -351,7 +360,7 @@ export class SideTable {
 
   /**
    * Runs statements on the table. Throws DatabaseFailure.
-   * @param ifDamaged what a reader answers then
+   * @param fallback what a reader returns if the table is corrupt
    */
   run<T>(statements: () => T, ifDamaged: T): T {
     try {

@@ -11,33 +11,36 @@ import { DiskWatermark, type StorageMode } from "./disk-space.ts";
 import { PortPipe, startThread, type StorageThread } from "./worker.ts";
 
 /**
- * This node's storage: one writer thread, some reader threads and one checkpoint thread over data.db and
- * hints.db. It also has the lock on their directory, and the watch on free space. The network thread touches
- * no database.
+ * Starts a node's storage: one writer thread, several reader threads and one checkpoint thread on data.db and
+ * hints.db, along with the directory lock and the disk watermark. The network thread never touches a
+ * database.
  */
 export interface StorageOptions {
   readonly dataDir: string;
-  /** Reader threads; at least 1. */
+  /** Number of reader threads; at least 1. */
   readonly readers?: number;
   readonly limits: StorageLimits;
-  /** Writes that wait for the disk; more are refused. */
+  /** Maximum bytes of writes queued for the disk. Further writes are rejected. */
   readonly maxWriteQueueBytes?: number;
   readonly clock: Clock;
   readonly timers: Timers;
   readonly observer: Observer;
-  /** A storage thread died, or its state is unknown. The process must end. The store answers nothing more. */
+  /**
+   * Called if a storage thread dies or its state is unknown. The store serves nothing more, so the process
+   * must exit.
+   */
   onFatal(error: Error): void;
-  /** The node became read-only, or writable again. For logs and alarms. */
+  /** Called when the node becomes read-only or writable again, for logging and alerting. */
   onMode?(mode: StorageMode, reason: string): void;
-  /** Less free space than this makes the node read-only. */
+  /** The node becomes read-only below this much free space. */
   readonly minFreeBytes?: number;
   readonly ballastBytes?: number;
-  /** Page cache of the writer and of each reader, for each of the two files. */
+  /** Page cache size of the writer and of each reader, per database file. */
   readonly writerCacheBytes?: number;
   readonly readerCacheBytes?: number;
-  /** Pages of 4 KiB in a log before it is checkpointed. The log grows to about twice that. */
+  /** Number of 4 KiB pages in a WAL that triggers a checkpoint. The WAL grows to about twice that. */
   readonly minCheckpointPages?: number;
-  /** Quota of each database file. Undefined: no limit. */
+  /** Quota for each database file. Undefined means no limit. */
   readonly maxFileBytes?: number;
   readonly measureFreeBytes?: () => Promise<number>;
 }
@@ -45,24 +48,27 @@ export interface StorageOptions {
 export interface Storage {
   readonly store: StoreClient;
   mode(): StorageMode;
-  /** For people. Empty while the node takes writes. */
+  /** Human-readable. Empty while the node accepts writes. */
   readOnlyReason(): string;
-  /** For metrics: never waits for a storage thread. */
+  /** For metrics. Never waits for a storage thread. */
   stats(): StorageStats;
-  /** Waits some seconds at most for open requests, checkpoints, closes the files, frees the directory. */
+  /**
+   * Waits a few seconds for in-flight requests, then checkpoints, closes the files and releases the
+   * directory.
+   */
   close(): Promise<void>;
 }
 
 interface StorageStats {
   readonly dataRows: number;
-  /** Deleted keys in data.db, as counted in the last few seconds. */
+  /** Deleted keys in data.db. Updated every few seconds. */
   readonly tombstones: number;
   readonly hintRows: number;
-  /** The hint rows that are markers. */
+  /** Hint rows that are hint markers. */
   readonly hintMarkers: number;
-  /** Bytes in use inside hints.db. They count for its limit. */
+  /** Bytes in use in hints.db, which is what its limit applies to. */
   readonly hintBytesUsed: number;
-  /** Hint rows by the owner that they wait for. One row may wait for several. */
+  /** Hint rows by owner. One row can be a hint for several owners. */
   readonly hintsByOwner: ReadonlyMap<string, number>;
   readonly dataBytes: number;
   readonly dataLogBytes: number;
@@ -76,8 +82,8 @@ const DEFAULTS = {
   readers: 2,
   minFreeBytes: 64 * MEBIBYTE,
   ballastBytes: 16 * MEBIBYTE,
-  // SQLite walks the whole cache at nearly every commit. So more is slower until a file has 1 GiB
-  // (docs/explanation/decisions/0010).
+  // SQLite scans the entire cache on nearly every commit, so a larger cache is slower until the file reaches
+  // 1 GiB (docs/explanation/decisions/0010).
   writerCacheBytes: 4 * MEBIBYTE,
   readerCacheBytes: MEBIBYTE,
   maxWriteQueueBytes: defaultStoreClientLimits.writes.maxBytes,
@@ -108,7 +114,7 @@ export async function startStorage(options: StorageOptions): Promise<Storage> {
 
 interface Opened {
   readonly threads: StorageThread[];
-  /** For the syncs of the checkpoints. */
+  /** Used by the checkpoint thread to sync the database files. */
   readonly handles: FileHandle[];
 }
 
@@ -121,7 +127,7 @@ async function startThreads(
   const { dataDir, limits, maxFileBytes } = options;
   const settings = { ...DEFAULTS, ...withoutUndefined(options) };
   const start = async (name: string, script: string, data: Record<string, unknown>): Promise<void> => {
-    // Tests run this module from its source, nodes run it compiled.
+    // Tests run this module from source, whereas nodes run the compiled version.
     const url = new URL(script + extname(import.meta.url), import.meta.url);
     threads.push(await startThread({ name, script: url, data: { dataDir, ...data }, onFatal }));
   };
@@ -140,14 +146,14 @@ async function startThreads(
   });
 }
 
-/** Closes in reverse order. The writer closes last, and leaves no log behind. */
+/** Closes in reverse order, so that the writer closes last and leaves no WAL behind. */
 async function closeAll({ threads, handles }: Opened): Promise<void> {
   for (const thread of threads.toReversed()) await thread.close();
-  // Not earlier: the process loses all its locks on a file when it closes any handle of it.
+  // These must be closed last, because closing any handle of a file drops all of the process's locks on it.
   for (const handle of handles) await handle.close();
 }
 
-/** Passes on the first fatal error, and fails every request that the store has not answered. */
+/** Reports the first fatal error and fails all of the store's pending requests. */
 class FatalRelay {
   readonly #onFatal: (error: Error) => void;
   store: StoreClient | undefined;
@@ -263,7 +269,7 @@ class Running implements Storage {
     }
   }
 
-  /** If the read fails, the previous count stays. Gets and the scrub report a failing disk. */
+  /** If the read fails, the previous count is kept. Gets and the scrub already report a failing disk. */
   async #countTombstones(): Promise<void> {
     const read = await this.store.countTombstones();
     if (read.status === "read") this.#tombstones = read.count;
@@ -297,14 +303,14 @@ class Running implements Storage {
   }
 }
 
-/** What the writer found when it opened its files. */
+/** Returns what the writer reported when it opened the databases. */
 function openedBy({ facts }: StorageThread) {
   const { rows, hintBytes, opened } = facts;
   invariant(opened !== undefined, "the first storage thread is the writer, and says what it opened");
   return { rows, hintBytes, opened };
 }
 
-/** 0 if the file does not exist: a clean close deletes the log. */
+/** Returns 0 if the file does not exist, because a clean close deletes the WAL. */
 async function sizeOf(path: string): Promise<number> {
   return stat(path).then(
     ({ size }) => size,
@@ -312,7 +318,7 @@ async function sizeOf(path: string): Promise<number> {
   );
 }
 
-/** An option that is present but undefined must not hide its default. */
+/** An option that is explicitly undefined must not override its default. */
 function withoutUndefined(options: StorageOptions): Partial<typeof DEFAULTS> {
   return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
 }

@@ -9,25 +9,34 @@ import { DatabaseFailure, type DatabaseFailureCode, type OpenedStore } from "../
 import type { MessagePipe } from "../../core/ports/runtime.ts";
 import type { RowCounts } from "../../core/storage/rows.ts";
 
-/** A running storage thread, seen from the network thread. */
+/** Worker thread plumbing for the storage threads: startup, shutdown and message passing, on both sides. */
+
+
+/** The network thread's handle to a running storage thread. */
 export interface StorageThread {
-  /** This side's end of the pipe for packed commands and replies. */
+  /** This side of the channel for encoded commands and replies. */
   readonly port: MessagePort;
   readonly facts: ThreadFacts;
-  /** Resolves when the thread has closed its files and ended. */
+  /** Resolves when the thread has closed its files and exited. */
   close(): Promise<void>;
 }
 
 interface StartThread {
   readonly name: string;
   readonly script: URL;
-  /** Passed to the thread as workerData, beside `port`. */
+  /** Passed to the thread as workerData, along with `port`. */
   readonly data: Readonly<Record<string, unknown>>;
-  /** The thread died after it was ready. The process must end: the state of what it accepted is unknown. */
+  /**
+   * Called if the thread dies after startup. The process must exit, because the state of its writes is
+   * unknown.
+   */
   onFatal(error: Error): void;
 }
 
-/** Nearly all objects of a storage thread end with their batch. V8 would give each thread 48 MiB for them. */
+/**
+ * Nearly all objects in a storage thread die with their batch, yet V8 would reserve 48 MiB per thread for
+ * them.
+ */
 const RESOURCE_LIMITS = { maxYoungGenerationSizeMb: 3 };
 const ADVICE = "All acknowledged writes are on disk: start the node again";
 
@@ -76,14 +85,14 @@ function opened(worker: Worker, name: string): Promise<ThreadFacts> {
 }
 
 /**
- * The thread's own side of every storage thread. It opens its files, reports success or the reason of a
- * failure, and closes when told. Later errors are not caught: if its state is unknown, the process must end.
+ * The message with which a storage thread reports whether it could open its files. Later errors are not
+ * caught, because the process must exit if a thread's state is unknown.
  */
 type ThreadOpened =
   | { readonly kind: "ready"; readonly facts: ThreadFacts }
   | { readonly kind: "failed"; readonly code: string; readonly message: string };
 
-/** What a thread found when it opened its files. Only the writer reports any facts. */
+/** What a thread found when it opened its files. Only the writer reports anything. */
 interface ThreadFacts {
   readonly rows?: RowCounts;
   /** Bytes in use in hints.db. */
@@ -117,8 +126,8 @@ export function serveThread(open: () => ServedThread): void {
 }
 
 /**
- * A MessagePipe over a message port. Bytes are transferred, not cloned. One wake-up handles everything that
- * has arrived, then calls `onDrained`. There the writer cuts its batches.
+ * A MessagePipe over a MessagePort that transfers buffers instead of cloning them. Each wake-up handles all
+ * queued messages and then calls `onDrained`, which is where the writer cuts its batches.
  */
 export class PortPipe implements MessagePipe {
   readonly #port: MessagePort;
@@ -130,7 +139,9 @@ export class PortPipe implements MessagePipe {
     this.#onDrained = onDrained;
   }
 
-  /** `message` must own its whole buffer, because a view of a pooled or shared one cannot be transferred. */
+  /**
+   * `message` must own its entire buffer, because a view of a pooled or shared buffer cannot be transferred.
+   */
   post(message: Uint8Array): void {
     this.#port.postMessage(message, [message.buffer as ArrayBuffer]);
   }
@@ -144,7 +155,7 @@ export class PortPipe implements MessagePipe {
     });
   }
 
-  /** Handles everything that has arrived, without going back to the event loop. */
+  /** Handles all queued messages without returning to the event loop. */
   drain(): void {
     for (
       let next = receiveMessageOnPort(this.#port);

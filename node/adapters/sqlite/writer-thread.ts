@@ -6,7 +6,9 @@ import { SHARED, storageFiles } from "./data-dir.ts";
 import { SqliteDatabase } from "./database.ts";
 import { PortPipe, serveThread } from "./worker.ts";
 
-/** The only thread that writes. It moves messages. core/storage cuts the batches and acknowledges them. */
+/**
+ * The only thread that writes. It just relays messages; core/storage forms the batches and acknowledges them.
+ */
 interface WriterThreadData {
   readonly dataDir: string;
   readonly cacheBytes: number;
@@ -17,7 +19,7 @@ interface WriterThreadData {
   readonly port: MessagePort;
 }
 
-/** A reader in the middle of a message holds the log for about a millisecond. */
+/** A reader that is processing a message holds the WAL for about a millisecond. */
 const RESTART_WAIT_MS = 20;
 
 const { dataDir, cacheBytes, maxFileBytes, limits, shared, port } = workerData as WriterThreadData;

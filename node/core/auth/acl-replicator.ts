@@ -20,22 +20,25 @@ import {
 } from "./acl.ts";
 
 /**
- * Keeps this node's access document: on disk, in memory for each request, and in step with the other nodes.
- * Any node takes a change. Gossip says which document each node has, and a node with an earlier one fetches
- * the later one. No majority is needed, so access can be taken away while most nodes are down. A node that is
- * cut off keeps its document until it is back.
+ * Replicates the access control list (ACL) and keeps this node's copy on disk and in memory. Any node accepts
+ * an update. Gossip advertises each node's ACL version, and a node with an older version fetches the newer
+ * one. No majority is required, so access can be revoked while most nodes are down. An isolated node keeps
+ * enforcing its own version until it reconnects.
  *
- * Invariant: the node that takes a change has it on stable storage before it counts anywhere. The others do
- * not wait for their disks. Otherwise a full or stalled disk would keep a removed user in.
+ * Invariant: the node that accepts an update persists it before it takes effect anywhere. Other nodes apply
+ * it without waiting for their disks, because a full or stalled disk would otherwise leave a removed user
+ * with access.
  */
+
+
 interface AclReplicatorDeps extends Runtime {
   readonly store: AccessStore;
-  /** What requests without credentials may do while the cluster has no document. */
+  /** The permissions of unauthenticated requests while the cluster has no ACL. */
   readonly anonymous: Anonymous;
   readonly rpc: Rpc;
-  /** The documents of the other nodes that answer, as they say. */
+  /** The ACL versions that healthy peers advertise. */
   readonly others: () => readonly HeldAccess[];
-  /** Gossips with all peers now, so that a change does not wait for a round. */
+  /** Gossips with all peers immediately, so that an update does not wait for the next round. */
   readonly tellAll: () => void;
 }
 
@@ -44,7 +47,6 @@ interface HeldAccess {
   readonly stamp: AccessVersion;
 }
 
-/** Why a change was refused. */
 type AccessRefusal = CoreError<"version_conflict" | "invalid_request" | "storage_failed" | "busy">;
 
 interface Kept {
@@ -52,23 +54,23 @@ interface Kept {
   readonly stamp: AccessVersion;
 }
 
-/** The caller validates the document itself, so that it can stop fetching one that it cannot read. */
+/** The caller validates the document itself, so that it can stop fetching a version that it cannot parse. */
 const GET_ACCESS = endpoint("access.get", empty, json(Type.Object({ document: Type.Unknown() })), "control");
 
 const FETCH_TIMEOUT_MS = 2_000;
-/** Most changes that wait for the disk. Each may have a megabyte. */
+/** Limits the updates waiting for the disk, each of which can be up to 1 MiB. */
 const MAX_WAITING = 16;
 const CLOSED: AccessRules = { anonymous: "none", users: {} };
 
 export class AclReplicator {
   readonly #parts: AclReplicatorDeps;
   #kept: Kept | undefined;
-  /** What the file has. */
+  /** The document that is on disk. */
   #stored: AccessDocument | undefined;
   #isStoring = false;
   #current: Access;
   #problem = "";
-  /** The last document that could not be read. It is not fetched again. */
+  /** The last version that failed validation. It is not fetched again. */
   #refused: AccessVersion | undefined;
   #isFetching = false;
   #lastChange: Promise<unknown> = Promise.resolve();
@@ -80,7 +82,7 @@ export class AclReplicator {
     parts.rpc.handle(GET_ACCESS, () => ({ document: this.#kept?.document ?? null }));
   }
 
-  /** Reads what this node knew when it stopped. With a broken file, the node lets nobody in. */
+  /** Loads the persisted ACL. If the file is corrupt, the node fails closed and denies all access. */
   load(): void {
     try {
       const bytes = this.#parts.store.load();
@@ -93,31 +95,30 @@ export class AclReplicator {
     }
   }
 
-  /** Who may do what now. Another state is another object. */
+  /** The ACL currently in force. Each version is a new object. */
   get current(): Access {
     return this.#current;
   }
 
-  /** What `current` follows. */
+  /** The rules from which `current` was built. */
   rules(): AccessRules {
     if (this.#kept !== undefined) return this.#kept.document;
     return this.#problem === "" ? { anonymous: this.#parts.anonymous, users: {} } : CLOSED;
   }
 
-  /** Undefined without a document. */
+  /** Undefined if this node has no ACL. */
   stamp(): AccessVersion | undefined {
     return this.#kept?.stamp;
   }
 
-  /** Why this node has no document though there is one, for people. Empty if all is well. */
+  /** Explains why this node lacks an ACL although the cluster has one. Empty if there is no problem. */
   get problem(): string {
     return this.#problem;
   }
 
   /**
-   * Gives the document its next version. `seen`: the version that the author of the change has read; 0 if
-   * there was none. If the rules are those that count already, nothing changes. So a change can be sent
-   * again.
+   * Replaces the rules and increments the version. `expectedVersion` is the version that the client read, or
+   * 0 if there was none. Submitting the rules already in force is a no-op, so the request can be retried.
    */
   async replace(rules: AccessRules, seen: number): Promise<AccessVersion | AccessRefusal> {
     await this.#fetchLater();
@@ -125,7 +126,7 @@ export class AclReplicator {
       return refuse("busy", `this node still has to store ${MAX_WAITING} changes: retry in a second`);
     const changed = await this.#oneByOne(async () => {
       const version = this.#kept?.document.version ?? 0;
-      // A change of an earlier document would be lost, or would undo one that its author never saw.
+      // An update based on an outdated document would be lost, or would undo one that its author never saw.
       if (this.#isBehind())
         return refuse(
           "version_conflict",
@@ -154,7 +155,7 @@ export class AclReplicator {
     return changed;
   }
 
-  /** Gossip has brought news: fetches the document of a node that has a later one. */
+  /** Called after gossip arrives. Fetches a newer ACL if a peer has one, and retries a failed save. */
   heard(): void {
     void this.#fetchLater();
     void this.#storeKept();
@@ -179,13 +180,13 @@ export class AclReplicator {
     }
   }
 
-  /** Whether a node that answers has a later document, also one that this node could not read. */
+  /** Whether a healthy peer has a newer ACL, including one that this node could not parse. */
   #isBehind(): boolean {
     const own = this.#kept?.stamp;
     return this.#parts.others().some(({ stamp }) => own === undefined || compareAccess(stamp, own) > 0);
   }
 
-  /** The nodes with the latest document of all, if this node has an earlier one. */
+  /** Returns the peers that have the newest ACL, if it is newer than this node's. */
   #latestOf(others: readonly HeldAccess[]): readonly HeldAccess[] {
     const passed = [this.#kept?.stamp, this.#refused].filter((stamp) => stamp !== undefined);
     const later = others.filter(({ stamp }) => passed.every((each) => compareAccess(stamp, each) > 0));
@@ -210,7 +211,7 @@ export class AclReplicator {
     return own === undefined || compareAccess(stampOfAccess(document, this.#parts.hash), own) > 0;
   }
 
-  /** Brings the file up to date. If that fails, the next gossip tries again. Never rejects. */
+  /** Brings the file up to date. A failure is retried after the next gossip message. Never rejects. */
   async #storeKept(): Promise<void> {
     if (this.#isStoring || this.#stored === this.#kept?.document) return;
     this.#isStoring = true;
@@ -218,7 +219,7 @@ export class AclReplicator {
     this.#isStoring = false;
   }
 
-  /** Undefined if it is stored. Only for use within `#oneByOne`. Never rejects. */
+  /** Resolves to undefined on success and never rejects. Call only within `#serialize`. */
   async #save(document: AccessDocument): Promise<AccessRefusal | undefined> {
     try {
       await this.#parts.store.save(accessBytes(document));

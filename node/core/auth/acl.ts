@@ -14,55 +14,53 @@ import { MAX_BUCKET_BYTES, isBucketName } from "../ring/document.ts";
 
 const utf8 = new TextEncoder();
 
-/**
- * Who may read and write what, as one document for the whole cluster. Each change gives it the next version.
- */
+/** The cluster-wide access control list (ACL). Each update increments its version. */
 export interface AccessDocument extends AccessRules {
-  /** From 1 on. */
+  /** Starts at 1. */
   readonly version: number;
 }
 
 export interface AccessRules {
-  /** What a request without credentials may do, in every bucket. */
+  /** The permissions of unauthenticated requests, in every bucket. */
   readonly anonymous: Anonymous;
   readonly users: Readonly<Record<string, AccessUser>>;
 }
 
-/** "write": read and write. */
+/** "write" includes "read". */
 export type Anonymous = "none" | "read" | "write";
 export type Right = "read" | "write";
 
 export interface AccessUser {
-  /** Each of them is good. So a password is replaced without a gap. */
+  /** Any of them is accepted, so that a password can be rotated without downtime. */
   readonly passwords: readonly AccessPassword[];
   readonly buckets: readonly BucketPermissions[];
 }
 
 export interface AccessPassword {
-  /** Of the password, in hex. Passwords are long and random, so that a fast hash protects them. */
+  /** The hex SHA-256 of the password. A fast hash suffices because passwords are long and random. */
   readonly sha256: string;
-  /** ISO 8601, in UTC. Without it, the password is good until it is removed. */
+  /** ISO 8601 in UTC. Without it, the password is valid until it is removed. */
   readonly until?: string;
 }
 
 export interface BucketPermissions {
-  /** The name of a bucket, or the beginning of names before one final `*`. */
+  /** A bucket name, or a prefix followed by `*`. */
   readonly name: string;
   readonly can: readonly Right[];
 }
 
-/** Names one state of the document. Nodes gossip it. */
+/** Identifies one version of the ACL in gossip. */
 export interface AccessVersion {
   readonly version: number;
   readonly hash: string;
 }
 
-/** Positive if `a` is the later state. Two nodes may give out one version. Then the greater hash wins. */
+/** Positive if `a` is newer. If two nodes assign the same version number, the greater hash wins. */
 export function compareAccess(a: AccessVersion, b: AccessVersion): number {
   return a.version - b.version || (a.hash < b.hash ? -1 : a.hash === b.hash ? 0 : 1);
 }
 
-/** Equal documents have equal bytes, if both are in canonical form. */
+/** Equal documents in canonical form have equal bytes. */
 export function accessBytes(document: AccessDocument): Uint8Array {
   return utf8.encode(JSON.stringify(document));
 }
@@ -71,9 +69,9 @@ export function stampOfAccess(document: AccessDocument, hash: Digester): AccessV
   return { version: document.version, hash: toHex(hash.md5(accessBytes(document))) };
 }
 
-/** Somebody whose requests are let in. */
+/** The identity on whose behalf a request runs. */
 export class Caller {
-  /** Empty for a request without credentials. */
+  /** Empty for an unauthenticated request. */
   readonly name: string;
   readonly #grants: readonly Grant[];
 
@@ -82,27 +80,24 @@ export class Caller {
     this.#grants = buckets.map(grantOf);
   }
 
-  /** `bucket`: the bytes of its name. Undefined if the request is about all buckets. */
+  /** `bucket` is the bucket's name, or undefined if the request concerns all buckets. */
   may(right: Right, bucket: Uint8Array | undefined): boolean {
     return this.#grants.some((grant) => grant[right] && isNamedBy(grant, bucket));
   }
 }
 
-/** A user whose password was right. */
+/** The result of a successful authentication. */
 export interface SignedIn {
   readonly caller: Caller;
-  /** When the password ends, in milliseconds since 1970. It may be infinite. */
+  /** When the password expires, in milliseconds since the Unix epoch, or Infinity. */
   readonly untilMs: number;
 }
 
-/**
- * Decides who may do what, by one state of the access document. It never changes: another state of the
- * document makes another `Access`.
- */
+/** An immutable, compiled form of one ACL version, used for authentication and authorization. */
 export class Access {
-  /** What requests without credentials may do. Undefined if they may do nothing. */
+  /** The principal for unauthenticated requests, or undefined if they have no permissions. */
   readonly anonymous: Caller | undefined;
-  /** The user that always exists (common/api/credentials.ts). */
+  /** The built-in user (common/api/credentials.ts). */
   readonly cluster = new Caller("cluster", everywhere("write"));
   readonly #users: ReadonlyMap<string, { passwords: readonly AccessPassword[]; caller: Caller }>;
 
@@ -116,7 +111,7 @@ export class Access {
     );
   }
 
-  /** `sha256`: of the password that was shown, in hex. Undefined if the user or the password is unknown. */
+  /** `sha256` is the hex hash of the presented password. Returns undefined if the credentials are invalid. */
   signIn(name: string, sha256: string, nowMs: number): SignedIn | undefined {
     const user = this.#users.get(name);
     const ends = user?.passwords.filter((password) => password.sha256 === sha256).map(endOf) ?? [];
@@ -133,7 +128,7 @@ interface Grant {
   readonly read: boolean;
   readonly write: boolean;
   readonly bytes: Uint8Array;
-  /** Whether names may go on after `bytes`. */
+  /** Whether `bytes` is a prefix rather than an exact name. */
   readonly isPrefix: boolean;
 }
 
@@ -159,7 +154,7 @@ export class AccessInvalid extends InvalidField {
 }
 
 export const MAX_ACCESS_BYTES = 1024 * 1024;
-/** It always exists, with a password made from the cluster secret (common/api/credentials.ts). */
+/** The built-in user, whose password is derived from the cluster secret (common/api/credentials.ts). */
 const CLUSTER_USER = "cluster";
 const USER_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,319}$/;
 const RIGHTS = ["read", "write"] as const;
@@ -219,7 +214,7 @@ export function checkAccessRules(value: unknown): AccessRules {
   return canonicalize(checkRuleFields(value));
 }
 
-/** Checks the user names, and orders users, fields and rights so that equal rules have equal bytes. */
+/** Validates the user names, and sorts users, fields and permissions so that equal rules have equal bytes. */
 function canonicalize({ anonymous, users }: AccessRules): AccessRules {
   const entries = Object.entries(users)
     .sort(([a], [b]) => (a < b ? -1 : 1))
@@ -246,11 +241,13 @@ function checkUserName(name: string): string {
   throw new AccessInvalid("users", `the name ${quote(name)} is not ${rule}`);
 }
 
-/** A time as people write it, without the machine's calendar: the core has no `Date`. */
+/** ISO 8601 timestamps are parsed by hand, because the core does not use `Date`. */
 const UTC_TIME = /^(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)(?:\.(\d{1,3}))?Z$/;
 const DAY_MS = 86_400_000;
 
-/** Milliseconds since 1970. Undefined unless the text is ISO 8601 in UTC, and that day exists. */
+/**
+ * Returns milliseconds since the Unix epoch, or undefined unless the text is a valid ISO 8601 time in UTC.
+ */
 export function utcMs(text: string): number | undefined {
   const parts = UTC_TIME.exec(text);
   if (parts === null) return undefined;
@@ -264,14 +261,14 @@ export function utcMs(text: string): number | undefined {
 
 type Six = [number, number, number, number, number, number];
 
-/** From 1970 to the first day of the month. Years begin in March here, so that a leap day is the last one. */
+/** Days from 1970 to the first of the month. Years start in March here, so that the leap day comes last. */
 function daysUntil(year: number, month: number): number {
   const marchYear = month > 2 ? year : year - 1;
   const months = (month + 9) % 12;
   const leapDays = Math.floor(marchYear / 4) - Math.floor(marchYear / 100) + Math.floor(marchYear / 400);
-  // Five months have 153 days, in turns of 31 and 30.
+  // From March on, every five months have 153 days, alternating between 31 and 30.
   return marchYear * 365 + leapDays + Math.floor((153 * months + 2) / 5) - DAYS_BEFORE_1970;
 }
 
-/** From March of the year 0. */
+/** Counted from March 1 of year 0. */
 const DAYS_BEFORE_1970 = 719_468;

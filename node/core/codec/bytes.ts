@@ -1,4 +1,9 @@
-/** The bytes do not follow the format: cut short, out of range, or not canonical. */
+/**
+ * Low-level binary encoding: a bounds-checked reader, a growable writer, and conversions between bytes and
+ * text.
+ */
+
+/** The input is truncated, out of range or not in canonical form. */
 export class MalformedBytes extends Error {
   constructor(message: string) {
     super(message);
@@ -6,7 +11,7 @@ export class MalformedBytes extends Error {
   }
 }
 
-/** The result of `decode`, or undefined if it throws MalformedBytes. */
+/** Returns the result of `decode`, or undefined if it throws MalformedBytes. */
 export function unlessMalformed<T>(decode: () => T): T | undefined {
   try {
     return decode();
@@ -19,8 +24,8 @@ export function unlessMalformed<T>(decode: () => T): T | undefined {
 /**
  * Reads what ByteWriter wrote. Every method throws MalformedBytes instead of reading past the end.
  *
- * Bytes that ByteWriter would not have written, such as a varint with a needless byte, are refused. So
- * decoding and encoding again gives the same bytes. Results are views, not copies: keep the buffer unchanged
+ * Non-canonical input, such as a varint with a redundant byte, is rejected, so decoding and re-encoding
+ * always yields the same bytes. Returned byte arrays are views into the buffer, which must not be modified
  * while they are in use.
  */
 export class ByteReader {
@@ -28,7 +33,7 @@ export class ByteReader {
   #offset: number;
   readonly #end: number;
 
-  /** Reads from `offset` up to `end`. Throws RangeError if these are outside the buffer. */
+  /** Reads the range [offset, end). Throws RangeError if it is not within the buffer. */
   constructor(buffer: Uint8Array, offset = 0, end = buffer.length) {
     if (!(offset >= 0 && offset <= end && end <= buffer.length)) {
       throw new RangeError(`bytes ${offset}…${end} of a buffer of ${buffer.length}`);
@@ -57,7 +62,7 @@ export class ByteReader {
     return ((buffer[at]! << 24) | (buffer[at + 1]! << 16) | (buffer[at + 2]! << 8) | buffer[at + 3]!) >>> 0;
   }
 
-  /** 0 … 2^53−1. */
+  /** Reads an integer from 0 to 2^53−1. */
   varint(): number {
     const first = this.u8();
     if (first < 0x80) return first;
@@ -76,13 +81,13 @@ export class ByteReader {
     throw new MalformedBytes("varint exceeds 2^53-1");
   }
 
-  /** A view of the next `length` bytes, not a copy. */
+  /** Returns a view of the next `length` bytes, without copying them. */
   raw(length: number): Uint8Array {
     const at = this.#advance(length);
     return this.#buffer.subarray(at, at + length);
   }
 
-  /** A view of a byte string of at most `max` bytes. */
+  /** Returns a view of a length-prefixed byte string of at most `max` bytes. */
   bytes(max: number): Uint8Array {
     return this.raw(this.#length(max));
   }
@@ -94,7 +99,7 @@ export class ByteReader {
     return ascii ?? decodeUtf8(this.#buffer.subarray(at, at + length));
   }
 
-  /** Throws unless everything was read. If bytes remain, the two sides disagree on the format. */
+  /** Throws if unread bytes remain, which means that reader and writer disagree on the format. */
   end(): void {
     if (this.remaining !== 0) throw new MalformedBytes(`${this.remaining} bytes too many`);
   }
@@ -105,7 +110,7 @@ export class ByteReader {
     return length;
   }
 
-  /** Steps over `count` bytes and returns where they start. */
+  /** Skips `count` bytes and returns the offset at which they start. */
   #advance(count: number): number {
     const at = this.#offset;
     if (count > this.#end - at) this.#cutShort(count);
@@ -118,10 +123,12 @@ export class ByteReader {
   }
 }
 
-/** Short texts, such as content types, are nearly always ASCII. They read faster without the decoder. */
+/** Short strings such as content types are almost always ASCII, and decode faster without TextDecoder. */
 const MAX_ASCII_BYTES = 64;
 
-/** Undefined if a byte is not ASCII. It takes eight at a time: one at a time costs three times as much. */
+/**
+ * Returns undefined if any byte is not ASCII. Decoding eight bytes per step is three times faster than one.
+ */
 function asciiText(buffer: Uint8Array, start: number, end: number): string | undefined {
   let text = "";
   let bits = 0;
@@ -145,10 +152,10 @@ function asciiText(buffer: Uint8Array, start: number, end: number): string | und
   return bits < 0x80 ? text : undefined;
 }
 
-/** A byte order mark is kept as text. Without it the text would encode to other bytes. */
+/** Preserves a byte order mark, because the text would otherwise re-encode to different bytes. */
 const utf8Decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
-/** Throws MalformedBytes if the bytes are not UTF-8. */
+/** Throws MalformedBytes if the bytes are not valid UTF-8. */
 export function decodeUtf8(bytes: Uint8Array): string {
   try {
     return utf8Decoder.decode(bytes);
@@ -158,8 +165,8 @@ export function decodeUtf8(bytes: Uint8Array): string {
 }
 
 /**
- * Appends integers, byte strings and text to a growing buffer. Integers are big-endian, varints are unsigned
- * LEB128.
+ * Appends integers, byte strings and text to a growable buffer. Fixed-width integers are big-endian, and
+ * varints are unsigned LEB128.
  */
 export class ByteWriter {
   #buffer: Uint8Array;
@@ -186,7 +193,9 @@ export class ByteWriter {
     return this;
   }
 
-  /** 0 … 2^53−1. Throws RangeError for any other value, which would read back as another number. */
+  /**
+   * Writes an integer from 0 to 2^53−1. Throws RangeError for any other value, which would not round-trip.
+   */
   varint(value: number): this {
     if (value < 0x80 && value >>> 0 === value) {
       this.#reserve(1);
@@ -194,7 +203,7 @@ export class ByteWriter {
       return this;
     }
     if (!(Number.isSafeInteger(value) && value >= 0)) throw new RangeError(`not a natural number: ${value}`);
-    // A buffer of exactly the right size must not grow just because a varint could take 8 bytes.
+    // Reserve only what this value needs, so that an exactly sized buffer does not have to grow.
     if (this.#buffer.length - this.#length < 8) this.#reserve(varintBytes(value));
     let rest = value;
     while (rest >= 0x80) {
@@ -205,7 +214,7 @@ export class ByteWriter {
     return this;
   }
 
-  /** The bytes as they are, without their length. */
+  /** Writes the bytes without a length prefix. */
   raw(bytes: Uint8Array): this {
     this.#reserve(bytes.length);
     this.#buffer.set(bytes, this.#length);
@@ -213,26 +222,24 @@ export class ByteWriter {
     return this;
   }
 
-  /** Length as a varint, then the bytes. */
+  /** Writes the length as a varint, followed by the bytes. */
   bytes(bytes: Uint8Array): this {
     return this.varint(bytes.length).raw(bytes);
   }
 
-  /** The length of the UTF-8 form as a varint, then the UTF-8 form. */
+  /** Writes the text as a length-prefixed UTF-8 byte string. */
   text(text: string): this {
     if (text.length <= MAX_ASCII_LENGTH && this.#ascii(text)) return this;
     return this.bytes(utf8.encode(text));
   }
 
-  /** Returns what was written. Do not use the writer afterwards: the bytes may share its buffer. */
+  /** Returns the bytes written. They may share the writer's buffer, so do not use the writer afterwards. */
   finish(): Uint8Array {
     const buffer = this.#buffer;
     return this.#length === buffer.length ? buffer : buffer.subarray(0, this.#length);
   }
 
-  /**
-   * Writes an ASCII text, whose length in bytes is its length. If a character is not ASCII, it undoes this.
-   */
+  /** Fast path for ASCII text. Writes nothing and returns false if any character is not ASCII. */
   #ascii(text: string): boolean {
     const start = this.#length;
     this.varint(text.length);
@@ -270,21 +277,19 @@ export class ByteWriter {
 
 const utf8 = new TextEncoder();
 
-/**
- * Short texts, such as content types, are nearly always ASCII. They are written faster without the encoder.
- */
+/** Short strings such as content types are almost always ASCII, and encode faster without TextEncoder. */
 const MAX_ASCII_LENGTH = 64;
 
 export function encodeUtf8(text: string): Uint8Array {
   return utf8.encode(text);
 }
 
-/** Two lowercase hex digits for each byte. */
+/** Encodes the bytes as lowercase hex. */
 export function toHex(bytes: Uint8Array): string {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
-/** How many bytes `varint` writes for this value. */
+/** The encoded size of a varint with this value. */
 export function varintBytes(value: number): number {
   let bytes = 1;
   for (let rest = value; rest >= 0x80; rest = Math.floor(rest / 0x80)) bytes++;
@@ -292,24 +297,24 @@ export function varintBytes(value: number): number {
 }
 
 /**
- * Bytes as a string, with one character for each. Such a string can be the key of a Map. It also is the
- * cheapest way to keep a few bytes: a Uint8Array of its own takes some 200 bytes more.
+ * Converts bytes to a string with one character per byte. The string can be used as a Map key, and is the
+ * cheapest way to store a few bytes: a separate Uint8Array has about 200 bytes of overhead.
  *
- * For 64 KiB at most, because each byte passes the stack.
+ * The input must not exceed 64 KiB, because every byte is passed as an argument on the stack.
  */
 export function latin1Of(bytes: Uint8Array): string {
-  // A spread would run an iterator, at each request.
+  // This is on the hot path, and spread syntax would run an iterator.
   return Reflect.apply(String.fromCharCode, undefined, bytes) as string;
 }
 
-/** The reverse of `latin1Of`. */
+/** The inverse of `toLatin1`. */
 export function bytesOfLatin1(text: string): Uint8Array {
   const bytes = new Uint8Array(text.length);
   for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
   return bytes;
 }
 
-/** The same as `latin1Of(bytes) === text`, without making a string. */
+/** Equivalent to `toLatin1(bytes) === text`, but does not allocate a string. */
 export function isLatin1Of(text: string, bytes: Uint8Array): boolean {
   if (text.length !== bytes.length) return false;
   for (let i = 0; i < bytes.length; i++) if (text.charCodeAt(i) !== bytes[i]) return false;

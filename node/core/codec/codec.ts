@@ -1,20 +1,20 @@
 import { ByteReader, ByteWriter, MalformedBytes, varintBytes } from "./bytes.ts";
 
 /**
- * How a value is written into a message and read from it. A message is declared once, out of the shapes
- * below. The declaration gives its type, its bytes, its size and its bounds:
+ * Serializes values of type T. A message is declared once by composing the codecs in this module, and that
+ * declaration determines its TypeScript type, wire format, size and limits:
  *
- *   const markShape = struct({ life: text(64), at: varint });
- *   type Mark = TypeOf<typeof markShape>; // { readonly life: string; readonly at: number }
+ *   const markCodec = struct({ writerId: text(64), at: varint });
+ *   type Mark = TypeOf<typeof markCodec>; // { readonly writerId: string; readonly at: number }
  *
- * Fields follow each other in the order of the declaration, without names. What every request sends is
- * written by hand, because that is twice as fast.
+ * Fields are written in declaration order, without names. Messages on the hot path have handwritten codecs,
+ * which are twice as fast.
  */
 export interface Shape<T> {
   readonly write: (writer: ByteWriter, value: T) => void;
-  /** Throws MalformedBytes. Byte strings are views of what is read. */
+  /** Throws MalformedBytes. Byte strings in the result are views into the input. */
   readonly read: (reader: ByteReader) => T;
-  /** Upper bound of the bytes that `write` adds. */
+  /** An upper bound on the number of bytes that `write` produces. */
   readonly maxBytes: (value: T) => number;
 }
 
@@ -22,17 +22,17 @@ interface AnyShape extends Omit<Shape<never>, "read"> {
   readonly read: (reader: ByteReader) => unknown;
 }
 
-/** The type of the values that a shape describes. */
+/** The type of the values that a codec reads and writes. */
 export type TypeOf<S extends AnyShape> = ReturnType<S["read"]>;
 
-/** The result can be transferred to another thread. */
+/** Encodes into a new buffer, which can be transferred to another thread. */
 export function encode<T>(shape: Shape<T>, value: T): Uint8Array {
   const writer = new ByteWriter(shape.maxBytes(value));
   shape.write(writer, value);
   return writer.finish();
 }
 
-/** Throws MalformedBytes, also if bytes remain. */
+/** Throws MalformedBytes if the input is invalid or has trailing bytes. */
 export function decode<T>(shape: Shape<T>, bytes: Uint8Array): T {
   const reader = new ByteReader(bytes);
   const value = shape.read(reader);
@@ -40,7 +40,7 @@ export function decode<T>(shape: Shape<T>, bytes: Uint8Array): T {
   return value;
 }
 
-/** 0 … 2^53−1. */
+/** An integer from 0 to 2^53−1. */
 export const varint: Shape<number> = {
   write: (writer, value) => writer.varint(value),
   read: (reader) => reader.varint(),
@@ -57,7 +57,7 @@ export const bool: Shape<boolean> = {
   maxBytes: () => 1,
 };
 
-/** Exactly 16 bytes: an MD5, such as a position or a digest. */
+/** An MD5 hash, such as a ring position or a record digest: exactly 16 bytes. */
 export const md5: Shape<Uint8Array> = {
   write: (writer, value) => writer.raw(value),
   read: (reader) => reader.raw(16),
@@ -72,7 +72,10 @@ export function byteString(most: number): Shape<Uint8Array> {
   };
 }
 
-/** `most`: bytes of UTF-8. With a type argument, the reader takes on trust that the text is of that type. */
+/**
+ * UTF-8 text of at most `maxLength` bytes. A type argument is an unchecked cast: the reader does not validate
+ * it.
+ */
 export function text(most: number): Shape<string>;
 export function text<T extends string>(most: number): Shape<T>;
 export function text<T extends string>(most: number): Shape<T> {
@@ -83,18 +86,18 @@ export function text<T extends string>(most: number): Shape<T> {
   };
 }
 
-/** A sentence for people. It is cut where it is too long. */
+/** A human-readable message, truncated to 1,000 characters. */
 export const sentence: Shape<string> = {
   ...text(4_096),
   write: (writer, value) => writer.text(value.slice(0, 1_000)),
 };
 
-/** A value that takes no bytes, because it is always the same. */
+/** A constant, which takes no bytes on the wire. */
 export function literal<const T extends string | boolean | undefined>(value: T): Shape<T> {
   return { write: () => {}, read: () => value, maxBytes: () => 0 };
 }
 
-/** `most`: items. With Infinity, only the length of the message bounds them. */
+/** A list of at most `maxLength` items. With Infinity, it is bounded only by the size of the message. */
 export function list<T>(item: Shape<T>, most: number): Shape<readonly T[]> {
   return {
     write: (writer, values) => {
@@ -104,7 +107,7 @@ export function list<T>(item: Shape<T>, most: number): Shape<readonly T[]> {
     read: (reader) => {
       const count = reader.varint();
       if (count > most) throw new MalformedBytes(`a list of ${count} exceeds ${most}`);
-      // Grows item by item, so that a wrong count takes no memory.
+      // The array is not preallocated, so that a bogus count cannot exhaust memory.
       const values: T[] = [];
       while (values.length < count) values.push(item.read(reader));
       return values;
@@ -131,7 +134,10 @@ export function struct<F extends Fields>(fields: F): Shape<{ readonly [K in keyo
   };
 }
 
-/** One of several shapes. `nameOf` chooses it. Its index is the first byte, so a new one comes last. */
+/**
+ * A tagged union. `nameOf` selects the alternative, whose index is written as the first byte, so new
+ * alternatives must be added at the end.
+ */
 export function oneOf<F extends Fields>(
   alternatives: F,
   nameOf: (value: TypeOf<F[keyof F]>) => keyof F,
@@ -163,7 +169,7 @@ export function optional<T>(shape: Shape<T>): Shape<T | undefined> {
   };
 }
 
-/** Refuses a value that was read and is not sound. `fault` says what is wrong with it. */
+/** Adds validation to a codec: reading a value that fails `isValid` throws MalformedBytes with `message`. */
 export function checked<T>(shape: Shape<T>, isSound: (value: T) => boolean, fault: string): Shape<T> {
   return {
     ...shape,
@@ -175,21 +181,23 @@ export function checked<T>(shape: Shape<T>, isSound: (value: T) => boolean, faul
   };
 }
 
-/** One commit in the life of a data.db. What was acknowledged at this point must stay there for ever. */
+/**
+ * Identifies one commit of a data.db. Everything that was acknowledged up to this commit must never be lost.
+ */
 export interface StorePoint {
   /**
-   * Which data.db: 16 hex digits. They are drawn when it is created, and again if it was found rolled back.
+   * Identifies the data.db: 16 random hex digits, generated when it is created and after a detected rollback.
    */
   readonly storeId: string;
-  /** Which process start on this data.db: 16 hex digits, drawn at each start. */
+  /** Identifies the process incarnation: 16 random hex digits, generated at every start. */
   readonly runId: string;
-  /** Number of commits so far. */
+  /** The number of commits so far. */
   readonly sequence: number;
 }
 
 const MAX_ID_BYTES = 64;
 
-/** Every acknowledgement contains one, so this is written by hand, and its size is exact. */
+/** Handwritten and exactly sized, because every acknowledgment contains a commit point. */
 export const pointShape: Shape<StorePoint> = {
   write: (writer, { storeId, runId, sequence }) => writer.text(storeId).text(runId).varint(sequence),
   read: (reader) => ({
@@ -197,6 +205,6 @@ export const pointShape: Shape<StorePoint> = {
     runId: reader.text(MAX_ID_BYTES),
     sequence: reader.varint(),
   }),
-  // The ids are ASCII and shorter than 128 characters.
+  // The IDs are ASCII and shorter than 128 characters, so each has a one-byte length prefix.
   maxBytes: ({ storeId, runId, sequence }) => 2 + storeId.length + runId.length + varintBytes(sequence),
 };

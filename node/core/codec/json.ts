@@ -1,15 +1,19 @@
 import type { Digester } from "../ports/runtime.ts";
 import { decodeUtf8, MalformedBytes, toHex } from "./bytes.ts";
 
-/** No document of ours is that deep. Up to this depth it is safe to walk a parsed value recursively. */
+/** JSON helpers: bounded parsing of untrusted input, and checksummed documents for storage. */
+
+
+/** Deeper than any document that DynamoKV uses, and shallow enough to traverse recursively. */
 export const MAX_JSON_DEPTH = 64;
 
 /**
- * Parses JSON from outside this process. `JSON.parse` accepts any depth. But a hundred thousand nested arrays
- * end the first recursion over them, such as a digest, with a RangeError. Throws MalformedBytes.
+ * Parses untrusted JSON, and throws MalformedBytes if it is invalid or exceeds the limits. `JSON.parse`
+ * accepts any depth, but 100,000 nested arrays overflow the stack of the first function that recurses over
+ * the result.
  *
- * @param maxParts of lists, objects and commas. `JSON.parse` makes an object of each pair of brackets. For
- * 8 MiB of them it needs 600 MiB, and two seconds.
+ * @param maxElements limits the total number of arrays, objects and commas. `JSON.parse` allocates an object
+ * for each pair of brackets, so 8 MiB of brackets would take 600 MiB of memory and two seconds.
  */
 export function parseBoundedJson(bytes: Uint8Array, maxParts = Infinity): unknown {
   checkSize(bytes, maxParts);
@@ -20,7 +24,7 @@ export function parseBoundedJson(bytes: Uint8Array, maxParts = Infinity): unknow
   }
 }
 
-/** Counts brackets and commas outside strings. It is exact for valid JSON. */
+/** Counts brackets and commas outside strings. The count is exact for valid JSON. */
 function checkSize(bytes: Uint8Array, maxParts: number): void {
   let depth = 0;
   let parts = 0;

@@ -26,23 +26,23 @@ import type {
   WriteResult,
 } from "./types.ts";
 
-/** While two clients ask for one key at two nodes, both withdraw and wait up to this long. */
+/** The maximum random backoff after two concurrent creates of one key have both withdrawn. */
 const MAX_AGAIN_MS = 40;
 
 /**
- * Writes that depend on the value that is there, in a bucket that shows the latest value.
+ * Executes conditional writes, which depend on the current value, in last-write-wins buckets.
  *
- * Intuition: one owner decides for each key, one client after the other. So no two clients find nothing. But
- * while links break, two nodes may take themselves for that owner. So "create" looks again after it has
- * written. Each write and each look reaches a majority of the owners. Of two writers, at least one therefore
- * sees the other. It withdraws, and begins again.
+ * The first healthy owner of a key serializes its conditional writes, so normally no two clients can both
+ * find the key absent. During a network partition, however, two nodes may each act as that owner. "create"
+ * therefore reads the key again after writing it. Every read and write reaches a majority of the owners, so
+ * at least one of two concurrent writers sees the other, withdraws its value and retries.
  *
- * "add" has no second look. It counts exactly while the owners see each other, and may lose counts while
- * links break.
+ * "add" has no such check. It is exact while the owners can reach each other, but may lose increments during
+ * a network partition.
  */
 export class ConditionalWrites {
   readonly #parts: WriteDeps;
-  /** The last write of each key that is under way. It never rejects. */
+  /** The tail of each key's queue of in-flight writes. These promises never reject. */
   readonly #last = new Map<string, Promise<unknown>>();
 
   constructor(parts: WriteDeps) {
@@ -50,7 +50,7 @@ export class ConditionalWrites {
     parts.rpc.handle(CHANGE, (request, from) => this.#accept(request, from));
   }
 
-  /** The plan with the node's default quorum. */
+  /** Plans a request with the node's default quorum. */
   plan({ bucket, key }: KeyOfBucket, timeoutMs: number): RequestPlan | Failure {
     const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs };
     return planRequest({ bucket, key, options }, this.#parts);
@@ -74,7 +74,7 @@ export class ConditionalWrites {
     return result.response ?? (result.status === "not_sent" ? noOwner : changeInDoubt);
   }
 
-  /** Runs a write that another node submitted. `planned` is that node's ring. */
+  /** Runs a write that another node submitted. */
   async #accept({ planned, body: request }: Planned<ChangeRequest>, from: NodeId): Promise<ChangeResult> {
     const waitedMs = await catchUpWithSender(from, planned, this.#parts);
     const timeoutMs = Math.max(0, request.timeoutMs - Math.ceil(waitedMs));
@@ -109,7 +109,7 @@ export class ConditionalWrites {
       if (next === undefined)
         return { kind: "changed", isWritten: false, before: shown?.value, after: shown?.value };
       const requestId = `${request.requestId}.${attempt}`;
-      // A new value has a stamp from before the read. So a plain write that comes after the read is newer.
+      // A new value is timestamped before the read, so that a plain write after the read wins.
       const isNew = shown === undefined || "value" in change;
       const stamped = isNew
         ? { ...next, stampMs: Math.max(beganMs, seen.newestMs + 1) }
@@ -126,7 +126,7 @@ export class ConditionalWrites {
     }
   }
 
-  /** Each read and each write reaches a majority of the owners, whatever R and W are. */
+  /** Plans a read or write that reaches a majority of the owners, regardless of R and W. */
   #planMajority({ bucket, key }: ChangeRequest, untilMs: number): RequestPlan | Failure {
     const timeoutMs = Math.floor(untilMs - this.#parts.clock.monotonicMs());
     if (timeoutMs <= 0) return tooLate;
@@ -165,7 +165,7 @@ export class ConditionalWrites {
       stampMs,
       originMs,
       value,
-      // It counts from the stamp.
+      // The TTL is relative to the timestamp.
       timeToLive: timeToLive === "ended" ? { ttlMs: 1 - stampMs, maxAgeMs: 1 - stampMs } : timeToLive,
       tombstone: false,
       contentType: CONTENT_TYPE,
@@ -178,8 +178,8 @@ export class ConditionalWrites {
   }
 
   /**
-   * True if a majority shows this value, and no other one is beside it. Otherwise it is withdrawn: a value
-   * that has ended long ago replaces it. A tombstone would hide the other value too.
+   * Returns true if a majority read finds this value and no other live one. Otherwise it withdraws the value
+   * by superseding it with one that expired long ago. A tombstone would also hide the competing value.
    */
   async #keep(request: ChangeRequest, own: NamedValue, untilMs: number): Promise<boolean | Failure> {
     const plan = this.#planMajority(request, untilMs);
@@ -205,10 +205,10 @@ export class ConditionalWrites {
   }
 }
 
-/** What a change writes. */
+/** The value that a conditional write stores. */
 export interface Next {
   readonly value: Uint8Array;
-  /** Undefined: for ever. "ended": it is never shown. */
+  /** Undefined means no expiry, and "expired" that the value is never visible. */
   readonly timeToLive: TimeToLive | "ended" | undefined;
 }
 
@@ -216,7 +216,9 @@ const ENDED: Next = { value: new Uint8Array(0), timeToLive: "ended" };
 const CONTENT_TYPE = "application/octet-stream";
 const [LEAST, GREATEST] = [-(2n ** 63n), 2n ** 63n - 1n];
 
-/** What the change makes of the value that is shown. Undefined: nothing. `nowMs`: as of the read. */
+/**
+ * Returns the value to write, or undefined if the condition fails. `nowMs` is the cluster time of the read.
+ */
 export function valueAfter(
   change: Change,
   shown: Pick<Sibling, "value" | "lifetime"> | undefined,
@@ -229,7 +231,7 @@ export function valueAfter(
       if (change.kind === (shown === undefined ? "update" : "create")) return undefined;
       return { value: change.value, timeToLive: change.timeToLive };
     case "take":
-      // It only ends. A tombstone would hide a value that somebody writes meanwhile.
+      // Expire the value instead of deleting it, because a tombstone would also hide a concurrent write.
       return shown && ENDED;
     case "expire":
       return shown && { value: shown.value, timeToLive: change.timeToLive };
@@ -244,8 +246,9 @@ export function valueAfter(
 }
 
 /**
- * What is made of the old value gets the stamp right behind it. So it loses against each plain write that it
- * has not seen. With the time as its stamp, a count would undo a write that was still on its way.
+ * Timestamps a value that is derived from the current one immediately after that one, so that it loses to
+ * every plain write that it has not seen. With the current time, an increment could undo a write still in
+ * flight.
  */
 function following(seen: Shown, { value, timeToLive }: Next, nowMs: number): Next & { stampMs: number } {
   const stampMs = seen.newestMs + 1;
@@ -288,23 +291,26 @@ const changeInDoubt: Failure = {
 
 function nothing(): void {}
 
-/** A conditional write (conditional-write.ts) on its way to the node that decides, and the answer. */
+// The request that is sent to the executing owner, and its result.
 const MAX_BYTES = 256 * 1024 * 1024;
 const MAX_NAME_BYTES = 64 * 1024;
 
 export type Change<Life = TimeToLive | undefined> =
   | {
-      /** "create": only if nothing is shown. "update": only if something is. "replace": always. */
+      /**
+       * "create" writes only if the key has no visible value, "update" only if it has one, and "replace"
+       * always.
+       */
       readonly kind: "create" | "update" | "replace";
       readonly value: Uint8Array;
-      /** Undefined: for ever. */
+      /** Undefined means no expiry. */
       readonly timeToLive: Life;
     }
-  /** Deletes, and answers with what was there. */
+  /** Deletes the value and returns it. */
   | { readonly kind: "take" }
-  /** To the number that is there, or to 0. It is a 64-bit integer as text, and keeps its life. */
+  /** Adds to the current value (0 if absent), a 64-bit decimal integer, and preserves its TTL. */
   | { readonly kind: "add"; readonly amount: string }
-  /** Gives another life to the value that is there. */
+  /** Sets a new TTL for the current value. */
   | { readonly kind: "expire"; readonly timeToLive: Life };
 
 export interface ChangeRequest<Life = TimeToLive | undefined> extends KeyOfBucket {
@@ -313,17 +319,17 @@ export interface ChangeRequest<Life = TimeToLive | undefined> extends KeyOfBucke
   readonly change: Change<Life>;
 }
 
-/** As a client asks. What it does not say comes from the settings of the bucket. */
+/** A conditional write as the client sent it, before the bucket's TTL defaults are applied. */
 export type AskedChange = ChangeRequest<AskedTimeToLive | undefined>;
 
 export type ChangeResult =
   | {
       readonly kind: "changed";
-      /** False: what is there did not allow the write. */
+      /** False if the condition was not met. */
       readonly isWritten: boolean;
-      /** The value that was shown before. Undefined: none. */
+      /** The previous visible value, if any. */
       readonly before: Uint8Array | undefined;
-      /** The value that is shown now. */
+      /** The current visible value, if any. */
       readonly after: Uint8Array | undefined;
     }
   | Failure;

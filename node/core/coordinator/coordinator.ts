@@ -48,7 +48,10 @@ export class Coordinator {
     return this.#write({ ...request, tombstone: false });
   }
 
-  /** A delete writes a tombstone. Without one, a replica that missed the delete would bring the value back. */
+  /**
+   * A delete writes a tombstone, because a replica that missed the delete would otherwise resurrect the
+   * value.
+   */
   delete(request: DeleteRequest): Promise<WriteResult> {
     return this.#write({ ...request, tombstone: true, value: new Uint8Array(0), contentType: "" });
   }
@@ -70,12 +73,12 @@ export class Coordinator {
     });
   }
 
-  /** One page of a scan. It spans partitions, so it is never forwarded. */
+  /** Reads one page of a scan. A page spans partitions, so it is never forwarded. */
   page(request: PageRequest): Promise<PageResult> {
     return this.#timed("scan_page_finished", () => readPage(request, this.#parts));
   }
 
-  /** A conditional write. It is not idempotent, so it goes to a single owner and never fails over. */
+  /** A conditional write is not idempotent, so it goes to a single owner and never fails over. */
   async change(request: AskedChange): Promise<ChangeResult> {
     const plan = this.#conditionalWrites.plan(request, request.timeoutMs);
     if (isError(plan)) return plan;

@@ -35,6 +35,12 @@ import { type HandedWrite, timestampsOf } from "./put.ts";
 import type { Renewal } from "./renew.ts";
 import type { Failure, FailureCode, GetRequest, ReadResult, RenewResult, WriteResult } from "./types.ts";
 
+/**
+ * Request forwarding (Dynamo §5): finds a coordinator for a request that this node cannot coordinate, fails
+ * over when that node is unresponsive, and accepts the requests that other nodes forward.
+ */
+
+
 export type Outcome = WriteResult | ReadResult | RenewResult;
 
 /** Executes a request on this node. */
@@ -52,7 +58,7 @@ export class Forwarder {
     parts.rpc.handle(FORWARD, (request, from, reservation) => this.accept(request, from, reservation));
   }
 
-  /** `localError`: why this node could not coordinate the request; undefined if it has not tried. */
+  /** `localError` is why this node could not coordinate the request, or undefined if it has not tried. */
   forward(request: ForwardedRequest, plan: RequestPlan, localError: Failure | undefined): Promise<Outcome> {
     const own = {
       coordinate: (ownPlan: RequestPlan) => this.#coordinate(request, ownPlan),
@@ -62,8 +68,8 @@ export class Forwarder {
   }
 
   /**
-   * Coordinates a forwarded request, whether or not this node owns the key, and never forwards it again.
-   * `planned` is the sender's ring. `reservation` counts what is read, until the response has been sent.
+   * Coordinates a forwarded request, whether or not this node owns the key, and never forwards it again. What
+   * it reads is charged to `reservation` until the response has been sent.
    */
   async accept(
     { planned, body: forwarded }: Planned<ForwardedMessage>,
@@ -73,8 +79,8 @@ export class Forwarder {
     const { sentAtMs, beginWithinMs } = forwarded.timing;
     const nowMs = this.#parts.clock.monotonicMs();
     const ageMs = this.#ages.observe(from, sentAtMs, nowMs);
-    // The sender may have failed over to another node by now. If the write began even later, it could follow a
-    // delete that never saw it.
+    // The sender may have failed over to another node by now. A write that started this late could be applied
+    // after a delete that never saw it.
     if (forwarded.operation === "write" && ageMs > beginWithinMs + AGE_ERROR_MS) return writeTooLate(ageMs);
     const waitedMs = await catchUpWithSender(from, planned, this.#parts);
     const plan = planRequest({ ...forwarded.request, reservation }, this.#parts);
@@ -104,8 +110,9 @@ export class Forwarder {
 }
 
 /**
- * True if the error is local to the coordinating node and left no trace, so that another node may succeed. A
- * record that exceeds the memory budget would also exceed it when another node returned it.
+ * Whether the error is local to the coordinator and nothing was written, so that the request can fail over to
+ * another node. Exceeding the memory budget does not qualify, because the same record would exceed it again
+ * when another node returned it.
  */
 export function canFailOver(result: Outcome): result is Failure {
   if (result.kind !== "failed" || result.maybeApplied || result === noRoom) return false;
@@ -124,49 +131,52 @@ function requestTooLate(ageMs: number): Failure {
   return failure("overloaded", `the request arrived ${Math.round(ageMs)} ms after its timeout: retry`);
 }
 
-/** What this node can do itself. */
+/** The option of coordinating the request on this node. */
 interface OwnAttempt {
   readonly coordinate: (plan: RequestPlan) => Promise<Outcome>;
-  /** Why this node could not coordinate; undefined if it has not tried. */
+  /** Why this node could not coordinate, or undefined if it has not tried. */
   readonly failed: Failure | undefined;
 }
 
-/** "not_taken": the node has certainly not begun, or beginning twice does no harm, unlike for a write. */
+/**
+ * "lost" means that a write was sent but its result is unknown. "not_started" means that the node definitely
+ * did not start the request, or that the request is not a write and can safely run twice.
+ */
 type Attempted = Outcome | "not_taken" | "lost";
 
 /**
- * Finds a coordinator for a request that this node does not own, or cannot coordinate (Dynamo §5). It asks
- * the best healthy owner first. If that node refuses, is lost, or stays silent for the hand-on delay, it asks
- * the next one. After two silences, this node coordinates as a stand-in. The first success is the answer. A
- * failure is the answer only when no node is left to wait for.
+ * Finds a coordinator for a request that this node does not own or cannot coordinate. It tries the best
+ * healthy owner first, and fails over to the next candidate if that node rejects the request, disconnects, or
+ * does not respond within the failover delay. After two unresponsive nodes, this node coordinates as a
+ * fallback node. The first success is returned, and an error only when no attempt is left in flight.
  *
- * If two nodes took a write, it has the same dot at both (docs/explanation/decisions/0002, 0007). A node that
- * gets the write late refuses it.
+ * If two nodes execute the same write, it has the same dot on both (docs/explanation/decisions/0002 and
+ * 0007). A node that receives the write late rejects it.
  *
- * Worst case for a put, if a netsplit drops packets while connections stay open:
+ * Worst-case latency of a put when a network partition drops packets but leaves connections open:
  *
- * - 3 × 75 ms to hand on. This is one more than there are silences: the first owner may have answered
- *   something at its last moment.
- * - 250 ms to hedge (replication.ts), if a node is silent that this request has not met yet.
- * - One durable round.
+ * - 3 × 75 ms for failover. That is one delay more than there are unresponsive nodes, because the first owner
+ *   may have responded to another call just before it was cut off.
+ * - 250 ms for hedging (replication.ts), if this request has not yet encountered an unresponsive replica.
+ * - One round of durable writes.
  *
- * That is below 500 ms with disks that sync in 20 ms. Usual: 100 ms. If an owner was found silent here,
- * replication.ts asks a stand-in as well, without a delay.
+ * The total is below 500 ms with disks that sync in 20 ms, and typically 100 ms. For an owner that was
+ * already found unresponsive here, replication.ts hedges to a fallback node immediately.
  */
 class RequestRoute {
   readonly #asked: ForwardedRequest;
   readonly #plan: RequestPlan;
   readonly #parts: CoordinatorDeps;
   readonly #own: OwnAttempt;
-  /** Nodes that can still be tried, best first. */
+  /** The nodes that have not been tried yet, best first. */
   readonly #candidates: NodeId[];
-  /** All candidates so far, including those that were tried. */
+  /** All candidates so far, including those already tried. */
   readonly #listed: NodeId[];
   readonly #silent = new Set<NodeId>();
   #failure: Failure | undefined;
-  /** True if a node got the write and did not say what happened to it. */
+  /** Whether a node may have received the write without reporting a result. */
   #mayBeTaken = false;
-  /** The number of the latest attempt, and how many attempts have not ended. */
+  /** The number of the latest attempt, and how many attempts are in flight. */
   #latest = 0;
   #underWay = 0;
   #timer: CancelTimer | undefined;
@@ -209,15 +219,15 @@ class RequestRoute {
     void ended.then((attempted) => this.#ended(attempt, attempted), this.#broken);
   }
 
-  /** After two silences, this node trusts no other node to answer soon. */
+  /** After two unresponsive nodes, prefers this node over waiting for a third. */
   #pick(): NodeId | undefined {
     const own = this.#silent.size < MAX_SILENCES ? -1 : this.#candidates.indexOf(this.#parts.self);
     return own < 0 ? this.#candidates.shift() : this.#candidates.splice(own, 1)[0];
   }
 
   /**
-   * Adds one more candidate in place of a node that cannot write, so that any writable member is found in the
-   * end. An overloaded node is not replaced, because that would spread the overload.
+   * Adds another candidate in place of a node that cannot write, so that any writable member is eventually
+   * found. An overloaded node is not replaced, because that would spread the overload.
    */
   #addFallback(): void {
     const { self, isHealthy } = this.#parts;
@@ -242,7 +252,8 @@ class RequestRoute {
       if (attempted.kind !== "failed" || attempted === noRoom) return this.#finish(attempted);
       if (DECISIVE.includes(attempted.code)) return this.#finish(this.#inDoubt(attempted));
       if (attempted.maybeApplied || this.#failure?.maybeApplied !== true) this.#failure = attempted;
-      // This is safe even if the write may be applied: the next node writes it under the same dot.
+      // Failing over is safe even if the write may have been applied, because the next node uses the same
+      // dot.
       goesOn = OWN_TROUBLE.includes(attempted.code);
       if (goesOn && attempted.code !== "overloaded") this.#addFallback();
     }
@@ -254,7 +265,7 @@ class RequestRoute {
     const { rpc, clock, observer } = this.#parts;
     const timeoutMs = Math.floor(remainingMs(this.#plan, this.#parts));
     if (timeoutMs <= 0) return "not_taken";
-    // The coordinator gets less time than is left here. Its outcome may be late and must still travel back.
+    // Give the coordinator a shorter timeout, so that even a last-moment response arrives here in time.
     const returnMs = Math.min(MAX_RETURN_MS, Math.ceil(timeoutMs / 10));
     const { operation, request } = this.#asked;
     const options = { ...request.options, timeoutMs: timeoutMs - returnMs };
@@ -274,9 +285,9 @@ class RequestRoute {
   }
 
   /**
-   * Checks after each delay whether the node has answered anything. A node that answers is busy, not gone.
-   * Handing its request on would only make more work, and a write makes work for three nodes. So if a node
-   * has been quiet, a write pings it first.
+   * Fails over after the delay, unless the node has responded to any other call in the meantime. Such a node
+   * is busy rather than down, and failing over would only add load, on three nodes in the case of a write.
+   * For that reason a write also probes a quiet node before giving up on it.
    */
   #handOnLater(node: NodeId, attempt: number, waited: { delayMs: number; sentAtMs: number }): void {
     const { timers, clock, rpc } = this.#parts;
@@ -307,16 +318,16 @@ class RequestRoute {
   }
 
   /**
-   * Returns the failure. If another node has begun the write, or may be carrying it out, the failure says
-   * that the write may be applied. It then has a context with the write's dot. If the client writes again
-   * with this context, it replaces the write, wherever that turns up.
+   * If any node has started or may be executing the write, marks the error as `maybeApplied` and adds a
+   * context with the write's dot. A later write with that context supersedes this one, wherever it was
+   * stored.
    */
   #inDoubt(known: Failure): Failure {
     if (this.#asked.operation !== "write") return known;
     const isElsewhere = this.#mayBeTaken || this.#underWay > 0 || this.#failure?.maybeApplied === true;
     if (!known.maybeApplied && !isElsewhere) return known;
     const { request } = this.#asked;
-    // No node has said what the write has replaced there.
+    // No node has reported what the write superseded, so there is no time limit.
     const shown = {
       coverage: withDot(request.seen, request.handed.dot),
       untilMs: Infinity,
@@ -328,8 +339,8 @@ class RequestRoute {
 }
 
 /**
- * Nodes that can coordinate, best first: healthy owners, this node, the first other healthy fallback. If this
- * node has tried and failed, it is left out.
+ * The nodes that can coordinate, best first: the healthy owners, this node (unless it has already failed),
+ * and the first other healthy fallback node.
  */
 function candidates(plan: RequestPlan, parts: CoordinatorDeps, own: OwnAttempt): NodeId[] {
   const { owners, fallbacks } = plan.routes.read;
@@ -341,7 +352,7 @@ function candidates(plan: RequestPlan, parts: CoordinatorDeps, own: OwnAttempt):
 
 const OWN_TROUBLE: readonly FailureCode[] = ["read_only", "storage_failed", "overloaded", "no_ring"];
 
-/** Failures caused by the request itself: every other node would answer the same. */
+/** Errors caused by the request itself, which every other node would return too. */
 const DECISIVE: readonly FailureCode[] = [
   "invalid_context",
   "context_mismatch",
@@ -353,17 +364,18 @@ const DECISIVE: readonly FailureCode[] = [
 ];
 
 const MAX_SILENCES = 2;
-/** Share of the hand-on delay after which a quiet node is pinged. Its answer has the rest to arrive. */
+/** The share of the failover delay after which a quiet node is probed. The remainder is for its response. */
 const PROBE_AFTER = 0.6;
-/** A forwarded write can begin until this time after it was sent. The queue of a slow disk takes as long. */
+/**
+ * A forwarded write must start within this time after it was sent. It allows for the queue of a slow disk.
+ */
 export const MINT_WITHIN_MS = 600;
 /**
- * If a node answers other calls, it has this much time for a request before the request is handed on. If it
- * has not begun a write by then, it never will. If it has begun, the write has had a hedge delay and the
- * commit of a slow disk to end.
+ * How long a busy node, one that responds to other calls, gets before the request fails over. By then it has
+ * either missed the start deadline, or has had time for a hedge delay and a commit on a slow disk.
  */
 const MAX_BUSY_MS = MINT_WITHIN_MS + 300;
-/** Time for the outcome of a forwarded request to travel back. */
+/** The time reserved for the response to a forwarded request to travel back. */
 const MAX_RETURN_MS = 50;
 
 const nothing = new Uint8Array(0);
@@ -383,22 +395,22 @@ const coordinatorLost: Failure = {
 };
 
 /**
- * A client's request on its way to another coordinator, and the outcome on its way back. A request is handed
- * on only by the node that the client asked. The node that receives it coordinates it.
+ * A client request that is sent to another coordinator. Only the node that received it from the client
+ * forwards it, so it takes at most one hop.
  */
 export type ForwardedRequest =
   | { readonly operation: "get"; readonly request: GetRequest }
   | { readonly operation: "renew"; readonly request: Renewal }
   | { readonly operation: "write"; readonly request: HandedWrite };
 
-/** Until when the receiver can begin. Afterwards the sender hands the request to another node. */
+/** Tells the receiver by when it must start, because the sender fails over after that. */
 export interface ForwardTiming {
-  /** On the sender's monotonic clock; whole milliseconds. */
+  /** In integer milliseconds on the sender's monotonic clock. */
   readonly sentAtMs: number;
   readonly beginWithinMs: number;
 }
 
-/** `timeoutMs` in the options is what is left of the client's time. */
+/** `options.timeoutMs` is what remains of the client's timeout. */
 export type ForwardedMessage = ForwardedRequest & { readonly timing: ForwardTiming };
 
 const MAX_NAME_BYTES = 64 * 1024;
@@ -488,21 +500,22 @@ export const FORWARD = endpoint(
 );
 
 /**
- * Measures how long a message was under way, although no two nodes agree on the time. Each sender writes the
- * time of its own clock into the message. The age is how much later a message came than the quickest recent
- * one of its sender.
+ * Estimates how long messages were in transit, without synchronized clocks. Each message carries the sender's
+ * monotonic time, and its age is how much longer it took than the fastest recent message from that sender.
  *
- * If a node was stopped, or a netsplit dropped packets to it, it later gets all its messages in one burst.
- * Their age tells it that the senders have gone on.
+ * A node that was paused or cut off by a network partition later receives its backlog in one burst. The ages
+ * tell it which requests the senders have already given up on.
  *
- * The first message of a peer has the age 0. Clocks drift apart by at most 0.05 ms a second in practice. The
- * quickest message is forgotten 5 to 10 s later, if other messages came in that time. Silence alone removes
- * nothing.
+ * A peer's first message has age 0. Clocks drift by at most 0.05 ms per second in practice, so the fastest
+ * sample is discarded after 5 to 10 s, but only if other messages have arrived since.
  */
 export class MessageAges {
   readonly #peers = new Map<NodeId, Offsets>();
 
-  /** Returns the age in ms, ≥ 0. Both times are monotonic: the sender's clock, and this node's. */
+  /**
+   * Returns the age in milliseconds (≥ 0). `sentAtMs` is on the sender's monotonic clock, and `nowMs` on this
+   * node's.
+   */
   observe(from: NodeId, sentAtMs: number, nowMs: number): number {
     const offsetMs = nowMs - sentAtMs;
     const known = this.#peers.get(from);
@@ -517,7 +530,7 @@ export class MessageAges {
     return Math.max(0, offsetMs - quickestMs);
   }
 
-  /** Called when the peer disconnects. If it comes back, it may be a new process with a new clock. */
+  /** Call this when the peer disconnects, because it may return as a new process with a new clock. */
   forget(peer: NodeId): void {
     this.#peers.delete(peer);
   }
@@ -525,11 +538,9 @@ export class MessageAges {
 
 const WINDOW_MS = 5_000;
 
-/** This node's clock minus the sender's at arrival. */
+/** The minimum offset, local arrival time minus remote send time, in the current and the previous window. */
 interface Offsets {
   readonly sinceMs: number;
-  /** Since `sinceMs`. */
   leastMs: number;
-  /** The least offset of the window before. */
   readonly earlierMs: number;
 }

@@ -10,10 +10,10 @@ import type { Failure, GetRequest, KeyOfBucket, ReadResult } from "./types.ts";
 export type ReadDeps = CoordinatorDeps & { readonly readRepair: ReadRepair };
 
 /**
- * Coordinates a get on this node (Dynamo §4.5). It asks R of the first N healthy nodes: one for the record,
- * the others for a digest. It merges what differs, and shows every sibling that survives, with one context.
- * Afterwards it updates the stale copies. Only the coordinator hides what has expired. Replicas do not, so
- * their digests agree whatever their clocks say.
+ * Coordinates a get on this node (Dynamo §4.5). It queries R of the first N healthy nodes, one for the record
+ * and the others for a digest, merges any versions that differ, and returns the surviving siblings with one
+ * context. Stale replicas are repaired afterwards. Expired values are filtered out here rather than on the
+ * replicas, so that digests agree regardless of clock skew.
  */
 export async function coordinateGet(
   request: GetRequest,
@@ -25,7 +25,7 @@ export async function coordinateGet(
   const { isLww = false } = request;
   const nowMs = parts.clusterTimeMs();
   const shown = read.found?.show(plan, parts.hash, nowMs, isLww);
-  // With this context, a cache does not refill what was deleted after its read.
+  // This context keeps a cache from refilling a key that was deleted after the read.
   const ofNothing = (): Uint8Array =>
     isLww ? signContext(contextOfMiss(nothingSeen, nowMs), plan, parts.hash) : new Uint8Array(0);
   return {
@@ -39,24 +39,26 @@ export async function coordinateGet(
 
 interface Holder {
   readonly node: NodeId;
-  /** The owners for which it keeps the copy; empty if the copy is its own. */
+  /** The owners for which the node holds the record as a hint. Empty if it is the node's own replica. */
   readonly hintFor: readonly NodeId[];
 }
 
 export type MergedRead =
   | {
       readonly kind: "merged";
-      /** Undefined if no replica that counts has the key. */
+      /** Undefined if none of the replicas that were counted has the key. */
       readonly found: KnownRecord | undefined;
-      /** The nodes that showed exactly this record. Others lack a part of it. */
+      /** The nodes that returned exactly this record. The others lack part of it. */
       readonly holders: readonly Holder[];
       readonly ownersAnswered: number;
-      /** The plan of the last round. It differs from the first plan if the ring changed meanwhile. */
+      /**
+       * The plan of the final round, which differs from the initial plan if the ring changed during the read.
+       */
       readonly plan: RequestPlan;
     }
   | Failure;
 
-/** The read behind a get, a renewal, and a delete without a context. */
+/** Performs a quorum read with read repair. Used by gets, renewals and writes that must read first. */
 export async function readMerged(
   request: KeyOfBucket,
   first: RequestPlan,
@@ -82,7 +84,7 @@ export async function readMerged(
 }
 
 /**
- * True if W owners hold exactly what was read. The copies of stand-ins do not count: their owner may have
+ * Whether W owners hold exactly the record that was read. Hints do not count, because their owner may have
  * received a newer value since.
  */
 export function isKept(holders: readonly Holder[], { quorum, routes }: RequestPlan): boolean {

@@ -26,43 +26,55 @@ import type {
   TimeToLive,
 } from "./types.ts";
 
+/**
+ * Request planning: resolves a request's replicas, quorum, deadline and TTL from the ring and the settings.
+ * Also has the dependencies and helpers that all coordinator modules share.
+ */
+
+
 export interface CoordinatorDeps extends Runtime {
   readonly settings: NodeSettings;
   readonly ring: PlanningRing;
   readonly store: ReplicaStore;
   readonly rpc: Rpc;
-  /** The time on which the members agree, in whole milliseconds since 1970 (membership/cluster-clock.ts). */
+  /** The time that the members agree on, in integer Unix milliseconds (membership/cluster-clock.ts). */
   readonly clusterTimeMs: () => number;
-  /** Added to every TTL while cluster time may be too early. */
+  /** Added to every TTL while cluster time may be behind. */
   readonly ttlMarginMs: () => number;
-  /** True if this node believes that the member answers; always true for itself. Peers may differ. */
+  /** Whether the local failure detector considers the member up. Always true for this node. */
   readonly isHealthy: (node: NodeId) => boolean;
-  /** True if the member answers, but late. It is asked like any other, but last. */
+  /** Whether the member responds with high latency. It is still used, but tried after the others. */
   readonly isSlow: (node: NodeId) => boolean;
-  /** Pings the node, which answers without using its disk. The answer shows in `rpc.hasAnsweredSince`. */
+  /**
+   * Pings the node, which responds without touching its disk. The RPC layer records the response like any
+   * other.
+   */
   readonly probe: (node: NodeId) => void;
-  /** False while the node may have lost data (recovery/): its answers to reads do not count then. */
+  /**
+   * False while the node may have lost data (repair/recovery/), in which case its reads do not count toward
+   * R.
+   */
   readonly isVoter: (node: NodeId) => boolean;
 }
 
-/** Which nodes keep the key of one request, how many answers it needs, and until when. */
+/** The replicas, quorum and deadline of one request. */
 export interface RequestPlan extends RingPart {
   readonly clusterId: string;
   readonly position: Uint8Array;
   readonly options: RequestOptions;
-  /** See requests.ts. */
+  /** See `ClientRequest` in types.ts. */
   readonly reservation: Reservation | undefined;
   /** On the coordinator's monotonic clock. */
   readonly deadlineMs: number;
-  /** Nodes that got this very request and said nothing. They still seem connected, but may be gone. */
+  /** Nodes that did not respond to this request. They still appear connected, but may be down. */
   readonly silent: ReadonlySet<NodeId>;
-  /** Set if another node may get the request later: this node must begin the write before this time. */
+  /** Set if the sender may fail over to another node. This node must start the write before this time. */
   readonly mintBeforeMs?: number;
-  /** How often the request was planned again. */
+  /** How many times the request has been replanned. */
   readonly replans: number;
 }
 
-/** The part that follows from the ring. */
+/** The part of a plan that depends on the ring. */
 interface RingPart {
   readonly ring: Ring;
   readonly routes: PartitionRoutes;
@@ -113,19 +125,18 @@ export function planRequest(
 }
 
 /**
- * Plans the request again by the ring that this node has now. It is called after a replica refused the
- * request because its ring was too old. In these cases it returns undefined, and the request goes on with the
- * replicas that it has:
+ * Replans a request with this node's current ring, after a replica has rejected its ring as outdated. Returns
+ * undefined, so that the request continues with its current replicas, if:
  *
- * - There is no later ring.
- * - The later ring cannot give the copies that the client asked for.
- * - The later ring has given up this node's copies.
- * - The request was already planned again `MAX_REPLANS` times.
+ * - there is no newer ring;
+ * - the newer ring cannot satisfy the requested quorum;
+ * - the newer ring has evicted this node; or
+ * - the request has already been replanned `MAX_REPLANS` times.
  */
 export function replan(plan: RequestPlan, parts: CoordinatorDeps): RequestPlan | undefined {
   const ring = parts.ring.current();
   if (ring === undefined || ring === plan.ring || plan.replans >= MAX_REPLANS) return undefined;
-  // This node's record may contain values that were deleted and forgotten since.
+  // An evicted node's record may contain values whose tombstones have since been purged.
   if (isGivenUp(ring, parts.self)) return undefined;
   const { position, options, replans } = plan;
   const routes = parts.ring.routes(partitionOf(position, ring.parameters.partitions));
@@ -142,13 +153,13 @@ export function replan(plan: RequestPlan, parts: CoordinatorDeps): RequestPlan |
   };
 }
 
-/** A ring change refuses older plans at two steps: begin and flip. A request rarely meets both. */
+/** A ring change fences older plans twice, at its start and at the cutover. A request rarely hits both. */
 const MAX_REPLANS = 2;
 
 /**
- * True if this node, as a replica of its own request, would now refuse the request (ring/ring.ts). It
- * also refuses after it has left the ring. It may have said already that it keeps nothing, and its copies may
- * be given up.
+ * Whether this node, as a replica of its own request, would now reject it (ring/ring.ts). That includes a
+ * node that has left the ring, because it may already have reported that it holds no data, or have been
+ * evicted.
  */
 export function isFencedHere({ ring }: Pick<RequestPlan, "ring">, parts: CoordinatorDeps): boolean {
   const current = parts.ring.current();
@@ -157,7 +168,7 @@ export function isFencedHere({ ring }: Pick<RequestPlan, "ring">, parts: Coordin
 }
 
 /**
- * If the sender of a request planned it with a later ring, tries to fetch that ring. Returns the time that this
+ * If the sender planned the request with a newer ring, tries to fetch that ring. Returns the time that this
  * took, in milliseconds.
  */
 export async function catchUpWithSender(
@@ -172,7 +183,7 @@ export async function catchUpWithSender(
   return clock.monotonicMs() - startedMs;
 }
 
-/** Builds its map at the first call. If all owners are healthy, there is no call. */
+/** The map is built lazily, because zones are not needed while all owners are healthy. */
 function zonesOf({ members }: Ring): (node: NodeId) => string {
   let zones: Map<NodeId, string> | undefined;
   return (node) => (zones ??= new Map(members.map(({ id, zone }) => [id, zone]))).get(node) ?? "";
@@ -182,7 +193,7 @@ export function remainingMs(plan: Pick<RequestPlan, "deadlineMs">, parts: Coordi
   return plan.deadlineMs - parts.clock.monotonicMs();
 }
 
-/** Resolves to the promise's value, or to undefined if the request's time is up first. */
+/** Resolves to the promise's value, or to undefined if the request's deadline passes first. */
 export function beforeDeadline<T>(
   promise: Promise<T>,
   plan: Pick<RequestPlan, "deadlineMs">,
@@ -192,8 +203,8 @@ export function beforeDeadline<T>(
 }
 
 /**
- * Returns the healthy ones of these nodes, best first. This node comes first, because it costs no message.
- * The others keep their order, but slow nodes come later. Nodes that were just found silent come last.
+ * Returns the healthy nodes in order of preference: this node first, because it needs no message, then the
+ * others in their given order, then slow nodes, and finally those that did not respond to this request.
  */
 export function bestFirst(
   nodes: readonly NodeId[],
@@ -210,29 +221,32 @@ export function bestFirst(
     else if (parts.isSlow(node)) (slow ??= []).push(node);
     else best.push(node);
   }
-  // Every request comes here, and nearly always all nodes are well. So this case is cheap.
+  // This runs for every request and almost always all nodes are fast, so avoid the extra allocation.
   return slow === undefined && last === undefined ? best : best.concat(slow ?? [], last ?? []);
 }
 
-/** How long a silent replica is waited for before another one is asked too: a quantile, with bounds. */
+/** How long to wait for a replica before also sending to another one: a recent latency quantile, clamped. */
 export function hedgeDelayMs(kind: "replicate" | "read", parts: CoordinatorDeps): number {
   const recent = parts.rpc.latencyMs(kind, kind === "replicate" ? 0.99 : 0.95) ?? 0;
   return Math.min(parts.settings.maxHedgeDelayMs, Math.max(parts.settings.minHedgeDelayMs, recent));
 }
 
 /**
- * How long a node that got a request may say nothing. This is longer than its own hedge delay. Otherwise it
- * would be called silent while it waits for a silent replica.
+ * How long a forwarded request waits for an unresponsive node before failing over. It should exceed that
+ * node's hedge delay, or the node would be given up on while it is itself waiting for an unresponsive
+ * replica.
  */
 export function handOnDelayMs(parts: CoordinatorDeps): number {
   const { minHedgeDelayMs, maxHandOnDelayMs } = parts.settings;
-  // Before the first answer, everything is cold and the first request is slow.
+  // Without latency samples, use the maximum, because the first request on a cold path is slow.
   const recentMs = parts.rpc.latencyMs("forward", 0.99) ?? maxHandOnDelayMs;
   const hedgedMs = hedgeDelayMs("replicate", parts) + minHedgeDelayMs;
   return Math.min(maxHandOnDelayMs, Math.max(hedgedMs, recentMs));
 }
 
-/** The record does not fit into this node's budget for clients. Another node's answer would not either. */
+/**
+ * The record exceeds this node's memory budget. Failing over would not help, since the response would too.
+ */
 export const noRoom: Failure = {
   kind: "failed",
   code: "overloaded",
@@ -241,20 +255,19 @@ export const noRoom: Failure = {
   context: new Uint8Array(0),
 };
 
-/** For the message of a failure. Empty if the request did not ask for owners. */
+/** Formats the owner count for a quorum error. Empty if the request did not require any owners. */
 export function ownersOf(name: "pr" | "pw", answered: number, wanted: number): string {
   return wanted === 0 ? "" : ` (owners: ${answered} of ${name}=${wanted})`;
 }
 
-/** A failure that left no trace on any node. */
+/** Creates an error for a request that was definitely not applied on any node. */
 export function failure(code: FailureCode, message: string): Failure {
   return { kind: "failed", code, message, maybeApplied: false, context: new Uint8Array(0) };
 }
 
 /**
- * How long the value of a put lives; undefined: for ever. What the request does not say comes from its
- * bucket. A default never contradicts the request: it gives way to what the request says. For `marginMs`, see
- * `ClusterClock.ttlMarginMs`.
+ * Resolves the TTL of a put, where undefined means no expiry. The bucket's defaults fill in what the request
+ * omits, and are adjusted so that they never contradict it. For `marginMs`, see `ClusterClock.ttlMarginMs`.
  */
 export function timeToLiveOf(
   asked: AskedTimeToLive | undefined,
@@ -269,7 +282,7 @@ export function timeToLiveOf(
   return { ttlMs: ttlMs + marginMs, maxAgeMs: maxAgeMs + marginMs };
 }
 
-/** 0 means for ever. */
+/** Returns 0 for no expiry. */
 export function ttlMsOf(askedMs: number | undefined, settings: BucketSettings | undefined): number {
   return askedMs ?? 1_000 * (settings?.ttlSeconds ?? 0);
 }

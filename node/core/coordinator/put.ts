@@ -45,17 +45,23 @@ import type {
   WriteResult,
 } from "./types.ts";
 
+/**
+ * The write path for puts and deletes: determines which versions a write supersedes, then merges it locally
+ * and replicates it.
+ */
+
+
 export type WriteDeps = ReadDeps & ReplicationDeps;
 
 /** A put or a delete as its client sent it. */
 export type WriteRequest = Omit<PutRequest, "context"> &
   Pick<DeleteRequest, "context"> & { readonly tombstone: boolean };
 
-/** A put or a delete whose context is opened. */
+/** A put or a delete whose context has been verified. */
 export interface Write extends KeyOfBucket {
-  /** What the client was shown. The write replaces the siblings in it and no others. */
+  /** The versions that the client has seen. The write supersedes exactly these. */
   readonly seen: VectorClock;
-  /** Until then another copy may show something that `seen` covers. */
+  /** Until when another replica may still return a value that `seen` covers. */
   readonly seenUntilMs: number;
   readonly tombstone: boolean;
   readonly value: Uint8Array;
@@ -63,17 +69,19 @@ export interface Write extends KeyOfBucket {
   readonly timeToLive: TimeToLive | undefined;
   readonly requestId: string;
   readonly options: RequestOptions;
-  /** Set in a bucket that shows the latest value: the stamp of the write there (version/record.ts). */
+  /** The write's timestamp. Set only in last-write-wins buckets (version/record.ts). */
   readonly stampMs?: number | undefined;
-  /** The origin that a put in such a bucket inherits from its context. Undefined if it begins a new history. */
+  /**
+   * The origin that a last-write-wins put inherits from its context. Undefined if it begins a new history.
+   */
   readonly originMs?: number | undefined;
-  /** There, too: what the write has not seen stays beside it (conditional-write.ts). */
+  /** Preserves unseen siblings even in a last-write-wins bucket (conditional-write.ts). */
   readonly keepsUnseen?: boolean;
-  /** Set if several nodes may carry the write out. Otherwise the coordinating owner draws both values. */
+  /** Set if several nodes may execute the write. Otherwise the coordinator assigns the dot and the time. */
   readonly handed?: HandedName;
 }
 
-/** Values that would differ if two nodes carried out one write. They are decided before that. */
+/** Values that are assigned in advance, because they would differ if two nodes executed the same write. */
 export interface HandedName {
   readonly dot: Dot;
   readonly modifiedMs: number;
@@ -164,12 +172,12 @@ function quorumsOverlap({ quorum: { n, r, w, pr, pw }, ring }: RequestPlan, buck
 }
 
 /**
- * Coordinates a write on this node (Dynamo §4.5). It merges the write into the local copy under a new dot. It
- * sends the whole record to the other nodes of the first N healthy ones, while the local commit is still
- * under way. It answers at W durable acknowledgements.
+ * Coordinates a write on this node (Dynamo §4.5). It merges the write into the local replica under a new dot,
+ * sends the entire record to the rest of the first N healthy nodes while the local commit is in flight, and
+ * responds after W durable acknowledgments.
  *
- * The answer's context is the client's context plus exactly the new dot. With one more entry, a later put
- * with this context would erase a write that no client was shown.
+ * The returned context is the client's context plus exactly the new dot. If it covered anything more, a later
+ * put with it would supersede a write that no client has seen.
  */
 export async function coordinatePut(
   write: Write,
@@ -209,7 +217,8 @@ export async function coordinatePut(
     return diskTooSlow;
   }
   if (!local.ok) return refused(local);
-  // The write is merged, so it is not refused for its size. But later requests must see these bytes.
+  // The write is already merged, so it is not rejected for its size, but later requests must see the memory
+  // in use.
   plan.reservation?.grow(local.record.length);
   const replicated = replicate({ record: local.record, durable, members, hintFor }, plan, parts);
   const { expiresAtMs, untilMs } = lifeOf(write, local);
@@ -246,8 +255,8 @@ function unreached(tally: WriteQuorumTracker, { quorum: { w, pw } }: RequestPlan
 }
 
 /**
- * When the written value expires, and until when another copy may show it or what it has replaced. The store
- * decides both: it may have had the write already.
+ * Returns when the written value expires, and until when a replica may return it or what it superseded. Both
+ * are read from the merged record, because the store may already have had the write.
  */
 function lifeOf(
   { tombstone, timeToLive }: Write,
@@ -263,9 +272,9 @@ function lifeOf(
 }
 
 /**
- * Stores a merged record here, and sends it to the other nodes that are to keep it. If the ring changes
- * meanwhile, it begins again with the owners of the later ring. Acknowledgements by the earlier ring do not
- * count. A node that is an owner in both rings has the record already and acknowledges it again.
+ * Stores an already merged record locally and replicates it. If the ring changes in the meantime, it starts
+ * over with the new owners, and acknowledgments under the old ring do not count. A node that is an owner in
+ * both rings already has the record and simply acknowledges it again.
  */
 export async function storeAndReplicate(
   record: Uint8Array,
@@ -283,12 +292,15 @@ export async function storeAndReplicate(
   }
 }
 
-/** The nodes that get the write: healthy owners, and stand-ins for the others. */
+/** The nodes that receive the write: the healthy owners, and fallback nodes for the others. */
 function healthyOf({ routes, zoneOf }: RequestPlan, { isHealthy }: ReplicationDeps): QuorumMember[] {
   return writeTargets(routes.writeSets, { zoneOf, isHealthy });
 }
 
-/** If a write would wait longer than it may, it is refused at once. Then its sender can go on. */
+/**
+ * A write that would miss its start deadline in the queue is rejected immediately, so that its sender can
+ * fail over.
+ */
 function maxStoreQueueAgeMs({ mintBeforeMs = Infinity }: RequestPlan, parts: ReplicationDeps): number {
   return Math.min(parts.settings.maxStoreQueueAgeMs, mintBeforeMs - parts.clock.monotonicMs());
 }
@@ -304,7 +316,7 @@ const diskTooSlow: Failure = {
   context: new Uint8Array(0),
 };
 
-/** The owner for which this node keeps its copy; undefined if this node owns the key. */
+/** The owner for which this node stores the write as a hint, or undefined if this node is an owner itself. */
 function ownerStoodInFor(
   self: NodeId,
   members: readonly QuorumMember[],
@@ -315,7 +327,10 @@ function ownerStoodInFor(
   return mine ?? owners.find((owner) => silent.has(owner)) ?? owners[0]!;
 }
 
-/** The disk may still write the record after the request gave up. Then all other owners missed it. */
+/**
+ * The local write may still commit after the request has timed out, in which case all other owners have
+ * missed it.
+ */
 async function rememberOthers(
   late: { merged: Promise<Merged>; durable: Promise<Stored>; hintFor: NodeId | undefined },
   { position, routes }: RequestPlan,
@@ -356,19 +371,19 @@ async function readSuperseded(
 }
 
 /**
- * Determines what a put without a context replaces in a last-write-wins bucket: everything that a read with R
- * returns. The read makes the order of consecutive writes independent of clocks. If R nodes do not respond
- * within a quarter of the timeout, the put uses the copy of one node, or none, and is ordered by its timestamp
- * against what it has missed (version/record.ts). A request that sets `r` or `pr` fails instead, as does one
- * whose read exceeds the memory budget.
+ * Determines what a blind put supersedes in a last-write-wins bucket: everything that a read with R returns.
+ * The read makes the order of consecutive writes independent of clocks. If R nodes do not respond within a
+ * quarter of the timeout, the put proceeds with one replica or none, and its timestamp orders it against what
+ * it missed (version/record.ts). A request that sets `r` or `pr` fails instead, as does one whose read
+ * exceeds the memory budget.
  *
- * A delete comes here only if it is sent again with the context of a failed attempt. Before its first
- * attempt, `readBeforeDelete` reads.
+ * A delete gets here only when it is retried with the context of a failed attempt. Otherwise it uses
+ * `readBeforeDelete`.
  *
- * "written": an earlier attempt was stored, and somebody who saw it has replaced it. So the write must not
- * come back. Under its old dot it would even end what has replaced it. Its copy would cover that, the other
- * copies cover the old dot, and their merge has neither. The answer is that of the earlier attempt: its
- * client has not seen what came afterwards.
+ * Returns "written" if an earlier attempt was stored and has since been superseded. The write must not be
+ * applied again: under its old dot it would even destroy the superseding value, because each side would cover
+ * the other's dot and their merge would keep neither. The context returned is that of the earlier attempt,
+ * since the client has not seen the later writes.
  */
 async function readBeforeWrite(
   write: KeyOfBucket & NamedValue & Pick<PutRequest, "attempt">,
@@ -402,24 +417,25 @@ async function readBeforeWrite(
   return unreached(tally, plan, signContext(earlier, plan, parts.hash, write));
 }
 
-/** Share of the remaining time that a read may take. Most of it is for the write itself. */
+/** The share of the remaining time that a read may use. The rest is reserved for the write. */
 const READ_SHARE = 0.25;
 
 /**
- * If a delete has no context, a node first reads with R, and the delete removes exactly what it read. Any
- * node can read. It passes the context of that read to the node that writes the tombstone. So a second
- * coordinator does not read again, and does not delete what was written in between.
+ * Determines what a delete without a context supersedes: exactly what a read with R returns. The context of
+ * that read is passed to whichever node writes the tombstone, so a second coordinator does not read again and
+ * cannot delete what was written in between.
  *
- * "written" means that there is nothing to delete, and that nothing is written. This needs the answers of R
- * owners; the sloppy quorum of a get is not enough. Either no replica that counts has the key, or W owners
- * already hold the tombstone. A stand-in that never saw the key knows nothing about it. An absent owner could
- * have a value and bring it back after the delete was acknowledged.
+ * Returns "written" if there is nothing to delete, because no replica has the key or W owners already hold
+ * its tombstone. That conclusion requires responses from R owners. A sloppy quorum is not enough, because a
+ * fallback node that never saw the key knows nothing about it, and an unreachable owner could bring back a
+ * value after the delete was acknowledged.
  *
- * Two kinds of delete always write a tombstone. In a last-write-wins bucket, it defeats a later put by a client
- * that read the key before. For a retry, it lets a delayed first attempt see that the delete is already done.
+ * Two kinds of delete always write a tombstone. In a last-write-wins bucket, it defeats a later put by a
+ * client that read the key before. For a retry, it lets a delayed first attempt see that the delete is
+ * already done.
  *
- * "quorum_unreachable" means that nothing was deleted: the read missed its quorum, or no time was left after
- * it, or it found nothing without R owners. The last does not apply to last-write-wins buckets, where the
+ * "quorum_unreachable" means that nothing was deleted: the read missed its quorum, used up the timeout, or
+ * found nothing without reaching R owners. The last case does not apply to last-write-wins buckets, where the
  * tombstone also defeats values that it has not seen.
  */
 async function readBeforeDelete(
@@ -437,7 +453,7 @@ async function readBeforeDelete(
     return { kind: alwaysWrites ? "seen" : "written", context: new Uint8Array(0) };
   }
   const { context, isDeleted } = found.show(plan, parts.hash, parts.clusterTimeMs(), request.isLww);
-  // If the tombstone is on fewer, it may be lost with them, so it is written again.
+  // A tombstone on fewer than W owners could be lost with them, so in that case it is written again.
   if (!alwaysWrites && isDeleted && restsOnOwners && isKept(holders, plan))
     return { kind: "written", context };
   if (remainingMs(plan, parts) <= 0)

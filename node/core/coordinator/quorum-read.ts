@@ -20,26 +20,32 @@ import { ReadQuorumTracker, type Vote } from "./quorum.ts";
 import { standIns } from "./sloppy-quorum.ts";
 import type { KeyOfBucket } from "./types.ts";
 
-/** The merged answers of the replicas for one key. */
+/**
+ * The I/O of a quorum read: queries replicas, hedges slow ones, and merges their records. quorum.ts decides
+ * which responses count.
+ */
+
+
+/** The merged responses of the replicas of one key. */
 export interface ReadRoundResult {
   readonly reached: boolean;
-  /** The plan by a later ring, if a replica refused this one. Then nothing else in the result counts. */
+  /** The new plan, if a replica rejected this one's ring. The rest of the result is then meaningless. */
   readonly replanned: RequestPlan | undefined;
-  /** True if more was read than this node may hold. */
+  /** Whether the records exceeded this node's memory budget. */
   readonly isTooMuch: boolean;
   readonly answered: number;
   readonly ownersAnswered: number;
   readonly votes: ReadonlyMap<NodeId, Vote>;
-  /** Nodes whose copy failed its check. They have no vote, but need repair. */
+  /** Nodes whose replica is corrupt. They do not count toward R, but need repair. */
   readonly corrupt: ReadonlySet<NodeId>;
-  /** Undefined if no node that counts has the key. */
+  /** Undefined if none of the nodes that were counted has the key. */
   readonly merged: { readonly known: KnownRecord; readonly digest: Uint8Array } | undefined;
 }
 
 /**
- * Reads the replicas once. It asks as few nodes as the quorum needs. If a node is lost or slow, it asks the
- * next one. If digests differ, it fetches the record behind each. It ends when R votes count and the record
- * behind each is known.
+ * Performs one round of a quorum read. It queries only as many nodes as the quorum needs, adds the next one
+ * when a node fails or is slow, and fetches the record behind every digest that differs. It finishes when R
+ * responses count and all their records are known.
  */
 export async function readReplicas(
   key: KeyOfBucket,
@@ -61,9 +67,15 @@ class ReadRound {
   readonly #plan: RequestPlan;
   readonly #parts: CoordinatorDeps;
   readonly #tally: ReadQuorumTracker;
-  /** Nodes to ask, in order: this node if it is an owner, healthy owners, a write's stand-ins, the rest. */
+  /**
+   * The nodes to query, in order: this node if it is an owner, healthy owners, a write's fallback nodes, the
+   * rest.
+   */
   readonly #candidates: NodeId[];
-  /** True while the rest is not listed yet. It can be long, and is rarely asked if all owners are well. */
+  /**
+   * True until the fallback nodes are appended. That list can be long, and is rarely needed if all owners are
+   * healthy.
+   */
   #lacksOthers = false;
   readonly #corrupt = new Set<NodeId>();
   #started = false;
@@ -84,12 +96,16 @@ class ReadRound {
     this.#lacksOthers = owners.length === list.owners.length;
     if (this.#lacksOthers) return;
     const others = bestFirst(list.fallbacks, plan, parts);
-    // Reads and writes use the same first N healthy nodes. Else R + W > N fails while an owner is away.
+    // Reads must use the same first N healthy nodes as writes, or R + W > N would not hold while an owner is
+    // down.
     const firstN = standIns({ list, zoneOf, isHealthy: parts.isHealthy }).map(({ node }) => node);
     this.#candidates = [...new Set([...owners, ...firstN, ...others])];
   }
 
-  /** True when R votes count. False if they cannot in time, or if the read must stop or be replanned. */
+  /**
+   * Resolves to true when R responses count, or to false on a timeout or if the read must be aborted or
+   * replanned.
+   */
   quorum(): Promise<boolean> {
     return new Promise((resolve) => {
       this.#wake = (reached) => {
@@ -118,7 +134,7 @@ class ReadRound {
     });
   }
 
-  /** Counts the answer. Returns a promise if a later ring must be fetched before. */
+  /** Counts the response. Returns a promise if a newer ring has to be fetched first. */
   #heard(node: NodeId, read: ReplicaRead | StaleRing): Promise<void> | undefined {
     if (read.status === "stale") return this.#refused(node, read.theirs);
     if (node === this.#parts.self && isFencedHere(this.#plan, this.#parts))
@@ -129,7 +145,7 @@ class ReadRound {
     return undefined;
   }
 
-  /** If the node's later ring cannot be fetched, the round goes on without the node. */
+  /** If the node's newer ring cannot be fetched, the round continues without that node. */
   async #refused(node: NodeId, theirs: RingNumber): Promise<void> {
     await this.#parts.ring.catchUp(node, theirs);
     this.#replanned ??= replan(this.#plan, this.#parts);
@@ -210,7 +226,7 @@ class ReadRound {
     return this.#candidates.shift();
   }
 
-  /** True if too few nodes are left that can vote. Some were lost, or have no vote. */
+  /** Whether too few nodes remain to reach R, because some have failed or do not count. */
   #needsAnother(): boolean {
     const { votes, waitingCount } = this.#tally;
     return waitingCount === 0 || votes.size + waitingCount < this.#plan.quorum.r;
@@ -231,7 +247,7 @@ class ReadRound {
     });
   }
 
-  /** Nodes whose digest belongs to no record that was read; only the first of those with one digest. */
+  /** Returns one node for each digest whose record has not been read yet. */
   votersWithUnknownRecord(): NodeId[] {
     const known = this.#recordVotes().map(({ digest }) => digest);
     const unknown: NodeId[] = [];
@@ -244,9 +260,9 @@ class ReadRound {
   }
 
   /**
-   * Asks these nodes for the whole record. A node may have stopped since its digest. So if it is slow, it has
-   * no vote until its record comes, and the round asks others meanwhile. A recovering node has no vote, and
-   * may have the only copy: the round waits for it.
+   * Fetches the entire record from these nodes. A node may have gone down since it sent its digest, so a slow
+   * one stops counting until its record arrives, and the round queries other nodes meanwhile. A recovering
+   * node does not count but may hold the only copy, so the round waits for it until the deadline.
    */
   async fetchRecords(nodes: readonly NodeId[]): Promise<void> {
     const awaited = new Set(nodes);
@@ -309,8 +325,9 @@ class ReadRound {
 }
 
 /**
- * Puts first the owner whose id follows this node's, in a circle. So an owner asks the same peer for most
- * keys, and its questions leave together. A write to a socket costs more than the question in it.
+ * Moves the owner whose ID cyclically follows this node's to the front. An owner then queries the same peer
+ * for most keys, so its requests are batched, which matters because a socket write costs more than the
+ * request in it.
  */
 function partnerFirst(owners: readonly NodeId[], self: NodeId): readonly NodeId[] {
   if (!owners.includes(self)) return owners;

@@ -4,10 +4,16 @@ import type { PreferenceList } from "../ring/ring.ts";
 import type { KnownRecord } from "../version/context.ts";
 
 /**
- * N, R and W (Dynamo §4.5): how many copies a key has, and how many answers a request waits for.
+ * Quorum arithmetic without I/O: resolves the quorum of a request, and counts read responses and write
+ * acknowledgments toward it.
+ */
+
+
+/**
+ * N, R and W (Dynamo §4.5): how many replicas a key has, and how many responses a read or write waits for.
  *
- * PR and PW say how many of those answers must come from owners, not from stand-ins. With them a client sees
- * its own writes even in a sloppy quorum, but more requests fail.
+ * PR and PW specify how many of those responses must come from owners rather than fallback nodes. They let a
+ * client read its own writes despite sloppy quorums, at the cost of availability.
  */
 export interface Quorum {
   readonly n: number;
@@ -33,9 +39,9 @@ type ResolvedQuorum =
   { readonly ok: true; readonly quorum: Quorum } | { readonly ok: false; readonly message: string };
 
 /**
- * `n` is the ring's N, or the number of members if that is smaller. Defaults above it are cut, overrides are
- * refused.
- * @param writeN copies of a write; more than `n` while a change moves them to more owners (quorum.ts)
+ * Resolves and validates a quorum. Defaults above `n` are clamped, but overrides above it are rejected.
+ * @param n the ring's N, or the number of members if that is smaller
+ * @param writeN the number of replicas of a write, which exceeds `n` while a ring change adds owners
  */
 export function resolveQuorum(
   overrides: QuorumOverrides,
@@ -62,7 +68,7 @@ export function resolveQuorum(
   };
 }
 
-/** The quorum of a request to a partition with these routes. */
+/** Resolves the quorum of a request to a partition with these routes. */
 export function resolveQuorumFor(
   { read, writeSets }: PartitionRoutes,
   overrides: QuorumOverrides,
@@ -72,7 +78,7 @@ export function resolveQuorumFor(
   return resolveQuorum(overrides, defaults, read.owners.length, writeN);
 }
 
-/** The quorum of conditional writes: a majority of the owners themselves, whatever R and W are. */
+/** The quorum of conditional writes: a majority of the owners, regardless of R and W. */
 export function majorityQuorum({ read }: PartitionRoutes): QuorumOverrides {
   const majority = Math.floor(read.owners.length / 2) + 1;
   return { r: majority, w: majority, pr: majority, pw: majority };
@@ -84,24 +90,24 @@ function outOfRange(name: string, value: number | undefined, least: number, n: n
 }
 
 /**
- * Counts the votes of one read (Dynamo §4.5). It does no I/O: quorum-read.ts decides which node is
- * asked next. These answers count for R:
+ * Counts the responses to one read (Dynamo §4.5), while quorum-read.ts decides which nodes to query. These
+ * responses count toward R:
  *
  * - an owner's record or not-found;
- * - a stand-in's record that it keeps for an owner;
- * - any other answer of a non-owner, but only after all owners that are believed healthy have answered.
+ * - a record that a fallback node holds as a hint;
+ * - any other response from a non-owner, but only after all healthy owners have responded.
  *
- * The last rule has two reasons. A stand-in that never saw the key knows nothing, and two of them could
- * outvote the owner that has it. A previous owner still has its copy after a ring change, but it gets no new
- * writes.
+ * The last rule exists because a fallback node that never saw the key knows nothing about it, and two of them
+ * could form a quorum without the owner that has it. Likewise, a previous owner still has its replica after a
+ * ring change but receives no new writes.
  *
- * If a healthy owner cannot answer, because its window is full or its row is damaged, the third kind does not
- * count: "not now" is not "not found". The same is true if an owner votes with a digest and then cannot send
- * the record.
+ * If a healthy owner fails to respond, because its send window is full or its row is corrupt, responses of
+ * the third kind do not count: unavailable is not the same as not found. The same applies if an owner returns
+ * a digest and then fails to send the record.
  *
- * Corrupt rows, failures and silence never count. A recovering node does not count either: it has lost data,
- * and may lack writes that it once acknowledged. The records that it does have are part of the answer. If it
- * has nothing and no other node has anything, the answer is unknown.
+ * Corrupt rows, errors and timeouts never count. Neither does a recovering node, because it may lack writes
+ * that it once acknowledged, although the records that it does have are merged into the result. If neither it
+ * nor any other node has the key, the result is unknown.
  */
 export class ReadQuorumTracker {
   readonly #quorum: Pick<Quorum, "r" | "pr">;
@@ -109,9 +115,9 @@ export class ReadQuorumTracker {
   #healthyOwners: readonly NodeId[];
   readonly #waiting = new Set<NodeId>();
   readonly #votes = new Map<NodeId, Vote>();
-  /** Records of recovering nodes. They are part of the answer, but do not count for R. */
+  /** Records from recovering nodes. They are merged into the result but do not count toward R. */
   #extras: Map<NodeId, FoundVote> | undefined;
-  /** Recovering nodes that have nothing under the key. They may have lost it. */
+  /** Recovering nodes that do not have the key, possibly because they lost it. */
   #forgetful: Set<NodeId> | undefined;
 
   constructor(
@@ -132,20 +138,20 @@ export class ReadQuorumTracker {
     this.#votes.set(node, vote);
   }
 
-  /** A recovering node answered. `found` is undefined if it has nothing. */
+  /** Records the response of a recovering node. `found` is undefined if it does not have the key. */
   shown(node: NodeId, found: FoundVote | undefined): void {
     this.lost(node);
     if (found === undefined) (this.#forgetful ??= new Set()).add(node);
     else (this.#extras ??= new Map()).set(node, found);
   }
 
-  /** Stops waiting for owners that are now believed down. If one still answers, its vote counts. */
+  /** Stops waiting for owners that are now marked down. If one responds anyway, it still counts. */
   dropUnhealthyOwners(isHealthy: (node: NodeId) => boolean): void {
     this.#healthyOwners = this.#healthyOwners.filter((owner) => isHealthy(owner));
   }
 
   /**
-   * The node was silent, failed, or has a corrupt row. Or it voted by digest and could not send the record.
+   * The node timed out, failed, has a corrupt row, or returned a digest and then failed to send the record.
    */
   lost(node: NodeId): void {
     this.#waiting.delete(node);
@@ -181,15 +187,13 @@ export class ReadQuorumTracker {
     return this.#votes;
   }
 
-  /** Every copy that was found, also those of recovering nodes. */
+  /** Visits every replica that was found, including those of recovering nodes. */
   forEachFound(visit: (node: NodeId, found: FoundVote) => void): void {
     this.#votes.forEach((vote, node) => vote.kind === "found" && visit(node, vote));
     this.#extras?.forEach((found, node) => visit(node, found));
   }
 
-  /**
-   * True if all healthy owners have answered. "Nothing" from a recovering one counts if another has the key.
-   */
+  /** A recovering owner's not-found counts as a response only if another node has the key. */
   #allOwnersHeard(): boolean {
     for (const owner of this.#healthyOwners) {
       if (this.#votes.has(owner) || this.#extras?.has(owner)) continue;
@@ -212,11 +216,13 @@ function isHint(vote: Vote): boolean {
 export interface FoundVote {
   readonly kind: "found";
   readonly digest: Uint8Array;
-  /** Undefined if the voter was asked only for its digest. */
+  /** Undefined if only the digest was requested. */
   readonly record: Uint8Array | undefined;
-  /** See ReplicaRead. */
+  /** See `ReplicaRead`. */
   readonly known?: KnownRecord | undefined;
-  /** The owners for which a stand-in keeps this copy. Empty for an owner and for a previous owner. */
+  /**
+   * The owners for which a fallback node holds this record as a hint. Empty for current and previous owners.
+   */
   readonly hintFor: readonly NodeId[];
 }
 
@@ -231,14 +237,14 @@ export interface Copy {
 type ReplicaSet = Pick<PreferenceList, "owners">;
 
 /**
- * Counts the durable acknowledgements of one write (Dynamo §4.5; after Riak's put core). It does no I/O.
+ * Counts the durable acknowledgments of one write (Dynamo §4.5), modeled on Riak's put core.
  *
  * A write needs W copies that are on distinct nodes and for distinct owners, so that it is on W nodes both
- * before and after hinted handoff. Hints do not count for PW.
+ * before and after hinted handoff. Hints do not count toward PW.
  *
- * While a ring change moves the partition, the write needs W and PW in the old and in the new replica set
- * (ring/preference-list.ts), because the change can still end with either. A set with fewer than W owners needs a copy
- * for each of them. That happens when a cluster grows from fewer members than N.
+ * While a ring change moves the partition, the write needs W and PW in both the old and the new replica set
+ * (ring/preference-list.ts), because the change can still end with either. A set with fewer than W owners
+ * needs a copy for each of them, which happens when a cluster grows from fewer than N members.
  */
 export class WriteQuorumTracker {
   readonly #quorum: Pick<Quorum, "w" | "pw">;
@@ -250,7 +256,7 @@ export class WriteQuorumTracker {
     this.#sets = sets;
   }
 
-  /** The node has the record on stable storage, for itself or as a hint for `owner`. */
+  /** Records that the node stored the record durably, as its own replica or as a hint for `owner`. */
   acked(node: NodeId, owner = node): void {
     if (!this.#stored.some((copy) => copy.node === node && copy.owner === owner))
       this.#stored.push({ node, owner });
@@ -268,12 +274,12 @@ export class WriteQuorumTracker {
     return this.#stored.length >= needed && matchCopies(set, this.#stored).length >= needed;
   }
 
-  /** Copies that count for W. With two replica sets, this is the lower number. */
+  /** The number of copies that count toward W. With two replica sets, it is the lower of the two. */
   get ackedCount(): number {
     return Math.min(...this.#sets.map((set) => matchCopies(set, this.#stored).length));
   }
 
-  /** Owners that count for PW. With two replica sets, this is the lower number. */
+  /** The number of owners that count toward PW. With two replica sets, it is the lower of the two. */
   get ackedOwnerCount(): number {
     return Math.min(...this.#sets.map((set) => this.#countOwners(set)));
   }

@@ -5,9 +5,9 @@ import type { CoordinatorDeps, RequestPlan } from "./plan.ts";
 import type { ReadRoundResult } from "./quorum-read.ts";
 
 /**
- * Updates the copies that a get found stale or corrupt (Dynamo §5: read repair). It runs after the answer. It
- * merges and never overwrites. At most `maxReadRepairs` repairs run at once. Others are dropped and counted;
- * anti-entropy finds those copies later.
+ * Read repair (Dynamo §5): asynchronously updates the replicas that a read found stale or corrupt. Replicas
+ * merge the record, so a repair never overwrites newer data. At most `maxReadRepairs` repairs run
+ * concurrently; further ones are dropped and counted, and left to anti-entropy.
  */
 export class ReadRepair {
   readonly #parts: CoordinatorDeps;
@@ -23,7 +23,7 @@ export class ReadRepair {
     const { owners } = plan.routes.read;
     for (const [node, vote] of round.votes) {
       if (vote.kind === "found" && compareBytes(vote.digest, merged.digest) === 0) continue;
-      // An owner must always have the record. A stand-in must have it only if it keeps a hint for the key.
+      // Owners are always repaired, and fallback nodes only if they already hold a hint for the key.
       if (owners.includes(node)) this.#begin(node, { bytes: merged.known.bytes, hintFor: [] }, plan);
       else if (vote.kind === "found" && vote.hintFor.length > 0)
         this.#begin(node, { bytes: merged.known.bytes, hintFor: vote.hintFor }, plan);
@@ -58,6 +58,6 @@ const REPAIR_TIMEOUT_MS = 5_000;
 
 interface Copy {
   readonly bytes: Uint8Array;
-  /** The owners of a stand-in's hint; empty for an owner's copy. */
+  /** The owners for which a fallback node holds the hint. Empty for an owner's replica. */
   readonly hintFor: readonly NodeId[];
 }

@@ -5,18 +5,19 @@ import { failure, ownersOf, type RequestPlan } from "./plan.ts";
 import { storeAndReplicate, type WriteDeps } from "./put.ts";
 import type { RenewResult, RenewRequest, ShownSibling } from "./types.ts";
 
-/** A renewal whose time to live is decided. */
+/** A renewal request whose TTL has been resolved. */
 export type Renewal = RenewRequest & { readonly ttlMs: number };
 
 /**
- * Coordinates a renewal on this node: everything that is shown gets at least `ttlMs` more, as far as its put
- * allows. It reads with R, raises the expiry in the merged record, and replicates that as a put does.
+ * Coordinates a renewal on this node, so that every visible value lives for at least `ttlMs` from now, up to
+ * its maximum age. It reads with R, extends the expiry in the merged record, and replicates that record like
+ * a put.
  *
- * A renewal is not a write. It makes no dot, so it never brings back what a delete or a put has replaced. It
- * can be repeated, and several nodes may carry it out. What has reached its greatest age keeps its expiry.
+ * A renewal is not a write and gets no dot, so it never resurrects a value that a delete or put has
+ * superseded. It can be repeated, and several nodes may execute it.
  *
- * If enough time is left on W owners, nothing is written. What is written lasts a sixteenth longer. So a
- * session in constant use is written sixteen times in its life, and not at each request.
+ * Nothing is written if W owners already have enough time left. Otherwise the TTL is extended by an extra
+ * sixteenth, so that a session in constant use is written sixteen times per TTL rather than on every request.
  */
 export async function coordinateRenewal(
   request: Renewal,
@@ -35,7 +36,7 @@ export async function coordinateRenewal(
   if (isLongEnough && isKept(holders, plan)) return renewedUntil(shown);
   const after = renewed(record, nowMs, nowMs + Math.ceil(request.ttlMs * (1 + RESERVE)));
   const shownAfter = visible(after, nowMs);
-  // Values that are hidden would get longer lives too, but that is no reason to write.
+  // Hidden values may have been extended too, but that alone does not justify a write.
   const isRaised = shownAfter.some((sibling, i) => sibling !== shown[i]);
   if (!isRaised && isKept(holders, plan)) return renewedUntil(shown);
   const tally = await storeAndReplicate(encodeRecord(after), plan, parts);
@@ -50,7 +51,7 @@ export async function coordinateRenewal(
   };
 }
 
-/** Share of the time to live that a renewal adds, so that the next ones need not write. */
+/** The extra share of the TTL that a renewal adds, so that the next renewals need not write. */
 const RESERVE = 1 / 16;
 
 function earliestOf(siblings: readonly Pick<ShownSibling, "lifetime">[]): number {

@@ -16,31 +16,37 @@ import {
 import { belongsTo, type Copy, matchCopies, WriteQuorumTracker } from "./quorum.ts";
 import type { QuorumMember } from "./sloppy-quorum.ts";
 
+/** Replicates a write to a sloppy quorum, and stores hints for the owners that missed it. */
+
+
 interface ReplicatedWrite {
   readonly record: Uint8Array;
   readonly durable: Promise<Stored>;
-  /** The first N healthy nodes. While a ring change moves copies, those of both sets of owners. */
+  /** The first N healthy nodes. While a ring change moves the partition, those of both replica sets. */
   readonly members: readonly QuorumMember[];
-  /** The owner for which this node keeps the record; undefined if this node is an owner itself. */
+  /**
+   * The owner for which this node holds the record as a hint, or undefined if this node is an owner itself.
+   */
   readonly hintFor: NodeId | undefined;
 }
 
 /**
- * Sends one record to the nodes that are to store it, and waits for W of them in each replica set (Dynamo
- * §4.5, §4.6). If a node fails, the next healthy fallback node of the set replaces it at once and stores a
- * hint for the owner. If a node does not respond within the hedge delay, the next fallback node gets the record
- * as well. If a node's send window is full, the record is offered to it again after each hedge delay.
+ * Sends a record to its replicas and waits for W acknowledgments in each replica set (Dynamo §4.5, §4.6). If
+ * a node fails, the next healthy fallback node of the set immediately replaces it and stores a hint for the
+ * owner. If a node does not respond within the hedge delay, the next fallback node gets the record as well.
+ * If a node's send window is full, the send is retried after each hedge delay.
  *
- * Two nodes that store the record for the same owner count as one (quorum.ts). If the set lacks W then,
- * the redundant fallback node stores a hint for another owner too. So any W writable members are enough.
+ * Two nodes that store the record for the same owner count as one (quorum.ts). If that leaves the set short
+ * of W, the redundant fallback node also stores a hint for another owner, so any W writable members are
+ * enough.
  *
- * After the answer, this node remembers each owner that missed the write (replication.ts): neither the owner
- * nor a stand-in has the record, and no answer for it can come. This happens once for each owner, whether the
- * write succeeded or not.
+ * An owner has missed the write if neither it nor a fallback node has the record and no attempt for it is in
+ * flight. After responding, this node records each such owner once (`MissedWrites`), whether or not the write
+ * succeeded.
  *
- * If a replica refuses the write because it serves a later ring, this node first gets that ring. If W nodes
- * have acknowledged meanwhile, the write has succeeded: fewer nodes than the ring change relies on have
- * refused the old plan. Otherwise the write ends here, and the result is its plan by the later ring.
+ * If a replica rejects the write because it has a newer ring, this node first fetches that ring. If W nodes
+ * have acknowledged in the meantime, the write has succeeded, because fewer nodes have fenced the old plan
+ * than the ring change relies on. Otherwise replication stops and returns the plan for the newer ring.
  */
 export async function replicate(
   write: ReplicatedWrite,
@@ -71,14 +77,14 @@ class Replication {
   readonly #plan: RequestPlan;
   readonly #parts: ReplicationDeps;
   readonly #tally: WriteQuorumTracker;
-  /** The copy that this node began to store before the replication. */
+  /** The local write, which was started before replication. */
   readonly #own: Attempt;
   /** At most one for each pair of node and owner. */
   readonly #attempts: Attempt[];
   #marked: Set<NodeId> | undefined;
   #timer: CancelTimer | undefined;
   #finish: (() => void) | undefined;
-  /** The plan by a later ring. Once it is set, answers to the current plan do not count. */
+  /** The plan for a newer ring. Once it is set, responses to the current plan no longer count. */
   #replanned: RequestPlan | undefined;
 
   constructor(write: ReplicatedWrite, plan: RequestPlan, parts: ReplicationDeps) {
@@ -120,7 +126,7 @@ class Replication {
     const body = { position: plan.position, record: this.#write.record, hintFor };
     attempt.state = "pending";
     if (node === parts.self) {
-      // A node that has left the ring may have reported already that it holds no hints.
+      // A node that has left the ring may already have reported that it holds no hints.
       if (isFencedHere(plan, parts)) this.#refused(attempt, plan.ring);
       else this.#awaitDisk(attempt, parts.store.store(body));
       return;
@@ -148,8 +154,8 @@ class Replication {
   }
 
   /**
-   * The attempt stays in flight while the node's ring is fetched, and for good if the write is then planned
-   * again. So no owner is marked as having missed the abandoned plan.
+   * The attempt stays in flight while the node's ring is fetched, and permanently if the write is then
+   * replanned, so that no owner is recorded as having missed the abandoned plan.
    */
   #refused(attempt: Attempt, theirs: RingNumber): void {
     void this.#parts.ring.catchUp(attempt.node, theirs).then(() => {
@@ -178,8 +184,8 @@ class Replication {
   }
 
   /**
-   * Gives each owner that has no copy stored or pending to the next healthy fallback node that its replica set
-   * has not used yet. Returns the number of requests sent.
+   * Assigns each owner that has no copy stored or pending to the next healthy fallback node that its replica
+   * set has not used yet. Returns the number of requests sent.
    */
   #addFallbacks(): number {
     const [plan, parts, attempts] = [this.#plan, this.#parts, this.#attempts];
@@ -197,7 +203,10 @@ class Replication {
     return attempts.length - countBefore;
   }
 
-  /** Without this, a write could fail although W nodes have it, because all other nodes may be unreachable. */
+  /**
+   * Reassigns redundant fallback nodes to uncovered owners. Otherwise a write that W nodes have stored could
+   * still fail when all other nodes are unreachable.
+   */
   #reuseFallbacks(): void {
     const hints = this.#attempts.filter(({ node, owner, state }) => node !== owner && state === "stored");
     if (hints.length === 0 || remainingMs(this.#plan, this.#parts) <= 0) return;
@@ -232,7 +241,10 @@ class Replication {
     });
   }
 
-  /** Called at the answer, and when all nodes have answered. Skips owners whose copy may still come. */
+  /**
+   * Runs when the response is sent, and again when all attempts have finished. Skips owners with one in
+   * flight.
+   */
   #markMissed(): void {
     if (isInFlight(this.#own)) return;
     const missed = this.#plan.routes.writeOwners.filter(
@@ -254,12 +266,12 @@ function uncoveredOwners({ owners }: PreferenceList, matched: readonly Copy[]): 
 }
 
 /**
- * Remembers the owners that missed a write which this node coordinated. If this node is an owner, it stores a
- * marker. If it is a stand-in, it adds these owners to its hint. The handoff delivers the write when they are
- * back. So a cluster without spare nodes converges too.
+ * Stores hints for the owners that missed a write that this node coordinated. An owner stores a hint marker,
+ * and a fallback node adds the owners to its existing hint. Hinted handoff delivers the write when they
+ * return, so even a cluster without fallback nodes converges.
  *
- * This happens after the client's answer, and a mark does not count as a copy. At most `MAX_MARKS` marks are
- * written at once. Others are dropped and counted; anti-entropy finds those writes later.
+ * This happens after the response to the client and does not count toward W. At most `MAX_CONCURRENT_HINTS`
+ * are written at once; further ones are dropped and counted, and left to anti-entropy.
  */
 export class MissedWrites {
   readonly #parts: { readonly store: ReplicaStore; readonly observer: Observer };
@@ -269,7 +281,7 @@ export class MissedWrites {
     this.#parts = parts;
   }
 
-  /** `kept`: the copy that this node has on stable storage; undefined if it has none. */
+  /** `localCopy` is the record that this node has stored durably, or undefined if it has none. */
   remember(owners: readonly NodeId[], kept: KeptWrite | undefined): void {
     if (kept === undefined || this.#underWay >= MAX_MARKS) return this.#tell(owners, "dropped");
     this.#underWay += 1;
@@ -292,9 +304,9 @@ export class MissedWrites {
 interface KeptWrite {
   readonly position: Uint8Array;
   readonly record: Uint8Array;
-  /** True if this node keeps the copy for another node. */
+  /** Whether this node holds the record as a hint. */
   readonly isHint: boolean;
 }
 
-/** Enough for 10,000 writes a second on a disk that takes 100 ms for a commit. */
+/** Enough for 10,000 writes per second on a disk that takes 100 ms per commit. */
 const MAX_MARKS = 1_024;

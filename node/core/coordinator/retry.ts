@@ -17,8 +17,14 @@ import type { HandedWrite, PreparedWrite, Write } from "./put.ts";
 import type { Failure } from "./types.ts";
 
 /**
- * Makes all attempts of a client's write resolve to one write. A retry comes back with its dot. A first attempt
- * gets its dot later, from the node that coordinates or forwards it.
+ * Retry deduplication and the preassignment of dots, which together ensure that a write executed more than
+ * once yields a single version (docs/explanation/decisions/0002).
+ */
+
+
+/**
+ * Makes all attempts of a client's write resolve to one write. A retry is returned with its dot assigned. A
+ * first attempt gets its dot later, from the node that coordinates or forwards it.
  */
 export async function deduplicateRetry(
   prepared: PreparedWrite,
@@ -26,10 +32,11 @@ export async function deduplicateRetry(
   parts: ReadDeps,
 ): Promise<Write | Failure> {
   const { attempt, seenFrom } = prepared;
-  // A write that reads first finds its own earlier attempts. Unlike a client that has seen them, it is still
-  // the same write, so it keeps its name.
+  // A write that reads first finds its own earlier attempts. Unlike when the client has seen them, it is
+  // still the same write, so it keeps its request ID.
   const write = attempt > 1 && seenFrom !== "client" ? prepared.write : namedAnew(prepared.write);
-  // A first attempt that was delayed until after its retry has read, and would replace, later writes.
+  // This first attempt was delayed until after its retry, and would supersede the later writes that it has
+  // read.
   if (seenFrom === "read" && write !== prepared.write) return alreadyRetried;
   return attempt === 1 ? write : namedRetry(write, prepared, plan, parts);
 }
@@ -40,18 +47,18 @@ const alreadyRetried = failure(
 );
 
 /**
- * Gives a dot to a write that its client has sent before (docs/explanation/decisions/0002):
+ * Assigns a dot to a retry. In order of preference, that is:
  *
- * - The dot that the client was told, if it was told one.
- * - Else, on the second attempt, the dot of the first attempt, if a read with R shows it.
- * - Else the dot that all retries of this write share, because earlier retries may still turn up.
+ * - the dot that a failed attempt returned to the client;
+ * - on the second attempt, the dot of the first attempt, if a read with R finds it;
+ * - the dot that all retries of this write share, because earlier retries may still arrive.
  *
- * If the client was shown the first attempt, it goes on from there: this is another write, which replaces the
- * first one, and gets another name. Under the old name, a storage writer would take it for a late retry of a
- * replaced write, and drop it (version/superseded.ts).
+ * If the client has seen the first attempt, this is a new write that supersedes it, and it gets a new request
+ * ID. Under the old ID, a storage writer would drop it as a delayed retry of a superseded write
+ * (version/superseded.ts).
  *
- * A context that names another write, or no write, is ignored. Otherwise two values could have one dot, and
- * they would be taken for the same value.
+ * A failed context that belongs to a different write, or to none, is ignored. Otherwise two values could
+ * share a dot and be mistaken for the same version.
  */
 async function namedRetry(
   write: Write,
@@ -72,7 +79,7 @@ async function namedRetry(
   if (found !== undefined && mayGoOn && !isUnseen) {
     const next = namedAfterRetry(write);
     const dot = dotOfRetry(next);
-    // An earlier attempt may have replaced the first one already.
+    // An earlier attempt may already have superseded the first one.
     if (first !== undefined || covers(found.coverage, dot))
       return { ...next, handed: { dot, modifiedMs: parts.clusterTimeMs() } };
   }
@@ -80,7 +87,7 @@ async function namedRetry(
   return { ...write, seen, handed: { dot: dotOfAll, modifiedMs: parts.clusterTimeMs() } };
 }
 
-/** What R nodes have under the key. Undefined if they have nothing, or do not answer in time. */
+/** Reads the key with R. Returns undefined if it is not found or the read fails. */
 async function look(write: Write, plan: RequestPlan, parts: ReadDeps): Promise<KeyRecord | undefined> {
   const lookMs = remainingMs(plan, parts) * LOOK_SHARE;
   const inTime = { ...plan, deadlineMs: parts.clock.monotonicMs() + lookMs };
@@ -88,34 +95,33 @@ async function look(write: Write, plan: RequestPlan, parts: ReadDeps): Promise<K
   return read.kind === "failed" ? undefined : read.found?.decode();
 }
 
-/** Share of the remaining time that the read may take. Most of it is for the write itself. */
+/** The share of the remaining time that the read may use. The rest is reserved for the write. */
 const LOOK_SHARE = 0.25;
 
 /**
- * The dots of writes that this node hands to other nodes. It draws the dot before any node carries the write
- * out. So all nodes that carry it out write the same value under the same dot. One write never has two names
- * (docs/explanation/decisions/0002).
+ * Allocates dots for the writes that this node forwards. The dot is assigned before any node executes the
+ * write, so every node that executes it stores the same value under the same dot.
  *
- * An actor is this process and an epoch. If the client's context shows the latest dot of such an epoch, the
- * next dot continues the epoch. So a key's vector stays as short as the number of nodes that are asked for
- * the key. Otherwise a new epoch begins.
+ * An actor consists of a random ID of this process and an epoch. If the client's context contains the latest
+ * dot of such an actor, the next dot continues its counter, so a key's vector has only as many entries as
+ * there are nodes that receive requests for it. Otherwise a new epoch begins.
  *
- * Only the latest 2^20 epochs can continue (4 bytes each). If a key was not written through this node for
- * longer than that, its vector grows by one entry. A seal round removes that entry later.
+ * Only the latest 2^20 epochs can be continued, at 4 bytes each. A key that has not been written through this
+ * node for longer gains a vector entry, which tombstone GC prunes later.
  */
 export class DotAllocator {
   readonly #random: Random;
-  /** Drawn with the first epoch. */
+  /** Generated along with the first epoch. */
   #process = "nobody";
   #lastEpoch = MAX_EPOCH;
-  /** The latest counter of each epoch. The index is the epoch modulo the array's length. */
+  /** The latest counter of each epoch, indexed by the epoch modulo the array's length. */
   #latest = new Uint32Array(1_024);
 
   constructor(random: Random) {
     this.#random = random;
   }
 
-  /** Returns a new dot. `seen`, the coverage of the client's context, does not contain it. */
+  /** Returns a new dot that `seen`, the vector clock of the client's context, does not cover. */
   next(seen: VectorClock): Dot {
     for (const [actor, n] of seen.vector) {
       if (!actor.startsWith(this.#process) || seen.loose.has(actor)) continue;
@@ -138,7 +144,7 @@ export class DotAllocator {
     return `${this.#process}#${epoch}` as ActorId;
   }
 
-  /** Called only while every epoch so far has its own slot. */
+  /** Called only before the array has wrapped around, so no entries need to move. */
   #grow(): void {
     const longer = new Uint32Array(this.#latest.length * 2);
     longer.set(this.#latest);

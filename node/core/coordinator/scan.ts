@@ -21,22 +21,25 @@ import {
 import type { Failure, KeyOfBucket, ListedRecord, PageResult, PageRequest } from "./types.ts";
 
 /**
- * Coordinates one page of a scan, in the order of positions. Any member can do it: R owners of each partition
- * list what they have. If they agree on a record, it is shown. If not, it is read by an ordinary get, which
- * merges and repairs. So each record is as good as that of a get with the same R.
+ * Coordinates one page of a scan, in position order. Any member can do this. R owners of each partition list
+ * their rows; a record on which they agree is returned directly, and any other is read with an ordinary get,
+ * which merges and repairs it. Every record is therefore as consistent as a get with the same R.
  *
- * Positions never change. So a scan that goes on behind the last position misses no key, whatever happens to
- * the ring meanwhile.
+ * Positions never change, so a scan that resumes after its last position misses no key, however the ring
+ * changes.
  */
 export function readPage(request: PageRequest, parts: PageDeps & ReadDeps): Promise<PageResult> {
   return new PageReading(request, parts).run();
 }
 
 const MAX_ROUNDS = 4;
-/** Of the records, or of their names if only keys are listed. The last one may exceed it. */
+/**
+ * Limits the size of a page's records, or of their buckets and keys in a key listing. The last one may exceed
+ * it.
+ */
 const MAX_PAGE_BYTES = 1024 * 1024;
 const GETS_AT_ONCE = 16;
-/** After a turn of this length, the event loop handles the events that are waiting. */
+/** A scan yields to the event loop after running for this long. */
 const MAX_TURN_MS = 2;
 
 class PageReading {
@@ -46,7 +49,7 @@ class PageReading {
   readonly #through: Uint8Array;
   readonly #buckets = new BucketTable();
   readonly #records: ListedRecord[] = [];
-  /** The page is complete up to there. */
+  /** The cursor: the page is complete up to this position. */
   #after: Uint8Array;
   #bytes = 0;
   #turnSinceMs = 0;
@@ -75,7 +78,8 @@ class PageReading {
       failed = await this.#round(leftMs);
       if (failed === noRoom) return noRoom;
       if (this.#isAtEnd) return { kind: "page", records: this.#records, next: undefined };
-      // A replica with a later ring refuses the question. By then this node has that ring too.
+      // If a replica rejected the query because it has a newer ring, this node has fetched it by now and can
+      // retry.
       if (failed !== undefined && planned === ring.current()) break;
     }
     if (failed !== undefined && this.#after === this.#first) return failed;
@@ -90,7 +94,7 @@ class PageReading {
     return this.#records.length >= this.#request.limit || this.#bytes >= MAX_PAGE_BYTES;
   }
 
-  /** Goes on from `#after`. Returns why it could not go as far as it should. */
+  /** Continues the page from `#after`. Returns the error that stopped it early, if any. */
   async #round(timeoutMs: number): Promise<Failure | undefined> {
     const plan = this.#plan(anyKey, timeoutMs);
     if (isError(plan)) return plan;
@@ -130,12 +134,12 @@ class PageReading {
     return undefined;
   }
 
-  /** Undefined if nothing is known about the key. */
+  /** Returns undefined if no replica has the key. */
   async #recordOf({ bucket, key, record }: MergedRow, plan: RequestPlan) {
     if (record !== undefined) return new KnownRecord(record);
     this.#parts.observer.event({ kind: "scan_record_reread" });
     const leftMs = plan.deadlineMs - this.#parts.clock.monotonicMs();
-    // Stand-ins do not count here either.
+    // PR = R, because fallback nodes do not count here either.
     const keyPlan = this.#plan({ bucket, key }, leftMs, plan.quorum.r);
     if (isError(keyPlan)) return keyPlan;
     const read = await readMerged({ bucket, key }, keyPlan, this.#parts);
@@ -173,7 +177,7 @@ class PageReading {
 }
 
 const nothing = new Uint8Array(0);
-/** R and the deadline are the same for every key. */
+/** A placeholder for planning, since R and the deadline are the same for every key. */
 const anyKey: KeyOfBucket = { bucket: nothing, key: nothing };
 
 function tooFewOwners({ quorum: { r } }: RequestPlan): Failure {
@@ -185,7 +189,7 @@ function tooFewOwners({ quorum: { r } }: RequestPlan): Failure {
 
 export type PageDeps = CoordinatorDeps & { readonly pages: PageStore };
 
-/** What is read: positions > `after` and <= `through`. */
+/** The range to read: after < position <= through. */
 interface PageSpan extends Pick<PageQuery, "bucket" | "prefix"> {
   readonly after: Uint8Array;
   readonly through: Uint8Array;
@@ -193,25 +197,26 @@ interface PageSpan extends Pick<PageQuery, "bucket" | "prefix"> {
   readonly maxRows: number;
 }
 
-/** One partition, or the part of it that lies in the span. */
+/** The intersection of one partition with the span. */
 interface Part extends Pick<PageSpan, "after" | "through"> {
-  /** Owners that can still be asked, best first. */
+  /** The owners that have not been queried yet, best first. */
   readonly candidates: NodeId[];
-  /** Owners that have answered. */
+  /** The number of owners that have responded. */
   answered: number;
-  /** Whether one of them sent more than digests. */
+  /** Whether any of them sent more than digests. */
   isShown: boolean;
 }
 
-/** The nodes that one question goes to at most. So a page costs the same in a cluster of any size. */
+/** The maximum fan-out of one round, which keeps the cost of a page independent of the cluster size. */
 const MAX_NODES = 16;
 const MAX_PARTS = 4_096;
 const MAX_BYTES = 1024 * 1024;
 
 /**
- * Asks R owners of each partition, each owner once for all of its partitions. If one fails, the next owner is
- * asked. Stand-ins do not count: they know only what they were given, and a list must not miss keys in
- * silence. `complete`: R owners have answered up to there. It is `after` if the first partition has too few.
+ * Queries R owners of each partition, with one request per owner for all its partitions, and replaces an
+ * owner that fails with the next one. Fallback nodes do not count, because they hold only hints and a scan
+ * must not silently miss keys. `complete` is the position up to which R owners responded, which is
+ * `span.after` if the first partition has too few.
  */
 async function askOwners(
   span: PageSpan,
@@ -230,7 +235,7 @@ async function askOwners(
     }
     const questions = questionsFor(pending, span, r);
     if (questions.size === 0) return { lists, complete };
-    // Each node has its share of the rows. Twice that, because the shares are not quite equal.
+    // Each node may return twice its even share of the rows, because keys are not distributed exactly evenly.
     const share = Math.min(1, (2 * r) / questions.size);
     const { bucket, prefix, maxRows } = span;
     const limits = { maxRows: Math.ceil(maxRows * share), maxBytes: Math.ceil(MAX_BYTES * share) };
@@ -269,7 +274,7 @@ function partsOf({ after, through }: PageSpan, plan: RequestPlan, parts: PageDep
 
 type Question = { readonly part: Part; readonly content: PageContent }[];
 
-/** One owner of each partition sends records, the others send digests. */
+/** One owner of each partition is asked for records, and the others for digests. */
 function questionsFor(pending: readonly Part[], { content }: PageSpan, r: number): Map<NodeId, Question> {
   const questions = new Map<NodeId, Question>();
   for (const part of pending) {
@@ -284,7 +289,7 @@ function questionsFor(pending: readonly Part[], { content }: PageSpan, r: number
   return questions;
 }
 
-/** Neighbouring partitions are one range. */
+/** Coalesces adjacent partitions into one range. */
 function rangesOf(question: Question): PageRange[] {
   const ranges: PageRange[] = [];
   for (const { part, content } of question) {
@@ -296,7 +301,7 @@ function rangesOf(question: Question): PageRange[] {
   return ranges;
 }
 
-/** An owner has half of the time that is left. Then another one can still answer. */
+/** An owner gets half of the remaining time, which leaves enough to try another one. */
 async function askOwner(
   node: NodeId,
   query: PageQuery,
@@ -327,18 +332,18 @@ async function askOwner(
 
 const notNow = { status: "failed", message: "this node cannot answer now" } as const;
 
-/** What one owner listed. Each partition of a page is listed by R owners. */
+/** The rows that one owner returned. Each partition of a page is listed by R owners. */
 export type OwnerList = Pick<Extract<PageRead, { status: "read" }>, "rows" | "through">;
 
-/** A record that at least one owner listed. */
+/** A record that at least one owner returned. */
 export interface MergedRow extends Pick<PageRow, "position" | "bucket" | "key"> {
-  /** The record, if R owners listed the same one. Otherwise only an ordinary get can tell. */
+  /** The record, if R owners returned the same one. Otherwise it must be read with a get. */
   readonly record: Uint8Array | undefined;
 }
 
 /**
- * Where a page ends: at the least `through`. Beyond it, one owner has not listed yet what another may have
- * missed. `most`: where it ends if all lists are complete.
+ * A page ends at the lowest `through`, because beyond it one owner has not yet listed rows that another may
+ * be missing. `limit` is the end if no list is truncated.
  */
 export function endOfPage(lists: readonly OwnerList[], most: Uint8Array): Uint8Array {
   return lists.reduce(
@@ -348,9 +353,9 @@ export function endOfPage(lists: readonly OwnerList[], most: Uint8Array): Uint8A
 }
 
 /**
- * Joins the lists up to `end`, ascending by position. If an owner lacks a record, it may have missed a write,
- * or another owner may have missed a delete.
- * @param r owners that list each record, if all have it
+ * Merges the lists in position order, up to `end`. A record that some owner lacks is not trusted, because
+ * either that owner missed a write or the others missed a delete.
+ * @param r the number of owners that list a record if all of them have it
  */
 export function mergeLists(
   lists: readonly OwnerList[],

@@ -11,31 +11,34 @@ import {
 } from "./quorum.ts";
 
 /**
- * Chooses the nodes that take a write now: "the first N healthy nodes from the preference list, which may not
- * always be the first N nodes encountered" (Dynamo §4.6). Each fallback stands in for one owner, and keeps
- * the record as a hint.
- *
- * If possible, a stand-in comes from the zone of its owner, or from a zone that has no copy yet. So the loss
- * of a zone costs as few copies as with all owners up.
- *
- * Invariant: the nodes are distinct and healthy. Healthy owners keep their place, and each missing owner has
- * at most one stand-in. Without zones the result is exactly the first N healthy nodes of the list, in the
- * order of the list.
+ * Sloppy quorum selection: "the first N healthy nodes from the preference list, which may not always be the
+ * first N nodes encountered" (Dynamo §4.6). Each fallback node replaces one owner and stores the record as a
+ * hint.
  */
+
+
 export interface QuorumMember {
   readonly node: NodeId;
-  /** The owner for which this fallback keeps the record. Undefined if the node is an owner itself. */
+  /** The owner for which this fallback node stores a hint. Undefined if the node is an owner itself. */
   readonly fallbackFor: NodeId | undefined;
 }
 
 interface SloppyQuorumInput {
   readonly list: PreferenceList;
   readonly isHealthy: (node: NodeId) => boolean;
-  /** Failure domain of a member, empty if it has none. Without this function all nodes count as one zone. */
+  /** Returns a member's failure domain, or an empty string. By default, all nodes are in one zone. */
   readonly zoneOf?: (node: NodeId) => string;
 }
 
-/** Returns healthy owners, then stand-ins: as many as the list has owners, or fewer if fewer are healthy. */
+/**
+ * Returns the healthy owners, followed by a fallback node for each of the others as far as available.
+ *
+ * A fallback node is preferably taken from its owner's zone or from a zone that has no replica yet, so that
+ * losing a zone costs no more replicas than when all owners are up.
+ *
+ * Invariant: the nodes are distinct and healthy, every healthy owner is included, and each missing owner has
+ * at most one fallback node. Without zones, the result is exactly the first N healthy nodes in list order.
+ */
 export function standIns({ list, isHealthy, zoneOf = () => "" }: SloppyQuorumInput): QuorumMember[] {
   const quorum: QuorumMember[] = [];
   const missing: NodeId[] = [];

@@ -3,34 +3,37 @@ import type { Reservation } from "../memory-budget.ts";
 import type { Lifetime } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
 
-/** What clients can ask a coordinator, and its answers. HTTP and peers use different encodings. */
+/**
+ * The requests that a coordinator accepts, and their results. HTTP and the peer protocol encode them
+ * differently.
+ */
 
 export interface KeyOfBucket {
   readonly bucket: Uint8Array;
   readonly key: Uint8Array;
 }
 
-/** Per-request overrides; undefined means the node's default. */
+/** Per-request overrides. Undefined selects the node's default. */
 export interface RequestOptions {
   readonly r: number | undefined;
   readonly w: number | undefined;
   readonly pr: number | undefined;
   readonly pw: number | undefined;
-  /** Milliseconds until an answer is due, also if it is a failure. */
+  /** The time in milliseconds within which a result or an error must be returned. */
   readonly timeoutMs: number | undefined;
 }
 
-/** How long a value lives, counted from its write. */
+/** How long a value lives, measured from its write. */
 export interface TimeToLive {
-  /** From then on the value is not shown. */
+  /** The value expires after this time unless it is renewed. */
   readonly ttlMs: number;
-  /** No renewal goes beyond it; at least `ttlMs`. */
+  /** The limit for renewals. At least `ttlMs`. */
   readonly maxAgeMs: number;
 }
 
-/** What a request says itself. The settings of its bucket decide what is undefined (plan.ts). */
+/** The TTL that a request specifies. The bucket's settings supply what is undefined (plan.ts). */
 export interface AskedTimeToLive {
-  /** 0 means for ever. */
+  /** 0 means no expiry. */
   readonly ttlMs?: number | undefined;
   readonly maxAgeMs?: number | undefined;
 }
@@ -38,26 +41,29 @@ export interface AskedTimeToLive {
 interface ClientRequest extends KeyOfBucket {
   readonly requestId: string;
   readonly options: RequestOptions;
-  /** Set by the node that the client asked: the bucket shows the latest value (version/record.ts). */
+  /** Whether the bucket is last-write-wins (version/record.ts). Set by the node that received the request. */
   readonly isLww?: boolean;
-  /** Counts what is read to answer the request. */
+  /** The memory reservation to which the records read for this request are charged. */
   readonly reservation?: Reservation | undefined;
 }
 
 export interface PutRequest extends ClientRequest {
-  /** Sealed context (version/context.ts); empty if the client sent none. */
+  /** The signed context (version/context.ts), or empty if the client sent none. */
   readonly context: Uint8Array;
   readonly value: Uint8Array;
   readonly contentType: string;
   readonly timeToLive?: AskedTimeToLive | undefined;
   /**
-   * Only in a bucket that shows the latest value: the request repeats the value that has this stamp, with
-   * another life. So every newer write wins. The time to live counts from the stamp.
+   * Last-write-wins buckets only: rewrites the value that has this timestamp with a different TTL, so that
+   * every newer write still wins. The TTL is measured from this timestamp.
    */
   readonly stampMs?: number | undefined;
-  /** At least 1. Above 1, the client sent it before under this request id, and does not know the result. */
+  /**
+   * Starts at 1. A higher number means that the client sent this request ID before and does not know the
+   * result.
+   */
   readonly attempt: number;
-  /** The context in the answer to a failed attempt: what the client had seen, and the write itself. */
+  /** The context returned by a failed attempt, which covers what the client had seen and the write itself. */
   readonly failedContext?: Uint8Array | undefined;
 }
 
@@ -65,40 +71,40 @@ export type GetRequest = ClientRequest;
 
 export interface RenewRequest extends ClientRequest {
   /**
-   * All that is shown lives at least this long from now on, if its put allows that. Undefined: as long as the
-   * settings of the bucket say.
+   * Every visible value will live for at least this long from now, up to its maximum age. Defaults to the
+   * bucket's TTL.
    */
   readonly ttlMs?: number | undefined;
 }
 
-/** One page of a scan. It ends early if it would get too large or take too long. */
+/** Requests one page of a scan. The page ends early if it would get too large or take too long. */
 export interface PageRequest {
-  /** Undefined for all buckets. */
+  /** Undefined selects all buckets. */
   readonly bucket: Uint8Array | undefined;
-  /** Of the keys; empty for all. */
+  /** The key prefix. Empty selects all keys. */
   readonly prefix: Uint8Array;
-  /** The `next` of the page before. Undefined for the first page. */
+  /** The cursor: `next` from the previous page, or undefined for the first page. */
   readonly after: Uint8Array | undefined;
-  /** One of `of` equal parts of the store, from 0. Undefined for the whole store. */
+  /** For parallel scans, selects one of `of` equal segments of the hash space, numbered from 0. */
   readonly segment?: { readonly index: number; readonly of: number } | undefined;
   readonly limit: number;
-  /** "outlines": the siblings without their values. */
+  /** "metadata" returns the siblings without their values. */
   readonly shows: "keys" | "outlines" | "records";
   readonly options: RequestOptions;
-  /** As in a get. */
+  /** See `ClientRequest`. */
   readonly reservation?: Reservation | undefined;
 }
 
 export interface DeleteRequest extends ClientRequest {
-  /** If undefined, the node reads with R first and deletes what it read. */
+  /** If undefined, the node first reads the key with R and deletes the versions that it finds. */
   readonly context: Uint8Array | undefined;
-  /** As in a put. */
+  /** See `PutRequest`. */
   readonly attempt: number;
   readonly failedContext?: Uint8Array | undefined;
 }
 
 export interface ShownSibling {
-  /** Names this version, so a reader can tell whether it has it already. */
+  /** Identifies this version, so that a reader can tell whether it already has it. */
   readonly dot: Dot;
   readonly value: Uint8Array;
   readonly contentType: string;
@@ -109,29 +115,29 @@ export interface ShownSibling {
 export type WriteResult =
   | {
       readonly kind: "written";
-      /** The client's context plus exactly this write's dot; empty if a delete found nothing to delete. */
+      /** The client's context plus exactly this write's dot. Empty if a delete found nothing to delete. */
       readonly context: Uint8Array;
-      /** When the written value expires; undefined if never, or if it was a delete. */
+      /** When the written value expires. Undefined for a delete or a value without a TTL. */
       readonly expiresAtMs?: number | undefined;
     }
   | Failure;
 
 export type ReadResult =
   | {
-      /** One sibling: a value. Several: concurrent versions for the client to reconcile. None: not found. */
+      /** No sibling means not found. Several are concurrent versions that the client must reconcile. */
       readonly kind: "read";
       readonly siblings: readonly ShownSibling[];
-      /** Empty if nothing is known about the key. A deleted key has a context, but no siblings. */
+      /** Empty if the key is unknown. A deleted key has a context but no siblings. */
       readonly context: Uint8Array;
-      /** How many of the key's N owners answered. */
+      /** How many of the key's N owners responded. */
       readonly ownersAnswered: number;
       readonly ownersTotal: number;
     }
   | Failure;
 
-/** A key for which a get would show something. */
+/** A key that has at least one visible value. */
 export interface ListedRecord extends KeyOfBucket {
-  /** As a get shows them. Both are empty if only keys are listed. */
+  /** As returned by a get. The siblings and the context are empty in a key listing. */
   readonly siblings: readonly ShownSibling[];
   readonly context: Uint8Array;
 }
@@ -139,9 +145,9 @@ export interface ListedRecord extends KeyOfBucket {
 export type PageResult =
   | {
       readonly kind: "page";
-      /** In the order of positions. */
+      /** In position order. */
       readonly records: readonly ListedRecord[];
-      /** The position up to which the scan has come. Undefined at its end. */
+      /** The cursor for the next page, or undefined at the end of the scan. */
       readonly next: Uint8Array | undefined;
     }
   | Failure;
@@ -149,7 +155,7 @@ export type PageResult =
 export type RenewResult =
   | {
       readonly kind: "renewed";
-      /** The earliest expiry of what is shown; undefined if nothing of it expires. */
+      /** The earliest expiry among the visible values, or undefined if none of them expires. */
       readonly expiresAtMs: number | undefined;
     }
   | Failure;
@@ -163,7 +169,7 @@ export type FailureCode =
   | "record_too_large"
   | "key_collision"
   | "duplicate_request"
-  /** Only for a renewal. */
+  /** Returned only by renewals. */
   | "key_not_found"
   | "no_ring"
   | "overloaded"
@@ -173,8 +179,8 @@ export type FailureCode =
   | "storage_failed";
 
 export interface Failure extends CoreError<FailureCode> {
-  /** False only if the write has certainly left no trace on any node. */
+  /** False only if the write was definitely not applied on any node. */
   readonly maybeApplied: boolean;
-  /** If the write got a dot, a context with it: the client can overwrite what may have been applied. */
+  /** If the write was assigned a dot, a context that covers it, with which the client can overwrite it. */
   readonly context: Uint8Array;
 }

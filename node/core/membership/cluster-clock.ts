@@ -4,12 +4,14 @@ import type { RingState } from "../ring/preference-list.ts";
 import { sleep } from "../scheduling.ts";
 
 /**
- * Cluster time: the median of the members' wall clocks. Values expire by it, so one wrong clock changes
- * nothing. Of two clocks that disagree, the earlier one counts. Then values live longer, not shorter.
+ * Cluster time: the median of the members' wall clocks. Expiry uses it so that a single wrong clock has no
+ * effect. With an even number of clocks the earlier median is used, so values expire late rather than early.
  *
- * For each member, this node keeps the difference between that member's wall clock and its own monotonic
- * clock. It hears the other clocks with every control message, the first ones when a peer connects.
+ * For each member, this node tracks the difference between that member's wall clock and its own monotonic
+ * clock. Every control request carries a sample, and the first ones arrive when a peer connects.
  */
+
+
 interface ClusterClockDeps extends Runtime {
   readonly ring: Pick<RingState, "current">;
 }
@@ -20,9 +22,9 @@ interface HeardClock {
   readonly heardMs: number;
 }
 
-/** How old the median can be. A clock that is heard counts at once. */
+/** The maximum age of the cached median. A new sample invalidates it immediately. */
 const MEASURED_EVERY_MS = 1_000;
-/** Beyond this, the log says that this node's own clock is wrong. */
+/** A local clock that is off by more than this is logged as skewed. */
 const OFF_MS = 1_000;
 const LATELY_MS = 300_000;
 const SETTLE_MS = 1_000;
@@ -37,7 +39,7 @@ export class ClusterClock {
   readonly #heard = new Map<NodeId, HeardClock>();
   #differenceMs = 0;
   #measuredMs = Number.NEGATIVE_INFINITY;
-  /** The difference at each minute of the last hour, as far as enough clocks were heard. */
+  /** One measurement per minute of the last hour, taken only while enough clocks had recent samples. */
   #hour: readonly { readonly atMs: number; readonly differenceMs: number }[] = [];
   #isOff = false;
   #ttlMarginMs = 0;
@@ -46,7 +48,7 @@ export class ClusterClock {
     this.#parts = parts;
   }
 
-  /** What the wall clock of this node shows now, as a message of it says. */
+  /** Records a sample of another node's current wall clock. */
   heard(node: NodeId, wallMs: number): void {
     const heardMs = this.#parts.clock.monotonicMs();
     this.#heard.set(node, { differenceMs: wallMs - heardMs, heardMs });
@@ -54,8 +56,8 @@ export class ClusterClock {
   }
 
   /**
-   * Resolves when this node has heard the clocks of all members, or after a second. Call it before the node
-   * serves clients: until then its own clock counts, and if that is wrong, values would end at a wrong time.
+   * Resolves once there is a sample from every member, or after one second. Await it before serving clients:
+   * until then only the local clock counts, and if that is wrong, values would expire at the wrong time.
    */
   async settled(timers: Pick<Runtime["timers"], "after">): Promise<void> {
     for (let looks = SETTLE_MS / LOOK_MS; looks > 0; looks--) {
@@ -64,12 +66,12 @@ export class ClusterClock {
     }
   }
 
-  /** Whether this process has heard the clock of each member. */
+  /** Whether this process has received a sample from every member. */
   hasHeardAll(): boolean {
     return this.#others().every((id) => this.#heard.has(id));
   }
 
-  /** Whole milliseconds since 1970. */
+  /** Integer milliseconds since the Unix epoch. */
   nowMs(): number {
     const monotonicMs = this.#parts.clock.monotonicMs();
     if (monotonicMs - this.#measuredMs >= MEASURED_EVERY_MS) this.#measure(monotonicMs);
@@ -77,23 +79,24 @@ export class ClusterClock {
   }
 
   /**
-   * What to add to the TTL of a write. Normally 0. If the clocks are split evenly and this node's is the later
-   * one, cluster time rests on a peer's clock that may be far behind. Without the margin, a value would expire
-   * as soon as that clock is corrected or outvoted.
+   * The margin to add to the TTL of a write, normally 0. If the clocks are split evenly and the local one is
+   * later, cluster time depends on a peer's clock that may be far behind. Without the margin, a value would
+   * expire as soon as that clock was corrected or outvoted.
    */
   ttlMarginMs(): number {
     this.nowMs();
     return this.#ttlMarginMs;
   }
 
-  /** How far this node's own wall clock is ahead of cluster time; negative if it is behind. */
+  /** How far the local wall clock is ahead of cluster time; negative if it is behind. */
   offsetMs(): number {
     return this.#parts.clock.wallMs() - this.nowMs();
   }
 
   /**
-   * True if data may be destroyed because of cluster time. Enough clocks must agree on it now, and it must
-   * not have jumped in the last hour. Until then, a wrong time gives wrong answers, but destroys nothing.
+   * Whether cluster time is reliable enough to delete expired data: enough clocks must contribute to it now,
+   * and it must not have jumped within the last hour. Until then, a wrong time can produce wrong responses
+   * but cannot destroy data.
    */
   isSure(): boolean {
     const nowMs = this.#parts.clock.monotonicMs();
@@ -122,7 +125,7 @@ export class ClusterClock {
     this.#hour = [...kept, { atMs: monotonicMs, differenceMs: this.#differenceMs }];
   }
 
-  /** True if a majority of the members were heard lately. In a large cluster, 50 are enough. */
+  /** Whether a majority of the members have recent samples. In a large cluster, 50 are enough. */
   #isBacked(nowMs: number): boolean {
     const others = this.#others();
     const lately = others.filter((id) => nowMs - (this.#heard.get(id)?.heardMs ?? -Infinity) <= LATELY_MS);

@@ -2,68 +2,72 @@ import type { NodeId } from "../node-id.ts";
 import { CALL_LATE_MS, type CallWatch } from "../rpc/rpc.ts";
 
 /**
- * Decides which peers are believed down. Each node judges alone, from its own traffic (Dynamo §4.8.3).
+ * The failure detector. Each node decides locally, from its own traffic, which peers are down (Dynamo
+ * §4.8.3).
  *
- * - If a peer was asked and nothing at all is heard from it, it is suspected. It gets a probe that overtakes
- *   all data. If that brings no sign of life either, the peer is down. Anything that is heard from it ends
- *   this belief at once.
- * - If a peer is heard, but its disk keeps reads or writes waiting, it is slow. That is not down.
- * - If a peer is heard but answers nothing, it does not hear this node. Then it is down too.
- * - If a silent peer is heard again without having been asked, it must answer a probe soon. Otherwise each of
- *   its own probes would bring it back for a moment.
+ * - A peer that sends nothing at all after a request is suspected, and gets a probe that bypasses queued
+ *   data. If it still sends nothing, it is marked down. Any message from it marks it up again immediately.
+ * - A peer that responds, but whose disk keeps reads or writes waiting, is marked slow rather than down.
+ * - A peer that sends messages but never responds is not receiving this node's messages (a one-way link), and
+ *   is also marked down.
+ * - A timed-out peer that reappears with an unsolicited message is on probation and must respond to a probe
+ *   soon. Otherwise each of its own probes would briefly mark it up.
  *
- * Invariant: silence is counted in ticks of this node's own event loop, never read off a clock. Each tick
- * stands for one turn in which sockets were read. A tick that comes late does not count. So a node that was
- * itself stopped or starved blames no peer for messages that it did not read (the idea of Lifeguard,
- * arXiv 1707.00788).
+ * Invariant: timeouts are counted in ticks of the local event loop and never read from a clock. Each tick
+ * represents one iteration in which sockets were read, and a late tick does not count. A node that was itself
+ * paused or starved therefore does not mark peers down for messages that it failed to read (the idea of
+ * Lifeguard, arXiv 1707.00788).
  *
- * Overload does not make the belief flap, because probes wait for no disk and no data. A busy peer is
- * believed down only if its event loop is blocked for more than half a second. One answer to any request ends
- * that.
+ * Overload does not cause flapping, because probes wait for neither the disk nor queued data. A busy peer is
+ * marked down only if its event loop is blocked for more than half a second, and one response to any request
+ * marks it up again.
  */
+
+
 export const DETECTOR = {
   tickMs: 200,
-  /** If a tick is later than this, this node has stalled. */
+  /** A tick that is later than this means that the local node has stalled. */
   stallMs: 500,
-  /** Silent for this many ticks: a probe at each tick. With 200 ms: from 200 to 400 ms on. */
+  /** After this many ticks without a message (200–400 ms), the peer is probed on every tick. */
   suspectTicks: 2,
-  /** Silent for this many ticks: down. With 200 ms: after 600 to 800 ms. */
+  /** After this many ticks without a message (600–800 ms), the peer is marked down. */
   silentTicks: 4,
-  /** Heard, but without an answer for this many ticks: a probe each second, then down. */
+  /** A peer that sends messages but no responses is first probed every second, and then marked down. */
   unansweredProbeTicks: 5,
   deafTicks: 15,
-  /** Nothing heard for this many ticks, and no reason to call: a probe. 2 s, to find a frozen peer in 3 s. */
+  /** An idle peer is probed after this many ticks (2 s), so that a frozen one is detected within 3 s. */
   idleTicks: 10,
   /**
-   * Such probes a tick, on average. This bounds them in a large cluster: with more than 100 peers, each gets
-   * its probe later. If a node has a reason to call a peer, it still finds out as early.
+   * The average number of idle probes per tick, which bounds their cost in a large cluster: with more than
+   * 100 peers, each is probed less often. Failures of peers that receive requests are detected just as
+   * quickly.
    */
   idleProbesPerTick: 10,
-  /** Probes of a peer that is down but connected: after 1, 2, 4, 8 and then every 10 s. */
+  /** A peer that is connected but marked down is probed after 1, 2, 4 and 8 s, and then every 10 s. */
   downProbeTicks: [5, 10, 20, 40, 50],
-  /** This many late reads, or late writes, without a prompt one in between: the peer is slow. */
+  /** A peer is marked slow after this many consecutive late reads, or consecutive late writes. */
   lateInARow: 3,
-  /** This many ticks without another late answer: the peer is no longer slow. */
+  /** A peer is no longer slow after this many ticks without a late call. */
   slowTicks: 50,
 } as const;
 
-/** What this node believes about a peer. A slow peer is a member like any other, but is asked last. */
+/** The local status of a peer. A slow peer is a member like any other, but is tried last. */
 export type Belief = "up" | "slow" | "down";
 
 /**
- * Why this node believes it:
+ * The reason for a peer's status:
  *
- * - `silent`: the peer was asked, and nothing at all is heard.
- * - `deaf`: the peer is heard but answers nothing. So this node's messages do not reach it.
- * - `late`: the peer answers, but not the calls that need its disk.
- * - `heard`: the peer is up.
+ * - `timeout`: no message of any kind has arrived since a request was sent.
+ * - `one_way_link`: messages arrive but responses do not, so this node's messages are not reaching the peer.
+ * - `high_latency`: the peer responds, but is late on calls that need its disk.
+ * - `responsive`: the peer is up.
  */
 type BeliefReason = "never_connected" | "disconnected" | "silent" | "deaf" | "late" | "heard";
 
 export interface PeerHealth {
   readonly belief: Belief;
   readonly reason: BeliefReason;
-  /** When the belief began, on this node's monotonic clock. */
+  /** When the status was set, on the local monotonic clock. */
   readonly sinceMs: number;
 }
 
@@ -72,20 +76,22 @@ export interface BeliefChange extends PeerHealth {
   readonly before: PeerHealth;
 }
 
-/** Foreground calls to a replica. It can be slow in one kind and not in the other. */
+/** Foreground calls to a replica. A peer can be slow for one kind and not for the other. */
 type MeasuredCall = "replicate" | "read";
 
 interface Peer {
   connected: boolean;
   health: PeerHealth;
-  /** Tick of the first call since the peer was last heard, or last answered; NONE without such a call. */
+  /**
+   * The tick of the first call since the peer's last message (or response, below); NONE if there was none.
+   */
   silentSince: number;
   unansweredSince: number;
   heardTick: number;
-  /** True if the peer was silent, is heard again, and has not answered anything yet. */
+  /** Set when a timed-out peer sends a message again, until it responds to a call. */
   onTrial: boolean;
   probeTick: number;
-  /** Probes since the belief began. */
+  /** The number of probes since the status was set. */
   probes: number;
   readonly late: Record<MeasuredCall, number>;
   lateTick: number;
@@ -96,18 +102,18 @@ const NONE = -1;
 interface DetectorDeps {
   /** Monotonic. */
   readonly nowMs: () => number;
-  /** Called by the event that changed the belief, before that event returns. */
+  /** Called synchronously by the event that changed the status. */
   readonly onChange: (change: BeliefChange) => void;
 }
 
 export class FailureDetector implements CallWatch {
   readonly #parts: DetectorDeps;
   readonly #peers = new Map<NodeId, Peer>();
-  /** How many peers are connected. */
+  /** The number of connected peers. */
   #connected = 0;
-  /** Ticks in which this node was running. */
+  /** Counts the ticks during which this node was not stalled. */
   #tick = 0;
-  /** Time of the last tick. Before the first tick: time of the start, or undefined. */
+  /** The time of the last tick, or of `start` before the first tick. */
   #tickedMs: number | undefined;
   #startedMs: number | undefined;
   #stallEndMs = Number.NEGATIVE_INFINITY;
@@ -133,7 +139,7 @@ export class FailureDetector implements CallWatch {
     this.#believe(id, peer, "down", "disconnected");
   }
 
-  /** A call that expects an answer was sent. */
+  /** Records that a request was sent. */
   sent(id: NodeId): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
@@ -141,20 +147,20 @@ export class FailureDetector implements CallWatch {
     if (peer.unansweredSince === NONE) peer.unansweredSince = this.#tick;
   }
 
-  /** A message arrived, whatever it says. */
+  /** Records that a message of any kind arrived. */
   heard(id: NodeId): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
     peer.silentSince = NONE;
     peer.heardTick = this.#tick;
     if (peer.health.reason !== "silent") return;
-    // Calls that were sent before its silence may be lost for good. That does not make the peer deaf.
+    // Calls sent before the timeout may be lost for good, which does not indicate a one-way link.
     peer.unansweredSince = NONE;
     peer.onTrial = true;
     this.#believe(id, peer, "up", "heard");
   }
 
-  /** A call was answered. `measured` is set for foreground calls to a replica. */
+  /** Records a response. `measured` is set for foreground calls to a replica. */
   answered(id: NodeId, waitedMs: number, measured: MeasuredCall | undefined): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
@@ -166,25 +172,25 @@ export class FailureDetector implements CallWatch {
     if (peer.health.belief === "slow" && !isSlow(peer)) this.#believe(id, peer, "up", "heard");
   }
 
-  /** A foreground call to a replica has no answer after `CALL_LATE_MS`. Reported once for each call. */
+  /** Records a foreground call to a replica that is still pending after `CALL_LATE_MS`, once per call. */
   late(id: NodeId, sentAtMs: number, measured: MeasuredCall): void {
     const peer = this.#peers.get(id);
-    // If this node has stalled since the call was sent, the answer may have arrived unread.
+    // If this node has stalled since the call was sent, the response may have arrived without being read.
     if (peer === undefined || sentAtMs < this.#stallEndMs) return;
     peer.late[measured] += 1;
     peer.lateTick = this.#tick;
     if (peer.health.belief === "up" && isSlow(peer)) this.#believe(id, peer, "slow", "late");
   }
 
-  /** The first tick is due `tickMs` from now. A stall before it counts too. */
+  /** The first tick is expected `tickMs` from now, so a stall before it is detected too. */
   start(): void {
     this.#startedMs = this.#parts.nowMs();
     this.#tickedMs = this.#startedMs;
   }
 
   /**
-   * Must be called every `tickMs`. Returns the peers to probe now, and for how long this node itself was
-   * stopped, or 0.
+   * Must be called every `tickMs`. Returns the peers to probe now, and how long the local node was stalled
+   * (normally 0).
    */
   tick(): { probe: NodeId[]; stalledMs: number } {
     const nowMs = this.#parts.nowMs();
@@ -208,7 +214,7 @@ export class FailureDetector implements CallWatch {
     return { probe, stalledMs: 0 };
   }
 
-  /** How long this node has run without a stall, even one that no tick has seen yet. 0 before the start. */
+  /** How long this node has run without a stall, counting one that no tick has seen yet. 0 before `start`. */
   steadyMs(): number {
     const nowMs = this.#parts.nowMs();
     if (this.#startedMs === undefined || this.#tickedMs === undefined) return 0;
@@ -216,7 +222,7 @@ export class FailureDetector implements CallWatch {
     return nowMs - Math.max(this.#startedMs, this.#stallEndMs);
   }
 
-  /** "never_connected" for a peer that this process has not met. */
+  /** The reason is "never_connected" for a peer that this process has never been connected to. */
   health(id: NodeId): PeerHealth {
     return this.#peers.get(id)?.health ?? STRANGER;
   }
@@ -230,7 +236,7 @@ export class FailureDetector implements CallWatch {
     return this.#peers.get(id)?.health.belief === "slow";
   }
 
-  /** Connected peers, in the order in which this process met them. */
+  /** The connected peers, in the order in which they first connected. */
   connectedPeers(): NodeId[] {
     const ids: NodeId[] = [];
     for (const [id, peer] of this.#peers) if (peer.connected) ids.push(id);
@@ -282,7 +288,7 @@ export class FailureDetector implements CallWatch {
     const sinceProbe = this.#tick - peer.probeTick;
     if (peer.health.belief === "down") {
       const pauses = DETECTOR.downProbeTicks;
-      // The peer can be heard, so perhaps it hears this node again.
+      // The peer's messages are arriving, so the other direction may have recovered too.
       if (peer.health.reason === "deaf" && peer.heardTick > peer.probeTick) return sinceProbe >= pauses[0];
       return sinceProbe >= pauses[Math.min(peer.probes, pauses.length - 1)]!;
     }
@@ -292,7 +298,7 @@ export class FailureDetector implements CallWatch {
     return this.#tick - peer.heardTick >= idleTicks && sinceProbe >= idleTicks;
   }
 
-  /** 0 if nothing is waited for. */
+  /** Returns 0 for NONE. */
   #ticksSince(tick: number): number {
     return tick === NONE ? 0 : this.#tick - tick;
   }
@@ -303,7 +309,7 @@ export class FailureDetector implements CallWatch {
     peer.health = { belief, reason, sinceMs: this.#parts.nowMs() };
     peer.probes = 0;
     if (belief === "down") peer.probeTick = this.#tick;
-    // What was late before says nothing about a peer that is back.
+    // Earlier late calls are irrelevant once the peer has recovered.
     if (belief === "up") peer.late.replicate = peer.late.read = 0;
     this.#parts.onChange({ peer: id, before, ...peer.health });
   }

@@ -18,14 +18,17 @@ import {
 } from "./member-table.ts";
 
 /**
- * Carries the member table from node to node (Dynamo §4.8.2). Once a second, a node exchanges it with one
- * random live peer. Now and then it also does so with a peer that is believed down, and with each peer that
- * connects. Both sides end with the later entry of every node. So a change is everywhere after about log2(n)
- * rounds.
+ * Push-pull gossip of the member table (Dynamo §4.8.2). Once a second, a node exchanges entries with one
+ * random healthy peer. It also gossips with each peer that connects, and occasionally with a peer that is
+ * marked down. Both sides end up with the newest entry for every node, so an update reaches all nodes in
+ * about log2(n) rounds.
  *
- * No node is special: two nodes that hear of each other through a third one dial each other. The ring keeper
- * exchanges the rings. Gossip only notices that a peer serves another ring, and has the two compared.
+ * No node is special: two nodes that learn of each other through a third connect directly. Rings are not
+ * gossiped. Gossip only detects that a peer has a different ring, and asks the ring manager to compare the
+ * two.
  */
+
+
 interface GossipDeps extends Runtime {
   readonly table: MemberTable;
   readonly detector: FailureDetector;
@@ -33,21 +36,21 @@ interface GossipDeps extends Runtime {
   readonly rpc: Rpc;
   readonly directory: PeerDirectory;
   readonly settings: NodeSettings;
-  /** What this node says about itself now. Asked before each message that contains it. */
+  /** Returns this node's current description. Called before each message that includes it. */
   readonly describeSelf: () => OwnDescription;
-  /** Called after each entry or list of entries that a peer has sent. */
+  /** Called after processing the entries that a peer has sent. */
   readonly onEntries: () => void;
 }
 
-/** A round comes earlier or later by this share of the interval, so that nodes do not gossip in step. */
+/** The interval varies by this fraction in either direction, so that nodes do not gossip in lockstep. */
 const JITTER = 0.2;
-/** Once in this number of rounds, one more exchange goes to a peer that is believed down. */
+/** Once in this many rounds, an extra exchange goes to a peer that is marked down. */
 const ROUNDS_PER_DOWN_PEER = 10;
 const CALL_OPTIONS = { timeoutMs: 1_000 };
-/** With the wanted IDs, a message stays below the 64 KiB of one frame. The rest follows in later rounds. */
+/** Keeps a message, including the wanted IDs, within one 64 KiB frame. The rest follows in later rounds. */
 const MAX_ENTRIES_BYTES = 40 * 1024;
 const MAX_WANTED = 400;
-/** More than any cluster has. */
+/** Larger than any cluster. */
 const MAX_STAMPS = 12_000;
 const utf8 = new TextEncoder();
 
@@ -81,7 +84,8 @@ const deltaSchema = Type.Object({
 
 /**
  * Sends the version of every entry that the caller knows (12 KiB for 200 members). The response has the
- * entries that the caller lacks, and the IDs of those that the peer wants. Another cluster is rejected.
+ * entries that the caller lacks, and the IDs of those that the peer wants. A caller from another cluster is
+ * rejected.
  */
 export const GOSSIP_DIGEST = endpoint("gossip.digest", json(digestSchema), json(deltaSchema), "control");
 
@@ -103,7 +107,7 @@ export class Gossip {
     parts.rpc.handle(GOSSIP_PUSH, ({ entries }) => this.#takeOver(entries));
   }
 
-  /** Runs until the process ends. */
+  /** Runs until the process exits. */
   start(): void {
     const { timers, random, settings } = this.#parts;
     const spreadMs = Math.max(1, Math.round(settings.gossipIntervalMs * JITTER * 2));
@@ -114,12 +118,12 @@ export class Gossip {
     });
   }
 
-  /** Of two nodes that have just connected, one begins. The exchange goes both ways. */
+  /** Only the node with the lower ID initiates, because an exchange updates both sides. */
   peerConnected(id: NodeId): void {
     if (this.#parts.self < id) void this.#exchange(id);
   }
 
-  /** Has something to say that should not wait for a round. */
+  /** Gossips with all connected peers immediately, for updates that should not wait for the next round. */
   tellAll(): void {
     for (const peer of this.#parts.detector.connectedPeers()) void this.#exchange(peer);
   }
@@ -176,7 +180,7 @@ export class Gossip {
     return { ...(ring && { ring }), entries: fitting(news), wanted: wanted.slice(0, MAX_WANTED) };
   }
 
-  /** The ring keeper finds out which node is behind, or that two rings have the same number. */
+  /** The ring manager determines which node is behind, or that two different rings have the same version. */
   #compareRings(peer: NodeId, theirs: RingSummary | undefined): void {
     if (theirs !== undefined && theirs.digest !== this.#parts.ring.hash())
       this.#parts.ring.peerConnected(peer);
@@ -196,7 +200,7 @@ export class Gossip {
   }
 }
 
-/** Why these two must not gossip; undefined if they may. A node without a ring may gossip with all. */
+/** Returns the reason why two nodes must not gossip, if any. A node without a ring may gossip with anyone. */
 function ringsDiffer(ours: RingSummary | undefined, theirs: RingSummary | undefined): string | undefined {
   if (ours === undefined || theirs === undefined) return undefined;
   if (ours.clusterId !== theirs.clusterId)
@@ -207,7 +211,7 @@ function ringsDiffer(ours: RingSummary | undefined, theirs: RingSummary | undefi
   return `other parameters: ${differing} is ${theirs.parameters[differing]} instead of ${ours.parameters[differing]}`;
 }
 
-/** The first entries, as many as fit. */
+/** Returns the longest prefix of the entries that fits in one message. */
 function fitting(entries: readonly MemberEntry[]): MemberEntry[] {
   const taken: MemberEntry[] = [];
   let bytes = 0;

@@ -6,89 +6,92 @@ import type { Runtime } from "../ports/runtime.ts";
 import type { RingNumber } from "../ring/ring.ts";
 
 /**
- * What a node says about itself to the whole cluster. No other node says it instead. Entries travel by gossip
- * from node to node. Of two entries of one author, the later one is true.
+ * The member table: the newest gossip entry of every known node, including this one. It does no I/O;
+ * gossip.ts carries the entries between nodes.
  *
- * Order: first the incarnation of the author's process, then the version that the process counts. Fields that
- * this release does not know are kept and passed on. So a newer node can say more through older ones.
+ * Invariant: an entry is replaced only by a newer one from the same node, so tables converge regardless of
+ * the order of exchanges. Only this node writes its own entry. A peer may remember a newer version of it,
+ * from an earlier process whose clock was ahead. This process then raises its incarnation above that version
+ * and never adopts the old entry.
+ *
+ * The table is bounded by the members of the ring plus `MAX_NON_MEMBERS` other nodes, of which the most
+ * recently started are retained.
+ */
+
+
+/**
+ * A node's description of itself, spread by gossip. Only that node writes it, and the newest entry wins.
+ *
+ * Entries are ordered by incarnation and then by version. Unknown fields are preserved and relayed, so newer
+ * nodes can add fields even when older nodes sit between them.
  */
 export interface MemberEntry {
   readonly id: NodeId;
-  /** For people (node-id.ts). */
+  /** The human-readable name (node-id.ts). */
   readonly name: string;
-  /** Grows with each start of its process: the wall clock then, or one more than peers remember. */
+  /** Increases with each process start: the wall clock at the start, or one more than peers remember. */
   readonly incarnation: number;
-  /** Begins at 1 and grows with each change of the fields below. */
+  /** Starts at 1 and is incremented whenever a field below changes. */
   readonly version: number;
-  /** host:port of its peer listener. */
+  /** The host:port of its peer listener. */
   readonly address: string;
-  /** host:port of its client listener; empty if it has none. */
+  /** The host:port of its client listener, or "" if it has none. */
   readonly clientAddress: string;
   readonly zone: string;
-  /** Version of its software, for people. */
+  /** Its software version, for display only. */
   readonly software: string;
-  /** A MemberCondition, or one that a newer release knows. */
+  /** A `MemberCondition`, or a value from a newer release. */
   readonly condition: string;
-  /** Members and departed nodes that it believes down, ascending; the first `MAX_DOWN`. */
+  /** The first `MAX_DOWN` members and departed nodes that it has marked down, sorted by ID. */
   readonly down: readonly NodeId[];
-  /** What its release can do. */
+  /** The features that its release supports. */
   readonly features: readonly string[];
-  /** The ring store that votes for it; undefined if no ring may list it (`RingManager.ringStore`). */
+  /** Its ring store ID, or undefined if no ring may list it yet (`RingManager.ringStore`). */
   readonly ringStore?: string | undefined;
-  /** The ring that it serves and has on its disk; undefined if it serves none. */
+  /** The version of its active, persisted ring, if it has one. */
   readonly ring?: RingNumber | undefined;
-  /** If not a member: whether it keeps copies or hints, or does not know yet. Undefined for members. */
+  /** For a non-member, true if it has data or hints or does not know yet. Undefined for members. */
   readonly keepsCopies?: boolean | undefined;
-  /** The access document that counts there; undefined without one. */
+  /** The version of the ACL that it enforces, if it has one. */
   readonly access?: AccessVersion | undefined;
 }
 
-/** `no_ring`: not a member yet. `recovering`: it lost data, and has no vote in reads until it is repaired. */
+/** `no_ring`: not yet a member. `recovering`: it lost data and does not count for reads until repaired. */
 export type MemberCondition = "no_ring" | "serving" | "recovering" | "draining" | "read_only";
 
-/** What the author fills in. The table adds the numbers. */
+/** The fields that a node supplies. The table adds the ID, incarnation and version. */
 export type OwnDescription = Omit<MemberEntry, "id" | "incarnation" | "version" | "condition"> & {
   readonly condition: MemberCondition;
 };
 
-/** Names one state of one entry: `[id, incarnation, version]`. */
+/** Identifies one version of one entry. */
 export type Stamp = readonly [id: NodeId, incarnation: number, version: number];
 
 export const MAX_DOWN = 32;
-/** In JSON. 200 entries of this size do not fit into one message, see gossip.ts. */
+/** Measured as JSON. 200 entries of this size do not fit in one message; see gossip.ts. */
 const MAX_ENTRY_BYTES = 4_096;
-/** No process reaches this by starting. A node that claims more is broken, and could never be exceeded. */
+/**
+ * Unreachable through restarts. A higher value must come from a faulty node, and could never be superseded.
+ */
 const MAX_NUMBER = 2 ** 52;
 
-/**
- * What this node knows about all nodes, itself included: one entry for each author, the latest that arrived.
- * Pure: gossip.ts carries entries from node to node.
- *
- * Invariant: an entry is replaced only by a later one of its author. So tables that have exchanged everything
- * are equal, in whatever order they did it. Only this node writes about itself. A peer may remember a later
- * state of it, from an earlier process whose clock was ahead. Then this process takes a higher number, and
- * never takes that state over.
- *
- * Bounded: the members of the ring, and up to `MAX_STRANGERS` other nodes. Of these, the latest to start are
- * kept.
- */
 interface MemberTableDeps extends Pick<Runtime, "self"> {
-  /** The wall clock at this process start, at least 1. */
+  /** The wall clock when this process started, at least 1. */
   readonly incarnation: number;
   readonly isMember: (id: NodeId) => boolean;
 }
 
 /**
- * Room for nodes that are about to join, or have left: as many as one change can name
- * (reconfig/plan.ts). Before a ring is formed, no node is a member, so its future members need
- * this room too. An entry usually has 200 to 400 bytes, and 4 KiB at most.
+ * Capacity for nodes that are about to join or have left: as many as one change can include
+ * (reconfig/plan.ts). Before bootstrap no node is a member, so the future members need this capacity too. An
+ * entry typically takes 200 to 400 bytes, and at most 4 KiB.
  */
 export const MAX_STRANGERS = 512;
 
 interface Differences {
-  /** Entries that the peer lacks, or has in an older state. */
+  /** Entries that the peer lacks or has an older version of. */
   readonly news: readonly MemberEntry[];
-  /** Nodes whose entry is missing here, or is later at the peer. */
+  /** Nodes whose entry is missing locally or is newer on the peer. */
   readonly wanted: readonly NodeId[];
 }
 
@@ -107,7 +110,7 @@ export class MemberTable {
     return this.#own;
   }
 
-  /** Sets what this node says about itself. If that is a change, the entry gets a new version. */
+  /** Updates this node's own entry, and increments its version if anything changed. */
   describeSelf(about: OwnDescription): void {
     const { id, incarnation, version } = this.#own;
     const next = { id, incarnation, version, ...about };
@@ -115,7 +118,7 @@ export class MemberTable {
     this.#own = { ...next, version: version + 1 };
   }
 
-  /** Undefined if nothing was heard about that node. */
+  /** Undefined if no entry has been received for that node. */
   get(id: NodeId): MemberEntry | undefined {
     return id === this.#parts.self ? this.#own : this.#others.get(id);
   }
@@ -129,7 +132,7 @@ export class MemberTable {
     return this.entries().map(stampOf);
   }
 
-  /** Compares a peer's stamps with this table. */
+  /** Compares a peer's entry versions with this table. */
   compare(theirs: readonly Stamp[]): Differences {
     const known = new Map(theirs.map((stamp) => [stamp[0], stamp]));
     for (const stamp of theirs) if (stamp[0] === this.#parts.self) this.#goAbove(stamp);
@@ -145,7 +148,7 @@ export class MemberTable {
     return { news, wanted: wanted.map(([id]) => id) };
   }
 
-  /** Takes over the entries that are later than the known ones, and returns them. */
+  /** Stores the entries that are newer than the known ones, and returns them. */
   merge(entries: readonly MemberEntry[]): MemberEntry[] {
     const accepted: MemberEntry[] = [];
     for (const entry of entries) {
@@ -191,7 +194,7 @@ export function stampOf({ id, incarnation, version }: MemberEntry): Stamp {
   return [id, incarnation, version];
 }
 
-/** Positive if `a` is the later state of the same author. */
+/** Positive if `a` is newer. Both must belong to the same node. */
 export function compareStamps(a: Stamp, b: Stamp): number {
   return a[1] - b[1] || a[2] - b[2];
 }

@@ -24,22 +24,24 @@ import {
 } from "./member-table.ts";
 
 /**
- * The members as this node sees them: what each says about itself (gossip), and whether it answers (failure
+ * This node's view of the members: what each reports about itself (gossip) and whether it responds (failure
  * detector).
  *
- * Invariant: the belief that a member is down is local and changes no ring. It only decides which nodes are
- * asked now. What other nodes believe is shown to people and decides nothing here. So a wrong belief does not
- * spread.
+ * Invariant: marking a member down is a local decision that affects only request routing and never changes
+ * the ring. Other nodes' suspicions are displayed to administrators but do not affect routing here, so a
+ * false positive does not spread.
  */
+
+
 interface MembershipDeps extends Runtime {
   /** The part of this node's description that comes from its configuration. */
   readonly about: Pick<OwnDescription, "name" | "address" | "clientAddress" | "zone" | "software">;
-  /** This node's own state. Asked each time that the node describes itself. */
+  /** This node's current state. Called whenever the node describes itself. */
   readonly condition: () => MemberCondition;
-  /** True if this node keeps copies or hints, or does not know yet. Asked while it is not a member. */
+  /** True if this node has data or hints, or does not know yet. Called only while it is not a member. */
   readonly keepsCopies: () => boolean;
   readonly ring: RingState & { peerConnected(id: NodeId): void; ringStore(): string | undefined };
-  /** The access document of this node. */
+  /** This node's ACL replicator. */
   readonly access: { stamp(): AccessVersion | undefined; heard(): void };
   readonly rpc: Rpc;
   readonly health: HealthWatch;
@@ -47,13 +49,13 @@ interface MembershipDeps extends Runtime {
   readonly settings: NodeSettings;
 }
 
-/** What is known about one other node. */
+/** What this node knows about another node. */
 interface MemberView extends PeerHealth {
-  /** Wall time at which the belief began; undefined if this process has not met the node. */
+  /** The wall time at which the status was set, or undefined if the node has never connected. */
   readonly sinceWallMs: number | undefined;
-  /** Undefined if nothing was heard about the node yet. */
+  /** Undefined if no entry has been received for the node yet. */
   readonly entry: MemberEntry | undefined;
-  /** Nodes that are healthy for this node, and that say that they believe it down; ascending. */
+  /** The locally healthy nodes that report this one as down, sorted by ID. */
   readonly suspectedBy: readonly NodeId[];
 }
 
@@ -61,7 +63,7 @@ export class Membership {
   readonly #parts: MembershipDeps;
   readonly #table: MemberTable;
   readonly #gossip: Gossip;
-  /** The ids of the members of `#membersOf`. */
+  /** The cached member IDs of `#cachedRing`. */
   #memberIds: ReadonlySet<NodeId> = new Set();
   #membersOf: Ring | undefined;
   readonly #startedMs: number;
@@ -103,12 +105,14 @@ export class Membership {
     this.#gossip.tellAll();
   }
 
-  /** True if the node is believed to answer; always true for this node. Costs a map access. */
+  /** Whether the node is not marked down; always true for this node. Costs one map lookup. */
   isHealthy(id: NodeId): boolean {
     return id === this.#parts.self || this.#parts.health.detector.isHealthy(id);
   }
 
-  /** True if the node is asked after the others: it is slow, or says that it is stopping or lost data. */
+  /**
+   * Whether the node should be tried last, because it is slow or reports that it is draining or recovering.
+   */
   isSlow(id: NodeId): boolean {
     if (id === this.#parts.self) return false;
     if (this.#parts.health.detector.isSlow(id)) return true;
@@ -117,8 +121,8 @@ export class Membership {
   }
 
   /**
-   * True if the node has said that it has this ring or a later one on its disk. From then on it refuses
-   * requests that were planned by older rings (ring/ring.ts).
+   * Whether the node has reported that it has persisted this ring version or a later one. From then on, it
+   * rejects requests that were planned with older rings (`fence` in ring/ring.ts).
    */
   serves(id: NodeId, number: RingNumber): boolean {
     const ring = id === this.#parts.self ? this.#parts.ring.current() : this.#table.get(id)?.ring;
@@ -126,9 +130,9 @@ export class Membership {
   }
 
   /**
-   * How long this process has believed the node down; 0 if the node is healthy. The node may have been away
-   * for longer, if it was already down when this process started. Also 0 while any healthy member does not
-   * report it down: a departed node that is away for long loses its data, and one broken link must not cause that.
+   * How long this process has had the node marked down, or 0 if it is healthy. The real downtime may be
+   * longer if the node was already down when this process started. Also 0 unless every healthy member reports
+   * it as down: a departed node that stays down for long is evicted, and one broken link must not cause that.
    */
   awayMs(id: NodeId): number {
     if (this.isHealthy(id)) return 0;
@@ -142,12 +146,12 @@ export class Membership {
     return this.#parts.clock.monotonicMs() - (reason === "never_connected" ? this.#startedMs : sinceMs);
   }
 
-  /** Nodes that were heard of, members or not, this one included. They are not sorted. */
+  /** All nodes in the member table, unsorted, including non-members and this node. */
   known(): NodeId[] {
     return this.#table.entries().map(({ id }) => id);
   }
 
-  /** What the node says about itself now; undefined if nothing was heard about it. */
+  /** The node's current gossip entry, or undefined if none has been received. */
   entry(id: NodeId): MemberEntry | undefined {
     if (id === this.#parts.self) this.#table.describeSelf(this.#describeSelf());
     return this.#table.get(id);
@@ -157,7 +161,7 @@ export class Membership {
     return this.#table.own();
   }
 
-  /** The access documents of the other nodes that answer, as they say. */
+  /** The ACL versions that healthy peers advertise. */
   accessElsewhere(): { readonly node: NodeId; readonly stamp: AccessVersion }[] {
     const { self } = this.#parts;
     return this.#table
@@ -175,7 +179,7 @@ export class Membership {
     };
   }
 
-  /** Asked for every entry that arrives. Searching all members each time would cost their square a round. */
+  /** Called for every incoming entry, so a linear search would make each gossip round quadratic. */
   isMember(id: NodeId): boolean {
     const ring = this.#parts.ring.current();
     if (ring === undefined) return false;
@@ -213,7 +217,7 @@ export class Membership {
 
 const PING = endpoint("gossip.ping", empty, empty, "control");
 
-/** A later answer still counts as a sign of life. Only the caller has stopped waiting. */
+/** A response after the timeout still counts as a sign of life; only the caller has stopped waiting. */
 const PROBE_TIMEOUT_MS = 1_000;
 
 const EVENT = { up: "peer_up", slow: "peer_slow", down: "peer_down" } as const satisfies Record<
@@ -222,17 +226,17 @@ const EVENT = { up: "peer_up", slow: "peer_slow", down: "peer_down" } as const s
 >;
 
 /**
- * Drives the failure detector: gives it its ticks, sends the probes that it asks for, and reports what it
- * concludes. One timer serves all peers.
+ * Drives the failure detector: supplies its ticks, sends its probes and reports its status changes. One timer
+ * serves all peers.
  *
- * A probe is a control message. The peer's network thread answers it alone. So a probe overtakes data on its
- * way, and waits for no disk.
+ * A probe is a control message that the peer's network thread handles by itself, so it bypasses queued data
+ * and never waits for the disk.
  */
 export class HealthWatch {
   readonly detector: FailureDetector;
   readonly #parts: Runtime;
   readonly #recoveredHandlers: ((peer: NodeId) => void)[] = [];
-  /** Wall time at which the belief about a peer began, for people. */
+  /** The wall time at which each peer's status was set, for display. */
   readonly #sinceWallMs = new Map<NodeId, number>();
 
   constructor(parts: Runtime) {
@@ -243,7 +247,7 @@ export class HealthWatch {
     });
   }
 
-  /** Runs until the process ends. */
+  /** Runs until the process exits. */
   start(rpc: Rpc): void {
     this.detector.start();
     this.#tickLater(rpc);
@@ -263,12 +267,12 @@ export class HealthWatch {
     void rpc.call(peer, PING, undefined, { timeoutMs: PROBE_TIMEOUT_MS });
   }
 
-  /** `handler` gets each peer that was believed down, stayed connected, and is heard again. */
+  /** Calls `handler` for each peer that was marked down and recovers without having disconnected. */
   onRecovered(handler: (peer: NodeId) => void): void {
     this.#recoveredHandlers.push(handler);
   }
 
-  /** `sinceWallMs`: when the belief began; undefined if this process has not met the peer. */
+  /** `sinceWallMs` is when the status was set, or undefined if the peer has never connected. */
   describe(peer: NodeId): PeerHealth & { readonly sinceWallMs: number | undefined } {
     return { ...this.detector.health(peer), sinceWallMs: this.#sinceWallMs.get(peer) };
   }
@@ -279,7 +283,7 @@ export class HealthWatch {
     const previousStateMs = before.reason === "never_connected" ? 0 : sinceMs - before.sinceMs;
     observer.event({ kind: EVENT[belief], peerId: peer, reason, before: before.reason, previousStateMs });
     const isBack = before.belief === "down" && belief !== "down";
-    // A new connection has its own event.
+    // A new connection is reported through its own event.
     if (!isBack || before.reason === "disconnected" || before.reason === "never_connected") return;
     for (const handler of this.#recoveredHandlers) handler(peer);
   }

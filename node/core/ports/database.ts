@@ -1,131 +1,149 @@
 import type { StorePoint } from "../codec/codec.ts";
 import type { RowDigest, Stored } from "./replica-store.ts";
 
+/** The storage engine's interface to a database file, and the types of the rows and metadata stored in it. */
+
+
 /**
- * One SQLite file as the storage engine sees it. It is synchronous on purpose: nothing can interleave with a
- * read-merge-write, so no lock is needed. Methods throw `DatabaseFailure`. After any throw inside
- * begin…commit the caller must roll back.
+ * One SQLite file. The interface is deliberately synchronous: nothing can interleave with a read-merge-write,
+ * so no locks are needed. Methods throw `DatabaseError`, and after any throw between `begin` and `commit` the
+ * caller must roll back.
  */
 export interface Database {
   begin(): void;
-  /** Returns only when the transaction is on stable storage (`synchronous=FULL`). */
+  /** Returns only when the transaction is durable (`synchronous=FULL`). */
   commit(): void;
   rollback(): void;
   read(position: Uint8Array): StoredRow | undefined;
   /**
-   * The position in the row to which the index leads from `position`. It is another one if the index is
-   * damaged. Undefined if there is no row, or if it has no readable position.
+   * Looks up `position` in the index and returns the position column of the row found. The two differ if the
+   * index is corrupt. Returns undefined if there is no row or its position is unreadable.
    */
   positionInRow(position: Uint8Array): Uint8Array | undefined;
-  /** Inserts the row or replaces the one at its position. */
+  /** Inserts the row, or replaces the row at its position. */
   write(row: StoredRow): void;
   remove(position: Uint8Array): void;
-  /** Rows with position > `after` (from the start if undefined), ascending, at most `limit`. */
+  /** Returns up to `limit` rows with position > `after` (from the start if undefined), in ascending order. */
   scan(after: Uint8Array | undefined, limit: number): StoredRow[];
   /**
-   * Positions > `after` (from the start if undefined) of the rows kept for `owner`, ascending, at most
-   * `limit`. The cost depends on what it returns, not on the number of rows. The empty owner asks for rows
-   * whose owners the disk has damaged, so that they cannot be read.
+   * Returns up to `limit` positions > `after` (from the start if undefined) of the hints for `owner`, in
+   * ascending order. The cost is proportional to the result, not to the table. An empty `owner` selects the
+   * rows whose owner list is corrupt.
    */
   positionsKeptFor(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[];
   /**
-   * Positions and digests of the rows with after < position < before, ascending, at most `limit`. A bound may
-   * be shorter or longer than a position. Bytes are compared in order, and a prefix comes before what it is a
-   * prefix of.
+   * Returns the positions and digests of up to `limit` rows with after < position < before, in ascending
+   * order. The bounds may have any length: comparison is lexicographic, so a prefix sorts first.
    */
   digests(after: Uint8Array, before: Uint8Array, limit: number): RowDigest[];
-  /** The same without the digests. It reads no row, so it costs next to nothing. */
+  /** Like `digests`, but returns only positions. It reads no rows, so it is much cheaper. */
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[];
   count(): number;
-  /** Rows whose siblings are all tombstones. The cost is proportional to that number. */
+  /** Counts the rows whose siblings are all tombstones. The cost is proportional to the result. */
   countTombstones(): number;
   /**
-   * The number of markers, and the number of rows for each owner. Reads the whole index of owners. Rows whose
-   * owners cannot be read are in neither number: a writer finds them with positionsKeptFor("").
+   * Counts the hint markers and the hints for each owner, by scanning the entire owner index. Rows with a
+   * corrupt owner list are not counted; `hintPositions("")` finds them.
    */
   countKept(): Omit<HintCounts, "hints">;
   /**
-   * Rebuilds the indexes from the rows, within a transaction: if an index is damaged, no lookup finds some
-   * rows. The database also does this by itself: if a write meets such an index, and in the transaction after
-   * one that found the file damaged. If several rows then have one position, the row that was written last
-   * stays. `takeRebuilt` returns the others.
+   * Rebuilds the indexes from the rows, because a corrupt index hides rows from lookups. Must be called in a
+   * transaction. The database also rebuilds them automatically when a write hits a corrupt index, and in the
+   * transaction after one that detected corruption. If several rows turn out to have the same position, the
+   * most recently written one stays and `takeRebuilt` returns the others.
    */
   rebuildIndexes(): void;
-  /** Pages are read from the disk again: those in memory may be sound while the disk is damaged. */
+  /** Forces pages to be read from disk again, because a valid cached page can mask corruption on disk. */
   forgetPages(): void;
-  /** The result of rebuildIndexes in this transaction, returned once; undefined if no index was rebuilt. */
+  /**
+   * Returns and clears the result of an index rebuild in this transaction, or undefined if there was none.
+   */
   takeRebuilt(): RebuiltIndexes | undefined;
-  /** Bytes of the file that are in use, without free space inside it. Includes what is not committed yet. */
+  /** The bytes in use in the file, including uncommitted changes and excluding free pages. */
   usedBytes(): number;
-  /** What the file says of itself; undefined if that is corrupt or was never written (storage/writer/identity.ts). */
+  /**
+   * The file's identity row, or undefined if it is corrupt or was never written (storage/writer/identity.ts).
+   */
   identity(): StoreIdentity | undefined;
-  /** Call this within a transaction, as for rows. */
+  /** Must be called in a transaction. */
   writeIdentity(identity: StoreIdentity): void;
-  /** The Merkle tree over the rows (storage/merkle/tree.ts): in the same transactions, empty in hints.db. */
+  /**
+   * The Merkle tree over the rows (storage/merkle/tree.ts), updated in the same transactions. Empty in
+   * hints.db.
+   */
   readonly tree: TreeTables;
   readonly due: DueTable;
   readonly replaced: ReplacedTable;
 }
 
 /**
- * The log of replaced attempts (storage/writer/superseded-log.ts): in the transactions of the rows, empty in hints.db.
+ * The log of superseded writes (storage/writer/superseded-log.ts), updated in the same transactions as the
+ * rows. Empty in hints.db.
  */
 export interface ReplacedTable {
-  /** The entries that are in no page yet. */
+  /** The entries that do not fill a page yet. */
   tail(): Uint8Array;
   writeTail(entries: Uint8Array): void;
-  /** Copies the entries. Also removes the oldest pages beyond `maxPages`. */
+  /** Appends a copy of the page, and deletes the oldest pages in excess of `maxPages`. */
   addPage(page: ReplacedPage, maxPages: number): void;
-  /** The entries of the pages with latestMs > `afterMs` that have the bytes of `name` somewhere. */
+  /**
+   * Returns the entries of every page that has latestMs > `afterMs` and contains the byte sequence `name`.
+   */
   pagesWith(name: Uint8Array, afterMs: number): Uint8Array[];
 }
 
 export interface ReplacedPage {
   readonly entries: Uint8Array;
-  /** The latest time in its entries. */
+  /** The latest timestamp among the entries. */
   readonly latestMs: number;
 }
 
-/** When a sweep must look at which row (storage/writer/gc.ts). It changes in the transactions of the rows. */
+/**
+ * The expiry index: when a sweep must examine each row (storage/writer/gc.ts). It is updated in the same
+ * transactions as the rows.
+ */
 export interface DueTable {
-  /** Does nothing if the entry is there. */
+  /** Does nothing if the entry already exists. */
   add(entry: DueEntry): void;
-  /** Does nothing if the entry is not there. */
+  /** Does nothing if the entry does not exist. */
   remove(entry: DueEntry): void;
   has(entry: DueEntry): boolean;
-  /** Entries with 0 < minute <= `through`, those of earlier minutes first, at most `limit`. */
+  /** Returns up to `limit` entries that are due by `minute`, earliest first. Excludes minute 0. */
   through(minute: number, limit: number): DueEntry[];
-  /** Positions of minute 0 with after < position < before, ascending, at most `limit`; see `digests`. */
+  /**
+   * Returns up to `limit` positions of minute 0 with after < position < before, ascending. Bounds as in
+   * `digests`.
+   */
   forSeals(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[];
 }
 
 export interface DueEntry {
-  /** Minutes of cluster time since 1970. 0 stands for the list of seal rounds. */
+  /** Cluster time in minutes since the Unix epoch. Minute 0 lists the candidates for tombstone GC. */
   readonly minute: number;
   readonly position: Uint8Array;
 }
 
-/** Rows of hints.db. */
+/** Row counts of hints.db. */
 export interface HintCounts {
   readonly hints: number;
-  /** Those of them that are markers (storage/rows.ts). */
+  /** How many of the hints are hint markers (storage/rows.ts). */
   readonly markers: number;
-  /** Rows of hints.db by owner. One row may be for several owners. Owners with 0 are left out. */
+  /** A hint for several owners is counted once for each. Owners without hints are omitted. */
   readonly hintsByOwner: ReadonlyMap<string, number>;
 }
 
 export interface RebuiltIndexes {
-  /** Rows whose position a later row has taken. */
+  /** Rows that were displaced by a later row with the same position. */
   readonly displaced: readonly StoredRow[];
 }
 
 export interface StoreIdentity extends KeptIdentity {
-  /** Commits so far that changed anything. */
+  /** The number of non-empty commits so far. */
   readonly sequence: number;
   readonly seals: SealClock;
-  /** In data.db only: true until an identity was kept in the file (OpenedStore); then left out. */
+  /** data.db only: true until the first `saveIdentity`, and absent afterwards. See `OpenedStore`. */
   readonly isNew?: boolean | undefined;
-  /** In data.db only: the least that hints.db had reached (storage/writer/identity.ts). */
+  /** data.db only: a commit that hints.db is known to have reached (storage/writer/identity.ts). */
   readonly hints?: HintsPoint | undefined;
 }
 
@@ -134,61 +152,67 @@ export interface HintsPoint {
   readonly sequence: number;
 }
 
-/** Two small tables of the same file. What is in them and why: storage/merkle/tree.ts. */
+/** The two small tables that store the Merkle tree. storage/merkle/tree.ts describes the design. */
 export interface TreeTables {
   block(block: number): TreeBlock | undefined;
-  /** All blocks without their leaves, ascending. */
+  /** Returns all blocks in ascending order, without their leaves. */
   heads(): TreeBlockHead[];
   writeBlock(block: TreeBlock): void;
-  /** Changes with seq > `after`, ascending. */
+  /** Returns the change lists with seq > `after`, in ascending order. */
   changes(after: number): TreeChanges[];
-  /** Inserts the changes or replaces those of the same number. */
+  /** Inserts the change list, or replaces the one with the same `seq`. */
   writeChanges(changes: TreeChanges): void;
-  /** Removes those with seq <= `through`. */
+  /** Deletes the change lists with seq <= `maxSeq`. */
   dropChanges(through: number): void;
 }
 
 export interface TreeBlockHead {
   readonly block: number;
-  /** The block contains all changes up to this number, and none beyond. */
+  /** The block reflects exactly the change lists up to this sequence number. */
   readonly through: number;
-  /** Rows in the block's range of positions. */
+  /** The number of rows in the block's range of positions. */
   readonly keys: number;
-  /** XOR of the block's leaves, 16 bytes. */
+  /** The XOR of the block's leaves (16 bytes). */
   readonly root: Uint8Array;
 }
 
 export interface TreeBlock extends TreeBlockHead {
-  /** Packed leaves (storage/merkle/leaves.ts). The caller may change them. */
+  /** The packed leaves (storage/merkle/leaves.ts). The caller may modify them. */
   readonly leaves: Uint8Array;
 }
 
 export interface TreeChanges {
   readonly seq: number;
-  /** Packed changes (storage/merkle/leaves.ts). */
+  /** The packed changes (storage/merkle/leaves.ts). */
   readonly changes: Uint8Array;
 }
 
-/** Stands for a record if some column of its row cannot be read. Records are longer; a marker has 0 bytes. */
+/**
+ * Placeholder for the record of a row with an unreadable column. Real records are longer, and hint markers
+ * are empty.
+ */
 export const UNREADABLE_RECORD = new Uint8Array(1);
 
 export interface StoredRow {
-  /** MD5 of bucket and key, 16 bytes: the row's place on the ring. */
+  /** The row's position on the ring: the MD5 of bucket and key (16 bytes). */
   readonly position: Uint8Array;
-  /** Encoded record (version/codec.ts). */
+  /** The encoded record (version/codec.ts). */
   readonly record: Uint8Array;
-  /** MD5 of `record`: checked at every read, compared between replicas, folded into Merkle leaves. */
+  /**
+   * The MD5 of `record`. It is verified on every read, compared between replicas and XORed into a Merkle
+   * leaf.
+   */
   readonly digest: Uint8Array;
   /**
-   * The actor under which this process last coordinated this row (version/vector-clock.ts), or empty. It lets the
-   * counter continue. Local: never replicated.
+   * The actor under which this process last coordinated a write to the row, or empty. It allows the actor's
+   * counter to continue (version/vector-clock.ts), and is never replicated.
    */
   readonly mine: Uint8Array;
-  /** The owners that a stand-in keeps this row for, sorted; empty in data.db. */
+  /** The owners for which this row is a hint, sorted. Empty in data.db. */
   readonly hintFor: readonly string[];
 }
 
-/** "damaged": the content of the disk cannot be right. Other places of the same file may be sound. */
+/** "corrupt" means that the data just read is invalid. Other parts of the same file may be intact. */
 export type DatabaseFailureCode = "disk_full" | "io_error" | "damaged" | "schema_newer" | "not_writable";
 
 export class DatabaseFailure extends Error {
@@ -201,43 +225,52 @@ export class DatabaseFailure extends Error {
 }
 
 /**
- * What this node's data.db says of itself. It shows whether a disk was lost, restored or rolled back
- * (recovery/). Promises never reject; if the disk does not answer, they are `storage_lost` after 30 s.
+ * The identity of this node's data.db, from which repair/recovery/ detects a lost, restored or rolled-back
+ * disk. Promises never reject: if the disk hangs, they resolve to `storage_lost` after 30 s.
  */
 export interface IdentityStore {
-  /** As it was when this process opened it. */
+  /** The identity as it was when this process opened the file. */
   opened(): OpenedStore;
-  /** The last commit, as of the writer's last report. */
+  /** The last commit that the writer has reported. */
   point(): StorePoint;
-  /** Writes it into data.db, for this and every later process. Resolves when it is on stable storage. */
+  /** Persists the identity in data.db. Resolves when it is durable. */
   keepIdentity(identity: KeptIdentity): Promise<Stored>;
-  /** The loss of hints.db was made known. From now on data.db remembers the present file. */
+  /**
+   * Records that the loss of hints.db has been announced, so that data.db tracks the current file from now
+   * on.
+   */
   acceptHints(): Promise<Stored>;
-  /** Sets the seal clock of both databases forward, never back. Resolves when that is on stable storage. */
+  /** Advances the GC epoch of both databases, which never moves backwards. Resolves when it is durable. */
   reachSeals(clock: SealClock): Promise<Stored>;
-  /** Number of rows, as of the writer's last report. */
+  /** The row counts that the writer last reported. */
   rows(): Readonly<Record<DatabaseName, number>>;
 }
 
 export type DatabaseName = "data" | "hints";
-/** Parts of a node's volume that may have to be moved aside. The ring store has its promises and votes. */
+/**
+ * The parts of a node's volume that can be quarantined. "ring" includes the node's Paxos promises and votes.
+ */
 export type VolumePart = DatabaseName | "ring";
 
 /**
- * How far a database has come in the count of seal rounds. It shows whether a database was restored from an
- * old copy (repair/recovery/stale-data.ts). The numbers are those of repair/tombstone-gc.ts; 0 before the first
- * round.
+ * A database's progress in tombstone GC, which reveals a database that was restored from an old backup
+ * (repair/recovery/stale-data.ts). Both fields are GC round numbers (repair/tombstone-gc.ts), and 0 before
+ * the first round.
  */
 export interface SealClock {
-  /** The latest round that the database was there for. It has nothing that was removed up to then. */
+  /**
+   * The latest round that this database took part in. It contains nothing that was purged up to that round.
+   */
   readonly reached: number;
-  /** The latest round that all members were there for. What that round found may have been removed since. */
+  /** The latest round that all members took part in. That round's candidates may have been purged since. */
   readonly passed: number;
 }
 
 export const NO_SEALS: SealClock = { reached: 0, passed: 0 };
 
-/** Undefined unless the value is a clock with `passed <= reached`. The protocol produces no other. */
+/**
+ * Returns undefined unless the value is a GC epoch with `passed <= reached`, which the protocol guarantees.
+ */
 export function parseSealClock(value: unknown): SealClock | undefined {
   const { reached, passed } = (value ?? {}) as Partial<Record<keyof SealClock, unknown>>;
   return isRound(reached) && isRound(passed) && passed <= reached ? { reached, passed } : undefined;
@@ -255,26 +288,26 @@ export function laterSeals(one: SealClock, other: SealClock): SealClock {
 }
 
 export interface KeptIdentity {
-  /** 16 hex digits. If the file was found rolled back, it gets a new one. */
+  /** 16 hex digits. A file that is found to be rolled back gets a new ID. */
   readonly storeId: string;
-  /** The earlier stores whose acknowledgements this one has to answer for. Oldest first. */
+  /** The IDs of earlier, lost stores for whose acknowledged writes this one is responsible, oldest first. */
   readonly lostStores: readonly string[];
-  /** True until what they lost is recovered. */
+  /** True until the data of the lost stores has been recovered. */
   readonly recovering: boolean;
-  /** True while it is recovering from a loss that its own files showed, rather than a peer's claim. */
+  /** True while recovering from a loss that this node's own files revealed, rather than a peer's claim. */
   readonly hasLocalEvidence: boolean;
 }
 
 export interface OpenedStore extends StorePoint, KeptIdentity {
   /**
-   * True until a process has kept an identity in the file. A new file beside a ring replaces a lost one. If a
-   * process dies before it has written that down, the next one finds it again.
+   * True until the first `saveIdentity`. A new file next to an existing ring means that the previous file was
+   * lost. The flag is persistent so that the loss is detected again if the process dies before recording it.
    */
   readonly isNew: boolean;
-  /** Why hints.db is not the one that data.db remembers. Also "missing" if both are new. */
+  /** Set if hints.db is not the file that data.db expects. It is also "missing" if both files are new. */
   readonly hintsLost: HintsLoss | undefined;
   readonly seals: Readonly<Record<DatabaseName, SealClock>>;
 }
 
-/** hints.db does not exist, is another file, or lacks commits that it once had. */
+/** hints.db does not exist, is a different file, or lacks commits that it once had. */
 export type HintsLoss = "missing" | "replaced" | "rolled_back";

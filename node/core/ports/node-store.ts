@@ -5,8 +5,8 @@ import type { CacheableStore, MerkleStore, ReadError, RowDigest, Stored } from "
 import type { PageQuery, PageRead } from "./scan.ts";
 
 /**
- * What several parts of the core do with data.db and hints.db, and what goes through storage/cache.ts. A
- * method that only one part uses needs no interface: the part takes a `Pick` of storage/client.ts.
+ * The operations on data.db and hints.db that several components share or that go through storage/cache.ts. A
+ * method with a single user needs no interface here: that user takes a `Pick` of `StoreClient`.
  */
 export type NodeStore = CacheableStore &
   HintStore &
@@ -18,45 +18,51 @@ export type NodeStore = CacheableStore &
   PageStore;
 
 /**
- * The hints of this node as the handoff sees them: listed by owner, with a way to remove an owner. Promises
- * never reject: an error is a value. If the disk does not answer, that is `storage_lost` after 30 s.
+ * This node's hints, as hinted handoff uses them. Promises never reject: errors are returned as values, and a
+ * hung disk yields `storage_lost` after 30 s.
  */
 export interface HintStore {
-  /** The owners that have hints here, as of the writer's last report. */
+  /** The owners for which this node holds hints, as last reported by the writer. */
   hintOwners(): readonly NodeId[];
-  /** The hints for `owner` at positions > `after` (from the start if undefined), ascending. */
+  /** Reads the hints for `owner` at positions > `after` (from the start if undefined), in ascending order. */
   hintsFor(query: HintQuery): Promise<HintBatch>;
-  /** Number of its hints, as of the writer's last report. With a damaged index `hintsFor` may find fewer. */
+  /**
+   * The number of hints for `owner`, as last reported by the writer. `hintsFor` finds fewer if the index is
+   * corrupt.
+   */
   hintsCounted(owner: NodeId): number;
   /**
-   * Removes the owner from the hint, and the hint when no owner is left. This happens only if this node still
-   * owes exactly what was delivered. If it owes another record by now, nothing changes, because that record
-   * has yet to be delivered. That is ok too. Resolves when it is on stable storage.
+   * Removes the owner from a delivered hint, and deletes the hint if no owner remains. If the pending record
+   * has changed since it was delivered, the call succeeds without effect, because the new record has yet to
+   * be delivered. Resolves when the change is durable.
    */
   forgetHint(delivered: DeliveredHint): Promise<Stored>;
   /**
-   * Repairs a hint that a batch lists as `rotten`. If the writer still has a sound row, it is written again.
-   * If the row lies where no lookup finds it, it is put back. Otherwise there is nothing left to deliver: the
-   * owner is removed, and the result is `hint_lost`. Resolves when it is on stable storage.
+   * Repairs a hint that a batch listed in `corruptHints`. The writer rewrites the row if it still has a valid
+   * copy, and moves it back if it is stored at the wrong position. Otherwise there is nothing left to
+   * deliver, so the owner is removed and the result is `hint_lost`. Resolves when the change is durable.
    */
   mendHint(place: HintPlace): Promise<Stored>;
 }
 
 export interface HintPlace {
   readonly position: Uint8Array;
-  /** NO_OWNER if it is not known which owners the row is for. */
+  /** NO_OWNER if the row's owners are unknown. */
   readonly owner: NodeId;
 }
 
-/** Stands for the whole index, if that is damaged. No key is known whose MD5 is all zero. */
+/**
+ * Reported as the position of a corrupt hint if the index itself is corrupt. No known key hashes to all
+ * zeros.
+ */
 export const FIRST_PLACE = new Uint8Array(16);
 
-/** Asks for rows whose owners cannot be read. All of them are damaged. */
+/** Selects the hints whose owner list is unreadable, all of which are corrupt. */
 export const NO_OWNER = "" as NodeId;
 
 export interface RottenHint {
   readonly position: Uint8Array;
-  /** "data": the marker is sound, but its record in data.db is damaged. */
+  /** "data" means that the hint marker is valid but its record in data.db is corrupt. */
   readonly database: "data" | "hints";
 }
 
@@ -66,10 +72,10 @@ export interface HintQuery {
   readonly limits: HintBatchLimits;
 }
 
-/** A batch ends before it would exceed either limit, but has at least one hint if there is one. */
+/** A batch ends before it would exceed either limit, but always includes at least one hint if any exists. */
 export interface HintBatchLimits {
   readonly rows: number;
-  /** Bytes of the records. */
+  /** The total size of the records. */
   readonly bytes: number;
 }
 
@@ -77,9 +83,12 @@ export type HintBatch =
   | {
       readonly status: "read";
       readonly hints: readonly KeptHint[];
-      /** Rows that failed their check, and positions without a row. Not to be delivered; see mendHint. */
+      /**
+       * Corrupt rows, and indexed positions that have no row. Pass them to `repairHint` instead of delivering
+       * them.
+       */
       readonly rotten: readonly RottenHint[];
-      /** The `after` of the next batch; undefined if this was the last one. */
+      /** The `after` for the next batch, or undefined if this is the last one. */
       readonly next: Uint8Array | undefined;
     }
   | ReadError;
@@ -87,86 +96,92 @@ export type HintBatch =
 export interface KeptHint {
   readonly position: Uint8Array;
   /**
-   * All that this node has of the key now. Undefined for a marker whose record is lost: nothing can be
-   * delivered, and the marker can only be removed.
+   * Everything that this node currently has for the key. Undefined for a hint marker whose record is missing,
+   * which cannot be delivered and can only be deleted.
    */
   readonly record: Uint8Array | undefined;
-  /** MD5 of `record`. */
+  /** The MD5 of `record`. */
   readonly digest: Uint8Array;
 }
 
 export interface DeliveredHint {
   readonly position: Uint8Array;
-  /** Digest of the record that the owner has acknowledged. */
+  /** The digest of the record that the owner acknowledged. */
   readonly digest: Uint8Array;
   readonly owner: NodeId;
 }
 
-/** Removes rows of data.db whose partition this node does not own. Promises never reject. */
+/** Deletes rows of data.db in partitions that this node does not own. Promises never reject. */
 export interface MisplacedStore {
   /**
-   * Removes these rows. What a row adds to its leaf goes too, and so does its
-   * marker hint. Two kinds of rows stay:
+   * Deletes the rows, along with their contribution to the Merkle tree and their hint markers. A row is kept
+   * if:
    *
-   * - A row whose digest is not the given one: it was written meanwhile.
-   * - A row that `isUnread`, if the writer can read it. The page in its memory may be sound while the one on
-   *   the disk is not. The row is written again, so that readers can read it.
+   * - its digest differs from the given one, because it has been written since; or
+   * - it is flagged `isUnreadable` but the writer can read it, because its cached page is valid while the
+   *   page on disk is not. The row is then rewritten so that readers can read it too.
    *
-   * Commands take effect in the order in which they are given. So a record that is stored after this call is
-   * not removed by it. Resolves when it is on stable storage.
-   * @param rows at most MAX_ROWS_PER_DROP; an empty list only waits for the commands before it
+   * Commands are applied in order, so this call cannot delete a record that is stored after it. Resolves when
+   * the change is durable.
+   * @param rows at most MAX_ROWS_PER_DROP; an empty list just waits for earlier commands
    */
   dropRows(rows: readonly DroppedRow[]): Promise<Stored>;
 }
 
 export interface DroppedRow extends RowDigest {
-  /** No reader could read the row, so no other node was given its content. */
+  /** No reader could read the row, so its content was not handed off to any node. */
   readonly isUnread?: boolean;
 }
 
-/** Some milliseconds of the writer's time if records are small; see repair/rebalance/cleanup.ts. */
+/** Takes the writer a few milliseconds if records are small. See repair/rebalance/cleanup.ts. */
 export const MAX_ROWS_PER_DROP = 256;
 
 /**
- * This node's rows as seal rounds see them (repair/gc-protocol.ts): which rows have something to forget,
- * whether this node has anything else of their keys, and the removal itself. Promises never reject: an error
- * is a value. Those of the writer wait for its disk, however long that takes.
+ * The storage operations of tombstone GC (repair/gc-protocol.ts). Promises never reject: errors are returned
+ * as values. Operations that run on the writer have no timeout.
  */
 export interface SealStore {
-  /** Reads the rows of data.db that are listed for seal rounds. Large rows may end it before `maxRows`. */
+  /**
+   * Reads the rows of data.db that are indexed as GC candidates. Returns fewer than `maxRows` if they are
+   * large.
+   */
   sealableRows(query: SealableQuery): Promise<SealableRead>;
   /**
-   * Whether data.db and hints.db have nothing else of these keys. The writer answers after all writes that
-   * were submitted before, and from what is on stable storage. It watches the rows from then on.
+   * Checks for each candidate that neither data.db nor hints.db holds any other version of its key. The
+   * result reflects all writes submitted earlier and only durable state. The writer watches the rows from
+   * then on.
    */
   askSealed(question: SealedQuestion): Promise<SealedAnswer>;
-  /** Removes what can be removed of what this node then has. Resolves when that is on stable storage. */
+  /**
+   * Purges or prunes each candidate that is still collectable on this node. Resolves when the change is
+   * durable.
+   */
   seal(rows: readonly SealedRow[]): Promise<Sealing>;
 }
 
-/** This node's copies as a scan sees them. Promises never reject. */
+/** The storage operation behind scans. Promises never reject. */
 export interface PageStore {
-  /** Reads committed rows of both databases, one call at a time. Gets go first. */
+  /** Reads committed rows of both databases. Calls run one at a time, and gets take priority. */
   readPage(query: PageQuery): Promise<PageRead>;
 }
 
-/** Removes rows that no node needs, as the clock says (storage/writer/gc.ts). Promises never reject. */
+/** Deletes expired rows that no node needs anymore (storage/writer/gc.ts). Promises never reject. */
 export interface SweepStore {
-  /** Resolves when it is on stable storage. Also works while the disk is too full for other writes. */
+  /** Resolves when the change is durable. Works even while the disk is too full for other writes. */
   sweep(sweep: Sweep): Promise<Swept>;
 }
 
 export interface Sweep {
-  /** In cluster time. What ended by then is over, from now on and for all later writes. */
+  /** Values that expired by this cluster time count as expired, in this sweep and in all later writes. */
   readonly overMs: number;
-  /** Rows that this call looks at. */
+  /** The maximum number of rows to examine. */
   readonly maxRows: number;
 }
 
 export type Swept =
   | {
       readonly status: "swept";
-      /** Positions of the rows that were removed from data.db. */
+      /** The positions of the rows deleted from data.db. */
       readonly removed: readonly Uint8Array[];
       /** False if more rows are due. */
       readonly isDone: boolean;
@@ -174,35 +189,37 @@ export type Swept =
   | ReadError;
 
 export interface SealableQuery {
-  /** Only positions > `after`. */
+  /** Exclusive lower bound of the positions. */
   readonly after: Uint8Array;
-  /** Only positions < `before`. As in Database.digests, both may be shorter or longer than a position. */
+  /** Exclusive upper bound. As in `Database.digests`, the bounds may have any length. */
   readonly before: Uint8Array;
   readonly maxRows: number;
-  /** In cluster time. Values that ended by then are over. */
+  /** Values that expired by this cluster time count as expired. */
   readonly overMs: number;
 }
 
 export type SealableRead =
   | {
       readonly status: "read";
-      /** Ascending by position. */
+      /** In ascending order of position. */
       readonly rows: readonly SealedRow[];
-      /** The `after` of the next call; undefined if these were the last. */
+      /** The `after` for the next call, or undefined if there are no more rows. */
       readonly next: Uint8Array | undefined;
     }
   | ReadError;
 
 export interface SealedQuestion {
   readonly rows: readonly SealedRow[];
-  /** The mark of the first answer. With it, only rows that were watched and not written since are covered. */
+  /**
+   * The mark from the first pass. If set, a row is covered only if it has been watched and unmodified since.
+   */
   readonly since: WatchMark | undefined;
 }
 
 export type SealedAnswer =
   | {
       readonly status: "answered";
-      /** For each row, in order. */
+      /** One entry per row, in request order. */
       readonly covered: readonly boolean[];
       readonly mark: WatchMark;
     }
@@ -211,9 +228,9 @@ export type SealedAnswer =
 export type Sealing =
   | {
       readonly status: "sealed";
-      /** Rows removed from data.db and hints.db: tombstones, and hints for them. */
+      /** The number of tombstones deleted from data.db, plus the hints for them deleted from hints.db. */
       readonly dropped: number;
-      /** Rows of data.db that now have fewer entries. */
+      /** The number of rows in data.db whose vector clock was pruned. */
       readonly pruned: number;
     }
   | ReadError;

@@ -5,34 +5,35 @@ import type { Expiry } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
 
 /**
- * This node's own copies as the network thread sees them. Every call is a message to a storage thread.
- * Promises never reject: an error is a value. They may stay pending for ever when the process dies.
+ * This node's local replicas, as used by the network thread. Every call is a message to a storage thread.
+ * Promises never reject: errors are returned as values. They may remain pending if the process dies.
  */
 export interface ReplicaStore {
   /**
-   * Coordinates a write: reads the row, merges, and stores the result under the write's dot. Resolves
-   * `merged` first, and `durable` when the write is on stable storage.
+   * Applies a client's write as its coordinator: reads the row, merges the write into it under a new dot, and
+   * stores the result. `merged` resolves first, and `durable` after the commit.
    */
   coordinate(write: CoordinatedWrite): { merged: Promise<Merged>; durable: Promise<Stored> };
-  /** Merges a record that another node sent into this node's copy. Resolves when it is on stable storage. */
+  /** Merges a record from another node into the local replica. Resolves when the result is durable. */
   store(incoming: IncomingRecord): Promise<Stored>;
   /**
-   * Remembers on stable storage that these owners missed what this node has of the key in its own data. This
-   * is a marker hint. The handoff later delivers the record that this node then has. A marker is not a copy,
-   * and no quorum counts it. Refused with `hints_full` only if hints.db is a tenth above its limit.
+   * Durably stores a hint marker: a hint without a payload, which records that the owners missed a write to a
+   * key in this node's data.db. Hinted handoff later delivers the record that this node has at that time. A
+   * marker is not a replica and counts toward no quorum. Fails with `hints_full` only if hints.db is 10% over
+   * its limit.
    */
   mark(missed: MissedByOwners): Promise<Stored>;
   /** Reads committed data only. */
   read(query: ReplicaQuery): Promise<ReplicaRead>;
-  /** Age in milliseconds of the oldest unanswered write. It shows whether the disk is overloaded. */
+  /** The age of the oldest pending write in milliseconds, which indicates whether the disk is overloaded. */
   oldestWriteAgeMs(): number;
 }
 
-/** A store whose answers may be cached (storage/cache.ts). */
+/** A store whose reads can be cached (storage/cache.ts). */
 export interface CacheableStore extends ReplicaStore {
   /**
-   * `listener` is called when rows may read differently although no write of their keys was submitted here. A
-   * repair has found them again, merged them, or written them again. One listener.
+   * Sets the single listener that is called when a repair has recovered, merged or rewritten rows, so that
+   * reads may change even though no write to those keys was submitted.
    */
   onRowsRestored(listener: () => void): void;
 }
@@ -41,9 +42,9 @@ export interface CoordinatedWrite {
   readonly position: Uint8Array;
   readonly bucket: Uint8Array;
   readonly key: Uint8Array;
-  /** Encoded coverage of the client's context; empty if it sent none. */
+  /** The encoded vector clock of the client's context, or empty if it sent none. */
   readonly seen: Uint8Array;
-  /** Until then another copy may show something that `seen` covers. For ever if undefined. */
+  /** Until when another replica may still return a value that `seen` covers. Undefined means forever. */
   readonly seenUntilMs?: number | undefined;
   readonly tombstone: boolean;
   readonly value: Uint8Array;
@@ -54,15 +55,19 @@ export interface CoordinatedWrite {
   readonly requestId: string;
   /** Undefined if the value does not expire. */
   readonly expiry?: Expiry | undefined;
-  /** The bucket shows the latest value (version/record.ts). */
+  /** Whether the bucket is last-write-wins (version/record.ts). */
   readonly isLww?: boolean | undefined;
-  /** The write's dot, if another node may carry out the same write. If absent, the store makes one. */
+  /** A preassigned dot, if another node may execute the same write. If absent, the store allocates one. */
   readonly dot?: Dot;
-  /** Non-empty if this node coordinates as a stand-in: the write is kept in hints.db for these owners. */
+  /**
+   * Non-empty if this node coordinates as a fallback node. The write is then stored as a hint for these
+   * owners.
+   */
   readonly hintFor: readonly NodeId[];
   /**
-   * On this node's monotonic clock, in whole milliseconds. After it the write is refused as `deadline_exceeded`,
-   * because another node may have been given the same write. Undefined if no other node has it.
+   * An integer time on this node's monotonic clock after which the write is rejected with
+   * `deadline_exceeded`, because its sender may have failed over to another node. Undefined if no other node
+   * can get the write.
    */
   readonly mintBeforeMs?: number;
 }
@@ -70,18 +75,18 @@ export interface CoordinatedWrite {
 export interface IncomingRecord {
   readonly position: Uint8Array;
   readonly record: Uint8Array;
-  /** Non-empty if this node is a stand-in for these owners. */
+  /** Non-empty if this node stores the record as a hint for these owners. */
   readonly hintFor: readonly NodeId[];
   /**
-   * A reader found the row corrupt on the disk. The row is written again even if the writer sees a sound one,
-   * which may be an older page in its memory.
+   * Forces the row to be rewritten because a reader found it corrupt on disk. The writer may still see a
+   * valid row in its page cache, and would otherwise skip the write.
    */
   readonly rewrite?: true;
 }
 
 export interface MissedByOwners {
   readonly position: Uint8Array;
-  /** At least one; not this node. */
+  /** Not empty, and never includes this node. */
   readonly owners: readonly NodeId[];
 }
 
@@ -97,39 +102,42 @@ export type StoreFailureCode =
   | "record_too_large"
   | "read_only"
   | "storage_failed"
-  /** The storage thread is gone; whether it kept the write is unknown. */
+  /** The storage thread is gone, so the write may or may not have been stored. */
   | "storage_lost"
   | "invalid_record"
   | "key_collision"
   | "overloaded"
-  /** The disk let the write in after its `mintBeforeMs`: it was certainly not done. */
+  /** The write reached the disk after its `startDeadlineMs` and was definitely not applied. */
   | "deadline_exceeded"
-  /** hints.db is at its limit: another stand-in must keep the copy. */
+  /** hints.db has reached its limit, so another fallback node must store the hint. */
   | "hints_full"
-  /** The hint was damaged, and its owner was removed from it (HintStore.mendHint). */
+  /** The hint was corrupt, and its owner was removed from it (`HintStore.repairHint`). */
   | "hint_lost";
 
-/** A write that the store rejected, or could not complete. */
+/** A write that the store rejected or could not complete. */
 export interface StoreError {
   readonly ok: false;
   readonly code: StoreFailureCode;
   readonly message: string;
 }
 
-/** A query that the store could not answer. Callers treat all causes alike, so it has no code. */
+/** A read that failed. It has no code, because callers treat all causes alike. */
 export interface ReadError {
   readonly status: "failed";
   readonly message: string;
 }
 
-/** The record as it will be committed, handed out early so that peers fsync at the same time. */
+/**
+ * The record as it will be committed. It is returned before the commit so that all replicas fsync in
+ * parallel.
+ */
 export type Merged = { readonly ok: true; readonly record: Uint8Array; readonly dot: Dot } | StoreError;
 
-/** Whether the write is on stable storage. */
+/** Whether the write is durable. */
 export type Stored =
   | {
       readonly ok: true;
-      /** The point that the store had reached, for recovery/. Absent if no store was asked. */
+      /** The commit that the store had reached, for detecting data loss. Absent if no store was involved. */
       readonly at?: StorePoint;
     }
   | StoreError;
@@ -137,63 +145,62 @@ export type Stored =
 export type ReplicaRead =
   | {
       readonly status: "found";
-      /** Present if the query wanted the record. */
+      /** Present if the query asked for the record. */
       readonly record: Uint8Array | undefined;
-      /** The same record, if it comes from the cache. */
+      /** The cache's object for `record`, on a cache hit. */
       readonly known?: KnownRecord;
       readonly digest: Uint8Array;
-      /** Non-empty if this copy is kept for other owners. */
+      /** Non-empty if the record is held as a hint for these owners. */
       readonly hintFor: readonly string[];
-      /** True if the node is recovering from a loss. Its record is merged, but does not count towards R. */
+      /** Set if the node is recovering from data loss. Its record is merged, but does not count toward R. */
       readonly recovering?: true;
     }
   | { readonly status: "not_found"; readonly recovering?: true }
-  /** The row failed its check. It is never served, and does not count towards R. */
+  /** The row failed verification. It is never served and does not count toward R. */
   | { readonly status: "corrupt" }
   | ReadError;
 
 /**
- * This node's own copies as anti-entropy sees them (Dynamo §4.7): hashes over ranges of the hash space, and
- * the rows behind them. The space has 2^18 leaves, whatever Q is: a leaf is the top 18 bits of a position.
- * With the default Q = 256 a partition has exactly 1,024 of them.
+ * The local Merkle tree and the rows behind it, as used by anti-entropy (Dynamo §4.7). The tree has 2^18
+ * leaves regardless of the number of partitions Q, and a position belongs to the leaf given by its top 18
+ * bits. With the default Q = 256, a partition has exactly 1,024 leaves.
  *
- * A leaf's hash is the XOR of the digests (StoredRow.digest) of its rows in data.db. A partition's root is
- * the XOR of its leaves. Without rows both are all zero. Both are written in the same transaction as the rows
- * that they cover. Promises never reject: an error is a value.
+ * A leaf's hash is the XOR of the digests of its rows in data.db, and a partition's root is the XOR of its
+ * leaves, so both are zero when empty. They are updated in the same transaction as the rows. Promises never
+ * reject: errors are returned as values.
  */
 export interface MerkleStore {
-  /** Root and number of keys of each of the ring's `partitions` partitions, in order. */
+  /** Returns the root and key count of each partition, in order, for a ring with `partitions` partitions. */
   partitionRoots(partitions: number): Promise<RootsRead>;
-  /** Hashes of the leaves that are not empty within [first, first + count), ascending. */
+  /** Returns the hashes of the non-empty leaves in [first, first + count), in ascending order. */
   leafHashes(range: LeafRange): Promise<LeavesRead>;
-  /** The rows of data.db in these leaves, ascending by position, without the records. */
+  /** Returns the positions and digests of the data.db rows in these leaves, in ascending order. */
   rowsOfLeaves(query: LeafRowsQuery): Promise<LeafRowsRead>;
-  /** Whole records of data.db. */
+  /** Reads complete records from data.db. */
   recordsAt(query: RecordsQuery): Promise<RecordsRead>;
   /**
-   * Reads rows and checks each of them, and the leaves whose end was passed. Calls that continue from `next`
-   * check every row and every leaf of the hash space once. Large rows may end a call before `maxRows`.
+   * Verifies a batch of rows, and every leaf that ends within the batch. Following `next` to the end verifies
+   * every row and leaf exactly once. Reads fewer than `maxRows` if the rows are large.
    */
   verifyRows(query: VerifyQuery): Promise<VerifyRead>;
   /**
-   * Computes these leaves again from their rows, each leaf in one transaction. Resolves when they are on
-   * stable storage; `storage_lost` after 30 s without an answer of the disk.
+   * Recomputes the leaves from their rows, each within a single transaction. Resolves when they are durable,
+   * or to `storage_lost` if the disk hangs for 30 s.
    */
   rebuildLeaves(leaves: readonly number[]): Promise<Stored>;
   /**
-   * For rows that `verifyRows` cannot read: the writer reads some rows from `leaf` on, from the disk. If it
-   * meets the damage too, it rebuilds the indexes, as after a write that meets damage. Resolves when that is
-   * on stable storage; `storage_failed` if it did not help, `storage_lost` after 30 s without an answer of
-   * the disk.
+   * Handles rows that `verifyRows` cannot read, by having the writer read some rows from disk starting at
+   * `leaf`. If the writer also hits the corruption, it rebuilds the indexes, as it would for a write.
+   * Resolves when that is durable, to `storage_failed` if it did not help, or to `storage_lost` if the disk
+   * hangs for 30 s.
    */
   rereadRows(leaf: number): Promise<Stored>;
-  /** Lists these positions as due as their rows say. Resolves like `rebuildLeaves`. */
+  /** Recomputes the expiry index entries of these rows. Resolves like `rebuildLeaves`. */
   relistRows(positions: readonly Uint8Array[]): Promise<Stored>;
 }
 
 export const LEAF_BITS = 18;
 export const LEAF_COUNT = 2 ** LEAF_BITS;
-/** Most leaves that one call reads. */
 export const MAX_LEAVES_PER_READ = 1_024;
 
 export interface PartitionSummary {
@@ -206,9 +213,9 @@ export type RootsRead =
   { readonly status: "read"; readonly partitions: readonly PartitionSummary[] } | ReadError;
 
 export interface LeafRange {
-  /** 0 … LEAF_COUNT - 1. */
+  /** From 0 to LEAF_COUNT - 1. */
   readonly first: number;
-  /** 1 … MAX_LEAVES_PER_READ. */
+  /** From 1 to MAX_LEAVES_PER_READ. */
   readonly count: number;
 }
 
@@ -223,17 +230,17 @@ export type LeavesRead =
       readonly status: "read";
       readonly leaves: readonly LeafHash[];
       /**
-       * One leaf of each block whose stored root does not match its leaves: the disk changed it. Rebuilding
-       * that leaf writes the root again.
+       * One leaf from each block whose stored root is corrupt, meaning that it does not match the block's
+       * leaves. Rebuilding that leaf rewrites the root.
        */
       readonly rootsWrong: readonly number[];
     }
   | ReadError;
 
 export interface LeafRowsQuery {
-  /** Ascending, at most MAX_LEAVES_PER_READ. */
+  /** In ascending order; at most MAX_LEAVES_PER_READ. */
   readonly leaves: readonly number[];
-  /** Only positions > `after`. */
+  /** Exclusive lower bound of the positions. */
   readonly after: Uint8Array | undefined;
   readonly maxRows: number;
 }
@@ -247,14 +254,16 @@ export type LeafRowsRead =
   | {
       readonly status: "read";
       readonly rows: readonly RowDigest[];
-      /** The `after` of the next call; undefined if these were the last. */
+      /** The `after` for the next call, or undefined if there are no more rows. */
       readonly next: Uint8Array | undefined;
     }
   | ReadError;
 
 export interface RecordsQuery {
   readonly positions: readonly Uint8Array[];
-  /** The answer ends before it would exceed this, but has at least one record if there is one. */
+  /**
+   * The result ends before it would exceed this size, but always includes at least one record if any exists.
+   */
   readonly maxBytes: number;
 }
 
@@ -265,17 +274,17 @@ export interface RecordRow extends RowDigest {
 export type RecordsRead =
   | {
       readonly status: "read";
-      /** In the order of the positions asked for; absent and corrupt rows are left out. */
+      /** In request order. Missing and corrupt rows are omitted. */
       readonly rows: readonly RecordRow[];
-      /** How many of the positions were read: fewer than asked if `maxBytes` ended the answer. */
+      /** How many of the positions were read, which is fewer than requested if `maxBytes` was reached. */
       readonly positionsRead: number;
-      /** Positions of rows that failed their check. */
+      /** The positions of the rows that failed verification. */
       readonly corrupt: readonly Uint8Array[];
     }
   | ReadError;
 
 export interface VerifyQuery {
-  /** Only positions > `after`; from the start of the hash space if undefined. */
+  /** Exclusive lower bound of the positions. Undefined starts at the beginning of the hash space. */
   readonly after: Uint8Array | undefined;
   readonly maxRows: number;
 }
@@ -284,13 +293,16 @@ export type VerifyRead =
   | {
       readonly status: "read";
       readonly rowsChecked: number;
-      /** Positions of rows whose record does not match its digest. */
+      /** The positions of the rows whose record does not match its digest. */
       readonly corrupt: readonly Uint8Array[];
-      /** Leaves to rebuild: wrong hash, number of keys or root of the block, or a row of another leaf. */
+      /**
+       * Leaves to rebuild because their hash, key count or block root is wrong, or they contain another
+       * leaf's row.
+       */
       readonly leavesWrong: readonly number[];
-      /** Positions that a list of due rows may lack, or have without a reason (storage/writer/gc.ts). */
+      /** Positions whose expiry index entry may be missing or spurious (storage/writer/gc.ts). */
       readonly mislisted: readonly Uint8Array[];
-      /** The `after` of the next call; undefined at the end of the hash space. */
+      /** The `after` for the next call, or undefined at the end of the hash space. */
       readonly next: Uint8Array | undefined;
     }
   | ReadError;

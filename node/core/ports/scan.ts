@@ -12,8 +12,8 @@ import {
 } from "../codec/codec.ts";
 
 /**
- * What a scan asks an owner, and the answer: the rows that it has in ranges of positions. A reader thread
- * gets the question as the coordinator wrote it.
+ * The query that a scan sends to an owner for the rows in some ranges of positions, and its result. The same
+ * encoding is used between nodes and between threads.
  */
 const MAX_NAME_BYTES = 64 * 1024;
 const MAX_RECORD_BYTES = 256 * 1024 * 1024;
@@ -22,8 +22,8 @@ const MAX_RANGES = 65_536;
 const name = byteString(MAX_NAME_BYTES);
 
 /**
- * What is sent of each row, beside its names and its digest. An outline is the record with empty values:
- * enough to see which keys exist.
+ * What to return for each row in addition to its bucket, key and digest. "metadata" is the record with its
+ * values removed, which is enough to tell which keys exist.
  */
 const content = oneOf(
   { records: literal("records"), outlines: literal("outlines"), digests: literal("digests") },
@@ -32,14 +32,14 @@ const content = oneOf(
 export type PageContent = TypeOf<typeof content>;
 
 export const pageQueryShape = struct({
-  // Ascending. A range has the positions that are > `after` and <= `through`.
+  // In ascending order. A range contains the positions with after < position <= through.
   ranges: list(struct({ after: md5, through: md5, content }), MAX_RANGES),
-  // Undefined for the keys of all buckets.
+  // Undefined selects all buckets.
   bucket: optional(name),
-  // Of the keys.
+  // The key prefix.
   prefix: name,
   maxRows: varint,
-  // The answer ends with the row that exceeds this.
+  // The result ends with the row that exceeds this size.
   maxBytes: varint,
 });
 export type PageQuery = TypeOf<typeof pageQueryShape>;
@@ -50,7 +50,7 @@ const rowShape = struct({
   digest: md5,
   bucket: name,
   key: name,
-  // Undefined if only digests were asked for.
+  // Undefined if only digests were requested.
   record: optional(byteString(MAX_RECORD_BYTES)),
 });
 export type PageRow = TypeOf<typeof rowShape>;
@@ -59,11 +59,11 @@ export const pageReadShape = oneOf(
   {
     read: struct({
       status: literal("read"),
-      // Ascending by position. Deleted and expired records are listed too.
+      // In ascending order of position, including deleted and expired records.
       rows: list(rowShape, Infinity),
-      // The answer is complete up to this position. Undefined if it is complete.
+      // If the result is truncated, the position up to which it is complete.
       through: optional(md5),
-      // Positions of rows that failed their check.
+      // The positions of the rows that failed verification.
       corrupt: list(md5, Infinity),
     }),
     failed: struct({ status: literal("failed"), message: sentence }),

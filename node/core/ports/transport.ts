@@ -1,56 +1,67 @@
 import type { NodeId } from "../node-id.ts";
 
+/** Ports for communicating with peers. */
+
+
 /**
- * What a message may overtake. "control" (gossip, ring) never waits behind data. "foreground" carries
- * requests. "bulk" carries repair and handoff, on a connection of its own.
+ * The priority of a message. "control" (gossip and ring messages) never waits behind data, "foreground"
+ * carries client requests, and "bulk" carries repair and handoff on a separate connection.
  */
 export type Lane = "control" | "foreground" | "bulk";
 
 export type PeerEvent =
   | { kind: "connected"; peer: NodeId }
-  /** Messages that were under way may or may not have arrived. */
+  /** Messages that were in flight may or may not have arrived. */
   | { kind: "disconnected"; peer: NodeId };
 
 /**
- * Delivers whole messages between members. A message can get lost, but is never corrupted. At best, messages
- * of the same lane arrive in order.
+ * Delivers messages between members. A message can be lost, but never truncated or corrupted. Ordering is
+ * best-effort, and only among messages of the same priority.
  */
 export interface Transport {
-  /** Queues a message. False, and nothing is sent, if the peer is not connected or its window is full. */
+  /**
+   * Queues a message. Returns false without sending it if the peer is disconnected or its send window is
+   * full.
+   */
   send(to: NodeId, message: Uint8Array, lane: Lane): boolean;
   isConnected(peer: NodeId): boolean;
-  /** One handler each, set once before the first event. The bytes belong to the handler. */
+  /** Set each handler once, before the first event. The handler takes ownership of the bytes. */
   onMessage(handler: (from: NodeId, message: Uint8Array, lane: Lane) => void): void;
   onPeer(handler: (event: PeerEvent) => void): void;
 }
 
-/** Questions about another node that people have asked this one (rpc/admin-queries.ts). */
+/** Relays an administrator's query about another node to that node (rpc/admin-queries.ts). */
 export interface PassedQuestions {
-  /** Undefined if no answer came in time, or if the peer does not know the question. Never rejects. */
+  /** Resolves to undefined on a timeout or if the peer does not support the query. Never rejects. */
   ask(peer: NodeId, question: string, timeoutMs: number): Promise<object | undefined>;
 }
 
-/** Undefined for a question that this node does not know. The answer contains only what JSON can. */
+/** Resolves to a JSON-serializable response, or to undefined if this node does not support the query. */
 export type AnswerQuestion = (question: string) => Promise<object | undefined>;
 
-/** What a peer said of itself in its hello: how it can be reached now, and what it runs. */
+/** What a peer announced in its handshake: its current addresses and software version. */
 export interface PeerDescription {
   readonly id: NodeId;
-  /** For people (node-id.ts). */
+  /** The display name (node-id.ts). */
   readonly name: string;
-  /** host:port of its peer listener. */
+  /** The host:port of its peer listener. */
   readonly address: string;
-  /** host:port of its client listener; empty if it did not say. */
+  /** The host:port of its client listener, or empty if it announced none. */
   readonly clientAddress: string;
   readonly zone: string;
-  /** Software version, for people. */
+  /** The software version, for display. */
   readonly version: string;
   readonly connected: boolean;
 }
 
 export interface PeerDirectory {
-  /** Every peer that said hello since this process started, connected or not, by id. Not this node. */
+  /**
+   * Every peer that has completed a handshake since this process started, connected or not, ordered by ID.
+   */
   peers(): readonly PeerDescription[];
-  /** A node says that `peer` can be reached at `address` (host:port). Tried while it is not connected. */
+  /**
+   * Adds an address (host:port) that another node reported for `peer`. It is dialed while the peer is
+   * disconnected.
+   */
   learn(peer: NodeId, address: string): void;
 }

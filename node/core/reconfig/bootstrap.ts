@@ -18,53 +18,54 @@ import {
 import { conflictMessage, type RingState, type RingRefusal, sameParameters } from "./ring-state.ts";
 
 /**
- * Gives a cluster its first ring. A person or the operator asks one node, which proposes the ring:
+ * Bootstrap gives a cluster its first ring. An administrator or the operator sends the request to one node,
+ * the proposer, which needs the consent of every member rather than a majority:
  *
- * 1. Every listed member says that it has no ring, and names its ring store. Every other node that can be
- *    reached says that it has no ring either.
- * 2. Every member stores the proposal.
- * 3. The proposer asks the other nodes again. If there are two proposals at once without a common member, at
- *    least one of them sees the other.
- * 4. The proposer tells the members that all have accepted, and they serve the ring. A member that misses
- *    this learns it from the next peer that it meets.
+ * 1. Every listed member confirms that it has no ring and reports its ring store ID. Every other reachable
+ *    node confirms that it has no ring either.
+ * 2. Every member persists the proposal.
+ * 3. The proposer queries the other nodes again, so that of two concurrent proposals without a common member,
+ *    at least one sees the other.
+ * 4. The proposer commits, and the members activate the ring. A member that misses the commit learns the ring
+ *    from the next peer that it contacts.
  *
- * After a crash at any point, the same request to any member continues where the last one stopped: if a
- * member has accepted a ring for this request, the proposer goes on with that ring. Some member may have lost
- * its disk since. Then the ring lists its old ring store, and the next epoch admits the new one.
+ * After a crash at any point, sending the same request to any member resumes the bootstrap: if a member has
+ * already accepted a ring for this request, the proposer continues with that ring. If a member has lost its
+ * disk in the meantime, the ring lists its old ring store and the next epoch admits the new one.
  *
- * For two rings with a common member, step 2 alone gives safety. A node accepts one proposal, ever
- * (ring-state.ts), and no node serves before all have accepted.
+ * For two rings with a common member, step 2 alone ensures safety: a node accepts at most one first ring
+ * (ring-state.ts), and no node activates a ring before all members have accepted it.
  */
+
+
 export type FormResult =
   | {
       readonly kind: "formed";
       readonly ring: Ring;
       readonly digest: string;
-      /**
-       * Members that accepted, but have not confirmed that they serve. They learn the ring from their peers.
-       */
+      /** Members that accepted the ring but did not confirm the commit. They learn it from their peers. */
       readonly unconfirmed: readonly NodeId[];
     }
   | FormRefusal;
 
-/** After `member_unreachable`, `storage_failed` and `busy`, the same request can be sent again. */
+/** The request can be retried after `member_unreachable`, `storage_failed` and `busy`. */
 interface FormRefusal extends CoreError<RingRefusal["code"] | "member_unreachable"> {
-  /** The node that caused the refusal, if one did. */
+  /** The node that caused the error, if any. */
   readonly member: NodeId | undefined;
 }
 
-/** The proposer's own ring, which its keeper changes, and its means to reach the others. */
+/** The proposer's access to its own ring manager and to its peers. */
 interface Proposer extends Runtime {
   readonly rpc: Rpc;
   readonly directory: Pick<PeerDirectory, "peers">;
   kept(): RingState;
-  /** Says whether this node would accept. Saves nothing. */
+  /** A dry run of `accept` that persists nothing. */
   wouldAccept(proposal: NumberedRing): Answer;
   accept(proposal: NumberedRing): Promise<Answer>;
   commit(ring: NumberedRing): Promise<Answer>;
 }
 
-/** Takes at most `timeoutMs`. If it stops halfway, the same request completes it. */
+/** Takes at most `timeoutMs`. An interrupted bootstrap is completed by repeating the request. */
 export function bootstrapRing(proposer: Proposer, request: Formation, timeoutMs: number): Promise<FormResult> {
   return new FormationRound(proposer, request, Math.floor(timeoutMs / 4)).form();
 }
@@ -74,9 +75,9 @@ class FormationRound {
   readonly #request: Formation;
   readonly #others: readonly NodeId[];
   readonly #phaseMs: number;
-  /** The ring store of each member that has no ring. */
+  /** The ring store ID of each member that has no ring. */
   readonly #ringStores = new Map<NodeId, string>();
-  /** The first ring that a member has accepted for an equal request. */
+  /** A first ring that a member has already accepted for an identical request. */
   #begun: NumberedRing | undefined;
 
   constructor(proposer: Proposer, request: Formation, phaseMs: number) {
@@ -89,7 +90,7 @@ class FormationRound {
   async form(): Promise<FormResult> {
     const { self } = this.#proposer;
     const kept = this.#proposer.kept();
-    // An answer may have been lost, and the ring may have gone on since.
+    // This may be a retry after a lost response, and the ring may have advanced since.
     if (kept.state === "serving" && isAskedFor(kept.ring, this.#request)) return this.#announce(kept);
     const own = this.#look(self, toReport(kept, { withRing: true }), "listed");
     const refusal =
@@ -119,7 +120,7 @@ class FormationRound {
     const { self, rpc } = this.#proposer;
     const own = refusalIn([{ node: self, answer: await this.#proposer.commit({ ring, digest }) }]);
     if (own !== undefined) return own;
-    // Retried, because a member that misses the commit stays idle until it next meets a peer.
+    // Retried, because a member that misses the commit stays idle until it next contacts a peer.
     const options = { timeoutMs: Math.floor(this.#phaseMs / 2), retries: 1 };
     const said = await askAll(rpc, this.#others, RING_COMMIT, { ring, digest }, options);
     const unconfirmed = said.filter(({ answer }) => answer.kind !== "done").map(({ node }) => node);
@@ -133,7 +134,7 @@ class FormationRound {
     return [{ node: self, answer }, ...(await others)];
   }
 
-  /** Asks connected peers that are not listed. They must not have a ring either, nor be about to get one. */
+  /** Queries the connected non-members, which must neither have a ring nor have accepted a proposal. */
   async #askUnlisted(): Promise<Said[]> {
     const members = new Set(this.#request.members.map(({ id }) => id));
     const peers = this.#proposer.directory
@@ -143,12 +144,12 @@ class FormationRound {
       peers.map(({ id }) => id),
       "unlisted",
     );
-    // A silent one may be gone. It must not block a ring that does not list it.
+    // An unresponsive node may be gone for good, and must not block a ring that does not list it.
     return said.filter(({ answer }) => answer.kind !== "silent");
   }
 
   async #ask(nodes: readonly NodeId[], as: "listed" | "unlisted"): Promise<Said[]> {
-    // A node without a ring gets the whole ring of each peer.
+    // Reporting that this node has no ring makes each peer return its full ring document.
     const question = toReport({ state: "none", store: this.#proposer.kept().store }, { withRing: false });
     const asked = nodes.map(async (node): Promise<Said> => {
       const result = await this.#proposer.rpc.call(node, RING_STATE, question, { timeoutMs: this.#phaseMs });
@@ -162,7 +163,7 @@ class FormationRound {
     return Promise.all(asked);
   }
 
-  /** Notes what a node has. Says whether the ring that is asked for is possible beside it. */
+  /** Records a node's ring state, and checks that it is compatible with the requested ring. */
   #look(node: NodeId, report: RingReport, as: "listed" | "unlisted"): Answer {
     const theirs = fromReport(report, this.#proposer.hash);
     if (theirs.state === "none") {
@@ -182,7 +183,7 @@ class FormationRound {
   }
 }
 
-/** True if the request asks for this ring. A later epoch with the same members counts too. */
+/** Whether the ring matches the request. A later epoch with the same members matches too. */
 function isAskedFor(ring: Ring, { clusterId, members, parameters }: Formation): boolean {
   const zones = new Map(members.map(({ id, zone }) => [id, zone]));
   return (
@@ -206,10 +207,7 @@ function refusalIn(said: readonly Said[]): FormRefusal | undefined {
   return { ...refuse("member_unreachable", message), member: node };
 }
 
-/**
- * A first ring and a recovered ring need the word of every member, not of a majority. Every member stores the
- * ring. Only then are they told to serve it.
- */
+/** One member's result in a round that needs the consent of all: a bootstrap or a forced recovery. */
 export interface Said {
   readonly node: NodeId;
   readonly answer: Answer;
@@ -231,7 +229,7 @@ export function askAll(
   );
 }
 
-/** The first refusal, else the first silence. A refusal comes first because a retry does not help. */
+/** Returns the first rejection, or else the first timeout. Rejections come first because they are final. */
 export function objectionIn(said: readonly Said[]): Said | undefined {
   return (
     said.find(({ answer }) => answer.kind === "failed") ?? said.find(({ answer }) => answer.kind === "silent")

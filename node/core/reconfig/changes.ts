@@ -18,36 +18,42 @@ import type { Decision, EpochProposer } from "./proposer.ts";
 import type { ServingRing } from "./ring-state.ts";
 import { type Step, type StepRefusalCode, takeStep } from "./transitions.ts";
 
-/** Only ids: the joining nodes report their zones and ring stores themselves. */
+/**
+ * Initiates ring changes. `ChangeSubmissions` handles the requests of administrators and the operator, and
+ * `AutoReconfig` proposes the steps that members take on their own.
+ */
+
+
+/** Has only node IDs, because joining nodes report their own zones and ring stores. */
 export interface SubmittedChange {
   readonly changeId: string;
   readonly type: "join" | "leave" | "replace";
   readonly joining: readonly NodeId[];
-  /** In a replace, each makes room for the joining node at the same index. */
+  /** In a replace, each is replaced by the joining node at the same index. */
   readonly leaving: readonly NodeId[];
-  /** Of the ring that the client has seen. */
+  /** The epoch on which the client based the request. */
   readonly epoch: number;
 }
 
-/** The whole list: buckets that are not in it have no settings afterwards. */
+/** The complete list: buckets that are not in it lose their settings. */
 export interface SubmittedSettings {
   readonly buckets: readonly BucketSettings[];
-  /** Of the ring that the client has seen. */
+  /** The epoch on which the client based the request. */
   readonly epoch: number;
 }
 
 export interface SubmittedRecovery {
   readonly survivors: readonly NodeId[];
-  /** Of the ring that the client has seen. */
+  /** The ring version on which the client based the request. */
   readonly generation: number;
   readonly epoch: number;
 }
 
-/** The decided ring. If an earlier call decided it, this is the ring that is served now. */
+/** The decided ring, or the active one if an earlier call already decided the request. */
 export interface DecidedRing {
   readonly generation: number;
   readonly epoch: number;
-  /** ring/document.ts `ringDigest`. */
+  /** See `ringDigest` in ring/document.ts. */
   readonly hash: string;
 }
 
@@ -55,8 +61,8 @@ export type ChangeResult =
   | { readonly kind: "decided"; readonly decided: DecidedRing }
   | CoreError<SubmissionRefusalCode>
   /**
-   * No majority decided in time. With `mayFollow`, a later proposal may still finish it. Otherwise no member
-   * was asked to vote for it.
+   * No majority was reached in time. If `maybeApplied` is set, a later proposal may still complete this one.
+   * Otherwise no member was asked to accept it.
    */
   | { readonly kind: "undecided"; readonly message: string; readonly mayFollow: boolean };
 
@@ -70,11 +76,11 @@ export type SubmissionRefusalCode =
   | "no_ring"
   | ChangeRefusal["code"]
   | StepRefusalCode
-  /** The ring is at another epoch than the one that was asked for. */
+  /** The ring is no longer at the epoch that the request names. */
   | "stale_epoch"
-  /** Another proposal was decided for this epoch. */
+  /** A different proposal was decided for this epoch. */
   | "overtaken"
-  /** A joining node does not answer, is still starting, or may have old copies. */
+  /** A joining node is unresponsive, is still starting, or may have stale data. */
   | "not_joinable";
 
 export type RecoveryRefusalCode =
@@ -83,19 +89,16 @@ export type RecoveryRefusalCode =
   | "unknown_node"
   | "invalid_document"
   | "stale_epoch"
-  /** Some survivor could not be asked. None has accepted anything. */
+  /** A survivor is unreachable. No node has accepted anything. */
   | "members_unreachable";
 
 export type RecoveryAttempt =
   | { readonly kind: "recovered"; readonly decided: DecidedRing }
   | CoreError<RecoveryRefusalCode>
-  /** Some survivors may have accepted it: send the request again. */
+  /** Some survivors may have accepted the ring; repeat the request. */
   | { readonly kind: "undecided"; readonly message: string };
 
-/**
- * Begins and cancels changes of the ring on request, and sets its bucket settings. It plans the step, then
- * has the epoch decided.
- */
+/** Starts and cancels membership changes and updates bucket settings, by planning a step and proposing it. */
 interface ChangeSubmissionsDeps {
   readonly serving: () => ServingRing | undefined;
   readonly isMember: () => boolean;
@@ -134,13 +137,13 @@ export class ChangeSubmissions {
     return outcomeOf(cancelled, `change ${changeId}`);
   }
 
-  /** Also "decided" if the ring has these settings already, so the request can be sent again. */
+  /** Also returns "decided" if the ring already has these settings, so the request can be retried. */
   async configure({ buckets, epoch }: SubmittedSettings): Promise<ChangeResult> {
     const served = this.#parts.serving();
     if (served === undefined || !this.#parts.isMember()) return noRing;
     const step = { kind: "configure", buckets } as const;
     const taken = takeStep(served.ring, step);
-    // If this node missed a later ring, that one may have other settings.
+    // If this node has missed a later ring, that ring may have different settings.
     const isKnown = served.ring.epoch >= epoch;
     if (isKnown && taken.kind === "failed" && taken.code === "nothing_to_configure")
       return { kind: "decided", decided: decidedOf(served) };
@@ -153,7 +156,7 @@ export class ChangeSubmissions {
     return outcomeOf(await this.#parts.proposer.propose(step), "the list of bucket settings");
   }
 
-  /** The joining nodes, with what they report about themselves. The first that cannot join is refused. */
+  /** Looks up what the joining nodes report about themselves. Fails on the first node that cannot join. */
   #joining(
     ids: readonly NodeId[],
     ring: Ring,
@@ -176,7 +179,7 @@ export class ChangeSubmissions {
   }
 }
 
-/** Until a node has said something about itself, it is only starting. Then nobody must delete a file. */
+/** A node that has not reported anything yet is only starting, so it must not be told to delete a file. */
 function withoutRingStore(id: NodeId, { keepsCopies }: ReportedNode): string {
   if (keepsCopies === undefined) return `${nodeName(id)} is starting. Retry in a few seconds.`;
   return (
@@ -186,18 +189,17 @@ function withoutRingStore(id: NodeId, { keepsCopies }: ReportedNode): string {
 }
 
 /**
- * Says why this node must not join yet: it may have copies from an earlier membership, with keys that were
- * deleted and forgotten since.
+ * Returns the reason why a node must not join yet, if any: it may have data from an earlier membership,
+ * including keys that have since been deleted and purged.
  *
- * A node that the ring lists as departed may join. Every seal round has asked it, so its copies are as good
- * as any.
+ * A node that the ring lists as departed may join, because it has taken part in every tombstone GC round.
  */
 function mayBringBack(ring: Ring, id: NodeId, node: ReportedNode): string | undefined {
   if (departedOf(ring).includes(id)) return undefined;
   const isOfNow = node.ring === undefined || compareRings(node.ring, ring) === 0;
   if (isOfNow && node.keepsCopies === false) return undefined;
   const isKnown = isOfNow && node.keepsCopies === true;
-  // Without a ring the node does not know that its copies are given up. So it leaves them where they are.
+  // Without a ring, the node does not know that it was evicted, so it will not quarantine its data by itself.
   if (isKnown && node.ring === undefined)
     return (
       `${nodeName(id)} has data from an earlier membership, which may contain deleted keys. Stop it, move data.db* and ` +
@@ -232,17 +234,18 @@ export function decidedOf({ ring: { generation, epoch }, digest: hash }: Numbere
   return { generation, epoch, hash };
 }
 
-/** The first answer to a submitted change, before it is planned or proposed. A submission may come twice. */
+/** The result of checking a submission, which may be a duplicate, before it is planned or proposed. */
 type SubmissionAnswer =
-  /** Nothing blocks it: plan it and propose its begin. */
+  /** The change can be planned and proposed. */
   | { readonly kind: "begin" }
-  /** It has begun already, by an earlier submission. */
+  /** An earlier submission has already started this change. */
   | { readonly kind: "under_way" }
-  /** 409 with the ring: the client has to decide again, by the present ring. */
+  /** Returned as a 409 with the current ring, which the client must review before it retries. */
   | { readonly kind: "conflict"; readonly message: string };
 
 /**
- * `epoch` is that of the ring that the client has seen. Without it, a change could begin again after its end.
+ * `epoch` is the one on which the client based the request. It keeps a retry from restarting a change that
+ * has already ended.
  */
 export function answerSubmission(
   ring: Pick<Ring, "epoch" | "change">,
@@ -265,35 +268,28 @@ function conflict(message: string): SubmissionAnswer {
   return { kind: "conflict", message };
 }
 
-/**
- * Steps that the members take by themselves (decision 15):
- *
- * - the admission of a member that has a new ring store;
- * - the release of a departed node.
- *
- * Of the healthy members that may propose, the one with the lowest id takes the step. If it does not, the
- * next ones follow, one after another. Two equal proposals do no harm.
- */
+/** What a node reports about itself through gossip, together with its local health status. */
 export interface ReportedNode {
   readonly zone: string;
-  /** ring.ts `RingMember`. */
+  /** See `RingMember` in ring/ring.ts. */
   readonly ringStore?: string | undefined;
-  /** The ring that it has stored and serves. */
+  /** The version of its active, persisted ring. */
   readonly ring?: RingNumber | undefined;
-  /** For a node that is not a member: true if it has copies or hints, or does not know yet. */
+  /** For a non-member, true if it has data or hints or does not know yet. */
   readonly keepsCopies?: boolean | undefined;
-  /** True if this node believes that the other one answers. */
+  /** True unless this node has marked it down. */
   readonly isHealthy: boolean;
-  /** How long it has not answered, as far as this process knows. 0 if it answers. */
+  /** How long it has been down, as far as this process knows; 0 if it is healthy. */
   readonly awayMs: number;
 }
 
-/** Also for nodes that were never heard of: they count as away since this process began. */
+/** Also covers nodes that have never been seen, which count as down since this process started. */
 export type Reports = (id: NodeId) => ReportedNode | undefined;
 
 /**
- * The step that is due. Only reports of nodes that serve exactly this ring count. An older report may be from
- * an earlier life of the node.
+ * Returns the automatic step that is due, if any (decision 15): admitting a member's new ring store, or
+ * releasing a departed node. Only reports from nodes with exactly this ring version count, because an older
+ * report may come from an earlier incarnation.
  */
 export function upkeepDue(ring: Ring, reported: Reports, maxAwayMs: number): Step | undefined {
   for (const { id, ringStore: listed } of ring.members) {
@@ -306,8 +302,8 @@ export function upkeepDue(ring: Ring, reported: Reports, maxAwayMs: number): Ste
 }
 
 /**
- * True if a member reports another ring store than the one listed. A later ring may list that store, so a
- * member that serves one does not count.
+ * Whether a member reports a ring store other than the listed one. A member with a later ring does not count,
+ * because that ring may list its store.
  */
 export function isStoreLost(
   ring: Ring,
@@ -318,7 +314,7 @@ export function isStoreLost(
   return compareRings(said.ring, ring) <= 0 && !isAdmitted(ring, id, said.ringStore);
 }
 
-/** The first departed node that keeps nothing, or has been away for at least `maxAwayMs`. */
+/** Returns the first departed node that has no data left or has been down for at least `timeoutMs`. */
 function releasedOf(ring: Ring, reported: Reports, maxAwayMs: number): NodeId | undefined {
   return departedOf(ring).find((id) => {
     const node = reported(id);
@@ -330,9 +326,7 @@ function releasedOf(ring: Ring, reported: Reports, maxAwayMs: number): NodeId | 
 
 const UNHEARD: Omit<ReportedNode, "zone"> = { isHealthy: false, awayMs: 0 };
 
-/**
- * Number of healthy members before this one that may propose. Undefined if this one may not, as far as known.
- */
+/** The number of healthy, admitted voters that precede this node, or undefined if it is not one of them. */
 export function proposerRank(ring: Ring, self: NodeId, reported: Reports): number | undefined {
   const able = votersOf(ring).filter(({ id }) => {
     const { isHealthy, ringStore = "" } = reported(id) ?? { isHealthy: false };
@@ -345,15 +339,17 @@ export function proposerRank(ring: Ring, self: NodeId, reported: Reports): numbe
 interface RingUpkeepDeps extends Runtime {
   readonly ring: RingState;
   readonly reported: Reports;
-  /** A departed node that is away for longer is released (ring/ring.ts). */
+  /** A departed node that is down for longer than this is released (ring/ring.ts). */
   readonly departedNodeTimeoutMs: number;
-  /** Resolves once the step is decided, or cannot be decided now. Never rejects. */
+  /** Resolves once the step is decided or cannot be decided for now. Never rejects. */
   readonly propose: (step: Step) => Promise<unknown>;
 }
 
 const LOOK_INTERVAL_MS = 1_000;
 /**
- * Each member waits this number of looks longer than the one before it, which has then had time to propose.
+ * Of the healthy members that may propose, the one with the lowest ID proposes an automatic step first. Each
+ * further member waits this many checks longer, and takes over if the step is still due. Duplicate proposals
+ * are harmless.
  */
 const LOOKS_A_RANK = 15;
 
@@ -365,7 +361,7 @@ export class RingUpkeep {
     this.#parts = parts;
   }
 
-  /** Runs until the process ends. */
+  /** Runs until the process exits. */
   start(): void {
     this.#parts.timers.after(LOOK_INTERVAL_MS, () => void this.look().then(() => this.start()));
   }

@@ -10,10 +10,12 @@ import { type Answer, RING_COMMIT, RING_PROPOSE } from "./messages.ts";
 import { recoveredRing, type RingRefusal, type ServingRing, type Survivor } from "./ring-state.ts";
 
 /**
- * Lets the survivors of a lost majority agree on the ring with which they go on. As with a first ring, each
- * of them stores it, then all serve it. After a crash, the same request goes on with the ring that this node
- * has accepted.
+ * Forced recovery: the survivors of a lost majority agree on a new ring. As in a bootstrap, every survivor
+ * persists the ring before any of them activates it. After a crash, repeating the request continues with the
+ * ring that this node has already accepted. See `createRecoveredRing` in ring-state.ts for when this is safe.
  */
+
+
 interface RecoveryAgreementDeps extends Runtime {
   readonly rpc: Rpc;
   readonly reported: Reports;
@@ -24,8 +26,8 @@ interface RecoveryAgreementDeps extends Runtime {
 
 const PHASE_TIMEOUT_MS = 2_500;
 /**
- * Most generations to try. An earlier attempt, with other survivors, may have stopped halfway. Then some node
- * has accepted one generation more.
+ * An earlier attempt with different survivors may have been interrupted, leaving a node that has already
+ * accepted a higher generation. This many generations are tried.
  */
 const MAX_GENERATIONS_TRIED = 8;
 
@@ -36,12 +38,12 @@ export class RecoveryAgreement {
     this.#parts = parts;
   }
 
-  /** Never rejects. Takes at most a little more than 20 s. */
+  /** Never rejects. Takes slightly more than 20 s at most. */
   async recover({ survivors, generation, epoch }: SubmittedRecovery): Promise<RecoveryAttempt> {
     const served = this.#parts.serving();
     if (served === undefined) return noRing;
     const { ring } = served;
-    // The survivors have agreed already. Tell those that may have missed it.
+    // The survivors have already agreed. Repeat the commit for any that missed it.
     if (ring.generation > generation && isRingOf(ring.members, survivors)) return this.#announce(served);
     if (ring.generation !== generation || ring.epoch !== epoch) {
       const now = `epoch ${ring.epoch} of generation ${ring.generation}`;
@@ -55,7 +57,7 @@ export class RecoveryAgreement {
     return this.#agree(served, outcome.ring);
   }
 
-  /** Proposes one generation after another, until it is higher than all that survivors have accepted. */
+  /** Proposes increasing generations until one is higher than any that a survivor has accepted. */
   async #agree({ ballots: { recovery } }: ServingRing, recovered: Ring): Promise<RecoveryAttempt> {
     const accepted = recovery?.ring;
     const from = Math.max(recovered.generation, (accepted?.generation ?? 0) + 1);
@@ -73,7 +75,7 @@ export class RecoveryAgreement {
     return { kind: "undecided", message };
   }
 
-  /** Undefined once every survivor has stored it, also this node. */
+  /** Resolves to undefined once every survivor, including this node, has persisted the proposal. */
   async #propose(proposal: NumberedRing): Promise<Pick<RingRefusal, "code" | "message"> | undefined> {
     const own = await this.#parts.accept(proposal);
     if (own.kind === "failed") return own;
@@ -87,7 +89,7 @@ export class RecoveryAgreement {
 
   async #announce(proposal: NumberedRing): Promise<RecoveryAttempt> {
     const own = await this.#parts.serve(proposal, this.#parts.self);
-    // A node that misses it learns it by gossip, like any later ring.
+    // A node that misses the commit learns the ring through gossip, like any later ring.
     await this.#askOthers(RING_COMMIT, proposal);
     if (own.kind === "failed") return { kind: "undecided", message: own.message };
     return { kind: "recovered", decided: decidedOf(proposal) };

@@ -1,7 +1,3 @@
-/**
- * The endpoints with which nodes exchange rings and agree on new ones. Unknown fields are ignored. The digest
- * of a ring that travels in a message is always computed by the receiver.
- */
 import * as Type from "typebox/type";
 import { integer, nodeIdSchema, randomIdSchema, taggedValidator } from "../codec/schema.ts";
 import type { Digester } from "../ports/runtime.ts";
@@ -11,6 +7,12 @@ import { checkedJson, endpoint, json } from "../rpc/endpoint.ts";
 import type { CallResult } from "../rpc/rpc.ts";
 import type { Acceptance, PaxosAnswer, PaxosQuestion } from "./paxos.ts";
 import type { RingState, RefusalCode, RingRefusal } from "./ring-state.ts";
+
+/**
+ * The endpoints with which nodes exchange rings and agree on new ones. Unknown fields are ignored. The
+ * receiver always computes the digest of a ring in a message itself.
+ */
+
 
 const digestSchema = Type.String({ maxLength: 64 });
 
@@ -83,7 +85,7 @@ export const RING_VOTE = endpoint(
 /** Announces a ring that Paxos has decided. */
 export const RING_DECIDED = endpoint("ring.decided", ringRequest, checkedJson(checkAck), "control");
 
-/** The ring that a peer reported. `numbered` is set only if it sent the entire document. */
+/** The ring that a peer reported. `document` is set only if the peer sent the entire ring. */
 export type PeerRing =
   | { readonly state: "none"; readonly ringStore: string }
   | ({
@@ -93,7 +95,7 @@ export type PeerRing =
       readonly numbered: NumberedRing | undefined;
     } & RingNumber);
 
-/** `withRing` adds the entire document, which has up to several hundred KiB. */
+/** `withRing` adds the entire document, which can be several hundred KiB. */
 export function toReport(kept: RingState, { withRing }: { withRing: boolean }): RingReport {
   if (kept.state === "none") return { state: "none", ringStore: kept.store };
   const { state, ring, digest } = kept;
@@ -126,7 +128,7 @@ export function toAck(answer: Answer, digest: string): RingAck {
     : { kind: "done", digest };
 }
 
-/** "silent" if there was no response, or if it acknowledges a ring with another digest. */
+/** Returns "no_response" if there was no response, or if it acknowledges a ring with a different digest. */
 export function fromAck(result: CallResult<RingAck>, digest: string): Answer {
   if (result.status === "invalid") return { kind: "failed", code: "invalid_request", message: result.reason };
   const ack = result.response;

@@ -3,12 +3,18 @@ import { compareRings, isAdmitted, type NumberedRing, type RingNumber, votersOf 
 import { stepBetween } from "./transitions.ts";
 
 /**
- * One attempt to have an epoch decided: a proposal number of Lamport's "Paxos made simple". Ballots are
- * totally ordered. No two nodes use the same one. A node uses each only once, because it saves a ballot
- * before it sends it.
+ * Single-decree Paxos (Lamport, "Paxos Made Simple", 2001), with one instance per ring epoch. This module has
+ * the acceptor and proposer state machines and does no I/O: ring-store.ts persists the acceptor state, and
+ * proposer.ts sends the messages.
+ */
+
+
+/**
+ * A Paxos proposal number. Ballots are totally ordered and unique to a node. A node never reuses one, because
+ * it persists a ballot before sending it.
  */
 export interface Ballot {
-  /** From 1. */
+  /** Starts at 1. */
   readonly round: number;
   readonly node: NodeId;
 }
@@ -18,7 +24,7 @@ export function compareBallots(a: Ballot, b: Ballot): number {
   return a.round - b.round || (a.node < b.node ? -1 : a.node > b.node ? 1 : 0);
 }
 
-/** The lowest ballot of this node that is higher than all it has seen. */
+/** Returns this node's ballot for the round after the highest one seen. */
 function ballotAbove(seen: Ballot | undefined, node: NodeId): Ballot {
   return { round: (seen?.round ?? 0) + 1, node };
 }
@@ -29,8 +35,8 @@ function higherBallot(a: Ballot | undefined, b: Ballot | undefined): Ballot | un
 }
 
 /**
- * The messages with which members decide the epoch after a ring. `base` is that ring, by number and digest.
- * So a vote is about the epoch after exactly this document.
+ * Identifies a Paxos instance by the version and digest of the ring whose successor is being decided, so a
+ * vote applies only to the epoch after exactly that document.
  */
 type Base = RingNumber & { readonly digest: string };
 
@@ -41,7 +47,7 @@ export type PaxosQuestion =
   | { readonly kind: "accept"; readonly base: Base; readonly ballot: Ballot; readonly value: NumberedRing };
 
 export type PaxosAnswer =
-  /** I will not vote for a lower ballot. `accepted` is my vote with the highest ballot so far. */
+  /** The acceptor will not vote for a lower ballot. `accepted` is its highest-ballot vote so far. */
   | {
       readonly kind: "promised";
       readonly base: Base;
@@ -49,14 +55,14 @@ export type PaxosAnswer =
       readonly accepted: Acceptance | undefined;
     }
   | { readonly kind: "accepted"; readonly base: Base; readonly ballot: Ballot }
-  /** I have promised a higher ballot. */
+  /** The acceptor has promised a higher ballot. */
   | { readonly kind: "overtaken"; readonly base: Base; readonly ballot: Ballot; readonly promised: Ballot }
-  /** I do not vote on this. `reason` is for the proposer's log. */
+  /** The acceptor does not vote in this instance. `reason` is for the proposer's log. */
   | { readonly kind: "abstained"; readonly base: Base; readonly ballot: Ballot; readonly reason: string }
-  /** This later ring is decided already. */
+  /** A later ring has already been decided. */
   | { readonly kind: "decided"; readonly ring: NumberedRing };
 
-/** A vote. Of all values with votes, the one with the highest ballot may be decided already. */
+/** A vote. Of all accepted values, the one with the highest ballot may already have been decided. */
 export interface Acceptance {
   readonly ballot: Ballot;
   readonly value: NumberedRing;
@@ -71,39 +77,38 @@ function sameBase(a: Base, b: Base): boolean {
 }
 
 /**
- * A member's votes on the epoch after the ring that it serves (single-decree Paxos, Lamport 2001). They are
- * one value in the ring store. A changed value is on stable storage before the node sends anything that
- * follows from it: the answers made here, and the messages of paxos.ts. Once the node serves a later ring,
- * it drops the votes.
+ * A member's acceptor state for the epoch after its active ring, persisted as one value in the ring store.
+ * Every update must be on stable storage before the node sends any message that depends on it, whether as
+ * acceptor or as proposer. The state is reset when the node activates a later ring.
  *
  * Invariants:
  *
- * - A promise is never taken back.
- * - A vote is never for a ballot below the promise.
- * - A member whose ring store was lost may have forgotten promises. It abstains until a decided epoch lists
- *   its new store.
+ * - A promise is never withdrawn.
+ * - A vote is never cast for a ballot below the promise.
+ * - A member that has lost its ring store may have forgotten promises, so it abstains until a decided epoch
+ *   lists its new store.
  */
 export interface Ballots {
-  /** The ring of epoch e that this node serves. */
+  /** This node's active ring, at epoch e. */
   readonly served: NumberedRing;
-  /** The id of this node's ring store (ring.ts `RingMember`). */
+  /** The ID of this node's ring store (`RingMember` in ring/ring.ts). */
   readonly store: string;
-  /** For epoch e + 1: no ballot below this gets a vote. This node's own ballots are never above it. */
+  /** For epoch e + 1, no lower ballot gets a vote. This node's own ballots never exceed it. */
   readonly promised: Ballot | undefined;
   readonly accepted: Acceptance | undefined;
   /**
-   * A ring of a higher generation that this node accepted as a survivor (force-recover.ts). Not served yet.
+   * A higher-generation ring that this node has accepted as a survivor but not activated (force-recover.ts).
    */
   readonly recovery?: NumberedRing | undefined;
 }
 
 interface Reaction {
-  /** To be saved before the answer is sent. If it is the same object as before, nothing has changed. */
+  /** Must be persisted before the response is sent, unless it is the same object as before. */
   readonly next: Ballots;
   readonly answer: PaxosAnswer;
 }
 
-/** Answers a `prepare` or an `accept`. A repeated question gets the same answer, or a higher promise. */
+/** Handles a `prepare` or an `accept`. A duplicate gets the same response, or reports a higher promise. */
 export function answerBallot(ballots: Ballots, message: PaxosQuestion, self: NodeId): Reaction {
   const { served } = ballots;
   const { base, ballot } = message;
@@ -139,7 +144,9 @@ function reasonToAbstain(
   return undefined;
 }
 
-/** Returns the same object if the promise is there already. So a message that comes twice saves nothing. */
+/**
+ * Returns the same object if the promise already exists, so that a duplicate message causes no disk write.
+ */
 function withPromise(ballots: Ballots, ballot: Ballot): Ballots {
   const { promised } = ballots;
   return promised !== undefined && compareBallots(promised, ballot) === 0
@@ -148,8 +155,8 @@ function withPromise(ballots: Ballots, ballot: Ballot): Ballots {
 }
 
 /**
- * Takes a ballot for a proposal of this node. The node promises it to itself. Once that is saved, it cannot
- * use the ballot again.
+ * Allocates a ballot for a local proposal by promising it to this node's own acceptor. Once that promise is
+ * persisted, the ballot cannot be reused.
  */
 export function takeBallot(
   ballots: Ballots,
@@ -164,10 +171,11 @@ export function takeBallot(
 }
 
 /**
- * Returns the votes with a decided ring as the served one. Every ring that a peer serves is decided.
+ * Returns the acceptor state with a decided ring as the active one. Any ring that is active on a peer has
+ * been decided.
  *
- * Undefined if the ring is not later than the one served. If it has the same number and another digest, it is
- * a fork, which ring-manager.ts reports.
+ * Returns undefined unless the ring is later than the active one. A ring with the same version but a
+ * different digest is a fork, which ring-manager.ts reports.
  */
 export function serveDecided(ballots: Ballots, ring: NumberedRing): Ballots | undefined {
   if (compareRings(ring.ring, ballots.served.ring) <= 0) return undefined;
@@ -178,21 +186,21 @@ export function serveDecided(ballots: Ballots, ring: NumberedRing): Ballots | un
 }
 
 /**
- * One node's attempt to have the next epoch decided:
+ * The proposer's state for one attempt to decide the next epoch:
  *
- * 1. It prepares a ballot with all voters.
- * 2. Once a majority has promised, it asks them to accept a value. This is the value with the highest ballot
- *    for which any of them has voted. If none has voted, it is the ring that this node wants.
+ * 1. It sends `prepare` with a new ballot to all voters.
+ * 2. Once a majority has promised, it sends `accept` with the highest-ballot value that any of them has
+ *    accepted, or with its own ring if there is none.
  * 3. Once a majority has accepted, that value is decided.
  *
- * Any two majorities have a common voter. So if a value was decided before, step 2 finds it. The proposer
- * then finishes that value, and its client gets it instead of the wanted one.
+ * Any two majorities intersect, so step 2 finds a value that was decided earlier. The proposer then completes
+ * that value, and its client receives it instead of the requested one.
  *
- * If a proposer fails, it can finish later, and so can any other member. Two proposers may overtake each
- * other in turns. So proposer.ts waits for a random time before each further attempt.
+ * If a proposer fails, it or any other member can complete the instance later. Dueling proposers can preempt
+ * each other indefinitely, so proposer.ts waits for a random time before each retry.
  */
 export class Proposal {
-  /** The ring whose next epoch is to be decided. */
+  /** The ring whose successor is being decided. */
   readonly served: NumberedRing;
   readonly #self: NodeId;
   readonly #base: Base;
@@ -200,7 +208,7 @@ export class Proposal {
   readonly #voters: readonly NodeId[];
   #ballot: Ballot | undefined;
   #seen: Ballot | undefined;
-  /** Undefined while preparing. */
+  /** Undefined during the prepare phase. */
   #value: NumberedRing | undefined;
   readonly #promises = new Map<NodeId, Acceptance | undefined>();
   readonly #acceptedBy = new Set<NodeId>();
@@ -209,7 +217,7 @@ export class Proposal {
   #attempts = 0;
   #wasOffered = false;
 
-  /** `wanted`: a possible next epoch of the served ring (transitions.ts). */
+  /** `wanted` must be a valid successor of the active ring (transitions.ts). */
   constructor({ self, served, wanted }: { self: NodeId; served: NumberedRing; wanted: NumberedRing }) {
     this.#self = self;
     this.served = served;
@@ -219,15 +227,15 @@ export class Proposal {
   }
 
   /**
-   * Begins a ballot above all that this node has seen. Call it again after silence, or after the ballot was
-   * overtaken. Save `next` before `message` is sent to `voters`.
+   * Starts a ballot higher than any that this node has seen. Call it again after a timeout or preemption.
+   * Persist `next` before sending `message` to the `voters`.
    *
-   * Undefined in these cases:
+   * Returns undefined if:
    *
-   * - The epoch is decided, or the ring has gone on.
-   * - There were MAX_ATTEMPTS ballots.
-   * - This node is not a member, or has lost its ring store. It may have used this ballot before, for another
-   *   value. Then another member has to propose.
+   * - the epoch has been decided or the ring has advanced;
+   * - MAX_ATTEMPTS ballots have been tried; or
+   * - this node is not a member or has lost its ring store. It may then have used the ballot before for a
+   *   different value, so another member must propose.
    */
   attempt(ballots: Ballots): { readonly next: Ballots; readonly message: PaxosMessage } | undefined {
     if (this.#decided !== undefined || this.#attempts >= MAX_ATTEMPTS) return undefined;
@@ -243,7 +251,7 @@ export class Proposal {
     return { next, message: { kind: "prepare", base: this.#base, ballot } };
   }
 
-  /** Records the answer of one voter. Returns the next message to all `voters`, if it is due now. */
+  /** Records one voter's response. Returns the next message to send to all `voters`, if one is due. */
   answered(from: NodeId, answer: PaxosAnswer): PaxosMessage | undefined {
     if (this.#decided !== undefined) return undefined;
     if (answer.kind === "decided") {
@@ -274,7 +282,7 @@ export class Proposal {
     }
   }
 
-  /** All nodes that are asked. This node is one of them if it votes. */
+  /** The acceptors of this instance, which may include this node. */
   get voters(): readonly NodeId[] {
     return this.#voters;
   }
@@ -283,32 +291,32 @@ export class Proposal {
     return Math.floor(this.#voters.length / 2) + 1;
   }
 
-  /**
-   * The decided next epoch, or a later ring that a voter serves. Save and serve it, then tell all members.
-   */
+  /** The decided epoch, or a later ring that a voter reported. The caller must activate and announce it. */
   get decided(): NumberedRing | undefined {
     return this.#decided;
   }
 
-  /** True if the decided ring is the one that this node wanted. If not, the client gets 409 with the ring. */
+  /**
+   * Whether the decided ring is the one that this node proposed. If not, the client gets a 409 with the ring.
+   */
   get won(): boolean {
     return this.#decided?.digest === this.#wanted.digest;
   }
 
   /**
-   * True if voters were asked to accept the ring that this node wanted. If not, no other node can find it
-   * there. Then this proposal can never lead to its decision.
+   * Whether an `accept` was sent for this node's own ring. If not, no other proposer can discover that ring,
+   * so this proposal can never cause it to be decided.
    */
   get wasOffered(): boolean {
     return this.#wasOffered;
   }
 
-  /** Why voters abstained from the current ballot, for the message to the client. */
+  /** The voters' reasons for abstaining from the current ballot, for the error message. */
   get abstained(): ReadonlyMap<NodeId, string> {
     return this.#abstained;
   }
 
-  /** The value with the highest ballot among the votes that came with the promises. */
+  /** Returns the highest-ballot value among the votes reported with the promises. */
   #valueFound(): NumberedRing | undefined {
     let highest: Acceptance | undefined;
     for (const accepted of this.#promises.values()) {
@@ -319,9 +327,7 @@ export class Proposal {
   }
 }
 
-/**
- * Most ballots of one proposal. If it needs more, others overtake it again and again, or no majority answers.
- */
+/** A proposal that needs more ballots than this is being preempted repeatedly or cannot reach a majority. */
 export const MAX_ATTEMPTS = 16;
 
 function isAfter({ ring }: NumberedRing, base: Base): boolean {

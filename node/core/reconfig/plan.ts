@@ -5,28 +5,31 @@ import { preferenceLists } from "../ring/preference-list.ts";
 import type { PreferenceList, Ring, RingMember } from "../ring/ring.ts";
 
 /**
- * Plans who owns each partition after a change (Dynamo §6.2, strategy 3).
+ * Validates and plans a membership change: who owns each partition afterward (Dynamo §6.2, strategy 3).
  *
- * - Join and leave: the claim starts from the current owners, so the fewest partitions move (claim.ts).
- * - Replace: the joining node takes the place of the leaving one, and nothing else moves. Only if it is in
- *   another zone, the claim moves more, so that copies stay in different zones.
+ * - Join and leave: the claim starts from the current owners, so that as few partitions as possible move
+ *   (ring/claim.ts).
+ * - Replace: the joining node takes over the leaving node's partitions. Nothing else moves unless it is in a
+ *   different zone, in which case the claim moves more to keep replicas in different zones.
  *
- * The plan is deterministic, but a later release may plan differently. So members agree on the planned
+ * Planning is deterministic, but a later release may plan differently. Members therefore agree on the planned
  * owners, never on the request alone (transitions.ts).
  */
+
+
 export interface ChangePlan {
   readonly kind: "planned";
   readonly request: ChangeRequest;
-  /** The members after the change, ascending by id. */
+  /** The members after the change, sorted by ID. */
   readonly members: readonly Pick<RingMember, "id" | "zone">[];
   /** The owner of each partition after the change. */
   readonly nextOwners: readonly NodeId[];
 }
 
 /**
- * Moves that repair clashes, as a fraction of those that a change needs. Measured over 600 changes in a row,
- * more repairs made the copies at most 3 % more even. They raised the copies moved from 1.04 to 1.07 times
- * the minimum, and in the worst case from 1.35 to 1.94 times (docs/explanation/decisions/0015).
+ * Extra moves for repairing spacing violations, as a fraction of the moves that a change requires. Over 600
+ * consecutive changes, a larger budget improved the replica balance by at most 3%, but raised the replicas
+ * moved from 1.04 to 1.07 times the minimum, and from 1.35 to 1.94 times in the worst case (decision 15).
  */
 const REPAIR_PART = 0.05;
 
@@ -61,15 +64,14 @@ function plannedOwners(
   return claimed.map((index) => members[index]!.id);
 }
 
-/**
- * A change that a person or the operator asks for. The functions below check whether the present ring allows
- * it. Each refusal says what is wrong and what to do.
- */
+/** A membership change requested by an administrator or the operator. */
 export interface ChangeRequest {
   readonly type: "join" | "leave" | "replace";
   /** Nodes that are not members yet. Empty for a leave. */
   readonly joining: readonly Pick<RingMember, "id" | "zone">[];
-  /** Members. Empty for a join. In a replace, each makes room for the joining node at the same index. */
+  /**
+   * Current members. Empty for a join. In a replace, each is replaced by the joining node at the same index.
+   */
   readonly leaving: readonly NodeId[];
 }
 
@@ -86,12 +88,12 @@ export type ChangeRefusal = CoreError<
 >;
 
 /**
- * The largest number that was tried: a plan of 500 joins takes about a second (decision 3). For more nodes,
- * make one change after another.
+ * The largest change that was tested: planning 500 joins takes about a second (decision 3). Split larger
+ * changes into several.
  */
 export const MAX_CHANGED_NODES = 500;
 
-/** The first reason why this request cannot be planned on this ring. Undefined if it can. */
+/** Returns the first reason why the request cannot be planned on this ring, or undefined if it is valid. */
 export function refusalOf(
   ring: Pick<Ring, "members" | "change" | "parameters">,
   request: ChangeRequest,
@@ -164,44 +166,42 @@ function repeated(ids: readonly NodeId[]): NodeId | undefined {
 }
 
 /**
- * What a planned change would move, to be seen before it begins. It counts copies, not only owners. A
- * partition is on the N nodes of its preference list, so a new owner of one partition changes N lists.
+ * A preview of what a planned change would move. It counts replicas as well as owners: a partition is stored
+ * on the N nodes of its preference list, so changing the owner of one partition changes N lists.
  *
- * `minReplicasMoved` is the minimum for any plan that gives each node this number of copies: what a node has
- * gained must come from other nodes.
+ * `minReplicasMoved` is a lower bound for any plan with the same number of replicas per node, because
+ * whatever a node gains must come from other nodes.
  */
 export interface ChangePreview {
-  /** One entry for each copy that is made, in the order of partitions. */
+  /** One entry per new replica, in partition order. */
   readonly transfers: readonly Transfer[];
   readonly minReplicasMoved: number;
-  /** Partitions that change their owner, and the minimum for any plan with these loads. */
+  /** The partitions that change owner, and the lower bound for any plan with these loads. */
   readonly ownersMoved: number;
   readonly minOwnersMoved: number;
-  /** Every member before or after the change, ascending by id. */
+  /** Every member before or after the change, sorted by ID. */
   readonly nodes: readonly NodeShare[];
-  /** Undefined if the sizes of the partitions are not known. */
+  /** Undefined if the partition sizes are unknown. */
   readonly bytesMoved: number | undefined;
 }
 
 export interface Transfer {
   readonly partition: number;
-  /**
-   * The node that gives up its copy for this one. Undefined if the partition gets one copy more than before.
-   */
+  /** The node whose replica is replaced, or undefined if the partition gains an additional replica. */
   readonly from: NodeId | undefined;
   readonly to: NodeId;
 }
 
-/** What one node has before and after the change. 0 if it is not a member at that time. */
+/** One node's share before and after the change; 0 while it is not a member. */
 interface NodeShare {
   readonly id: NodeId;
-  /** Partitions that the ring assigns to it. */
+  /** The partitions that the ring assigns to it. */
   readonly owned: { readonly before: number; readonly after: number };
-  /** Partitions of which it keeps a copy. */
+  /** The partitions of which it stores a replica. */
   readonly copies: { readonly before: number; readonly after: number };
 }
 
-/** `partitionBytes`: size of one copy of each partition, as far as it was measured. */
+/** `partitionBytes` has the size of one replica of each partition, where it was measured. */
 export function previewChange(
   ring: Ring,
   { members, nextOwners }: Pick<ChangePlan, "members" | "nextOwners">,

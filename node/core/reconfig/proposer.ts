@@ -12,31 +12,33 @@ import type { RingVotes } from "./ring-store.ts";
 import { type Step, type StepRefusalCode, takeStep } from "./transitions.ts";
 
 /**
- * Has the next epoch decided, by the rules of paxos.ts. It sends ballots to the voters, and waits between
- * two of them. Then it serves the decided ring and sends it to all members, before and after. A node that
- * misses it learns it by gossip.
+ * Drives a Paxos proposal (paxos.ts) over the network: it sends ballots to the voters, with a randomized
+ * backoff between them. It then activates the decided ring and announces it to the members of both the old
+ * and the new ring. A node that misses the announcement learns the ring through gossip.
  */
+
+
 interface EpochProposerDeps extends Runtime {
   readonly rpc: Rpc;
   readonly votes: RingVotes;
-  /** The ring that this node serves. */
+  /** Returns this node's active ring. */
   readonly serving: () => ServingRing | undefined;
-  /** Stores a decided ring, then serves it. */
+  /** Persists a decided ring and activates it. */
   readonly serve: (ring: NumberedRing, from: NodeId) => Promise<Answer>;
 }
 
 export type Decision =
   /** The proposed step was decided. */
   | { readonly kind: "decided"; readonly ring: NumberedRing }
-  /** Another ring was decided, and is served now. The client has to decide again, by that ring. */
+  /** A different ring was decided and is now active. The client must review it before retrying. */
   | { readonly kind: "overtaken"; readonly ring: NumberedRing }
-  /** This step cannot follow the ring that is served. Nothing was proposed. */
+  /** The step is not valid for the active ring. Nothing was proposed. */
   | CoreError<StepRefusalCode>
-  /** This node cannot propose now. Nothing was proposed. */
+  /** This node cannot propose at the moment. Nothing was proposed. */
   | { readonly kind: "unable"; readonly message: string }
   /**
-   * No majority decided in time. `mayFollow`: some voters were asked to accept it, so a later proposal may
-   * still finish it.
+   * No majority was reached in time. `maybeApplied` means that an `accept` was sent for the step, so a later
+   * proposal may still complete it.
    */
   | { readonly kind: "undecided"; readonly message: string; readonly mayFollow: boolean };
 
@@ -54,7 +56,7 @@ export class EpochProposer {
     this.#parts = parts;
   }
 
-  /** Never rejects. Takes at most a little more than `timeoutMs` and one ballot. */
+  /** Never rejects. May exceed `timeoutMs` by slightly more than one ballot. */
   async propose(step: Step, timeoutMs = PROPOSAL_TIMEOUT_MS): Promise<Decision> {
     const { self, hash, serving } = this.#parts;
     const served = serving();
@@ -112,7 +114,7 @@ export class EpochProposer {
     const { self, serve, serving } = this.#parts;
     const { decided } = proposal;
     if (decided !== undefined) {
-      // The ring is decided, even if this node cannot save it now. Then it learns it again from the others.
+      // The ring is decided even if this node fails to persist it. It then relearns the ring from its peers.
       await serve(decided, self);
       this.#tell(decided, proposal.served);
       return { kind: proposal.won ? "decided" : "overtaken", ring: decided };
@@ -136,7 +138,7 @@ export class EpochProposer {
     );
   }
 
-  /** Resolves once the ballot has decided, or once every question was answered or has timed out. */
+  /** Resolves once the ballot is decided, or once every request has completed or timed out. */
   #runBallot(proposal: Proposal, first: PaxosMessage): Promise<void> {
     return new Promise((resolve) => {
       let open = 0;
@@ -168,7 +170,7 @@ export class EpochProposer {
     return response && fromVoteResponse(response, hash);
   }
 
-  /** Tells the members before and after: joining nodes have to begin, and leaving nodes have to stop. */
+  /** Notifies old and new members, because joining nodes must start and leaving nodes must stop. */
   #tell(decided: NumberedRing, { ring: before }: NumberedRing): void {
     const { self, rpc } = this.#parts;
     for (const id of new Set([...decided.ring.members, ...before.members].map((member) => member.id)))
@@ -177,7 +179,7 @@ export class EpochProposer {
   }
 }
 
-/** Most reasons of abstaining voters in one message. */
+/** The maximum number of abstention reasons in one error message. */
 const MAX_REASONS = 3;
 
 function isQuestion(message: PaxosMessage): message is PaxosQuestion {

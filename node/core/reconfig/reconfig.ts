@@ -18,14 +18,16 @@ import type { ServingRing } from "./ring-state.ts";
 import type { Step } from "./transitions.ts";
 
 /**
- * All ways in which a node has the next epoch decided: by its own upkeep, and on request of a person or the
- * operator. Each request proposes, and resolves when the outcome is known or the time is up. It never
- * rejects. Sending the same request again is safe.
+ * The entry point for all ring changes, whether automatic or requested by an administrator or the operator.
+ * Each method proposes a change and resolves when the result is known or the proposal times out. None of them
+ * rejects, and all can safely be retried.
  */
+
+
 interface RingChangesDeps extends Runtime {
   readonly ring: RingManager;
   readonly membership: {
-    /** What the node reports about itself. Undefined if nothing has been heard of it. */
+    /** What the node reports about itself, or undefined if no gossip entry has been received. */
     entry(id: NodeId): Omit<ReportedNode, "isHealthy" | "awayMs"> | undefined;
     isHealthy(id: NodeId): boolean;
     awayMs(id: NodeId): number;
@@ -64,41 +66,39 @@ export class RingChanges {
     this.#upkeep = new RingUpkeep({ ...parts, reported, propose: (step) => this.propose(step) });
   }
 
-  /** Runs until the process ends. */
+  /** Runs until the process exits. */
   start(): void {
     this.#upkeep.start();
   }
 
-  /** Takes the upkeep steps that are due now (changes.ts). */
+  /** Proposes any automatic step that is due now (changes.ts). */
   keepUp(): Promise<void> {
     return this.#upkeep.look();
   }
 
-  /** Has this step from the served ring decided. Never rejects. */
+  /** Proposes this step as the successor of the active ring. Never rejects. */
   propose(step: Step): Promise<Decision> {
     return this.#proposer.propose(step);
   }
 
-  /**
-   * Begins a change. Also "decided" if an earlier submission of this changeId began it and it has not ended.
-   */
+  /** Starts a change. Also returns "decided" if a change with this `changeId` is already in progress. */
   submit(change: SubmittedChange): Promise<ChangeResult> {
     return this.#submissions.submit(change);
   }
 
   /**
-   * Makes a ring of a higher generation with these survivors alone (ring-state.ts). All must accept it.
+   * Forces a higher-generation ring with only these survivors, all of which must accept it (ring-state.ts).
    */
   recover(recovery: SubmittedRecovery): Promise<RecoveryAttempt> {
     return this.#agreement.recover(recovery);
   }
 
-  /** Returns to the previous owners. Refused once the change has flipped. */
+  /** Reverts to the previous owners. Fails after the cutover. */
   cancel(changeId: string): Promise<ChangeResult> {
     return this.#submissions.cancel(changeId);
   }
 
-  /** Sets the whole list of bucket settings (ring/ring.ts). Refused while members change. */
+  /** Replaces the entire list of bucket settings (ring/ring.ts). Fails during a membership change. */
   configure(settings: SubmittedSettings): Promise<ChangeResult> {
     return this.#submissions.configure(settings);
   }

@@ -49,26 +49,32 @@ import {
 import { RingVotes, StoredRing } from "./ring-store.ts";
 
 /**
- * Keeps this node's ring: on disk, in memory for the data path, and in step with the peers. bootstrap.ts
- * gives a cluster its first ring. Later rings come from `RingExchange`, if a peer has one.
+ * Manages this node's ring: it persists the ring, serves it to the data path from memory, and keeps it in
+ * sync with the peers. bootstrap.ts creates a cluster's first ring, and `RingExchange` fetches later ones
+ * from peers.
  *
- * Invariant: state changes run one after another, and each is on disk before it is visible. If a node has
- * served or accepted a ring, no other ring with the same number replaces it. A peer with such a ring is a
- * fork, reported as ring_conflict.
+ * Invariant: state updates are serialized, and each is on disk before it becomes visible. Once a node has
+ * accepted or activated a ring, no other ring with the same version replaces it. A peer with such a ring
+ * indicates a fork, which is reported as `ring_conflict`.
  */
+
+
 export interface RingKeeperOptions extends Runtime {
-  /** Failure domain of this node, empty if it has none. */
+  /** This node's failure domain, or "" if it has none. */
   readonly zone: string;
   readonly store: RingStore;
   readonly rpc: Rpc;
   readonly directory: Pick<PeerDirectory, "peers">;
   /**
-   * Awaited before a first ring is stored: data.db must first have all that this node knows about its lost
-   * data. False if that takes too long.
-   * @param isLoss the ring shows that this node has lost its ring store (ring-state.ts `showsLoss`)
+   * Awaited before this node persists its first ring, because data.db must first record everything that the
+   * node knows about its data loss. Resolves to false on a timeout.
+   * @param isLoss whether the ring shows that this node has lost its ring store (`showsLoss` in
+   * ring-state.ts)
    */
   readonly beforeFirstRing: (isLoss: boolean) => Promise<boolean>;
-  /** True if the member reports another ring store than this ring lists (changes.ts `isStoreLost`). */
+  /**
+   * Whether the member reports a ring store other than the one in this ring (`isStoreLost` in changes.ts).
+   */
   readonly isStoreLost: (member: NodeId, ring: Ring) => boolean;
 }
 
@@ -76,7 +82,7 @@ export class RingManager implements PlanningRing {
   readonly #options: RingKeeperOptions;
   readonly #stored: StoredRing;
   readonly #exchange: RingExchange;
-  /** This node's part in deciding the next epoch. */
+  /** This node's Paxos acceptor. */
   readonly votes: RingVotes;
   #routes: readonly PartitionRoutes[] = [];
   #isMember = false;
@@ -114,20 +120,20 @@ export class RingManager implements PlanningRing {
     });
   }
 
-  /** Reads what this node knew when it stopped. Throws if the store cannot be read or understood. */
+  /** Loads the persisted ring state. Throws if the store is unreadable or invalid. */
   load(): void {
     this.#stored.load();
   }
 
-  /** This node's state in the ring. "left" if the ring no longer lists it, "none" without a ring. */
+  /** This node's state in the ring: "left" if the ring no longer lists it, or "none" if it has no ring. */
   standing(): ReturnType<typeof standingOf> | "none" {
     const kept = this.#stored.kept;
     return kept.state === "serving" ? standingOf(kept.ring, this.#options.self) : "none";
   }
 
   /**
-   * The ring store that votes for this node (ring.ts `RingMember`). Undefined while it has accepted a first
-   * ring and does not serve it: until then, no other ring may list the node.
+   * This node's ring store ID (`RingMember` in ring/ring.ts). Undefined while the node has accepted a first
+   * ring without activating it, because no other ring may list it in that time.
    */
   ringStore(): string | undefined {
     const kept = this.#stored.kept;
@@ -170,19 +176,19 @@ export class RingManager implements PlanningRing {
     return this.#exchange.catchUp(peer, ring);
   }
 
-  /** What is on this node's disk, for the admin API and later decisions. */
+  /** The ring state as it is on disk. */
   kept(): RingState {
     return this.#stored.kept;
   }
 
-  /** Called with each ring that this node begins to serve, after it is on disk. */
+  /** Calls `handler` with each ring that this node activates, once it is on disk. */
   onInstalled(handler: (ring: Ring) => void): void {
     this.#installedHandlers.push(handler);
   }
 
   /**
-   * Serves a ring that `from` says is decided, or accepted by all members. `decideServing` may refuse it.
-   * Never rejects.
+   * Activates a ring that `from` reports as decided, or as accepted by all members, unless `decideActivation`
+   * declines it. Never rejects.
    */
   serve(ring: NumberedRing, from: NodeId): Promise<Answer> {
     return this.#stored.oneByOne(async () => {
@@ -190,7 +196,8 @@ export class RingManager implements PlanningRing {
       const decision = decideServing(this.#stored.kept, ring, self);
       if (decision.kind !== "install") return this.#notInstalled(decision, ring, from);
       const { next } = decision;
-      // To the next process, a ring beside an old data.db means that nothing was lost (repair/recovery/data-loss.ts).
+      // The next process takes a ring next to an existing data.db as proof that nothing was lost, so any loss
+      // must be recorded first (repair/recovery/data-loss.ts).
       const isFirst = this.#stored.kept.state !== "serving";
       const isLoss = showsLoss(this.#stored.kept, next, self);
       const mayStore = !(isFirst || isLoss) || (await beforeFirstRing(isLoss));
@@ -201,14 +208,17 @@ export class RingManager implements PlanningRing {
         observer.event({ kind: "commit_failed", code: failure.code, message: failure.message });
         return failure;
       }
-      // Peers that miss this ring then ask for it. Otherwise a member that lost the commit would stay idle.
-      // Later rings come from their proposer or by gossip: all nodes telling all others would be too much.
+      // This prompts peers that lack the ring to fetch it; otherwise a member that missed the commit would
+      // stay idle. Later rings spread from their proposer or by gossip, since all-to-all would be too
+      // expensive.
       if (isFirst) this.#exchange.withAll();
       return { kind: "done" };
     });
   }
 
-  /** Accepts a ring that is served once all members accept it (see `decideProposal`). Never rejects. */
+  /**
+   * Accepts a ring that becomes active once all members have accepted it (`decideProposal`). Never rejects.
+   */
   accept(proposal: NumberedRing): Promise<Answer> {
     return this.#stored.oneByOne(async () => {
       const answer = this.#wouldAccept(proposal);
@@ -219,7 +229,7 @@ export class RingManager implements PlanningRing {
     });
   }
 
-  /** Gives the listed members, also this node, their first ring. Never rejects. Takes at most `timeoutMs`. */
+  /** Bootstraps the listed members, including this node. Never rejects, and takes at most `timeoutMs`. */
   form(request: Formation, timeoutMs: number): Promise<FormResult> {
     const proposer = {
       ...this.#options,
@@ -231,7 +241,7 @@ export class RingManager implements PlanningRing {
     return bootstrapRing(proposer, request, timeoutMs);
   }
 
-  /** Compares rings with a connected peer. Call it again from time to time while the peer stays connected. */
+  /** Compares rings with a connected peer. Should also be called periodically while it stays connected. */
   peerConnected(id: NodeId): void {
     void this.#exchange.with(id);
   }
@@ -244,7 +254,7 @@ export class RingManager implements PlanningRing {
   async #vote(question: PaxosQuestion, from: NodeId): Promise<PaxosAnswer | RingRefusal> {
     const answer = await this.votes.vote(question);
     if (answer.kind === "failed") return answer;
-    // The sender knows an epoch that this node missed. This node gets it before the next ballot comes.
+    // The sender has an epoch that this node missed. Fetch it before the next ballot arrives.
     const kept = this.#stored.kept;
     if (kept.state === "serving" && compareRings(question.base, kept.ring) > 0)
       void this.#exchange.with(from);
@@ -254,7 +264,7 @@ export class RingManager implements PlanningRing {
   #wouldAccept(proposal: NumberedRing): Answer {
     const decision = decideProposal(this.#stored.kept, proposal, this.#options);
     if (decision.kind === "failed") return decision;
-    // Only for a first ring: in a recovery, peers that serve the older ring are expected.
+    // Applies only to a bootstrap. In a forced recovery, peers are expected to have the older ring.
     if (decision.kind === "save" && decision.next.state === "proposed") {
       const other = this.#exchange.peerServingOther(proposal.digest);
       if (other !== undefined) {
@@ -289,21 +299,17 @@ export class RingManager implements PlanningRing {
   }
 }
 
-/** Returns the ring. Throws MalformedBytes unless the sender is a member, because only members may propose it. */
+/** Returns the ring. Throws MalformedBytes unless it lists the sender, since only members may propose it. */
 function listingSender(ring: Ring, sender: NodeId): Ring {
   if (ring.members.some(({ id }) => id === sender)) return ring;
   throw new MalformedBytes("the proposed ring does not list its sender");
 }
 
-/**
- * Compares this node's ring with those of its peers. Nodes do this whenever they meet. The one that is behind
- * takes the later ring.
- */
 interface RingExchangeDeps extends Runtime {
   readonly rpc: Rpc;
   readonly directory: Pick<PeerDirectory, "peers">;
   readonly kept: () => RingState;
-  /** Serves a ring that `from` serves, if it is later. Never rejects. */
+  /** Activates the peer's ring if it is later than this node's. Never rejects. */
   readonly serve: (ring: NumberedRing, from: NodeId) => Promise<unknown>;
 }
 
@@ -316,7 +322,7 @@ const EXCHANGE_CALL = { timeoutMs: 2_000, retries: 2 };
 
 class RingExchange {
   readonly #parts: RingExchangeDeps;
-  /** What each peer reported last. Used only while the peer is connected. */
+  /** Each peer's most recent report. Used only while the peer is connected. */
   readonly #peerRings = new Map<NodeId, PeerRing>();
   readonly #underWay = new Map<NodeId, Promise<void>>();
 
@@ -324,7 +330,9 @@ class RingExchange {
     this.#parts = parts;
   }
 
-  /** Asks a peer for its ring, and takes it over if it is later. One exchange with a peer at a time. */
+  /**
+   * Fetches a peer's ring and activates it if it is later. Concurrent calls for a peer share one exchange.
+   */
   with(peer: NodeId): Promise<void> {
     const underWay = this.#underWay.get(peer);
     if (underWay !== undefined) return underWay;
@@ -337,26 +345,26 @@ class RingExchange {
     for (const { id, connected } of this.#parts.directory.peers()) if (connected) void this.with(id);
   }
 
-  /** Waits for an exchange that is under way. If this node is still behind `ring`, it begins another one. */
+  /** Waits for any exchange in flight, and starts another if this node is still behind `ring`. */
   async catchUp(peer: NodeId, ring: RingNumber): Promise<void> {
     if (this.#serves(ring)) return;
-    // An exchange that is under way may have got its answer before the peer had that ring.
+    // An exchange in flight may have received its response before the peer had that ring.
     await this.#underWay.get(peer);
     if (!this.#serves(ring)) await this.with(peer);
   }
 
-  /** Answers a peer that has said which ring it has. */
+  /** Handles a peer's report of its ring, and returns this node's. */
   answer(from: NodeId, theirs: PeerRing): RingReport {
     this.#noted(from, theirs);
     if (this.#isBehind(theirs)) void this.with(from);
     const kept = this.#parts.kept();
     const isKnown = kept.state !== "none" && theirs.state !== "none" && kept.digest === theirs.digest;
-    // A peer with a later ring does not need this one. At each new epoch, that is the case with every member.
+    // A peer with a later ring does not need this one, which is true for every member at each new epoch.
     const isOutdated = kept.state === "serving" && this.#isBehind(theirs);
     return toReport(kept, { withRing: !isKnown && !isOutdated });
   }
 
-  /** A connected peer that serves another ring than this one. */
+  /** Returns a connected peer whose active ring has a different digest, if any. */
   peerServingOther(digest: string): PeerWithRing | undefined {
     for (const { id, connected } of this.#parts.directory.peers()) {
       const ring = connected ? this.#peerRings.get(id) : undefined;
@@ -390,7 +398,7 @@ class RingExchange {
     if (served !== undefined) await serve(served, peer);
   }
 
-  /** The ring that a peer serves, if the peer sent it, or if this node has accepted the same one. */
+  /** Returns the peer's active ring, if the peer sent it or this node has accepted the same one. */
   #servedBy(theirs: PeerRing): NumberedRing | undefined {
     if (theirs.state !== "serving") return undefined;
     const kept = this.#parts.kept();
@@ -400,7 +408,7 @@ class RingExchange {
   #noted(peer: NodeId, theirs: PeerRing): void {
     this.#peerRings.set(peer, theirs.state === "none" ? theirs : { ...theirs, numbered: undefined });
     const kept = this.#parts.kept();
-    // The summary is enough to see a fork: the peer need not send its whole ring.
+    // The summary is enough to detect a fork, so the peer need not send its entire ring.
     if (kept.state !== "serving" || theirs.state !== "serving" || theirs.numbered !== undefined) return;
     if (theirs.clusterId !== kept.ring.clusterId || theirs.digest === kept.digest) return;
     if (compareRings(theirs, kept.ring) === 0) this.reportConflict(peer, kept, theirs.digest);

@@ -18,19 +18,22 @@ import {
 import { type Ballots, serveDecided } from "./paxos.ts";
 
 /**
- * What a node has stored about the ring, and how that may change. A node starts with nothing. It accepts one
- * proposal of a first ring, and then never another one. It serves a ring once it knows that every member has
+ * A node's persisted ring state and its legal transitions. A node starts with no ring. It accepts one
+ * proposal for a first ring and never another, and it activates that ring once it knows that every member has
  * accepted it.
  *
- * These functions only decide. ring-manager.ts saves a new state before any other node learns of it.
+ * These functions are pure. ring-manager.ts persists a new state before any other node can observe it.
  *
- * Invariant: from "proposed" a node goes to that ring, or to a later one of the same cluster. From "serving"
- * it goes only to later ones. So if two rings share a member, their members cannot all accept both.
+ * Invariant: from "proposed", a node moves only to that ring or a later one of the same cluster, and from
+ * "serving" only to later ones. Two first rings with a common member therefore cannot both be accepted by all
+ * their members.
  */
+
+
 export type RingState = NoRing | ProposedRing | ServingRing;
 
 interface Kept {
-  /** The id of the ring store (ring.ts `RingMember`), drawn when it was created. */
+  /** The ID of the ring store, generated when it was created (`RingMember` in ring/ring.ts). */
   readonly store: string;
 }
 
@@ -42,9 +45,7 @@ interface ProposedRing extends Kept, NumberedRing {
   readonly state: "proposed";
 }
 
-/**
- * `store`, `ring` and `digest` are those of `ballots`. If the ring does not list this node, it has left.
- */
+/** `store`, `ring` and `digest` mirror those of `acceptor`. A node that the ring does not list has left. */
 export interface ServingRing extends Kept, NumberedRing {
   readonly state: "serving";
   readonly ballots: Ballots;
@@ -58,7 +59,7 @@ export function serving(ballots: Ballots): ServingRing {
 export type RefusalCode = "invalid_request" | "ring_exists" | "proposal_conflict" | "storage_failed" | "busy";
 
 export interface RingRefusal extends CoreError<RefusalCode> {
-  /** The node that caused the refusal, if it is not the one that refuses. */
+  /** The node that caused the error, if it is not the one reporting it. */
   readonly because?: NodeId;
 }
 
@@ -68,12 +69,11 @@ type ProposalDecision =
   | RingRefusal;
 
 /**
- * Decides whether the node `self`, in failure domain `zone`, accepts this ring. All members must accept it
- * before it is served. It is a first ring or a recovered one. The same proposal is
- * accepted again.
+ * Decides whether node `self`, in failure domain `zone`, accepts a first or force-recovered ring. All members
+ * must accept such a ring before it is activated. Accepting the same proposal again is a no-op.
  *
- * A first ring may list another ring store than this node has. Then the node lost its disk after the proposer
- * had asked it, or after it had accepted the ring. An epoch after the first one admits the new store.
+ * A first ring may list a ring store other than this node's, if the node lost its disk after the proposer
+ * queried it or after it accepted the ring. A later epoch then admits the new store.
  */
 export function decideProposal(
   kept: RingState,
@@ -104,8 +104,8 @@ export function decideProposal(
 }
 
 /**
- * An accepted ring is replaced by one of a later generation, because the proposer of the earlier one may be
- * gone. If the earlier one is served somewhere after all, it is fenced like any older generation.
+ * An accepted recovery can be superseded by one with a higher generation, because its proposer may be gone.
+ * If the earlier ring was activated somewhere after all, it is fenced like any older generation.
  */
 function decideRecovery(kept: ServingRing, proposal: NumberedRing, listed: RingMember): ProposalDecision {
   const { ring, digest } = proposal;
@@ -134,7 +134,7 @@ function decideRecovery(kept: ServingRing, proposal: NumberedRing, listed: RingM
   return { kind: "save", next: serving({ ...kept.ballots, recovery: { ring, digest } }) };
 }
 
-/** The message says how to go on. Only a person knows whether the other proposal was a mistake. */
+/** Describes both ways out, because only an administrator knows whether the other proposal was a mistake. */
 export function conflictMessage(node: NodeId, accepted: Ring): string {
   const members = accepted.members.map(({ id }) => nodeName(id)).join(", ");
   return (
@@ -150,8 +150,8 @@ export type ServingDecision =
   | { readonly kind: "other_cluster" | "conflict"; readonly ours: NumberedRing };
 
 /**
- * Decides what a node does with a ring that is ready to be served. Either it was decided, or a peer serves
- * it, or a peer says that all its members have accepted it.
+ * Decides what a node does with a ring that is ready for activation: one that Paxos has decided, that is
+ * active on a peer, or that a peer reports as accepted by all its members.
  */
 export function decideServing(kept: RingState, theirs: NumberedRing, self: NodeId): ServingDecision {
   const { ring, digest } = theirs;
@@ -166,15 +166,15 @@ export function decideServing(kept: RingState, theirs: NumberedRing, self: NodeI
     const next = serveDecided(kept.ballots, theirs);
     return next === undefined ? { kind: "same" } : { kind: "install", next: serving(next) };
   }
-  // A departed node that has lost its ring store takes the ring too. Else it would never hand over its copies
-  // and hints.
+  // A departed node that has lost its ring store also takes the ring. Otherwise it would never hand off its
+  // data and hints.
   if (memberOf(ring, self) === undefined && !departedOf(ring).includes(self)) return { kind: "not_member" };
   const served = { ring, digest };
   const next = serving({ served, store: kept.store, promised: undefined, accepted: undefined });
   return { kind: "install", next };
 }
 
-/** Says why such a ring is not served. Undefined if nothing is wrong with it. */
+/** Returns the error for a ring that was not activated, or undefined if it was merely not new. */
 export function refusalToServe(
   decision: Exclude<ServingDecision, { kind: "install" }>,
   theirs: Ring,
@@ -201,8 +201,8 @@ export function refusalToServe(
 }
 
 /**
- * True if the next ring tells this node that it has lost its ring store, and perhaps more: it lists the node
- * with another store. That is news unless the node was a member already.
+ * Whether the next ring reveals that this node has lost its ring store, and possibly more, by listing the
+ * node with a different store. A node that was already a member knows this already.
  */
 export function showsLoss(kept: RingState, { ring }: NumberedRing, self: NodeId): boolean {
   if (kept.state === "serving" && memberOf(kept.ring, self) !== undefined) return false;
@@ -219,16 +219,17 @@ export function sameParameters(a: Pick<Ring, "parameters">, b: Pick<Ring, "param
 }
 
 /**
- * The ring with which a cluster goes on after most voters are lost for good. No epoch can be decided then. So
- * a person names the survivors, and they go on with a higher generation. It fences every epoch of the older
- * one on every node. A change that was under way ends, and the copies that it had moved are misplaced.
+ * The ring with which a cluster continues after permanently losing a majority of its voters. No epoch can be
+ * decided in that state, so an administrator names the survivors and they continue with a higher generation,
+ * which fences every epoch of the old one on every node. Any change in progress is dropped, and the data that
+ * it had moved becomes misplaced.
  *
- * This is safe only if the person is right. A lost node that still runs elsewhere serves the older generation
- * until it meets this one.
+ * This is safe only if the administrator is right. A supposedly lost node that is still running keeps serving
+ * the old generation until it contacts the new one.
  *
- * So recovery is refused while the survivors can decide an epoch. Only those with the listed ring store count
- * for that. If most voters have lost their stores, no epoch can admit the new ones. Then all that are left
- * recover in this way too.
+ * Recovery is therefore rejected while the survivors can still decide an epoch. Only survivors with their
+ * listed ring store count toward that majority: if most voters have lost their stores, no epoch can admit the
+ * new ones, and the remaining nodes must recover this way too.
  */
 type RecoveryResult =
   | { readonly kind: "recovered"; readonly ring: Ring }
@@ -236,7 +237,7 @@ type RecoveryResult =
 
 export interface Survivor {
   readonly id: NodeId;
-  /** ring.ts `RingMember.ringStore`, as the survivor reports it. */
+  /** The ring store ID that the survivor reports (`RingMember` in ring/ring.ts). */
   readonly ringStore: string;
 }
 
@@ -271,7 +272,7 @@ export function recoveredRing(ring: Ring, survivors: readonly Survivor[]): Recov
   }
 }
 
-/** The claim starts from the owners that reads went to, because they have the most data. */
+/** Starts the claim from the owners that were serving reads, because they have the most data. */
 function survivorsOwn(ring: Ring, members: Ring["members"]): number[] {
   const { members: readMembers, owners } = ringAt(
     ring,

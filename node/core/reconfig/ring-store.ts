@@ -14,7 +14,13 @@ import {
 } from "./paxos.ts";
 import { type RingState, type RingRefusal, serving, type ServingRing } from "./ring-state.ts";
 
-/** The format of the file in which a node keeps its ring (ring-state.ts). */
+/**
+ * The ring store: the file that holds a node's ring state (ring-state.ts), including its Paxos promises and
+ * votes.
+ */
+
+
+/** The version of the file format. */
 const VERSION = 1;
 
 const checkVersion = validator(Type.Object({ version: Type.Literal(VERSION) }), RingInvalid);
@@ -34,12 +40,12 @@ const checkFile = taggedValidator(
   RingInvalid,
 );
 
-/** The content of a new ring store: no ring yet. `store`: its id, drawn with `drawId` (ports/runtime.ts). */
+/** The contents of a new, empty ring store. `store` is its randomly generated ID. */
 export function newRingStore(store: string): Uint8Array {
   return encodeKept({ state: "none", store });
 }
 
-/** A JSON object. For a served ring it has what `ballotsToJson` returns. */
+/** Encodes the state as a JSON object, which includes the acceptor state if there is an active ring. */
 export function encodeKept(kept: RingState): Uint8Array {
   const { state, store } = kept;
   const fields =
@@ -73,21 +79,15 @@ function ballotsToJson({ served, promised, accepted, recovery }: Ballots): objec
   };
 }
 
-/**
- * What a node keeps of the ring, in memory and on its disk. Changes run one after another, so that each
- * starts from the result of the one before.
- *
- * Invariant: what `kept` shows is on stable storage.
- */
 interface StoredRingDeps extends Runtime {
   readonly store: RingStore;
-  /** Called at the same moment at which `kept` begins to show another served ring. */
+  /** Called synchronously when `ringState` changes to a different active ring. */
   readonly onServed: (kept: ServingRing) => void;
 }
 
-/** Most changes that wait for the disk. Further ones are refused, and the caller tries again. */
+/** Further updates are rejected while this many are waiting for the disk, and the caller retries. */
 const MAX_WAITING = 64;
-/** Before `load`. */
+/** The state before `load`. */
 const UNREAD: RingState = { state: "none", store: "" };
 
 export class StoredRing {
@@ -104,13 +104,15 @@ export class StoredRing {
     return this.#kept;
   }
 
-  /** Throws if the store cannot be read or understood. */
+  /** Throws if the store is unreadable or invalid. */
   load(): void {
     const { store, hash } = this.#parts;
     this.#show(decodeKept(store.load(), hash));
   }
 
-  /** Runs `change` after all earlier ones. Refused as "busy" if too many wait. */
+  /**
+   * Runs `update` after all earlier ones, so that it sees their result. Fails with "busy" if too many wait.
+   */
   async oneByOne<T>(change: () => Promise<T>): Promise<T | RingRefusal> {
     if (this.#waiting >= MAX_WAITING) {
       const message = `${nodeName(this.#parts.self)} still has to store ${MAX_WAITING} ring changes. Retry in a few seconds.`;
@@ -125,7 +127,10 @@ export class StoredRing {
     return done;
   }
 
-  /** Saves the state, then shows it. Only for use within `oneByOne`. Undefined if saved. Never rejects. */
+  /**
+   * Persists the state and only then publishes it, so `ringState` is always on stable storage. Resolves to
+   * undefined on success and never rejects. Call only within `serialize`.
+   */
   async keep(next: RingState): Promise<RingRefusal | undefined> {
     try {
       await this.#parts.store.save(encodeKept(next));
@@ -149,7 +154,7 @@ export class StoredRing {
   }
 }
 
-/** This node's part in deciding the next epoch. A vote is on its disk before any other node learns of it. */
+/** This node's Paxos acceptor. Each promise and vote is on disk before any other node can learn of it. */
 export class RingVotes {
   readonly #self: NodeId;
   readonly #stored: StoredRing;
@@ -159,7 +164,7 @@ export class RingVotes {
     this.#stored = stored;
   }
 
-  /** Never rejects. A refusal does not count as a vote. */
+  /** Never rejects. An error does not count as a vote. */
   vote(message: PaxosQuestion): Promise<PaxosAnswer | RingRefusal> {
     return this.#change((ballots) => {
       const { next, answer } = answerBallot(ballots, message, this.#self);
@@ -167,7 +172,7 @@ export class RingVotes {
     });
   }
 
-  /** Begins this node's next ballot. Undefined if the proposal cannot begin one (paxos.ts `attempt`). */
+  /** Starts this node's next ballot. Undefined if the proposal cannot start one (`attempt` in paxos.ts). */
   attempt(proposal: Proposal): Promise<PaxosMessage | undefined | RingRefusal> {
     return this.#change<PaxosMessage | undefined>((ballots) => {
       const begun = proposal.attempt(ballots);
@@ -175,7 +180,7 @@ export class RingVotes {
     });
   }
 
-  /** Saves the votes that `change` returns, then returns its value. */
+  /** Persists the acceptor state that `update` returns, and then returns its value. */
   #change<T>(change: (ballots: Ballots) => { next: Ballots; value: T }): Promise<T | RingRefusal> {
     return this.#stored.oneByOne(async (): Promise<T | RingRefusal> => {
       const { kept } = this.#stored;

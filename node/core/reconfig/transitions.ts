@@ -15,38 +15,40 @@ import {
 import { refusalOf } from "./plan.ts";
 
 /**
- * Makes the next epoch from the one before. Each step makes the whole next document, and the members then
- * decide on it (paxos.ts). A member accepts a document only if a step leads to it. So no proposer can
- * bring in anything else.
+ * The ring's state machine. Each step derives the complete next document from the current one, and the
+ * members then decide on it (paxos.ts). A member accepts a document only if a valid step leads to it, so a
+ * proposer cannot introduce anything else.
  *
- *     settled ──begin──▶ transfer ──flip──▶ flipped ──end──▶ settled
- *                           └─────cancel─────▶ settled
+ *     stable ──begin──▶ transfer ──cutover──▶ cutover ──end──▶ stable
+ *                          └──────cancel──────▶ stable
  *
- * After an end or a cancel, nodes that are no longer members are departed until they are released
+ * After an end or a cancel, nodes that are no longer members stay listed as departed until they are released
  * (ring/ring.ts).
  *
- * transitions.ts says whether a step is due, for example whether all data has moved. The documents do not
- * show that.
+ * The documents do not show whether a step is due, for example whether all data has moved. `cutoverBlockers`
+ * and `endBlockers` determine that from the nodes' reports.
  */
+
+
 export type Step =
   | ({ readonly kind: "begin" } & Beginning)
   | { readonly kind: "flip" | "end" | "cancel"; readonly changeId: string }
-  /** Lists a member's new ring store, so that it votes again from the next epoch on. */
+  /** Lists a member's new ring store, so that it can vote again from the next epoch on. */
   | { readonly kind: "admit"; readonly node: NodeId; readonly ringStore: string }
-  /** Removes a departed node from the ring: it keeps nothing, or was away for too long (ring/ring.ts). */
+  /** Removes a departed node that has no data left or has been down for too long (ring/ring.ts). */
   | { readonly kind: "release"; readonly node: NodeId }
-  /** Sets the whole list of bucket settings. Waits for the end of a change, so nobody has to undo both. */
+  /** Replaces all bucket settings. Not allowed during a change, so that a cancel never has to undo both. */
   | { readonly kind: "configure"; readonly buckets: readonly BucketSettings[] };
 
 export interface Beginning {
   readonly changeId: string;
   readonly type: RingChange["type"];
   readonly joining: readonly Pick<RingMember, "id" | "zone" | "ringStore">[];
-  /** In a replace, in the order of `joining`. */
+  /** In a replace, in the same order as `joining`. */
   readonly leaving: readonly NodeId[];
   /**
-   * As planned (plan.ts). Given, not planned again: another release may plan differently, but must
-   * agree on this.
+   * The planned owners (plan.ts). They are passed in rather than recomputed, because a different release may
+   * plan differently but must still agree on the document.
    */
   readonly nextOwners: readonly NodeId[];
 }
@@ -80,7 +82,7 @@ export function takeStep(ring: Ring, step: Step): StepResult {
   }
 }
 
-/** The step that leads from one document to the other. Undefined if none does. Compares whole documents. */
+/** Returns the step that leads from one document to the other, if any, by comparing entire documents. */
 export function stepBetween(ring: Ring, next: Ring): Step | undefined {
   const step = likelyStep(ring, next);
   const outcome = step === undefined ? undefined : takeStep(ring, step);
@@ -106,7 +108,7 @@ function begin(ring: Ring, { changeId, type, joining, leaving, nextOwners }: Beg
     epoch,
     members,
     owners: ring.owners.map((owner) => indexOf.get(ring.members[owner]!.id)!),
-    // A node that is not a member gets −1. The check refuses that, and names the field.
+    // A non-member gets −1, which validation rejects with an error that names the field.
     change: { changeId, type, phase: "transfer", nextOwners: nextOwners.map((id) => indexOf.get(id) ?? -1) },
     minAcceptedEpoch: epoch,
   };
@@ -141,8 +143,8 @@ function proceed(
           `change ${changeId} has flipped and can only go forward. Wait for its end, then ask for the reverse change.`,
         );
       }
-      // A joining node may have copies already. Their keys may be deleted and forgotten before it is asked to
-      // join again. So it is departed, like a node that has left.
+      // A joining node may already have data, whose keys could be deleted and purged before it joins again.
+      // It is therefore listed as departed, like a node that has left.
       return checked(departing({ ...ringAt(ring, "before"), epoch }, idsOf(ring, "joining")));
   }
 }
@@ -159,9 +161,7 @@ function admit(ring: Ring, { node, ringStore }: { node: NodeId; ringStore: strin
   });
 }
 
-/**
- * Late messages of the released node are refused: it planned them by an earlier epoch than this ring accepts.
- */
+/** Raises `minAcceptedEpoch`, so that delayed messages from the released node are rejected. */
 function release(ring: Ring, node: NodeId): StepResult {
   const { departed = [], ...rest } = ring;
   if (ring.change !== null)
@@ -176,7 +176,7 @@ function release(ring: Ring, node: NodeId): StepResult {
   return checked(departing({ ...rest, epoch, minAcceptedEpoch: epoch }, left));
 }
 
-/** Requests by earlier epochs go on: what they write has the settings of the moment when they began. */
+/** Requests from earlier epochs remain valid, and write with the settings in force when they started. */
 function configure(ring: Ring, asked: readonly BucketSettings[]): StepResult {
   const buckets = asked.map(allowedSettings);
   const { buckets: _, ...rest } = ring;
@@ -195,7 +195,9 @@ function idsOf({ members }: Ring, state: RingMember["state"]): NodeId[] {
   return members.filter((member) => member.state === state).map(({ id }) => id);
 }
 
-/** An inconsistent document is a refusal, not a broken invariant: the request for it came from outside. */
+/**
+ * An inconsistent document is an error rather than a broken invariant, because the request is external input.
+ */
 function checked(ring: Ring): StepResult {
   try {
     return { kind: "stepped", ring: checkRing(ring) };
@@ -237,14 +239,15 @@ function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
 }
 
 /**
- * Decides when the next step of a change is due, from the reports of its nodes.
+ * A partition whose replica set changes.
  *
- * Take a partition with N previous owners. Once N−W+1 of them refuse writes of the epoch before, no such
- * write can still get W acknowledgements. Each write that did get them has a copy on at least one of these
- * owners. So a new owner has everything once it has compared with all of them, after they began to refuse.
+ * Why the cutover is safe: once N−W+1 of the partition's N previous owners reject writes from the earlier
+ * epoch (they are *fencing*), no such write can collect W acks anymore, and every write that did is on at
+ * least one of those owners. A new owner therefore has every acknowledged write once it has synced with all
+ * of them after they started fencing.
  *
- * A request may have a smaller `w` or `r` than the defaults given here. Its copies are kept, but a read may
- * miss them.
+ * The argument uses the default R and W. A request with a smaller `w` or `r` loses no replicas, but a read
+ * may miss its write.
  */
 export interface PartitionMove {
   readonly partition: number;
@@ -254,7 +257,7 @@ export interface PartitionMove {
   readonly gaining: readonly NodeId[];
 }
 
-/** Partitions whose owners the current change replaces, in order. Empty without a change. */
+/** Returns the partitions whose owners the current change alters, in order. Empty if there is no change. */
 export function movesOf(ring: Ring): PartitionMove[] {
   if (ring.change === null) return [];
   const after = preferenceLists(ringAt(ring, "after"));
@@ -266,26 +269,26 @@ export function movesOf(ring: Ring): PartitionMove[] {
   });
 }
 
-/** One thing for which the next step of a change waits. */
+/** One unmet condition for the next step of a change. */
 export interface Blocker {
   readonly partition: number;
   /**
-   * The new owner that must compare more. Undefined if it is the previous owners that must store the epoch.
+   * The new owner that must sync with more sources, or undefined if previous owners must persist the epoch.
    */
   readonly node: NodeId | undefined;
   readonly has: number;
   readonly needs: number;
 }
 
-/** How many owners are needed so that every quorum contains at least one of them. */
+/** The number of owners needed to intersect every quorum. */
 export function barrierOf({ owners, quorum }: { owners: number; quorum: number }): number {
   invariant(owners > 0 && quorum > 0, `no barrier of ${owners} owners and a quorum of ${quorum}`);
   return Math.max(1, owners - quorum + 1);
 }
 
 /**
- * The previous owners with which a new owner may compare now. They have stored the begin of the change, or a
- * later epoch. Undefined while they are too few: a comparison would prove nothing yet.
+ * Returns the previous owners that a new owner may sync with now: those that have persisted the epoch that
+ * began the change, or a later one. Undefined while there are too few for a sync to prove anything.
  */
 export function transferSources(
   { before }: Pick<PartitionMove, "before">,
@@ -296,11 +299,11 @@ export function transferSources(
 }
 
 /**
- * What the flip waits for. If that is nothing, it is due.
+ * Returns what the cutover is waiting for. It is due when the result is empty.
  *
- * `comparedWith` returns the previous owners to which a new owner has become equal. A comparison counts only
- * if `transferSources` had named that owner before. It also counts only for the store that the new owner has
- * now: a node that lost its data starts again.
+ * `syncedWith` returns the previous owners that a new owner has synced with. A sync counts only if
+ * `transferSources` had returned that owner beforehand, and only for the new owner's current store: a node
+ * that loses its data starts over.
  */
 export function flipBlockers(
   moves: readonly PartitionMove[],
@@ -316,10 +319,10 @@ export function flipBlockers(
 }
 
 /**
- * What the end waits for. If that is nothing, it is due.
+ * Returns what the end of the change is waiting for. It is due when the result is empty.
  *
- * Writes still go to the previous owners, until enough of them have stored the flip. Then no read by the
- * epoch before can get R answers from them.
+ * Writes keep going to the previous owners until enough of them have persisted the cutover epoch that no read
+ * from an earlier epoch can collect R responses.
  */
 export function endBlockers(
   moves: readonly PartitionMove[],
@@ -332,17 +335,17 @@ export function endBlockers(
   });
 }
 
-/** Progress of a change in copies: one for each partition of each new owner. */
+/** The progress of a change in replicas, counting one per partition and new owner. */
 interface CopiesMoved {
   readonly moved: number;
   readonly total: number;
-  /** The same for each node that gets copies, ascending by id. */
+  /** The same per receiving node, sorted by ID. */
   readonly nodes: readonly { readonly id: NodeId; readonly moved: number; readonly total: number }[];
 }
 
 /**
- * @param blockers what the next step waits for. After the flip every copy is complete, and the end waits for
- *   something else
+ * @param blockers what the next step is waiting for. They are ignored after the cutover, when every replica
+ * is complete.
  */
 export function copiesMoved(ring: Ring, blockers: readonly Blocker[]): CopiesMoved {
   const totals = new Map<NodeId, number>();

@@ -4,25 +4,28 @@ import type { Throttle } from "../scheduling.ts";
 import { SWEEP_DELAY_MS } from "../version/record.ts";
 
 /**
- * Removes what the clock lets go (storage/writer/gc.ts). At each whole minute of cluster time, the
- * writer looks at the rows that are due, some at a time. All nodes do this in the same seconds, so their
- * trees differ only for a moment.
+ * The expiry sweep, which deletes expired rows (storage/writer/gc.ts). At each full minute of cluster time,
+ * the writer processes the due entries of the expiry index in small batches. All nodes sweep within the same
+ * few seconds, so their Merkle trees differ only briefly.
  *
- * A sweep is throttled only in its first 15 s. The number of rows that are due grows with the load, so a sweep
- * that was always throttled could fall behind the puts, and the disk would fill.
+ * A sweep is throttled only for its first 15 s. The number of expired rows grows with the load, so a
+ * permanently throttled sweep could fall behind the writes and let the disk fill up.
  *
- * A node forgets later than it hides: a minute later, and only if it is sure of the time. So no clock that is
- * a little ahead takes a record away while another node still shows what the record has replaced.
+ * A node deletes a value one minute after it stops returning it, and only while cluster time is reliable. A
+ * clock that is slightly ahead therefore cannot remove a record while another node still returns a value that
+ * the record superseded.
  */
+
+
 interface SweepsDeps extends Runtime {
   readonly clusterClock: { nowMs(): number; isSure(): boolean };
-  /** It must go through this node's cache, if there is one. */
+  /** Must go through this node's cache if it has one. */
   readonly store: SweepStore;
   readonly throttle: Throttle;
 }
 
 const MINUTE_MS = 60_000;
-/** About 8 ms of the writer's time if records are small. */
+/** About 8 ms of writer time for small records. */
 const ROWS_PER_SWEEP = 256;
 const THROTTLED_FOR_MS = 15_000;
 
@@ -34,18 +37,20 @@ export class Sweeps {
     this.#parts = parts;
   }
 
-  /** Cluster time. For this node, what ended by then is over. 0 while it is not sure of the time. */
+  /**
+   * The cluster time up to which this node treats values as expired for good; 0 while the time is unreliable.
+   */
   get overMs(): number {
     return this.#overMs;
   }
 
-  /** Runs until the process ends. */
+  /** Runs until the process exits. */
   start(): void {
     const { timers, clusterClock } = this.#parts;
     const nowMs = clusterClock.nowMs();
     const nextMs = nowMs - (nowMs % MINUTE_MS) + MINUTE_MS;
     timers.after(nextMs - nowMs, () => {
-      // A timer can come a moment early, and the clock can be corrected. Such a sweep would miss this minute.
+      // The timer can fire early and the clock can be corrected. Sweeping now would miss this minute's rows.
       if (clusterClock.nowMs() < nextMs) this.start();
       else void this.#sweep().then(() => this.start());
     });
@@ -54,13 +59,13 @@ export class Sweeps {
   async #sweep(): Promise<void> {
     const { clusterClock, clock, throttle, store, observer } = this.#parts;
     const throttledUntilMs = clock.monotonicMs() + THROTTLED_FOR_MS;
-    // If the next minute begins meanwhile, its rows are taken too.
+    // If the next minute starts during the sweep, its rows are included.
     for (let isDone = false; !isDone || this.#overMs < this.#overByNow();) {
       if (!clusterClock.isSure()) return this.#takeBack();
       const startMs = clock.monotonicMs();
       const overMs = this.#overByNow();
       const swept = await store.sweep({ overMs, maxRows: ROWS_PER_SWEEP });
-      // The disk fails. The next minute tries again.
+      // After a storage error, the sweep is retried in the next minute.
       if (swept.status === "failed") return;
       this.#overMs = overMs;
       ({ isDone } = swept);
@@ -75,8 +80,8 @@ export class Sweeps {
   }
 
   /**
-   * From now on nothing is over. If the clocks were ahead and have been corrected, new values would otherwise
-   * count as over, and replicas would not store them.
+   * Resets the cutoff so that nothing counts as expired for good. Otherwise, after clocks that were ahead
+   * have been corrected, new values would count as expired and replicas would not store them.
    */
   async #takeBack(): Promise<void> {
     this.#overMs = 0;

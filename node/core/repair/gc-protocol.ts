@@ -7,75 +7,79 @@ import type { NodeSettings } from "../settings.ts";
 import { markShape, sealClockShape, sealedRowShape } from "../version/gc.ts";
 
 /**
- * Decides which records of a partition can be forgotten (version/gc.ts). Every member of the ring is
- * asked, not only the owners. A stand-in that was away may have a hint with the value that a tombstone
- * deletes.
+ * The tombstone GC protocol, which decides which records of a partition can be purged (version/gc.ts). Every
+ * member of the ring is queried, not only the owners, because a fallback node that was down may hold a hint
+ * with the value that a tombstone deletes.
  *
- * There are two passes, with a pause between them:
+ * A round has two passes, separated by a grace period:
  *
- * - In the first pass, no member holds an older copy. But one may be on its way, or in the memory of a
- *   request.
- * - By the second pass, that copy has arrived or is gone. If it has arrived, the second pass finds it.
- * - In between, a copy could arrive and go on from there. So each member watches the rows from its first
- *   answer to its second. A row that was written in that time is not covered.
+ * - The first pass confirms that no member holds an older version. One may still be in flight, or in the
+ *   memory of a request.
+ * - By the second pass, such a version has either arrived or been dropped. If it has arrived, the second pass
+ *   finds it.
+ * - In between, a version could arrive at a member and be sent onward. Each member therefore watches the rows
+ *   from its first response to its second, and a row that was written in that time is not covered.
  *
- * Then no row has held anything older for a whole pause, and nothing that is on its way was read from such a
- * row.
+ * After both passes, no row has held anything older for an entire grace period, so no message in flight was
+ * read from such a row.
  *
- * There is no round while the ring changes. Nor is there one if a member is down, serves another ring, has
- * lost data, or stood still since the first pass.
+ * A round is aborted if the ring is changing, or if any member is down, has a different ring, has lost data,
+ * or has stalled or restarted since the first pass.
  *
- * Source: Garage's tombstone collection. That one has a hole: a partition that is moving. Here the ring's
- * digest closes it.
+ * This is based on Garage's tombstone collection, which has a gap for partitions that are moving. Checking
+ * the ring digest closes it.
  */
+
+
+/** One member's response in a pass. */
 export interface SealAnswer {
-  /** Hex digest of the ring that the member serves. */
+  /** The hex digest of the member's active ring. */
   readonly ring: string;
-  /** The member has lost data and is not whole again (decision 12): it may hold something older. */
+  /** The member has lost data and has not fully recovered (decision 12), so it may hold something older. */
   readonly isRecovering: boolean;
   /** How long the member's process has run without a stall. After a stall, it may have read old messages. */
   readonly steadyMs: number;
-  /** How long data from its rows can be on its way. The pause must not be shorter (tombstoneGcGraceMs). */
+  /** The minimum grace period: how long data read from its rows can be in flight (`tombstoneGcGraceMs`). */
   readonly pauseMs: number;
-  /** For each record, in order: true if no copy, hint or write under way holds anything else of it. */
+  /** Per record, in order: true if no row, hint or write in flight has anything else for that key. */
   readonly covered: readonly boolean[];
 }
 
 export interface PassQuestion {
-  /** Nodes that have left and may still have copies are asked like members. */
+  /** `members` includes departed nodes, which may still have data. */
   readonly ring: { readonly members: readonly { readonly id: NodeId }[]; readonly change: Ring["change"] };
   readonly digest: string;
-  /** Records asked about, at most MAX_SEALED_AT_ONCE. */
+  /** The number of candidate records, at most MAX_GC_BATCH_ROWS. */
   readonly records: number;
 }
 
 export type Pass =
-  /** `covered`: the indices of records of which no member holds anything else; ascending. */
+  /** `covered` has the sorted indexes of the records for which no member holds anything else. */
   | { readonly kind: "passed"; readonly covered: readonly number[] }
   | { readonly kind: "no_round"; readonly node: NodeId | undefined; readonly reason: NoRoundReason };
 
 export type NoRoundReason = Exclude<SealResult, "sealed">;
 
-/** Keeps a message and its answers small. A partition with more rows takes more rounds. */
+/** Keeps requests and responses small. A partition with more rows takes more rounds. */
 export const MAX_SEALED_AT_ONCE = 1_024;
 
 /**
- * The pause that a member with these settings needs, from the last answer of the first pass to the first
- * question of the second. It is longer than the life of a request, plus the time of its last message on a
- * link that is not yet believed dead.
+ * The grace period that a member with these settings requires between the last response of the first pass and
+ * the first request of the second. It exceeds the lifetime of a client request plus the time that its last
+ * message can spend on a link that has not yet been declared dead.
  */
 export function tombstoneGcGraceMs(settings: Pick<NodeSettings, "maxRequestTimeoutMs" | "tombstoneGcGraceMs">): number {
   return Math.max(settings.tombstoneGcGraceMs, 2 * settings.maxRequestTimeoutMs);
 }
 
-/** The pause that a round with these answers needs. */
+/** The longest grace period that any of the members requires. */
 export function pauseOf(answers: Iterable<SealAnswer>): number {
   let longestMs = 0;
   for (const { pauseMs } of answers) longestMs = Math.max(longestMs, pauseMs);
   return longestMs;
 }
 
-/** `answers`: from all members that answered in time, this node included. */
+/** `responses` has those of all members that responded in time, including this node. */
 export function firstPass(question: PassQuestion, answers: ReadonlyMap<NodeId, SealAnswer>): Pass {
   const { ring, digest, records } = question;
   if (ring.change !== null) return noRound("changing", undefined);
@@ -92,8 +96,9 @@ export function firstPass(question: PassQuestion, answers: ReadonlyMap<NodeId, S
 }
 
 /**
- * The second pass, for the records that passed the first. What is covered now can be sealed. Members are told
- * so, and each decides by what it holds at that time (`afterSeal`).
+ * Evaluates the second pass, for the records that passed the first. Records that are still covered can be
+ * purged. The members are then notified, and each decides based on what it holds at that moment
+ * (`afterSeal`).
  */
 export function secondPass(
   question: PassQuestion,
@@ -110,9 +115,9 @@ export function secondPass(
 
 export interface SinceFirst {
   readonly firstDigest: string;
-  /** From the last answer of the first pass to the first question of the second. */
+  /** From the last response of the first pass to the first request of the second. */
   readonly pausedMs: number;
-  /** From the first question of the first pass to the last answer of the second. */
+  /** From the first request of the first pass to the last response of the second. */
   readonly sinceFirstMs: number;
 }
 
@@ -120,19 +125,17 @@ function noRound(reason: NoRoundReason, node: NodeId | undefined): Pass {
   return { kind: "no_round", node, reason };
 }
 
-/**
- * What members tell each other in a seal round: the requests and responses of the `SEAL` endpoint. A
- * release that does not know a request rejects it. Then there is no round.
- */
+// The requests and responses of the `TOMBSTONE_GC` endpoint. A release that does not know a request rejects
+// it, which aborts the round.
 const rows = list(sealedRowShape, MAX_SEALED_AT_ONCE);
 
 export const sealRequestShape = oneOf(
   {
     first: struct({ kind: literal("ask"), since: literal(undefined), rows }),
-    // `since` is the mark of the member's first answer.
+    // `since` is the mark from the member's first response.
     second: struct({ kind: literal("ask"), since: markShape, rows }),
     seal: struct({ kind: literal("seal"), rows }),
-    // Sent between the passes, see tombstone-gc.ts.
+    // Sent between the passes to advance the GC epoch; see tombstone-gc.ts.
     stamp: struct({ kind: literal("stamp"), clock: sealClockShape }),
   },
   (request) => {
@@ -144,7 +147,7 @@ export type SealRequest = TypeOf<typeof sealRequestShape>;
 
 export const sealReplyShape = oneOf(
   {
-    // A `SealAnswer` with the mark from which the member watches the rows.
+    // A `PassResponse`, plus the mark from which the member watches the rows.
     answered: struct({
       status: literal("answered"),
       ring: text(64),
@@ -155,7 +158,7 @@ export const sealReplyShape = oneOf(
       covered: list(bool, MAX_SEALED_AT_ONCE),
     }),
     sealed: struct({ status: literal("sealed"), dropped: varint, pruned: varint }),
-    // The member is busy, or its store cannot answer.
+    // The member is busy, or its store failed.
     declined: struct({ status: literal("declined"), message: sentence }),
     stamped: struct({ status: literal("stamped"), reachedBefore: varint }),
   },

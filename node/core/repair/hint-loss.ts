@@ -9,25 +9,27 @@ import type { Rpc } from "../rpc/rpc.ts";
 import { sleep } from "../scheduling.ts";
 
 /**
- * Handles the loss of hints that this node kept for others: one hint, or all of hints.db. No other node knows
- * that an owner waits for them. But what was acknowledged is at W nodes. So the owners are asked to compare
- * their copies now, and not only within a minute (anti-entropy). The loss is also reported.
+ * Handles the loss of hints that this node held for others, whether a single hint or all of hints.db. No
+ * other node knows that an owner is waiting for them, but every acknowledged write is on W nodes. The owners
+ * are therefore asked to run anti-entropy now instead of at the next interval, and the loss is reported.
  *
- * Invariant: data.db remembers a lost hints.db until every member has been asked, also across restarts. A
- * member that is away compares with its co-owners by itself when it is back. It is asked all the same.
+ * Invariant: data.db records the loss of hints.db, across restarts, until every member has been notified. A
+ * member that is down runs anti-entropy anyway when it returns, but is notified regardless.
  */
+
+
 export interface HintLossesDeps extends Runtime {
   readonly ring: RingState;
   readonly store: Pick<IdentityStore, "opened" | "acceptHints">;
   readonly rpc: Rpc;
   readonly isConnected: (peer: NodeId) => boolean;
-  /** Makes anti-entropy of this node compare with all of its co-owners soon. */
+  /** Schedules local anti-entropy with all peer replicas. */
   readonly compareSoon: () => void;
 }
 
-/** Asks the peer to run anti-entropy with all its replicas soon. */
+/** Asks the peer to run anti-entropy with all its peer replicas soon. */
 const COMPARE = endpoint("handoff.compare", empty, empty, "control");
-/** Many rows rot together. Their owners are asked once. */
+/** Corruption tends to affect many rows at once, so notifications are batched. */
 const GATHER_MS = 1_000;
 const AGAIN_MS = 10_000;
 const ANSWER_TIMEOUT_MS = 2_000;
@@ -43,25 +45,25 @@ export class HintLosses {
     parts.rpc.handle(COMPARE, () => parts.compareSoon());
   }
 
-  /** How hints.db was lost; undefined when all members have been asked to compare. */
+  /** How hints.db was lost, or undefined once all members have been notified. */
   get databaseLoss(): HintsLoss | undefined {
     return this.#loss;
   }
 
-  /** Call it after the ring is loaded. */
+  /** Call after the ring is loaded. */
   start(): void {
     const { ring, store, observer } = this.#parts;
     const loss = store.opened().hintsLost;
     if (loss === undefined) return;
     const members = ring.current()?.members;
-    // Without a ring, this is the first start, and no hint was ever kept.
+    // Without a ring, this is the first start and the node has never held a hint.
     if (members === undefined) return void this.#acceptFirst();
     this.#loss = loss;
     observer.event({ kind: "hints_database_lost", reason: loss });
     this.#tell(members.map(({ id }) => id));
   }
 
-  /** Called when the owner was removed from a rotten hint. */
+  /** Called when a corrupt hint has been dropped for one of its owners. */
   lost({ position, owner }: HintPlace): void {
     const { ring, observer } = this.#parts;
     const partition = partitionOf(position, ring.current()?.parameters.partitions ?? 1);
@@ -69,7 +71,9 @@ export class HintLosses {
     if (ring.current() !== undefined) this.#tell(ring.preferenceList(partition).owners);
   }
 
-  /** Retries until it is on disk. Otherwise the next start, with a ring, would take it for a loss. */
+  /**
+   * Retries until it is on disk. Otherwise the next start with a ring would mistake the new file for a loss.
+   */
   async #acceptFirst(): Promise<void> {
     const { store, timers } = this.#parts;
     while (!(await store.acceptHints()).ok) await sleep(AGAIN_MS, timers);

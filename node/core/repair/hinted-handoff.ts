@@ -23,68 +23,74 @@ import { backoffMs, every, sleep, type Throttle } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
 
 /**
- * Hinted handoff (Dynamo §4.6): a node delivers what it keeps for others as soon as they are back. Every
- * 10 s, and when an owner connects, it reads the owner's hints in batches. It sends them as ordinary records,
- * and the owner merges them.
+ * Hinted handoff (Dynamo §4.6): a node delivers the hints that it holds as soon as their owner is reachable.
+ * Every 10 s, and whenever an owner connects, it reads the owner's hints in batches and sends them as
+ * ordinary records, which the owner merges.
  *
- * After a crash, a lost answer or a newer write, the hint stays and is delivered again. Merging it twice
- * changes nothing. hinted-handoff.ts says when a hint can be removed.
+ * After a crash, a lost response or a newer write, a hint remains and is delivered again, which is safe
+ * because merging is idempotent. `HintDelivery` decides when a hint can be deleted.
  *
- * An owner gets one batch at a time. Few owners get batches at once, with pauses in between. A batch that
- * failed is skipped until the next round, so no record can hold up those behind it.
+ * Each owner gets one batch at a time, only a few owners are served concurrently, and batches are throttled.
+ * A failed batch is skipped until the next round, so no record can block the ones after it.
  *
- * Orphans are hints for nodes that are no longer members. They go to the current owners of their partitions.
- * So do hints for a member that no longer owns the partition, whether it is connected or not. If some of
- * those owners are away, the others get these hints once. After that, the hints wait until all owners are
- * connected.
+ * *Orphaned* hints are those for nodes that are no longer members. They go to the current owners of their
+ * partitions, and so do *displaced* hints, those for a member that no longer owns the partition, whether or
+ * not it is connected. If some of the current owners are down, the others receive these hints once, and the
+ * hints then wait until all owners are connected.
  */
+
+
 export interface HintedHandoffDeps extends HintDeliveryDeps {
   readonly settings: NodeSettings;
   readonly throttle: Throttle;
-  /** Called when something was delivered to this owner, and nothing is left that could be. */
+  /** Called when hints were delivered to this owner and no deliverable ones remain. */
   readonly onCompleted: (owner: NodeId) => void;
-  /** Called when the copy for this owner has rotted, so that it cannot be delivered. */
+  /** Called when a hint for this owner is corrupt and cannot be delivered. */
   readonly onLost: (place: HintPlace) => void;
-  /** Called when a row of this node's own data failed its check. */
+  /** Called when a row of this node's own data fails its checksum. */
   readonly onCorruptRow: (position: Uint8Array) => void;
 }
 
 export const HANDOFF = {
-  /** From a connection to its first batch. The bulk connection comes second, and not all begin at once. */
+  /**
+   * The delay from connecting to the first batch. It lets the bulk connection open and staggers the nodes.
+   */
   minSettleMs: 200,
   maxSettleMs: 700,
-  /** Size of one batch. Only one is in flight for each owner: far below a peer's window. */
+  /** The size of one batch. Only one per owner is in flight, which is far below a peer's send window. */
   batchBytes: 1024 * 1024,
-  /** Owners that are delivered to at once. The memory in use is this number of batches. */
+  /** How many owners are served concurrently, which is also the number of batches in memory. */
   maxOwners: 4,
   acknowledgeTimeoutMs: 10_000,
-  /** How often a record is offered to a connection that is full, and the pause in between. */
+  /** How often to try sending a record while the send queue is full, and the delay between attempts. */
   triesToSend: 10,
   roomMs: 100,
   maxBackoffMs: 60_000,
 } as const;
 
 interface OwnerState {
-  /** Where the next batch begins; undefined: at the first hint. */
+  /** The cursor for the next batch, or undefined to start at the first hint. */
   after: Uint8Array | undefined;
-  /** Rounds in a row in which nothing was acknowledged. */
+  /** Consecutive rounds in which nothing was acknowledged. */
   failures: number;
   notBeforeMs: number;
-  /** Rounds in a row that began at the first hint and found no hint, though some are counted. */
+  /**
+   * Consecutive rounds that started at the first hint and found none, although the hint count is positive.
+   */
   vainRounds: number;
-  /** The ring under which all hints were read, and offered to the connected owners. */
+  /** The ring under which all hints were last read and offered to the connected owners. */
   offeredUnder: Ring | undefined;
-  /** The ring of the rounds so far. With another ring, they begin at the first hint. */
+  /** The ring that the cursor belongs to. A different ring restarts from the first hint. */
   ring: Ring | undefined;
   /**
-   * True if some hints wait for other nodes than the owner. The first is about hints before `after`, the
-   * second about all hints in the last full round.
+   * Whether some hints are waiting for nodes other than the owner. The first flag covers the hints before
+   * `after`, and the second covers the last complete round.
    */
   displacedSoFar: boolean;
   hasDisplaced: boolean;
 }
 
-/** The result of a round so far. */
+/** The progress of the current round. */
 interface Round {
   delivered: number;
   readonly waitingFor: Set<NodeId>;
@@ -96,7 +102,7 @@ export class HintedHandoff {
   readonly #parts: HintedHandoffDeps;
   readonly #delivery: HintDelivery;
   readonly #owners = new Map<NodeId, OwnerState>();
-  /** Owners that get their hints as soon as fewer than `maxOwners` others do. */
+  /** Owners that are queued until fewer than `maxOwners` are being served. */
   readonly #due = new Set<NodeId>();
   readonly #underWay = new Set<NodeId>();
 
@@ -105,14 +111,14 @@ export class HintedHandoff {
     this.#delivery = new HintDelivery(parts);
   }
 
-  /** Runs until the process ends. */
+  /** Runs until the process exits. */
   start(): void {
     every(this.#parts.settings.handoffIntervalMs, this.#parts.timers, () => this.#scan());
   }
 
   /**
-   * For a peer that has just connected, or has just taken hints. Ends its backoff: earlier failures say
-   * nothing about the process that is there now.
+   * Schedules delivery to a peer that has just connected or has just accepted hints. Resets its backoff,
+   * because earlier failures say nothing about the process that is running now.
    */
   deliverSoon(peer: NodeId): void {
     const { minSettleMs, maxSettleMs } = HANDOFF;
@@ -195,7 +201,7 @@ export class HintedHandoff {
     this.#interrupted(owner, state, round);
   }
 
-  /** Repairs rows whose owners cannot be read. */
+  /** Repairs rows whose list of owners is unreadable. */
   async #mendUnreadable(): Promise<void> {
     const limits = { rows: this.#parts.settings.handoffBatchRows, bytes: HANDOFF.batchBytes };
     const batch = await this.#parts.store.hintsFor({ owner: NO_OWNER, after: undefined, limits });
@@ -203,8 +209,8 @@ export class HintedHandoff {
   }
 
   /**
-   * The order of an index may have rotted, so that it skips rows. If two rounds in a row find no hint, the
-   * reason is not a write under way.
+   * A corrupt index can skip rows. If two consecutive rounds find no hint although the count is positive, a
+   * write in flight cannot be the explanation, so the index is repaired.
    */
   async #lookCloser(owner: NodeId, state: OwnerState, { hints, rotten }: HintsRead): Promise<void> {
     const isVain = hints.length + rotten.length === 0 && this.#parts.store.hintsCounted(owner) > 0;
@@ -233,13 +239,13 @@ export class HintedHandoff {
       return this.#parts.observer.event({ kind: "orphaned_hints_delivered", peerId: owner, delivered });
     this.#parts.observer.event({ kind: "handoff_completed", peerId: owner, delivered });
     this.#parts.onCompleted(owner);
-    // A hint that changed while it was delivered is still there. It need not wait for the next scan.
+    // A hint that changed during delivery is still there, and need not wait for the next scan.
     if (this.#parts.store.hintsCounted(owner) > 0) this.deliverSoon(owner);
   }
 
   #interrupted(owner: NodeId, state: OwnerState, { delivered, waitingFor }: Round): void {
     state.failures += 1;
-    // The wait for the next scan is already one interval of the backoff.
+    // Waiting for the next scan already accounts for one interval of the backoff.
     const intervalMs = this.#parts.settings.handoffIntervalMs;
     const waitMs = backoffMs(state.failures, intervalMs, intervalMs + HANDOFF.maxBackoffMs) - intervalMs;
     state.notBeforeMs = this.#parts.clock.monotonicMs() + waitMs;
@@ -249,7 +255,9 @@ export class HintedHandoff {
     this.#parts.observer.event({ kind: "orphaned_hints_pending", peerId: owner, delivered, waitingFor: told });
   }
 
-  /** True if a round can begin. For an orphan it always can: each hint checks the current owners itself. */
+  /**
+   * Whether a round can start. It always can for orphaned hints, since each checks the current owners itself.
+   */
   #mayBegin(owner: NodeId): boolean {
     const ring = this.#parts.ring.current();
     if (ring === undefined || isGivenUp(ring, this.#parts.self)) return false;
@@ -259,8 +267,8 @@ export class HintedHandoff {
   }
 
   /**
-   * True if some hints for an absent member may be for other nodes by now. They are looked for once a ring,
-   * and again only if there are any.
+   * Whether some hints for an unreachable member may now be displaced. They are scanned once per ring, and
+   * again only if some were found.
    */
   #mayHaveDisplaced(owner: NodeId): boolean {
     const { ring, store } = this.#parts;
@@ -269,16 +277,16 @@ export class HintedHandoff {
     return state === undefined || state.offeredUnder !== ring.current() || state.hasDisplaced;
   }
 
-  /** True if the owner is not a member. Without a ring, this is unknown and false. */
+  /** Whether the owner is not a member. False without a ring, because that is then unknown. */
   #isOrphaning(owner: NodeId): boolean {
     return this.#parts.ring.current() !== undefined && !isMember(owner, this.#parts.ring);
   }
 }
 
-/** How many members one log line names. */
+/** The maximum number of members listed in one log line. */
 const MAX_TOLD = 8;
 
-/** Returns how many were delivered. */
+/** Returns the number of hints delivered. */
 function recordDeliveries(deliveries: readonly Delivery[], round: Round): number {
   const delivered = deliveries.filter(({ fate }) => fate === "delivered").length;
   round.delivered += delivered;
@@ -286,37 +294,28 @@ function recordDeliveries(deliveries: readonly Delivery[], round: Round): number
   return delivered;
 }
 
-/**
- * Gives one hint to all nodes that must have it, and then removes its owner from the hint. The writer
- * carries that out (storage/writer/hints.ts).
- *
- * Invariant: an owner is removed from a hint only after each of its recipients (`recipientsOf`) has
- * acknowledged exactly that record from stable storage. If the ring has changed meanwhile and names others,
- * the hint stays.
- */
 export interface HintDeliveryDeps extends Runtime {
   readonly ring: KeepersRing;
   readonly store: HintStore;
-  /** Stores a record as this node's own: it may be a current owner of an orphan. Bounded in time. */
+  /** Stores a record locally, for when this node is itself an owner of an orphaned hint. Has a timeout. */
   readonly keepOwn: ReplicaStore["store"];
   readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
 }
 
 /**
- * What happened to one hint:
+ * The result of one delivery attempt:
  *
- * - "refused": its owner will never take it. It must not hold up other hints.
- * - "failed": the owner did not answer, or could not store it now.
- * - "delete_failed": the owner has it, but this node could not remove its hint. Its own disk failed or took
- *   too long.
- * - "record_lost": a marker whose record is gone was removed.
- * - "waiting": not all nodes that must have it are connected. Or its owner has it, but the node that gains
- *   the partition does not.
+ * - "rejected": the owner will never accept the hint. It must not block other hints.
+ * - "failed": the owner did not respond or could not store the record right now.
+ * - "delete_failed": the owner has the record, but deleting the local hint failed or timed out.
+ * - "record_lost": a hint marker whose record no longer exists was deleted.
+ * - "waiting": not all recipients are connected, or the owner has the record but the node that is gaining the
+ *   partition does not.
  */
 export type HintFate = AnswerFate | "delete_failed" | "record_lost" | "waiting";
 
-/** What one node's answer says about the hint. */
+/** The result of sending a hint to one node. */
 type AnswerFate = "delivered" | "refused" | "failed";
 
 const NEVER: ReadonlySet<StoreFailureCode> = new Set(["invalid_record", "key_collision", "record_too_large"]);
@@ -326,20 +325,20 @@ export function fateOfAnswer(stored: Stored): AnswerFate {
   return NEVER.has(stored.code) ? "refused" : "failed";
 }
 
-/** The fate of a hint that all of them must have. If no node was asked, it was not delivered. */
+/** Combines the results of all recipients. A hint that was sent to no node has not been delivered. */
 function fateOfAnswers(fates: readonly AnswerFate[]): AnswerFate {
   if (fates.length === 0 || fates.includes("failed")) return "failed";
   return fates.includes("refused") ? "refused" : "delivered";
 }
 
-/** True if the next batch can follow now. */
+/** Whether the next batch can follow immediately. */
 function mayGoOn(fates: readonly HintFate[]): boolean {
   return !fates.includes("failed") && !fates.includes("delete_failed");
 }
 
 export interface Delivery {
   readonly fate: HintFate;
-  /** Nodes that have not acknowledged it yet. Empty if the hint waits only for its own owner. */
+  /** The nodes that have not acknowledged the hint yet. Empty if it is waiting only for its own owner. */
   readonly waitingFor: readonly NodeId[];
 }
 
@@ -350,7 +349,16 @@ export class HintDelivery {
     this.#parts = parts;
   }
 
-  /** @param toSome true: if some current owners are away, the hint goes to the connected ones all the same */
+  /**
+   * Sends one hint to all its recipients, and then has the writer remove the owner from the hint
+   * (storage/writer/hints.ts).
+   *
+   * Invariant: an owner is removed from a hint only after each recipient (`findRecipients`) has acknowledged
+   * exactly that record from stable storage. If the ring has changed in the meantime and adds recipients, the
+   * hint stays.
+   *
+   * @param allowPartial whether to send the hint to the connected owners even if others are down
+   */
   async deliver(hint: KeptHint, owner: NodeId, toSome: boolean): Promise<Delivery> {
     const { position, record } = hint;
     if (record === undefined) return { fate: await this.#dropMarker(hint, owner), waitingFor: [] };
@@ -359,14 +367,14 @@ export class HintDelivery {
     const isForOwner = recipients[0] === owner;
     if (isForOwner && this.#isAway(owner)) return { fate: "waiting", waitingFor: [] };
     const away = recipients.filter((recipient) => this.#isAway(recipient));
-    // Reads ask its owner, so the owner does not wait for the node that gains the partition.
+    // Reads go to the hint's owner, so the owner does not wait for the node that is gaining the partition.
     if (away.length > 0 && !toSome && !isForOwner) return { fate: "waiting", waitingFor: away };
     const asked = recipients.filter((recipient) => !away.includes(recipient));
     const fates = await Promise.all(asked.map((recipient) => this.#give(recipient, position, record)));
     const unserved = [...away, ...asked.filter((_, i) => fates[i] !== "delivered")];
     const waitingFor = unserved.filter((recipient) => recipient !== owner);
     const fate = isForOwner ? fates[0]! : fateOfAnswers(fates);
-    // Its owner has it. So the node that gains the partition holds up only this hint, and none behind it.
+    // The owner has the record, so the gaining node delays only this hint and not the ones after it.
     if (fate === "delivered" && waitingFor.length > 0) return { fate: "waiting", waitingFor };
     if (fate !== "delivered") return { fate, waitingFor };
     const others = recipientsOf(owner, position, ring).filter((recipient) => !recipients.includes(recipient));
@@ -374,11 +382,11 @@ export class HintDelivery {
     return { fate: (await this.#isForgotten(hint, owner)) ? "delivered" : "delete_failed", waitingFor };
   }
 
-  /** If the connection is full with other hints, it waits for room. The next round may be minutes away. */
+  /** Retries while the send queue is full of other hints, because the next round may be minutes away. */
   async #give(recipient: NodeId, position: Uint8Array, record: Uint8Array, tries = 1): Promise<AnswerFate> {
     const { self, keepOwn, ring, rpc } = this.#parts;
     const current = ring.current();
-    // Checked in the same turn as the send. Members may have forgotten by now that this value was deleted.
+    // Checked synchronously with the send. After an eviction, members may have purged this key's tombstone.
     if (current === undefined || isGivenUp(current, self)) return "failed";
     if (recipient === self) return fateOfAnswer(await keepOwn({ position, record, hintFor: [] }));
     const options = { timeoutMs: HANDOFF.acknowledgeTimeoutMs, lane: "bulk" } as const;
@@ -392,7 +400,7 @@ export class HintDelivery {
     return response === undefined || isStale(response) ? "failed" : fateOfAnswer(response);
   }
 
-  /** Removes a marker whose record is lost. Other owners may have it, and anti-entropy finds that. */
+  /** Deletes a hint marker whose record is lost. If other owners have the record, anti-entropy repairs it. */
   async #dropMarker(hint: KeptHint, owner: NodeId): Promise<HintFate> {
     if (!(await this.#isForgotten(hint, owner))) return "delete_failed";
     this.#parts.observer.event({ kind: "hint_marker_dropped", peerId: owner });
@@ -409,18 +417,18 @@ export class HintDelivery {
 }
 
 /**
- * The nodes that must have what is kept for `owner` before the hint can be removed:
+ * Returns the nodes that must have the record before the hint for `owner` can be deleted:
  *
- * - If `owner` owns the partition: the owner, which comes first. If a ring change moves the partition, also
- *   the nodes that gain it.
- * - If it no longer owns the partition, or has left the ring: all owners, before and after a change under
- *   way. One of them is not enough, because a write that W nodes had acknowledged would depend on a single
- *   disk. This node may be among them.
- * - Without a ring: no node.
+ * - If `owner` owns the partition: that node first, followed by any nodes that a ring change is moving the
+ *   partition to.
+ * - If it no longer owns the partition or has left the ring: all owners before and after the current change,
+ *   possibly including this node. One would not be enough, because a write that W nodes acknowledged would
+ *   then depend on a single disk.
+ * - Without a ring: none.
  *
- * A node that gains the partition needs the hint for this reason. It may have compared its copies with
- * `owner` already, and with no other node that has the write. After the flip, reads would miss the write,
- * though no hint is left.
+ * A node that is gaining the partition needs the hint because it may already have synced with `owner` and
+ * with no other node that has the write. After the cutover, reads would then miss the write even though no
+ * hint is left.
  */
 function recipientsOf(owner: NodeId, position: Uint8Array, ring: KeepersRing): readonly NodeId[] {
   const current = ring.current();
@@ -439,7 +447,7 @@ export function isMember(node: NodeId, ring: RingState): boolean {
   return ring.current()?.members.some(({ id }) => id === node) ?? false;
 }
 
-/** How many hints are for nodes that the ring does not list. They go to the current owners. */
+/** Counts the hints for nodes that the ring does not list. These go to the current owners. */
 export function orphanedHints(byOwner: ReadonlyMap<string, number>, ring: Ring | undefined): number {
   const members = new Set<string>(ring?.members.map(({ id }) => id));
   let orphaned = 0;

@@ -16,23 +16,27 @@ import { areOwners } from "./anti-entropy/diff.ts";
 import { pullRecords, type RecordMovesDeps } from "./anti-entropy/sync.ts";
 
 /**
- * The slow full check. About once an interval, it reads all rows and leaves of this node's own data, a few
- * rows at a time. It compares them with what was written. It finds errors that no read and no exchange finds:
+ * The scrubber: a slow background check that reads all of this node's rows and Merkle leaves about once per
+ * interval, a few rows at a time, and verifies them. It finds errors that neither reads nor anti-entropy can
+ * detect:
  *
- * - A bit has flipped in a row that no client asks for. The row's digest, and with it the tree, still have
- *   the hash of the old bytes.
+ * - A bit has flipped in a row that no client reads. The row's digest, and therefore the tree, still reflect
+ *   the original bytes.
  * - A leaf is not the sum of its rows.
- * - A row will end, but is not in the list of due rows. So it would stay on disk.
+ * - A row will expire but is missing from the expiry index, so it would stay on disk.
  *
- * Wrong leaves are computed again, and such rows are listed again. Corrupt rows go to scrub.ts.
+ * Incorrect leaves are rebuilt and missing index entries restored. `CorruptRows` fetches corrupt rows from
+ * peer replicas.
  *
- * After a step over 1 % of the hash space, the scrub waits 1 % of the interval. So the pace does not depend
- * on the number of rows. The scrub begins at a random place, so a node that restarts every hour still gets
- * round.
+ * After a step that covers 1% of the hash space, the scrubber waits 1% of the interval, so its pace does not
+ * depend on the number of rows. It starts at a random position, so that a node that restarts every hour still
+ * covers everything eventually.
  *
- * If a place cannot be read twice, the scrub goes on at another random place. Once an hour at most, the
- * writer is asked to read such a place too. If an index has rotted, the writer builds it again.
+ * If a position fails twice, the scrubber continues from another random position. At most once an hour, it
+ * also asks the writer to read the failing position, which makes the writer rebuild a corrupt index.
  */
+
+
 interface ScrubDeps extends Runtime {
   readonly merkle: MerkleStore;
   readonly throttle: Throttle;
@@ -40,12 +44,12 @@ interface ScrubDeps extends Runtime {
   readonly onCorrupt: (position: Uint8Array) => void;
 }
 
-/** Rows that one query reads: some milliseconds of a reader thread with 1 KiB values. */
+/** Rows per query: a few milliseconds of reader thread time with 1 KiB values. */
 const ROWS_PER_STEP = 256;
-/** Pause before the first step, and after one that failed. */
+/** The delay before the first step and after a failed one. */
 const SETTLE_MS = 10_000;
 const POSITION_BYTES = 16;
-/** If an index is built again, the whole file is read while writes wait. So this is rare. */
+/** Rebuilding an index reads the entire file while writes wait, so it must be rare. */
 const REREAD_PAUSE_MS = 3_600_000;
 
 export class Scrub {
@@ -69,7 +73,7 @@ export class Scrub {
     for (;;) await sleep(await this.#step(), timers);
   }
 
-  /** Returns the pause before the next step, in milliseconds. */
+  /** Returns the delay before the next step, in milliseconds. */
   async #step(): Promise<number> {
     const { merkle, clock, throttle, scrubIntervalMs } = this.#parts;
     const startMs = clock.monotonicMs();
@@ -89,7 +93,7 @@ export class Scrub {
     return Math.max(throttle.pauseMs(startMs), share * scrubIntervalMs);
   }
 
-  /** Why leaves and lists could not be repaired; undefined if they were. */
+  /** Repairs leaves and index entries. Returns an error message, or undefined on success. */
   async #repaired({ rowsChecked, corrupt, leavesWrong, mislisted }: VerifyRead & { status: "read" }) {
     if (mislisted.length > 0) {
       const relisted = await this.#parts.merkle.relistRows(mislisted);
@@ -104,7 +108,9 @@ export class Scrub {
     return undefined;
   }
 
-  /** An index may have rotted on disk and be sound in the writer's memory. No write would ever find that. */
+  /**
+   * An index can be corrupt on disk but valid in the writer's cache, in which case no write would detect it.
+   */
   async #reread(after: Uint8Array | undefined): Promise<void> {
     const nowMs = this.#parts.clock.monotonicMs();
     if (nowMs < this.#rereadNotBeforeMs) return;
@@ -120,23 +126,23 @@ export class Scrub {
   }
 }
 
-/** Where in the hash space a position lies, from 0 to 1. */
+/** Maps a position to its fraction of the hash space, from 0 to 1. */
 function placeOf(position: Uint8Array): number {
   const top = ((position[0]! << 24) | (position[1]! << 16) | (position[2]! << 8) | position[3]!) >>> 0;
   return top / 2 ** 32;
 }
 
 /**
- * Fetches rows of this node that failed their check from co-owners. The tree does not show these rows,
- * because it is made of the digests that they once had. Each co-owner is asked in turn. If all were asked and
- * no co-owner has the row, the row is lost here, and that is reported. If a co-owner does not answer, it is
- * asked again later.
+ * The dependencies of `CorruptRows`, which fetches rows that failed their checksum from peer replicas.
+ * Anti-entropy cannot find these rows, because the Merkle tree is built from the digests that they originally
+ * had. The peer replicas are tried in turn, and one that does not respond is retried later. If none has the
+ * row, it is reported as lost.
  */
 interface CorruptRowsDeps extends PeerQuestionsDeps, RecordMovesDeps {
   readonly ring: RingState;
 }
 
-/** Further rows are dropped. The scrub finds them again. */
+/** Further rows are dropped from the queue. The scrubber finds them again. */
 const MAX_ROWS = 4_096;
 const FIRST_TRY_MS = 200;
 const NEXT_TRY_MS = 15_000;
@@ -144,7 +150,7 @@ const MAX_REPAIR_MS = 60_000;
 
 interface CorruptRow {
   readonly position: Uint8Array;
-  /** Co-owners that have no sound copy either. */
+  /** The peer replicas that have no valid copy either. */
   readonly askedInVain: Set<NodeId>;
 }
 
@@ -162,10 +168,10 @@ export class CorruptRows {
   found(position: Uint8Array): void {
     const name = position.join();
     if (this.#rows.size >= MAX_ROWS || this.#rows.has(name)) return;
-    // This is a copy, because positions are views of messages.
+    // Copied, because positions are views into messages.
     this.#rows.set(name, { position: position.slice(), askedInVain: new Set() });
-    // The first of several rows sets the timer. Those that follow at once are repaired with it. A row that
-    // waits for its next try must not make new ones wait.
+    // The first of several rows starts the timer, and those that follow shortly are repaired with it. A row
+    // that is waiting for a retry must not delay new ones.
     if (this.#isFoundMeanwhile) return;
     this.#isFoundMeanwhile = true;
     if (!this.#isRepairing) this.#arm(FIRST_TRY_MS);
@@ -229,7 +235,10 @@ export class CorruptRows {
     this.#parts.observer.event({ kind: "corrupt_row_lost", partition, isOwner });
   }
 
-  /** Empty if this node does not own the partition. Then the row is misplaced, and the owners have theirs. */
+  /**
+   * Empty if this node does not own the partition, since the row is then misplaced and the owners have their
+   * own.
+   */
   #coOwnersOf({ position }: CorruptRow): NodeId[] {
     const { ring, self } = this.#parts;
     if (ring.current() === undefined) return [];

@@ -26,40 +26,44 @@ import {
 } from "./gc-protocol.ts";
 
 /**
- * The seal rounds of one node, which forget what the clock alone cannot. gc-protocol.ts says when that is
- * safe. Once an interval, the node walks over the partitions of which it is the first owner. It puts up to
- * `MAX_GROUPS` groups of rows through a round at once, because most of a round is its pause. While a member
- * is away, no round begins.
+ * Tombstone garbage collection. Purges tombstones that expiry alone never removes, and prunes idle vector
+ * clock entries. See gc-protocol.ts for the safety argument.
  *
- * A round leaves nothing on disk but its number. If it ends early, or is lost with its process, a later sweep
- * begins again. Rows that some members have forgotten and others have not are garbage for that sweep.
+ * Once per interval, each node scans the partitions for which it is the first owner. A round handles up to
+ * `MAX_GROUPS` groups of rows together, because most of its duration is the grace period. No round starts
+ * while a member is down.
+ *
+ * A round persists nothing but its GC epoch. If it is aborted or its process dies, a later scan starts over,
+ * and also collects the rows that only some members have purged.
  */
+
+
 export interface TombstoneGcDeps extends Omit<SealServerDeps, "store"> {
   readonly store: SealStore;
   readonly throttle: Throttle;
-  /** In cluster time. Values that ended by then are over (expiry.ts). */
+  /** The cluster time up to which values count as expired for good (expiry.ts). */
   readonly overMs: () => number;
   readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
-  /** Nodes that have left the ring. They may still have copies or hints that come to members. */
+  /** Nodes that have left the ring but may still hand off data or hints to members. */
   readonly departed: () => readonly NodeId[];
   readonly settings: NodeSettings;
 }
 
-/** How the last round that this node began has ended. */
+/** The result of the last round that this node initiated. */
 export interface LastRound {
   readonly ageMs: number;
   readonly outcome: SealResult;
-  /** The node that was the reason; undefined if there was no reason, or no single node. */
+  /** The node that caused the round to abort, if a single node did. */
   readonly node: NodeId | undefined;
-  /** Rows that were asked about, and rows that all members were told to forget. */
+  /** The number of rows that were checked, and the number that all members were told to purge. */
   readonly asked: number;
   readonly sealed: number;
 }
 
-/** A round has at most this number of groups, each with at most `MAX_SEALED_AT_ONCE` rows. */
+/** The maximum number of groups per round. Each has at most `MAX_GC_BATCH_ROWS` rows. */
 const MAX_GROUPS = 8;
-/** Clocks drift, so the pause is longer by this factor. */
+/** Extends the grace period to allow for clock drift. */
 const PAUSE_MARGIN = 1.01;
 
 type Ended = Omit<LastRound, "ageMs">;
@@ -81,7 +85,7 @@ export class TombstoneGc {
     this.#calls = new SealCalls({ ...parts, server });
   }
 
-  /** Runs until the process ends. */
+  /** Runs until the process exits. */
   start(): void {
     if (this.#parts.settings.tombstoneGcIntervalMs > 0) void this.#run();
   }
@@ -92,7 +96,7 @@ export class TombstoneGc {
     return { ...ended, ageMs: this.#nowMs() - endedMs };
   }
 
-  /** The intervals are random so that nodes that started together do not stay in step. */
+  /** The intervals are randomized so that nodes that started together drift apart. */
   async #run(): Promise<never> {
     const { timers, random, settings } = this.#parts;
     await sleep(random.below(settings.tombstoneGcIntervalMs), timers);
@@ -118,7 +122,7 @@ export class TombstoneGc {
     }
   }
 
-  /** Why no round would succeed, as far as this node knows by itself. */
+  /** Returns a locally known reason why a round cannot succeed, if there is one. */
   #hindrance(): Pick<Ended, "outcome" | "node"> | undefined {
     const { ring, self, isReachable, isRecovering } = this.#parts;
     if ((ring.current()?.change ?? null) !== null) return { outcome: "changing", node: undefined };
@@ -127,7 +131,7 @@ export class TombstoneGc {
     return away && { outcome: "silent", node: away.id };
   }
 
-  /** Undefined if rows cannot be read. The scrub reports why. */
+  /** Returns undefined if rows cannot be read. The scrubber reports the cause. */
   async #gather(sweep: SealableSweep): Promise<readonly SealedRow[][] | undefined> {
     const gathered = new SealGroups();
     while (!sweep.isDone && gathered.groups.length < MAX_GROUPS) {
@@ -178,13 +182,24 @@ export class TombstoneGc {
     };
   }
 
-  /** Runs between the passes. Resolves to undefined if all members have passed the round. */
+  /**
+   * Runs between the passes: advances the GC epoch of every database to `reached`, waits for the grace
+   * period, and then advances it to `passed`. Resolves to undefined if all members have passed the round.
+   *
+   * A database that is later restored from a backup older than the first pass has reached less than all
+   * others have passed, which any member that it contacts can detect (repair/recovery/stale-data.ts).
+   *
+   * Invariant: both updates happen between the passes, so that the second pass detects any member that has
+   * restarted since the first. Such a member may be running on an older disk, and may have learned from
+   * others of a round that its data had not reached.
+   */
   async #pauseAndStamp(pauseMs: number, digest: string): Promise<Unstamped | undefined> {
     const members = this.#asked().map(({ id }) => id);
     const reached = await reachRound(members, this.#parts.clock.wallMs(), this.#calls);
     if ("reason" in reached) return reached;
     await sleep(pauseMs, this.#parts.timers);
-    // A node that joined during the pause may not have reached the round, and would then count as stale.
+    // A node that joined during the grace period may not have reached the round, and would then count as
+    // stale.
     if (this.#parts.ring.hash() !== digest) return { node: undefined, reason: "changing" };
     return passRound(members, reached.round, this.#calls);
   }
@@ -234,7 +249,7 @@ export class TombstoneGc {
     return { answers, marks, declined };
   }
 
-  /** If a member is not reached, it keeps its rows. They are garbage for a later round. */
+  /** A member that cannot be reached keeps its rows, which a later round collects. */
   async #tell(rows: readonly SealedRow[]): Promise<void> {
     if (rows.length === 0) return;
     await Promise.all(this.#asked().map(({ id }) => this.#calls.ask(id, { kind: "seal", rows })));
@@ -255,24 +270,24 @@ function coveredOf(rows: readonly SealedRow[], pass: Pass): SealedRow[] {
   return pass.kind === "passed" ? pass.covered.map((index) => rows[index]!) : [];
 }
 
-/** A member that answered that it cannot take part was not silent. */
+/** Distinguishes a member that rejected the request from one that timed out. */
 function orDeclined(pass: Pass, declined: ReadonlySet<NodeId>): Pass {
   if (pass.kind === "passed" || pass.node === undefined || !declined.has(pass.node)) return pass;
   return { ...pass, reason: "declined" };
 }
 
 /**
- * The side of a seal round that answers, also to this node's own questions. Between the passes, it keeps only
- * the writer's watch over the rows. It works on few requests at once and declines others.
+ * The dependencies of `GcServer`, which handles GC requests, including this node's own. Its only state
+ * between the passes is the writer's watch on the rows. It limits concurrent requests and rejects the excess.
  */
 export interface SealServerDeps extends Runtime {
   readonly ring: RingState;
   readonly store: Pick<SealStore, "askSealed">;
-  /** Forgets rows in the store and in any cache before it. */
+  /** Purges rows from the store and from any cache in front of it. */
   readonly seal: SealStore["seal"];
   /**
-   * Sets the seal clocks of the databases forward. Resolves to the round that they had reached before, or to
-   * undefined if the clock was rejected or could not be written.
+   * Advances the GC epochs of the databases. Resolves to the round that they had reached before, or to
+   * undefined if the update was rejected or could not be written.
    */
   readonly stamp: (clock: SealClock) => Promise<number | undefined>;
   readonly isRecovering: () => boolean;
@@ -280,7 +295,6 @@ export interface SealServerDeps extends Runtime {
   readonly settings: NodeSettings;
 }
 
-/** Requests worked on at once. */
 const MAX_SERVED = 4;
 
 export class SealServer {
@@ -321,7 +335,7 @@ export class SealServer {
     return {
       status: "answered",
       ring: ring.hash(),
-      // Asked after the store, so that a loss that was found meanwhile counts too.
+      // Read after the store has responded, so that a loss detected in the meantime is included.
       isRecovering: this.#parts.isRecovering(),
       steadyMs: Math.floor(this.#parts.steadyMs()),
       pauseMs: Math.ceil(tombstoneGcGraceMs(settings)),
@@ -348,7 +362,7 @@ export class SealServer {
 
 const noAnswer = { status: "failed", message: WRITE_TIMED_OUT } as const;
 
-/** Requests of a seal round to members, this node included, on the bulk lane. All can be repeated. */
+/** The dependencies of `GcClient`, which sends idempotent GC requests to members, including this node. */
 export interface SealCallsDeps extends Runtime {
   readonly rpc: Rpc;
   readonly server: SealServer;
@@ -365,7 +379,7 @@ export class SealCalls {
     this.#parts = parts;
   }
 
-  /** Undefined if the member was silent. Takes half a minute at most. */
+  /** Resolves to undefined if the member did not respond. Takes about half a minute at most. */
   async ask(member: NodeId, request: SealRequest): Promise<SealReply | undefined> {
     let reply: SealReply | undefined;
     for (let attempt = 1; attempt <= MAX_ATTEMPTS; attempt++) {
@@ -383,21 +397,11 @@ export class SealCalls {
   }
 }
 
-/**
- * Before a round makes members forget anything, the databases of all members note its number. After the first
- * pass, each database has `reached` the round. A pause later, each has `passed` it. If a database is restored
- * later from a copy older than the first pass, it has reached less than all others have passed. Any member
- * that it meets can see that (repair/recovery/stale-data.ts).
- *
- * Invariant: both stamps come between the passes. The second pass finds members that have restarted since the
- * first. Such a member may run on an older disk. It may have heard from others of a round that its copies had
- * not reached.
- */
 
 /**
- * Returns the number that all members have reached now. It is greater than any number that a member had
- * reached before, so no older copy has it. If the time of day is greater, the number is the time of day.
- * People can read it, and a cluster that was restored as a whole uses no number twice.
+ * Picks a new GC epoch and has all members reach it. The epoch is greater than any that a member had reached
+ * before, so no older backup has it. It is the current wall time whenever that is greater, which makes it
+ * human-readable and keeps a cluster that was restored as a whole from reusing an epoch.
  */
 export async function reachRound(
   members: readonly NodeId[],
@@ -411,13 +415,13 @@ export async function reachRound(
     if (stamped.reachedBefore < round) return { round };
     round = stamped.reachedBefore + 1;
   }
-  // Other rounds stamp at the same time, again and again.
+  // Concurrent rounds keep advancing the epoch.
   return { node: undefined, reason: "declined" };
 }
 
 /**
- * Call it a pause after `reachRound`, so that nodes that are about to join have heard of the round. Returns
- * undefined if all members have passed it.
+ * Has all members pass the round, and resolves to undefined on success. Call it a grace period after
+ * `reachRound`, so that nodes that are about to join have learned of the round.
  */
 export async function passRound(
   members: readonly NodeId[],
@@ -428,7 +432,7 @@ export async function passRound(
   return "reason" in stamped ? stamped : undefined;
 }
 
-/** Why there is no round. `node` is the node that was the reason, if there is one. */
+/** Why a round was aborted, and the node that caused it, if any. */
 export interface Unstamped {
   readonly node: NodeId | undefined;
   readonly reason: NoRoundReason;
@@ -436,7 +440,7 @@ export interface Unstamped {
 
 const MAX_STAMP_ATTEMPTS = 5;
 
-/** Returns the greatest number that a member had reached before. */
+/** Returns the highest epoch that any member had reached before. */
 async function stampAll(
   members: readonly NodeId[],
   clock: SealClock,
@@ -453,8 +457,8 @@ async function stampAll(
 }
 
 /**
- * One walk over the partitions of which this node is the first owner. It reads the rows that are listed for
- * seal rounds (storage/writer/gc.ts). A step reads few rows, and the caller pauses after each step.
+ * `CollectableScan` reads the GC candidates (storage/writer/gc.ts) of the partitions for which this node is
+ * the first owner. Each step reads only this many rows, and the caller throttles between steps.
  */
 const ROWS_PER_STEP = 512;
 const BYTES_PER_GROUP = 512 * 1024;
@@ -465,7 +469,7 @@ export class SealableSweep {
 
   readonly #overMs: number;
 
-  /** @param overMs values that ended by then are over */
+  /** @param expiredBeforeMs the cluster time up to which values count as expired for good */
   constructor(store: Pick<SealStore, "sealableRows">, ring: RingState, self: NodeId, overMs: number) {
     this.#store = store;
     this.#overMs = overMs;
@@ -476,7 +480,7 @@ export class SealableSweep {
     return this.#ranges.length === 0;
   }
 
-  /** Returns some rows, ascending; often an empty list. */
+  /** Returns the next rows in order. The list is often empty. */
   async step(): Promise<SealableRead> {
     const range = this.#ranges[0];
     if (range === undefined) return { status: "read", rows: [], next: undefined };
@@ -488,7 +492,7 @@ export class SealableSweep {
   }
 }
 
-/** Neighbouring partitions are joined to one range. */
+/** Returns the ranges of the partitions whose first owner is `self`, merging adjacent ones. */
 function rangesOf(ring: RingState, self: NodeId): { after: Uint8Array; before: Uint8Array }[] {
   const count = ring.current()?.parameters.partitions ?? 0;
   const ranges: { first: number; end: number }[] = [];
@@ -502,19 +506,19 @@ function rangesOf(ring: RingState, self: NodeId): { after: Uint8Array; before: U
   return ranges.map(({ first, end }) => ({ after: boundOf(first * leaves), before: boundOf(end * leaves) }));
 }
 
-/** Collects rows into groups. One question asks about one group. */
+/** Batches rows into groups, one per request. */
 export class SealGroups {
   readonly groups: SealedRow[][] = [];
   #bytes = Infinity;
 
   add(row: SealedRow): void {
     const bytes = sealedRowShape.maxBytes(row);
-    // A single row makes a group, whatever its size.
+    // A single row always fits in a new group, whatever its size.
     if (this.#bytes + bytes > BYTES_PER_GROUP || this.groups.at(-1)!.length >= MAX_SEALED_AT_ONCE) {
       this.groups.push([]);
       this.#bytes = 0;
     }
-    // These are copies. The views would keep the whole message of a reader in memory.
+    // Copied, because the views would keep the reader's entire message in memory.
     const { bucket, key, position } = row;
     this.groups
       .at(-1)!

@@ -3,40 +3,43 @@ import type { NodeId } from "../node-id.ts";
 import type { RingMember } from "./ring.ts";
 
 /**
- * Decides which member owns which partition (Dynamo §6.2, strategy 3: Q equal parts, Q/S of them for each of
- * S nodes).
+ * The claim algorithm, which assigns partitions to members (Dynamo §6.2, strategy 3: Q equal partitions, Q/S
+ * for each of S nodes).
  *
- * Each member has a quota. Loads differ by at most one inside a zone, and across zones of equal size. A new
- * ring is laid out from nothing. In a changed ring, members above their quota and members that left give up
- * partitions. Members below their quota get them. Nothing else moves, except for the repairs below.
+ * Each member has a quota. Loads differ by at most one within a zone, and across zones of equal size. A new
+ * ring is laid out from scratch. In a changed ring, partitions move from members that left or exceed their
+ * quota to members below their quota. Nothing else moves, except for the repairs described below.
  *
- * A *clash* is two partitions less than N apart with the same owner. With at least N zones, owners in the
- * same zone clash too. With fewer zones, N partitions in a row that miss a zone are a clash. The walk in
- * preference-list.ts skips clashes. So they make the copies less even, but never cost a copy.
+ * A *spacing violation* is a pair of partitions less than N apart that have the same owner or, with at least
+ * N zones, owners in the same zone. With fewer zones, a run of N consecutive partitions that misses a zone is
+ * a violation too. The walk in preference-list.ts skips over violations, so they skew the distribution of
+ * replicas but never reduce their number.
  *
- * A new ring has no clash if the quotas allow it (proof: `layOut`). That is so in two cases:
+ * A new ring has no violations if the quotas allow it (see `layOut` for the proof), which is the case if:
  *
- * - There are no zones, and ceil(Q/S) ≤ floor(Q/N).
- * - There are at least N zones, and no quota of a zone is above floor(Q/N).
+ * - there are no zones and ceil(Q/S) ≤ floor(Q/N), or
+ * - there are at least N zones and no zone's quota exceeds floor(Q/N).
  *
- * After a change, exchanges of owners remove clashes, with at most `maxRepairMoves` further moves.
+ * After a change, violations are repaired by swapping owners, with at most `maxRepairMoves` extra moves.
  *
- * The result is deterministic: the order of `members` does not matter.
+ * The result is deterministic and does not depend on the order of `members`.
  */
+
+
 interface ClaimInput {
-  /** Q, at least N. */
+  /** Q, which must be at least N. */
   readonly partitions: number;
   /** N. */
   readonly replicas: number;
-  /** The future owners: at least one, in any order, with distinct ids. */
+  /** The members of the new ring: at least one, in any order, with distinct IDs. */
   readonly members: readonly Pick<RingMember, "id" | "zone">[];
-  /** The current owner of each partition. Ids that are not in `members` have left. */
+  /** The current owner of each partition. IDs that are not in `members` have left the ring. */
   readonly previousOwners?: readonly NodeId[];
-  /** Most moves for repairs, as a fraction of the moves that the change needs. Default: `maxRepairMoves`. */
+  /** Limits the extra moves for repairs to this fraction of the required moves. Default: `maxRepairMoves`. */
   readonly repairPart?: number;
 }
 
-/** Returns the owner of each partition, as an index into the members in ascending order of id. */
+/** Returns the owner of each partition, as an index into the members sorted by ID. */
 export function claim({ partitions, replicas, members, previousOwners, repairPart }: ClaimInput): number[] {
   const sorted = [...members].sort((a, b) => (a.id < b.id ? -1 : 1));
   invariant(sorted.length > 0, "a claim needs at least one member");
@@ -60,19 +63,20 @@ export function claim({ partitions, replicas, members, previousOwners, repairPar
 }
 
 /**
- * The first layout of a ring. Imagine the ring cut into k = floor(Q/N) rows of at least N partitions, written
- * one below the other. Fill this grid column by column, one colour after another, the largest first. A colour
- * is a zone, or a member if there is only one zone.
+ * Lays out a new ring. Picture the ring cut into k = floor(Q/N) rows of at least N partitions, stacked into a
+ * grid. The grid is filled column by column, one group after another, largest first. A group is a zone, or a
+ * single member if there is only one zone.
  *
- * A colour of quota q ≤ k then never comes twice within N partitions:
+ * A group with quota q ≤ k then never appears twice within N partitions:
  *
- * - Down a column it comes once in each row. Rows are at least N long, also from the last row to the first.
- * - A colour may continue at the top of the next column. Then q < k, because colours with q = k come first
- *   and fill whole columns. So it ends at least two rows above the row where it began, and the two places are
- *   at least 2N−1 apart.
- * - From the bottom of one column to the top of the next, the distance is one more than a row.
+ * - Within a column it appears once per row. Rows are at least N long, including the wraparound from the last
+ *   row to the first.
+ * - A group may continue at the top of the next column. In that case q < k, because groups with q = k come
+ *   first and fill whole columns. It therefore ends at least two rows above the row where it started, and
+ *   those two positions are at least 2N−1 apart.
+ * - The distance from the bottom of one column to the top of the next is one more than a row.
  *
- * The members of a zone then take its partitions in turns.
+ * Each zone's partitions are then distributed round-robin among its members.
  */
 function layOut(plan: ClaimPlan, quotas: Int32Array): void {
   const byZone = plan.zoneCount > 1;
@@ -94,7 +98,7 @@ function zoneMembers(plan: ClaimPlan): number[][] {
   return zones;
 }
 
-/** The partitions in the order of the grid's columns. */
+/** Returns the partitions in column-major order of the grid. */
 function gridColumns(plan: ClaimPlan): number[] {
   const { partitionCount, span } = plan;
   const rows =
@@ -116,9 +120,7 @@ function gridColumns(plan: ClaimPlan): number[] {
   return order;
 }
 
-/**
- * In ring order, each partition goes to the member of its zone that has waited longest and has quota left.
- */
+/** In ring order, assigns each partition to the next member of its zone that has quota left. */
 function takeTurns(plan: ClaimPlan, membersAt: readonly (readonly number[])[], quotas: Int32Array): void {
   const left = Int32Array.from(quotas);
   const turns = new Map<readonly number[], number>();
@@ -133,11 +135,11 @@ function takeTurns(plan: ClaimPlan, membersAt: readonly (readonly number[])[], q
 }
 
 /**
- * Brings every member to its quota with the fewest moves. A partition moves only if its owner has left or is
- * above its quota. It moves only to a member below its quota.
+ * Brings every member to its quota with the fewest moves. A partition moves only if its owner has left or
+ * exceeds its quota, and only to a member below its quota.
  *
- * A member that gains T partitions takes them about Q/T apart, each where it clashes least. This spreads the
- * copies too: those of a partition are on the owners of the next N−1 partitions.
+ * A member that gains T partitions takes them about Q/T apart, each where it adds the fewest violations. This
+ * also spreads the replicas, because a partition is replicated on the owners of the next N−1 partitions.
  */
 function moveToQuotas(plan: ClaimPlan, quotas: Int32Array): void {
   const spare = spares(plan, quotas);
@@ -158,21 +160,21 @@ function moveToQuotas(plan: ClaimPlan, quotas: Int32Array): void {
   });
 }
 
-/** Number of partitions that each member has to give up. */
+/** Returns how many partitions each member owns beyond its quota. */
 function spares(plan: ClaimPlan, quotas: Int32Array): Int32Array {
   return plan.loads().map((load, member) => Math.max(0, load - quotas[member]!));
 }
 
 interface Wish {
   readonly member: number;
-  /** Where on the ring the partition should lie. */
+  /** The ideal position of the partition on the ring. */
   readonly target: number;
   readonly spare: Int32Array;
 }
 
 /**
- * Finds the partition on offer that adds the least clash. Among equal ones, one without an owner comes first,
- * then the nearest to the target.
+ * Finds the available partition that adds the fewest violations. Ties go to an unowned partition first, and
+ * then to the one nearest the target.
  */
 function bestFor(plan: ClaimPlan, { member, target, spare }: Wish): number {
   let best = -1;
@@ -195,13 +197,13 @@ function bestFor(plan: ClaimPlan, { member, target, spare }: Wish): number {
 }
 
 /**
- * Number of partitions that each member should own. First the zones share the ring in proportion to their
- * members. Then the members of a zone share its partitions evenly. A remainder goes to those that already own
- * most, so that it does not move.
+ * Computes how many partitions each member should own. The ring is divided among the zones in proportion to
+ * their size, and each zone's share is divided evenly among its members. Remainders go to those that already
+ * own the most, so that they do not move.
  *
- * The shares of zones have bounds, so that copies are in different zones. With at least N zones, none may
- * have more than floor(Q/N) partitions. With fewer zones, each needs ceil(Q/N), otherwise some run of N
- * partitions misses it.
+ * Zone shares are bounded to keep replicas in different zones. With at least N zones, no zone may have more
+ * than floor(Q/N) partitions. With fewer zones, each needs ceil(Q/N), or some run of N partitions would miss
+ * it.
  */
 function planQuotas(plan: ClaimPlan): Int32Array {
   const loads = plan.loads();
@@ -232,7 +234,7 @@ function planQuotas(plan: ClaimPlan): Int32Array {
   return quotas;
 }
 
-/** Partitions of each zone as fractions, in proportion to `sizes` and within the bounds. Their sum is Q. */
+/** Returns each zone's fractional share of the Q partitions, proportional to `sizes` within the bounds. */
 function zoneShares(plan: ClaimPlan, sizes: readonly number[]): number[] {
   const { partitionCount: total, span, zoneCount } = plan;
   const most = plan.zonesSuffice ? Math.max(Math.floor(total / span), total / zoneCount) : total;
@@ -249,7 +251,7 @@ function zoneShares(plan: ClaimPlan, sizes: readonly number[]): number[] {
   }
 }
 
-/** Rounds the shares so that their sum is `total`. Those with the greatest load are rounded up first. */
+/** Rounds the shares so that they sum to `total`. Those with the highest load are rounded up first. */
 function roundToTotal(shares: readonly number[], loads: readonly number[], total: number): number[] {
   const rounded = shares.map((share) => Math.floor(share + 1e-9));
   const hungry = shares
@@ -261,27 +263,16 @@ function roundToTotal(shares: readonly number[], loads: readonly number[], total
   return rounded;
 }
 
-/**
- * The state of a claim: who owns each partition so far, and how much that clashes with the owners nearby.
- * Everything is an index: partitions in ring order, members by id, zones by name.
- *
- * The clash of a partition is a sum over the partitions less than N away:
- *
- * - A partition with the same owner counts two.
- * - With at least N zones, another owner in the same zone counts one.
- * - With fewer zones, each run of N partitions counts the zones that it misses.
- *
- * Partitions without an owner never clash.
- */
+/** Marks a partition without an owner. `ClaimPlan` uses indexes: members sorted by ID, zones by name. */
 const UNOWNED = -1;
 
 class ClaimPlan {
-  /** min(N, members): this number of partitions in a row should have distinct owners. */
+  /** min(N, members): this many consecutive partitions should have distinct owners. */
   readonly span: number;
   readonly partitionCount: number;
   readonly memberCount: number;
   readonly zoneCount: number;
-  /** The zone of each member. Zones are numbered in the order of their names. */
+  /** The zone of each member. Zones are numbered in order of name. */
   readonly zoneOf: Int32Array;
   /** The owners before the claim. */
   readonly previous: Int32Array;
@@ -319,24 +310,33 @@ class ClaimPlan {
     return [...this.#owners];
   }
 
-  /** Number of partitions that have another owner than before the claim. */
+  /** The number of partitions whose owner has changed since the start of the claim. */
   moves(): number {
     return this.#owners.filter((owner, partition) => owner !== this.previous[partition]).length;
   }
 
-  /** True if N partitions in a row can be in N zones. */
+  /** Whether there are enough zones to place N consecutive partitions in N different ones. */
   get zonesSuffice(): boolean {
     return this.zoneCount >= this.span;
   }
 
-  /** Number of partitions that each member owns. */
+  /** The number of partitions that each member owns. */
   loads(): Int32Array {
     const loads = new Int32Array(this.memberCount);
     for (const owner of this.#owners) if (owner !== UNOWNED) loads[owner]!++;
     return loads;
   }
 
-  /** The clash that `partition` would have if `member` owned it. 0 means no clash. */
+  /**
+   * Scores the spacing violations that `partition` would have if `member` owned it; 0 means none. The score
+   * is a sum over the partitions less than N away:
+   *
+   * - A partition with the same owner counts 2.
+   * - With at least N zones, a different owner in the same zone counts 1.
+   * - With fewer zones, each run of N partitions counts the number of zones that it misses.
+   *
+   * Unowned partitions never count.
+   */
   clash(partition: number, member: number): number {
     const zone = this.zoneOf[member]!;
     let clashes = 0;
@@ -353,7 +353,9 @@ class ClaimPlan {
     return this.zonesSuffice && this.zoneOf[neighbour] === zone ? 1 : 0;
   }
 
-  /** Sum over all runs of N partitions with this one: missing zones for which no free partition is left. */
+  /**
+   * Over all runs of N that include this partition, counts the missing zones that no unowned slot can fill.
+   */
   #missedZones(partition: number, zone: number): number {
     if (this.zoneCount === 1) return 0;
     let missed = 0;
@@ -384,11 +386,11 @@ function bitsIn(mask: number): number {
 }
 
 /**
- * Removes clashes that a change left, and older ones. Two partitions exchange their owners if that reduces
- * the clashes. So the loads stay as they are.
+ * Repairs spacing violations, both new and preexisting, by swapping the owners of two partitions whenever
+ * that lowers the score. Swaps leave the loads unchanged.
  *
- * Partitions that move anyway are exchanged for free. Of the others, at most `maxMoves` move. Each exchange
- * reduces the sum of clashes, so the loop ends.
+ * Partitions that are moving anyway are swapped for free; at most `maxMoves` others move. The loop terminates
+ * because every swap lowers the total score.
  */
 function removeClashes(plan: ClaimPlan, maxMoves: number): void {
   if (plan.memberCount <= plan.span) return;
@@ -406,12 +408,10 @@ function removeClashes(plan: ClaimPlan, maxMoves: number): void {
   }
 }
 
-/**
- * Most exchanges to consider: some hundred milliseconds. Only clashes that cannot be avoided take that long.
- */
+/** Bounds the search to a few hundred milliseconds. Only unavoidable violations make it run that long. */
 const MAX_LOOKS = 2_000_000;
 
-/** Usual limit of additional moves, beyond those of the change itself: one member's share of the ring. */
+/** The default limit on moves beyond those that the change requires: one member's share of the ring. */
 function maxRepairMoves(plan: Pick<ClaimPlan, "partitionCount" | "memberCount">): number {
   return Math.ceil(plan.partitionCount / plan.memberCount);
 }
@@ -422,7 +422,7 @@ interface Budget {
 }
 
 /**
- * Finds the exchange that reduces clashes most, then moves least. Its moves are subtracted from the budget.
+ * Finds the swap that lowers the score most, with ties going to fewer moves, and charges it to the budget.
  */
 function bestExchange(plan: ClaimPlan, partition: number, budget: Budget): number | undefined {
   const owner = plan.ownerOf(partition);
@@ -446,7 +446,7 @@ function bestExchange(plan: ClaimPlan, partition: number, budget: Budget): numbe
   return best?.other;
 }
 
-/** Additional moves if `member` gets this partition: 1, 0, or −1 if it goes back to its previous owner. */
+/** The extra moves if `member` gets this partition: 1, 0, or −1 if it returns to its previous owner. */
 function extraMoves(plan: ClaimPlan, partition: number, member: number): number {
   const before = plan.previous[partition]!;
   if (before === UNOWNED) return 0;

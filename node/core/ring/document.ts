@@ -25,10 +25,12 @@ import {
 } from "./ring.ts";
 
 /**
- * The ring as bytes. Two nodes agree on a ring if they agree on the digest of its canonical bytes. These are
- * JSON without spaces: the known fields in a fixed order, then all others by name.
+ * Encoding and validation of the ring document. Two nodes agree on a ring if they agree on the digest of its
+ * canonical encoding: JSON without whitespace, with the known fields in a fixed order followed by all others
+ * sorted by name.
  *
- * Unknown fields are kept. A newer peer may have added them, and each reader must get the same digest.
+ * Unknown fields are preserved, because a newer peer may have added them and every node must compute the same
+ * digest.
  */
 
 const FIELDS = [
@@ -61,11 +63,11 @@ const BUCKET = [
   "conflicts",
 ] as const satisfies readonly (keyof BucketSettings)[];
 
-/** Longer documents are refused unread. 65,536 partitions and 10,000 members take less than 2 MiB. */
+/** Larger documents are rejected unparsed. 65,536 partitions and 10,000 members take less than 2 MiB. */
 const MAX_RING_BYTES = 4 * 1024 * 1024;
 const utf8 = new TextEncoder();
 
-/** Canonical bytes: equal documents have equal bytes, in whatever order their fields came. */
+/** The canonical encoding: equal documents have equal bytes, regardless of field order. */
 export function ringBytes(ring: Ring): Uint8Array {
   const document = {
     ...ring,
@@ -77,12 +79,12 @@ export function ringBytes(ring: Ring): Uint8Array {
   return utf8.encode(JSON.stringify(ordered(document, FIELDS)));
 }
 
-/** Throws RingInvalid, which names the field, unless the bytes are a complete ring of a known format. */
+/** Throws RingInvalid, naming the field, unless the bytes are a complete ring in a known format. */
 export function parseRing(bytes: Uint8Array): Ring {
   return checkRing(parseDocument(bytes, MAX_RING_BYTES, RingInvalid));
 }
 
-/** Hex MD5 of the canonical bytes, 32 characters. */
+/** The hex MD5 of the canonical encoding (32 characters). */
 export function ringDigest(ring: Ring, hash: Digester): string {
   return toHex(hash.md5(ringBytes(ring)));
 }
@@ -98,7 +100,7 @@ export interface Formation {
   readonly parameters: RingParameters;
 }
 
-/** The first ring of a cluster, with the ring store of each member. Throws RingInvalid. */
+/** Builds the first ring of a cluster, given each member's ring store ID. Throws RingInvalid. */
 export function formedRing(
   { clusterId, members, parameters }: Formation,
   ringStores: ReadonlyMap<NodeId, string>,
@@ -130,7 +132,7 @@ function ordered(value: object, first: readonly string[]): object {
   ]);
 }
 
-/** The same value with the fields of all objects in order of their names. */
+/** Returns the value with the keys of all objects sorted, recursively. */
 function sorted(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(sorted);
   if (typeof value !== "object" || value === null) return value;
@@ -153,9 +155,9 @@ export class RingInvalid extends InvalidField {
   }
 }
 
-/** Larger rings were not tested. Preference lists grow with partitions times members. */
+/** Larger rings are untested. Preference lists grow with partitions × members. */
 const MAX_MEMBERS = 10_000;
-/** As common/api/http.ts has them for clients. */
+/** These limits match the client API's (common/api/http.ts). */
 export const MAX_BUCKET_BYTES = 255;
 export const MAX_TTL_SECONDS = 315_360_000;
 
@@ -221,17 +223,17 @@ const checkRingFields = validator(
   RingInvalid,
 );
 
-/** A ring inside another document. Validation throws RingInvalid, which names the field within the ring. */
+/** A ring embedded in another document. Validation throws RingInvalid, naming the field within the ring. */
 export const ringSchema = Type.Unsafe<Ring>(
   Type.Refine(Type.Unknown(), (value) => checkRing(value) === value),
 );
 
 /**
- * Returns the value if it is a complete and consistent ring document, with its unknown fields. Otherwise
- * throws RingInvalid for the first wrong field.
+ * Returns the value, including any unknown fields, if it is a complete and consistent ring document.
+ * Otherwise throws RingInvalid for the first invalid field.
  */
 export function checkRing(value: unknown): Ring {
-  // The format comes first, because another format may have entirely different fields.
+  // Check the format first, because another format may have entirely different fields.
   checkFormat(value);
   const ring: Ring = checkRingFields(value);
   checkAscending(
@@ -262,7 +264,7 @@ export function checkBuckets(value: unknown): readonly BucketSettings[] {
   return buckets;
 }
 
-/** True for 1 to 255 bytes of well-formed Unicode. */
+/** Whether the name is 1 to 255 bytes of well-formed UTF-8. */
 export function isBucketName(name: string): boolean {
   return name !== "" && !/\p{Surrogate}/u.test(name) && utf8.encode(name).length <= MAX_BUCKET_BYTES;
 }
@@ -275,7 +277,7 @@ function checkOwners({ parameters, members }: Ring, owners: readonly number[], f
     throw new RingInvalid(`${field}[${invalid}]`, `must be < ${members.length}, the number of members`);
 }
 
-/** Checks that the states of the members match the change. */
+/** Checks that the member states are consistent with the change in progress. */
 function checkStates({ change, members, owners }: Ring): void {
   if (change === null) {
     const odd = members.findIndex(({ state }) => state !== "active");

@@ -3,28 +3,27 @@ import type { NodeId } from "../node-id.ts";
 import { type PreferenceList, type Ring, ringAt, type RingMember, type RingNumber } from "./ring.ts";
 
 /**
- * Computes which nodes keep each partition. Walk the ring clockwise from the partition: the first N nodes in
- * distinct zones are the owners. If there are fewer than N zones, the skipped nodes follow, in the order of
- * the walk.
+ * Preference lists: which nodes store each partition. Walking the ring clockwise from the partition, the
+ * first N nodes in distinct zones are its owners. With fewer than N zones, the skipped nodes fill the
+ * remaining slots in walk order.
  *
- * The walk goes round the whole ring. So a list has min(N, members) owners, all distinct. Every other member
- * is a fallback.
+ * The walk covers the entire ring, so a list has min(N, members) distinct owners, and every other member is a
+ * fallback node.
  *
- * Source: Dynamo §4.3 ("skipping positions … distinct physical nodes") and §4.6 (lists over several data
- * centres).
+ * See Dynamo §4.3 ("skipping positions … distinct physical nodes") and §4.6 (lists that span data centers).
  */
 
-/** The part of a ring that says who owns what. */
+/** The fields of a ring that determine ownership. */
 export interface Assignment extends Pick<Ring, "owners" | "parameters"> {
   readonly members: readonly Pick<RingMember, "id" | "zone">[];
 }
 
 /**
- * One list for each partition, in order. Owners are computed now. The fallbacks of a partition are computed
- * when they are first used, because most are never needed.
+ * Returns one list per partition, in order. Owners are computed eagerly and fallbacks on first use, because
+ * most are never needed.
  *
- * Computed at once, they are Q·S references: 33 MB with 4,096 partitions and 1,000 members. A node that takes
- * over a ring would answer nothing for half a second or more.
+ * Computing all fallbacks would take Q·S references (33 MB for 4,096 partitions and 1,000 members) and would
+ * block a node that installs a ring for half a second or more.
  */
 export function preferenceLists(ring: Assignment): readonly PreferenceList[] {
   const { partitions } = ring.parameters;
@@ -39,7 +38,7 @@ export function preferenceLists(ring: Assignment): readonly PreferenceList[] {
   return lists.reverse();
 }
 
-/** A list whose fallbacks are computed once, when they are first used. */
+/** Creates a list whose fallbacks are computed on first use and then cached. */
 export function listOf(
   partition: number,
   owners: readonly NodeId[],
@@ -55,9 +54,7 @@ export function listOf(
   };
 }
 
-/**
- * All other members in the order of the walk, once around the ring. Last come those that own nothing, by id.
- */
+/** Returns all other members in walk order, followed by those that own no partition, sorted by ID. */
 function fallbacksOf(
   { members, owners: ownerOf }: Assignment,
   partition: number,
@@ -77,9 +74,9 @@ function fallbacksOf(
 }
 
 /**
- * The members in the order in which a walk meets them. If it starts one partition earlier, it meets that
- * partition's owner first, and the others in the same order. So each step only moves one member to the front.
- * Members that own nothing come last, by id.
+ * The members in the order in which a clockwise walk visits them. A walk that starts one partition earlier
+ * visits that partition's owner first and the others in the same order, so each step only moves one member to
+ * the front. Members that own no partition come last, sorted by ID.
  */
 class Walk {
   readonly #ring: Assignment;
@@ -102,7 +99,7 @@ class Walk {
     this.#order[0] = owner;
   }
 
-  /** The first N nodes in distinct zones. If there are too few zones, skipped nodes follow. */
+  /** Returns the first N nodes in distinct zones, padded with skipped nodes if there are too few zones. */
   owners(): NodeId[] {
     const { members, parameters } = this.#ring;
     const zones: string[] = [];
@@ -124,28 +121,28 @@ class Walk {
 }
 
 /**
- * Where the reads and writes of a partition go, also during a change.
+ * Where a partition's reads and writes go, including during a membership change.
  *
- * A write needs W in each set of owners. So with R + W > N every read finds it, by the epoch before the flip
- * or after it. Source: Garage. Its Jepsen tests lost writes in 10 of 10 runs of layout changes before it did
- * this, and in none after.
+ * A write needs W acks in each replica set, so with R + W > N every read sees it, whether it uses the epoch
+ * before or after the cutover. The technique comes from Garage, whose Jepsen tests lost writes in 10 of 10
+ * runs with layout changes before it was adopted, and in none afterward.
  */
 export interface PartitionRoutes {
   /** The replica set that reads use. It is one of `writeSets`. */
   readonly read: PreferenceList;
-  /** One replica set or, if the change moves the partition, the old and the new one. */
+  /** One replica set, or both the old and the new one if the change moves the partition. */
   readonly writeSets: readonly PreferenceList[];
-  /** The owners of all sets, beginning with those that are in both. */
+  /** The owners of all sets, starting with those that are in both. */
   readonly writeOwners: readonly NodeId[];
 }
 
 /**
- * One entry for each partition, in order. During a change this costs twice as much as `preferenceLists`.
+ * Returns one entry per partition, in order. During a change this costs twice as much as `preferenceLists`.
  *
  * Invariant: every member, including one that is joining or leaving, is an owner or a fallback node of every
  * replica set. Any W members can therefore form a sloppy quorum for each set, in every phase of a change.
  *
- * An owner of one set is only a fallback node for the other: it stores a hint there, and is not a primary
+ * An owner of one set is only a fallback node for the other: it stores a hint there and is not a primary
  * replica for reads. It comes last, so that a node outside both sets can serve both with one hint.
  */
 export function routesOf(ring: Ring): readonly PartitionRoutes[] {
@@ -177,42 +174,40 @@ function sameSet(a: readonly NodeId[], b: readonly NodeId[]): boolean {
   return a.length === b.length && a.every((id) => b.includes(id));
 }
 
-/** The ring that this node serves, as the data path sees it; kept by reconfig/ring-manager.ts. */
+/** The data path's view of this node's active ring. Implemented by reconfig/ring-manager.ts. */
 export interface RingState {
-  /** Undefined until this node serves a ring. */
+  /** Undefined until this node has an active ring. */
   current(): Ring | undefined;
-  /** Hex digest of the current ring document; empty without one. */
+  /** The hex digest of the current ring document, or "" if there is none. */
   hash(): string;
-  /** Throws InvariantBroken without a ring. Precomputed: costs an array access. */
+  /** A precomputed array lookup. Throws InvariantBroken if there is no ring. */
   preferenceList(partition: number): PreferenceList;
 }
 
-/** The same for code that plans requests, or answers requests that other nodes have planned. */
+/** The view needed to plan requests, or to handle requests that other nodes have planned. */
 export interface PlanningRing extends RingState {
-  /** Where reads and writes go. Its `read` is the `preferenceList`. Equally cheap. */
+  /** Also a precomputed lookup. The `read` set of the result is the `preferenceList`. */
   routes(partition: number): PartitionRoutes;
-  /** False without a ring, and once this node has left it. */
+  /** False if there is no ring or this node has left it. */
   isMember(): boolean;
   /**
-   * False while this node's ring store is new and can be admitted (ring.ts). Also false once the
-   * node has left the ring. True without a ring.
+   * Whether this node's acks may count for a quorum. False while its ring store is new and can still be
+   * admitted (see `mayAcknowledgeUnlisted`), and after it has left the ring. True if there is no ring.
    */
   mayAcknowledge(): boolean;
   /**
-   * Gets this ring or a later one from the peer, which is said to have it. Resolves once this node has stored
-   * it and serves it, or has failed to get it.
+   * Fetches this ring version or a later one from a peer that is reported to have it. Resolves once this node
+   * has persisted and activated it, or has failed to fetch it.
    *
-   * Never rejects, and takes at most 12 s. Simultaneous calls for the same peer share one exchange.
+   * Never rejects, and takes at most 12 s. Concurrent calls for the same peer share one exchange.
    */
   catchUp(peer: NodeId, ring: RingNumber): Promise<void>;
 }
 
-/** The parts of a ring that tell which nodes keep a partition during a change. */
+/** The view needed to determine which nodes store a partition during a change. */
 export type KeepersRing = RingState & Pick<PlanningRing, "routes">;
 
-/**
- * The owners before and after the current change, which all get writes. The ring must have this partition.
- */
+/** The owners before and after the current change, all of which receive writes. The partition must exist. */
 export function keepersOf(ring: KeepersRing, partition: number): readonly NodeId[] {
   return ring.routes(partition).writeOwners;
 }

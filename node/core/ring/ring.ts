@@ -3,43 +3,43 @@ import type { NodeId } from "../node-id.ts";
 import type { Digester } from "../ports/runtime.ts";
 
 /**
- * The numbered ring document (Dynamo §4.2, §4.8.1, strategy 3 of §6.2). It says who is a member, and who owns
- * which partition. It is immutable: a change of membership makes a new document with the next epoch.
+ * The versioned ring document (Dynamo §4.2, §4.8.1, and strategy 3 of §6.2), which lists the members and the
+ * owner of each partition. It is immutable: a membership change produces a new document with the next epoch.
  *
- * Addresses, software versions and health are not in it. Nodes learn them from each other.
+ * Addresses, software versions and health are not part of it; nodes learn those through gossip.
  */
 export interface Ring {
   readonly format: 1;
   readonly clusterId: string;
-  /** Raised only by recovery from a lost majority. A higher generation fences every epoch of a lower one. */
+  /** Incremented only by a forced recovery. A higher generation fences every epoch of a lower one. */
   readonly generation: number;
-  /** 1 for the first ring, then one more for each step (reconfig/transitions.ts). */
+  /** 1 for the first ring, and incremented by each step (reconfig/transitions.ts). */
   readonly epoch: number;
   readonly parameters: RingParameters;
-  /** Features that every member supports. Once all support more, a new epoch raises it. */
+  /** The feature level that every member supports. A new epoch raises it once all of them support more. */
   readonly featureLevel: number;
-  /** Ascending by id. */
+  /** Sorted by ID. */
   readonly members: readonly RingMember[];
   /** For each partition, the index of its owner in `members`. */
   readonly owners: readonly number[];
-  /** The change under way, null in a settled ring. */
+  /** The membership change in progress, or null if the ring is stable. */
   readonly change: RingChange | null;
-  /** The oldest epoch of this generation whose reads and writes replicas still serve (`fence`). */
+  /** The oldest epoch of this generation for which replicas still accept reads and writes (see `fence`). */
   readonly minAcceptedEpoch: number;
   /**
-   * Nodes that are no longer members, but may still send copies and hints to members. So seal rounds ask them
-   * too. Ascending; left out if empty.
+   * Former members that may still hand off data or hints to members, and therefore take part in tombstone GC
+   * rounds. Sorted; omitted if empty.
    */
   readonly departed?: readonly NodeId[];
-  /** Each name once, in the order in which they were given; left out if empty. */
+  /** Names are unique and stay in the order in which they were submitted. Omitted if empty. */
   readonly buckets?: readonly BucketSettings[];
 }
 
-/** Fixed for the life of a cluster. Nodes with other parameters refuse each other. */
+/** Fixed for the lifetime of a cluster. Nodes with different parameters reject each other. */
 export interface RingParameters {
   /** Q: a power of two, 8 to 65,536. */
   readonly partitions: number;
-  /** N: copies of each key, 1 to 7. */
+  /** N: the number of replicas of each key, 1 to 7. */
   readonly replicas: number;
   readonly hash: "md5";
   readonly leafFormat: 1;
@@ -47,26 +47,28 @@ export interface RingParameters {
 
 export interface RingMember {
   readonly id: NodeId;
-  /** Failure domain; empty if none was given. */
+  /** The failure domain, or "" if none is configured. */
   readonly zone: string;
   readonly state: "active" | "joining" | "leaving";
   /**
-   * The ring store that votes for this member: 16 hex digits, drawn at random when the store is created.
+   * The ID of the member's ring store, the file that holds its ring and its Paxos state: 16 hex digits,
+   * generated at random when the store is created.
    *
-   * If the member has another store, it has lost its promises. It abstains until an epoch lists the new
-   * store. The other members decide that epoch.
+   * A member whose store has a different ID has lost its Paxos promises. It abstains until the other members
+   * decide an epoch that lists the new store, which *admits* it.
    */
   readonly ringStore: string;
 }
 
 /**
- * In both phases `owners` are the owners before the change, and `nextOwners` those after it. Members that
- * join are "joining" and own nothing in `owners`. Members that leave are "leaving" and own nothing in
+ * A membership change in progress. In both phases, `owners` holds the owners before the change and
+ * `nextOwners` those after it. Joining members own nothing in `owners`, and leaving members own nothing in
  * `nextOwners`.
  *
- * - transfer: reads go to the previous owners, writes to both. The data moves. The change can be cancelled.
- * - flipped: reads go to the new owners, writes still to both, until no read by an earlier epoch can be
- *   answered.
+ * - transfer: reads go to the previous owners and writes to both sets while the data moves. The change can
+ *   still be canceled.
+ * - cutover: reads go to the new owners. Writes still go to both sets until no read from an earlier epoch can
+ *   succeed.
  */
 export interface RingChange {
   readonly changeId: string;
@@ -75,24 +77,23 @@ export interface RingChange {
   readonly nextOwners: readonly number[];
 }
 
-/** The nodes that keep a partition's keys, in the order of the clockwise walk. */
+/** The nodes that store a partition's keys, in the order of the clockwise walk. */
 export interface PreferenceList {
   readonly partition: number;
-  /** The N owners, or fewer if the ring has fewer members. They are asked to coordinate in this order. */
+  /** The N owners, or fewer if the ring has fewer members. They are tried as coordinators in this order. */
   readonly owners: readonly NodeId[];
-  /** Every other member in walk order. They stand in for owners that cannot be reached. */
+  /** All other members in walk order. They take the place of unreachable owners. */
   readonly fallbacks: readonly NodeId[];
 }
 
-/** The place of a ring in the order of all rings of its cluster. */
+/** Totally orders the rings of one cluster. */
 export type RingNumber = Pick<Ring, "generation" | "epoch">;
 
-/** The first ring of every cluster. */
 export const FORMED: RingNumber = { generation: 0, epoch: 1 };
 
 export interface NumberedRing {
   readonly ring: Ring;
-  /** document.ts `ringDigest`. */
+  /** See `ringDigest` in document.ts. */
   readonly digest: string;
 }
 
@@ -110,9 +111,9 @@ export function describe({
 }
 
 /**
- * The ring before or after the current change, with only the members and owners of that time. A settled ring
- * stays as it is. Otherwise the walk in preference-list.ts could make a joining member an owner, because of
- * its zone.
+ * Returns the ring before or after the current change, with only the members and owners of that time. A
+ * stable ring is returned unchanged. Absent members are removed because the walk in preference-list.ts could
+ * otherwise make a joining member an owner on account of its zone.
  */
 export function ringAt(ring: Ring, when: "before" | "after"): Ring {
   if (ring.change === null) return ring;
@@ -133,11 +134,11 @@ export function ringAt(ring: Ring, when: "before" | "after"): Ring {
 }
 
 /**
- * The members that decide the next epoch. Until the flip, these are the members before the change. From then
- * on, they are the members after it. So a joining node that dies, or a leaving node that is gone, cannot
- * block the next epoch.
+ * Returns the members that decide the next epoch: those before the change until the cutover, and those after
+ * it from then on. A joining node that dies, or a leaving node that is already gone, therefore cannot block
+ * the next epoch.
  *
- * Only the decided document of an epoch says who decides the next one. So two answers are not possible.
+ * The voters depend only on the decided document of an epoch, so nodes cannot disagree about them.
  */
 export function votersOf(ring: Pick<Ring, "members" | "change">): readonly RingMember[] {
   if (ring.change === null) return ring.members;
@@ -146,16 +147,16 @@ export function votersOf(ring: Pick<Ring, "members" | "change">): readonly RingM
 }
 
 /**
- * True if a node may acknowledge writes although its ring store is not the one listed (`isAdmitted`).
+ * Whether a node may acknowledge writes even though the ring does not list its ring store (`isAdmitted`).
  *
- * Normally it must wait until an epoch lists its new store. Before the loss, it may have served a later ring
- * than the one that it has now. Then it refused requests that it would accept now. The epoch that lists the
- * new store is later than all rings that it served before.
+ * Normally it must wait for an epoch that lists its new store. Before the loss it may have had a later ring
+ * than it has now, and may have rejected requests that it would now accept. The epoch that lists the new
+ * store is later than every ring that it had before.
  *
- * If too many voters have lost their stores, no such epoch can be decided. Then the node stops waiting, and
- * writes go on.
+ * If too many voters have lost their stores, no such epoch can be decided. The node then stops waiting so
+ * that writes remain available.
  *
- * @param isLost whether the member says that its store is not the one listed
+ * @param isLost whether a member reports a ring store other than the listed one
  */
 export function mayAcknowledgeUnlisted(
   ring: Pick<Ring, "members" | "change">,
@@ -168,41 +169,40 @@ export function mayAcknowledgeUnlisted(
 }
 
 /**
- * True if the ring lists this node with this ring store. Then the node remembers every promise that it made
- * for the next epoch.
+ * Whether the ring lists this node with this ring store, in which case the node still has every promise that
+ * it made for the next epoch.
  */
 export function isAdmitted(ring: Pick<Ring, "members">, self: NodeId, store: string): boolean {
   return ring.members.some(({ id, ringStore }) => id === self && ringStore === store);
 }
 
-/** This node's state in the ring. "left" means that it is not a member: it refuses to serve, and says so. */
+/** This node's membership state. A node that has "left" is not a member and rejects client requests. */
 export function standingOf(ring: Pick<Ring, "members">, self: NodeId): RingMember["state"] | "left" {
   return ring.members.find(({ id }) => id === self)?.state ?? "left";
 }
 
-/**
- * Departed nodes are no longer members, but may still have copies or hints, which they hand over to members.
- * So seal rounds ask them like members, as long as the ring lists them as departed.
- *
- * A released node has nothing left, or was away for too long. Then its copies are given up: they may contain
- * deleted keys whose tombstones have been removed since.
- *
- * Invariant: the ring document alone says which nodes a round asks. If a round did not ask a node, its ring
- * had already released that node. Members accept nothing from the node until it has this ring or a later one.
- * A node that the ring lists neither as member nor as departed must not send its copies to anyone.
- */
 
-/** The departed nodes, ascending. */
+/**
+ * Returns the departed nodes, sorted. These are former members that may still have data or hints to hand off,
+ * so tombstone GC rounds query them like members for as long as the ring lists them.
+ *
+ * A departed node is *released* once it has nothing left or has been down for too long. It is then evicted
+ * and its data abandoned, because that data may contain deleted keys whose tombstones have since been purged.
+ *
+ * Invariant: the ring document alone determines which nodes a GC round queries. If a round skipped a node,
+ * the round's ring had already released it, and members accept nothing from that node until it has that ring
+ * or a later one. A node that the ring lists as neither member nor departed must not send its data to anyone.
+ */
 export function departedOf(ring: Ring | undefined): readonly NodeId[] {
   return ring?.departed ?? [];
 }
 
-/** True if this node's copies are given up: it must neither send nor serve them. */
+/** Whether this node has been evicted, in which case it must neither send nor serve its data. */
 export function isGivenUp(ring: Ring, self: NodeId): boolean {
   return !ring.members.some(({ id }) => id === self) && !departedOf(ring).includes(self);
 }
 
-/** The same ring with these nodes added to the departed ones. Members are left out. */
+/** Returns the ring with these nodes added to the departed list. Current members are never listed. */
 export function departing(ring: Ring, nodes: readonly NodeId[]): Ring {
   const members = new Set(ring.members.map(({ id }) => id));
   const all = new Set([...departedOf(ring), ...nodes].filter((id) => !members.has(id)));
@@ -211,8 +211,8 @@ export function departing(ring: Ring, nodes: readonly NodeId[]): Ring {
 }
 
 /**
- * A key's place on the ring: MD5 of bucket and key, 16 bytes (Dynamo §4.2). The length of the bucket comes
- * first, so that different pairs never give the same bytes.
+ * A key's position on the ring: the 16-byte MD5 of bucket and key (Dynamo §4.2). The bucket is
+ * length-prefixed so that different pairs never produce the same input.
  */
 export function positionOf(
   { bucket, key }: { bucket: Uint8Array; key: Uint8Array },
@@ -222,16 +222,17 @@ export function positionOf(
 }
 
 /**
- * The partition of a position: its top bits. `partitionCount` is a power of two up to 65,536. So a partition
- * is one contiguous range in the index on positions.
+ * The partition of a position, given by its top bits. `partitionCount` is a power of two up to 65,536, so
+ * each partition is one contiguous range in the index on positions.
  */
 export function partitionOf(position: Uint8Array, partitionCount: number): number {
   return Math.floor((((position[0]! << 8) | position[1]!) * partitionCount) / 65_536);
 }
 
 /**
- * The last position of one of `shares` equal parts of the ring, the first of which is 0. For part −1 the
- * place before all positions: no key is known whose MD5 is all zero. `shares` is at most 65,536.
+ * Returns the last position of one of `shards` equal slices of the ring, numbered from 0. Shard −1 yields the
+ * all-zero position, which precedes all keys because no key is known to hash to it. `shards` is at most
+ * 65,536.
  */
 export function endOfShare(share: number, shares: number): Uint8Array {
   const end = Math.floor(((share + 1) * 65_536) / shares) - 1;
@@ -243,22 +244,23 @@ export function endOfShare(share: number, shares: number): Uint8Array {
 }
 
 /**
- * Decides what a replica that serves `ring` does with a read or write. `planned` is the number of the ring by
- * which the coordinator planned it.
+ * Epoch fencing: decides what a replica with the active ring `ring` does with a read or write that the
+ * coordinator planned with ring version `requestVersion`.
  *
- * - "stale": the generation is older, or the epoch is older than this ring accepts. The replica refuses and
- *   sends its own number. The coordinator takes the later ring, and plans again within the same request.
- * - "fetch": the ring is later. The replica stores that ring before it answers, because it may no longer be a
- *   member. What it coordinates itself is then planned by that ring or a later one.
+ * - "stale": the generation is older, or the epoch is below `minAcceptedEpoch`. The replica rejects the
+ *   request and returns its own version. The coordinator fetches the later ring and replans within the same
+ *   request.
+ * - "fetch": the request's ring is later. The replica persists that ring before responding, because it may no
+ *   longer be a member. Requests that it coordinates afterward use that ring or a later one.
  *
- * Begin, flip and release raise the accepted epoch:
+ * Three steps raise `minAcceptedEpoch`:
  *
- * - After a begin, a write must not go only to the previous owners.
- * - After a flip, a read must not ask the previous owners.
- * - After a release, late messages of the released node must not be answered.
+ * - After begin, a write must not go to the previous owners alone.
+ * - After cutover, a read must not go to the previous owners.
+ * - After release, delayed messages from the released node must be rejected.
  *
- * End, cancel and admit do not raise it. Requests that were planned before them go to the same owners
- * or to more.
+ * End, cancel and admit do not raise it, because requests planned before them go to the same owners or to a
+ * superset.
  */
 export function fence(ring: Ring, planned: RingNumber): "serve" | "stale" | "fetch" {
   if (compareRings(planned, ring) > 0) return "fetch";
@@ -267,25 +269,27 @@ export function fence(ring: Ring, planned: RingNumber): "serve" | "stale" | "fet
 }
 
 /**
- * What later writes to a bucket get where they say nothing themselves. The ring document has these settings.
- * So every member has them on disk before it serves, and their changes have one order.
+ * Defaults for writes to a bucket that do not specify their own. They are part of the ring document, so every
+ * member has them on disk before it serves requests and updates to them are totally ordered.
  */
 export interface BucketSettings {
-  /** 1 to 255 bytes as UTF-8. A bucket whose name is no text has no settings. */
+  /** 1 to 255 bytes of UTF-8. A bucket whose name is not valid UTF-8 cannot have settings. */
   readonly name: string;
-  /** Default `ttl_s`, at least 1. Without it, values live for ever. */
+  /** The default `ttl_s`, at least 1. Without it, values never expire. */
   readonly ttlSeconds?: number;
-  /** Default `max_age_s`, at least `ttlSeconds`. Without it, no renewal goes beyond the first expiry. */
+  /**
+   * The default `max_age_s`, at least `ttlSeconds`. Without it, renewals cannot extend the original expiry.
+   */
   readonly maxAgeSeconds?: number;
-  /** Readers see the latest value alone (version/record.ts). Without it, they see all concurrent ones. */
+  /** If set, reads return only the latest value (version/record.ts); otherwise they return all siblings. */
   readonly conflicts?: "latest";
 }
 
 export const MAX_BUCKETS = 256;
 
 /**
- * The databases of Redis clients. These clients cannot merge siblings, so the buckets always show the latest
- * value. The list of settings can give them an expiry.
+ * The number of Redis databases. Redis clients cannot merge siblings, so their buckets are always
+ * last-write-wins. Bucket settings can still give them a TTL.
  */
 export const REDIS_DATABASES = 16;
 
@@ -302,12 +306,12 @@ export function isRedisBucket(name: string): boolean {
   return redisBuckets.some((bucket) => bucket.name === name);
 }
 
-/** The settings that a bucket really gets if somebody asks for these. */
+/** Returns the settings that actually apply: Redis buckets are always last-write-wins. */
 export function allowedSettings(asked: BucketSettings): BucketSettings {
   return isRedisBucket(asked.name) ? { ...asked, conflicts: "latest" } : asked;
 }
 
-/** Finds the settings of a bucket by its bytes. It keeps the table of the list that it saw last. */
+/** Looks up bucket settings by the bytes of the name. Caches the index of the most recently used list. */
 export class BucketTable {
   #buckets: readonly BucketSettings[] | undefined;
   #byName: ReadonlyMap<string, BucketSettings> = tableOf([]);

@@ -5,7 +5,7 @@ import { type Infer, validator } from "../codec/schema.ts";
 import type { Lane } from "../ports/transport.ts";
 
 /**
- * A typed remote procedure, after Garage's `src/rpc`. The component that owns it declares it once and
+ * A typed remote procedure, modeled on Garage's `src/rpc`. The owning component declares it once and
  * registers its handler with `rpc.handle`. Callers pass it to `rpc.call`.
  */
 export interface Endpoint<Request, Response> {
@@ -59,16 +59,16 @@ export const ENDPOINT_IDS = {
 
 export type EndpointName = keyof typeof ENDPOINT_IDS;
 
-/** Encodes the body of a message. Every `Shape` (codec/codec.ts) is one. */
+/** Encodes the body of a message. Every codec from codec/codec.ts qualifies. */
 export interface Codec<T> {
   readonly write: (writer: ByteWriter, value: T) => void;
   /** Throws MalformedBytes. */
   readonly read: (reader: ByteReader) => T;
-  /** The buffer size to allocate. The buffer grows if it is too small. */
+  /** The initial buffer size. The buffer grows if this is too small. */
   readonly maxBytes: (value: T) => number;
 }
 
-/** A body of zero bytes. */
+/** An empty body. */
 export const empty: Codec<void> = { write: () => {}, read: () => {}, maxBytes: () => 0 };
 
 /** A JSON body. Schemas should accept unknown fields, because the peer may run a newer version. */

@@ -3,40 +3,43 @@ import { invariant } from "../errors.ts";
 import type { Lane } from "../ports/transport.ts";
 
 /**
- * The byte format of an open peer connection: a sequence of frames, u8 type · u24 length · payload of 1 to
- * 65,536 bytes.
- * A message that fits is one frame (4 bytes of overhead). A longer one is a "first" frame (u32 message number
- * · u32 total length · bytes) and "next" frames (u32 message number · bytes). Other frames may stand between
- * them, so a large value delays neither control traffic nor a small message.
- * A reader skips unknown types from 0x80 on.
+ * Framing for an established peer connection. The stream is a sequence of frames: u8 type · u24 length ·
+ * payload of 1 to 65,536 bytes.
+ *
+ * A message that fits is sent as one frame, with 4 bytes of overhead. A larger one is fragmented into a
+ * "first" frame (u32 message number · u32 total length · bytes) and "next" frames (u32 message number ·
+ * bytes). Other frames may be interleaved with the fragments, so a large value delays neither control traffic
+ * nor small messages. Readers skip unknown frame types of 0x80 and above.
  */
+
+
 const FRAME_HEADER_BYTES = 4;
 const MAX_FRAME_PAYLOAD_BYTES = 64 * 1024;
-/** Sub-headers of the frames of a long message. */
+/** The extra headers of a fragmented message's frames. */
 const FIRST_HEADER_BYTES = 8;
 const NEXT_HEADER_BYTES = 4;
-/** Most long messages under way at once on one connection. The receiver refuses more. */
+/** The receiver rejects more partially sent messages than this on one connection. */
 const MAX_PARTIAL_MESSAGES = 16;
 export const MAX_MESSAGE_BYTES = 256 * 1024 * 1024;
 
 export const FRAME = {
-  /** + lane code: a whole message. */
+  /** An unfragmented message. This type and the next two are combined with the priority code. */
   whole: 0x00,
   first: 0x10,
   next: 0x20,
-  /** Payload: at most 64 bytes of any kind. The receiver sends them back as a pong. */
+  /** Payload: up to 64 arbitrary bytes, which the receiver echoes in a pong. */
   ping: 0x41,
   pong: 0x42,
   /** Payload: the reason, as text. The sender then closes the connection. */
   closing: 0x43,
-  /** Payload: the cluster id that the sender has just become a member of. */
+  /** Payload: the ID of the cluster that the sender has just joined. */
   cluster: 0x44,
 } as const;
 
 const MAX_PING_BYTES = 64;
 const SKIPPED_FROM = 0x80;
 
-/** By lane code, 1–3. */
+/** Indexed by priority code, 1–3. */
 const LANES: readonly (Lane | undefined)[] = [undefined, "control", "foreground", "bulk"];
 
 function laneCode(lane: Lane): number {
@@ -47,7 +50,7 @@ function laneOf(code: number): Lane | undefined {
   return LANES[code];
 }
 
-/** Writes a header at `at` and returns the offset behind it. */
+/** Writes a header at `at` and returns the offset after it. */
 function writeFrameHeader(into: Uint8Array, at: number, type: number, length: number): number {
   into[at] = type;
   into[at + 1] = length >>> 16;
@@ -68,7 +71,7 @@ function readU32(from: Uint8Array, at: number): number {
   return ((from[at]! << 24) | (from[at + 1]! << 16) | (from[at + 2]! << 8) | from[at + 3]!) >>> 0;
 }
 
-/** A frame of the link itself: ping, pong, closing, cluster. Payload of 1 to 65,536 bytes. */
+/** Encodes a link-level frame (ping, pong, closing or cluster) with a payload of 1 to 65,536 bytes. */
 export function linkFrame(type: number, payload: Uint8Array): Uint8Array {
   const frame = new Uint8Array(FRAME_HEADER_BYTES + payload.length);
   frame.set(payload, writeFrameHeader(frame, 0, type, payload.length));
@@ -76,18 +79,20 @@ export function linkFrame(type: number, payload: Uint8Array): Uint8Array {
 }
 
 /**
- * The messages that wait to be written on one connection, and the order in which they leave.
- * Intuition: a round begins with up to 64 KiB of control messages, then up to 64 KiB of small ones. Last
- * comes one fragment of one long message; the long ones take turns. So a small message waits behind at most
- * one fragment, and long messages keep moving under any load of small ones.
- * Invariant: each class (control, small, long) holds at most its window, or a single message that is larger
- * than that.
+ * The limits of a `FrameQueue`, the send queue of one connection.
+ *
+ * Each batch holds up to 64 KiB of control messages, then up to 64 KiB of small messages, and then one
+ * fragment of a large message, chosen round-robin. A small message therefore waits behind at most one
+ * fragment, and large messages make progress under any load of small ones.
+ *
+ * Invariant: each class (control, small, large) holds at most its window, or a single message that exceeds
+ * it.
  */
 export interface FrameQueueLimits {
-  /** Bytes queued for each of the classes small and long. */
+  /** The maximum bytes queued in each of the small and large classes. */
   readonly windowBytes: number;
   readonly controlWindowBytes: number;
-  /** The smaller of both sides' limits. */
+  /** The smaller of the two sides' limits. */
   readonly maxMessageBytes: number;
 }
 
@@ -103,12 +108,12 @@ interface SmallMessage {
   readonly bytes: Uint8Array;
 }
 
-/** Cost of a queued message besides its bytes, so that the number of tiny ones is bounded too. */
+/** Charged per queued message on top of its length, which also bounds the number of tiny messages. */
 const MESSAGE_OVERHEAD_BYTES = 64;
 const ROUND_BYTES = 64 * 1024;
-/** Longer messages are written as they are. Shorter ones are copied into the round's buffer. */
+/** Larger buffers are written without copying. Smaller ones are coalesced into the batch's buffer. */
 const MAX_COPY_BYTES = 8 * 1024;
-/** Most long messages that take turns. The control lane may add more, up to MAX_PARTIAL_MESSAGES. */
+/** How many large messages are interleaved. Control messages may add more, up to MAX_PARTIAL_MESSAGES. */
 const LONG_TURNS = 8;
 const MAX_LINK_FRAMES = 64;
 
@@ -128,7 +133,7 @@ export class FrameQueue {
   #smallBytes = 0;
   #longBytes = 0;
 
-  /** `allocate` returns a buffer of that length that nothing else uses. It need not be zeroed. */
+  /** `allocate` must return an unshared buffer of the given length. It need not be zeroed. */
   constructor(limits: FrameQueueLimits, allocate: (length: number) => Uint8Array) {
     this.#limits = limits;
     this.#allocate = allocate;
@@ -138,7 +143,7 @@ export class FrameQueue {
     return this.#controlBytes + this.#smallBytes + this.#longBytes;
   }
 
-  /** Queues a message. False if the window of its class is full or the message is too long for the peer. */
+  /** Queues a message. Returns false if its class's window is full or it exceeds the peer's size limit. */
   offer(bytes: Uint8Array, lane: Lane): boolean {
     const length = bytes.length;
     invariant(length > 0, "a peer message has at least one byte");
@@ -162,14 +167,14 @@ export class FrameQueue {
     return true;
   }
 
-  /** Queues a frame of the link itself, ahead of all messages. False, and dropped, if 64 already wait. */
+  /** Queues a link-level frame ahead of all messages. Drops it and returns false if 64 are already queued. */
   offerLinkFrame(whole: Uint8Array): boolean {
     if (this.#linkFrames.length >= MAX_LINK_FRAMES) return false;
     this.#linkFrames.push(whole);
     return true;
   }
 
-  /** The next round, as pieces to be written in this order; empty if nothing waits. */
+  /** Dequeues the next batch, as chunks to be written in order. Empty if nothing is queued. */
   take(): Uint8Array[] {
     this.#admitToTurns();
     const round = new Round();
@@ -191,7 +196,7 @@ export class FrameQueue {
     if (this.#waitingControl.length === 0) this.#admitFrom(this.#waiting, LONG_TURNS);
   }
 
-  /** The receiver limits the number and the total bytes of unfinished messages. So does the sender. */
+  /** Stays within the receiver's limits on the number and total size of partial messages. */
   #admitFrom(waiting: FrameFifo<LongMessage>, maxTurns: number): void {
     for (let next = waiting.peek(); next !== undefined; next = waiting.peek()) {
       if (this.#turns.length >= maxTurns) return;
@@ -235,7 +240,7 @@ function fits(queued: number, cost: number, window: number): boolean {
   return queued === 0 || queued + cost <= window;
 }
 
-/** Moves small messages into the round, up to ROUND_BYTES; returns what they cost. */
+/** Moves up to BATCH_BYTES of small messages into the batch, and returns their cost. */
 function drain(messages: FrameFifo<SmallMessage>, round: Round): number {
   let cost = 0;
   for (let next = messages.peek(); next !== undefined && cost < ROUND_BYTES; next = messages.peek()) {
@@ -246,10 +251,10 @@ function drain(messages: FrameFifo<SmallMessage>, round: Round): number {
   return cost;
 }
 
-/** Collects the parts of one round, then copies short ones into one buffer. */
+/** Collects the buffers of one batch, and then coalesces the small ones into a single buffer. */
 class Round {
   readonly #parts: Uint8Array[] = [];
-  /** Frame type if the part is a whole message, −1 if it carries its own header. */
+  /** For each buffer, its frame type if it is a complete message, or −1 if it needs no header. */
   readonly #types: number[] = [];
   #copied = 0;
 
@@ -292,7 +297,7 @@ class Round {
   }
 }
 
-/** First in, first out, in constant time on average: Array.shift alone moves every element each time. */
+/** A FIFO queue with amortized constant-time operations. `Array.shift` would move every element each time. */
 export class FrameFifo<T> {
   #items: (T | undefined)[] = [];
   #head = 0;
@@ -324,7 +329,9 @@ export class FrameFifo<T> {
   }
 }
 
-/** Receives what arrived. Bytes are views into the pushed chunk, or new buffers: they are never reused. */
+/**
+ * Receives decoded frames. The bytes are views into the pushed chunk or new buffers, and are never reused.
+ */
 export interface FrameSink {
   message(lane: Lane, bytes: Uint8Array): void;
   ping(token: Uint8Array): void;
@@ -340,11 +347,13 @@ interface PartialMessage {
 }
 
 /**
- * Cuts frames out of the chunks of a byte stream and joins long messages.
- * Intuition: a small message inside one chunk is passed on as a view, without a copy. A frame that crosses
- * chunks is copied once, into its own buffer. A fragment is copied once, to its place in the whole message.
- * Invariant: a peer can make this reader hold at most one frame and MAX_PARTIAL_MESSAGES unfinished messages.
- * Together these messages have at most `maxMessageBytes` bytes.
+ * Parses frames from the chunks of a byte stream and reassembles fragmented messages.
+ *
+ * A small message within one chunk is passed on as a view, without copying. A frame that spans chunks is
+ * copied once into its own buffer, and a fragment is copied once to its offset in the message.
+ *
+ * Invariant: a peer can make this reader buffer at most one frame and MAX_PARTIAL_MESSAGES partial messages,
+ * which together have at most `maxMessageBytes` bytes.
  */
 export class FrameReader {
   readonly #sink: FrameSink;
@@ -363,14 +372,14 @@ export class FrameReader {
     this.#maxMessageBytes = maxMessageBytes;
   }
 
-  /** Ignores all further bytes, also the rest of the current chunk. */
+  /** Ignores all further input, including the rest of the current chunk. */
   stop(): void {
     this.#stopped = true;
     this.#partials.clear();
     this.#cut = undefined;
   }
 
-  /** Throws MalformedBytes at the first frame that breaks the format: the rest cannot be read. */
+  /** Throws MalformedBytes at the first invalid frame, after which the stream cannot be parsed. */
   push(chunk: Uint8Array): void {
     let at = this.#headerFilled > 0 ? this.#finishCutFrame(chunk) : 0;
     const end = chunk.length;
@@ -396,7 +405,7 @@ export class FrameReader {
     }
   }
 
-  /** Continues the frame that the last chunk has begun. Returns where the next frame begins. */
+  /** Continues the frame that started in an earlier chunk, and returns the offset of the next frame. */
   #finishCutFrame(chunk: Uint8Array): number {
     let at = 0;
     const header = this.#cutHeader;
@@ -422,7 +431,7 @@ export class FrameReader {
     if (type < FRAME.ping && lane !== undefined) {
       switch (type & 0xf0) {
         case FRAME.whole:
-          // Not subarray(): of a Buffer it would make another Buffer, which costs more.
+          // Avoid subarray(): on a Buffer it creates another Buffer, which is more expensive.
           this.#sink.message(lane, view(from, at, length));
           return;
         case FRAME.first:

@@ -2,35 +2,53 @@ import { ByteReader, ByteWriter, decodeUtf8, MalformedBytes } from "../codec/byt
 import { isNodeName, type NodeId, parseNodeId } from "../node-id.ts";
 
 /**
- * What a node says of itself when a peer connection opens, before anything is proven.
- * Intuition: a list of tagged fields (u8 tag · u16 length · value). A reader skips tags that it does not
- * know. So a newer node can say more to an older one, for example during a rolling upgrade.
- * Invariant: a stranger can send at most MAX_HELLO_BYTES. The hello either decodes fully or is refused.
+ * The handshake that opens a peer connection. Each message is: magic DB 4B 56 · type letter · u16 length ·
+ * body.
+ *
+ *     dialer → H(ello)      listener → H(ello) P(roof)
+ *     dialer → P(roof)      listener → A(ccept), then frames
+ *
+ * Either side may send R(eject) instead of its next message and close the connection. A proof is an
+ * HMAC-SHA-256 keyed with the cluster secret. It covers a direction label and both hellos, including their
+ * nonces, so it cannot be replayed or reflected and any tampering with a hello is detected. The handshake
+ * runs inside TLS, where it identifies the node at the other end and adds a second layer of authentication.
+ */
+
+
+/**
+ * A node's self-description, sent before it is authenticated. It is encoded as tagged fields (u8 tag · u16
+ * length · value). Readers skip unknown tags, so newer nodes can add fields, for example during a rolling
+ * upgrade.
+ *
+ * Invariant: an unauthenticated peer can send at most MAX_HELLO_BYTES, and a hello is either decoded
+ * completely or rejected.
  */
 export interface Hello {
-  /** Versions of the link protocol that this node speaks, inclusive, 0–65535. */
+  /** The inclusive range of link protocol versions that this node supports, 0–65535. */
   readonly minProtocol: number;
   readonly maxProtocol: number;
-  /** Bit set of optional abilities, u32; both sides use what both have. */
+  /** A u32 bit set of optional features. A feature is used only if both sides have it. */
   readonly features: number;
-  /** Empty while the node is in no ring. */
+  /** Empty while the node has no ring. */
   readonly clusterId: string;
   readonly nodeId: NodeId;
   readonly name: string;
-  /** Random per process start: tells a restarted node from a second process with the same identity. */
+  /**
+   * Random per process start, to distinguish a restarted node from a second process with the same identity.
+   */
   readonly incarnation: string;
   readonly zone: string;
-  /** host:port where the node wants to be dialled. */
+  /** The advertised host:port of its peer listener. */
   readonly address: string;
-  /** host:port of its client listener, for the routing table that clients read; may be empty. */
+  /** The host:port of its client listener, for the routing table that clients fetch. May be empty. */
   readonly clientAddress: string;
   readonly version: string;
   readonly authMethod: string;
   /** 16–64 random bytes, fresh for each connection. */
   readonly nonce: Uint8Array;
-  /** "foreground" carries the control lane as well. */
+  /** The "foreground" channel also carries control messages. */
   readonly lane: LinkLane;
-  /** Longest message that the node accepts on this connection. */
+  /** The largest message that the node accepts on this connection. */
   readonly maxMessageBytes: number;
 }
 
@@ -61,7 +79,7 @@ const TAG = {
   name: 14,
 } as const;
 
-/** The hello of this release, with the caller's fields. */
+/** Builds a hello with this release's protocol versions and features. */
 export function currentHello(fields: Omit<Hello, "minProtocol" | "maxProtocol" | "features">): {
   hello: Hello;
   body: Uint8Array;
@@ -70,7 +88,7 @@ export function currentHello(fields: Omit<Hello, "minProtocol" | "maxProtocol" |
   return { hello, body: encodeHello(hello) };
 }
 
-/** Throws a RangeError if a field is too long: then the node's own configuration is wrong. */
+/** Throws a RangeError if a field is too long, which means that this node is misconfigured. */
 export function encodeHello(hello: Hello): Uint8Array {
   const writer = new ByteWriter(512);
   field(writer, TAG.protocol, [...u16(hello.minProtocol), ...u16(hello.maxProtocol)]);
@@ -198,17 +216,6 @@ function readU16(reader: ByteReader): number {
   return reader.u8() * 256 + reader.u8();
 }
 
-/**
- * The exchange that opens a peer connection. Each message is: magic DB 4B 56 · letter · u16 length · body.
- *
- *     dialer → H(ello)      listener → H(ello) P(roof)
- *     dialer → P(roof)      listener → A(ccept), then frames
- *
- * Either side may send R(efusal) instead of its next message, and close. A proof is an HMAC-SHA-256 under the
- * cluster secret. It covers a label of the direction and both hellos, hence both nonces. So it cannot be
- * replayed or reflected, and a hello that was changed on the way is noticed. All of this happens inside TLS.
- * There it tells which node is at the other end, and is a second lock.
- */
 export type HandshakeMessage =
   | { readonly kind: "hello"; readonly hello: Hello; readonly body: Uint8Array }
   | { readonly kind: "proof"; readonly keyId: number; readonly mac: Uint8Array }
@@ -219,7 +226,7 @@ export type HandshakeRole = "dialer" | "listener";
 
 export interface HandshakeRefusal {
   readonly code: RefusalCode;
-  /** For the person who reads the log of the other side. */
+  /** A human-readable explanation for the other side's log. */
   readonly reason: string;
 }
 
@@ -236,7 +243,7 @@ const REFUSAL_CODES = [
   "busy",
 ] as const;
 
-/** "other" is a code that a newer peer sent and this node does not know. */
+/** "other" stands for an unknown code from a newer peer. */
 export type RefusalCode = (typeof REFUSAL_CODES)[number] | "other";
 
 const MAGIC = [0xdb, 0x4b, 0x56] as const;
@@ -245,12 +252,12 @@ const HEADER_BYTES = 6;
 const MAC_BYTES = 32;
 const MAX_REASON_BYTES = 1024;
 
-/** `body` is the result of encodeHello: exactly the bytes that the proofs cover. */
+/** `body` is the result of `encodeHello`: exactly the bytes that the proofs cover. */
 export function helloMessage(body: Uint8Array): Uint8Array {
   return wrap(LETTER.hello, body);
 }
 
-/** `mac` is 32 bytes: HMAC-SHA-256 over proofInput under the key named `keyId` (0–255). */
+/** `mac` is the 32-byte HMAC-SHA-256 of `proofInput`, computed with the key `keyId` (0–255). */
 export function proofMessage(keyId: number, mac: Uint8Array): Uint8Array {
   return wrap(LETTER.proof, new ByteWriter(1 + MAC_BYTES).u8(keyId).raw(mac).finish());
 }
@@ -266,7 +273,7 @@ export function refusalMessage(refusal: HandshakeRefusal): Uint8Array {
   );
 }
 
-/** What `prover` must authenticate: a label of the direction, then both hellos with their lengths. */
+/** The bytes that `prover` must authenticate: a direction label, then both hellos, length-prefixed. */
 export function proofInput(
   prover: HandshakeRole,
   dialerHello: Uint8Array,
@@ -279,7 +286,7 @@ export function proofInput(
     .finish();
 }
 
-/** Why two nodes must not talk, judged by their hellos alone. The text addresses the other node as "you". */
+/** Returns a rejection if the two hellos are incompatible. Its text addresses the other node as "you". */
 export function mismatch(mine: Hello, theirs: Hello): HandshakeRefusal | undefined {
   if (mine.maxProtocol < theirs.minProtocol || theirs.maxProtocol < mine.minProtocol) {
     const whom = theirs.maxProtocol < mine.minProtocol ? "upgrade your node" : "this node has to be upgraded";
@@ -302,7 +309,7 @@ export function mismatch(mine: Hello, theirs: Hello): HandshakeRefusal | undefin
   return undefined;
 }
 
-/** A node with an empty id is in no ring yet. It may talk to any cluster, so that it can join one. */
+/** A node with an empty cluster ID has no ring yet, and may connect to any cluster in order to join it. */
 export function clustersDiffer(mine: string, theirs: string): boolean {
   return mine !== "" && theirs !== "" && mine !== theirs;
 }
@@ -324,7 +331,7 @@ function wrap(letter: number, body: Uint8Array): Uint8Array {
     .finish();
 }
 
-/** Reads the exchange from a byte stream. What follows the last message (frames) stays in `rest`. */
+/** Parses handshake messages from a byte stream. Any frames after the last message remain in `rest`. */
 export class HandshakeReader {
   #bytes: Uint8Array = new Uint8Array(0);
 
@@ -343,7 +350,7 @@ export class HandshakeReader {
     return this.#bytes;
   }
 
-  /** The next whole message; undefined if bytes are missing. Throws MalformedBytes at the first wrong one. */
+  /** Returns the next message, or undefined if it is incomplete. Throws MalformedBytes on invalid input. */
   next(): HandshakeMessage | undefined {
     const bytes = this.#bytes;
     for (let i = 0; i < MAGIC.length && i < bytes.length; i++) {

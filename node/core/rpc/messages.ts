@@ -1,3 +1,7 @@
+import { ByteReader, ByteWriter } from "../codec/bytes.ts";
+import { sentence } from "../codec/codec.ts";
+import { type Codec, type Endpoint, ENDPOINT_IDS } from "./endpoint.ts";
+
 /**
  * The envelope of messages between nodes:
  *
@@ -8,14 +12,12 @@
  * A response or error repeats the call number of its request. The deadline is relative, because clocks
  * differ. Only requests to control endpoints carry the sender's clocks.
  */
-import { ByteReader, ByteWriter } from "../codec/bytes.ts";
-import { sentence } from "../codec/codec.ts";
-import { type Codec, type Endpoint, ENDPOINT_IDS } from "./endpoint.ts";
+
 
 /** The first byte of a message. */
 export const KIND = { reply: 0, ...ENDPOINT_IDS, error: 255 } as const;
 
-/** The sender's clocks when it sent a request, in whole milliseconds. */
+/** The sender's clocks when it sent a request, in integer milliseconds. */
 export interface SenderClocks {
   readonly monotonicMs: number;
   readonly wallMs: number;
@@ -24,7 +26,7 @@ export interface SenderClocks {
 interface RequestHeader {
   readonly call: number;
   readonly remainingMs: number;
-  /** Present if and only if the endpoint's lane is "control". */
+  /** Present if and only if the endpoint's priority is "control". */
   readonly clocks?: SenderClocks | undefined;
 }
 
@@ -83,7 +85,7 @@ export function decodeRequest<Request, Response>(
   return { call, remainingMs, clocks, request: decodeBody(endpoint.request, reader) };
 }
 
-/** Reads the rest of a message. Throws MalformedBytes, also if bytes remain. */
+/** Reads the rest of a message. Throws MalformedBytes if it is invalid or has trailing bytes. */
 export function decodeBody<T>(codec: Codec<T>, reader: ByteReader): T {
   const value = codec.read(reader);
   reader.end();

@@ -1,7 +1,3 @@
-/**
- * The endpoints of a replica (replica.ts). Every client request uses `REPLICATE` or `READ`, so their codecs
- * are written by hand.
- */
 import { type ByteReader, MalformedBytes } from "../codec/bytes.ts";
 import { literal, oneOf, pointShape, type Shape, struct, varint } from "../codec/codec.ts";
 import { isNodeId, type NodeId } from "../node-id.ts";
@@ -10,9 +6,17 @@ import { pageQueryShape, pageReadShape } from "../ports/scan.ts";
 import type { RingNumber } from "../ring/ring.ts";
 import { endpoint } from "./endpoint.ts";
 
-/** A request whose receiver was chosen by its position in a ring. */
+/**
+ * The endpoints of a replica (replica.ts). Every client request uses `REPLICATE` or `READ`, so their codecs
+ * are written by hand.
+ */
+
+
+/** A request that was routed to its receiver according to a particular ring. */
 export interface Planned<Body> {
-  /** That ring. The receiver fences requests that were planned with an outdated one (ring/ring.ts). */
+  /**
+   * The version of that ring. The receiver rejects requests with an outdated one (`fence` in ring/ring.ts).
+   */
   readonly planned: RingNumber;
   readonly body: Body;
 }
@@ -20,7 +24,6 @@ export interface Planned<Body> {
 /** The replica rejected the request because it was planned with an outdated ring. */
 export interface StaleRing {
   readonly status: "stale";
-  /** The replica's ring. */
   readonly theirs: RingNumber;
 }
 
@@ -29,7 +32,7 @@ export interface ReplicateRequest {
   readonly record: Uint8Array;
   /** The owners for which the receiver holds a hint; empty if it is an owner. */
   readonly hintFor: readonly NodeId[];
-  /** True for a hint that is being handed off. It is stored like any record, and counted. */
+  /** Set for a hint that is being handed off. It is stored like any other record, but counted in metrics. */
   readonly handedOver?: true;
 }
 
@@ -46,9 +49,9 @@ const MAX_TEXT_BYTES = 4_096;
 const MAX_OWNERS = 16;
 const NODE_ID_BYTES = 36;
 const MD5_BYTES = 16;
-/** Flag in the byte that counts the owners. */
+/** A flag in the byte that holds the number of owners. */
 const HANDED_OVER = 0x80;
-/** Flag in the status byte of a read. */
+/** A flag in the status byte of a read response. */
 const RECOVERING = 0x80;
 const READ_STATUS = { not_found: 0, found: 1, corrupt: 2, failed: 3 } as const;
 
@@ -147,7 +150,7 @@ const readResponse: Shape<ReplicaRead> = {
   },
 };
 
-/** Merges a record into the replica's copy. The response is `ok` only once it is on stable storage. */
+/** Merges a record into the replica's own. The response is `ok` only once the result is on stable storage. */
 export const REPLICATE = endpoint(
   "replicate",
   withRing(replicateRequest),

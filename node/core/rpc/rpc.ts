@@ -21,7 +21,7 @@ import {
 
 export interface RpcDeps extends Runtime {
   readonly transport: Pick<Transport, "send" | "isConnected">;
-  /** Responses count against it until the transport has taken them. */
+  /** Responses count against this budget until the transport has accepted them. */
   readonly budget: MemoryBudget;
   readonly maxCallsPerPeer: number;
   /**
@@ -35,11 +35,11 @@ export interface RpcDeps extends Runtime {
 }
 
 export interface CallOptions {
-  /** For each attempt. */
+  /** Applies to each attempt. */
   readonly timeoutMs: number;
   /** Overrides the endpoint's priority. */
   readonly lane?: Lane;
-  /** How often to resend at once after "not_sent" or "lost". Only for idempotent requests. Default 0. */
+  /** Immediate retries after "not_sent" or "lost". Use only for idempotent requests. Default: 0. */
   readonly retries?: number;
 }
 
@@ -60,7 +60,7 @@ interface Sent {
 
 /**
  * Returns the response to a request. It may throw MalformedBytes to reject the request; any other error is a
- * bug and ends the process. `reservation` is released once the response has left.
+ * bug and terminates the process. `reservation` is released once the response has been sent.
  */
 type Handler<Request, Response> = (
   request: Request,
@@ -84,7 +84,7 @@ const FULL_WINDOW_RETRY_MS = 5;
 const EXTRA_CONTROL_CALLS = 64;
 const NOT_SENT = { status: "not_sent" } as const;
 
-/** The endpoints that a client's request waits for. */
+/** The endpoints that client requests wait for. */
 type MeasuredKind = "replicate" | "read" | "forward";
 
 type AnyEndpoint = Endpoint<unknown, unknown>;
@@ -92,12 +92,12 @@ type AnyEndpoint = Endpoint<unknown, unknown>;
 interface PendingCall {
   readonly to: NodeId;
   readonly endpoint: AnyEndpoint;
-  /** Undefined for bulk calls, whose latency says nothing about client requests. */
+  /** Undefined for bulk calls, whose latency does not reflect that of client requests. */
   readonly measured: MeasuredKind | undefined;
   readonly requestBytes: number;
   readonly sentAtMs: number;
   readonly deadlineMs: number;
-  /** True once it was reported to the watch as late. */
+  /** Set once the call has been reported to the `CallWatch` as late. */
   isLate: boolean;
   readonly resolve: (result: CallResult<unknown>) => void;
 }
@@ -190,7 +190,7 @@ export class Rpc {
     else void this.#serve(from, envelope, lane);
   }
 
-  /** Ends all calls to the peer as "lost". */
+  /** Completes all pending calls to the peer as "lost". */
   disconnected(peer: NodeId): void {
     this.#lastResponseMs.delete(peer);
     for (const [call, pending] of this.#pending) if (pending.to === peer) this.#abandon(call, pending);
@@ -201,7 +201,9 @@ export class Rpc {
     return this.#latencies[kind].quantile(q);
   }
 
-  /** True if the peer has responded to any call since then, which tells a busy peer from an unreachable one. */
+  /**
+   * Whether the peer has responded to any call since then. Distinguishes a busy peer from an unreachable one.
+   */
   hasAnsweredSince(peer: NodeId, sinceMs: number): boolean {
     return (this.#lastResponseMs.get(peer) ?? -Infinity) > sinceMs;
   }
@@ -282,7 +284,7 @@ export class Rpc {
     }
   }
 
-  /** One timer serves all calls, because a timer for each would cost more than the call. */
+  /** One timer serves all calls, because a timer per call would cost more than the call itself. */
   #scheduleSweep(): void {
     if (this.#isSweepScheduled) return;
     this.#isSweepScheduled = true;
@@ -346,9 +348,9 @@ export class Rpc {
   }
 
   /**
-   * The work is done, so a full send window must not drop the response. It is retried until it fits, the
-   * caller's deadline passes or the connection closes. The number of waiting responses is bounded by the
-   * peers' `maxCallsPerPeer`, and their size by the memory budget.
+   * The work is already done, so a full send window must not drop the response. Sending is retried until the
+   * response fits, the caller's deadline passes or the connection closes. The number of waiting responses is
+   * bounded by the peers' `maxCallsPerPeer`, and their size by the memory budget.
    */
   #respond(to: NodeId, message: Uint8Array, lane: Lane, deadlineMs: number, reservation: Reservation): void {
     const { clock, timers, transport } = this.#parts;
@@ -374,8 +376,8 @@ function isMeasured(name: EndpointName): name is MeasuredKind {
 }
 
 /**
- * Quantiles over the most recent observations: they define what "slow" means for a peer call right now. The
- * memory is bounded, and no clock is needed.
+ * Latency quantiles over a sliding window of recent samples, which define what currently counts as a slow
+ * call. Uses bounded memory and no clock.
  */
 export class LatencyWindow {
   readonly #samples: Float64Array;
@@ -395,10 +397,10 @@ export class LatencyWindow {
     this.#sinceSorted += 1;
   }
 
-  /** The value below which the fraction `q` of the window lies; undefined before the first observation. */
+  /** Returns the q-quantile of the window, or undefined before the first sample. */
   quantile(q: number): number | undefined {
     if (this.#count === 0) return undefined;
-    // Sorting costs more than a request: the result may be an eighth of a window old.
+    // Sorting costs more than a request, so the result is allowed to lag by an eighth of the window.
     if (this.#sorted.length === 0 || this.#sinceSorted > this.#samples.length / 8) {
       this.#sorted = this.#samples.slice(0, this.#count).sort();
       this.#sinceSorted = 0;

@@ -24,33 +24,31 @@ import type { SealedRow } from "../version/gc.ts";
 import { compareBytes } from "../version/record.ts";
 
 /**
- * Remembers the readers' answers for hot keys, so that a get of such a key needs no message to a thread. On a
- * busy machine that message costs more than the read. The cache contains only what was read from disk and
- * verified.
+ * A read cache for hot keys, which saves a get the message to a reader thread. On a busy machine that message
+ * costs more than the read itself. The cache contains only records that were read from disk and verified.
  *
- * Invariant: an entry is what is committed.
+ * Invariant: an entry always equals the committed row.
  *
- * - A write removes the entry of its key when it is submitted.
- * - The answer to a read is kept only if no write of the key was under way between the question and the
- *   answer.
- * - If a repair changes rows in another way than by a write of their keys, the whole cache is cleared. That
- *   is rare, and hot keys may be among them.
- * - Copies that are kept for other owners are never cached.
+ * - A write invalidates its key's entry when it is submitted.
+ * - A read result is cached only if no write to the key was in flight at any time during the read.
+ * - A repair that changes rows other than by writing their keys clears the entire cache. That is rare, and it
+ *   may affect hot keys.
+ * - Hints are never cached.
  *
- * The size is bounded in bytes. The oldest entry goes first, but one that was used gets a second chance. An
- * order by use would move an entry at each get, and the Map would leave a large table as garbage each second.
+ * The size is bounded in bytes, with second-chance FIFO eviction. LRU would reinsert an entry on every get,
+ * and the Map would discard a large table as garbage every second.
  *
- * If the same read is already under way, a second one gets its answer, however long the record is. The same
- * invariant allows that. So forty gets of one key at once are one read, and its bytes are in memory once.
+ * Identical concurrent reads are coalesced regardless of record size, which the same invariant makes safe.
+ * Forty simultaneous gets of one key therefore cause one read and keep one copy of the record in memory.
  */
 export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
   readonly #store: CachedStore;
   readonly #maxBytes: number;
-  /** The oldest comes first. */
+  /** In insertion order, oldest first. */
   readonly #entries = new Map<string, CacheEntry>();
-  /** Number of writes under way, by position. */
+  /** The number of in-flight writes for each position. */
   readonly #writes = new Map<string, number>();
-  /** Reads under way whose answers may be cached, by position. */
+  /** The in-flight reads whose results may be cached, by position. */
   readonly #fills = new Map<string, Fill>();
   #bytes = 0;
   #hits = 0;
@@ -83,7 +81,10 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
     return dropped;
   }
 
-  /** Removes the entries too. Otherwise read repair would copy a sealed tombstone back to other nodes. */
+  /**
+   * Also invalidates the entries, because read repair would otherwise copy a purged tombstone back to other
+   * nodes.
+   */
   async seal(rows: readonly SealedRow[]): Promise<Sealing> {
     const places = rows.map(({ position }) => this.#writeBegins(position));
     const sealing = await this.#store.seal(rows);
@@ -91,7 +92,10 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
     return sealing;
   }
 
-  /** Only the answer names the rows. What was read of them until then is forgotten. */
+  /**
+   * The deleted rows are known only from the result, so their entries and in-flight reads are invalidated
+   * afterwards.
+   */
   async sweep(sweep: Sweep): Promise<Swept> {
     const swept = await this.#store.sweep(sweep);
     if (swept.status === "swept")
@@ -99,7 +103,7 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
     return swept;
   }
 
-  /** A marker changes no copy, so the entry stays. */
+  /** A hint marker does not change the record, so the entry stays valid. */
   mark(missed: MissedByOwners): Promise<Stored> {
     return this.#store.mark(missed);
   }
@@ -166,7 +170,9 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
     if (this.#bytes > this.#maxBytes) this.#makeRoom();
   }
 
-  /** Frees the room of many entries: to find its first key, a Map walks over all that were deleted lately. */
+  /**
+   * Evicts many entries at once, because finding a Map's first key iterates over all recently deleted ones.
+   */
   #makeRoom(): void {
     for (const [place, entry] of this.#entries) {
       if (this.#bytes <= FULL_SHARE * this.#maxBytes) break;
@@ -177,7 +183,7 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
     }
   }
 
-  /** Forgets the reads under way too: their answers may be older than the repair. */
+  /** Also discards in-flight reads, because their results may predate the repair. */
   #clear(): void {
     this.#fills.clear();
     this.#entries.clear();
@@ -194,24 +200,26 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
 
 type CachedStore = ReplicaStore & MisplacedStore & Pick<SealStore, "seal"> & SweepStore;
 
-/** Larger records are not cached: for them the message to a reader is worth its cost. */
+/** Larger records are not cached, because for them the message to a reader is a small part of the cost. */
 const MAX_RECORD_BYTES = 64 * 1024;
 const FULL_SHARE = 0.99;
 
-/** A read whose answer is on its way. */
+/** An in-flight read whose result may be cached. */
 interface Fill {
   readonly query: ReplicaQuery;
   readonly read: Promise<ReplicaRead>;
 }
 
-/** Two keys can share a position, because MD5 collisions can be made. So the key itself is compared. */
+/**
+ * Compares the keys themselves, because MD5 collisions can be constructed and two keys can share a position.
+ */
 function isSame(asked: ReplicaQuery, { want, key, bucket }: ReplicaQuery): boolean {
   return (
     asked.want === want && compareBytes(asked.key, key) === 0 && compareBytes(asked.bucket, bucket) === 0
   );
 }
 
-/** The 16 bytes as text. One call with 16 arguments takes a sixth of the time of a loop over characters. */
+/** Converts a position to a string. One call with 16 arguments is six times faster than a loop. */
 function placeOf(p: Uint8Array): string {
   // prettier-ignore
   return String.fromCharCode(
@@ -221,22 +229,22 @@ function placeOf(p: Uint8Array): string {
 }
 
 /**
- * What the record cache keeps of one key. It has few and small objects, because the garbage collector lets
- * the heap grow in proportion. All of it is copied: a view would keep a reader's whole message in memory.
+ * A cache entry uses few and small objects, because the garbage collector lets the heap grow in proportion to
+ * live data. All bytes are copied, since a view would keep the reader's entire message alive.
  */
 interface CacheEntry {
-  /** These three are Latin-1 (codec/bytes.ts). */
+  /** The bucket, key and digest are Latin-1 strings (codec/bytes.ts). */
   readonly bucket: string;
   readonly key: string;
   readonly digest: string;
-  /** Undefined if only the digest was asked for. */
+  /** Undefined if only the digest was read. */
   readonly known: KnownRecord | undefined;
   wasUsed: boolean;
 }
 
 type Found = Extract<ReplicaRead, { status: "found" }>;
 
-/** Memory besides the bytes: the entry's objects, and those of a record with its context. */
+/** The memory overhead of an entry, and that of a cached record with its context. */
 const ENTRY_BYTES = 240;
 const KNOWN_BYTES = 480;
 const NO_OWNERS: Found["hintFor"] = [];
@@ -251,13 +259,15 @@ export function entryOf({ bucket, key }: ReplicaQuery, { digest, record }: Found
   };
 }
 
-/** The memory that the entry takes, in bytes. */
+/** The entry's memory use in bytes. */
 function costOf({ bucket, key, known }: CacheEntry): number {
   const recordBytes = known === undefined ? 0 : KNOWN_BYTES + known.bytes.length;
   return ENTRY_BYTES + bucket.length + key.length + recordBytes;
 }
 
-/** Undefined if the entry lacks the record, or is that of another key at the same position. */
+/**
+ * Returns undefined if the entry lacks the requested record or belongs to another key at the same position.
+ */
 export function answerOf(entry: CacheEntry, query: ReplicaQuery): Found | undefined {
   const known = query.want === "record" ? entry.known : undefined;
   if (query.want === "record" && known === undefined) return undefined;

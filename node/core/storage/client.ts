@@ -67,20 +67,20 @@ import { addCounts, noRows, recounted, type RowCounts } from "./rows.ts";
 import { storedWithin } from "./timeouts.ts";
 
 /**
- * This node's copies as the network thread sees them. Commands leave as packed messages for the writer and
- * the readers, and answers come back as values. If the disk is full, writes are refused here, before they
- * cost anything. What the storage threads report becomes events here.
+ * The network thread's client for the storage threads. It sends commands to the writer and the readers as
+ * packed messages, returns their results as values, and turns their reports into events. While the disk is
+ * full, it rejects writes before they cost anything.
  */
 interface StoreClientDeps extends Pick<Runtime, "clock" | "timers" | "observer"> {
   readonly writer: MessagePipe;
-  /** One end per reader thread; at least one. */
+  /** One pipe per reader thread; at least one. */
   readonly readers: readonly MessagePipe[];
   readonly limits?: StoreClientLimits;
-  /** Rows in the databases when they were opened; none if undefined. */
+  /** The row counts when the databases were opened. Defaults to zero. */
   readonly rows?: RowCounts | undefined;
-  /** Bytes in use in hints.db when it was opened. */
+  /** The bytes in use in hints.db when it was opened. */
   readonly hintBytes?: number | undefined;
-  /** What data.db said of itself when it was opened. */
+  /** The identity of data.db when it was opened. */
   readonly opened: OpenedStore;
 }
 
@@ -94,7 +94,7 @@ export const defaultStoreClientLimits: StoreClientLimits = {
   reads: { maxQueries: 16_384, maxMessagesPerReader: 2, maxBulkWaitMs: 30_000 },
 };
 
-/** With a hundred million rows a leaf has some 400 of them: a millisecond of the writer's time. */
+/** With 100 million rows, a leaf has about 400 of them, which takes the writer a millisecond. */
 const LEAVES_PER_REBUILD = 16;
 
 const overloaded: StoreError = {
@@ -172,7 +172,7 @@ export class StoreClient implements NodeStore {
     return this.#settledInTime({ kind: "accept_hints" });
   }
 
-  /** Counts the deleted keys in data.db, on a reader. */
+  /** Counts the deleted keys in data.db, on a reader thread. */
   countTombstones(): Promise<BulkAnswers["tombstones"]> {
     return this.#ask("tombstones", undefined);
   }
@@ -220,7 +220,7 @@ export class StoreClient implements NodeStore {
     return this.#ask("verify", query);
   }
 
-  /** Sends short commands one after the other, so that puts need not wait for all leaves. */
+  /** Sends a series of small commands, so that puts can run in between. */
   async rebuildLeaves(leaves: readonly number[]): Promise<Stored> {
     let last: Stored = { ok: true };
     for (let i = 0; i < leaves.length && last.ok; i += LEAVES_PER_REBUILD) {
@@ -245,7 +245,7 @@ export class StoreClient implements NodeStore {
     return this.#ask("page", query);
   }
 
-  /** Sends short commands one after the other, as `rebuildLeaves` does. */
+  /** Sends a series of small commands, like `rebuildLeaves`. */
   async askSealed({ rows, since }: SealedQuestion): Promise<SealedAnswer> {
     const covered: boolean[] = [];
     let mark: WatchMark = { life: "", at: 0 };
@@ -284,12 +284,12 @@ export class StoreClient implements NodeStore {
     return this.#writes.oldestAgeMs();
   }
 
-  /** Writes and reads that have not been answered. */
+  /** The number of pending writes and reads. */
   get pending(): number {
     return this.#writes.pending + this.#reads.pending;
   }
 
-  /** Number of rows, as of the writer's last report. */
+  /** The row counts that the writer last reported. */
   rows(): RowCounts {
     return this.#rows;
   }
@@ -310,21 +310,20 @@ export class StoreClient implements NodeStore {
     return this.#settledInTime({ kind: "reach_seals", clock });
   }
 
-  /** Bytes in use in hints.db, as of the writer's last report. */
+  /** The bytes in use in hints.db, as last reported by the writer. */
   hintBytes(): number {
     return this.#hintBytes;
   }
 
   /**
-   * From now on every write is answered with `refusal`. With undefined, writes are accepted again. If the
-   * disk is only too full (`read_only`), commands that free space are still accepted: hints may be what
-   * filled it.
+   * Rejects all further writes with `error`, or accepts them again if it is undefined. If the disk is merely
+   * full (`read_only`), commands that free space are still accepted, since hints may be what filled it.
    */
   refuseWrites(refusal: StoreError | undefined): void {
     this.#refusal = refusal;
   }
 
-  /** The storage threads are gone: answers all that is unanswered, and every write from now on. */
+  /** Call this when the storage threads are gone. Fails all pending operations and all future writes. */
   fail(message: string): void {
     this.#refusal = { ok: false, code: "storage_failed", message };
     this.#writes.fail(message);
@@ -366,7 +365,7 @@ export class StoreClient implements NodeStore {
 
   #observeBatch(batch: BatchFacts): void {
     this.#point = batch.at;
-    // Also if the batch failed: data.db may have been committed before hints.db failed.
+    // This applies even to a failed batch, because data.db may have been committed before hints.db failed.
     if (batch.areRowsRestored) this.#onRowsRestored();
     this.#rows = recounted(addCounts(this.#rows, batch.rowsAdded), batch.rowsCounted);
     if (batch.failure === undefined) this.#hintBytes = batch.hintBytes ?? this.#hintBytes;
@@ -374,7 +373,7 @@ export class StoreClient implements NodeStore {
   }
 }
 
-/** What a batch of the writer means for the log and the metrics. `hintBytes`: in use after it. */
+/** Converts a batch's stats to events. `hintBytes` is the size of hints.db after the batch. */
 function batchEvents(batch: BatchFacts, hintBytes: number): CoreEvent[] {
   const events: CoreEvent[] = [];
   if (batch.hintsRefused > 0) events.push({ kind: "hints_rejected", count: batch.hintsRefused, hintBytes });
@@ -432,6 +431,9 @@ interface PacedPagesDeps extends Pick<Runtime, "clock"> {
   readonly throttle: Throttle;
 }
 
-/** Each of them takes up to 50 ms, and the rest. Who asks for more may ask another owner. */
+/**
+ * Each page takes up to 50 ms plus the throttle's pause. Beyond this limit, the coordinator tries another
+ * owner.
+ */
 const MAX_WAITING = 16;
 const crowded: PageRead = { status: "failed", message: "too many scans wait for this node's disk: retry" };

@@ -2,12 +2,12 @@ import { decodeChecksummedJson, encodeChecksummedJson } from "../codec/json.ts";
 import { parseSealClock, type StoreIdentity } from "../ports/database.ts";
 import type { Digester } from "../ports/runtime.ts";
 
-/** The identity row of a database. It has a checksum because other nodes act on what it contains. */
+/** Encodes the identity row of a database. It has a checksum because other nodes act on its content. */
 export function encodeIdentity(identity: StoreIdentity, hash: Digester): Uint8Array {
   return encodeChecksummedJson(identity, hash);
 }
 
-/** Undefined if the row is corrupt: its checksum does not match, or its GC clock is impossible. */
+/** Returns undefined if the row is corrupt: its checksum does not match, or its GC epoch is impossible. */
 export function decodeIdentity(bytes: Uint8Array, hash: Digester): StoreIdentity | undefined {
   const identity = decodeChecksummedJson(bytes, hash) as StoreIdentity | undefined;
   return parseSealClock(identity?.seals) === undefined ? undefined : identity;

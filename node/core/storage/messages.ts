@@ -39,23 +39,27 @@ import type { Dot } from "../version/vector-clock.ts";
 import type { RowCounts, RowRecount } from "./rows.ts";
 
 /**
- * Writes on their way from the network thread to the writer thread. One message carries all writes of a tick.
- * Both ends are the same build in one process, so the format has no version. Only the first call number is
- * sent, the others follow from it.
+ * The messages between the network thread and the storage threads. Both ends are the same build in one
+ * process, so the formats are not versioned.
  *
- * Each value is copied once, into the message. The message itself is moved, not copied.
+ * One message to the writer carries all writes of an event loop iteration. Their call numbers are
+ * consecutive, so only the first is sent. Each value is copied once, into the message, which is then
+ * transferred rather than copied.
  */
 const MAX_TEXT_BYTES = 64 * 1024;
 const FIXED_BYTES = 112;
 const OWNER_BYTES = 48;
-/** Stands for a missing `mintBeforeMs`: a clock in use never shows 0. */
+/** Encodes an absent `startDeadlineMs`. A running clock never reads 0. */
 const UNLIMITED = 0;
-/** Most sealed rows of one command: they take some milliseconds of the writer's time. */
+/** Limits the GC candidates in one command to a few milliseconds of the writer's time. */
 export const MAX_SEALED_ROWS = 64;
 
 const originShape = optional(varint);
 
-/** Every put is one on its coordinator, and one of the next kind on other nodes. Both are written by hand. */
+/**
+ * Handwritten, like `storeCodec`, because every put sends this on its coordinator and that on the other
+ * replicas.
+ */
 const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: CoordinatedWrite }> = {
   write: (writer, { write }) => {
     writeOwners(writer.raw(write.position), write.hintFor);
@@ -122,7 +126,7 @@ const storeShape: Shape<{ readonly kind: "store"; readonly incoming: IncomingRec
 
 const TOMBSTONE = 1;
 const EXPIRES = 2;
-/** Beside one of these. */
+/** A flag that can be combined with either of the above. */
 const LATEST = 4;
 const expiryShape: Shape<Expiry> = struct({ expiresAtMs: timeShape, renewableUntilMs: timeShape });
 
@@ -189,12 +193,14 @@ export const commandShape = oneOf(
 export const writesShape = struct({ firstCall: varint, commands: list(commandShape, Infinity) });
 
 /**
- * Questions to a reader thread, and its answers. A pipe keeps order: the n-th answer of a reader belongs to
- * its n-th question. Both ends are the same build in one process, so the format has no version.
+ * A request to a reader thread. Pipes preserve order, so a reader's n-th response belongs to its n-th
+ * request.
  */
 export type ReaderQuestion = TypeOf<typeof questionShape>;
 
-/** The queries of a tick. Every get sends one, so they and their answers are written by hand. */
+/**
+ * The gets of one event loop iteration. They are on the hot path, so both directions have handwritten codecs.
+ */
 const getsShape: Shape<{ readonly kind: "gets"; readonly queries: readonly ReplicaQuery[] }> = {
   write: (writer, { queries }) => {
     writer.varint(queries.length);
@@ -249,7 +255,7 @@ export const questionShape = oneOf(
   ({ kind }) => kind,
 );
 
-/** The answers to all questions but gets. */
+/** The responses to all requests other than gets. */
 export interface BulkAnswers {
   readonly hints: HintBatch;
   readonly roots: RootsRead;
@@ -324,10 +330,10 @@ function orFailed<T extends { readonly status: "read" }>(answer: Shape<T>) {
 }
 
 interface AnsweredQueries {
-  /** Rows that failed their check while these queries were answered. */
+  /** The number of corrupt rows found while serving these queries. */
   readonly dataRowsCorrupt: number;
   readonly hintRowsCorrupt: number;
-  /** Answers to the first queries, at least to one: the records of all may be too large for one message. */
+  /** The results of a non-empty prefix of the queries, because all the records may not fit in one message. */
   readonly reads: readonly ReplicaRead[];
 }
 
@@ -360,7 +366,7 @@ function writeRead(writer: ByteWriter, read: ReplicaRead): void {
   }
 }
 
-/** Records and digests are views into `message`. */
+/** The records and digests in the result are views into `message`. */
 export function decodeAnswers(message: Uint8Array): AnsweredQueries {
   const reader = new ByteReader(message);
   const dataRowsCorrupt = reader.varint();
@@ -401,12 +407,12 @@ const refused = struct({
   message: text(MAX_TEXT_BYTES),
 });
 
-/** Whether the write is on stable storage; see `Stored`. The batch says at which point. */
+/** A `StoreResult` without its commit point, which is sent once per batch. */
 const settled = oneOf({ stored: struct({ ok: literal(true) }), refused }, ({ ok }) =>
   ok ? "stored" : "refused",
 );
 
-/** See `Merged`. */
+/** See `MergeResult`. */
 const merged = oneOf(
   {
     accepted: struct({ ok: literal(true), dot: dotShape, record: byteString(MAX_RECORD_BYTES) }),
@@ -415,7 +421,7 @@ const merged = oneOf(
   ({ ok }) => (ok ? "accepted" : "refused"),
 );
 
-/** Changes of a number have a sign: 0, −1, 1, −2, … are 0, 1, 2, 3, … */
+/** Zigzag encoding for deltas: 0, −1, 1, −2, … become 0, 1, 2, 3, … */
 const signed: Shape<number> = {
   write: (writer, value) => writer.varint(value < 0 ? -2 * value - 1 : 2 * value),
   read: (reader) => {
@@ -448,29 +454,29 @@ export interface BatchFacts {
   readonly writes: number;
   readonly bytes: number;
   readonly durationMs: number;
-  /** Change of the number of rows; negative if there are fewer now. 0 for a database whose commit failed. */
+  /** The change in the row counts, which can be negative. It is 0 for a database whose commit failed. */
   readonly rowsAdded: RowCounts;
-  /** New totals that replace the sums; undefined for a database that was not counted again. */
+  /** Fresh totals that replace the running counts. Undefined for a database that was not recounted. */
   readonly rowsCounted: RowRecount;
   readonly rowsDisplaced: RowsDisplaced;
-  /** Rows that failed their check. */
+  /** The number of corrupt rows found. */
   readonly dataRowsCorrupt: number;
   readonly hintRowsCorrupt: number;
-  /** True if rows that no command wrote may now read differently (CacheableStore.onRowsRestored). */
+  /** Whether rows that no command wrote may now read differently (`CacheableStore.onRowsRestored`). */
   readonly areRowsRestored: boolean;
-  /** Retries whose first attempts had been replaced (storage/writer/apply.ts). */
+  /** Delayed retries dropped because their first attempts had been superseded (storage/writer/apply.ts). */
   readonly retriesDropped: number;
-  /** Copies and markers for other owners that were refused, because hints.db is at its limit. */
+  /** Hints and hint markers rejected because hints.db has reached its limit. */
   readonly hintsRefused: number;
-  /** Bytes in use in hints.db; undefined if the batch did not touch it. */
+  /** The bytes in use in hints.db, or undefined if the batch did not touch it. */
   readonly hintBytes: number | undefined;
-  /** Why the batch failed; undefined if it was committed. */
+  /** Why the batch failed, or undefined if it was committed. */
   readonly failure: { readonly code: string; readonly message: string } | undefined;
   /** The last commit of data.db. */
   readonly at: StorePoint;
 }
 
-/** Rows whose position a later row took when the indexes were rebuilt; undefined if they were not. */
+/** The number of rows that an index rebuild found displaced by later rows, or undefined without a rebuild. */
 export interface RowsDisplaced {
   readonly data: number | undefined;
   readonly hints: number | undefined;
@@ -498,10 +504,10 @@ export type SettledRun = TypeOf<typeof runShape>;
 const runShape = struct({ firstCall: varint, count: varint, result: settled });
 
 /**
- * The writer thread answers in two waves. "merged" carries the records of coordinated writes before they are
- * committed. "settled" says for every write of a batch whether it is on stable storage, and what the commit
- * cost. If the commit succeeded, "answered" comes right before "settled". It carries the results that some
- * commands have besides.
+ * The writer responds to a batch in two phases. "merged" carries the records of coordinated writes before
+ * they are committed, and "settled" reports whether each write is durable, along with the batch's stats.
+ * After a successful commit, "results" immediately precedes "settled" with the return values of commands that
+ * have one.
  */
 export type WriterReply = TypeOf<typeof writerReplyShape>;
 export const writerReplyShape = oneOf(
@@ -519,8 +525,8 @@ export const writerReplyShape = oneOf(
   ({ kind }) => kind,
 );
 
-/** What "answered" carries for the two commands of a seal round: `SealedAnswer` and `Sealing`. */
+/** The return values of the two tombstone GC commands: `GcCheckResult` and `PurgeResult`. */
 export const sealedAnswerShape = struct({ covered: list(bool, Infinity), mark: markShape });
 export const sealingShape = struct({ dropped: varint, pruned: varint });
-/** The same for a sweep: `Swept`. */
+/** The return value of a sweep: `SweepResult`. */
 export const sweptShape = struct({ removed: list(md5, Infinity), isDone: bool });

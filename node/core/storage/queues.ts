@@ -18,34 +18,37 @@ import {
 } from "./messages.ts";
 
 /**
- * The network thread's end of the pipes to the reader threads. The queries of a tick leave in one message,
- * to the reader with the least to do. While that one has as many messages as it may have, the next message
- * gathers queries.
+ * The network thread's queues for the storage threads, which batch operations into messages and apply
+ * backpressure.
+ */
+
+
+/**
+ * Queues reads for the reader threads. The gets of one event loop iteration are sent as one message to the
+ * least loaded reader. While that reader is at its message limit, gets accumulate for the next message.
  *
- * A bulk question (hints, the Merkle tree) is a message of its own. It leaves after the queries, because no
- * client waits for it. Questions about the tree and parts of scans take longest. Only one of them is under
- * way at a time, so that another reader is free for gets. All questions together are bounded.
+ * A bulk request (hints, the Merkle tree) is a message of its own, and is sent after the gets because no
+ * client is waiting for it. Tree queries and scan pages take longest, so only one of them is in flight at a
+ * time, which leaves another reader free for gets. The total number of pending reads is bounded.
  *
- * Queries that keep all readers busy go first only `MAX_PASSED_OVER` times. Otherwise no repair would run
- * under such a load.
+ * Gets can overtake a bulk request only `MAX_OVERTAKES` times, so that they cannot starve repair under load.
  *
- * A bulk question fails after `maxBulkWaitMs`. Its caller works in turns, and a disk that does not answer
- * must not hold a turn for ever. The reader still owes its answer. Until that comes, gets go to another
- * reader if there is one.
+ * A bulk request times out after `maxBulkWaitMs`, so that a hung disk does not block its caller forever.
+ * Until the reader's late response arrives, gets go to another reader if there is one.
  */
 interface ReadLaneDeps extends Pick<Runtime, "timers"> {
   readonly pipes: readonly MessagePipe[];
   readonly limits: ReadLaneLimits;
-  /** Called with each answer: the number of rows that failed their check. */
+  /** Called after each response with the number of corrupt rows found. */
   onCorrupt(rows: CorruptRows): void;
 }
 
 export interface ReadLaneLimits {
-  /** Most unanswered queries and bulk questions; more fail as overloaded. */
+  /** The limit on pending gets and bulk requests. Further ones fail as overloaded. */
   readonly maxQueries: number;
-  /** Most messages on their way to or in one reader at once. */
+  /** The limit on in-flight messages per reader. */
   readonly maxMessagesPerReader: number;
-  /** Time until a bulk question fails, from the moment it is submitted. */
+  /** The timeout of a bulk request, measured from its submission. */
   readonly maxBulkWaitMs: number;
 }
 
@@ -56,19 +59,19 @@ interface AskedRead {
   readonly answer: Answer;
 }
 
-/** The calls that wait for the answer to one message. */
+/** The callers that are waiting for the response to one message. */
 type Waiting = readonly AskedRead[] | AskedBulk;
 
 interface AskedBulk {
   readonly question: BulkQuestion;
   readonly cancel: () => void;
-  /** The question has failed. Its answer is dropped if it still comes. */
+  /** The request has timed out, so a late response is discarded. */
   isOverdue: boolean;
 }
 
 interface ReaderEnd {
   readonly pipe: MessagePipe;
-  /** Message by message, oldest first. */
+  /** One entry per message, oldest first. */
   readonly unanswered: Waiting[];
 }
 
@@ -83,7 +86,7 @@ export class ReadLane {
   readonly #bulk: AskedBulk[] = [];
   #pending = 0;
   #turn = 0;
-  /** Messages of queries that left while a bulk question could have. */
+  /** The number of consecutive get messages that were sent ahead of an eligible bulk request. */
   #passedOver = 0;
   #flushScheduled = false;
   readonly #flushNow = (): void => {
@@ -125,7 +128,7 @@ export class ReadLane {
     this.#scheduleFlush();
   }
 
-  /** The reader threads are gone: answers all unanswered questions. */
+  /** Call this when the reader threads are gone. Fails all pending reads. */
   fail(message: string): void {
     const waiting = [
       ...this.#readers.flatMap(({ unanswered }) => unanswered),
@@ -184,7 +187,7 @@ export class ReadLane {
     }
   }
 
-  /** Index of the bulk question that may leave next; -1 if there is none. */
+  /** The index of the next bulk request that may be sent, or -1 if there is none. */
   #nextBulk(): number {
     if (this.#bulk.length === 0) return -1;
     const isLong = (each: Waiting): boolean => "question" in each && each.question.kind !== "hints";
@@ -193,8 +196,9 @@ export class ReadLane {
   }
 
   /**
-   * Equally idle readers take turns. A reader with an overdue question comes after all others. Undefined if
-   * the idlest has as many messages as it may have: it will still be free before the others.
+   * Returns the least loaded reader, breaking ties round-robin and ranking a reader with an overdue request
+   * last. Returns undefined if that reader is at its message limit, since it will still be free before the
+   * others.
    */
   #idlest(): ReaderEnd | undefined {
     let idlest: ReaderEnd | undefined;
@@ -209,7 +213,7 @@ export class ReadLane {
 
   #receive(reader: ReaderEnd, message: Uint8Array): void {
     const waiting = reader.unanswered.shift();
-    if (waiting === undefined) return; // failed in the meantime
+    if (waiting === undefined) return; // already failed by `fail`
     if ("question" in waiting) this.#receiveBulk(waiting, message);
     else this.#receiveReads(waiting, message);
     if (this.#asked.length > 0 || this.#bulk.length > 0) this.#scheduleFlush();
@@ -233,7 +237,7 @@ export class ReadLane {
   }
 }
 
-/** How long a new message would wait at this reader, in messages of gets. */
+/** Estimates how long a new message would wait at this reader, in units of one get message. */
 function loadOf({ unanswered }: ReaderEnd): number {
   return unanswered.reduce((load, each) => load + ("question" in each ? loadOfBulk(each) : 1), 0);
 }
@@ -246,15 +250,15 @@ function loadOfBulk({ question, isOverdue }: AskedBulk): number {
 const PAGE_LOAD = 100;
 const HANGING_LOAD = 1_000;
 
-/** Rows that failed their check while something was read. */
+/** The number of corrupt rows that a read found. */
 export interface CorruptRows {
   readonly dataRowsCorrupt: number;
   readonly hintRowsCorrupt: number;
 }
 
 /**
- * A question that is a message of its own to a reader: its answer is large, and no client waits for it.
- * Either `answered` or `failed` is called, once.
+ * A request that is sent to a reader as its own message, because its response is large and no client is
+ * waiting for it. Exactly one of `onResponse` and `onError` is called, once.
  */
 interface BulkQuestion {
   readonly kind: BulkKind;
@@ -288,9 +292,9 @@ function corruptRowsOf(answer: BulkAnswers[BulkKind]): CorruptRows {
 }
 
 /**
- * The network thread's end of the pipe to the writer thread. The writes of a tick leave in one message. While
- * `maxMessages` messages are unanswered, the next one gathers writes. So messages grow under load, as batches
- * do. Writes and bytes are bounded, and so is the writer's queue at the other end.
+ * Queues writes for the writer thread. The writes of one event loop iteration are sent as one message. While
+ * `maxMessages` messages are in flight, writes accumulate for the next one, so messages grow under load just
+ * as batches do. The limits on writes and bytes also bound the queue in the writer thread.
  */
 interface WriteLaneDeps extends Pick<Runtime, "clock" | "timers"> {
   readonly pipe: MessagePipe;
@@ -299,11 +303,11 @@ interface WriteLaneDeps extends Pick<Runtime, "clock" | "timers"> {
 }
 
 export interface WriteLaneLimits {
-  /** Most unanswered writes; more are refused as overloaded. */
+  /** The limit on pending writes. Further ones are rejected as overloaded. */
   readonly maxWrites: number;
-  /** Most bytes of unanswered writes; more are refused as overloaded. */
+  /** The limit on the total size of pending writes. */
   readonly maxBytes: number;
-  /** Most messages on their way or in the writer at once. */
+  /** The limit on in-flight messages. */
   readonly maxMessages: number;
 }
 
@@ -311,13 +315,13 @@ interface PendingWrite {
   readonly command: WriteCommand;
   /** Undefined if the caller does not need the merged record. */
   readonly merged: ((result: Merged) => void) | undefined;
-  /** Called before `settled` if the command has a result of its own. The bytes are a view. */
+  /** Called before `settled` with a view of the command's return value, if it has one. */
   readonly answered?: ((answer: Uint8Array) => void) | undefined;
   readonly settled: (result: Stored) => void;
 }
 
 interface SentMessage {
-  /** Writes of the message that have not been settled. */
+  /** The number of writes in the message that have not been settled. */
   left: number;
 }
 
@@ -328,13 +332,14 @@ interface Entry extends PendingWrite {
 }
 
 /**
- * Commands that are accepted although the disk is nearly full:
+ * The commands that are accepted even when the disk is nearly full:
  *
- * - those that free space, and the steps of a seal round before that;
- * - `mend`: without it, readers report the same damaged hint again and again;
- * - `identity`: what this node knows of its own losses.
+ * - those that free space, and the steps of a GC round that lead up to that;
+ * - `repair_hint`, without which readers would keep reporting the same corrupt hint;
+ * - `identity`, which records this node's data losses.
  *
- * They need some space for the database log. The removed ballast file (node/adapters/sqlite/disk-space.ts) has left it.
+ * They need some space for the WAL, which deleting the ballast file has freed
+ * (node/adapters/sqlite/disk-space.ts).
  */
 export const TAKEN_READ_ONLY: ReadonlySet<WriteCommand["kind"]> = new Set([
   "forget",
@@ -350,7 +355,7 @@ export const TAKEN_READ_ONLY: ReadonlySet<WriteCommand["kind"]> = new Set([
 
 export class WriteLane {
   readonly #parts: WriteLaneDeps;
-  /** Writes that are not settled, by call number and so by age. */
+  /** The unsettled writes by call number, and therefore oldest first. */
   readonly #entries = new Map<number, Entry>();
   #gathered: Entry[] = [];
   #nextCall = 0;
@@ -367,7 +372,7 @@ export class WriteLane {
     parts.pipe.onMessage((message) => this.#receive(message));
   }
 
-  /** Writes that have not been answered. */
+  /** The number of unsettled writes. */
   get pending(): number {
     return this.#entries.size;
   }
@@ -377,12 +382,12 @@ export class WriteLane {
     return oldest === undefined ? 0 : this.#parts.clock.monotonicMs() - oldest.sinceMs;
   }
 
-  /** False if the lane is full: nothing was sent, and no callback will be called. */
+  /** Returns false if the queue is full, in which case nothing is sent and no callback is called. */
   submit(write: PendingWrite): boolean {
     const { limits, clock } = this.#parts;
     const bytes = commandShape.maxBytes(write.command);
     if (this.#entries.size >= limits.maxWrites) return false;
-    // A single write is accepted whatever its size: merged siblings may be larger than any one write.
+    // An empty queue accepts a write of any size, because a merged record can be larger than any single put.
     if (this.#bytes > 0 && this.#bytes + bytes > limits.maxBytes) return false;
     const entry: Entry = { ...write, bytes, sinceMs: clock.monotonicMs(), message: undefined };
     this.#entries.set(this.#nextCall + this.#gathered.length, entry);
@@ -392,7 +397,10 @@ export class WriteLane {
     return true;
   }
 
-  /** The writer thread is gone: answers all unanswered writes. Writes already sent may be on the disk. */
+  /**
+   * Call this when the writer thread is gone. Fails all pending writes, though those already sent may be on
+   * disk.
+   */
   fail(message: string): void {
     const entries = [...this.#entries];
     this.#entries.clear();
@@ -453,7 +461,7 @@ export class WriteLane {
     this.#bytes -= entry.bytes;
     entry.message.left -= 1;
     if (entry.message.left === 0) this.#messages -= 1;
-    // If a batch failed before its merged records were sent, this result answers both waves.
+    // If the batch failed before sending its merged records, this result completes both phases.
     if (!result.ok) entry.merged?.(result);
     entry.settled(result);
   }

@@ -7,17 +7,19 @@ import { decodeRecord, encodeRecord, RECORD_VERSION } from "../version/codec.ts"
 import { compareBytes, isTombstone, type KeyRecord, merge } from "../version/record.ts";
 import { carrying } from "../version/superseded.ts";
 
+/** Row-level logic that readers and the writer share: verification, hint markers and row counts. */
+
+
 /**
- * Whether a row that came from the disk can be trusted. SQLite does not notice a flipped bit inside a value.
- * So each row carries the MD5 of its record, and every read computes it again. A row that fails this check
- * counts as lost: it is never served and never merged. What the row remembers of this node's own counter is
- * lost with it.
+ * The result of verifying a row. SQLite does not detect a flipped bit inside a value, so each row stores the
+ * MD5 of its record and every read recomputes it. A corrupt row is treated as lost: it is never served or
+ * merged, and its `localActor` is discarded with it.
  */
 export type CheckedRow =
   | { readonly state: "absent" }
-  /** `owners`: the owners that the hint is for, as far as they can be read. */
+  /** `owners` are the owners of the hint, as far as they are readable. */
   | { readonly state: "corrupt"; readonly owners: readonly string[] }
-  /** A hint with owners but without a record (`isMarker`). */
+  /** A hint without a record. See `isMarker`. */
   | { readonly state: "marker"; readonly row: StoredRow }
   | { readonly state: "sound"; readonly row: StoredRow; readonly record: KeyRecord };
 
@@ -42,12 +44,14 @@ export function isTombstoneRecord(record: Uint8Array): boolean {
   return record.length > 0 && unlessMalformed(() => isTombstone(decodeRecord(record))) === true;
 }
 
-/** True if a column of this row of hints.db cannot be read. Then it does not show how it was counted. */
+/**
+ * Whether a column of this hints.db row is unreadable, in which case it is unknown how the row was counted.
+ */
 export function isUnreadableHint({ record, hintFor }: StoredRow): boolean {
   return hintFor.length === 0 || record.length === UNREADABLE_RECORD.length;
 }
 
-/** True if the key has another position: the disk has changed it in the row or in the index. */
+/** Whether the row's key hashes to a different position, which means that the row or the index is corrupt. */
 export function isMisplaced(row: StoredRow, hash: Digester): boolean {
   if (isMarker(row)) return false;
   try {
@@ -63,7 +67,7 @@ interface KeyOfRecord {
   readonly key: Uint8Array;
 }
 
-/** Bucket and key of an encoded record, without decoding the rest. Throws MalformedBytes. */
+/** Reads the bucket and key of an encoded record without decoding the rest. Throws MalformedBytes. */
 export function keyOfRecord(record: Uint8Array): KeyOfRecord {
   const reader = new ByteReader(record);
   const version = reader.u8();
@@ -75,24 +79,27 @@ export function sameKey(left: KeyOfRecord, right: KeyOfRecord): boolean {
   return compareBytes(left.key, right.key) === 0 && compareBytes(left.bucket, right.bucket) === 0;
 }
 
-/** The owners of a hint: both lists joined, sorted, without duplicates. */
+/** Merges two owner lists into a sorted list without duplicates. */
 export function union(left: readonly string[], right: readonly string[]): readonly string[] {
   return right.length === 0 ? left : [...new Set([...left, ...right])].sort();
 }
 
 /**
- * A marker hint is a row of hints.db with owners but without a record. An owner missed a put that succeeded
- * without it, and no stand-in keeps a copy for it. So one node that has the key among its own data remembers
- * the owner. In this way a cluster with only N nodes converges too (Dynamo §4.6 has no answer for it).
+ * Whether the row is a hint marker: a row of hints.db that has owners but no record. When an owner misses a
+ * put and no fallback node stores a hint for it, a node that has the key in data.db stores a marker instead.
+ * This lets a cluster of only N nodes converge too, a case that Dynamo §4.6 does not cover.
  *
- * Invariant: a marker is not a copy. Reads do not return it, and quorums do not count it. The owner gets the
- * record that data.db has at the time of the delivery (`owedRecord`).
+ * Invariant: a marker is not a replica, so reads do not return it and quorums do not count it. The owner
+ * receives whatever record data.db has at the time of delivery (`resolveHint`).
  */
 export function isMarker(row: StoredRow): boolean {
   return row.record.length === 0;
 }
 
-/** Adds the owners to the row. Returns `before` itself if it already names all of them. */
+/**
+ * Adds the owners to a hint, or creates a hint marker. Returns `before` itself if it already lists all of
+ * them.
+ */
 export function withOwners(
   before: StoredRow | undefined,
   { position, owners }: MissedByOwners,
@@ -114,18 +121,18 @@ export function withOwners(
 const nothing = new Uint8Array(0);
 
 /**
- * What this node must send to the owners of a hint: all that it has of the key now.
+ * What a hint delivers to its owners, which is everything that this node currently has for the key:
  *
- * - Usually that is the hint's own record.
- * - For a marker it is the record in data.db.
- * - If both databases have a record of the key, it is their merge.
+ * - normally, the hint's own record;
+ * - for a hint marker, the record in data.db;
+ * - if both databases have a record, their merge.
  *
- * A row that failed its check, or that lies at the position of another key, is not sent. The reader uses this
- * to know what to deliver. The writer uses it to check that exactly this was delivered.
+ * A row that is corrupt or stored at another key's position is never sent. Readers use this to determine what
+ * to deliver, and the writer to verify that exactly that was delivered.
  */
 type Owed =
   | { readonly state: "record"; readonly record: Uint8Array; readonly digest: Uint8Array }
-  /** A marker whose record is not in data.db: there is nothing to deliver. */
+  /** A hint marker whose record is missing from data.db, so there is nothing to deliver. */
   | { readonly state: "lost"; readonly digest: Uint8Array }
   | { readonly state: "corrupt"; readonly database: "data" | "hints" };
 
@@ -152,16 +159,16 @@ function recordOf({ record, digest }: StoredRow): Owed {
 }
 
 /**
- * The number of rows, or the change of that number. The rows are counted once, when the databases are opened.
- * After that each batch reports its changes, because counting millions of rows again takes seconds.
+ * Row counts, or changes to them. Rows are counted once when the databases are opened, and each batch then
+ * reports a delta, because recounting millions of rows takes seconds.
  */
 export interface RowCounts extends HintCounts {
   readonly data: number;
 }
 
 /**
- * New totals after a batch that met damaged rows: its changes are not reliable. Undefined for a database that
- * was not counted.
+ * Fresh totals after a batch that encountered corruption, whose deltas are unreliable. Undefined for a
+ * database that was not recounted.
  */
 export interface RowRecount {
   readonly data: number | undefined;
@@ -183,7 +190,7 @@ export function recounted(counts: RowCounts, { data, hints }: RowRecount): RowCo
   return { ...counts, ...hints, data: data ?? counts.data };
 }
 
-/** Removes an entry that reaches 0. */
+/** Adds `change` to the owner's count, and deletes the entry if it reaches 0. */
 export function addTo(counts: Map<string, number>, owner: string, change: number): void {
   const count = (counts.get(owner) ?? 0) + change;
   if (count === 0) counts.delete(owner);

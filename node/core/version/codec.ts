@@ -12,33 +12,36 @@ import {
 import { type ActorId, compareDots, type VectorClock, covers, type Dot, MAX_EPOCH } from "./vector-clock.ts";
 
 /**
- * The bytes of a record: on disk, between nodes, and as input of the Merkle leaves.
+ * The binary format of a record, used on disk, between nodes and as the input of Merkle digests.
  *
- * The form is canonical: equal records have equal bytes, and decoded bytes encode to the same bytes. The form
- * is also open: fields are tagged, in ascending order, and unknown tags are kept. Layout of version 1:
+ * The encoding is canonical: equal records have equal bytes, and decoding and re-encoding yields the same
+ * bytes. It is also extensible: fields are tagged, sorted by tag, and preserved if unknown. Version 1:
  *
- *   u8 version · bucket · key · coverage · count of siblings · siblings · fields of the record
+ *   u8 version · bucket · key · vector clock · sibling count · siblings · record fields
  *   sibling = dot · fields;  fields = count · (tag, length, bytes)…
  *
- * Limits apply to what the bytes claim, never to the number of actors or siblings. So every record that a
- * merge can make can be written and read again.
+ * The decoder limits the lengths that the input claims, but never the number of actors or siblings, so every
+ * record that a merge can produce can be written and read back.
  */
 export const RECORD_VERSION = 1;
 
-/** Hard limit of an encoded record. No configured limit is higher: repair and replication must always fit. */
+/**
+ * The hard limit on an encoded record. Configured limits never exceed it, so that repair and replication
+ * always fit.
+ */
 export const MAX_RECORD_BYTES = 256 * 1024 * 1024;
 const MAX_KEY_BYTES = 64 * 1024;
 const MAX_TEXT_BYTES = 64 * 1024;
-/** Each tag occurs once. So this also limits the number of fields, even after a merge of unknown ones. */
+/** Tags are unique, so this also bounds the number of fields, even after unknown fields have been merged. */
 const MAX_FIELD_TAG = 255;
-/** Dot 10, count 1, and the four fields that every sibling has: 2 + 2 + 3 + 2. */
+/** 10 bytes for the dot, 1 for the field count, and 2 + 2 + 3 + 2 for the four required fields. */
 const MIN_SIBLING_BYTES = 20;
 
 /**
- * Every sibling has the first four, in this order. Only a newer version would write others between them.
+ * The field tags of a sibling. The first four are required and appear in this order.
  *
- * A value without an expiry has none of the next four. Of their three times, only those are written that say
- * more than the one before; in tags 7 and 8, 0 means forever. The last two exist only in last-write-wins buckets.
+ * Tags 5 to 8 are absent for a value without an expiry. The times in tags 7 and 8 are written only if they
+ * are later than the expiry, and 0 means forever. Tags 9 and 10 occur only in last-write-wins buckets.
  */
 const TAG = {
   value: 1,
@@ -53,7 +56,7 @@ const TAG = {
   deletedMs: 10,
 } as const;
 
-/** The one known field of a record. Its bytes: (dot of the retry, time)… */
+/** The only known record-level field: a sequence of (retry dot, time) pairs. */
 const REPLACED_TAG = 1;
 
 export function encodeRecord(record: KeyRecord): Uint8Array {
@@ -70,7 +73,7 @@ export function encodeRecord(record: KeyRecord): Uint8Array {
   return writer.finish();
 }
 
-/** Throws MalformedBytes. Byte strings are views into `bytes`. */
+/** Throws MalformedBytes. Byte strings in the result are views into `bytes`. */
 export function decodeRecord(bytes: Uint8Array): KeyRecord {
   const reader = new ByteReader(bytes);
   const version = reader.u8();
@@ -207,10 +210,10 @@ function readFurtherFields(reader: ByteReader, count: number): FurtherFields {
   return { tombstone, lifetime: lifetimeIn(times, tombstone), history, unknownFields };
 }
 
-/** As they are in the fields. */
+/** The times as they were encoded: absent if omitted, and 0 for forever. */
 type Times = { -readonly [Name in keyof Lifetime]?: Lifetime[Name] };
 
-/** Throws MalformedBytes unless `writeSibling` would write exactly these fields. */
+/** Throws MalformedBytes unless these are exactly the fields that `writeSibling` would write. */
 function lifetimeIn(times: Times, tombstone: boolean): Lifetime {
   const { renewableUntilMs, replacedUntilMs } = times;
   if (tombstone) {
@@ -270,13 +273,10 @@ function readNumberField(reader: ByteReader): number {
   return value;
 }
 
-/**
- * A dot as bytes: 8 bytes of database actor, then epoch and counter as varints.
- *
- * In memory an actor is text: it is the key of a Map, and easy to read at 3 a.m. On disk and between nodes it
- * is binary, which takes 10 bytes instead of 19. The hot path reads every actor twice: in the coverage and at
- * its sibling. The memo of texts below makes that cheap. Its content can always be made again from the bytes.
- */
+// A dot is encoded as 8 bytes of database actor, followed by the epoch and the counter as varints. In memory
+// an actor is a string, which is readable and can be a Map key; the binary form takes 10 bytes instead of 19.
+// The hot path decodes every actor twice, in the vector clock and in its sibling, so recently decoded actors
+// are cached.
 const DATABASE_ACTOR_DIGITS = 16;
 const EPOCH_AT = DATABASE_ACTOR_DIGITS + 1;
 
@@ -288,7 +288,7 @@ export function writeDot(writer: ByteWriter, dot: Dot): void {
   writer.varint(epoch).varint(dot.n);
 }
 
-/** The 32 bits of eight lower-case hex digits that begin at `at`. */
+/** Parses the eight lowercase hex digits at offset `at` as a 32-bit integer. */
 function hexWord(text: string, at: number): number {
   let word = 0;
   for (let i = at; i < at + 8; i++) {
@@ -316,7 +316,10 @@ interface ActorText {
   readonly text: ActorId;
 }
 
-/** Random bits of the database actor choose the slot. A cluster uses few database actors at a time. */
+/**
+ * A direct-mapped cache, indexed by random bits of the database actor. A cluster has few active ones at a
+ * time.
+ */
 const MEMO_SLOTS = 64;
 const memo = new Array<ActorText | undefined>(MEMO_SLOTS).fill(undefined);
 
@@ -335,12 +338,10 @@ function hexDigits(word: number): string {
   return word.toString(16).padStart(8, "0");
 }
 
-/**
- * A count is refused if the remaining bytes cannot hold that many entries, before any memory is used for it.
- */
+/** Used to reject a count that the remaining bytes cannot hold, before any memory is allocated for it. */
 const MIN_ENTRY_BYTES = 10;
 
-/** Canonical: actors ascending, each once; loose dots after the vector, ascending. */
+/** Writes the canonical form: the vector sorted by actor, followed by the dot cloud in ascending order. */
 export function writeVectorClock(writer: ByteWriter, coverage: VectorClock): void {
   writer.varint(coverage.vector.size);
   for (const [actor, n] of inOrder(coverage.vector)) writeDot(writer, { actor, n });
@@ -353,21 +354,21 @@ export function writeVectorClock(writer: ByteWriter, coverage: VectorClock): voi
   }
 }
 
-/** A coverage on its own, for a message to a storage thread. */
+/** Encodes a standalone vector clock, for a message to a storage thread. */
 export function encodeVectorClock(coverage: VectorClock): Uint8Array {
   const writer = new ByteWriter(64);
   writeVectorClock(writer, coverage);
   return writer.finish();
 }
 
-/** In the order of compareDots, by the text of the actor: #10 comes before #9. */
+/** Sorts by actor as a string, like `compareDots`, so #10 comes before #9. */
 function inOrder<Value>(map: ReadonlyMap<ActorId, Value>): Iterable<readonly [ActorId, Value]> {
   return map.size < 2 ? map : [...map].sort(([left], [right]) => (left < right ? -1 : 1));
 }
 
 const MAX_DOT_BYTES = 24;
 
-/** Both are written by hand, because every record contains them. */
+/** Dots and vector clocks have handwritten codecs, because every record contains them. */
 export const dotShape: Shape<Dot> = { write: writeDot, read: readDot, maxBytes: () => MAX_DOT_BYTES };
 
 export const coverageShape: Shape<VectorClock> = {
@@ -380,7 +381,7 @@ export const coverageShape: Shape<VectorClock> = {
   },
 };
 
-/** Throws MalformedBytes unless the entries are canonical. */
+/** Throws MalformedBytes unless the encoding is canonical. */
 export function readVectorClock(reader: ByteReader): VectorClock {
   const vector = new Map<ActorId, number>();
   let last = "";

@@ -18,35 +18,37 @@ import {
 import { type VectorClock, type Dot, emptyVectorClock, withDot } from "./vector-clock.ts";
 
 /**
- * The context of Dynamo §4.1: what a get showed or a put wrote. The client sends it back with its next put.
+ * The context of Dynamo §4.1: an opaque token that identifies the versions that a get returned or a put
+ * wrote. The client sends it back with its next put.
  *
- * It is opaque. Its tag is a keyed hash that includes cluster and key. So a client can neither forge a
- * counter nor use the context for another key.
+ * It is signed with an HMAC that also covers the cluster and the key, so a client can neither forge a counter
+ * nor use the context for another key.
  *
- * Bytes: u8 version · u8 key id · 16-byte tag · coverage · bound · newest timestamp · origin (only if that
- * timestamp is not 0). After a failed write the dot of its retries follows, which identifies this write.
+ * Layout: u8 version · u8 key ID · 16-byte tag · vector clock · `untilMs` · newest timestamp · origin (only
+ * if that timestamp is not 0). The context of a failed write ends with its retry dot, which identifies the
+ * write.
  */
 const CONTEXT_VERSION = 1;
 const TAG_BYTES = 16;
 const HEADER_BYTES = 2 + TAG_BYTES;
 
-/** Longer contexts are refused before they are decoded. */
+/** Longer contexts are rejected without being decoded. */
 export const MAX_CONTEXT_BYTES = 12 * 1024;
 
 /**
- * Most dots that the context of a read has. Each takes 10 to 14 bytes. The rest of MAX_CONTEXT_BYTES is for
- * later writes without another read.
+ * The maximum number of dots in the context of a read. Each takes 10 to 14 bytes, which leaves the rest of
+ * MAX_CONTEXT_BYTES for a series of writes without another read.
  */
 export const MAX_READ_DOTS = 512;
 
-/** What a client was shown, directly or through other writers. */
+/** The versions that a client has seen, directly or through other writers. */
 export interface Shown {
   readonly coverage: VectorClock;
-  /** Until then another copy may show something of it (expiry.ts). */
+  /** Until when another replica may still return one of these versions (`Lifetime` in record.ts). */
   readonly untilMs: number;
-  /** The greatest stamp in it, in a bucket that shows the latest value (latest.ts). 0 in all others. */
+  /** In a last-write-wins bucket, the latest timestamp among these versions (record.ts). Otherwise 0. */
   readonly newestMs: number;
-  /** In such a bucket, the origin that a put with this context inherits. At most `newestMs`. */
+  /** In a last-write-wins bucket, the origin that a put with this context inherits. At most `newestMs`. */
   readonly originMs: number;
 }
 
@@ -73,11 +75,11 @@ export function contextOfMiss(found: Shown, nowMs: number): Shown {
 }
 
 /**
- * The coverage in the context of a read: normally that of the whole record.
+ * The vector clock for the context of a read, which is normally that of the record.
  *
- * If too many writers have written the key, the context covers only the siblings. A write with it replaces
- * just these, so the key stays writable. But a replica may have missed what these siblings had replaced.
- * There the old values can appear beside the new one, until the replica meets the others.
+ * If the key has had too many writers, the context covers only the current siblings. A write with it
+ * supersedes just those, which keeps the key writable. The cost is that a replica that missed these siblings
+ * can return older values next to the new one until it is repaired.
  */
 export function coverageOfRead({ coverage, siblings }: KeyRecord): VectorClock {
   let dots = coverage.vector.size;
@@ -91,7 +93,7 @@ export interface ContextScope {
   readonly position: Uint8Array;
 }
 
-/** Throws if there is no secret for the current key id: a node without one must not serve. */
+/** Throws if there is no secret for the current key ID, since a node without one must not serve. */
 export function signContext(
   { coverage, untilMs, newestMs, originMs }: Shown,
   scope: ContextScope,
@@ -116,12 +118,15 @@ export function signContext(
 export type OpenedContext =
   | (Shown & {
       readonly ok: true;
-      /** If this context came with a failed write: the dot of all its retries. */
+      /** If the context was returned by a failed write, the dot that all retries of that write share. */
       readonly failed?: Dot | undefined;
     })
   | { readonly ok: false; readonly code: "invalid_context" | "context_mismatch"; readonly message: string };
 
-/** An empty or missing context gives an empty coverage. A put with it replaces nothing. */
+/**
+ * Verifies and decodes a context. An empty one has an empty vector clock, so a put with it supersedes
+ * nothing.
+ */
 export function openContext(context: Uint8Array, scope: ContextScope, hash: Hash): OpenedContext {
   if (context.length === 0) return { ok: true, ...nothingSeen };
   if (context.length > MAX_CONTEXT_BYTES) return invalid(`longer than ${MAX_CONTEXT_BYTES} bytes`);
@@ -153,7 +158,7 @@ export function openContext(context: Uint8Array, scope: ContextScope, hash: Hash
   }
 }
 
-/** The hashed bytes that precede the coverage. */
+/** Starts the HMAC input with the fields that precede the body. */
 function taggedHeader(scope: ContextScope, bodyBytes: number): ByteWriter {
   const capacity = 64 + scope.clusterId.length + bodyBytes;
   return new ByteWriter(capacity).u8(CONTEXT_VERSION).text(scope.clusterId).raw(scope.position);
@@ -169,29 +174,32 @@ function equalInConstantTime(left: Uint8Array, right: Uint8Array): boolean {
   return difference === 0;
 }
 
-/** What a get shows of a record. */
+/** A record as a get returns it. */
 export interface ShownRecord {
   readonly siblings: readonly Pick<Sibling, "dot" | "value" | "contentType" | "modifiedMs" | "lifetime">[];
   readonly context: Uint8Array;
-  /** Only tombstones are left. A key whose values have expired is not deleted. */
+  /** Whether only tombstones remain. A key whose values have merely expired does not count as deleted. */
   readonly isDeleted: boolean;
 }
 
 /**
- * The bytes of a record, and what a get shows of them. The record cache keeps this object with its context,
- * so a get of a hot key hashes nothing. Each get decodes the record: its objects would take as much memory
- * as a value of 1 KiB.
+ * An encoded record that can produce the result of a get. The read cache holds these objects with their
+ * signed context, so a get of a hot key computes no HMAC. The record is decoded again for every get, because
+ * the decoded objects would take as much memory as a 1 KiB value.
  */
 export class KnownRecord {
   readonly bytes: Uint8Array;
   readonly #isKept: boolean;
-  /** The context as Latin-1, and what it depends on besides the record. Empty before the first get. */
+  /** The memoized context as Latin-1 (empty before the first get), and its inputs other than the record. */
   #context = "";
   #keyId = 0;
   #clusterId = "";
   #isLww = false;
 
-  /** `isKept`: it outlives its request, so it remembers its context. Then `bytes` has 64 KiB at most. */
+  /**
+   * Set `isCached` if the object outlives its request and should memoize its context. `bytes` is then at most
+   * 64 KiB.
+   */
   constructor(bytes: Uint8Array, { isKept = false } = {}) {
     this.bytes = bytes;
     this.#isKept = isKept;
@@ -203,8 +211,8 @@ export class KnownRecord {
   }
 
   /**
-   * `scope` must be that of the record's key. `nowMs`: cluster time. `isLww`: as a bucket with
-   * `conflicts: "latest"` shows it (latest.ts). Throws MalformedBytes.
+   * Returns the siblings that are visible at cluster time `nowMs`, and their context. `scope` must be that of
+   * the record's key, and `isLww` selects last-write-wins resolution (record.ts). Throws MalformedBytes.
    */
   show(scope: ContextScope, hash: Hash, nowMs: number, isLww = false): ShownRecord {
     const record = this.decode();

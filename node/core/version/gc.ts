@@ -5,33 +5,36 @@ import { endsAt, goesByItself, type KeyRecord, timeShape } from "./record.ts";
 import { type VectorClock, type Dot, includes, sameDot } from "./vector-clock.ts";
 
 /**
- * One key's record, as a seal round asks about it. Part of it can be forgotten once no node has an older
- * copy. If all of its values have ended, the whole record can go. If it is live, entries of actors
- * whose writes are all superseded can go.
+ * The per-record rules of tombstone GC: which records are collectable, and when a replica may purge or prune
+ * one. The protocol around them is in repair/gc-protocol.ts.
+ */
+
+
+/**
+ * A summary of a record that a GC round proposes to collect, once no node holds an older version. If all its
+ * values are deleted or expired, the entire record is purged. Otherwise the vector clock entries of actors
+ * whose writes have all been superseded are pruned.
  */
 export interface SealedRecord {
   readonly bucket: Uint8Array;
   readonly key: Uint8Array;
   readonly coverage: VectorClock;
-  /** Of the siblings. */
+  /** The dots of the siblings. */
   readonly dots: readonly Dot[];
-  /** When the last value ended; 0 if all were deleted. Infinity if the record is live. */
+  /** When the last value expired, 0 if all were deleted, or Infinity if the record is live. */
   readonly endedMs: number;
 }
 
-/** A sealed record with its position. */
 export interface SealedRow extends SealedRecord {
   readonly position: Uint8Array;
 }
 
-/**
- * Pruning removes at least this number of entries at once: fewer are not worth a round. Riak begins at 50.
- */
+/** A vector clock with fewer idle entries than this is not worth a GC round. Riak starts pruning at 50. */
 export const MIN_PRUNED_ENTRIES = 32;
 
 /**
- * True if a seal round can forget something that the clock alone never removes, or not soon.
- * @param overMs values that ended by then are over; cluster time, as of the last sweep
+ * Whether a GC round could remove something that an expiry sweep would remove much later or never.
+ * @param expiredBeforeMs the cluster time of the last sweep, up to which values count as expired
  */
 export function isSealable(record: KeyRecord, overMs: number): boolean {
   const { vector, loose } = record.coverage;
@@ -39,7 +42,7 @@ export function isSealable(record: KeyRecord, overMs: number): boolean {
   return vector.size + loose.size >= MIN_PRUNED_ENTRIES && idleActors(record) >= MIN_PRUNED_ENTRIES;
 }
 
-/** The record as a seal round asks about it. Undefined if it is not sealable. */
+/** Returns undefined if the record is not collectable. */
 export function sealedRecord(record: KeyRecord, overMs: number): SealedRecord | undefined {
   if (!isSealable(record, overMs)) return undefined;
   const { bucket, key, coverage, siblings } = record;
@@ -49,11 +52,12 @@ export function sealedRecord(record: KeyRecord, overMs: number): SealedRecord | 
 }
 
 /**
- * True if this copy is part of the sealed record. Then it brings nothing back if it arrives later. It has no
- * value that the record has superseded, and no write that the record has not seen. A missing copy is also
- * covered: it has nothing.
+ * Whether the candidate subsumes the local record, so that this record could not resurrect anything if it
+ * reached another node later. That is the case if it has no value that the candidate has superseded and no
+ * write that the candidate has not seen. A missing record is always subsumed.
  *
- * Each member judges by its own `overMs` whether the values have ended. So one wrong clock forgets nothing.
+ * Each member uses its own `expiredBeforeMs` to decide whether values have expired, so a single wrong clock
+ * cannot cause a purge.
  */
 export function isCovered(
   held: Pick<KeyRecord, "coverage" | "siblings"> | undefined,
@@ -67,11 +71,11 @@ export function isCovered(
 }
 
 /**
- * What a member keeps of the key after the seal. A record without a live value is dropped. A live one keeps
- * its siblings and the entries of their actors.
+ * Returns what a member retains of the key after a successful round. A record without a live value is
+ * dropped, and a live one keeps its siblings and the vector clock entries of their actors.
  *
- * The member decides by the copy that it has now. If a write came after its answer, the copy stays as it is
- * ("keep"). A row that is pruned also forgets its own actor (vector-clock.ts `mine`).
+ * The decision is based on the member's current record, which stays unchanged ("keep") if it was written
+ * after the member's last check. A pruned row also loses its `localActor` (vector-clock.ts).
  */
 export function afterSeal(
   held: KeyRecord,
@@ -80,11 +84,11 @@ export function afterSeal(
 ): KeyRecord | "drop" | "keep" {
   if (!isCovered(held, sealed, overMs)) return "keep";
   if (isOver(sealed)) return "drop";
-  // A copy that is behind must first get the record from its co-owners.
+  // A replica that is behind must first get the record from its peer replicas.
   return includes(held.coverage, sealed.coverage) ? pruned(held) : "keep";
 }
 
-/** True if all values have ended: then the seal is about the whole record. */
+/** Whether all values are deleted or expired, so that the entire record is to be purged. */
 export function isOver({ endedMs }: Pick<SealedRecord, "endedMs">): boolean {
   return endedMs < Infinity;
 }
@@ -112,7 +116,7 @@ function idleActors({
 
 const MAX_NAME_BYTES = 64 * 1024;
 
-/** Between threads and between nodes. */
+/** Used both between threads and between nodes. */
 export const sealedRowShape: Shape<SealedRow> = struct({
   position: md5,
   bucket: byteString(MAX_NAME_BYTES),
@@ -122,9 +126,9 @@ export const sealedRowShape: Shape<SealedRow> = struct({
   endedMs: timeShape,
 });
 
-/** A point in the life of a storage writer. It notices every later write to a watched row. */
+/** A logical time on a storage writer, from which on it detects every write to a watched row. */
 export interface WatchMark {
-  /** Which writer. Another one has watched nothing. */
+  /** Identifies the writer's incarnation. A mark is meaningless to any other. */
   readonly life: string;
   readonly at: number;
 }

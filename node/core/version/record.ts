@@ -15,54 +15,68 @@ import {
 } from "./vector-clock.ts";
 
 /**
- * What a node keeps under one key:
+ * The versioned record of one key, and the pure functions on it: merging replicas, applying a put, expiry,
+ * last-write-wins resolution and the identification of retries.
+ */
+
+
+/**
+ * Everything that a node stores for one key:
  *
- * - siblings: the values that were written concurrently, each with its dot;
- * - coverage: every write that this record contains or has superseded.
+ * - `siblings`: the concurrently written values, each with its dot;
+ * - `vectorClock`: every write that this record contains or has superseded.
  *
- * Replicas exchange whole records, never a new value alone. A coverage without its siblings would claim to
- * have superseded values that the replica never saw.
+ * Replicas always exchange entire records rather than single values. A vector clock without its siblings
+ * would claim to have superseded values that the receiver has never seen.
  */
 export interface KeyRecord {
   readonly bucket: Uint8Array;
   readonly key: Uint8Array;
   readonly coverage: VectorClock;
-  /** Ascending by dot, each dot once and covered. */
+  /** Sorted by dot. Each dot is unique and covered by the vector clock. */
   readonly siblings: readonly Sibling[];
-  /** Only a hint has them, for its owners. `merge` and `put` leave them out. Never empty. */
+  /** Present only in hints, which carry it to their owners, and never empty. `merge` and `put` omit it. */
   readonly replaced?: readonly ReplacedAttempt[];
-  /** Fields of a later version. This version does not know them, but keeps them and passes them on. */
+  /** Fields written by a newer release, which are preserved and replicated unchanged. */
   readonly unknownFields: readonly UnknownField[];
 }
 
 export interface Sibling {
   readonly dot: Dot;
-  /** A tombstone says "deleted"; its value is empty. */
+  /** A tombstone records a delete, and has an empty value. */
   readonly tombstone: boolean;
   readonly value: Uint8Array;
   readonly contentType: string;
-  /** Cluster time at the write, in milliseconds since 1970. It orders writes only in last-write-wins buckets. */
+  /**
+   * The cluster time of the write, in Unix milliseconds. It orders writes only in last-write-wins buckets.
+   */
   readonly modifiedMs: number;
-  /** In last-write-wins buckets, when the value's history began (latest.ts). Absent if that is `modifiedMs`. */
+  /**
+   * In last-write-wins buckets, when the value's history began (see `Version`). Absent if equal to
+   * `modifiedMs`.
+   */
   readonly originMs?: number;
-  /** In such buckets, the timestamp of the newest tombstone that it has replaced, directly or not. Never 0. */
+  /**
+   * In last-write-wins buckets, the timestamp of the newest tombstone that it transitively superseded. Never
+   * 0.
+   */
   readonly deletedMs?: number;
-  /** The client's name for this write. A retry with the same name finds the dot of the first attempt. */
+  /** The client's idempotency key, by which a retry finds the dot of its first attempt. */
   readonly requestId: string;
   readonly lifetime: Lifetime;
   readonly unknownFields: readonly UnknownField[];
 }
 
-/** A first attempt of a write that another write has replaced; see superseded.ts. */
+/** The first attempt of a write that another write has since superseded. See superseded.ts. */
 export interface ReplacedAttempt {
-  /** The actor that every retry of the write has. */
+  /** The actor that all retries of the write share. */
   readonly retry: ActorId;
   /**
-   * The attempt was replaced by then, in cluster time: the latest stamp of the record in which this node saw
-   * it. A later retry is a new write, and stays.
+   * A cluster time by which the attempt had been superseded: the latest timestamp in the record in which this
+   * node observed that. A retry written after this time is a new write, and is kept.
    */
   readonly replacedMs: number;
-  /** The attempt's own dot. A hint does not carry it. */
+  /** The attempt's own dot, which hints do not carry. */
   readonly dot?: Dot;
 }
 
@@ -71,16 +85,16 @@ export interface UnknownField {
   readonly bytes: Uint8Array;
 }
 
-/** The record of an unknown key. The first put or merge starts from it. */
+/** The initial record of a key, to which the first put or merge is applied. */
 export function emptyRecord({ bucket, key }: { bucket: Uint8Array; key: Uint8Array }): KeyRecord {
   return { bucket, key, coverage: emptyVectorClock, siblings: [], unknownFields: [] };
 }
 
 /**
- * Joins two copies of one key. A sibling stays if both copies have its dot. It also stays if the other copy's
- * coverage lacks the dot: the other copy has not seen it yet. Otherwise the other copy has superseded it.
+ * Merges two replicas of one key. A sibling survives if both replicas have it, or if the other replica has
+ * not seen it yet. If the other replica covers its dot but lacks the sibling, it has been superseded.
  *
- * The merge is commutative, associative and idempotent. So replicas converge in any order of delivery.
+ * The merge is commutative, associative and idempotent, so replicas converge regardless of delivery order.
  */
 export function merge(left: KeyRecord, right: KeyRecord): KeyRecord {
   const coverage = join(left.coverage, right.coverage);
@@ -93,7 +107,7 @@ export function merge(left: KeyRecord, right: KeyRecord): KeyRecord {
   };
 }
 
-/** Walks both ascending lists at once. */
+/** A merge join of the two sorted sibling lists. */
 function mergeSiblings(left: KeyRecord, right: KeyRecord): Sibling[] {
   const kept: Sibling[] = [];
   let l = 0;
@@ -112,8 +126,8 @@ function mergeSiblings(left: KeyRecord, right: KeyRecord): Sibling[] {
 }
 
 /**
- * Two copies of one dot. If two nodes took retries of one write, each has its own times. If the value was
- * renewed, not all copies know it.
+ * Merges two copies of the same version. Their timestamps differ if two nodes executed retries of one write,
+ * and their lifetimes differ if only one has seen a renewal.
  */
 function sameWrite(mine: Sibling, theirs: Sibling): Sibling {
   const later = mine.modifiedMs >= theirs.modifiedMs ? mine : theirs;
@@ -148,7 +162,7 @@ function joinUnknownFields(
   return [...byTag.values()].sort((a, b) => a.tag - b.tag);
 }
 
-/** Lexicographic order of byte strings. */
+/** Compares two byte strings lexicographically. */
 export function compareBytes(left: Uint8Array, right: Uint8Array): number {
   const length = Math.min(left.length, right.length);
   for (let i = 0; i < length; i++) {
@@ -166,7 +180,7 @@ export interface NewValue extends NamedValue {
   readonly expiry?: Expiry | undefined;
 }
 
-/** What identifies a write. It does not depend on the coordinator or on the time. */
+/** The fields that identify a write, independent of its coordinator and time. */
 export interface NamedValue {
   readonly tombstone: boolean;
   readonly value: Uint8Array;
@@ -175,23 +189,23 @@ export interface NamedValue {
 }
 
 export interface Put {
-  /** The coverage of the client's context. Without a context it is empty, and nothing is replaced. */
+  /** The vector clock of the client's context. It is empty for a blind write, which supersedes nothing. */
   readonly seen: VectorClock;
-  /** Until then another copy may show something that `seen` covers. For ever if undefined. */
+  /** Until when another replica may still return a value that `seen` covers. Undefined means forever. */
   readonly seenUntilMs?: number | undefined;
   readonly dot: Dot;
   readonly value: NewValue;
-  /** Siblings that were over by then are dropped too. None if undefined. */
+  /** If set, siblings that no replica could return after this time are dropped too. */
   readonly overMs?: number | undefined;
-  /** The bucket shows the latest value: older siblings are dropped too, also unseen ones (latest.ts). */
+  /** In a last-write-wins bucket, older siblings are dropped even if the client has not seen them. */
   readonly isLww?: boolean | undefined;
 }
 
 /**
- * Returns the record after a put: the new value replaces what the client has seen.
+ * Returns the record after a put, in which the new value supersedes the siblings that the client has seen.
  *
- * A retried write may have several dots in this record. If the client has seen one of them, all are replaced.
- * Throws InvariantBroken if `dot` is not new.
+ * A retried write can appear under several dots. If the client has seen any of them, all are superseded.
+ * Throws InvariantViolation if `dot` is not new.
  */
 export function put(
   record: KeyRecord,
@@ -219,7 +233,8 @@ export function put(
     originMs,
     isLww ? inheritedDeletedMs(record.siblings, unseen) : 0,
   );
-  // A first attempt that arrives after its retry was replaced is dropped below, so it must displace nothing.
+  // A first attempt that arrives after its retry was superseded is dropped below, so it must displace
+  // nothing.
   const displaces = isLww && withoutReplacedRetries([written], before).length > 0;
   const beside = displaces ? withAllAttempts(besideWrite(unseen, written), unseen) : unseen;
   const siblings = beside.filter((sibling) => boundOfSibling(sibling) > overMs);
@@ -230,12 +245,15 @@ export function put(
   return { bucket, key, coverage, siblings: answeringFor(record, kept, dot), unknownFields };
 }
 
-/** Adds the other attempts of each kept write. Dropping one attempt would mark the whole write as replaced. */
+/**
+ * Adds the other attempts of each survivor, because dropping one attempt marks the entire write as
+ * superseded.
+ */
 function withAllAttempts(kept: readonly Sibling[], all: readonly Sibling[]): Sibling[] {
   return all.filter((each) => kept.some((other) => other === each || isSameWrite(other, each)));
 }
 
-/** The new sibling takes over the bounds of all siblings that its put has dropped. */
+/** Extends the new sibling's `retainUntilMs` to cover all siblings that its put dropped. */
 function answeringFor(
   { siblings: before }: KeyRecord,
   kept: readonly Sibling[],
@@ -251,7 +269,7 @@ function answeringFor(
   });
 }
 
-/** Siblings whose write the client has not seen, under any of its dots. */
+/** The siblings whose write the client has not seen under any of its dots. */
 function unseenSiblings(record: KeyRecord, seen: VectorClock): Sibling[] {
   const unseen = record.siblings.filter((sibling) => !covers(seen, sibling.dot));
   if (unseen.length === 0 || unseen.length === record.siblings.length) return unseen;
@@ -260,16 +278,16 @@ function unseenSiblings(record: KeyRecord, seen: VectorClock): Sibling[] {
 }
 
 /**
- * Finds an earlier attempt of this write, to answer a client's retry. If the request id comes back with
- * another value, that is another write: the result is undefined, so that it is not lost.
+ * Finds an earlier attempt of this write, to deduplicate a client's retry. A request ID that is reused with a
+ * different value does not match, because that is a different write and must not be lost.
  */
 export function siblingOfWrite(record: KeyRecord, write: NamedValue): Sibling | undefined {
   return record.siblings.find((sibling) => isSameWrite(sibling, write));
 }
 
 /**
- * The values that are shown at that time, as a reader gets them. If a retry reached a second coordinator, one
- * write has two dots: it is shown once. `merge` keeps both dots, otherwise it would not be associative
+ * The values that a reader gets at cluster time `nowMs`. If a retry reached a second coordinator, one write
+ * has two dots and is returned only once. `merge` has to keep both dots to remain associative
  * (docs/explanation/decisions/0002).
  */
 export function visibleSiblings(record: KeyRecord, nowMs: number): Sibling[] {
@@ -281,12 +299,12 @@ export function visibleSiblings(record: KeyRecord, nowMs: number): Sibling[] {
   return visible;
 }
 
-/** True if only tombstones are left: the key is deleted. */
+/** Whether the key is deleted, meaning that only tombstones remain. */
 export function isTombstone({ siblings }: KeyRecord): boolean {
   return siblings.length > 0 && siblings.every(({ tombstone }) => tombstone);
 }
 
-/** A write without a request id equals no other write. */
+/** A write without a request ID never equals another write. */
 function isSameWrite(left: NamedValue, right: NamedValue): boolean {
   return (
     left.requestId === right.requestId &&
@@ -298,39 +316,47 @@ function isSameWrite(left: NamedValue, right: NamedValue): boolean {
 }
 
 /**
- * How long a sibling matters, in cluster time (milliseconds since 1970). Infinity means for ever.
+ * The expiry and retention times of a sibling, as cluster time in Unix milliseconds. Infinity means forever.
  *
- * Nodes forget records by the clock alone. So each write says until when another copy may show what it has
- * replaced.
+ * Nodes remove expired records without coordination, so every write records until when another replica could
+ * still return a value that it superseded.
  *
- * Invariant: take any dot that a record covers. It is the dot of a sibling. Or a sibling has replaced it, in
- * steps, and has a `replacedUntilMs` that is not before the end of its value. So at `forgetAt`, all older
- * copies have only what has ended by itself. This is also true of a replica that was away, a hint, a message
- * and a backup.
+ * Invariant: every dot that a record covers either belongs to a sibling, or was transitively superseded by a
+ * sibling whose `retainUntilMs` is no earlier than the final expiry of that dot's value. At `removableAt`,
+ * every older copy therefore contains only expired values, whether it is on a replica that was down, in a
+ * hint, in a message or in a backup.
  */
 export interface Lifetime {
-  /** From then on the value is not shown; 0 for a tombstone. Only a renewal raises it. */
+  /** When the value stops being visible, or 0 for a tombstone. Only a renewal extends it. */
   readonly expiresAtMs: number;
-  /** No renewal goes beyond it. The put decides it, at `expiresAtMs` or later. For a tombstone, 0 or see `outliving`. */
+  /**
+   * The limit for renewals, fixed by the put and at least `expiresAtMs`. For a tombstone, 0 unless `delayGc`
+   * sets it.
+   */
   readonly renewableUntilMs: number;
-  /** Until then another copy may show what this write has replaced. Never before `expiresAtMs`. */
+  /**
+   * Until when another replica may still return a value that this write superseded. At least `expiresAtMs`.
+   */
   readonly replacedUntilMs: number;
 }
 
-/** A record is swept no sooner than this after `forgetAt`. The clocks of members differ by less. */
+/** A record is swept no earlier than this after `removableAt`. It exceeds the clock skew between members. */
 export const SWEEP_DELAY_MS = 60_000;
 
-/** What a put says of the life of its value. */
+/** The expiry times that a put specifies. */
 export type Expiry = Pick<Lifetime, "expiresAtMs" | "renewableUntilMs">;
 
-/** Of each value without an expiry. What it has replaced does not matter, because it stays itself. */
+/** The lifetime of a value without a TTL. It is never removed, so what it superseded is irrelevant. */
 export const ETERNAL: Lifetime = {
   expiresAtMs: Infinity,
   renewableUntilMs: Infinity,
   replacedUntilMs: Infinity,
 };
 
-/** @param replacedUntilMs the bound of everything that the write replaces; 0 if that is nothing */
+/**
+ * @param retainUntilMs until when anything that the write supersedes may be visible, or 0 if it supersedes
+ * nothing
+ */
 function lifetimeOf(
   { tombstone, modifiedMs, expiry }: { tombstone: boolean; modifiedMs: number; expiry?: Expiry | undefined },
   replacedUntilMs: number,
@@ -353,7 +379,7 @@ function outliving(tombstone: Lifetime, { siblings }: Pick<KeyRecord, "siblings"
   return { ...tombstone, renewableUntilMs: Math.max(0, ...endsMs) };
 }
 
-/** The lifetime of a dot of which two copies have these. Commutative, associative, idempotent. */
+/** Merges the lifetimes of two copies of one version. Commutative, associative and idempotent. */
 export function laterLifetime(left: Lifetime, right: Lifetime): Lifetime {
   if (isWithin(right, left)) return left;
   if (isWithin(left, right)) return right;
@@ -364,7 +390,7 @@ export function laterLifetime(left: Lifetime, right: Lifetime): Lifetime {
   };
 }
 
-/** True if `outer` says at least as much as `inner` in each respect. */
+/** Whether no time in `inner` is later than the corresponding time in `outer`. */
 export function isWithin(inner: Lifetime, outer: Lifetime): boolean {
   return (
     inner.expiresAtMs <= outer.expiresAtMs &&
@@ -373,32 +399,33 @@ export function isWithin(inner: Lifetime, outer: Lifetime): boolean {
   );
 }
 
-/** Until then a copy may show this value, or one that it has replaced. */
+/** Until when some replica may return this value or one that it superseded. */
 export function boundOfSibling({ lifetime }: Pick<Sibling, "lifetime">): number {
   return Math.max(lifetime.renewableUntilMs, lifetime.replacedUntilMs);
 }
 
-/** From then on nothing that the record covers is shown anywhere. */
+/** Until when some replica may return any value that the record covers. */
 export function boundOf({ siblings, coverage }: Pick<KeyRecord, "siblings" | "coverage">): number {
-  // Without siblings nothing says what was replaced.
+  // Without siblings, nothing bounds the lifetime of the superseded values.
   if (siblings.length === 0) return isEmptyVectorClock(coverage) ? 0 : Infinity;
   return siblings.reduce((latest, sibling) => Math.max(latest, boundOfSibling(sibling)), 0);
 }
 
-/** From then on no node needs the record. A later renewal may be elsewhere, and rightly comes back. */
+/** When the record can be deleted. If another node holds a later renewal, the record correctly reappears. */
 export function forgetAt({ siblings }: Pick<KeyRecord, "siblings">): number {
   if (siblings.length === 0) return Infinity;
   return siblings.reduce((latest, { lifetime }) => Math.max(latest, lifetime.replacedUntilMs), 0);
 }
 
-/** From then on none of the record's own values is shown anywhere, however often it was renewed. */
+/** When the last of the record's own values expires on every replica, even with all possible renewals. */
 export function endsAt({ siblings }: Pick<KeyRecord, "siblings">): number {
   return siblings.reduce((latest, { lifetime }) => Math.max(latest, lifetime.renewableUntilMs), 0);
 }
 
 /**
- * True if the clock removes the record within a day after its last value has ended. Then no seal round is
- * needed. If someone restores a backup, only what a seal round has forgotten can come back.
+ * Whether an expiry sweep deletes the record within a day after its last value expired or was deleted, so
+ * that it needs no tombstone GC. That is preferable, because restoring a backup can resurrect only values
+ * whose tombstones GC has purged.
  */
 export function goesByItself(record: Pick<KeyRecord, "siblings">): boolean {
   const endedMs = record.siblings.reduce(
@@ -411,9 +438,8 @@ export function goesByItself(record: Pick<KeyRecord, "siblings">): boolean {
 const DAY_MS = 86_400_000;
 
 /**
- * The record with a longer life for each value that is shown now: until `untilMs`, or as far as its put
- * allows. A renewal is not a write: it makes no dot. So a delete that has seen the value also beats every
- * renewal of it.
+ * Extends the expiry of every visible value to `untilMs`, or as far as its put allows. A renewal is not a
+ * write and gets no dot, so a delete that has seen the value also supersedes all its renewals.
  */
 export function renewed(record: KeyRecord, nowMs: number, untilMs: number): KeyRecord {
   const siblings = record.siblings.map((sibling) => {
@@ -430,7 +456,7 @@ export function renewed(record: KeyRecord, nowMs: number, untilMs: number): KeyR
   return { ...record, siblings };
 }
 
-/** For ever is 0, any other time t is t + 1. */
+/** Encodes Infinity as 0, and any other time t as t + 1. */
 export const timeShape: Shape<number> = {
   write: (writer, timeMs) => writer.varint(timeMs === Infinity ? 0 : timeMs + 1),
   read: (reader) => {
@@ -447,18 +473,19 @@ export const lifetimeShape: Shape<Lifetime> = struct({
 });
 
 /**
- * Conflict resolution in last-write-wins buckets (`conflicts: "latest"`), where a read returns one value or
- * none. Only coordinators apply these rules; merges and storage treat such a record like any other
+ * Conflict resolution in last-write-wins buckets, where a read returns at most one value. Only coordinators
+ * apply these rules; merges and storage treat such a record like any other
  * (docs/explanation/decisions/0023-latest.md).
  *
- * Every write has a timestamp, `modifiedMs`, which is later than that of every write it has seen. A value also
- * has an origin: the time at which its history began. A put without a context begins a new history, so its
- * origin is its timestamp. A put with a context inherits the origin of the value that its client had read.
+ * Every write has a timestamp, `modifiedMs`, which is later than that of every write it has seen. A value
+ * also has an origin: the time at which its history began. A put without a context begins a new history, so
+ * its origin is its timestamp. A put with a context inherits the origin of the value that its client had
+ * read.
  *
  * - Of concurrent values, the one with the latest timestamp wins.
  * - A tombstone deletes every history that began at or before its timestamp, including writes that continue
  *   such a history later. So a session saved after a logout stays deleted, and a new login does not.
- * - A put that replaces a tombstone keeps its timestamp as `deletedMs`, so those histories stay deleted.
+ * - A put that supersedes a tombstone keeps its timestamp as `deletedMs`, so those histories stay deleted.
  * - A tombstone does not affect values written after it could have been swept. Otherwise a node that returns
  *   with a copy of it would hide a value that the other nodes have been serving.
  */
@@ -471,7 +498,9 @@ export function originOf({ originMs, modifiedMs }: Pick<Version, "modifiedMs" | 
   return originMs ?? modifiedMs;
 }
 
-/** The latest timestamp in the record, or 0 without siblings. A write that replaces them gets a later one. */
+/**
+ * The latest timestamp in the record, or 0 without siblings. A write that supersedes them gets a later one.
+ */
 export function newestStamp({ siblings }: Pick<KeyRecord, "siblings">): number {
   return siblings.reduce((newest, { modifiedMs }) => Math.max(newest, modifiedMs), 0);
 }
@@ -481,15 +510,19 @@ export function newestOrigin({ siblings }: { readonly siblings: readonly Version
   return siblings.reduce((newest, sibling) => Math.max(newest, originOf(sibling)), 0);
 }
 
-/** The `deletedMs` of a new write: that of the record's siblings, or the timestamp of a tombstone it replaces. */
+/**
+ * The `deletedMs` of a new write: that of the record's siblings, or the timestamp of a tombstone it
+ * supersedes.
+ */
 function inheritedDeletedMs(siblings: readonly Sibling[], unseen: readonly Sibling[]): number {
   const replaced = siblings.filter((each) => each.tombstone && !unseen.includes(each));
   return Math.max(newestDeletedMs(siblings), newestStamp({ siblings: replaced }));
 }
 
 /**
- * The concurrent siblings that a new write keeps: those that still decide what `latestValue` returns, here or
- * after any later merge. With the write itself, a record then has at most four siblings.
+ * The concurrent siblings that a last-write-wins write keeps: those that can still affect the result of
+ * `resolveLww`, now or after any later merge. Including the write itself, a record then has at most four
+ * siblings.
  */
 function besideWrite(unseen: readonly Sibling[], write: Version): Sibling[] {
   const { values, tombstones } = split([write, ...unseen]);
@@ -512,7 +545,10 @@ export function latestValue({ siblings }: Pick<KeyRecord, "siblings">, nowMs: nu
   return newest === undefined || newest.lifetime.expiresAtMs <= nowMs ? [] : [newest];
 }
 
-/** Leaves out the values whose history was ended by a tombstone that has since been replaced. */
+/**
+ * Separates values from tombstones, omitting values whose history was deleted by a since superseded
+ * tombstone.
+ */
 function split<V extends Version>(versions: readonly V[]): { values: V[]; tombstones: V[] } {
   const deletedMs = newestDeletedMs(versions);
   return {
@@ -540,14 +576,14 @@ function newestOf<V extends Version>(
 }
 
 /**
- * The dot of a write that its client sends again because it got no answer.
+ * Computes the dot for a write that its client retries after getting no response.
  *
- * The first attempt may have stored the value under a dot that no reachable node knows. So the retry gets a
- * dot that is computed from the write itself. Every node that has both attempts then knows that they are one
- * write (docs/explanation/decisions/0002).
+ * The first attempt may have been stored under a dot that no reachable node knows, so the retry's dot is
+ * derived from the write itself. Any node that has both attempts can then tell that they are the same write
+ * (docs/explanation/decisions/0002).
  *
- * The actor is a 64-bit hash of request id, kind, content type and value, with epoch 0, which only these
- * actors use. If a client uses a request id again for another value, that is another write.
+ * The actor is a 64-bit hash of the request ID, operation, content type and value, with the reserved epoch 0.
+ * Reusing a request ID for a different value therefore yields a different dot.
  */
 export function dotOfRetry(write: NamedValue): Dot {
   const hash = new TwoLanes();
@@ -557,25 +593,25 @@ export function dotOfRetry(write: NamedValue): Dot {
 }
 
 /**
- * Renames a write if its client has already seen the retries of it. Such a write is a new one, which replaces
- * them. Under the old name, a merge would take it for one of them and drop it. All retries of the new write
- * get the same name.
+ * Gives a write a new request ID if its client has already seen a retry with the old one. Such a write is a
+ * new write that supersedes the retry, but under the old ID a merge would mistake it for another attempt and
+ * drop it. The new ID is deterministic, so all retries of the new write share it.
  */
 export function namedAnew<W extends NamedValue & { readonly seen: VectorClock }>(write: W): W {
   if (!hasRetries(write.seen)) return write;
   return covers(write.seen, dotOfRetry(write)) ? namedAfterRetry(write) : write;
 }
 
-/** The name of a write whose client has seen an earlier write of the same name, and replaces it. */
+/** Derives the request ID for a write that supersedes an earlier write with the same ID. */
 export function namedAfterRetry<W extends NamedValue & { readonly seen: VectorClock }>(write: W): W {
   return namedAnew({ ...write, requestId: dotOfRetry(write).actor });
 }
 
 /**
- * Removes first attempts whose retries were replaced: they were replaced too. A first attempt stays beside
- * its retry. A put that replaces one of them also replaces the other (record.ts `put`).
+ * Removes first attempts whose retry has been superseded, since they are the same write. A first attempt
+ * otherwise stays next to its retry, and a `put` that supersedes either one supersedes both.
  *
- * The order of merges does not matter: a dot that is covered and has no sibling never gets one again.
+ * The result is independent of merge order, because a covered dot without a sibling never regains one.
  */
 function withoutReplacedRetries(siblings: Sibling[], coverage: VectorClock): Sibling[] {
   if (siblings.length === 0 || !hasRetries(coverage)) return siblings;
@@ -586,20 +622,19 @@ function withoutReplacedRetries(siblings: Sibling[], coverage: VectorClock): Sib
   });
 }
 
-/** True if this is the dot of a retried write. */
 export function isOfRetry({ actor }: Dot): boolean {
   return actor.endsWith(RETRIED);
 }
 
-/** Nearly always the answer is no, and no value has to be hashed. */
+/** Almost always false, which saves hashing the values. */
 function hasRetries({ vector }: VectorClock): boolean {
   for (const actor of vector.keys()) if (actor.endsWith(RETRIED)) return true;
   return false;
 }
 
 /**
- * FNV-1a in two lanes of 32 bits, four bytes at a time. It is against chance only: a client that forges equal
- * writes harms only itself.
+ * A 64-bit hash made of two 32-bit FNV-1a lanes that consume four bytes per step. It protects only against
+ * accidental collisions, because a client that forges one harms only its own writes.
  */
 class TwoLanes {
   #left = 0x811c9dc5;
@@ -629,7 +664,7 @@ function hexOf(lane: number): string {
   return (lane >>> 0).toString(16).padStart(8, "0");
 }
 
-/** Folds the high bits back, because a product only carries upwards. */
+/** One FNV step. It folds the high bits back down, because multiplication only propagates changes upwards. */
 function mixed(lane: number, word: number): number {
   const product = Math.imul(lane ^ word, 0x01000193);
   return product ^ (product >>> 15);

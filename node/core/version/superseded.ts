@@ -10,26 +10,26 @@ import {
 import { type ActorId, sameDot } from "./vector-clock.ts";
 
 /**
- * Keeps the retry of a write from bringing its value back after the first attempt was replaced.
+ * Prevents a delayed retry from resurrecting a value whose first attempt has been superseded.
  *
- * A client sends a write again if it gets no answer. The retry can have a dot of its own, and be hidden for a
- * while, say by a netsplit. Meanwhile a reader sees only the first attempt, and replaces it. The reader's
- * context does not name the retry. So a merge would take the retry for a concurrent write when it arrives
- * (docs/explanation/decisions/0002).
+ * A client retries a write when it gets no response. The retry can get its own dot and then stay hidden for a
+ * while, for example behind a network partition. Meanwhile a reader sees only the first attempt and
+ * overwrites it. Because the reader's context does not cover the retry, a merge would treat the retry as a
+ * concurrent write when it finally arrives (docs/explanation/decisions/0002).
  *
- * An owner writes these facts into its log (storage/writer/superseded-log.ts). A stand-in keeps them in the
- * hint, which brings them to the owners. One owner that knows is enough: the others take over its coverage.
+ * Owners therefore log superseded attempts (storage/writer/superseded-log.ts), and fallback nodes carry them
+ * to the owners in hints. It is enough for one owner to know, because the others merge its vector clock.
  */
 
-/** A hint keeps the latest ones, 16 bytes each. */
+/** A hint carries only the most recent superseded attempts, at 16 bytes each. */
 const MAX_HINT_ATTEMPTS = 128;
 
 /**
- * What `copy` tells of replaced attempts: those that it carries, and its siblings that `after` lacks.
- * Tombstones do not count. They show nothing, and a delete that is sent again can replace its own first
- * attempt.
+ * Returns the superseded attempts that `copy` reveals: those it carries, and its siblings that are missing
+ * from `after`. Tombstones are excluded, because they are never visible and a retried delete can supersede
+ * its own first attempt.
  *
- * @param overMs a value that was over by then has ended by itself
+ * @param expiredBeforeMs values that expired by this time were dropped rather than superseded
  */
 export function replacedOf(copy: KeyRecord, after: KeyRecord, overMs: number): ReplacedAttempt[] {
   const attempts = [...(copy.replaced ?? [])];
@@ -41,9 +41,10 @@ export function replacedOf(copy: KeyRecord, after: KeyRecord, overMs: number): R
 }
 
 /**
- * Removes the retries whose first attempts were replaced after them. The record still covers them.
+ * Removes retries whose first attempt was superseded after the retry was written. The vector clock still
+ * covers them.
  *
- * @param wasReplaced asks what this node has known before, for a retry that `attempts` does not name
+ * @param wasSuperseded consults this node's log about a retry that is not in `attempts`
  */
 export function withoutHiddenRetries(
   record: KeyRecord,
@@ -55,11 +56,12 @@ export function withoutHiddenRetries(
   const isNamed = ({ dot, modifiedMs }: Sibling): boolean =>
     attempts.some(({ retry, replacedMs }) => retry === dot.actor && replacedMs > modifiedMs);
   const kept = siblings.filter((each) => !(isOfRetry(each.dot) && (isNamed(each) || wasReplaced(each))));
-  // If none is left, this copy has lost what replaced them. A record without siblings would say "deleted".
+  // If no sibling remains, this replica has lost the superseding write, and an empty record would read as
+  // deleted.
   return kept.length === siblings.length || kept.length === 0 ? record : { ...record, siblings: kept };
 }
 
-/** The record as a hint keeps it: with each of these attempts once, the latest last. */
+/** Attaches the attempts to a record that is stored as a hint, deduplicated and with the latest last. */
 export function carrying(record: KeyRecord, attempts: readonly ReplacedAttempt[]): KeyRecord {
   if (attempts.length === 0) return record;
   const latest = new Map<ActorId, ReplacedAttempt>();
@@ -73,7 +75,7 @@ export function carrying(record: KeyRecord, attempts: readonly ReplacedAttempt[]
   return { ...record, replaced };
 }
 
-/** The record as owners have it. */
+/** Strips the superseded attempts, which owners do not store in their records. */
 export function withoutCarried(record: KeyRecord): KeyRecord {
   if (record.replaced === undefined) return record;
   const { replaced: _, ...rest } = record;
@@ -84,7 +86,7 @@ export function hasDot({ siblings }: KeyRecord, { dot }: Sibling): boolean {
   return siblings.some((each) => sameDot(each.dot, dot));
 }
 
-/** True if a first attempt of this retry is among the siblings. */
+/** Whether a first attempt of this retry is among the siblings. */
 export function hasFirstAttempt({ siblings }: KeyRecord, retry: Sibling): boolean {
   return siblings.some((each) => mayBeRetried(each) && sameDot(dotOfRetry(each), retry.dot));
 }

@@ -1,21 +1,24 @@
 /**
- * A dot names one write: the n-th that an actor coordinated for a key. Every value has its own dot. So two
- * writes through one coordinator with the same context stay distinct. Source: dotted version vectors, which
- * add the dot to the vector clocks of Dynamo §4.4.
+ * Dotted version vectors: the vector clocks of Dynamo §4.4, extended with a dot that identifies each write.
+ */
+
+/**
+ * Identifies one write: the n-th that an actor coordinated for a key. Because every value has its own dot,
+ * two writes through the same coordinator with the same context remain distinct.
  */
 export interface Dot {
   readonly actor: ActorId;
-  /** 1, 2, 3, … within one actor and key. */
+  /** The counter, which starts at 1 for each actor and key. */
   readonly n: number;
 }
 
-/** `<16 hex digits of the database actor>#<epoch>`. vector-clock.ts says why it changes so often. */
+/** `<database actor as 16 hex digits>#<epoch>`. `ActorAllocator` explains why actors are short-lived. */
 export type ActorId = string & { readonly __brand: "ActorId" };
 
 const ACTOR = /^[0-9a-f]{16}#(0|[1-9][0-9]{0,9})$/;
 export const MAX_EPOCH = 0xffff_ffff;
 
-/** Throws TypeError unless the text is 16 lower-case hex digits, `#` and an epoch of at most 32 bits. */
+/** Throws TypeError unless the text is 16 lowercase hex digits, `#`, and an epoch of at most 32 bits. */
 export function parseActorId(text: string): ActorId {
   if (!ACTOR.test(text) || Number(text.slice(17)) > MAX_EPOCH) {
     throw new TypeError(`not an actor id: ${JSON.stringify(text)}`);
@@ -23,9 +26,7 @@ export function parseActorId(text: string): ActorId {
   return text as ActorId;
 }
 
-/**
- * Total order of dots: by the text of the actor, then by counter. #10 comes before #9, which does no harm.
- */
+/** A total order on dots: by actor as a string, then by counter. That #10 sorts before #9 is harmless. */
 export function compareDots(left: Dot, right: Dot): number {
   if (left.actor !== right.actor) return left.actor < right.actor ? -1 : 1;
   return left.n - right.n;
@@ -36,22 +37,22 @@ export function sameDot(left: Dot, right: Dot): boolean {
 }
 
 /**
- * A set of dots. A version vector holds the runs 1…n of each actor. Loose dots are those after a gap.
+ * An immutable set of dots. The version vector holds each actor's contiguous range 1…n, and the dot cloud
+ * holds the dots after a gap.
  *
- * A record's coverage says which writes the record contains or has superseded. A context's coverage says
- * which writes the client was shown.
+ * In a record, it is the set of writes that the record contains or has superseded. In a context, it is the
+ * set of writes that the client has seen.
  *
- * Invariant: a loose dot is neither below its actor's entry in the vector nor next to it. So a set of dots
- * has one form.
+ * Invariant: a dot in the cloud is neither covered by its actor's vector entry nor adjacent to it, so every
+ * set has exactly one representation.
  *
- * Always ask `covers`: the vector alone does not know the loose dots. If a put's context were kept as a plain
- * vector entry, writes would be lost (docs/explanation/decisions/0001). Values are immutable: functions
- * return new coverages or share old ones.
+ * Always test membership with `covers`, because the vector alone omits the dot cloud. Collapsing a put's
+ * context into a plain vector entry would lose writes (docs/explanation/decisions/0001).
  */
 export interface VectorClock {
-  /** Counters from 1; no entry is 0. */
+  /** Every counter is at least 1. */
   readonly vector: ReadonlyMap<ActorId, number>;
-  /** Ascending counters per actor; no empty lists. */
+  /** The counters of each actor in ascending order. Lists are never empty. */
   readonly loose: ReadonlyMap<ActorId, readonly number[]>;
 }
 
@@ -68,12 +69,12 @@ export function covers(coverage: VectorClock, dot: Dot): boolean {
   return coverage.loose.size > 0 && (coverage.loose.get(dot.actor)?.includes(dot.n) ?? false);
 }
 
-/** The highest counter of this actor that the coverage knows, loose or not. 0 if it knows none. */
+/** The actor's highest counter in the vector or the dot cloud, or 0 if it has none. */
 export function highestOf(coverage: VectorClock, actor: ActorId): number {
   return coverage.loose.get(actor)?.at(-1) ?? coverage.vector.get(actor) ?? 0;
 }
 
-/** Adds exactly this dot. If it covered more, the writes in between would be lost. */
+/** Adds exactly this dot. Covering the counters below it as well would lose those writes. */
 export function withDot(coverage: VectorClock, dot: Dot): VectorClock {
   const next = (coverage.vector.get(dot.actor) ?? 0) + 1;
   if (dot.n === next && !coverage.loose.has(dot.actor)) {
@@ -83,7 +84,8 @@ export function withDot(coverage: VectorClock, dot: Dot): VectorClock {
 }
 
 /**
- * The one dot that `more` covers beyond `less`. Undefined if there are several, or `less` has a later one.
+ * Returns the one dot by which `more` exceeds `less`, or undefined if there are several or `less` has a later
+ * one.
  */
 export function dotBeyond(less: VectorClock, more: VectorClock): Dot | undefined {
   for (const actor of new Set([...more.vector.keys(), ...more.loose.keys()])) {
@@ -93,7 +95,7 @@ export function dotBeyond(less: VectorClock, more: VectorClock): Dot | undefined
   return undefined;
 }
 
-/** The coverage without the dots of this actor. */
+/** Removes all dots of this actor. */
 export function withoutActor(coverage: VectorClock, actor: ActorId): VectorClock {
   if (highestOf(coverage, actor) === 0) return coverage;
   const [vector, loose] = [new Map(coverage.vector), new Map(coverage.loose)];
@@ -102,7 +104,7 @@ export function withoutActor(coverage: VectorClock, actor: ActorId): VectorClock
   return { vector, loose };
 }
 
-/** The union of both sets. Commutative, associative, idempotent. */
+/** The union of two clocks. Commutative, associative and idempotent. */
 export function join(left: VectorClock, right: VectorClock): VectorClock {
   if (includes(left, right)) return left;
   if (includes(right, left)) return right;
@@ -119,7 +121,7 @@ export function join(left: VectorClock, right: VectorClock): VectorClock {
   return { vector, loose };
 }
 
-/** Moves the counters that have become contiguous into the vector. Returns the others. */
+/** Moves the counters that have become contiguous into the vector, and returns the rest. */
 function fold(vector: Map<ActorId, number>, actor: ActorId, counters: number[]): number[] {
   let top = vector.get(actor) ?? 0;
   const rest: number[] = [];
@@ -132,8 +134,8 @@ function fold(vector: Map<ActorId, number>, actor: ActorId, counters: number[]):
 }
 
 /**
- * True if every dot of `inner` is in `outer`. The vectors can be compared directly: by the invariant, a run
- * 1…n is always in the vector, never among the loose dots.
+ * Whether every dot of `inner` is in `outer`. The vectors can be compared directly, because by the invariant
+ * a contiguous range 1…n is never in the dot cloud.
  */
 export function includes(outer: VectorClock, inner: VectorClock): boolean {
   if (outer === inner) return true;
@@ -150,39 +152,38 @@ export function sameVectorClock(left: VectorClock, right: VectorClock): boolean 
 }
 
 /**
- * Mints dots. An actor is `<database actor>#<epoch>`:
+ * Allocates the dots of the writes that this node coordinates. An actor is `<database actor>#<epoch>`:
  *
- * - The database actor is 64 random bits, drawn at every process start and after every failed commit. So this
- *   node never repeats a dot, even if its disk is lost, restored or rolled back. The same holds for a dot
- *   that reached other nodes before its commit failed.
- * - The epoch is drawn for a key if its row does not remember that this process coordinated it. So a row that
- *   was lost, removed or handed away, and comes back from a peer, starts a new epoch. It never continues an
- *   old counter.
+ * - The database actor is 64 random bits, regenerated at every process start and after every failed commit.
+ *   This node therefore never reuses a dot, even if its disk is lost, restored or rolled back, or if the dot
+ *   reached other nodes before its commit failed.
+ * - A key gets a new epoch whenever its row has no record of this process coordinating it. A row that was
+ *   lost, deleted or handed off, and then returns from a peer, therefore never continues an old counter.
  *
- * It is not enough that a counter is never reused: without the epochs, writes are lost
+ * Unique counters alone are not sufficient: without the epochs, writes are lost
  * (docs/explanation/decisions/0001).
  */
 export class ActorMint {
   #databaseActor: string;
   #lastEpoch = 0;
 
-  /** `databaseActor`: 16 hex digits. */
+  /** `databaseActor` is 16 hex digits. */
   constructor(databaseActor: string) {
     this.#databaseActor = databaseActor;
   }
 
-  /** To be called after a failed commit: peers may know dots that the disk does not. */
+  /** Must be called after a failed commit, because peers may have seen dots that never reached the disk. */
   renew(databaseActor: string): void {
     this.#databaseActor = databaseActor;
     this.#lastEpoch = 0;
   }
 
   /**
-   * Returns the next dot for a row. `mine` is the actor that the row remembers, or empty. `coverage` is the
-   * row's coverage. `seen` is what the client was shown.
+   * Returns the next dot for a row, given the actor stored in the row (or an empty string), the row's vector
+   * clock, and the client's context `seen`.
    *
-   * The remembered actor is not used if the row's coverage lacks it. It is not used either if the client has
-   * seen a later dot of it. In both cases the row has forgotten something.
+   * The stored actor is not reused if it is missing from the row's vector clock, or if the client has seen a
+   * later dot from it. In both cases the row has lost history.
    */
   nextDot({ mine, coverage, seen }: { mine: string; coverage: VectorClock; seen: VectorClock }): Dot {
     if (mine.startsWith(`${this.#databaseActor}#`)) {
@@ -193,11 +194,11 @@ export class ActorMint {
     for (;;) {
       this.#lastEpoch += 1;
       const actor = `${this.#databaseActor}#${this.#lastEpoch}` as ActorId;
-      // If a peer names an epoch that was never drawn, it is faulty. Its record must not stop this node.
+      // Only a faulty peer can send an epoch that was never allocated. Skip it rather than fail.
       if (highestOf(coverage, actor) === 0 && highestOf(seen, actor) === 0) return { actor, n: 1 };
     }
   }
 }
 
-/** No real counter gets there. A higher one would not be a safe integer. */
+/** Never reached in practice. It keeps the next counter a safe integer. */
 const MAX_COUNTER = Number.MAX_SAFE_INTEGER - 1;

@@ -9,9 +9,12 @@ import { HttpError } from "../errors.ts";
 import { sendError } from "../express.ts";
 import { readBody } from "../request.ts";
 
+/** Request and response bodies of the admin API: JSON parsing, schema validation and error responses. */
+
+
 /**
- * Why the admin API refuses a request. 400: no cluster could grant it. 409: this one cannot, as it is now.
- * 503: try again.
+ * The HTTP status of each admin error code. 400: the request is invalid for any cluster. 409: it conflicts
+ * with the current state of this cluster. 503: it can be retried.
  */
 const STATUS = {
   nothing_to_change: 400,
@@ -48,7 +51,7 @@ const STATUS = {
 
 export type AdminRefusal<Code extends keyof typeof STATUS = keyof typeof STATUS> = CoreError<Code>;
 
-/** Sends what was asked for as JSON, or why it is refused. `ring`: the one that a 409 of a change shows. */
+/** Sends a result as JSON, or the error response for an AdminError. A 409 includes `ring`, if given. */
 export function answer(response: Response, outcome: object | AdminRefusal, ring?: AdminRing): void {
   if (!isRefusal(outcome)) {
     response.json(outcome);
@@ -64,7 +67,10 @@ function isRefusal(outcome: object | AdminRefusal): outcome is AdminRefusal {
   return "kind" in outcome && outcome.kind === "failed";
 }
 
-/** Checks a JSON body with the schema that also documents it. Throws HttpError for the first wrong field. */
+/**
+ * Validates a JSON body against the schema that also documents it. Throws HttpError for the first invalid
+ * field.
+ */
 export function checkBody<Schema extends TSchema>(schema: Schema, body: unknown): Shape<Schema> {
   const [isRight, errors] = Errors(schema, body);
   if (isRight) return body as Shape<Schema>;
@@ -81,7 +87,7 @@ function problemOf(error: SchemaError, schema: TSchema): string {
   const { instancePath, message } = error;
   const field = fieldOf(instancePath);
   const place = at(schema, error.schemaPath);
-  // The schema of an unknown field is false.
+  // An unknown field fails against the boolean schema `false`.
   if (error.keyword === "boolean") {
     const end = instancePath.lastIndexOf("/");
     const name = instancePath
@@ -96,20 +102,20 @@ function problemOf(error: SchemaError, schema: TSchema): string {
   }
   if (error.keyword === "enum")
     return `${field} is not one of ${error.params.allowedValues.join(", ")}${meaningOf(place)}`;
-  // The description says it for people.
+  // The field's description is more helpful than the regular expression.
   if (error.keyword === "pattern") return `${field} has a wrong form${meaningOf(place)}`;
   return `${field === "" ? "the body" : field} ${message}${meaningOf(place)}`;
 }
 
 const within = (field: string, separator: string): string => (field === "" ? "" : field + separator);
 
-/** A description says what the field should be. */
+/** The field's description as a suffix for an error message, or "" if it has none. */
 const meaningOf = (place: unknown): string => {
   const { description } = place as { readonly description?: string };
   return description === undefined ? "" : `. It is: ${description}`;
 };
 
-/** Takes a JSON pointer, such as "/buckets/1/name". Answers it as programs write it: buckets[1].name. */
+/** Converts a JSON pointer such as "/buckets/1/name" to `buckets[1].name`. */
 const fieldOf = (pointer: string): string =>
   pointer
     .slice(1)
@@ -123,8 +129,8 @@ const at = (schema: unknown, pointer: string): unknown =>
     .reduce<unknown>((place, name) => (place as Readonly<Record<string, unknown>>)[name], schema);
 
 /**
- * Reads a JSON body into `request.body`. It replaces `express.json`, which refuses a body that is too long
- * only after its end. A client can declare terabytes.
+ * Middleware that parses a JSON body into `request.body`. `express.json` is unsuitable because it rejects an
+ * oversized body only after reading it to the end, and a client can declare terabytes.
  */
 export function jsonBody(maxBytes: number) {
   const tooLarge = (): HttpError =>
@@ -134,7 +140,7 @@ export function jsonBody(maxBytes: number) {
     if (!JSON_TYPE.test(headers["content-type"] ?? ""))
       throw invalidBody("the body must be JSON, with Content-Type: application/json");
     if (Number(headers["content-length"] ?? 0) > maxBytes) throw tooLarge();
-    // Other expectations have already been refused.
+    // Any expectation other than 100-continue has already been rejected.
     if (headers.expect !== undefined && request.httpVersionMinor === 1) response.writeContinue();
     const body = await readBody(request, { maxBytes, tooLarge });
     try {

@@ -23,23 +23,29 @@ import { parseBucketAndKey } from "../params.ts";
 import type { AdminRefusal } from "./bodies.ts";
 import type { NodeStatus } from "./status.ts";
 
+/**
+ * The cluster-wide view of the admin API. The node that receives the request collects a short report from
+ * every peer and derives the cluster's health from the reports.
+ */
+
+
 interface ClusterViewDeps {
   readonly status: Pick<NodeStatus, "members">;
   readonly ring: Pick<PlanningRing, "current" | "hash" | "routes">;
   readonly change: () => RingChangeProgress | undefined;
   readonly settings: Pick<ClusterRing, "readQuorum" | "writeQuorum">;
   readonly questions: PassedQuestions;
-  /** Answers for this node. */
+  /** Handles a query that is addressed to this node. */
   readonly answer: AnswerQuestion;
   readonly nowMs: () => number;
 }
 
-/** A node answers from memory. So one that is silent for this long is in trouble, or very busy. */
+/** Nodes build their reports from memory, so one that takes longer than this is failing or very busy. */
 const MAX_ANSWER_MS = 800;
-/** A question that a person has asked may read the disk. */
+/** Timeout for a query that is forwarded for an administrator, which may read from disk. */
 const MAX_PASSED_MS = 5_000;
 
-/** The whole cluster, as this node sees it. It asks the others over the links that exist already. */
+/** The cluster as seen from this node. Peers are queried over the existing peer connections. */
 export class ClusterView {
   readonly #parts: ClusterViewDeps;
   #last: { readonly atMs: number; readonly nodes: number; readonly seen: Promise<Seen> } | undefined;
@@ -48,7 +54,7 @@ export class ClusterView {
     this.#parts = parts;
   }
 
-  /** What another node says to one of the questions in cluster.ts. `node`: its name or id. */
+  /** Sends an admin query to the node with the given name or ID, and returns its response. */
   async ask(
     node: string,
     question: string,
@@ -64,7 +70,7 @@ export class ClusterView {
     return answer ?? refuse("members_unreachable", `${names.of(found.id)} does not answer this node`);
   }
 
-  /** Every member that can be reached begins to compare its copies. The answer has the names of those. */
+  /** Starts anti-entropy on every reachable member. Returns the names of the members that confirmed. */
   async compareAll(): Promise<readonly string[]> {
     const { members } = this.#parts.status.members();
     const names = new NodeNames(members);
@@ -73,7 +79,7 @@ export class ClusterView {
     return asked.filter((_, i) => begun[i] !== undefined).map(({ id }) => names.of(id));
   }
 
-  /** Takes at most 800 ms. `owners`: with the owners of each partition. */
+  /** Takes at most 800 ms. With `owners`, the result includes the owners of each partition. */
   async read({ owners }: { readonly owners: boolean }): Promise<AdminCluster> {
     const seen = await this.#look();
     const { cluster, ring } = seen;
@@ -81,14 +87,15 @@ export class ClusterView {
   }
 
   /**
-   * What this node finds by itself, without asking others. So a scrape of its metrics costs the others
-   * nothing. All nodes together find what `read` finds, but not two rings: nodes count these when they meet.
+   * The health issues that this node can detect without querying its peers, so that a metrics scrape puts no
+   * load on them. Across all nodes, these add up to the issues that `read` reports, except for a split brain,
+   * which nodes count separately when they connect.
    */
   async ownFindings(): Promise<readonly Finding[]> {
     const { cluster } = await this.#see(this.#present(), (member) =>
       member.self ? this.#ask(member) : Promise.resolve(undefined),
     );
-    // A spare node has no ring while others serve one. It cannot judge them.
+    // An unjoined node has no ring while its peers serve one, so it cannot assess their health.
     const isSpare =
       cluster.ring === null && cluster.nodes.some(({ answered, state }) => !answered && state === "serving");
     return isSpare ? [] : cluster.verdict.findings;
@@ -119,7 +126,7 @@ export class ClusterView {
     members: readonly AdminMember[],
     ask: (member: AdminMember) => Promise<OwnReport | undefined>,
   ): Promise<Seen> {
-    // The ring can change while nodes are asked. Then it has owners that `members` does not list.
+    // Read the ring first: if it changed during the queries, it could have owners that are not in `members`.
     const current = this.#parts.ring.current();
     const ring = current === undefined ? null : this.#ring(current);
     const routes = current === undefined ? [] : this.#routes(current);
@@ -221,7 +228,7 @@ function describeNode(
   };
 }
 
-/** What one node says of itself to the node that was asked about the cluster. */
+/** A node's report about itself, sent to the node that assembles the cluster view. */
 interface OwnReport {
   readonly state: NodeState;
   readonly stateReason: string;
@@ -231,10 +238,10 @@ interface OwnReport {
 const MAX_OWNERS = 32;
 const MAX_UNEQUAL = 8;
 const MAX_PEERS_AHEAD = 8;
-/** Co-owners compare their copies every few minutes. */
+/** Replicas normally synchronize every few minutes. */
 const MAX_EQUAL_AGO_MS = 60 * 60_000;
 
-/** At most 4 KiB, however large the cluster is. */
+/** Builds this node's report, which is at most 4 KiB regardless of the cluster size. */
 export function ownReport(status: AdminStatus, history: AdminHistory): OwnReport {
   const {
     state,
@@ -276,11 +283,13 @@ export function ownReport(status: AdminStatus, history: AdminHistory): OwnReport
 }
 
 const STEPS_OF_MINUTE = 6;
-/** A burst is no overload. */
+/**
+ * Requests must be shed in this many samples of the last minute, so that a burst does not count as overload.
+ */
 const MIN_REFUSING_STEPS = 4;
 const MIN_DISK_WATCHED_MS = 50 * 60_000;
 
-/** What only the past of a node shows. */
+/** Derives trends from a node's recent history. */
 export function trendsOf(history: AdminHistory): NodeTrends {
   const refused = lastMinute(history.refused);
   const lasts = refused.filter((count) => count > 0).length >= MIN_REFUSING_STEPS;
@@ -293,7 +302,9 @@ export function trendsOf(history: AdminHistory): NodeTrends {
   };
 }
 
-/** The slower half of the history counts, so that one large import says nothing. */
+/**
+ * Extrapolates from the slower half of the history, so that a single large import does not trigger a warning.
+ */
 function timeToFullMs({ atMs, freeBytes }: AdminHistory): number | null {
   const last = atMs.length - 1;
   if (last < 2 || atMs[last]! - atMs[0]! < MIN_DISK_WATCHED_MS) return null;
@@ -312,24 +323,22 @@ function sum(values: readonly number[]): number {
   return values.reduce((total, value) => total + value, 0);
 }
 
-/**
- * The questions of the admin API that travel from the asked node to another one. Each has a short answer. All
- * but `COMPARE` only read. Their names are the paths below `/admin/v1/`, except the first two.
- */
+// The admin queries that one node can send to another. Responses are small, and all queries except COMPARE
+// are read-only. Apart from the first two, each is named after its path below `/admin/v1/`.
 const REPORT_QUESTION = "report";
-/** Begins to compare copies with all co-owners, and does not wait for the end. */
+/** Starts anti-entropy with all peer replicas, without waiting for it to finish. */
 export const COMPARE = "compare";
 const STATUS = "status";
 const MEMBERS = "members";
 const HISTORY = "history";
 const REPLICA = "replica/";
 
-/** True if `path`, below `/admin/v1/`, can be answered by another node for this one. */
+/** Whether a request for `path`, relative to `/admin/v1/`, can be forwarded to another node. */
 export function canBePassed(path: string): boolean {
   return [STATUS, MEMBERS, HISTORY].includes(path) || path.startsWith(REPLICA);
 }
 
-/** Answers what other nodes were asked about this one. */
+/** Creates the handler for admin queries about this node. */
 export function answersOf(
   status: Pick<NodeStatus, "status" | "members" | "history" | "replica">,
   compare: () => void,

@@ -6,20 +6,27 @@ import type { Express } from "express";
 import { sendError } from "../express.ts";
 
 /**
- * The web console (node/console). It consists of the compiled modules themselves, which the browser loads one
- * by one. All of it comes from this node, so it works without any other network.
+ * Serves the web console (node/console). There is no bundle: the browser loads the compiled modules
+ * individually. Everything comes from this node, so the console needs no other network access.
  */
+
+
 const PAGE_PATH = "/console/";
 
-/** What the browser may load, and where it is, as seen from this file. */
+/** The third-party modules that the browser may load, and their locations. */
 const MODULES: Readonly<Record<string, string>> = {
   "preact.js": import.meta.resolve("preact"),
   "hooks.js": import.meta.resolve("preact/hooks"),
   "jsx-runtime.js": import.meta.resolve("preact/jsx-runtime"),
 };
-/** Two folders of this project: the console, and the contract that it shares with the node. */
+/**
+ * The project's own modules that may be served: the console, and the API definitions that it shares with the
+ * node.
+ */
 const COMPILED = /^(?:node\/console|common|common\/api)\/[a-z-]+\.js$/;
-/** Comments that begin a line. One of them names a source map, which is not served. */
+/**
+ * Comments at the start of a line. They are stripped because one refers to a source map, which is not served.
+ */
 const FOR_DEVELOPERS = /^ *(?:\/\*\*[^]*?\*\/|\/\/.*)\n?/gm;
 const STYLE = new URL("../../console/console.css", import.meta.url);
 

@@ -5,7 +5,10 @@ import { withTimeout } from "../../core/scheduling.ts";
 const READ_TIMEOUT_MS = 10_000;
 const READ_TIMED_OUT = `this node's disk did not answer in ${READ_TIMEOUT_MS / 1_000} s: check whether it hangs, then retry`;
 
-/** The result of a read, or `failed` after READ_TIMEOUT_MS, so that a hung disk cannot hold an admin request. */
+/**
+ * Resolves with the read's result, or with `failed` after READ_TIMEOUT_MS, so that a hung disk cannot block
+ * an admin request.
+ */
 export function readInTime<T>(reading: Promise<T>, timers: Pick<Timers, "after">): Promise<T | ReadError> {
   return withTimeout(reading, READ_TIMEOUT_MS, timers, {
     status: "failed",

@@ -42,11 +42,16 @@ import { type AdminRefusal, answer, checkBody, invalidBody, jsonBody } from "./b
 import { knownNames, knownPeers, type PeerSources, withNames } from "./status.ts";
 import { readInTime } from "./read-timeout.ts";
 
-/** What operators can do to an existing ring. ring.ts offers it over HTTP. */
+/**
+ * Ring administration and its HTTP routes: planning, submitting and canceling membership changes, reporting
+ * their progress, and forced recovery. The response types are in common/api/ring.ts.
+ */
+
+
 export interface RingAdminDeps extends PeerSources {
   readonly ring: RingState;
   readonly changes: Pick<RingChanges, "submit" | "cancel" | "configure" | "recover">;
-  /** What the change under way waits for, as far as this node has heard. Empty if its next step is due. */
+  /** What blocks the change in progress, as far as this node knows. Empty if its next step can proceed. */
   readonly blockers: () => readonly Blocker[];
   readonly store: Pick<MerkleStore, "partitionRoots">;
   readonly storage: () => { readonly keys: number; readonly bytes: number };
@@ -94,7 +99,7 @@ export class RingAdmin {
     return describePlan({ ring, hash, plan, preview, bytes, known });
   }
 
-  /** Undefined without a change. */
+  /** Undefined if no change is in progress. */
   progress(): RingChangeProgress | undefined {
     const ring = this.#parts.ring.current();
     if (ring === undefined || ring.change === null) return undefined;
@@ -181,9 +186,9 @@ function waitingFor(phase: "transfer" | "flipped", blockers: readonly Blocker[])
 }
 
 /**
- * Estimates the bytes of one copy of each partition, because bytes are not counted by partition. Each key
- * counts as its mean share of data.db. If this node keeps nothing of a partition, that partition counts as
- * the mean of the others. Positions are hashes, so partitions have about the same number of keys.
+ * Estimates the size of one replica of each partition, because storage does not track bytes per partition.
+ * Every key is assumed to take an equal share of data.db. A partition of which this node stores nothing is
+ * assigned the mean of the others, since positions are hashes and so spread keys evenly.
  */
 export function partitionBytes(
   summaries: readonly PartitionSummary[],
@@ -205,7 +210,7 @@ function plannedChangeOf({ type, joining = [], leaving = [] }: PlanRingChangeReq
 const PARTITIONS_DEFAULT = 256;
 const REPLICAS_DEFAULT = 3;
 
-/** A BootstrapRingRequest with its defaults. */
+/** A BootstrapRingRequest with defaults applied. */
 export interface RingFormation {
   readonly clusterId: string;
   readonly members: readonly NodeId[];
@@ -226,10 +231,9 @@ export function parseRingFormation(body: unknown): RingFormation {
   throw invalidBody(message);
 }
 
-/** Plan, begin, cancel and progress of ring changes, and recovery. Answers: common/api/ring.ts. */
 interface RingChangeRoutes {
   readonly changes: Pick<RingAdmin, keyof RingAdmin>;
-  /** The ring that is served now. A 409 shows it. */
+  /** The active ring, which is included in 409 responses. */
   readonly ring: () => AdminRing | undefined;
 }
 

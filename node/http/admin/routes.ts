@@ -23,18 +23,23 @@ import { type AdminRefusal, answer, checkBody, invalidBody, jsonBody } from "./b
 import { type RingAdmin, type RingFormation, sendUndecided } from "./ring.ts";
 import { describeRepair, knownNames, knownPeers, noRingYet, type PeerSources, withNames } from "./status.ts";
 
-/** What operators can do to one node. ring.ts has what they can do to an existing ring. */
+/**
+ * Admin operations on a single node, and the routes for the ACL and bucket settings. Membership changes are
+ * in ring.ts.
+ */
+
+
 interface AdminDeps extends PeerSources {
   readonly ring: RingManager;
   readonly antiEntropy: Pick<AntiEntropy, "compareNow">;
   readonly copies: Pick<Recovery["copies"], "keep">;
-  /** Rows in both databases. */
+  /** The number of rows in the data and hint databases. */
   readonly rows: () => number;
-  /** Stores the id. The node then starts again with it. */
+  /** Persists the ID and restarts the node with it. */
   readonly adopt: (id: NodeId) => void;
 }
 
-/** After `members_unreachable` no node serves the ring: send the request again. */
+/** After `members_unreachable`, no node has activated the ring and the request can be retried. */
 type FormRingRefusal = AdminRefusal<"ring_exists" | "members_unreachable" | "invalid_request">;
 
 const FORM_TIMEOUT_MS = 10_000;
@@ -47,8 +52,8 @@ export class NodeAdmin {
   }
 
   /**
-   * Compares this node's copies with those of every co-owner. It takes little more than `timeoutMs`, and ends
-   * early when `isWanted` returns false.
+   * Runs anti-entropy with every peer replica. Takes little more than `timeoutMs`, and stops early when
+   * `isWanted` returns false.
    */
   async repair(
     timeoutMs: number,
@@ -99,16 +104,13 @@ export class NodeAdmin {
     }
   }
 
-  /** An operator says that obsolete copies count (node/core/repair/recovery/stale-data.ts). */
+  /** Declares this node's stale data valid (see node/core/repair/recovery/stale-data.ts). */
   async acceptStaleData(): Promise<AcceptStaleDataResult | AdminRefusal<"storage_failed">> {
     if (await this.#parts.copies.keep()) return { kept: true };
     return refuse("storage_failed", "could not write the GC clock: check the disk, then retry");
   }
 
-  /**
-   * Takes over the id of a member whose volume was lost. The node starts again by itself, and then serves
-   * under this id.
-   */
+  /** Adopts the ID of a member whose volume was lost. The node then restarts itself under that ID. */
   adoptIdentity(id: NodeId): { readonly id: NodeId } | AdminRefusal<"identity_rejected"> {
     const { self, ring, directory, rows, adopt } = this.#parts;
     const objection = objectionTo(id, { self: self.id, ring, directory, rows: rows() });
@@ -118,21 +120,22 @@ export class NodeAdmin {
   }
 }
 
-/**
- * A node that lost its volume starts with a new id, but the ring waits for the old one. An operator may tell
- * the node to take over the old id. Co-owners then recognise a member that lost its disk: they do not rely on
- * its copies, and fill it (docs/explanation/decisions). The node refuses if this could put two nodes behind
- * one id, or data behind a wrong one.
- */
 export interface AdoptionFacts {
   readonly self: NodeId;
   readonly ring: RingManager;
   readonly directory: PeerDirectory;
-  /** Rows in both databases. */
+  /** The number of rows in the data and hint databases. */
   readonly rows: number;
 }
 
-/** The reason to refuse. Undefined if the node may take over the id. */
+/**
+ * Returns the reason why this node must not adopt `id`, or undefined if it may.
+ *
+ * A node that has lost its volume starts with a new ID, while the ring still lists the old one. If an
+ * administrator has it adopt the old ID, its peer replicas treat it as a member that lost its disk: they do
+ * not rely on its data, and they refill it (docs/explanation/decisions). Adoption is rejected if it could
+ * give two nodes the same ID, or put existing data under the wrong ID.
+ */
 export function objectionTo(id: NodeId, { self, ring, directory, rows }: AdoptionFacts): string | undefined {
   if (id === self) return undefined;
   const { state } = ring.kept();
@@ -148,10 +151,10 @@ export function objectionTo(id: NodeId, { self, ring, directory, rows }: Adoptio
 
 const ONLY_EMPTY = "only an empty node may take over an id";
 
-/** GET and PUT of users and their rights. Answers: common/api/auth.ts. */
+/** Dependencies of the routes that read and replace the ACL. The response types are in common/api/auth.ts. */
 export interface AccessRoutes {
   readonly access: Pick<AclReplicator, "rules" | "stamp" | "replace">;
-  /** Lets only those pass who may see users' data. */
+  /** Middleware that requires permission to read user data. */
   readonly signedIn: RequestHandler;
 }
 
@@ -182,7 +185,7 @@ function tagOf(version: number): string {
   return `"${version}"`;
 }
 
-/** People forget the quotes. */
+/** Accepts the version with or without quotes, because they are easy to forget. */
 function versionIn(header: string | undefined): number | undefined {
   const digits = /^"?(\d{1,16})"?$/.exec(header ?? "")?.[1];
   return digits === undefined ? undefined : Number(digits);
@@ -197,13 +200,16 @@ function parseRules(body: unknown): ReturnType<typeof checkAccessRules> {
   }
 }
 
-/** GET and PUT of the bucket settings. Answers: common/api/admin.ts. */
+/**
+ * Dependencies of the routes that read and replace bucket settings. The response types are in
+ * common/api/admin.ts.
+ */
 interface BucketRoutes {
   readonly changes: Pick<RingAdmin, "configure">;
   readonly ring: () => AdminRing | undefined;
 }
 
-/** 256 names of 255 bytes, each written as \u0000. */
+/** Enough for 256 names of 255 bytes, with every byte escaped as \u0000. */
 const MAX_BODY_BYTES = 512 * 1024;
 
 export function addBucketRoutes(app: Express, { changes, ring }: BucketRoutes): void {
@@ -230,7 +236,7 @@ export function addBucketRoutes(app: Express, { changes, ring }: BucketRoutes): 
   app.all("/admin/v1/buckets", methodNotAllowed("GET", "HEAD", "PUT"));
 }
 
-/** The core knows what belongs together, such as `maxAgeSeconds` and `ttlSeconds`. */
+/** The core validates constraints between fields, such as `maxAgeSeconds` and `ttlSeconds`. */
 function parseBucketList(body: unknown): SubmittedSettings {
   const { epoch, buckets } = checkBody(BucketList, body);
   try {

@@ -50,19 +50,21 @@ import {
 import { type NodeStatus, noRingYet } from "./status.ts";
 
 /**
- * Health, metrics and the admin API, on a port that clients need not reach. Every change needs the token made
- * from the cluster secret. Over TLS, reads need it too. Live means "the process answers". Ready means "send
- * it clients".
+ * The admin port: health probes, metrics, the web console and the admin API. Clients need no access to it.
+ * Writes require the token derived from the cluster secret; over TLS, reads do too. Liveness means that the
+ * process responds, and readiness that it should receive client traffic.
  */
+
+
 interface AdminServerOptions {
   readonly status: Pick<NodeStatus, keyof NodeStatus>;
   readonly admin: Pick<NodeAdmin, keyof NodeAdmin>;
   readonly ringChanges: Pick<RingAdmin, keyof RingAdmin>;
   readonly cluster: Pick<ClusterView, "read" | "ask" | "compareAll">;
-  /** The keys of the cluster secret that are valid now. */
+  /** The currently valid keys of the cluster secret. */
   readonly keys: () => readonly Uint8Array[];
   readonly access: AccessRoutes["access"];
-  /** For the web console, because a browser may call only the port that served its page. */
+  /** For the web console, because a browser can only call the port that served the page. */
   readonly kv: KvDeps;
   readonly metrics: () => Promise<{ contentType: string; text: string }>;
   readonly limits: HttpLimits;
@@ -86,7 +88,8 @@ export class AdminServer {
     parseInTurns(server, observer);
     this.listener = new Listener(server, { allowHalfOpen: true });
     this.#connections = new Connections(server, limits, observer);
-    // "100 Continue" is sent only where a body is read (bodies.ts).
+    // Listening for expectations ensures that "100 Continue" is sent only by routes that read a body
+    // (bodies.ts).
     for (const event of ["request", "checkContinue", "checkExpectation"])
       server.on(event, (request: IncomingMessage, response: ServerResponse) =>
         this.#dispatch(request, response),
@@ -128,12 +131,12 @@ export class AdminServer {
     else place.begin = () => this.#app(request, response);
   }
 
-  /** The key-value API of the client port, for a holder of the token or a console sign-in. */
+  /** Serves the key-value API to a client with the admin token or a console token. */
   #serveKeys(request: IncomingMessage, response: ServerResponse): void {
     const exchange = new Exchange(request, response, this.#exchangeDeps);
     try {
       checkToken(request, this.#options.keys(), true);
-      // A person may replace only the values that the page has shown.
+      // Requiring a context ensures that a console user replaces only the values that the page displayed.
       if (!isSafeMethod(exchange.method) && request.headers["x-dynamo-context"] === undefined)
         throw new HttpError(
           400,
@@ -167,7 +170,8 @@ function adminApp(options: AdminServerOptions): Express {
   const { status, admin, ringChanges, keys, metrics, observer } = options;
   const app = createApp({ versioned: [ACCESS_PATH] });
   addProbes(app, status);
-  // What strangers may read has places of its own. So they cannot keep the operator out.
+  // Public resources have their own concurrency limit, so unauthenticated clients cannot lock out
+  // administrators.
   app.use(["/console", "/openapi.json", METRICS_PATH], readGate());
   addConsole(app);
   addOpenApi(app, adminDocument);
@@ -192,8 +196,8 @@ function adminApp(options: AdminServerOptions): Express {
       return;
     }
     const timeoutMs = parseTimeoutMs(request.url);
-    // A client that has gone looks like one that has only ended its side of the connection. In both cases the
-    // comparison stops, because it could take hours.
+    // A disconnected client is indistinguishable from one that has only half-closed the connection. The
+    // repair stops in both cases, because it could otherwise run for hours.
     const isWanted = (): boolean => !response.closed && !request.socket.readableEnded;
     if (timeoutMs !== undefined) answer(response, await admin.repair(timeoutMs, isWanted));
     else sendError(response, { status: 400, code: "invalid_query", message: BAD_TIMEOUT });
@@ -234,7 +238,7 @@ function addIdentity(app: Express, admin: AdminServerOptions["admin"]): void {
 
 const MAX_IDENTITY_BODY_BYTES = 1_024;
 
-/** The probes come before the read gate, so they are answered however many other requests there are. */
+/** Probes are registered before the concurrency limits, so they get a response under any load. */
 function addProbes(app: Express, status: AdminServerOptions["status"]): void {
   app.get(LIVENESS_PATH, (_request, response) => {
     response.json({ live: true });
@@ -256,7 +260,10 @@ function addMetrics(app: Express, metrics: AdminServerOptions["metrics"]): void 
 
 const NOT_PASSED = "only status, members, history and replica take `node`: ask that node itself";
 
-/** The whole cluster, and what other nodes say of themselves: one port that can be reached is enough. */
+/**
+ * Adds the cluster view and `?node=` forwarding, so that access to one admin port is enough to inspect every
+ * node.
+ */
 function addCluster(app: Express, cluster: AdminServerOptions["cluster"]): void {
   app.use("/admin/v1", async (request: Request, response: Response, next: NextFunction) => {
     const [, path = "", node] = /^\/([^?]*)\?node=([\w.~-]{1,128})$/.exec(request.url) ?? [];
@@ -295,7 +302,9 @@ function addDocuments(app: Express, status: AdminServerOptions["status"]): void 
     app.all(`/admin/v1/${name}`, methodNotAllowed("GET", "HEAD"));
 }
 
-/** Bucket and key are bytes. So they are taken from the target as sent, not from Express's parameters. */
+/**
+ * Buckets and keys are arbitrary bytes, so they are parsed from the raw request target instead of by Express.
+ */
 function readsKey(handle: (key: KeyOfBucket, response: Response) => void | Promise<void>) {
   return async (request: Request, response: Response): Promise<void> => {
     if (request.method !== "GET" && request.method !== "HEAD") {
@@ -310,7 +319,7 @@ const REPAIR_TIMEOUT_MS = 60_000;
 const MAX_REPAIR_TIMEOUT_MS = 3_600_000;
 const BAD_TIMEOUT = `the query is all=true, or timeout_ms with a whole number from 1 to ${MAX_REPAIR_TIMEOUT_MS}`;
 
-/** Undefined for any other query. */
+/** Returns undefined if the query is invalid. */
 function parseTimeoutMs(url: string): number | undefined {
   const mark = url.indexOf("?");
   if (mark === -1) return REPAIR_TIMEOUT_MS;
@@ -318,17 +327,21 @@ function parseTimeoutMs(url: string): number | undefined {
   return timeoutMs >= 1 && timeoutMs <= MAX_REPAIR_TIMEOUT_MS ? timeoutMs : undefined;
 }
 
-/** They share one collection, and all of them wait while a node is silent. So they have their own places. */
+/**
+ * Requests for the cluster view share one snapshot and all wait while a node is unresponsive, so they have a
+ * separate, higher limit.
+ */
 const MAX_LOOKS_AT_ONCE = 128;
 
 /**
- * Every request that is not a read needs the cluster's token (common/api/credentials.ts). Over TLS, reads need
- * it too, so that port can be closed to strangers. No route has to ask for the token. `keys` are those of the
- * cluster secret. They are asked for at each request, so a rotated secret counts at once. While keys overlap,
- * several tokens are valid. Without a key, every write is refused.
+ * Authorizes an admin request. Every write requires the admin token (common/api/credentials.ts), so
+ * individual routes need no check of their own. Over TLS, reads require it too, which closes that port to
+ * unauthenticated clients. A console token is sufficient for reads and for the actions that the console
+ * offers.
  *
- * `ofReads`: reads always need it, because they show users' data. For reads and for what the console offers,
- * a person's sign-in is enough (common/api/credentials.ts).
+ * @param keys The valid keys of the cluster secret, fetched for each request so that a rotation takes effect
+ * immediately. Each key yields a valid token; with no keys, every write is denied.
+ * @param protectReads Whether reads require a token even without TLS, because they expose user data.
  */
 function checkToken(request: IncomingMessage, keys: readonly Uint8Array[], ofReads: boolean): void {
   const isRead = isSafeMethod(request.method ?? "");
@@ -359,7 +372,7 @@ const ACTIONS: readonly string[] = [
   "/admin/v1/ring/changes/cancel",
 ];
 
-/** Whether the web console offers it to who has signed in to act. */
+/** Whether the web console offers this request to the `editor` role. */
 function isOffered({ method, url = "" }: IncomingMessage): boolean {
   return method === "POST" ? ACTIONS.includes(url) : isKvTarget(url);
 }

@@ -42,14 +42,16 @@ import { isTombstone } from "../../core/version/record.ts";
 import type { AdminRefusal } from "./bodies.ts";
 import { readInTime } from "./read-timeout.ts";
 
-/** What a running node tells about itself, for the admin API. Nothing here changes anything. */
+/** Read-only views of a running node: its status for the admin API, and the routing table for clients. */
+
+
 export interface StatusDeps extends PeerSources {
   readonly ring: RingManager;
   readonly store: ReplicaStore & MerkleStore;
   readonly antiEntropy: Pick<AntiEntropy, "lastExchanges">;
   readonly hash: Hash;
   readonly isReadOnly: () => boolean;
-  /** Empty if it is not. */
+  /** Empty unless the node is read-only. */
   readonly readOnlyReason: () => string;
   readonly isDraining: () => boolean;
   readonly history: () => AdminHistory;
@@ -80,7 +82,7 @@ const UNREADY = {
   left: "the node has left the ring and gives its copies to the owners: stop it when it has none",
 } as const satisfies Partial<Record<NodeState, string>>;
 
-/** For requests that a node can answer once it has a ring. */
+/** The error for requests that require a ring. */
 export const noRingYet = refuse(
   "no_ring",
   "this node is not in a ring yet: form one with `dynamokv ring bootstrap` or POST /admin/v1/ring/bootstrap",
@@ -94,8 +96,9 @@ export class NodeStatus {
   }
 
   /**
-   * Ready: member of a ring, storage open, not draining. It does not depend on a quorum, because a netsplit
-   * would then empty the Service.
+   * A node is ready if it is a ring member, its storage is open, and it is not draining. Readiness does not
+   * depend on a quorum, because a network partition would then remove every endpoint from the Kubernetes
+   * Service.
    */
   ready(): Readiness {
     const state = this.#state();
@@ -144,7 +147,7 @@ export class NodeStatus {
     return { members: ids.map((id) => this.#member(id, states.get(id), known.get(id))) };
   }
 
-  /** Undefined without a ring, like the next one. */
+  /** Undefined if the node has no ring. The same applies to `preferenceList`. */
   ring(): AdminRing | undefined {
     const ring = this.#parts.ring.current();
     if (ring === undefined) return undefined;
@@ -249,7 +252,7 @@ export class NodeStatus {
 
   #recovery(): AdminStatus["recovery"] {
     const { isRecovering: recovering } = this.#parts.recovery;
-    // Without a ring the number is unknown, but at least 1.
+    // Without a ring the count is unknown, but it is at least 1.
     const partitionsRemaining = this.#parts.recovery.partitionsRemaining() ?? 1;
     const { waitingFor, peersAhead } = this.#parts.recovery.copies;
     return { recovering, partitionsRemaining, waitingFor, peersAhead };
@@ -262,7 +265,7 @@ export class NodeStatus {
     if (standing === "left") return "left";
     if (this.#parts.recovery.copies.isExcluded) return "obsolete";
     if (this.#parts.isReadOnly()) return "read_only";
-    // A member that has lost its ring store counts for no quorum until the others have admitted it again.
+    // A member that has lost its ring store does not count toward quorums until the others readmit it.
     return this.#parts.recovery.isRecovering || !this.#parts.ring.mayAcknowledge() ? "recovering" : "serving";
   }
 
@@ -356,9 +359,8 @@ function hex(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("hex");
 }
 
-/** What anti-entropy knows, in the form of the admin API. */
 
-/** The partitions that the node owns, and those that it has rows of but does not own. */
+/** Describes the partitions that the node owns, and any others for which it stores misplaced rows. */
 function describePartitions(
   summaries: readonly PartitionSummary[],
   self: NodeId,
@@ -397,7 +399,7 @@ function describeExchange(
   };
 }
 
-/** Each under the id of its peer. */
+/** Keyed by peer ID. */
 function describeLastExchanges(
   exchanges: readonly LastExchange[],
   names: NodeNames,
@@ -422,7 +424,7 @@ export interface PeerSources {
   readonly membership: Membership;
 }
 
-/** This node, the peers that said hello to it, and the nodes known only from gossip (not connected). */
+/** This node, the peers that have completed a handshake with it, and the nodes known only through gossip. */
 export function knownPeers({ self, directory, membership }: PeerSources): Map<NodeId, PeerDescription> {
   const known = new Map([self, ...directory.peers()].map((peer) => [peer.id, peer]));
   for (const id of membership.known()) {
@@ -434,7 +436,7 @@ export function knownPeers({ self, directory, membership }: PeerSources): Map<No
   return known;
 }
 
-/** The names of these nodes. */
+/** The names of the nodes in `knownPeers`. */
 export function knownNames(sources: PeerSources): NodeNames {
   const stateOf = (id: NodeId) => (sources.membership.isMember(id) ? "active" : "none");
   const known = [...knownPeers(sources).values()];
@@ -444,7 +446,8 @@ export function knownNames(sources: PeerSources): NodeNames {
 }
 
 /**
- * An outcome with names in its message. The core's messages name nodes by id, and some come from other nodes.
+ * Replaces node IDs with names in a result's message. Messages from the core, some of which originate on
+ * other nodes, identify nodes by ID.
  */
 export function withNames<T extends object>(outcome: T, sources: PeerSources): T {
   if (!("message" in outcome) || typeof outcome.message !== "string") return outcome;
@@ -456,8 +459,8 @@ export interface RoutingTableSources extends PeerSources {
 }
 
 /**
- * The routing table for clients. Owners and text are made once for each change, because all clients ask for
- * them, and many at the same time.
+ * The serialized routing table. It is cached until the ring or a member's reachability changes, because every
+ * client requests it, often at the same time.
  */
 export class RoutingTableText {
   readonly #sources: RoutingTableSources;
@@ -467,7 +470,7 @@ export class RoutingTableText {
     this.#sources = sources;
   }
 
-  /** JSON of a `RoutingTable`. Undefined without a ring. */
+  /** Returns a `RoutingTable` as JSON, or undefined if the node has no ring. */
   read(): string | undefined {
     const ring = this.#sources.ring.current();
     if (ring === undefined) return undefined;

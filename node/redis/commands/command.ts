@@ -2,44 +2,49 @@ import type { AskedTimeToLive } from "../../core/coordinator/types.ts";
 import type { Keys } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";
 
-/** Which arguments of a command are keys: the first and the last place, and the steps between them. */
+/** The definition of a Redis command, and helpers for parsing arguments and TTL options. */
+
+
+/** Which arguments of a command are keys, as in the output of COMMAND. */
 export interface KeyPlaces {
-  /** 1 is the first argument behind the name. */
+  /** 1 is the first argument after the command name. */
   readonly first: number;
   /** −1 is the last argument. */
   readonly last: number;
   readonly step: number;
 }
 
-/** What a command brings to a write that it shares with its neighbours (node/redis/pipeline.ts). */
+/**
+ * What a command contributes to a write that is coalesced from adjacent commands (node/redis/pipeline.ts).
+ */
 type WritePart =
   | { readonly kind: "set" }
   | { readonly kind: "add"; readonly amount: bigint }
-  /** `isForEternal`: only a value without an end gets this life. */
+  /** With `ifPersistent` (NX), the TTL applies only to a value that has none. */
   | { readonly kind: "expire"; readonly ttlMs: number; readonly isForEternal: boolean };
 
-/** A command about keys. The table of them is in table.ts. */
+/** A command that accesses keys. All of them are listed in table.ts. */
 export interface Command {
-  /** With the name, as Redis counts them. A negative number means "at least". */
+  /** The number of arguments including the name, as in Redis. A negative number is a minimum. */
   readonly arity: number;
-  /** "all": the command is about the whole database. */
+  /** "all" for a command that applies to the entire database. */
   readonly keys: KeyPlaces | "all";
-  /** It needs its rights in each database. By default it is about the selected one. */
+  /** Whether the permissions are required in every database, not only the selected one. */
   readonly isForAllDatabases?: boolean;
-  /** What its user must be allowed to do with the database. */
+  /** The permissions required on the database. */
   readonly rights: readonly ("read" | "write")[];
-  /** Whether these arguments ask for a value too. */
+  /** Whether these arguments make the command return a value, which also requires read permission. */
   readonly alsoReads?: (args: readonly Buffer[]) => boolean;
-  /** Undefined if it must run alone with these arguments. It never throws. */
+  /** Returns undefined if the command cannot be coalesced with these arguments. Never throws. */
   readonly asPart?: (args: readonly Buffer[]) => WritePart | undefined;
-  /** `args`: without the name. It may throw a RedisError, which is the answer then. */
+  /** `args` excludes the command name. A thrown RedisError becomes the reply. */
   readonly run: (keys: Keys, args: readonly Buffer[]) => Promise<Reply>;
 }
 
 export const ONE_KEY: KeyPlaces = { first: 1, last: 1, step: 1 };
 export const ALL_ARGUMENTS: KeyPlaces = { first: 1, last: -1, step: 1 };
 
-/** `args`: without the name. */
+/** `args` excludes the command name. */
 export function checkArity(name: string, arity: number, args: readonly Buffer[]): void {
   const count = args.length + 1;
   if (arity > 0 ? count !== arity : count < -arity) throw wrongCount(name);
@@ -53,14 +58,14 @@ export function syntaxError(): RedisError {
   return new RedisError("ERR", "syntax error");
 }
 
-/** An integer as Redis takes it. Beyond 2^53 it is not exact, and no time or count is that large. */
+/** Parses an integer argument. Precision is lost above 2^53, but no valid time or count is that large. */
 export function integerOf(argument: Buffer | undefined): number {
   const text = argument?.toString("latin1") ?? "";
   if (!/^-?\d{1,19}$/.test(text)) throw new RedisError("ERR", "value is not an integer or out of range");
   return Number(text);
 }
 
-/** Options and names of commands do not depend on case. */
+/** Uppercases an argument, because command and option names are case-insensitive. */
 export function wordOf(argument: Buffer | undefined): string {
   return argument?.toString("latin1").toUpperCase() ?? "";
 }
@@ -68,8 +73,9 @@ export function wordOf(argument: Buffer | undefined): string {
 const AT_ONCE = 16;
 
 /**
- * Runs a step for each item, some at a time. The results have the order of the items. After a failure no step
- * begins. It rejects when the last one has ended: a write must not go on behind the answer to its command.
+ * Maps over `items` with bounded concurrency, preserving their order. After a failure no new step starts, and
+ * the promise rejects only once all running steps have finished, so that no write continues after its
+ * command's reply.
  */
 export async function forEachOf<I, O>(
   items: readonly I[],
@@ -94,22 +100,25 @@ export async function forEachOf<I, O>(
   return results;
 }
 
-/** Ten years. A longer life counts as this one. */
+/** Ten years. Longer TTLs are clamped to this. */
 const MAX_LIFE_MS = 315_360_000_000;
 
-/** For ever, whatever the default of the database is. */
+/** No expiry, regardless of the database's default TTL. */
 export const ETERNAL: AskedTimeToLive = { ttlMs: 0 };
 
 /**
- * The life of a value that a client gives `ttlMs`. It can be renewed until twice that time is over. So a
- * session that is touched again and again is written again only once in each `ttlMs`.
+ * Converts a Redis TTL to a TTL with a maximum age of twice that. The value can be renewed up to that age, so
+ * a session that is touched constantly is rewritten only once per `ttlMs`.
  */
 export function lifeOf(ttlMs: number): AskedTimeToLive {
   const bounded = Math.min(ttlMs, MAX_LIFE_MS);
   return { ttlMs: bounded, maxAgeMs: Math.min(2 * bounded, MAX_LIFE_MS) };
 }
 
-/** The same life for a value that keeps its old stamp. Lives count from there. */
+/**
+ * Like `toTtl`, for a value that retains its original timestamp, from which the TTL and maximum age are
+ * counted.
+ */
 export function lifeSince(stampMs: number, ttlMs: number, nowMs: number): AskedTimeToLive {
   const { ttlMs: asked = 0, maxAgeMs = 0 } = lifeOf(ttlMs);
   const ageMs = Math.max(0, nowMs - stampMs);
@@ -128,8 +137,8 @@ export function isTimeOption(word: string): boolean {
 }
 
 /**
- * What `EX 10` and its like mean, in milliseconds from now. It is 0 or less if the moment is over. `command`:
- * for the error.
+ * Converts an option such as `EX 10` to milliseconds from now. The result is 0 or less for a time in the
+ * past. `command` is used in the error message.
  */
 export function ttlIn(option: string, amount: Buffer | undefined, nowMs: number, command: string): number {
   const unit = UNITS.get(option);
@@ -140,18 +149,18 @@ export function ttlIn(option: string, amount: Buffer | undefined, nowMs: number,
 }
 
 export interface SetOptions {
-  /** From now on. Undefined: the default of the database. */
+  /** Relative to now. Undefined selects the database's default. */
   readonly ttlMs: number | undefined;
   readonly keepsLife: boolean;
-  /** Only a key that is there is written. */
+  /** XX: write only if the key exists. */
   readonly mustExist: boolean;
-  /** Only a key that is not there is written. */
+  /** NX: write only if the key does not exist. */
   readonly isNew: boolean;
-  /** The answer is the value that was there. */
+  /** GET: reply with the previous value. */
   readonly getsOld: boolean;
 }
 
-/** The options of SET behind key and value. */
+/** Parses the arguments of SET that follow the key and value. */
 export function setOptions(args: readonly Buffer[], nowMs: number): SetOptions {
   let ttlMs: number | undefined;
   let keepsLife = false;

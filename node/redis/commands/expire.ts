@@ -15,13 +15,18 @@ import {
 } from "./command.ts";
 import { isCounter } from "./strings.ts";
 
-/** A renewal adds this share of the life. So a session that is touched each second is seldom written. */
+/** The Redis commands that read and change a key's TTL. */
+
+
+/**
+ * A renewal extends the TTL by this extra fraction, so that a session touched every second is rarely written.
+ */
 const RESERVE = 1 / 16;
 
 /**
- * Gives a value another end. Returns false if the key is gone meanwhile. A renewal is no write, so it never
- * brings back what somebody deletes at the same moment. What cannot be renewed is written again under its old
- * stamp. So a SET of the same moment wins.
+ * Changes a value's TTL. Returns false if the key has disappeared in the meantime. A renewal is preferred
+ * because it creates no new version, and so cannot resurrect a concurrently deleted value. A value that
+ * cannot be renewed is rewritten with its original timestamp, so that a concurrent SET wins.
  */
 async function liveFor(
   keys: Keys,
@@ -59,14 +64,14 @@ async function liveForEver(keys: Keys, key: Buffer, seen: Seen & { value: Value 
 }
 
 /**
- * The owner that counts gives a number its life, between two INCRs. Otherwise an INCR of the same moment
- * would keep the old life, and a limit of a minute could last for ever.
+ * Sets a counter's TTL through the owner that serializes its INCRs. Otherwise a concurrent INCR would retain
+ * the old TTL, and a one-minute rate limit could last forever.
  */
 async function counterLives(keys: Keys, key: Buffer, timeToLive: AskedTimeToLive): Promise<boolean> {
   return (await keys.change(key, { kind: "expire", timeToLive })).isWritten;
 }
 
-/** EXPIRE and its like. `isMoment`: the argument is a time since 1970. */
+/** EXPIRE and its variants. With `isAbsolute`, the argument is a Unix time. */
 function expire(name: string, unitMs: number, isMoment: boolean): Command["run"] {
   return async (keys, [key, amount, ...options]) => {
     const asked = integerOf(amount) * unitMs;
@@ -89,7 +94,9 @@ function asPart(unitMs: number): NonNullable<Command["asPart"]> {
   };
 }
 
-/** The options NX, XX, GT and LT: whether an end may replace another one. */
+/**
+ * Parses NX, XX, GT and LT into a predicate that decides whether the new expiry time replaces the old one.
+ */
 function conditionOf(options: readonly string[]): (oldMs: number, newMs: number) => boolean {
   const unknown = options.find((option) => !CONDITIONS.has(option));
   if (unknown !== undefined) throw new RedisError("ERR", `Unsupported option ${unknown}`);
@@ -125,13 +132,13 @@ async function getAndExpire(keys: Keys, [key, option, amount, ...more]: readonly
   return seen.value.value;
 }
 
-/** TTL and its like. `isMoment`: the answer is a time since 1970. */
+/** TTL and its variants. With `isAbsolute`, the reply is a Unix time. */
 function end(unitMs: number, isMoment: boolean): Command["run"] {
   return async (keys, [key]) => {
     const { value } = await keys.read(key!);
     if (value === undefined) return -2;
     if (value.expiresAtMs === Infinity) return -1;
-    // A negative answer would say that it never ends.
+    // A negative reply would mean that the key has no expiry.
     return Math.max(0, Math.round((value.expiresAtMs - (isMoment ? 0 : keys.node.nowMs())) / unitMs));
   };
 }

@@ -3,19 +3,28 @@ import { BUCKETS, busy, type KeyPage, type Keys, LongAnswer, type WalkScope } fr
 import { BUFFER_BYTES, RedisError, type Reply } from "../resp.ts";
 import { type Command, forEachOf, integerOf, syntaxError, wordOf } from "./command.ts";
 
-/** Each page asks other nodes. So it has some keys at least, however few the client asks for. */
+/**
+ * The Redis commands that iterate over a database (SCAN, KEYS, DBSIZE, FLUSHDB and FLUSHALL), and glob
+ * matching.
+ */
+
+
+/** Every page queries other nodes, so pages have a minimum size regardless of COUNT. */
 const MIN_PAGE_KEYS = 100;
 const PAGE_KEYS = 1_000;
-/** For a page or a delete of a long walk. One slow moment must not end it. */
+/**
+ * The timeout for one page or one delete of a full scan. It is generous, so that a brief stall does not abort
+ * the scan.
+ */
 const STEP_MS = 5_000;
-/** They share their syncs to disk. */
+/** Concurrent deletes share a group commit. */
 const DELETES_AT_ONCE = 256;
 const POSITION_BYTES = 16;
 const CURSORS = 2n ** 53n;
 
 /**
- * The cursor is the first 53 bits of a position, because some clients keep it as a floating-point number. The
- * next page begins behind all positions with these bits.
+ * A cursor is the first 53 bits of a position, because some clients store it as a double. The next page
+ * starts after all positions with that prefix.
  */
 function cursorOf(position: Uint8Array): bigint {
   return Buffer.from(position).readBigUInt64BE() >> 11n;
@@ -40,7 +49,10 @@ async function scan(keys: Keys, [start, ...options]: readonly Buffer[]): Promise
   return [Buffer.from(next === undefined ? "0" : String(cursorOf(next))), shown];
 }
 
-/** A page must not end between two keys with one cursor, nor at cursor 0, which means the end. */
+/**
+ * Extends a page so that it ends neither between two keys with the same cursor nor at cursor 0, which marks
+ * the end of the scan.
+ */
 async function endedBetweenCursors(
   keys: Keys,
   { keys: first, next: end }: KeyPage,
@@ -79,7 +91,7 @@ function scanOptions(options: readonly Buffer[]): {
   return { pattern, count, isOtherType };
 }
 
-/** Calls `visit` with all keys of a database, some at a time. `advice`: if that takes too long. */
+/** Calls `visit` for every page of a database. `advice` supplies the remedy for the timeout error. */
 async function walk(
   keys: Keys,
   advice: () => string,
@@ -91,9 +103,9 @@ async function walk(
     keys.briefly((own) => own.page(after, PAGE_KEYS, performance.now() + STEP_MS, scope));
   let page = await read(undefined);
   while (page.next !== undefined) {
-    // Nodes rest while they read a page. A flush deletes in that time.
+    // Prefetch the next page. Page reads are throttled, and a flush can delete in the meantime.
     const coming = read(page.next);
-    // Its failure counts when the visit has ended: no delete may go on behind the answer.
+    // Its error is raised only after `visit` has finished, so that no delete continues after the reply.
     coming.catch(() => undefined);
     await visit(page);
     if (performance.now() >= untilMs)
@@ -114,7 +126,7 @@ async function listKeys(keys: Keys, [pattern]: readonly Buffer[]): Promise<Reply
       const bytes = matching.reduce((sum, { length }) => sum + length, 0);
       answer.grow(bytes);
       keys.hold(bytes + matching.length * BUFFER_BYTES);
-      // A view would keep its whole page in memory.
+      // Copy the keys, because a view would keep its entire page in memory.
       found.push(...matching.map((key) => Buffer.from(key)));
     },
   );
@@ -131,13 +143,15 @@ async function countKeys(keys: Keys): Promise<Reply> {
   return count;
 }
 
-/** Touches no bucket but the databases. What is written meanwhile may stay. */
+/**
+ * Deletes only from the buckets that back Redis databases. Keys that are written concurrently may survive.
+ */
 function flush(scope: WalkScope): Command["run"] {
   return async (keys, args) => {
     if (args.length > 1 || (args.length === 1 && !["ASYNC", "SYNC"].includes(wordOf(args[0]))))
       throw syntaxError();
     let deleted = 0;
-    // With the context of the page, a delete needs no read of its own.
+    // The page includes each record's context, so the delete needs no additional read.
     const remove = async (record: KeyPage["records"][number]): Promise<void> => {
       const database = BUCKETS.findIndex((each) => each.equals(record.bucket));
       if (database === -1) return;
@@ -168,11 +182,14 @@ export const WALK_COMMANDS: Readonly<Record<string, Command>> = {
   },
 };
 
-/** As long as a key may be. */
+/** The same as the maximum key length. */
 const MAX_PATTERN_BYTES = 1_024;
 const MAX_TURN_MS = 2;
 
-/** Undefined matches all. The longest patterns take a millisecond for each name, so others get their turn. */
+/**
+ * Filters `names` by a glob pattern, or returns all of them if it is undefined. Yields to the event loop
+ * periodically, because the longest patterns take a millisecond per name.
+ */
 export async function matchingOf(
   names: readonly Uint8Array[],
   pattern: Uint8Array | undefined,
@@ -192,9 +209,9 @@ export async function matchingOf(
 }
 
 /**
- * Whether a name matches a pattern of KEYS and SCAN: `*`, `?`, `[a-c]`, `[^a]`, and `\` before a character
- * that stands for itself. The search goes back to the last star only. So no pattern takes longer than the
- * product of both lengths; some stopped Redis itself (CVE-2022-36021).
+ * Matches a name against a Redis glob pattern: `*`, `?`, `[a-c]`, `[^a]`, and `\` to escape a character. It
+ * backtracks only to the most recent star, so the time is bounded by the product of the two lengths.
+ * Unbounded backtracking could hang Redis itself (CVE-2022-36021).
  */
 export function matches(pattern: Uint8Array, name: Uint8Array): boolean {
   let [at, inName] = [0, 0];
@@ -219,7 +236,10 @@ export function matches(pattern: Uint8Array, name: Uint8Array): boolean {
   return true;
 }
 
-/** Where the pattern goes on if its part at `at` matches this byte; else undefined. */
+/**
+ * Returns the offset after the pattern element at `offset` if that element matches `byte`, and otherwise
+ * undefined.
+ */
 function afterMatch(pattern: Uint8Array, at: number, byte: number): number | undefined {
   switch (pattern[at]) {
     case undefined:
@@ -236,7 +256,10 @@ function afterMatch(pattern: Uint8Array, at: number, byte: number): number | und
   }
 }
 
-/** `at`: behind the bracket. A set that is not closed ends with the pattern, as in Redis. */
+/**
+ * `offset` points just after the opening bracket. An unclosed set extends to the end of the pattern, as in
+ * Redis.
+ */
 function afterSet(pattern: Uint8Array, at: number, byte: number): number | undefined {
   const isNegated = pattern[at] === CARET;
   let isIn = false;

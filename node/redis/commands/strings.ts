@@ -14,6 +14,9 @@ import {
   wrongCount,
 } from "./command.ts";
 
+/** The Redis string commands, including counters and conditional writes. */
+
+
 async function get(keys: Keys, [key]: readonly Buffer[]): Promise<Reply> {
   const { value } = await keys.read(key!);
   return value?.value ?? null;
@@ -50,7 +53,7 @@ async function set(keys: Keys, [key, value, ...options]: readonly Buffer[]): Pro
     await keys.write(key!, value!, { life, seen });
     return "OK";
   }
-  // A DEL may have come since the read. So the owner that decides looks again.
+  // A DEL may have run since the read, so the owner that serializes this key checks for existence again.
   const overOld = mustExist ? "update" : "replace";
   const change = {
     kind: isNew ? "create" : overOld,
@@ -62,7 +65,9 @@ async function set(keys: Keys, [key, value, ...options]: readonly Buffer[]): Pro
   return isWritten ? "OK" : null;
 }
 
-/** SET with an end that is over: nothing is there afterwards. With NX, what is there stays. */
+/**
+ * SET with an expiry time in the past, which deletes the key. With NX, an existing value is left unchanged.
+ */
 async function setEnded(
   keys: Keys,
   key: Buffer,
@@ -87,14 +92,14 @@ function setFor(name: string, unitMs: number): Command["run"] {
   };
 }
 
-/** `ttlsMs`: the lives of some of the keys. */
+/** `ttlsMs` optionally gives TTLs for individual keys. */
 export async function setMany(
   keys: Keys,
   args: readonly Buffer[],
   ttlsMs?: ReadonlyMap<string, number>,
 ): Promise<Reply> {
   if (args.length % 2 === 1) throw wrongCount("MSET");
-  // Of a key that is named twice, the last value stays.
+  // If a key appears twice, its last value wins.
   const values = new Map<string, readonly [key: Buffer, value: Buffer]>();
   for (let at = 0; at < args.length; at += 2)
     values.set(args[at]!.toString("latin1"), [args[at]!, args[at + 1]!]);
@@ -119,7 +124,7 @@ async function remove(keys: Keys, names: readonly Buffer[]): Promise<Reply> {
   return found.filter(Boolean).length;
 }
 
-/** Copies, then deletes. After a failure, both keys may be there. */
+/** Copies and then deletes, so both keys may exist after a failure. */
 async function rename(keys: Keys, [from, to]: readonly Buffer[]): Promise<Reply> {
   const seen = await keys.read(from!);
   if (seen.value === undefined) throw new RedisError("ERR", "no such key");
@@ -169,12 +174,12 @@ const NOT_AN_INTEGER = "value is not an integer or out of range";
 const INTEGER = /^(?:0|-?[1-9]\d{0,18})$/;
 const MAX_INTEGER_BYTES = 20;
 
-/** Whether INCR can add to this value. */
+/** Whether INCR can be applied to this value. */
 export function isCounter(value: Uint8Array): boolean {
   return value.length <= MAX_INTEGER_BYTES && INTEGER.test(textOf(value));
 }
 
-/** INCR and its like. `amountOf`: what the command adds, from its argument. */
+/** INCR and its variants. `parseDelta` derives the increment from the command's argument. */
 function add(amountOf: (argument: Buffer | undefined) => bigint): Command["run"] {
   return async (keys, [key, argument]) => {
     const amount = String(amountOf(argument));
@@ -185,7 +190,7 @@ function add(amountOf: (argument: Buffer | undefined) => bigint): Command["run"]
   };
 }
 
-/** The longest MULTI of such amounts has a sum of 64 bits. */
+/** Increments that are small enough for the sum of the longest possible MULTI to fit in 64 bits. */
 const SMALL_INTEGER = /^-?[1-9]\d{0,11}$/;
 
 function counting(amountOf: (argument: Buffer | undefined) => bigint): Pick<Command, "run" | "asPart"> {
@@ -199,13 +204,13 @@ function counting(amountOf: (argument: Buffer | undefined) => bigint): Pick<Comm
 }
 
 export interface Sums {
-  /** The number after each amount. Empty if nothing was added: the value is no number, or would overflow. */
+  /** The counter's value after each increment. Empty if the value is not an integer or would overflow. */
   readonly numbers: readonly bigint[];
-  /** The key was not there, and has the life that was asked for. */
+  /** The key was created, with the requested TTL. */
   readonly isNew: boolean;
 }
 
-/** Adds all amounts in one write. `ttlMs`: the life of a counter that is new. */
+/** Applies all increments in one write. `ttlMs` is used only if the counter is created. */
 export async function addAll(
   keys: Keys,
   key: Buffer,
@@ -248,7 +253,7 @@ function textOf(value: Uint8Array | undefined): string {
 
 const CHANGES = { keys: ONE_KEY, rights: ["read", "write"] } as const;
 
-/** Commands that depend on the value that is there. One owner decides for each key. */
+/** Commands that depend on the current value. One owner serializes them for each key. */
 export const CONDITIONAL_COMMANDS: Readonly<Record<string, Command>> = {
   SETNX: { ...CHANGES, arity: 3, run: create },
   GETSET: { ...CHANGES, arity: 3, run: replace },

@@ -8,12 +8,18 @@ import { EXPIRY_COMMANDS } from "./expire.ts";
 import { WALK_COMMANDS } from "./scan.ts";
 import { CONDITIONAL_COMMANDS, STRING_COMMANDS } from "./strings.ts";
 
-/** All commands about keys, by name. */
+/**
+ * The table of Redis commands: lookup, permission checks, metric labels, and the commands that are
+ * deliberately unsupported.
+ */
+
+
+/** All commands that access keys, by name. */
 export const COMMANDS: ReadonlyMap<string, Command> = new Map(
   Object.entries({ ...STRING_COMMANDS, ...CONDITIONAL_COMMANDS, ...EXPIRY_COMMANDS, ...WALK_COMMANDS }),
 );
 
-/** Throws if the command is not served, or has the wrong number of arguments. `args`: without the name. */
+/** Throws if the command is unsupported or has the wrong number of arguments. `args` excludes the name. */
 export function commandFor(name: string, args: readonly Buffer[]): Command {
   const command = COMMANDS.get(name);
   if (command === undefined) {
@@ -25,7 +31,7 @@ export function commandFor(name: string, args: readonly Buffer[]): Command {
   return command;
 }
 
-/** Throws if this client may not run it. Undefined: nobody has signed in. */
+/** Throws unless the principal may run the command. An undefined principal has no permissions. */
 export function checkRights(
   command: Pick<Command, "rights" | "alsoReads" | "isForAllDatabases">,
   args: readonly Buffer[],
@@ -48,7 +54,7 @@ export function keysOf({ keys }: Command, args: readonly Buffer[]): readonly Buf
   );
 }
 
-/** Whether it writes one key, and answers with no value. */
+/** Whether the command writes a single key and returns no value. */
 export function isShortWrite(
   { rights, alsoReads }: Command,
   args: readonly Buffer[],
@@ -57,14 +63,14 @@ export function isShortWrite(
   return keys !== "all" && keys.length === 1 && !rights.includes("read") && alsoReads?.(args) !== true;
 }
 
-/** The name for metrics. Clients can send any name, so unknown ones share one. */
+/** The command's metric label. Unknown names share one label, because clients can send any name. */
 export function labelOf(name: string): string {
   return COMMANDS.has(name) || UNSERVED.has(name) || isSmallTalk(name) ? name.toLowerCase() : "other";
 }
 
 export type CommandGroup = "read" | "write" | "expiry" | "conditional" | "database" | "transaction" | "other";
 
-/** For metrics: commands that take a like time. */
+/** Groups commands with similar latency, for metrics. */
 export function groupOf(name: string): CommandGroup {
   const command = COMMANDS.get(name);
   if (command === undefined) return name === "EXEC" ? "transaction" : "other";
@@ -74,7 +80,7 @@ export function groupOf(name: string): CommandGroup {
   return name in CONDITIONAL_COMMANDS ? "conditional" : "write";
 }
 
-/** Answers COMMAND, which some clients ask to learn where the keys of a command are. */
+/** Implements COMMAND, which some clients use to find out which arguments are keys. */
 export function describeCommands([what, ...names]: readonly Buffer[]): Reply {
   const asked = what?.toString("latin1").toUpperCase();
   if (asked === "COUNT") return COMMANDS.size;
@@ -100,8 +106,8 @@ function describe([name, { arity, keys, rights }]: readonly [string, Command]): 
 }
 
 /**
- * Commands of Redis that are refused, each with its reason. An unknown name is another matter: then the
- * client has made a mistake.
+ * The Redis commands that are rejected as unsupported, grouped by reason. They are distinguished from unknown
+ * commands, which indicate a client error.
  */
 const REASONS: readonly (readonly [reason: string, names: string])[] = [
   [

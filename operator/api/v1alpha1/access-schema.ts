@@ -1,6 +1,6 @@
 import type { Schema } from "./schema-type.ts";
 
-/** Who may use a cluster, from where, and how clients know that it is the right one. */
+/** Schemas for the access control, Redis, TLS and network policy sections of a DynamoCluster. */
 
 export const accessSchema = {
   type: "object",

@@ -1,29 +1,29 @@
-/** Labels and annotations that the operator writes on objects or reads from them. */
+/** Labels and annotations that the operator reads or writes. */
 
-/** On every object of a cluster, also on those that outlive it: the cluster's name. */
+/** The cluster's name. Set on every object of a cluster, including those that outlive it. */
 export const CLUSTER_LABEL = "dynamokv.io/cluster";
-/** On a pod and on its template: digest of the template and of the nodes' settings. */
+/** Digest of the pod template and the node settings. Set on the template and its pods. */
 export const TEMPLATE_HASH = "dynamokv.io/template-hash";
-/** On a StatefulSet: digest of the parts of the spec that its template was made from. */
+/** Digest of the spec fields that the pod template was built from. Set on StatefulSets. */
 export const SPEC_HASH = "dynamokv.io/spec-hash";
-/** On a claim and on its template: digest of the class and the size that it asks for. */
+/** Digest of the requested storage class and size. Set on the PVC template and its PVCs. */
 export const STORAGE_HASH = "dynamokv.io/storage-hash";
-/** On a DynamoCluster, by a user: "true" has the same effect as spec.paused. */
+/** Set by a user on a DynamoCluster. "true" is equivalent to spec.paused. */
 export const PAUSED_ANNOTATION = "dynamokv.io/paused";
-/** On pods and StatefulSets of a cluster with zones. */
+/** Set on the pods and StatefulSets of a cluster with zones. */
 export const ZONE_LABEL = "dynamokv.io/zone";
-/** On the claim of a pod whose node has left the ring and handed over all its data: the id of that node. */
+/** Set on a PVC once its node has left the ring and handed off all its data. The value is the node ID. */
 export const LEFT_CLAIM = "dynamokv.io/decommissioned";
-/** On a claim, by a person: "true" says that its volume is lost for good. The operator then replaces it. */
+/** Set to "true" by an administrator on a PVC whose volume is permanently lost, so that it is replaced. */
 export const LOST_CLAIM = "dynamokv.io/lost";
 /**
- * On a DynamoUser or a DynamoCluster, by a person: look at the Secrets of the users now. Any new value
- * counts.
+ * Set by a user on a DynamoUser or DynamoCluster. Any change of the value makes the operator reread the
+ * users' Secrets immediately.
  */
 export const ROTATE_ANNOTATION = "dynamokv.io/rotate";
-/** On a Secret with a password: the name of the DynamoUser, or `app`. */
+/** The name of the DynamoUser, or `app`. Set on Secrets that hold a password. */
 export const USER_LABEL = "dynamokv.io/user";
-/** On a pod template, by `kubectl rollout restart`: the time of the restart. */
+/** The time of the last `kubectl rollout restart`, which sets it on the pod template. */
 export const RESTARTED_AT = "kubectl.kubernetes.io/restartedAt";
-/** In the selector of the clients' Service while a new cluster is restored. No pod has it. */
+/** Added to the client Service's selector while a new cluster is being restored. No pod has this label. */
 export const HELD_LABEL = "dynamokv.io/restoring";

@@ -1,14 +1,17 @@
 import type { Schema } from "./schema-type.ts";
 import { condition, count, unattended } from "./status-schema.ts";
 
+/** Schemas for scheduled backups and for restores. */
+
+
 export const name = (description: string) =>
   ({ type: "string", description, minLength: 1, maxLength: 253 }) as const satisfies Schema;
 
-/** A field that becomes an argument or a variable of the Job. */
+/** A field that is passed to the Job as an argument or environment variable. */
 export const text = (description: string, pattern: string) =>
   ({ type: "string", description, minLength: 1, maxLength: 512, pattern }) as const satisfies Schema;
 
-/** Where backups are. One of the two must be there. */
+/** The backup location: S3 or a volume. */
 const placeProperties = {
   s3: {
     type: "object",
@@ -74,7 +77,7 @@ export const backupSchema = {
   },
 } as const satisfies Schema;
 
-/** What a restore reads. */
+/** The backup that a restore reads. */
 const source = {
   ...placeProperties,
   backup: text("Its id, from `dynamokv backup list`. If missing, the latest complete one.", "^[\\w-]+$"),
@@ -84,7 +87,7 @@ const source = {
   serviceAccountName: serviceAccountSchema,
 } as const satisfies Readonly<Record<string, Schema>>;
 
-/** Of a DynamoCluster. */
+/** `spec.restoreFrom` of a DynamoCluster. */
 export const restoreFromSchema = {
   type: "object",
   description:
@@ -98,7 +101,7 @@ export const restoreFromSchema = {
   ],
 } as const satisfies Schema;
 
-/** Of a DynamoRestore. */
+/** `spec` of a DynamoRestore. */
 export const restoreSpecSchema = {
   type: "object",
   description: "What to restore, and where. It cannot be changed: make another DynamoRestore.",

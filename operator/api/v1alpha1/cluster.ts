@@ -4,7 +4,12 @@ import { podSchema, settingsSchema, stringMap } from "./pod.ts";
 import type { FromSchema, Schema, ValidationRule } from "./schema-type.ts";
 import type { statusSchema } from "./status-schema.ts";
 
-/** The resource that a user writes, as the API server returns it: with defaults filled in. */
+/**
+ * The DynamoCluster resource. The types describe it as the API server returns it, with defaults applied.
+ *
+ * Every spec field except `size` is optional, and every validation message says how to fix the problem. The
+ * API server rejects changes to N, Q and the zones, and to the storage class once a volume exists.
+ */
 
 export const API_GROUP = "dynamokv.io";
 export const API_VERSION = "v1alpha1";
@@ -34,7 +39,7 @@ export interface DynamoCluster {
   readonly status?: DynamoClusterStatus;
 }
 
-/** The settings of buckets, with the fields and bounds of the admin API (common/api/admin.ts). */
+/** Bucket settings, with the same fields and bounds as the admin API (common/api/admin.ts). */
 const bucketsSchema = {
   type: "array",
   description:
@@ -82,15 +87,8 @@ const bucketsSchema = {
   "x-kubernetes-list-map-keys": ["name"],
 } as const satisfies Schema;
 
-/**
- * What a user may ask for. Every field except `size` has a default. Every rule has a message that says what
- * to do.
- *
- * Some fields are fixed for the life of a cluster: N, Q and zones, and the storage class once there is a
- * volume. The API server refuses a change of them before the operator sees it.
- */
 
-/** A request must cover ordinary load. A limit must also cover the peaks of large values. */
+/** The memory request must cover normal load. The limit must also cover the peaks caused by large values. */
 const MIN_MEMORY = { requests: "256Mi", limits: "384Mi" } as const;
 
 const quantity = (description: string) =>
@@ -117,7 +115,7 @@ const replication = {
   description: "How many copies each key has, and how many must answer.",
   default: { factor: 3, readQuorum: 2, writeQuorum: 2 },
   properties: {
-    // Not `n`: YAML reads an unquoted `n` as the word "no".
+    // Not named `n`, because YAML parses an unquoted `n` as false.
     factor: {
       type: "integer",
       description: "N: copies of each key, on different nodes. Cannot be changed later.",
@@ -206,7 +204,7 @@ const REQUEST = "string(self.requests[name])";
 const LIMIT = "string(self.limits[name])";
 const IS_WITHIN = `!isQuantity(${REQUEST}) || !isQuantity(${LIMIT}) || quantity(${REQUEST}).compareTo(quantity(${LIMIT})) <= 0`;
 
-/** The rule holds if the list names no memory, or enough of it. */
+/** Builds a CEL rule that passes if memory is unset or at least the minimum. */
 const enoughMemory = (list: "requests" | "limits"): string => {
   const memory = `string(self.${list}['memory'])`;
   const isEnough = `quantity(${memory}).compareTo(quantity('${MIN_MEMORY[list]}')) >= 0`;
@@ -252,8 +250,8 @@ const service = {
 } as const satisfies Schema;
 
 /**
- * A node does not start if its longest value exceeds what it may hold for requests. With little memory, that
- * is a twelfth of what exceeds 256 MiB (node/config/memory.ts).
+ * A node fails to start if its maximum value size exceeds its in-flight request memory limit. On small nodes
+ * that limit is one twelfth of the memory above 256 MiB (node/config/memory.ts).
  */
 const MEMORY_FOR_VALUES = "double(self.settings.maxValueBytes * 12 + 256 * 1024 * 1024)";
 const MEMORY = "string(self.resources.limits['memory'])";
@@ -298,14 +296,14 @@ const HOLDS =
   "isQuantity(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) > 0";
 
 /**
- * Rules that need the status too. Before there is a volume, class and size can be corrected freely. If no
- * volume could get the requested size, the user can lower it again. Kubernetes lets a claim ask for less, as
- * long as that is more than its volume has.
+ * Rules that need fields outside the spec. The storage class and size can be changed freely until a volume
+ * exists. After that, a size that no volume has reached can still be lowered, because Kubernetes allows
+ * reducing a PVC's request as long as it stays above the volume's capacity.
  */
 export const clusterRules: readonly ValidationRule[] = [
   {
-    // Kubernetes labels each pod with the name of its StatefulSet and eleven more characters. A label has at
-    // most 63.
+    // Kubernetes labels each pod with its StatefulSet's name plus 11 characters, and a label value is limited
+    // to 63 characters.
     rule: "!has(self.spec.zones) || self.spec.zones.all(zone, self.metadata.name.size() + 1 + zone.size() <= 52)",
     message:
       "metadata.name and the longest zone have more than 51 characters together, which is too long for a pod. Choose a shorter name",

@@ -1,9 +1,3 @@
-/**
- * What a user may add to the nodes' pods. The fields have the same names as in a pod.
- *
- * A user cannot override what DynamoKV relies on. The API server refuses the names that the operator uses
- * itself, and says what to do instead.
- */
 import {
   CLI_ENV,
   CONTAINER_DATA_DIRECTORY,
@@ -15,8 +9,15 @@ import {
 import type { Schema } from "./schema-type.ts";
 
 /**
- * The settings of a node that a DynamoCluster offers, under the same names. All others can be set with
- * `pod.env`. The operator gives the nodes each setting that is here.
+ * Schemas for node settings and pod customization. The pod fields have the same names as in a pod spec.
+ * Validation rules reject the names that the operator reserves, so users cannot override anything that
+ * DynamoKV relies on.
+ */
+
+
+/**
+ * The node settings that have a field in the spec, under the same names. The operator passes each of them to
+ * the nodes. All other settings can be set with `pod.env`.
  */
 export const settingsSchema = {
   type: "object",
@@ -66,16 +67,16 @@ export const OFFERED_SETTINGS = Object.keys(
   settingsSchema.properties,
 ) as readonly (keyof typeof settingsSchema.properties)[];
 
-/** Names that the operator uses in the nodes' pods. A user must choose other names. */
+/** Names that the operator reserves in the node pods. */
 export const NODE_CONTAINER = "node";
 export const DATA_VOLUME = "data";
 export const SECRET_VOLUME = "cluster-secret";
 export const TEMPORARY_VOLUME = "tmp";
 export const POD_NAME_ENV = "POD_NAME";
-/** Read by the C library, for all memory outside of JavaScript's heap. */
+/** Read by the C library's allocator, which manages all memory outside the JavaScript heap. */
 export const MMAP_THRESHOLD_ENV = "MALLOC_MMAP_THRESHOLD_";
 
-/** Settings that have their own field in the spec, and settings that only the operator may set. */
+/** Settings that have their own spec field or that only the operator may set. */
 const SET_BY_OPERATOR: readonly SettingName[] = [
   "dataDir",
   "clientListen",
@@ -112,7 +113,7 @@ const ENV_TAKEN = [
 ];
 const VOLUMES_TAKEN = [DATA_VOLUME, SECRET_VOLUME, TEMPORARY_VOLUME];
 const PATHS_TAKEN = [CONTAINER_DATA_DIRECTORY, CONTAINER_SECRET_DIRECTORY, CONTAINER_TEMPORARY_DIRECTORY];
-/** One path can be written in many ways: `/etc/dynamokv` is also `/etc/./dynamokv/` and `//etc/dynamokv`. */
+/** Matches any spelling of a path separator: `/etc/./dynamokv/` and `//etc/dynamokv` are `/etc/dynamokv`. */
 const SLASH = "/+([.]/+)*";
 const IN_PATH_TAKEN = `^([.]?${SLASH})?(${PATHS_TAKEN.map((path) => path.slice(1).replaceAll("/", SLASH)).join("|")})(/|$)`;
 
@@ -124,7 +125,7 @@ export const stringMap = (description: string) =>
     maxProperties: 64,
   }) as const satisfies Schema;
 
-/** For values that Kubernetes accepts in a label. */
+/** A map whose values must be valid label values. */
 const labelMap = (description: string) =>
   ({
     ...stringMap(description),
@@ -138,7 +139,7 @@ const labelMap = (description: string) =>
 const asInPod = (type: "object", description: string) =>
   ({ type, description, "x-kubernetes-preserve-unknown-fields": true }) as const satisfies Schema;
 
-/** A list whose items have `key` and any other field that Kubernetes knows for them. */
+/** A list of Kubernetes objects that requires `key` and passes all other fields through. */
 const listAsInPod = (key: string, description: string): Schema => ({
   type: "array",
   description,

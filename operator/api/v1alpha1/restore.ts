@@ -2,7 +2,9 @@ import type { restoreSpecSchema, restoreStatusSchema } from "./backup.ts";
 import type { API_GROUP, API_VERSION, ClusterCondition } from "./cluster.ts";
 import type { FromSchema } from "./schema-type.ts";
 
-/** One restore of a backup into a living cluster. It happens once. */
+/** The DynamoRestore resource: a one-time restore of a backup into a running cluster. */
+
+
 export const RESTORE_KIND = "DynamoRestore";
 export const RESTORE_PLURAL = "dynamorestores";
 

@@ -1,10 +1,11 @@
 /**
- * The TypeScript type that a schema describes. The schema is written once, as data. The API server validates
- * with it, and the compiler reads the types out of it. So the CRD and the code cannot drift apart.
+ * Derives TypeScript types from OpenAPI schemas. Each schema is written once, as data; the API server
+ * validates against it and the compiler infers types from it, so the CRDs and the code cannot drift apart.
  *
- * Only what the CRD uses is supported. A property with a default is always present, because the API server
- * fills it in.
+ * Only the features that the CRDs use are supported. A property with a default is typed as required, because
+ * the API server always fills it in.
  */
+
 export interface Schema {
   readonly type?: "object" | "string" | "integer" | "boolean" | "array";
   readonly description?: string;
@@ -31,7 +32,7 @@ export interface Schema {
   readonly "x-kubernetes-validations"?: readonly ValidationRule[];
 }
 
-/** A CEL rule; `message` says what to do. */
+/** A CEL validation rule. `message` tells the user how to fix a violation. */
 export interface ValidationRule {
   readonly rule: string;
   readonly message: string;

@@ -1,6 +1,6 @@
 import type { Schema } from "./schema-type.ts";
 
-/** What the operator reports. Every pass rebuilds it from the nodes and the ring. */
+/** Schema of a DynamoCluster's status, which every reconcile rebuilds from the nodes and the ring. */
 
 const text = (description: string) => ({ type: "string", description }) as const satisfies Schema;
 export const count = (description: string) =>
@@ -39,8 +39,8 @@ const node = {
 } as const satisfies Schema;
 
 /**
- * The API server sets it by default, because an operator that does not run cannot report. Tools take a
- * missing condition for a good one.
+ * The default Ready condition, which the API server sets so that it is present even if no operator is
+ * running. Tools treat a missing condition as healthy.
  */
 export const unattended = (what: string) =>
   ({

@@ -2,7 +2,9 @@ import type { API_GROUP, API_VERSION } from "./cluster.ts";
 import type { FromSchema, Schema } from "./schema-type.ts";
 import { condition, unattended } from "./status-schema.ts";
 
-/** A user of a cluster, for the applications of a namespace. */
+/** The DynamoUser resource: a cluster user for the applications of one namespace. */
+
+
 export const USER_KIND = "DynamoUser";
 export const USER_PLURAL = "dynamousers";
 
@@ -67,7 +69,7 @@ export const userSpecSchema = {
             minLength: 1,
             maxLength: 255,
             pattern: "^[^*]*[*]?$",
-            // Nodes would refuse the whole access document, with the changes of all other users.
+            // Otherwise the nodes would reject the entire ACL, including the changes of all other users.
             "x-kubernetes-validations": [
               {
                 rule: "size(bytes(self)) <= 255",

@@ -1,23 +1,23 @@
 import type { Write } from "./history.ts";
 
 /**
- * Compares what one key shows with what its clients were told. Each value names the writes that its author
- * had seen. So the checker knows the causality without decoding a context: an edge leads from a write to each
- * write that saw it.
+ * The history checker, which compares the values of a key with the results that clients received. Each value
+ * lists the writes that its writer had seen, so the checker can build the causal graph without decoding
+ * contexts: an edge leads from a write to each write that saw it. The violations are:
  *
- * - lost: an acknowledged write is missing, and no present value or delete follows it along the edges.
- * - resurrected: a value is present, although an acknowledged or present write had seen it.
- * - refused: a value is present whose write was answered "certainly not applied".
- * - unknown: no client wrote the value, or a client wrote it under another key.
- * - duplicate: one write is shown twice.
- * - corrupt: the bytes do not match their checksum.
- * - stale: a read missed an acknowledged write where that is not allowed (workloads/workload.ts says where).
+ * - lost: an acknowledged write is missing, and no visible value or delete descends from it.
+ * - resurrected: a value is visible although an acknowledged or visible write had seen it.
+ * - rejected: a value is visible although its write definitely failed.
+ * - unknown: no client wrote the value under this key.
+ * - duplicate: one write is returned twice.
+ * - corrupt: a value does not match its checksum.
+ * - stale: a read missed an acknowledged write where that is not allowed (see workloads/workload.ts).
  */
 export interface Shown {
   readonly key: string;
-  /** Ids of the writes whose values are present. */
+  /** The IDs of the writes whose values are visible. */
   readonly ids: readonly string[];
-  /** Values whose checksum does not match. */
+  /** The number of values with a checksum mismatch. */
   readonly corrupt: number;
 }
 
@@ -28,8 +28,8 @@ export interface Violation {
 }
 
 /**
- * @param writes all writes of the key so far, with any outcome
- * @param promised the writes that the answer must reflect: for a read, those acknowledged before it began
+ * @param writes all writes to the key so far, whatever their status
+ * @param required the writes that the read must reflect, which are those acknowledged before it started
  */
 export function checkShown(
   shown: Shown,
@@ -71,8 +71,8 @@ export function acknowledged(writes: readonly Write[]): Write[] {
 }
 
 /**
- * The writes that are present, or that a present write or a delete follows. A refused delete does not count.
- * A delete with an unknown outcome does.
+ * Returns the visible writes, the deletes, and all of their ancestors. An indeterminate delete counts, but a
+ * failed one does not.
  */
 function reflectedIn(present: ReadonlySet<string>, byId: ReadonlyMap<string, Write>): ReadonlySet<string> {
   const reflected = new Set<string>();
@@ -88,7 +88,8 @@ function reflectedIn(present: ReadonlySet<string>, byId: ReadonlyMap<string, Wri
 }
 
 /**
- * A write that its client retried may have two dots. A client that saw the first one has not seen the second.
+ * A write that its client retried may have two dots, and a client that saw the first has not necessarily seen
+ * the second.
  */
 function hasOneDot(write: Write | undefined): boolean {
   return (write?.attempts ?? 0) <= 1;

@@ -7,13 +7,12 @@ import type { History, Write } from "./history.ts";
 import type { Operation, OperationLog } from "./operation-log.ts";
 
 /**
- * One client of a workload, on one side of the fault. It makes one call at a time, and each call is one
- * attempt. A retry by the library would hide the fault, and would hide which dot belongs to which attempt.
- * The client notes every answer. For each key it keeps the last context and the writes that this context
- * covers.
+ * One client of a workload, on one side of the fault. It makes one call at a time and records every result.
+ * Retries are disabled because they would mask the fault and obscure which dot belongs to which attempt. For
+ * each key, the session caches the latest context and the writes that it covers.
  */
 export interface SessionOptions {
-  /** Unique in the run. The ids of this client's writes begin with it. */
+  /** Unique within the run, and the prefix of this client's write IDs. */
   readonly name: string;
   readonly side: string;
   readonly workload: string;
@@ -21,15 +20,15 @@ export interface SessionOptions {
   readonly client: DynamoClient;
   readonly quorums: Quorums;
   /**
-   * The client may reach a node that is not a member of the ring. Such a node refuses, and this is not a
-   * fault of the members.
+   * Whether the client may reach nodes that are not ring members. Their rejections do not count against
+   * availability.
    */
   readonly mayBeOutside: boolean;
   readonly history: History;
   readonly log: OperationLog;
 }
 
-/** The number of copies that a call waits for, and how many of them must come from owners. */
+/** The number of replicas that a call waits for, and how many of them must be owners. */
 export interface Quorums {
   readonly r: number;
   readonly w: number;
@@ -37,25 +36,23 @@ export interface Quorums {
   readonly pw?: number;
 }
 
-/**
- * What a client knows of a key: what to send with the next write, and what the workload may merge it with.
- */
+/** A client's causal context for one key, which it sends with its next write. */
 export interface Known {
   readonly context: string;
-  /** Ids of the writes that were shown when the context was given. */
+  /** The IDs of the writes that were visible when the context was issued. */
   readonly saw: readonly string[];
 }
 
 export interface Shown extends Known {
   readonly key: string;
   readonly values: readonly FaultValue[];
-  /** The number of values whose checksum does not match. */
+  /** The number of values with a checksum mismatch. */
   readonly corrupt: number;
 }
 
 export const NOTHING_KNOWN: Known = { context: "", saw: [] };
 const MAX_PADDING = 1_000;
-/** A client keeps the contexts of at most this many keys. It forgets the oldest first. */
+/** The size of a client's context cache. The least recently updated key is evicted first. */
 const MAX_KNOWN_KEYS = 1_000;
 
 const FATES = { ok: "ok", refused: "fail", outside: "fail", unknown: "info" } as const;
@@ -73,12 +70,12 @@ export class ClientSession {
     this.history = options.history;
   }
 
-  /** What this client was last told about the key. */
+  /** Returns the latest context that this client received for the key. */
   known(key: string): Known {
     return this.#known.get(key) ?? NOTHING_KNOWN;
   }
 
-  /** Undefined if the cluster did not answer. */
+  /** Returns undefined if the read failed. */
   async read(key: string): Promise<Shown | undefined> {
     const { client, bucket } = this.#options;
     const { result } = await this.#timed("read", () => client.get(bucket, key, this.#reading));
@@ -88,7 +85,7 @@ export class ClientSession {
     return shown;
   }
 
-  /** Returns the write with its outcome. */
+  /** Returns the write with its final status. */
   async put(
     key: string,
     known: Known,
@@ -103,7 +100,8 @@ export class ClientSession {
   }
 
   /**
-   * Sends the known context. Without one, the cluster would also delete values that this client never saw.
+   * Always sends the context, because otherwise the cluster would also delete values that this client never
+   * saw.
    */
   async delete(key: string, known: Known): Promise<Write> {
     const { client, bucket } = this.#options;
@@ -170,7 +168,7 @@ export class ClientSession {
 export function shownBy(key: string, entry: Entry): Shown {
   const decoded = entry.siblings.map(({ bytes }) => decodeFaultValue(bytes));
   const values = decoded.filter((value) => value !== undefined);
-  // A value that was written under another key counts as a value that no client wrote here.
+  // A value that was written under another key is treated as one that no client wrote.
   const saw = values.map((value) => (value.key === key ? value.id : `${value.id} of ${value.key}`));
   return { key, values, saw, corrupt: decoded.length - values.length, context: entry.context };
 }

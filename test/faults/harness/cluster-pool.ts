@@ -2,9 +2,9 @@ import type { Cell } from "./catalogue/all-faults.ts";
 import { type ClusterSize, type Disks, FaultCluster } from "./fault-cluster.ts";
 
 /**
- * Runs share a cluster, for two reasons: a real cluster also meets several faults, and starting five nodes
- * takes as long as a short run. After a failed run, the next one gets a new cluster, and the old one's files
- * are kept.
+ * Shares one cluster between runs, because a production cluster also sees many faults in sequence and because
+ * starting five nodes takes as long as a short run. After a failed run, the cluster's files are retained and
+ * the next run gets a new cluster.
  */
 const FIXED: ClusterSize = { members: 5, spares: 0 };
 const CHANGING: ClusterSize = { members: 5, spares: 2 };
@@ -12,10 +12,10 @@ const MAX_RUNS = 12;
 
 export class ClusterPool {
   #current: { cluster: FaultCluster; disks: Disks; size: ClusterSize; runs: number } | undefined;
-  /** Directories of clusters whose run failed. */
+  /** The directories of the clusters on which a run failed. */
   readonly kept: string[] = [];
 
-  /** A cluster that suits the cell: with its kind of disks, and with spares if the ring is to change. */
+  /** Returns a cluster with the scenario's kind of disks, and with unjoined nodes if it has ring changes. */
   async take({ fault: { disks }, changes }: Cell): Promise<FaultCluster> {
     const size = changes ? CHANGING : FIXED;
     const current = this.#current;
@@ -34,7 +34,7 @@ export class ClusterPool {
     return this.#current.cluster;
   }
 
-  /** Ends the cluster after a failed run. Returns the directory of its files. */
+  /** Stops the cluster after a failed run and returns the directory in which its files are retained. */
   async discard(): Promise<string> {
     const directory = this.#current?.cluster.directory ?? "";
     await this.#remove(true);

@@ -5,29 +5,30 @@ import { ringOf } from "./ring-change-load.ts";
 import { isLater } from "./seen-changes.ts";
 
 /**
- * Checks whether a cluster has converged, without reading any key. A read repairs what it finds, and would do
- * the work that this test expects of handoff and anti-entropy. A cluster has converged if:
+ * Checks that a cluster has converged without reading any key, because read repair would do the work that the
+ * test expects from hinted handoff and anti-entropy. A cluster has converged when:
  *
- * - No hint is pending.
- * - Every partition has the same root at all its holders, and as many holders as the ring says.
- * - If the ring can change: it is settled, exactly its members serve it, and no node has rows of partitions
- *   that it does not own.
+ * - No hints are pending.
+ * - Every partition is held by exactly N nodes, all with the same Merkle root.
+ * - If the ring can change: no change is in progress, exactly its members serve it, and no node holds rows of
+ *   partitions that it does not own.
  */
 export interface Disagreement {
-  /** Why the ring is not settled on all its members. Empty if it is settled, or if it cannot change. */
+  /** Why the ring has not settled on all members. Empty if it has, or if it cannot change. */
   readonly ring: string;
   readonly hintsPending: number;
   /** For example "partition 17: node 1 …, node 2 …". */
   readonly partitions: readonly string[];
 }
 
-/** Each look asks every node twice, which takes processor time from the repair that it waits for. */
+/** Each poll sends two requests to every node, which takes CPU time away from the repair. */
 const POLL_MS = 250;
 const STAYS_MS = 500;
 
 /**
- * Returns the milliseconds until the cluster had converged. It must stay so for a moment, because the last
- * writes may still be on their way to a node. Throws with the disagreement if the bound is reached.
+ * Waits for convergence and returns how many milliseconds it took. The cluster must stay converged for
+ * STABLE_MS, because the last writes may still be in flight. Throws with the remaining divergence after
+ * `timeoutMs`.
  */
 export async function convergedAfter(cluster: FaultCluster, boundMs: number): Promise<number> {
   const startedMs = performance.now();
@@ -45,7 +46,10 @@ export async function convergedAfter(cluster: FaultCluster, boundMs: number): Pr
   }
 }
 
-/** A node that is no member moves its copies aside and starts again. So a short silence is not a failure. */
+/**
+ * A non-member restarts after quarantining its data, so with ring changes an unresponsive node is not a
+ * failure.
+ */
 async function disagreementInTime(cluster: FaultCluster): Promise<Disagreement> {
   if (!cluster.canChange) return disagreementOf(cluster);
   return disagreementOf(cluster).catch((error: unknown) => ({
@@ -81,14 +85,19 @@ export async function disagreementOf(cluster: FaultCluster): Promise<Disagreemen
   return { ring, hintsPending, partitions };
 }
 
-/** A node without a ring reports no partitions. Rows that a node does not own count as a holder too many. */
+/**
+ * A node without a ring reports no partitions. Rows that a node does not own count as one replica too many.
+ */
 async function partitionsOf(cluster: FaultCluster, node: FaultNode): Promise<AdminPartitions> {
   if (cluster.canChange && (await node.isOutside()) && (await ringOf(node)) === undefined)
     return { partitions: [] };
   return cluster.admin<AdminPartitions>(node, "partitions");
 }
 
-/** Why the ring is not settled. If it is settled, the cluster learns its members from it. */
+/**
+ * Returns why the ring has not settled. If it has, updates the cluster's member list and returns an empty
+ * string.
+ */
 async function unsettled(cluster: FaultCluster): Promise<string> {
   const rings = await Promise.all(cluster.nodes.map(ringOf));
   const [latest] = rings
@@ -112,12 +121,12 @@ function describe({ ring, hintsPending, partitions }: Disagreement): string {
   return `${ring === "" ? "" : `${ring}, `}${hintsPending} hints pending, ${partitions.length} partitions differ${some === "" ? "" : `, such as ${some}`}`;
 }
 
-/** Compares the copies of each key directly, instead of by hashes. */
+/** The result of comparing the replicas of each key directly rather than by their hashes. */
 export interface ComparedCopies {
-  /** Owners that have different versions, and nodes that have a copy but are not owners. */
+  /** Keys whose owners hold different versions, and replicas on nodes that are not owners. */
   readonly differing: readonly string[];
   /**
-   * Keys with a copy that does not match its digest. A read by a client or by the scrub finds such a copy.
+   * Keys with a replica that does not match its digest. A client read or the scrub detects such a replica.
    */
   readonly rotten: readonly string[];
 }

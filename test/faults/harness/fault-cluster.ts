@@ -14,25 +14,27 @@ import { compiledShim } from "./preloaded-library.ts";
 
 /**
  * A cluster of real processes for the fault tests. Node i has the address 127.0.1.i, and all nodes use the
- * same ports. The cluster runs in the test's private network, so it does not meet clusters of other tests on
- * the same machine. If it has spares, its members change. Then `nodes` are all processes, and `members` are
- * those that the ring listed when it was last settled.
+ * same ports. It runs in the test's private network namespace, so it cannot collide with other tests on the
+ * machine. With unjoined nodes the membership can change: `nodes` lists all processes, and `members` those in
+ * the last settled ring.
  */
 const MAX_REQUEST_MS = 5_000;
 const CLUSTER_ID = "faults";
 
 /**
- * What the disks can do. small: the file system can be filled. volatile: unsynced data can be lost. plain:
- * syncs can be slowed.
+ * The faults that the disks support:
+ * - plain: fsyncs can be slowed down.
+ * - small: the file system can be filled.
+ * - volatile: unsynced data can be lost.
  */
 export type Disks = "plain" | "small" | "volatile";
 
 export interface ClusterSize {
-  /** The number of members when the ring is formed. */
+  /** The number of members at bootstrap. */
   readonly members: number;
-  /** The number of further nodes, which run and wait to join. Without spares, the ring never changes. */
+  /** The number of additional nodes that run and wait to join. If it is 0, the ring never changes. */
   readonly spares: number;
-  /** Q. If it is undefined, the ring gets its usual number of partitions. */
+  /** The number of partitions (Q), if it differs from the default. */
   readonly partitions?: number;
 }
 
@@ -71,12 +73,12 @@ export class FaultCluster {
     this.#members = this.#nodes.slice(0, size.members);
   }
 
-  /** All nodes, in the order in which faults choose their victims. */
+  /** All nodes, in the order in which faults pick their victims. */
   get nodes(): readonly FaultNode[] {
     return this.#nodes;
   }
 
-  /** The members of the ring, as `settled` last set them. */
+  /** The ring members, as last passed to `setMembers`. */
   get members(): readonly FaultNode[] {
     return this.#members;
   }
@@ -85,12 +87,13 @@ export class FaultCluster {
     return this.size.spares > 0;
   }
 
-  /** The token of the admin API. */
   get token(): string {
     return this.#token;
   }
 
-  /** If the ring can change, shuffles the nodes. So faults also hit spares, and nodes that join or leave. */
+  /**
+   * Shuffles the nodes if the ring can change, so that faults also hit unjoined, joining and leaving nodes.
+   */
   shuffle(): void {
     if (!this.canChange) return;
     this.#nodes = this.#nodes
@@ -99,12 +102,12 @@ export class FaultCluster {
       .map(({ node }) => node);
   }
 
-  /** The ring is settled on these members. */
+  /** Records the members of a ring that has settled. */
   settled(memberIds: readonly string[]): void {
     this.#members = memberIds.map((id) => this.byId(id));
   }
 
-  /** Starts all nodes and forms their ring, N=3. `env`: more variables for each node. */
+  /** Starts all nodes with the additional variables in `env` and bootstraps a ring with N=3. */
   async form(env: FaultNode["env"] = {}): Promise<void> {
     await this.network.open();
     this.#prepareDisks();
@@ -144,7 +147,7 @@ export class FaultCluster {
   }
 
   /**
-   * Starts all stopped nodes at the same time. Resolves when each one serves or says that it is no member.
+   * Starts all stopped nodes concurrently. Resolves when each is serving or reports that it is not a member.
    */
   async startAll(): Promise<void> {
     await Promise.all(this.nodes.filter((node) => !node.isRunning).map((node) => node.start()));
@@ -165,7 +168,9 @@ export class FaultCluster {
     return this.admin<AdminStatus>(node, "status");
   }
 
-  /** The owners of the key as the first running member knows them. The preferred coordinator comes first. */
+  /**
+   * Returns the key's owners according to the first running member, starting with the preferred coordinator.
+   */
   async ownersOf(bucket: string, key: string): Promise<FaultNode[]> {
     const asked = this.members.find((node) => node.isRunning);
     if (asked === undefined) throw new Error("no member is running");
@@ -173,7 +178,10 @@ export class FaultCluster {
     return owners.map(({ id }) => this.byId(id));
   }
 
-  /** The node's own copy. Undefined if it has none, and "rotten" if its row does not match its digest. */
+  /**
+   * Returns the node's local replica: undefined if it has none, or "corrupt" if the row does not match its
+   * digest.
+   */
   async replica(node: FaultNode, bucket: string, key: string): Promise<AdminReplica | "rotten" | undefined> {
     try {
       return await this.adminUnless404<AdminReplica>(node, `replica/${bucket}/${key}`);
@@ -198,7 +206,7 @@ export class FaultCluster {
     return JSON.parse(text) as T;
   }
 
-  /** The hints of all nodes, by the owner that they wait for. Every node must be running. */
+  /** Counts the pending hints on these nodes, by owner. All of the nodes must be running. */
   async hintsPending(nodes: readonly FaultNode[] = this.nodes): Promise<Record<string, number>> {
     const sums: Record<string, number> = {};
     for (const { hints } of await Promise.all(nodes.map((node) => this.status(node)))) {
@@ -207,14 +215,14 @@ export class FaultCluster {
     return sums;
   }
 
-  /** Ends these processes at once. They lose what was not synced. The cluster must have volatile disks. */
+  /** Kills these nodes simultaneously and discards their unsynced data. Requires volatile disks. */
   async losePower(nodes: readonly FaultNode[]): Promise<void> {
     if (this.#volatile === undefined) throw new Error("only a cluster with volatile disks can lose power");
     await Promise.all(nodes.map((node) => node.end("SIGKILL")));
     this.#volatile.lose(nodes);
   }
 
-  /** Ends every process. Deletes all files, unless a person needs them to look for the cause of a failure. */
+  /** Kills every node and deletes all files, unless `keepFiles` retains them for debugging. */
   async remove({ keepFiles = false } = {}): Promise<void> {
     await Promise.all(this.nodes.map((node) => node.end("SIGKILL")));
     await this.network.close();

@@ -13,9 +13,8 @@ import { SetWorkload } from "./workloads/set.ts";
 import type { Workload } from "./workloads/workload.ts";
 
 /**
- * Runs all workloads at the same time, on every side of a fault. The clients of a side reach only its nodes.
- * They share their keys with the clients of the other sides. Afterwards, `readBack` shows what is left of
- * each key.
+ * Runs all workloads concurrently on every side of a fault. Clients reach only the nodes on their own side
+ * but share keys with the clients on other sides. Afterward, `readBack` checks the final state of every key.
  */
 export interface Side {
   readonly name: string;
@@ -23,23 +22,23 @@ export interface Side {
 }
 
 export interface FaultLoadOptions {
-  /** The bucket of this run. It contains all keys of the run. */
+  /** The bucket that holds all keys of this run. */
   readonly bucket: string;
   readonly sides: readonly Side[];
   readonly quorums: { readonly r: number; readonly w: number };
   readonly mayBeOutside: boolean;
 }
 
-/** The number of clients of each workload, on each side. */
+/** The number of clients per workload and side. */
 const SESSIONS = 2;
 const MAX_THINK_MS = 15;
 const TIMEOUT_MS = 5_000;
 const READ_BACK_PARALLEL = 16;
 const MAX_READ_BACK_MS = 30_000;
-/** Attempts to read a key. In each one, the client also makes its own retries. */
+/** The number of attempts at the final read of a key, each of which includes the client's own retries. */
 const READ_BACK_ATTEMPTS = 10;
 const READ_BACK_PAUSE_MS = 500;
-/** N of the clusters in the fault tests. */
+/** The replication factor (N) of the fault test clusters. */
 const REPLICAS = 3;
 
 export class FaultLoad {
@@ -77,16 +76,16 @@ export class FaultLoad {
       ),
     );
     this.#running = Promise.all(sessions);
-    // `stop` reports this error. Without a handler here, an error before `stop` would end the process.
+    // `stop` rethrows this error. Without a handler, a rejection before `stop` would crash the process.
     this.#running.catch(() => undefined);
   }
 
-  /** The number of writes acknowledged so far, in all workloads. */
+  /** The number of writes acknowledged so far, across all workloads. */
   get acknowledged(): number {
     return this.workloads.reduce((sum, { history }) => sum + history.acknowledged, 0);
   }
 
-  /** Resolves when this many more writes are acknowledged, or when the time is up. */
+  /** Resolves after `count` more writes are acknowledged, or after `timeoutMs`. */
   async moreAcknowledged(more: number, boundMs: number): Promise<void> {
     const [wanted, deadlineMs] = [this.acknowledged + more, performance.now() + boundMs];
     while (this.acknowledged < wanted && performance.now() < deadlineMs) {
@@ -94,14 +93,14 @@ export class FaultLoad {
     }
   }
 
-  /** Resolves when every call in progress has ended. */
+  /** Stops the load and resolves when all calls in flight have finished. */
   async stop(): Promise<void> {
     this.#stopping = true;
     await this.#running;
     for (const client of this.#clients) client.close();
   }
 
-  /** Reads every key from all of its owners, through these nodes. Returns what must not be, by workload. */
+  /** Reads every key from all of its owners through these nodes and returns the violations by workload. */
   async readBack(nodes: readonly FaultNode[]): Promise<Map<string, Violation[]>> {
     const client = new DynamoClient({ endpoints: urlsOf(nodes), timeoutMs: MAX_READ_BACK_MS });
     try {
@@ -157,9 +156,9 @@ export class FaultLoad {
 }
 
 /**
- * Reads from all owners at once. If an owner's row is rotten, this read finds it. The read then lacks one
- * copy and is refused. The owner gets the row back at once, so a later read has all copies. Undefined if that
- * takes too long. The check of the final state then reports the key.
+ * Reads from all owners. If one of them has a corrupt row, the read detects it and fails for lack of a
+ * replica, but the row is repaired immediately, so a later attempt succeeds. Returns undefined if all
+ * attempts fail, in which case the final check reports the key.
  */
 async function readOne(client: DynamoClient, bucket: string, key: string): Promise<Shown | undefined> {
   for (let attempts = 1; ; attempts += 1) {

@@ -8,19 +8,19 @@ import type { AdminStatus, Readiness } from "../../../common/api/admin.ts";
 import { ENV } from "../../../common/api/deployment.ts";
 
 /**
- * One real node process on its own address, so that a packet filter can tell nodes apart. It is a child of
- * the test and ends with the test's process group. Signals go through its handle, and never to a pid that was
- * read from somewhere.
+ * One real node process with its own IP address, so that the packet filter can tell nodes apart. It is a
+ * child of the test and dies with the test's process group. Signals are sent through the child process
+ * handle, never to a PID read from a file.
  */
 export interface FaultNodeOptions {
-  /** Counts from 1. */
+  /** Starts at 1. */
   readonly index: number;
   readonly host: string;
   readonly directory: string;
-  /** The addresses of all nodes. */
+  /** The peer addresses of all nodes. */
   readonly peers: readonly string[];
   readonly secretFile: string;
-  /** The node need not be a member of the ring: it may be a spare, or it may have left. */
+  /** Whether the node may be outside the ring because it has not joined yet or has left. */
   readonly mayBeOutside: boolean;
 }
 
@@ -42,7 +42,7 @@ export class FaultNode implements LocalNode {
   readonly admin: string;
   readonly peer: string;
   readonly redis: string;
-  /** Every process that is started from now on gets these variables too. */
+  /** Additional environment variables for subsequent starts. */
   env: Readonly<Record<string, string>> = {};
   readonly #flags: readonly string[];
   readonly #mayBeOutside: boolean;
@@ -79,7 +79,7 @@ export class FaultNode implements LocalNode {
     return this.#child !== undefined && this.#child.exitCode === null && this.#child.signalCode === null;
   }
 
-  /** Starts the process, and does not wait for the node to answer. */
+  /** Starts the process without waiting for the node to become ready. */
   spawn(): void {
     if (this.isRunning) throw new Error(`node ${this.index} is running already`);
     const log = openSync(this.logFile, "a");
@@ -95,15 +95,15 @@ export class FaultNode implements LocalNode {
   }
 
   /**
-   * Starts the node. Resolves when it serves as a member of its ring. If `mayBeOutside` is set, it also
-   * resolves when the node says that it is no member. Otherwise throws with the end of the node's log.
+   * Starts the node and resolves when it is ready or, if `mayBeNonMember` is set, reports that it is not a
+   * member. Throws with the tail of its log if it exits or times out first.
    */
   async start(): Promise<void> {
     this.spawn();
     await this.answers();
   }
 
-  /** Resolves in the same cases as `start`. */
+  /** Waits for the same conditions as `start`. */
   async answers(): Promise<void> {
     const deadlineMs = performance.now() + MAX_READY_MS;
     for (;;) {
@@ -126,7 +126,7 @@ export class FaultNode implements LocalNode {
     }
   }
 
-  /** The node runs, and says that it is not a member of the ring. */
+  /** Whether the node is running and reports that it is not a ring member. */
   async isOutside(): Promise<boolean> {
     try {
       const answer = await fetch(`http://${this.admin}/admin/v1/status`, {
@@ -139,13 +139,13 @@ export class FaultNode implements LocalNode {
     }
   }
 
-  /** Sends the signal and does not wait for its effect. Throws if no process runs. */
+  /** Sends the signal without waiting for its effect. Throws if the node is not running. */
   signal(name: NodeJS.Signals): void {
     if (!this.isRunning) throw new Error(`node ${this.index} is not running; see ${this.logFile}`);
     this.#child!.kill(name);
   }
 
-  /** Sends the signal, and resolves when the process has ended. */
+  /** Sends the signal and resolves when the process has exited. */
   async end(name: "SIGKILL" | "SIGTERM"): Promise<void> {
     const child = this.#child;
     if (child === undefined || !this.isRunning) return;

@@ -11,8 +11,8 @@ import { RingChangeLoad, type RingChangeResult } from "./ring-change-load.ts";
 import type { Workload } from "./workloads/workload.ts";
 
 /**
- * One run of one cell. The load runs before, during and after the fault. Then all is quiet until the cluster
- * has converged. Only then every key is read back. A run with very few writes proves nothing, so it fails.
+ * Runs one scenario once. The load runs before, during and after the fault and then stops. Keys are read back
+ * only after the cluster has converged. A run with very few acknowledged writes proves nothing, so it fails.
  */
 export interface RunOptions {
   readonly faultMs: number;
@@ -23,9 +23,11 @@ const WARM_UP_ACKS = 100;
 const MAX_WARM_UP_MS = 15_000;
 const AFTER_ACKS = 150;
 const MAX_AFTER_MS = 10_000;
-/** The longest time from the first ring change to the fault. It is random, so the fault may meet any step. */
+/**
+ * The maximum delay between the first ring change and the fault. It is random, so the fault can hit any step.
+ */
 const MAX_CHANGES_FIRST_MS = 4_000;
-/** The longest time that the load runs on while the last change ends. */
+/** How long the load may keep running while the last ring change finishes. */
 const MAX_SETTLE_MS = 30_000;
 /** A run with fewer acknowledged writes is invalid. */
 const MIN_ACKS = 200;
@@ -56,7 +58,7 @@ export async function runCell(cluster: FaultCluster, cell: Cell, options: RunOpt
     verdict.failures.push(String(error));
   }
   const { convergeMs, violations, failures } = verdict;
-  // Stopped only here, because the last change may end while the cluster converges.
+  // Stopped only now, because the last change may finish while the cluster converges.
   const changed = await changes?.stop();
   failures.push(...(changes?.failures ?? []));
   if (failures.length > 0) keepHistory(cluster, load, { name: cellName(cell), failures });
@@ -80,7 +82,9 @@ export async function runCell(cluster: FaultCluster, cell: Cell, options: RunOpt
   };
 }
 
-/** Runs load before, during and after the fault. `trouble` says that the fault could not be made or ended. */
+/**
+ * Runs the load before, during and after the fault. `faultError` is set if injecting or healing it failed.
+ */
 async function underFault(
   cluster: FaultCluster,
   { load, changes }: { load: FaultLoad; changes: RingChangeLoad | undefined },
@@ -113,7 +117,7 @@ async function underFault(
 
 interface Verdict {
   convergeMs: number | null;
-  /** The violations of each workload. */
+  /** The violations by workload name. */
   violations: ReadonlyMap<string, readonly Violation[]>;
   readonly failures: string[];
 }
@@ -133,7 +137,7 @@ async function judge(
   } catch (error) {
     failures.push(String(error));
   }
-  // Compared before keys are read back, because a read repairs differences.
+  // Compare before reading the keys back, because read repair would hide differences.
   const keys = load.workloads.flatMap(({ history }) => history.keys());
   const { differing, rotten } = await comparedCopies(cluster, bucket, keys);
   failures.push(...differing);
@@ -144,7 +148,10 @@ async function judge(
   );
 }
 
-/** Returns the rows that stay rotten. A read makes the node replace a rotten row by another owner's copy. */
+/**
+ * Waits until the corrupt rows that were read have been repaired from other owners. Returns the remaining
+ * problems.
+ */
 async function stillRotten(
   cluster: FaultCluster,
   bucket: string,
@@ -187,7 +194,7 @@ function resultOf(
   };
 }
 
-/** Stores the histories beside the nodes' logs, for the search for the cause. */
+/** Saves the histories next to the nodes' logs for debugging. */
 function keepHistory(
   cluster: FaultCluster,
   load: FaultLoad,
@@ -202,38 +209,38 @@ function keepHistory(
   writeFileSync(path.join(cluster.directory, `failed-run-${runs}.json`), text);
 }
 
-/** What one run of one cell showed. */
+/** The result of one run of a scenario. */
 export interface RunResult {
-  /** The end of the run, in ISO 8601. */
+  /** When the run finished, in ISO 8601. */
   readonly at: string;
   readonly nodeVersion: string;
   readonly fault: string;
   readonly w: number;
   /** How long the fault lasted. */
   readonly faultMs: number;
-  /** The duration of the whole run, from the first load to the last read. */
+  /** The duration of the entire run, from the start of the load to the last read. */
   readonly wallMs: number;
   readonly workloads: Readonly<Record<string, WorkloadResult>>;
-  /** Calls that began during the fault, by side. */
+  /** The calls that started during the fault, by side. */
   readonly sides: Readonly<Record<string, SideSummary>>;
   /**
-   * The time from the last write until all roots are equal and no hint is left. Null if the bound is reached.
+   * The time from the last write until all Merkle roots were equal and no hints remained. Null on a timeout.
    */
   readonly convergeMs: number | null;
-  /** Only in cells with ring changes. */
+  /** Present only in scenarios with ring changes. */
   readonly changes?: RingChangeResult;
-  /** What must not be. Empty if the run passed. */
+  /** Violations and other errors. Empty if the run passed. */
   readonly failures: readonly string[];
 }
 
 export interface WorkloadResult {
   readonly operations: number;
   readonly ok: number;
-  /** Calls that certainly had no effect. */
+  /** Calls that definitely had no effect. */
   readonly failed: number;
-  /** Calls rejected by nodes that are not members. No other count includes them. */
+  /** Calls rejected by non-members, which are excluded from all other counts. */
   readonly outside: number;
-  /** Calls that may have been applied. */
+  /** Indeterminate calls, which may have been applied. */
   readonly unknown: number;
   readonly reads: number;
   readonly staleReads: number;
@@ -241,6 +248,6 @@ export interface WorkloadResult {
   readonly lost: number;
   readonly resurrected: number;
   readonly corrupt: number;
-  /** All other violations: the kinds unknown, refused, duplicate and stale of checker.ts. */
+  /** All other violations: the kinds unknown, rejected, duplicate and stale in checker.ts. */
   readonly wrong: number;
 }

@@ -1,31 +1,30 @@
 import { createHash } from "node:crypto";
 
 /**
- * The bytes that clients of the fault tests write. They name the write, its key and what its author had been
- * shown. They also contain what the workload stores. The checksum shows whether a client wrote exactly these
- * bytes.
+ * The values that the fault test clients write. Each identifies its write, its key and the writes that its
+ * writer had seen, and carries the workload's payload. A checksum detects any change to the bytes.
  */
 export interface FaultValue {
-  /** The id of the write, which is also its request id. */
+  /** The ID of the write, which is also its request ID. */
   readonly id: string;
   readonly key: string;
-  /** The ids in the answer that gave the context for this write. */
+  /** The IDs of the writes in the response that provided this write's context. */
   readonly saw: readonly string[];
-  /** The set workload: all elements in the set. */
+  /** For the set workload: all elements of the set. */
   readonly elements?: readonly string[];
-  /** The counter workload: the increments of each counting client. */
+  /** For the counter workload: the number of increments by each client. */
   readonly counts?: Readonly<Record<string, number>>;
 }
 
 const CHECKSUM_DIGITS = 32;
 
-/** @param padding the number of bytes that only make the value longer */
+/** @param padding the number of filler bytes */
 export function encodeFaultValue(value: FaultValue, padding: number): Uint8Array {
   const body = JSON.stringify({ ...value, padding: "x".repeat(padding) });
   return Buffer.from(checksumOf(body) + body);
 }
 
-/** Undefined if the bytes differ from what was written. */
+/** Returns undefined on a checksum mismatch. */
 export function decodeFaultValue(bytes: Uint8Array): FaultValue | undefined {
   const text = Buffer.from(bytes).toString();
   const body = text.slice(CHECKSUM_DIGITS);

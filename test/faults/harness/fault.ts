@@ -2,23 +2,23 @@ import type { Disks, FaultCluster } from "./fault-cluster.ts";
 import type { FaultLoad, Side } from "./fault-load.ts";
 
 /**
- * A way in which the environment of a running cluster fails, and how it is repaired. A fault is data and two
- * functions. The load, the checks and the wait for convergence are the same for all faults (fault-run.ts).
+ * A fault that can be injected into a running cluster and then healed, like a Jepsen nemesis. The load, the
+ * checks and the wait for convergence are the same for all faults (fault-run.ts).
  */
 export interface Fault {
-  /** A short name for the results, for example "netsplit 2|3, drop". */
+  /** A short name for the results, for example "network partition 2|3, drop". */
   readonly name: string;
   /** One sentence for `--help`. */
   readonly about: string;
-  /** The disks that the nodes need from their first start on. */
+  /** The kind of disks that the cluster must be created with. */
   readonly disks: Disks;
-  /** The values of W that cover this loss. A disk that loses rows needs W > 1. */
+  /** The values of W that tolerate this fault. A disk that loses rows requires W > 1. */
   readonly writeQuorums: readonly number[];
-  /** The shortest and the longest duration, if a few seconds are not enough to show an effect. */
+  /** The minimum and maximum duration, for faults that need more than a few seconds to have an effect. */
   readonly durationMs?: readonly [number, number];
-  /** Which nodes the clients use during the fault. None of these nodes is dead. */
+  /** Returns the groups of nodes that clients use during the fault, which exclude dead nodes. */
   sides(cluster: FaultCluster): readonly Side[];
-  /** Starts the fault. The returned function repairs it, and resolves when every node serves again. */
+  /** Injects the fault. The returned function heals it and resolves when every node is serving again. */
   harm(scene: Scene): Promise<Mend>;
 }
 

@@ -8,24 +8,24 @@ import { dump, load } from "js-yaml";
 import type { Finding } from "../../../common/api/cluster.ts";
 
 /**
- * Asks Prometheus itself which alerts fire if the nodes go on as they are now. The rules are those of the
- * chart. The values come from the metrics of real nodes.
+ * Uses promtool to determine which of the chart's alerts would fire if the metrics of real nodes kept their
+ * current values.
  */
 const RULES = fileURLToPath(new URL("../../../charts/dynamokv/files/alerts.yaml", import.meta.url));
-/** Longer than `node_down` and `disk_full` wait. */
+/** Longer than the `for` durations of the `node_down` and `disk_full` alerts. */
 const LASTS_MINUTES = 15;
 
 interface Rules {
   readonly groups: readonly { readonly rules: readonly { readonly expr: string }[] }[];
 }
 
-/** An alert, and the node that it names. */
+/** An alert and its `node` label. */
 export interface FiringAlert {
   readonly alertname: string;
   readonly node?: string;
 }
 
-/** Throws with what Prometheus says, unless exactly these alerts fire. */
+/** Throws with promtool's output unless exactly these alerts fire. */
 export async function assertFiring(
   nodes: readonly { readonly admin: string }[],
   expected: readonly FiringAlert[],
@@ -59,7 +59,7 @@ function labelText(labels: FiringAlert): string {
     .join(",")}}`;
 }
 
-/** Each value as it is now, for as long as the alerts wait. */
+/** Scrapes a node and returns its metrics as series that stay constant for `minutes`. */
 async function seriesOf(
   admin: string,
   used: ReadonlySet<string>,
@@ -75,7 +75,10 @@ async function seriesOf(
 
 const RUNBOOK = new URL("../../../docs/how-to/troubleshooting.md", import.meta.url);
 
-/** The finding and the runbook both advise this remedy. The runbook also has each command of the finding. */
+/**
+ * Asserts that both the health issue and the runbook recommend `remedy`, and that the runbook contains every
+ * command that the issue mentions.
+ */
 export function assertAdvised({ code, next }: Finding, remedy: RegExp): void {
   const [, steps = ""] =
     new RegExp(`### ${code}\\n[^]*?\\*\\*Do\\*\\*([^]*?)(?:\\n#|$)`).exec(readFileSync(RUNBOOK, "utf8")) ??

@@ -1,20 +1,23 @@
 /**
- * What clients asked of a cluster, and what they were told. Checkers judge the cluster by this alone. A write
- * that may have reached a node without an answer is "info": it may or may not be applied. The outcomes "ok"
- * and "fail" are certain.
+ * The operations that clients invoked and the results that they received, which is all that the checkers see.
+ * The statuses follow Jepsen: "ok" and "fail" are definite, and "info" marks an indeterminate write that may
+ * or may not have been applied.
  */
 export interface Write {
   readonly kind: "put" | "delete";
-  /** Also the request id, so all attempts have the same one. */
+  /** Also the request ID, which all attempts share. */
   readonly id: string;
   readonly key: string;
-  /** The writes that the client had seen when it got the context of this write. Empty without a context. */
+  /** The writes that the client had seen when it received this write's context. Empty for a blind write. */
   readonly saw: readonly string[];
   readonly startedMs: number;
   endedMs: number;
-  /** ok: acknowledged. fail: certainly not applied, as the client says. info: may be applied now or later. */
+  /**
+   * ok: acknowledged. fail: definitely not applied, according to the client. info: may be applied, even
+   * later.
+   */
   outcome: "pending" | "ok" | "fail" | "info";
-  /** The number of HTTP requests that carried the write. */
+  /** The number of HTTP requests sent for this write. */
   attempts: number;
 }
 
@@ -32,7 +35,7 @@ export class History {
   #waiting: { count: number; resolve: () => void }[] = [];
   #acknowledged = 0;
   readonly reads: Read[] = [];
-  /** The errors that callers saw, also of reads, as "operation: code message". */
+  /** The errors of all reads and writes, as "operation: code message". */
   readonly errors: string[] = [];
 
   begin(write: Pick<Write, "kind" | "id" | "key" | "saw">): Write {
@@ -64,7 +67,10 @@ export class History {
     return this.#acknowledged;
   }
 
-  /** Resolves when this many more writes are acknowledged. So tests wait for load instead of time. */
+  /**
+   * Resolves after `more` additional writes are acknowledged, so that tests can wait for progress rather than
+   * time.
+   */
   moreAcknowledged(more: number): Promise<void> {
     const count = this.#acknowledged + more;
     return new Promise((resolve, reject) => {

@@ -1,8 +1,8 @@
 import { isMainThread } from "node:worker_threads";
 
 /**
- * A node loads this by `--import`. At each SIGWINCH its clocks leap 35 minutes ahead, and its timers do not
- * notice. So a test need not wait for troubles that take an hour.
+ * Preloaded into a node with `--import`. Each SIGWINCH advances the node's clocks by 35 minutes without
+ * affecting its timers, so a test does not have to wait for health issues that take an hour to appear.
  */
 const LEAP_MS = 35 * 60_000;
 

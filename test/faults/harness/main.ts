@@ -36,10 +36,10 @@ const PAGE = path.join(ROOT, "docs/explanation/reliability.md");
 const EXPLORATION = path.join(ROOT, "test/simulator/exploration.json");
 const HOUR_MS = 3_600_000;
 const MAX_CONVERGE_MS = 60_000;
-/** The change in progress must end first. After that, misplaced copies still have to move. */
+/** Longer, because the change in progress must finish and misplaced data must then be handed off. */
 const MAX_CHANGES_CONVERGE_MS = 180_000;
 const DURATION_MS: readonly [number, number] = [3_000, 7_000];
-/** Longer than `DURATION_MS`, because a ring change takes some seconds. */
+/** Longer than `DURATION_MS`, because a ring change takes several seconds. */
 const CHANGES_DURATION_MS: readonly [number, number] = [6_000, 14_000];
 const ROUND_PARTS = 3;
 
@@ -108,17 +108,17 @@ async function main(args: readonly string[]): Promise<void> {
   );
 }
 
-/** Runs the cells until the time is over, in another order each round. Returns the number of failed runs. */
+/** Runs the scenarios until the time is up, reshuffled for each round. Returns the number of failed runs. */
 async function runFor(options: Options, file: ResultsFile): Promise<number> {
   const draw = new SeededDraw(options.seed);
   const cells = allCells.filter((cell) => options.cells.test(cellName(cell)));
   const untilMs = performance.now() + options.hours * HOUR_MS;
-  // Read once, because this process runs the program that was compiled before the first run.
+  // Read once, because all runs use the build from before the first one.
   const commit = treeCommit(ROOT);
   const pool = new ClusterPool();
   let [done, failed] = [0, 0];
   const stop = new AbortController();
-  // The first signal lets the current run finish. The second signal ends this process at once.
+  // The first signal lets the current run finish, and a second one exits immediately.
   for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => stop.abort());
   say(
     options,
@@ -144,9 +144,9 @@ async function runFor(options: Options, file: ResultsFile): Promise<number> {
 }
 
 /**
- * Shuffles the cells and divides them into parts. In each part, cells that can share a cluster stay together:
- * they have the same kind of disks, and all or none of them change the ring. So even an interrupted round has
- * run cells of every kind.
+ * Shuffles the scenarios and splits them into batches. Within a batch, scenarios that can share a cluster are
+ * adjacent: they need the same kind of disks, and either all or none of them change the ring. Batching means
+ * that even an interrupted round covers scenarios of every kind.
  */
 function inOrder(cells: readonly Cell[], draw: SeededDraw): Cell[] {
   const shuffled = draw.shuffled(cells);

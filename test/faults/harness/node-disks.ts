@@ -18,19 +18,19 @@ import { assertPrivateNetwork } from "../../private-network.ts";
 import type { FaultNode } from "./fault-node.ts";
 
 /**
- * Damages the disk of one node: makes it small and full or slow, empties it, restores an old copy, or flips
- * single bits. The node keeps its identity and its ring, as when only the databases on a volume are lost. A
- * node without an identity is a new node, and needs a ring change.
+ * Injects faults into one node's disk: fills it, slows it down, wipes it, rolls it back or flips bits. The
+ * node keeps its identity and its ring, as when only the databases on a volume are lost. A node without its
+ * identity would be a new node and would need a ring change.
  */
 const DATABASES = /^(?:data|hints)\.db/;
 const FILLER = "filler";
 const MEBIBYTE = 1024 * 1024;
-/** More than the free space that a node needs before it accepts writes again. */
+/** More than the free space that a node needs to accept writes again. */
 const SMALL_DISK_MIB = 192;
 
 type NodeDisk = Pick<FaultNode, "dataDir">;
 
-/** Mounts a small file system at the data directory. Call it only before the node's first start. */
+/** Mounts a small tmpfs at the data directory. Call it only before the node's first start. */
 export function makeDiskSmall(node: NodeDisk): void {
   assertPrivateNetwork();
   execFileSync("mount", ["-t", "tmpfs", "-o", `size=${SMALL_DISK_MIB}m`, "tmpfs", node.dataDir]);
@@ -40,7 +40,7 @@ export function removeSmallDisk(node: NodeDisk): void {
   execFileSync("umount", ["--lazy", node.dataDir]);
 }
 
-/** Leaves no free byte, so the next write that needs space fails. */
+/** Uses up all free space, so that the next write that needs any fails. */
 export function fillDisk(node: NodeDisk): void {
   const filler = openSync(path.join(node.dataDir, FILLER), "a");
   try {
@@ -65,18 +65,18 @@ function appended(file: number, block: Buffer): boolean {
   }
 }
 
-/** slow-disk.c explains these variables. */
+/** See slow-disk.c for these variables. */
 export function slowDiskEnvironment(node: FaultNode, library: string): Record<string, string> {
   return {
     LD_PRELOAD: library,
     SLOW_DISK_ROOT: node.dataDir,
     SLOW_DISK_CONTROL: slowDiskControl(node),
-    // Syncs through io_uring would bypass the library.
+    // Syncs through io_uring would bypass the shim.
     UV_USE_IO_URING: "0",
   };
 }
 
-/** Applies from the next sync on. 0 adds no delay. */
+/** Adds `syncMs` to every subsequent fsync. Pass 0 to remove the delay. */
 export function slowDown(node: FaultNode, syncMs: number): void {
   writeFileSync(slowDiskControl(node), String(syncMs));
 }
@@ -85,24 +85,24 @@ function slowDiskControl(node: FaultNode): string {
   return path.join(node.directory, "slow-disk");
 }
 
-/** The node must be dead. */
+/** The node must be stopped. */
 export function deleteDatabases(node: FaultNode): void {
   for (const name of databaseFiles(node)) rmSync(path.join(node.dataDir, name));
 }
 
-/** The node must be dead. */
+/** The node must be stopped. */
 export function deleteRing(node: FaultNode): void {
   rmSync(path.join(node.dataDir, "ring.json"), { force: true });
 }
 
-/** Copies the databases to another folder. The node must be dead. */
+/** Copies the databases to a snapshot directory. The node must be stopped. */
 export function keepOldCopy(node: FaultNode): void {
   const copy = oldCopy(node);
   rmSync(copy, { recursive: true, force: true });
   for (const name of databaseFiles(node)) cpSync(path.join(node.dataDir, name), path.join(copy, name));
 }
 
-/** Restores the databases that `keepOldCopy` copied. The node must be dead. */
+/** Restores the snapshot from `takeSnapshot`. The node must be stopped. */
 export function restoreOldCopy(node: FaultNode): void {
   deleteDatabases(node);
   const copy = oldCopy(node);
@@ -118,9 +118,9 @@ function databaseFiles(node: FaultNode): string[] {
 }
 
 /**
- * Flips one bit in each of up to `count` bytes of data.db. They are in the padding of values that contain
- * `marker`. So records of this run rot, and the structure of the file stays intact. Returns the number of
- * flipped bits, 0 if the file has no such value.
+ * Flips one bit in each of up to `count` bytes of data.db, in the padding of values that contain `marker`.
+ * This corrupts records of the current run and leaves the file structure intact. Returns the number of
+ * flipped bits, which is 0 if the file has no such value.
  */
 export function flipBitsOfValues(node: FaultNode, marker: string, count: number): number {
   checkpoint(node);
@@ -148,9 +148,9 @@ export function flipBitsAnywhere(node: FaultNode, count: number): void {
 }
 
 /**
- * Flips one bit in the middle of the write-ahead log of data.db. SQLite ignores the log from there on. So the
- * database is a little older than before, and SQLite reports no error. The node must be dead. Returns false
- * if the log is empty.
+ * Flips one bit in the middle of the WAL of data.db. SQLite silently ignores the WAL from that point on, so
+ * the database rolls back slightly without any error. The node must be stopped. Returns false if the WAL is
+ * empty.
  */
 export function flipBitOfLog(node: FaultNode): boolean {
   const name = path.join(node.dataDir, "data.db-wal");
@@ -161,10 +161,12 @@ export function flipBitOfLog(node: FaultNode): boolean {
 }
 
 const PADDING = '"padding":"xx';
-/** The most bytes between a value's id and its padding. The other fields of the value are between them. */
+/**
+ * The maximum distance in bytes from a value's ID to its padding. The value's other fields lie in between.
+ */
 const MAX_PADDING_AFTER = 2_000;
 
-/** Moves the content of the log into data.db, as the node itself does when it has time. */
+/** Checkpoints the WAL into data.db, as the node itself eventually does. */
 function checkpoint(node: FaultNode): void {
   const database = new Sqlite(path.join(node.dataDir, "data.db"));
   try {

@@ -1,11 +1,14 @@
 import type { LocalNode } from "../../../cli/local/layout.ts";
 import { runningPid } from "../../../cli/local/process.ts";
 
-/** Signals nodes of a local cluster, and no other process. A pid counts only if it runs that node. */
+/**
+ * Sends signals to the nodes of a local cluster. A PID is used only after checking that it belongs to that
+ * node.
+ */
 const MAX_DEATH_MS = 30_000;
 const POLL_MS = 10;
 
-/** Sends the signal to all nodes within one turn of the event loop. Throws if one of them is not running. */
+/** Signals all nodes within one event loop iteration. Throws if any of them is not running. */
 export async function signalAtOnce(nodes: readonly LocalNode[], signal: NodeJS.Signals): Promise<void> {
   const pids = await Promise.all(nodes.map(runningPid));
   const running = pids.map((pid, i) => {
@@ -16,7 +19,7 @@ export async function signalAtOnce(nodes: readonly LocalNode[], signal: NodeJS.S
   for (const pid of running) process.kill(pid, signal);
 }
 
-/** Sends the signal, and resolves when all processes have ended. */
+/** Signals all nodes and resolves when their processes have exited. */
 export async function endAtOnce(nodes: readonly LocalNode[], signal: "SIGKILL" | "SIGTERM"): Promise<void> {
   await signalAtOnce(nodes, signal);
   const deadlineMs = performance.now() + MAX_DEATH_MS;

@@ -1,6 +1,6 @@
 /**
- * How each call of the workloads ended, how long it took, and on which side of the fault it was made.
- * Availability during a fault is computed from this. Times are milliseconds of `performance.now()`.
+ * Records the status, latency and side of every workload call, from which availability during a fault is
+ * computed. Times are milliseconds from `performance.now()`.
  */
 export interface Operation {
   readonly side: string;
@@ -9,20 +9,20 @@ export interface Operation {
   readonly startedMs: number;
   readonly endedMs: number;
   /**
-   * ok: done as requested. refused: certainly without effect. unknown: no answer, or an answer that says
-   * "maybe".
-   *
-   * outside: refused by a node that is not a member of the ring. A load balancer that checks readiness does
-   * not send calls to such a node.
+   * - ok: succeeded.
+   * - rejected: definitely had no effect.
+   * - unknown: got no response, or an error saying that it may have been applied.
+   * - non_member: rejected by a node outside the ring. A load balancer with readiness checks would not have
+   *   sent the call there.
    */
   readonly outcome: "ok" | "refused" | "unknown" | "outside";
 }
 
-/** The calls on one side of a fault. Whole milliseconds are enough for quantiles over many runs. */
+/** The calls on one side of a fault. Millisecond resolution is enough for quantiles over many runs. */
 export interface SideSummary {
   readonly operations: number;
   readonly ok: number;
-  /** The number of calls for each duration in milliseconds. Refused calls count too. */
+  /** A histogram of call durations in milliseconds, including rejected calls. */
   readonly durations: Readonly<Record<string, number>>;
 }
 
@@ -38,8 +38,8 @@ export class OperationLog {
   }
 
   /**
-   * Sums up the calls that began in [fromMs, toMs), by side. Leaves out calls to nodes outside, and sides
-   * without a call.
+   * Summarizes the calls that started in [fromMs, toMs), by side. Omits calls to non-members and sides
+   * without calls.
    */
   summary(fromMs: number, toMs: number): Record<string, SideSummary> {
     const summaries: Record<string, { operations: number; ok: number; durations: Record<string, number> }> =
@@ -56,7 +56,10 @@ export class OperationLog {
   }
 }
 
-/** The smallest duration that covers `share` of all calls. Undefined if there are no calls. */
+/**
+ * Returns the smallest duration that covers the fraction `quantile` of all calls, or undefined if there are
+ * none.
+ */
 export function quantileMs(durations: Readonly<Record<string, number>>, share: number): number | undefined {
   const entries = Object.entries(durations)
     .map(([ms, count]) => ({ ms: Number(ms), count }))

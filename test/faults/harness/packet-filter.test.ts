@@ -68,7 +68,7 @@ describe("cluster: the packet filter", () => {
 
   it("says so where a cut does not show", async () => {
     const blind = new PacketFilter([A, B]);
-    // No server listens for the probes, so an open way refuses them.
+    // Without probe servers, connections over uncut links are refused.
     await filter.close();
     const failure = await blind.cut([], "drop").then(
       () => undefined,

@@ -3,12 +3,13 @@ import { createServer, connect, type Server } from "node:net";
 import { assertPrivateNetwork } from "../../private-network.ts";
 
 /**
- * Makes netsplits with nftables rules in the test's private network. Each node has its own address
- * (127.0.1.i). A cut blocks one direction, so a full netsplit needs two cuts. Rules apply where packets
- * arrive, also to open connections. "drop" gives no answer, and "reject" answers with a reset.
+ * Creates network partitions with nftables rules in the test's private network namespace, where each node has
+ * its own address (127.0.1.i). A cut blocks one direction, so a complete partition needs two. The rules
+ * filter incoming packets and also affect established connections. "drop" discards packets silently, and
+ * "reject" responds with a TCP reset.
  *
- * Invariant: a cut counts only after probes have confirmed it. Each address tries to connect to every other
- * one. These connections must be refused or silent exactly where the rules say so.
+ * Invariant: a cut counts only after probes have confirmed it. Every address tries to connect to every other
+ * one, and the connections must be refused or time out exactly where the rules require it.
  */
 export interface Cut {
   readonly from: readonly string[];
@@ -18,7 +19,7 @@ export interface Cut {
 export type Manner = "drop" | "reject";
 
 const PROBE_PORT = 6_999;
-/** Loopback answers in well under a millisecond. The rest is for a busy machine. */
+/** Loopback responds in well under a millisecond. The rest is a margin for a busy machine. */
 const PROBE_MS = 400;
 const OPEN_PROBE_MS = 5_000;
 const RESET_TABLE = "table ip faults\ndelete table ip faults\n";
@@ -32,7 +33,7 @@ export class PacketFilter {
     this.#hosts = hosts;
   }
 
-  /** Starts servers for the probes, because the nodes themselves may be dead or frozen. */
+  /** Starts dedicated servers for the probes, because the nodes may be dead or paused. */
   async open(): Promise<void> {
     assertPrivateNetwork();
     for (const host of this.#hosts) {
@@ -44,21 +45,21 @@ export class PacketFilter {
     }
   }
 
-  /** Replaces all cuts by these. Throws if the probes do not confirm them. */
+  /** Replaces the current cuts. Throws if the probes do not confirm the new ones. */
   async cut(cuts: readonly Cut[], manner: Manner): Promise<void> {
     const verdict = manner === "drop" ? "drop" : "reject with tcp reset";
     const rules = cuts.map(
       ({ from, to }) =>
         `ip protocol tcp ip saddr { ${from.join(", ")} } ip daddr { ${to.join(", ")} } ${verdict}\n`,
     );
-    // If both directions are cut, the resets that "reject" sends must still arrive.
+    // If both directions are cut, the resets that "reject" sends must still get through.
     const first = manner === "reject" ? "tcp flags & rst == rst accept\n" : "";
     const chain = `chain arriving {\ntype filter hook input priority 0; policy accept;\n${first}${rules.join("")}}\n`;
     await runNft(`${RESET_TABLE}table ip faults {\n${chain}}\n`);
     await this.#assertCut(cuts, manner);
   }
 
-  /** Removes all cuts. Throws if an address is still cut off. */
+  /** Removes all cuts. Throws if an address is still unreachable. */
   async heal(): Promise<void> {
     await runNft(RESET_TABLE);
     await this.#assertCut([], "drop");
@@ -69,9 +70,7 @@ export class PacketFilter {
     await runNft(RESET_TABLE);
   }
 
-  /**
-   * A handshake needs both directions. So both ends notice a cut of one direction, as silence or as a reset.
-   */
+  /** A TCP handshake needs both directions, so both ends notice a one-way cut as a timeout or a reset. */
   async #assertCut(cuts: readonly Cut[], manner: Manner): Promise<void> {
     const isCut = (from: string, to: string): boolean =>
       cuts.some((cut) => cut.from.includes(from) && cut.to.includes(to));
@@ -82,7 +81,7 @@ export class PacketFilter {
       pairs.map(async ({ from, to }) => {
         const blocked = isCut(from, to) || isCut(to, from);
         const seen = await probe(from, to, blocked ? PROBE_MS : OPEN_PROBE_MS);
-        // If only the way back is cut, the reset goes to the listener, and the caller keeps waiting.
+        // If only the return path is cut, the reset goes to the listener and the connecting side times out.
         const expected = !blocked ? "open" : manner === "reject" && isCut(from, to) ? "refused" : "silent";
         return seen === expected ? [] : [`${from} to ${to} is ${seen} instead of ${expected}`];
       }),
@@ -105,7 +104,7 @@ function probe(from: string, to: string, boundMs: number): Promise<"open" | "sil
   });
 }
 
-/** Changes the packet filter of the test's private network. */
+/** Runs an nftables script in the test's private network namespace. */
 export async function runNft(script: string): Promise<void> {
   assertPrivateNetwork();
   const child = spawn("nft", ["-f", "-"], { stdio: ["pipe", "ignore", "pipe"] });
@@ -118,7 +117,7 @@ export async function runNft(script: string): Promise<void> {
   if (code !== 0) throw new Error(`nft refused (code ${code}): ${said.trim()}\n${script}`);
 }
 
-/** Cuts both directions between two groups. */
+/** Returns the cuts for both directions between two groups. */
 export function between(left: readonly string[], right: readonly string[]): Cut[] {
   return [
     { from: left, to: right },

@@ -5,8 +5,8 @@ import type { LocalNode } from "../../../cli/local/layout.ts";
 import { compiledShim } from "./preloaded-library.ts";
 
 /**
- * The nodes' disks as a power loss leaves them. power-loss.c keeps a shadow of what was synced, and `lose`
- * replaces the data directories by it. Needs Linux and a C compiler (`cc`).
+ * Simulates power loss on the nodes' disks. power-loss.c keeps a shadow copy of everything that was synced,
+ * and `dropUnsynced` replaces the data directories with it. Requires Linux and a C compiler (`cc`).
  */
 type Disk = Pick<LocalNode, "dataDir">;
 
@@ -17,31 +17,34 @@ export class VolatileDisks {
   readonly #shadow = path.join(this.#directory, "durable");
   readonly #root: string;
 
-  /** @param root the folder that contains the nodes' directories */
+  /** @param root the directory that contains the nodes' directories */
   constructor(root: string, nodes: readonly Disk[]) {
     this.#root = realpathSync(root);
     this.#nodes = nodes;
     for (const node of nodes) mkdirSync(this.#shadowOf(node), { recursive: true });
   }
 
-  /** Compiles the library. Throws if there is no compiler. */
+  /** Compiles the shim. Throws if there is no compiler. */
   prepare(): void {
     compiledShim("power-loss", this.#directory);
   }
 
-  /** Variables for processes whose syncs are recorded, except syncs of files that end in `forget`. */
+  /**
+   * Returns the variables that make a process record its syncs, except for files whose names end in
+   * `ignoredSuffix`.
+   */
   environment({ forget = "" } = {}): Readonly<Record<string, string>> {
     return {
       LD_PRELOAD: this.#library,
       POWER_LOSS_ROOT: this.#root,
       POWER_LOSS_SHADOW: this.#shadow,
       POWER_LOSS_FORGET: forget,
-      // Syncs through io_uring would bypass the library.
+      // Syncs through io_uring would bypass the shim.
       UV_USE_IO_URING: "0",
     };
   }
 
-  /** These nodes must be dead. Undoes renames in folders that were not synced afterwards. */
+  /** Discards unsynced data, including renames whose directory was not synced. The nodes must be stopped. */
   lose(nodes: readonly Disk[] = this.#nodes): void {
     for (const node of nodes) {
       const shadow = this.#shadowOf(node);
@@ -62,7 +65,7 @@ export class VolatileDisks {
   }
 }
 
-/** Like realpath, but the end of the path need not exist yet. */
+/** Like realpath, but the last components of the path do not have to exist yet. */
 function realRoot(directory: string): string {
   if (existsSync(directory)) return realpathSync(directory);
   return path.join(realRoot(path.dirname(directory)), path.basename(directory));

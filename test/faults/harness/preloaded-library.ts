@@ -2,7 +2,7 @@ import { execFileSync } from "node:child_process";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 
-/** Compiles a library for LD_PRELOAD and returns its path. Needs Linux and a C compiler (`cc`). */
+/** Compiles an LD_PRELOAD shim and returns its path. Requires Linux and a C compiler (`cc`). */
 export function compiledShim(name: "power-loss" | "slow-disk", directory: string): string {
   const source = fileURLToPath(new URL(`${name}.c`, import.meta.url));
   const library = path.join(directory, `${name}.so`);

@@ -1,4 +1,4 @@
-/** Stores the results of `make faults`, and generates the table in docs/explanation/reliability.md. */
+/** Stores the results of `make faults` and generates the table in docs/explanation/reliability.md. */
 import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync } from "node:fs";
 import path from "node:path";
 import { line, withPart } from "../../../bench/report.ts";
@@ -12,9 +12,8 @@ export interface StoredResult extends RunResult {
 }
 
 /**
- * Appends one line of JSON after each run. So the results of several invocations add up, and an interrupted
- * one loses nothing. The file is below `.local/`, because figures of one machine do not belong to the
- * sources.
+ * Appends one JSON line per run, so results accumulate across invocations and an interruption loses nothing.
+ * The file is under `.local/` because measurements from one machine do not belong in the repository.
  */
 export class ResultsFile {
   readonly path: string;
@@ -28,7 +27,7 @@ export class ResultsFile {
     appendFileSync(this.path, `${JSON.stringify(result)}\n`);
   }
 
-  /** In the order in which the results were made. */
+  /** Returns the results, oldest first. */
   read(): StoredResult[] {
     if (!existsSync(this.path)) return [];
     const lines = readFileSync(this.path, "utf8").split("\n");
@@ -36,7 +35,7 @@ export class ResultsFile {
   }
 
   /**
-   * Renames the file, because runs of an older program prove nothing about this one. Returns its new path.
+   * Renames the file, because results from an older build prove nothing about this one. Returns the new path.
    */
   setAside(): string | undefined {
     if (!existsSync(this.path)) return undefined;
@@ -46,7 +45,7 @@ export class ResultsFile {
   }
 }
 
-/** Sums over all workloads of all the runs. */
+/** Sums the counts over all runs and workloads. */
 export function totals(results: readonly RunResult[]) {
   const workloads = results.flatMap((result) => Object.values(result.workloads));
   const sum = (name: keyof WorkloadResult): number =>
@@ -64,8 +63,9 @@ export function totals(results: readonly RunResult[]) {
 }
 
 /**
- * Returns the page with a new results table. Fault results exist only on the machine that produced them, so
- * the page keeps its fault test row if `results` is empty. Throws if the page has no place for the table.
+ * Returns the page with an updated results table. Fault results exist only on the machine that produced them,
+ * so the existing fault test row is kept if `results` is empty. Throws if the page has no section for the
+ * table.
  */
 export function updateResultsTable(
   page: string,

@@ -7,15 +7,15 @@ import type { FaultNode } from "./fault-node.ts";
 import { type ChangeCounts, SeenChanges } from "./seen-changes.ts";
 
 /**
- * Changes the ring again and again until it is stopped. Nodes join, leave, come back and are replaced. Some
- * changes are cancelled, and sometimes two are requested at once. The request goes to any node, even if it is
- * dead, cut off or not a member. A node may refuse. If it does not answer, the change may still happen. So
- * the rings show what was really done.
+ * Requests random ring changes until it is stopped: nodes join, leave, rejoin and are replaced. Some changes
+ * are canceled, and sometimes two are requested concurrently. Each request goes to a random node, even one
+ * that is dead, partitioned or not a member. A request without a response may still take effect, so the
+ * observed rings determine what actually happened.
  */
 export interface RingChangeResult extends ChangeCounts {
-  /** The number of requests to begin a change. */
+  /** The number of requests to start a change. */
   readonly asked: number;
-  /** Refused requests to begin or cancel a change, by the code of the answer or "no answer". */
+  /** The number of failed requests to start or cancel a change, by error code or "no response". */
   readonly refused: Readonly<Record<string, number>>;
 }
 
@@ -23,13 +23,13 @@ const LOOK_MS = 300;
 const MAX_LOOK_MS = 500;
 const MAX_ANSWER_MS = 20_000;
 const MAX_PENDING = 2;
-/** The longest pause between two changes. */
+/** The maximum pause between two changes. */
 const MAX_REST_MS = 800;
 const CANCELLED = 0.25;
-/** The longest time between a change's begin and its cancellation. */
+/** The maximum delay between the start of a change and its cancellation. */
 const MAX_CANCEL_MS = 1_500;
 const TWO_AT_ONCE = 0.25;
-/** The status of a refusal because the request itself is wrong. This load sends no such request. */
+/** This load sends only well-formed requests, so this status indicates a bug. */
 const WRONG_STATUS = 400;
 
 export class RingChangeLoad {
@@ -37,7 +37,7 @@ export class RingChangeLoad {
   readonly #seen = new SeenChanges();
   readonly #pending = new Set<Promise<void>>();
   readonly #refused = new Map<string, number>();
-  /** When to cancel each change. Infinity means never. */
+  /** When to cancel each change, or Infinity for never. */
   readonly #cancelAtMs = new Map<string, number>();
   readonly #failures: string[] = [];
   #asked = 0;
@@ -50,18 +50,18 @@ export class RingChangeLoad {
     this.#cluster = cluster;
   }
 
-  /** Answers that no node may give. */
+  /** Responses that indicate a bug. */
   get failures(): readonly string[] {
     return this.#failures;
   }
 
   start(): void {
     this.#running = this.#run();
-    // `stop` reports this error. Without a handler here, an error before `stop` would end the process.
+    // `stop` rethrows this error. Without a handler, a rejection before `stop` would crash the process.
     this.#running.catch(() => undefined);
   }
 
-  /** Requests no further changes. Resolves when the ring is seen settled, or when the time is up. */
+  /** Stops requesting changes. Resolves when a settled ring is observed, or after `timeoutMs`. */
   async settled(boundMs: number): Promise<void> {
     this.#isAsking = false;
     const deadlineMs = performance.now() + boundMs;
@@ -142,7 +142,7 @@ export class RingChangeLoad {
   }
 }
 
-/** Undefined if the node has no ring, or does not answer in time. */
+/** Returns the node's ring, or undefined if it has none or does not respond in time. */
 export async function ringOf(node: FaultNode): Promise<AdminRing | undefined> {
   if (!node.isRunning) return undefined;
   try {
@@ -172,23 +172,21 @@ async function posted(
   }
 }
 
-/** Draws the next ring change, of one or two nodes. It never leaves fewer than MIN_MEMBERS members. */
+/** A ring change that involves one or two nodes and leaves at least MIN_MEMBERS members. */
 export interface DrawnChange {
   readonly type: RingChangeType;
   readonly joining: readonly string[];
   readonly leaving: readonly string[];
 }
 
-/**
- * One more than the copies of a key. So with one dead member, a write still finds as many nodes as it needs.
- */
+/** N + 1, so that a write still finds enough nodes while one member is dead. */
 export const MIN_MEMBERS = 4;
 const TWO_AT_A_TIME = 0.3;
 
 /**
- * Undefined if no change is possible.
- * @param ids the ids of all nodes
- * @param luck draws a number in [0, 1)
+ * Picks a random ring change. Returns undefined if none is possible.
+ * @param ids the IDs of all nodes
+ * @param random returns a number in [0, 1)
  */
 export function drawChange(
   { members }: Pick<AdminRing, "members">,

@@ -1,6 +1,6 @@
 /**
- * Draws the order and the durations of the faults from one number, so a round can be repeated. What processes
- * do with them cannot be repeated.
+ * A seeded random number generator for the order and durations of faults, so that a schedule can be repeated.
+ * The behavior of the processes is still nondeterministic.
  */
 export class SeededDraw {
   #state: number;
@@ -9,7 +9,7 @@ export class SeededDraw {
     this.#state = seed | 0;
   }
 
-  /** In [0, 1), by Mulberry32. */
+  /** Returns a number in [0, 1), using Mulberry32. */
   next(): number {
     this.#state = (this.#state + 0x6d2b79f5) | 0;
     let mixed = Math.imul(this.#state ^ (this.#state >>> 15), 1 | this.#state);
@@ -17,9 +17,7 @@ export class SeededDraw {
     return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
   }
 
-  /**
-   * In [min, max). Half are below the geometric mean, so short durations are common, and long ones happen.
-   */
+  /** Returns a log-uniform number in [min, max), so short durations are common but long ones still occur. */
   between(min: number, max: number): number {
     return min * (max / min) ** this.next();
   }

@@ -29,11 +29,11 @@ describe("cluster: what became of ring changes", () => {
     expect(seen.counts()).to.deep.equal({ begun: 1, flipped: 0, ended: 0, cancelled: 0 });
     seen.saw(ringOf(4, { ...SETTLED, d: "joining" }, under("one", "flipped")));
     expect(seen.counts()).to.deep.equal({ begun: 1, flipped: 1, ended: 0, cancelled: 0 });
-    // No ring showed the end of "one".
+    // The ring that completed "one" is never observed.
     seen.saw(ringOf(6, { ...SETTLED, d: "leaving" }, under("two", "transfer")));
     seen.saw(ringOf(7, { ...SETTLED, d: "active" }));
     expect(seen.counts()).to.deep.equal({ begun: 2, flipped: 1, ended: 1, cancelled: 1 });
-    // It is cancelled, and the same node joins again.
+    // "three" is canceled, and the same node joins again.
     seen.saw(ringOf(8, { ...SETTLED, d: "active", e: "joining" }, under("three", "transfer")));
     seen.saw(ringOf(10, { ...SETTLED, d: "active", e: "joining" }, under("four", "transfer")));
     expect(seen.counts()).to.deep.equal({ begun: 4, flipped: 1, ended: 1, cancelled: 2 });

@@ -1,15 +1,16 @@
 import type { AdminRing } from "../../../common/api/admin.ts";
 
 /**
- * What became of the changes of a ring. Nodes show their rings in any order, and some rings are never seen.
+ * Infers the results of ring changes from the rings that nodes report. Rings are observed in any order, and
+ * some are never observed.
  */
 export interface ChangeCounts {
-  /** Changes that were decided to begin. */
+  /** Changes that the cluster agreed to start. */
   readonly begun: number;
-  /** Changes of which all copies have moved. Reads now go to the new owners. */
+  /** Changes that reached the cutover, after which reads go to the new owners. */
   readonly flipped: number;
   readonly ended: number;
-  /** Changes that were cancelled before the flip. */
+  /** Changes that were canceled before the cutover. */
   readonly cancelled: number;
 }
 
@@ -26,12 +27,12 @@ export class SeenChanges {
   #latest: AdminRing | undefined;
   #underWay: UnderWay | undefined;
 
-  /** The latest ring that any node has shown. */
+  /** The latest ring that any node has reported. */
   get latest(): AdminRing | undefined {
     return this.#latest;
   }
 
-  /** The asked node says that the change has begun. No ring may have shown it yet. */
+  /** Records that a node accepted the change, possibly before any ring shows it. */
   begun(changeId: string): void {
     if (!this.#phases.has(changeId)) this.#phases.set(changeId, "begun");
   }
@@ -77,7 +78,8 @@ function underWayIn({ change, members }: AdminRing): UnderWay | undefined {
 }
 
 /**
- * Whether the ring contains the finished change. Joining nodes do not count: they belong to the next change.
+ * Whether the ring reflects the completed change. Joining nodes are ignored because they belong to the next
+ * change.
  */
 function isMade({ members }: AdminRing, { joining, leaving }: UnderWay): boolean {
   const settled = new Set(members.flatMap(({ id, state }) => (state === "joining" ? [] : id)));

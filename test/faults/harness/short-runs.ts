@@ -5,9 +5,9 @@ import type { Fault } from "./fault.ts";
 import { runCell } from "./fault-run.ts";
 
 /**
- * Declares a test for each fault, which runs it once, for a short time. W changes from fault to fault, among
- * the values that the fault allows. The faults in `withChanges` run once more while the ring changes. `make
- * faults` runs all cells for longer. docs/explanation/reliability.md says what is checked.
+ * Declares one short test per fault, cycling through the values of W that each fault allows. The faults in
+ * `withChanges` run a second time with ring changes. `make faults` runs all scenarios for longer, and
+ * docs/explanation/reliability.md describes the checks.
  */
 const FAULT_MS = 3_000;
 const MAX_CONVERGE_MS = 120_000;

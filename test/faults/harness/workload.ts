@@ -9,26 +9,28 @@ import { acknowledged, checkShown, type Shown, type Violation } from "./checker.
 import { History, type Write } from "./history.ts";
 
 /**
- * Clients that read and write through the client library until they are stopped, and note every answer. More
- * than half of the writes go to keys of their own, which no other write replaces. The rest share a few hot
- * keys. They are puts with the context of a read, puts without a context, and deletes.
+ * Clients that read and write through the client library until stopped and record every result. More than
+ * half of the writes go to unique keys that are never overwritten. The rest are puts with a context, blind
+ * puts and deletes on a few hot keys.
  *
- * Three nodes with R + W > N have no stand-ins. So every read must show what was acknowledged before it
- * began.
+ * A three-node cluster has no fallback nodes, so with R + W > N every read must reflect all writes
+ * acknowledged before it started.
  */
 export interface WorkloadOptions {
-  /** A prefix of every key and id. It tells the workloads of one cluster apart. */
+  /** The prefix of every key and write ID, which separates workloads on the same cluster. */
   readonly name: string;
   readonly endpoints: readonly string[];
   readonly clients: number;
-  /** The number of retries after the first attempt. If it is undefined, the library's default applies. */
+  /** The number of retries after the first attempt. Defaults to the client library's default. */
   readonly retries?: number;
   readonly timeoutMs?: number;
-  /** The longest pause of a client between two calls. */
+  /** The maximum think time between two calls of a client. */
   readonly maxThinkMs: number;
-  /** The number of keys that `load` puts before the start. Most calls to shared keys then go to these. */
+  /**
+   * The number of keys that `preload` writes before the start. Most calls to shared keys then go to these.
+   */
   readonly loaded?: number;
-  /** The most bytes that only make a value longer. */
+  /** The maximum number of filler bytes in a value. */
   readonly maxPadding?: number;
 }
 
@@ -39,7 +41,7 @@ interface Known extends Target {
 
 const BUCKET = "faults";
 const HOT_KEYS = 8;
-/** The percentage of calls to shared keys that go to hot keys, if keys were loaded. */
+/** The percentage of calls to shared keys that go to hot keys, if keys were preloaded. */
 const HOT_PERCENT = 10;
 const LOAD_PARALLEL = 64;
 const MAX_PADDING = 2_000;
@@ -47,7 +49,7 @@ const RANDOM_MOMENT_MS = 60;
 
 export class Workload {
   readonly history = new History();
-  /** What reads showed wrongly while the load ran. */
+  /** The violations that reads revealed while the load was running. */
   readonly violations: Violation[] = [];
   readonly #options: WorkloadOptions;
   readonly #client: DynamoClient;
@@ -62,7 +64,7 @@ export class Workload {
     this.#client = clientOf(options);
   }
 
-  /** Puts the keys that exist before the load. Rejects if one of them cannot be put. */
+  /** Writes the initial keys. Rejects if any of the puts fails. */
   async load(): Promise<void> {
     let next = 0;
     const work = async (): Promise<void> => {
@@ -85,16 +87,15 @@ export class Workload {
   }
 
   /**
-   * Resolves at a random moment after this many writes were acknowledged. Acknowledgements come in bursts,
-   * one for each commit. Right after a burst, perhaps no write is in progress. So the last wait is random
-   * too.
+   * Resolves at a random moment after this many more writes are acknowledged. Acks arrive in bursts, one per
+   * commit, and no write may be in flight right after a burst, hence the additional random delay.
    */
   async runFor(writes: number): Promise<void> {
     await this.history.moreAcknowledged(writes);
     await new Promise((resolve) => setTimeout(resolve, randomInt(RANDOM_MOMENT_MS)));
   }
 
-  /** Resolves when every call in progress has ended. */
+  /** Stops the load and resolves when all calls in flight have finished. */
   async stop(): Promise<void> {
     this.#stopping = true;
     await this.#running;
@@ -183,7 +184,7 @@ export class Workload {
   }
 }
 
-/** Reads every key of the history back, in parallel, and checks it. The load must have stopped. */
+/** Reads every key in the history and returns the violations. The load must have stopped. */
 export async function readBack(history: History, endpoints: readonly string[]): Promise<Violation[]> {
   const client = clientOf({ endpoints });
   const open = [...history.keys()];
@@ -217,23 +218,23 @@ function clientOf(options: Pick<WorkloadOptions, "endpoints" | "retries" | "time
 export function shownBy(key: string, entry: Entry): Shown {
   const values = entry.siblings.map(({ bytes }) => decodeValue(bytes));
   const whole = values.filter((value) => value !== undefined);
-  // A value that was written under another key counts as a value that no client wrote here.
+  // A value that was written under another key is treated as one that no client wrote.
   const ids = whole.map((value) => (value.key === key ? value.id : `${value.id} of ${value.key}`));
   return { key, ids, corrupt: values.length - whole.length };
 }
 
 /**
- * Counts the HTTP requests that this process sends, by request id. The client library does not report how
- * often it retried. A test of "retries hide the fault" must know that there were retries.
+ * The diagnostics channel on which HTTP requests are counted by request ID. The client library does not
+ * report its retries, but a test that retries mask a fault must confirm that there were some.
  */
 const CHANNEL = "undici:request:create";
 
-/** What undici tells there. Names and values of the headers take turns. */
+/** The message that undici publishes on the channel. `headers` alternates names and values. */
 interface Created {
   readonly request: { readonly headers: readonly string[] };
 }
 
-/** Returns a function that ends the counting. */
+/** Calls `onAttempt` for every HTTP request that has a request ID. Returns a function that unsubscribes. */
 function countAttempts(onAttempt: (requestId: string) => void): () => void {
   const listener = (message: unknown): void => {
     const { headers } = (message as Created).request;

@@ -1,53 +1,53 @@
 import { readFileSync } from "node:fs";
 import type { JsonObject } from "../../../client/entry.ts";
 
-/** One row of `cases.json`. Each client has a runner for these rows, in its own language. */
+/** One test case from `cases.json`. Each client has a runner for these cases in its own language. */
 export interface ClientCase {
   readonly name: string;
-  /** The addresses that the client asks. By default those of all nodes. */
+  /** The endpoints that the client uses. Defaults to all nodes. */
   readonly at?: Exclude<keyof Addresses, "cluster">;
-  /** One of the three nodes is killed while the steps run. */
+  /** Kills one of the three nodes while the steps run. */
   readonly killsANode?: true;
   readonly steps: readonly Step[];
 }
 
 export interface Addresses {
   readonly cluster: readonly string[];
-  /** Nobody listens there. */
+  /** Nothing listens at these addresses. */
   readonly closed: readonly string[];
-  /** Takes every request and never answers. */
+  /** These accept requests but never respond. */
   readonly silent: readonly string[];
 }
 
 export interface Step {
   readonly do: "get" | "put" | "putBlind" | "delete" | "deleteKey" | "renew" | "update" | "keys" | "batch";
-  /** Of `keys`, the prefix. */
+  /** For a `keys` step, this is the prefix. */
   readonly key?: Content;
   readonly value?: Content;
-  /** Seconds, as in the query of the same name: of a put or a renewal. */
+  /** The TTL of a put or a renewal, in seconds. */
   readonly ttl?: number;
   readonly maxAge?: number;
-  /** Whether the values of the returned entry expire. */
+  /** Whether the values of the returned entry are expected to have an expiry time. */
   readonly expires?: boolean;
   /**
-   * How many items an update adds, one after another: "0", "1" and so on. A batch puts each under its own
-   * key.
+   * The number of items ("0", "1" and so on) that an update adds sequentially. A batch puts each under its
+   * own key.
    */
   readonly items?: number;
-  /** All of them at the same time instead. */
+  /** Adds the items concurrently instead. */
   readonly atOnce?: true;
-  /** Keeps the entry that the step returns under this name. */
+  /** Saves the returned entry under this name. */
   readonly as?: string;
-  /** The entry that is put or deleted. By default that of the previous step. */
+  /** The name of the saved entry to put or delete. Defaults to the entry from the previous step. */
   readonly from?: string;
-  /** The values of the returned entry, or the keys that were found. In any order. */
+  /** The expected values of the returned entry, or the expected keys, in any order. */
   readonly shows?: readonly Content[];
-  /** The code of the expected error. */
+  /** The expected error code. */
   readonly fails?: string;
   readonly maybeApplied?: true;
 }
 
-/** Text, bytes, JSON, a text of this length, or a JSON list with this number of items. */
+/** Text, bytes, JSON, a string of the given length, or a JSON array with the given number of items. */
 export type Content =
   | string
   | { readonly hex: string }
@@ -55,14 +55,14 @@ export type Content =
   | { readonly long: number }
   | { readonly items: number };
 
-/** What a runner gets. */
+/** The input of a runner. */
 export interface CaseOrder extends Pick<ClientCase, "steps"> {
   readonly bucket: string;
   readonly endpoints: readonly string[];
   readonly timeoutMs: number;
 }
 
-/** Rejects if a step does not end as its row says. */
+/** Runs test cases with one client library. `run` rejects if a step does not have the expected result. */
 export interface ClientRunner {
   readonly language: string;
   run(order: CaseOrder): Promise<void>;

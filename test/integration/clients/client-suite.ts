@@ -10,10 +10,13 @@ import { type Addresses, clientCases, type ClientRunner } from "./client-case.ts
 
 const CASE_TIMEOUT_MS = 20_000;
 const SILENT_TIMEOUT_MS = 300;
-/** Long enough for the first updates, so that the client has connections to the node that dies. */
+/** Long enough for the first updates, so that the client has open connections to the node that is killed. */
 const KILL_AFTER_MS = 100;
 
-/** The tests that the client of every language must pass. `harness` runs three nodes. The last test kills one. */
+/**
+ * Declares the conformance tests that every client must pass. `harness` runs three nodes, and the last test
+ * kills one.
+ */
 export function describeClientCases(harness: LocalClusterHarness, startRunner: () => ClientRunner): void {
   describe("the cases for all clients", () => {
     const nodes = harness.nodes(3);

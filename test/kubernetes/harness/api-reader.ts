@@ -1,6 +1,6 @@
 /**
- * Reads from the API server over one connection. Tests look several times a second, and a kubectl for each
- * look would take processor time from the pods that they wait for.
+ * Reads from the API server over a single connection. Tests poll several times a second, and starting kubectl
+ * each time would take CPU from the pods that they are waiting for.
  */
 import { text } from "node:stream/consumers";
 import { ApiConnection, loadKubeConfig } from "../../../operator/kube/api-connection.ts";
@@ -14,7 +14,9 @@ const SHORT_NAMES: Readonly<Record<string, string>> = {
 
 const api = new ApiConnection(loadKubeConfig());
 
-/** `name`: of one kind, as kubectl takes it. `rest`: what follows the path of its collection. */
+/**
+ * `name` is a resource type as kubectl accepts it, and `suffix` is appended to the path of its collection.
+ */
 export function readApi<T>(namespace: string, name: string, rest: string): Promise<T> {
   const resource = Object.values(RESOURCES).find(({ kind, plural }) =>
     [kind.toLowerCase(), plural].includes(SHORT_NAMES[name] ?? name),

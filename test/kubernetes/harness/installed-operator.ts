@@ -1,5 +1,5 @@
 /**
- * The operator under test, installed by Helm as a user installs it. with-cluster.sh names its image in the
+ * Installs the operator under test with Helm, as a user would. with-cluster.sh passes its image in the
  * environment.
  */
 import { fileURLToPath } from "node:url";
@@ -15,7 +15,10 @@ export function projectFile(path: string): string {
   return fileURLToPath(new URL(`../../../${path}`, import.meta.url));
 }
 
-/** The image of operator and nodes, and another of the same content that they can be moved to. */
+/**
+ * The image of the operator and the nodes. `nextTestImage` has the same content and serves as the upgrade
+ * target.
+ */
 export function testImage(): string {
   return fromEnvironment("DYNAMOKV_TEST_IMAGE");
 }
@@ -24,7 +27,7 @@ export function nextTestImage(): string {
   return fromEnvironment("DYNAMOKV_TEST_IMAGE_NEXT");
 }
 
-/** The program that kills hosts; undefined where the cluster is somebody else's. */
+/** The script that kills hosts, or undefined if the tests run against an external Kubernetes cluster. */
 export function faultProgram(): string | undefined {
   return process.env["DYNAMOKV_TEST_FAULT"];
 }
@@ -33,11 +36,11 @@ export interface OperatorValues {
   readonly image?: string;
   readonly replicas?: number;
   readonly namespace?: string;
-  /** Further `--set` values. */
+  /** Additional `--set` values. */
   readonly values?: readonly string[];
 }
 
-/** Installs it, or makes the one that is there so; resolves when it is ready. */
+/** Installs or upgrades the operator and resolves when it is ready. */
 export async function installOperator({
   image = testImage(),
   replicas = 1,
@@ -53,7 +56,7 @@ export async function installOperator({
     "--namespace",
     namespace,
     "--create-namespace",
-    // The CRD may be there already, from another release or from plain manifests.
+    // The CRD may already exist, from another release or from plain manifests.
     "--take-ownership",
     "--wait",
     "--timeout",
@@ -81,8 +84,8 @@ const PODS = [
 ];
 
 /**
- * Kills its process. On hosts that are not ours, Kubernetes deletes its pod at once. Kubernetes starts
- * another one. Resolves when the old process is gone.
+ * Kills the operator's process, or force-deletes its pod on an external cluster, after which Kubernetes
+ * starts a new one. Resolves when the old process is gone.
  */
 export async function killOperator(): Promise<void> {
   const program = faultProgram();
@@ -92,7 +95,7 @@ export async function killOperator(): Promise<void> {
     await run(program, ["kill-container", spec!.nodeName!, metadata!.uid!]);
 }
 
-/** How often the containers of the operators that there are were started again. */
+/** Returns the total container restart count of the current operator pods. */
 export async function operatorRestarts(): Promise<number> {
   const path = "jsonpath={.items[*].status.containerStatuses[0].restartCount}";
   const counts = await kubectl(["get", ...PODS, "--output", path]);
@@ -108,7 +111,7 @@ export async function operatorLeads(pod: string): Promise<boolean> {
   return (await operatorAnswer(pod, "/readyz")).trim() === "leading";
 }
 
-/** Of the one operator that there is: the sum of each metric over its labels, by name. */
+/** Returns the metrics of the only operator pod by name, each summed over its labels. */
 export async function operatorMetrics(): Promise<ReadonlyMap<string, number>> {
   const [pod = ""] = await operatorPods();
   const sums = new Map<string, number>();
@@ -116,7 +119,7 @@ export async function operatorMetrics(): Promise<ReadonlyMap<string, number>> {
     const match = /^([a-z_]+)(?:\{[^}]*\})? (\S+)$/.exec(line);
     if (match !== null) sums.set(match[1]!, (sums.get(match[1]!) ?? 0) + Number(match[2]));
   }
-  // Kept by the library as a moment; tests want to know how much time went by between two looks.
+  // The library exports only the start time, but tests need the time that elapsed between two scrapes.
   sums.set("process_uptime_seconds", Date.now() / 1_000 - (sums.get("process_start_time_seconds") ?? 0));
   return sums;
 }

@@ -1,6 +1,6 @@
 /**
- * kubectl and helm as a user runs them, so a test sees what a user sees. Every call has a deadline. A failed
- * call rejects with what the command said.
+ * Runs kubectl and helm as a user would, so that tests see the same output. Every call has a timeout, and a
+ * failed call rejects with the command's output.
  */
 import { spawn } from "node:child_process";
 import { createInterface } from "node:readline";
@@ -16,18 +16,18 @@ export class CommandFailed extends Error {
 }
 
 export interface RunOptions {
-  /** What the command reads. */
+  /** The command's stdin. */
   readonly input?: string;
   readonly timeoutMs?: number;
-  /** Where it runs; the present directory by default. */
+  /** The working directory. Defaults to the current one. */
   readonly directory?: string;
-  /** Variables besides those of this process. */
+  /** Additional environment variables. */
   readonly env?: Readonly<Record<string, string>>;
 }
 
 const TIMEOUT_MS = 60_000;
 
-/** Resolves with what the command wrote to its output. */
+/** Resolves with the command's stdout. */
 export function run(
   file: string,
   args: readonly string[],
@@ -46,7 +46,7 @@ export function run(
         signal === null ? errors + output : `${errors}${output}ended by ${signal} (limit ${timeoutMs} ms)`;
       reject(new CommandFailed([file, ...args].join(" "), why));
     });
-    // A command that does not read its input may be gone before it is written.
+    // A command that does not read its input may exit before it is written.
     child.stdin.on("error", () => undefined);
     child.stdin.end(input);
   });
@@ -61,8 +61,8 @@ export function helm(args: readonly string[], options?: RunOptions): Promise<str
 }
 
 /**
- * Runs a command that goes on, such as `kubectl get --watch`, until it writes a wanted line. Then it ends the
- * command and resolves with that line. Rejects after `timeoutMs`, or if the command ends before.
+ * Runs a streaming command, such as `kubectl get --watch`, until it prints a matching line. Then kills the
+ * command and resolves with that line. Rejects after `timeoutMs` or if the command exits first.
  */
 export function firstLine(
   file: string,

@@ -1,7 +1,7 @@
 import { ENV } from "../../../common/api/deployment.ts";
 
 /**
- * The `spec.pod` of clusters that no client uses while their pods stop. By default a node serves on for five
- * seconds after SIGTERM, until clients are sent elsewhere. Each such wait would only make a test longer.
+ * The `spec.pod` for clusters that have no clients while their pods stop. By default a node keeps serving for
+ * five seconds after SIGTERM so that clients can be rerouted, which here would only slow the test down.
  */
 export const QUICK_STOP = { env: [{ name: ENV.shutdownDelayMs, value: "0" }] };

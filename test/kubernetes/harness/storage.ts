@@ -1,6 +1,6 @@
 /**
- * The storage driver of the harness: each volume is a directory, and belongs to the host that its first pod was
- * placed on.
+ * The harness's volume provisioner. Each volume is a directory, bound to the host on which its first pod was
+ * scheduled.
  *
  * Usage: node storage.js KUBECONFIG DIRECTORY
  */
@@ -30,7 +30,7 @@ const PLACED_ON = "volume.kubernetes.io/selected-node";
 const LOOK_EVERY_MS = 100;
 const CONNECT_AGAIN_MS = 500;
 
-/** As a provider has a largest disk: claims that ask for more wait for ever. */
+/** Emulates a provider's maximum disk size: an expansion beyond it stays pending forever. */
 const LARGEST_BYTES = 2 ** 40;
 
 const [kubeconfig, root] = process.argv.slice(2);
@@ -52,13 +52,13 @@ for (;;) {
     }
     for (const volume of volumes.list()) if (isLeft(volume)) await deleteVolume(volume);
   } catch (error) {
-    // Another writer was faster, or the API server is away, as a test wants it. The next look finds the rest.
+    // A write conflicted, or a test has stopped the API server. The next pass handles the rest.
     process.stderr.write(`trying again: ${error instanceof Error ? error.message : String(error)}\n`);
   }
   await wait(LOOK_EVERY_MS);
 }
 
-/** Keeps a copy of these objects. It asks again whenever the API server was away, as a test wants it. */
+/** Returns an informer cache of these objects, which reconnects after a test has stopped the API server. */
 function follow<T extends KubernetesObject>(path: string, list: ListPromise<T>): ObjectCache<T> {
   const informer = makeInformer(config, path, list);
   const start = (): void => void informer.start().catch(again);
@@ -89,13 +89,13 @@ async function makeVolume({ metadata, spec }: V1PersistentVolumeClaim, directory
   const { name, namespace, uid, annotations } = metadata!;
   const path = join(directory, `pvc-${uid}`);
   await mkdir(path, { recursive: true });
-  // A directory obeys the umask, and the users in containers are nobody's here.
+  // mkdir applies the umask, and the containers run as users that do not exist on this machine.
   await chmod(path, 0o777);
   const onHost = { key: "kubernetes.io/hostname", operator: "In", values: [annotations![PLACED_ON]!] };
   const volume: V1PersistentVolume = {
     metadata: { name: `pvc-${uid}`, annotations: { [MADE_BY]: PROVISIONER } },
     spec: {
-      // Kubernetes deletes none of the volumes of other drivers. isLeft finds them.
+      // Kubernetes does not delete the volumes of external provisioners, so `isReleased` finds them.
       persistentVolumeReclaimPolicy: "Delete",
       storageClassName: spec!.storageClassName!,
       accessModes: spec!.accessModes!,
@@ -114,12 +114,12 @@ async function makeVolume({ metadata, spec }: V1PersistentVolumeClaim, directory
   try {
     await api.createPersistentVolume({ body: volume });
   } catch (error) {
-    // It is there since the last look, and not yet bound.
+    // An earlier pass created the volume, but it is not bound yet.
     if (!(error instanceof ApiException && error.code === 409)) throw error;
   }
 }
 
-/** A directory has no size, so only the objects change. */
+/** A directory has no size, so only the API objects change. */
 async function grow(claim: V1PersistentVolumeClaim): Promise<void> {
   const capacity = { storage: claim.spec!.resources!.requests!["storage"]! };
   const volume = await api.readPersistentVolume({ name: claim.spec!.volumeName! });

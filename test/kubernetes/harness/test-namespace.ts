@@ -1,6 +1,6 @@
 /**
- * A namespace for one test file. What the file makes is deleted with it, volumes included. It enforces the
- * restricted pod security standard, so a pod that asks for more never starts.
+ * A namespace for one test file. Everything that the file creates, including volumes, is deleted with it. It
+ * enforces the restricted Pod Security Standard, so a pod that needs more privileges never starts.
  */
 import type { DynamoCluster } from "../../../operator/api/v1alpha1/cluster.ts";
 import { isNotFound } from "../../../operator/kube/api-connection.ts";
@@ -8,7 +8,7 @@ import { readApi } from "./api-reader.ts";
 import { firstLine, kubectl, type RunOptions } from "./kubectl.ts";
 import { until } from "./until.ts";
 
-/** The objects of one kind: all, the one of that name, or those with these labels. */
+/** Selects objects of one kind: all of them, one by name, or those with these labels. */
 export interface Watched {
   readonly kind: string;
   readonly name?: string;
@@ -23,7 +23,7 @@ export class TestNamespace {
   }
 
   async create(): Promise<void> {
-    // Of an earlier run.
+    // Delete any leftover from an earlier run.
     await kubectl(["delete", "namespace", this.name, "--ignore-not-found", "--timeout=90s"], {
       timeoutMs: 100_000,
     });
@@ -31,11 +31,11 @@ export class TestNamespace {
     await kubectl(["create", "-f", "-"], {
       input: JSON.stringify({ apiVersion: "v1", kind: "Namespace", metadata }),
     });
-    // A controller makes it a moment later, and pods without it are refused.
+    // A controller creates the service account asynchronously, and pods are rejected until it exists.
     await until("the namespace has its service account", 60_000, () => this.get("serviceaccount", "default"));
   }
 
-  /** Resolves before all of it is gone: the next test need not wait for that. */
+  /** Does not wait for the deletion to finish, because the next test does not depend on it. */
   async delete(): Promise<void> {
     await kubectl(["delete", "namespace", this.name, "--ignore-not-found", "--wait=false"]);
   }
@@ -44,7 +44,7 @@ export class TestNamespace {
     return kubectl(["--namespace", this.name, ...args], options);
   }
 
-  /** A manifest as text, or an object. */
+  /** Applies a manifest, given as text or as an object. */
   async apply(manifest: string | object): Promise<void> {
     const input = typeof manifest === "string" ? manifest : JSON.stringify(manifest);
     await this.kubectl(["apply", "-f", "-"], { input });
@@ -54,7 +54,7 @@ export class TestNamespace {
     return this.applyClusters([name], spec);
   }
 
-  /** All of the same spec. */
+  /** Applies several clusters with the same spec. */
   async applyClusters(names: readonly string[], spec: object): Promise<void> {
     const manifest = { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoCluster", spec };
     const manifests = names.map((name) => JSON.stringify({ ...manifest, metadata: { name } }));
@@ -65,7 +65,7 @@ export class TestNamespace {
     await this.kubectl(["patch", "dyn", name, "--type=merge", "--patch", JSON.stringify({ spec })]);
   }
 
-  /** Undefined where there is none of that name. */
+  /** Returns undefined if the object does not exist. */
   async get<T>(kind: string, name: string): Promise<T | undefined> {
     try {
       return await readApi<T>(this.name, kind, `/${name}`);
@@ -75,13 +75,15 @@ export class TestNamespace {
     }
   }
 
-  /** The objects of one kind that have these labels. It costs less than `list`, so use it to wait. */
+  /**
+   * Lists the objects of one kind that match a label selector. Cheaper than `list`, so use it for polling.
+   */
   async labelled<T>(kind: string, labels = ""): Promise<readonly T[]> {
     const query = `?labelSelector=${encodeURIComponent(labels)}`;
     return (await readApi<{ items: T[] }>(this.name, kind, query)).items;
   }
 
-  /** As `kubectl get` with these arguments. */
+  /** Runs `kubectl get` with these arguments. */
   async list<T>(kind: string, ...args: string[]): Promise<readonly T[]> {
     const found = JSON.parse(await this.kubectl(["get", kind, "--output", "json", ...args])) as {
       items: T[];
@@ -90,11 +92,11 @@ export class TestNamespace {
   }
 
   /**
-   * Resolves when `kubectl get --watch` shows an object whose fields, printed by that jsonpath, are wanted.
-   * The first one that it looks at is the present one.
+   * Resolves when `kubectl get --watch` prints a matching line for this JSONPath, starting from the current
+   * state.
    *
-   * It always watches a list. For a single object, kubectl drops the first event of its watch. So it would
-   * never show a change that came between its get and its watch.
+   * It always watches a list, because for a single object kubectl drops the first watch event and would miss
+   * a change between its get and its watch.
    */
   async firstSeen(
     { kind, name, labels = "" }: Watched,
@@ -115,7 +117,10 @@ export class TestNamespace {
     return found;
   }
 
-  /** Resolves with the cluster once that condition is True for its present spec, as `kubectl wait` does. */
+  /**
+   * Resolves with the cluster once the condition has this status for the current generation, like `kubectl
+   * wait`.
+   */
   async untilCondition(
     name: string,
     type: string,
@@ -133,7 +138,7 @@ export class TestNamespace {
     });
   }
 
-  /** Everything that was asked for is there, and nothing is under way. */
+  /** Resolves when the cluster is Ready and not Progressing for its current generation. */
   async untilSettled(name: string, timeoutMs: number): Promise<DynamoCluster> {
     return until(`${this.name}/${name} ready and at rest`, timeoutMs, async () => {
       const cluster = await this.cluster(name);

@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 /**
- * Calls `look` again and again until it answers something, and answers that. Rejects after `timeoutMs` with
- * `what`, and with the last error if `look` threw.
+ * Calls `poll` until it returns a value other than undefined, and returns that value. After `timeoutMs`,
+ * rejects with `what` and the last error that `poll` threw, if any.
  */
 export async function until<T>(
   what: string,

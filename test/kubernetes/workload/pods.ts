@@ -1,5 +1,6 @@
 /**
- * Pods that use a cluster as an application does: by the name of its Service, with the image's programs only.
+ * Pods that use a cluster as an application would: through its Service, and with only the programs in the
+ * image.
  */
 import { readFile } from "node:fs/promises";
 
@@ -16,11 +17,12 @@ const LOAD_DIRECTORY = "/app/dist/test/kubernetes/workload";
 const LOAD_PROGRAM = "steady-load.ts";
 const MAX_SERVICE_MS = 45_000;
 /**
- * A Service without pods refuses. One without rules has no route, and the client gives up before it has sent.
+ * A Service without endpoints refuses connections. One without kube-proxy rules has no route, so the client
+ * gives up before sending.
  */
 const NOT_CONNECTED = /ECONNREFUSED|ENETUNREACH|sent: false/;
 
-/** A pod that sleeps, so that tests can run commands inside the cluster. */
+/** An idle pod in which tests run commands inside the cluster. */
 export class ShellPod {
   readonly #namespace: TestNamespace;
   readonly #name = "shell";
@@ -31,8 +33,8 @@ export class ShellPod {
   }
 
   /**
-   * `binding`: a Secret that programs in the pod find by `DynamoClient.fromBinding`. The pod waits for it.
-   * `parts`: variables and volumes, in place of those of `binding`.
+   * Starts the pod. `binding` names a Secret for `DynamoClient.fromBinding`, which the pod waits for. Any
+   * variables and volumes in `mounts` replace those of the binding.
    */
   async start({ binding, ...parts }: { readonly binding?: string } & MountedDeps = {}): Promise<void> {
     this.#access.clear();
@@ -43,12 +45,12 @@ export class ShellPod {
     await this.#namespace.kubectl(["wait", "--for=condition=Ready", "pod/shell", "--timeout=50s"]);
   }
 
-  /** Runs the `dynamokv` command against the cluster of that name. */
+  /** Runs the `dynamokv` CLI against the named cluster. */
   async dynamokv(cluster: string, ...args: string[]): Promise<string> {
     return this.connected("env", ...(await this.#accessTo(cluster)), "dynamokv", ...args);
   }
 
-  /** Runs an ES module. It can use the cluster of that name, by `fetch` or by the client. */
+  /** Runs an ES module that can reach the named cluster through `fetch` or the client. */
   async program(cluster: string, code: string, options?: RunOptions): Promise<string> {
     const command = [
       "env",
@@ -63,9 +65,7 @@ export class ShellPod {
     );
   }
 
-  /**
-   * Variables by which programs find that cluster, know it, and sign in. They are those of the user `app`.
-   */
+  /** Returns the variables with the cluster's endpoint, its CA and the credentials of the user `app`. */
   async #accessTo(cluster: string): Promise<readonly string[]> {
     const file = `/tmp/${cluster}.crt`;
     if (!this.#access.has(cluster)) {
@@ -85,8 +85,8 @@ export class ShellPod {
   }
 
   /**
-   * Retries for a while if no connection is made. A Service reaches a ready pod only after the
-   * host's kube-proxy has learned of the pod, and Kubernetes does not report that moment.
+   * Runs a command, retrying for a while on connection errors. A Service reaches a ready pod only after the
+   * host's kube-proxy has learned about it, and Kubernetes does not report when that has happened.
    */
   connected(...command: string[]): Promise<string> {
     return this.#untilConnected(() => this.run(...command));
@@ -103,14 +103,14 @@ export class ShellPod {
     }
   }
 
-  /** Copies files of this machine into a directory of the pod. `files`: arguments of tar. */
+  /** Copies local files into a directory of the pod. `files` are arguments for tar. */
   async copy(directory: string, ...files: string[]): Promise<void> {
     const unpack = `sh -c 'mkdir -p ${directory} && tar -xC ${directory}'`;
     const script = `tar -c "$@" | kubectl exec --stdin --namespace ${this.#namespace.name} ${this.#name} -- ${unpack}`;
     await run("bash", ["-o", "pipefail", "-c", script, "bash", ...files], { timeoutMs: 120_000 });
   }
 
-  /** The answer to a GET from inside the pod. */
+  /** Sends a GET from inside the pod and returns the body. */
   fetch(url: string): Promise<string> {
     return this.run("node", "--eval", `fetch("${url}").then((answer) => answer.text()).then(console.log)`);
   }
@@ -120,7 +120,7 @@ export class ShellPod {
   }
 }
 
-/** As an operator of service bindings would do it. */
+/** Projects the Secret into the pod as a service binding controller would. */
 function bound(secretName: string): Required<MountedDeps> {
   return {
     env: [{ name: "SERVICE_BINDING_ROOT", value: "/bindings" }],
@@ -129,13 +129,13 @@ function bound(secretName: string): Required<MountedDeps> {
   };
 }
 
-/** What the admin API of the node in that pod answers at a path. A program in the pod needs no token. */
+/** GETs a path from the admin API of the node in this pod. A program inside the pod needs no token. */
 export async function askNode<T>(namespace: TestNamespace, node: string, path: string): Promise<T> {
   const program = `fetch("http://127.0.0.1:9079${path}").then((answer) => answer.text()).then(console.log)`;
   return JSON.parse(await namespace.kubectl(["exec", node, "--", "node", "--eval", program])) as T;
 }
 
-/** Runs `steady-load.ts` in a pod, from `start` to `stop`. */
+/** Runs `steady-load.ts` in a pod between `start` and `stop`. */
 export class LoadPod {
   readonly #namespace: TestNamespace;
   readonly #name = "steady-load";
@@ -144,10 +144,10 @@ export class LoadPod {
     this.#namespace = namespace;
   }
 
-  /** Resolves when the first puts are acknowledged. `avoidHost` is the host on which the pod must not run. */
+  /** Resolves when the first puts are acknowledged. The pod is not scheduled on `avoidHost`. */
   async start(cluster: string, { avoidHost }: { readonly avoidHost?: string } = {}): Promise<void> {
     const source = await readFile(new URL(LOAD_PROGRAM, import.meta.url), "utf8");
-    // The image has only the compiled client.
+    // The image contains only the compiled client.
     const program = source.replaceAll('.ts";', '.js";');
     await this.#namespace.apply({
       apiVersion: "v1",
@@ -161,7 +161,7 @@ export class LoadPod {
       pod(this.#name, {
         args: [`dist/test/kubernetes/workload/${LOAD_PROGRAM}`],
         env,
-        // Mounts only this one file, by its sub-path. So the program still finds its imports beside it.
+        // Mounts only this file, by subPath, so that the program's relative imports still resolve.
         volumeMounts: [
           { name: "program", mountPath: `${LOAD_DIRECTORY}/${LOAD_PROGRAM}`, subPath: LOAD_PROGRAM },
           ...volumeMounts,
@@ -175,7 +175,7 @@ export class LoadPod {
     );
   }
 
-  /** The number of puts acknowledged so far, from the last line that the pod printed. */
+  /** Returns the number of puts acknowledged so far, from the pod's last log line. */
   async puts(): Promise<number> {
     const last = (await this.#said()).at(-1);
     return last === undefined ? 0 : (JSON.parse(last) as { puts: number }).puts;

@@ -1,4 +1,6 @@
-/** What the image of an application would have: its programs, their packages, and a Python. */
+/**
+ * Provides what an application's image would contain: its programs, their packages and a Python interpreter.
+ */
 import { readFileSync } from "node:fs";
 
 import { fromEnvironment, projectFile } from "../harness/installed-operator.ts";
@@ -17,12 +19,12 @@ export async function copyShopFiles(pod: ShellPod): Promise<void> {
     [fromEnvironment("DYNAMOKV_TEST_MATERIAL"), "cart-go", "python/bin", "python/lib"],
   ];
   await pod.copy(SHOP, ...UNREAD, ...sources.flatMap((source) => ["-C", ...source]));
-  // Our image has the compiled files of the npm package.
+  // The DynamoKV image already contains the compiled files of the npm package.
   await pod.copy(`${SHOP}/node_modules/dynamokv`, "-C", projectFile("client"), "package.json");
   await pod.run("ln", "-s", "/app/dist", `${SHOP}/node_modules/dynamokv/dist`);
 }
 
-/** The folders of these packages, and of all that they need. */
+/** Returns the directories of these packages and of their transitive dependencies. */
 function withDependencies(names: readonly string[]): string[] {
   const { packages } = JSON.parse(readFileSync(projectFile("package-lock.json"), "utf8")) as {
     packages: Record<string, { dependencies?: object }>;

@@ -1,13 +1,12 @@
 /**
- * An application that uses the cluster without a pause. It runs inside a pod, through the client library, at
- * a fixed rate, until it gets SIGTERM. Then it reads every key once more. Its last line of output is a
- * LoadReport.
+ * A load generator that runs in a pod and uses the client library at a fixed rate until it receives SIGTERM.
+ * It then reads every key once more and prints a LoadReport as its last line.
  *
- * Invariant: each key has one writer, which waits for each put. So a key must always have its last
- * acknowledged count, or a later count whose acknowledgement was lost.
+ * Invariant: each key has a single writer, which waits for each put. A key must therefore always hold its
+ * last acknowledged count, or a later count whose ack was lost.
  *
- * It finds the cluster by a service binding. Environment: LOAD_KEYS (64), LOAD_PER_SECOND (20: puts and as
- * many gets).
+ * It finds the cluster through a service binding. Environment: LOAD_KEYS (default 64) and LOAD_PER_SECOND
+ * (default 20 puts and as many gets).
  */
 import { DynamoClient } from "../../../client/client.ts";
 import type { Entry } from "../../../client/entry.ts";
@@ -15,10 +14,10 @@ import type { Entry } from "../../../client/entry.ts";
 export interface LoadReport {
   readonly puts: number;
   readonly gets: number;
-  /** Calls that the client gave up. `failures` has the messages of the first twenty. */
+  /** The number of calls that failed after all retries. `failures` has the first twenty messages. */
   readonly failed: number;
   readonly failures: readonly string[];
-  /** Keys whose last acknowledged count was missing, in a get or at the end. */
+  /** The keys whose last acknowledged count was missing, during the run or at the end. */
   readonly lost: readonly string[];
   readonly slowestMs: number;
 }
@@ -39,7 +38,7 @@ let failed = 0;
 let slowestMs = 0;
 let stopped = false;
 
-/** The greatest count among the siblings. It is -1 if there are no siblings. */
+/** Returns the highest count among the siblings, or -1 if there are none. */
 function countIn({ siblings }: Entry): number {
   return Math.max(-1, ...siblings.map((sibling) => Number(sibling.text())));
 }

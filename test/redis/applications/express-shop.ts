@@ -1,4 +1,4 @@
-/** A shop in Express. The example of the how-to page makes the application, with its sessions. */
+/** An Express shop. The example from the how-to page creates the application and its session middleware. */
 import type { Express } from "express";
 import type { Session } from "express-session";
 
@@ -7,7 +7,8 @@ type ShopSession = Session & { user?: string; visits?: number };
 export function serveShop(app: Express): void {
   app.get("/login/:user", (request, response, next) => {
     (request.session as ShopSession).user = request.params.user;
-    // Otherwise the answer would leave before it is known whether the session was stored.
+    // Save explicitly; otherwise the response would be sent before it is known whether the session was
+    // stored.
     request.session.save((error) => (error ? next(error) : response.end()));
   });
   app.get("/name", (request, response) => response.end((request.session as ShopSession).user ?? "nobody"));

@@ -11,7 +11,10 @@ import { type Command, Program } from "./programs.ts";
 const BALANCER = "127.0.0.1:6379";
 export const REDIS_URL = `redis://${BALANCER}`;
 
-/** Real nodes behind HAProxy. As a Service does, it sends new connections to ready nodes, and cuts none. */
+/**
+ * Real nodes behind HAProxy. Like a Kubernetes Service, it routes new connections to ready nodes and leaves
+ * existing connections open.
+ */
 export class BalancedCluster {
   readonly faults: FaultCluster;
   readonly #programs: Program[] = [];
@@ -46,7 +49,7 @@ export class BalancedCluster {
     return program;
   }
 
-  /** Starts a web server, and returns its URL. */
+  /** Starts a web server and returns its URL. */
   async serve(shop: Command): Promise<string> {
     const port = 3_000 + this.#programs.length;
     const program = this.run(shop, { PORT: String(port) });
@@ -57,7 +60,7 @@ export class BalancedCluster {
     return url;
   }
 
-  /** A client that stays at its address, and repeats nothing. */
+  /** Connects a client that neither follows redirects nor retries. */
   async connect(address = BALANCER, db = 0): Promise<Redis> {
     const client = new Redis(`redis://${address}/${db}`, {
       maintNotifications: "disabled",
@@ -74,7 +77,7 @@ export class BalancedCluster {
     return Promise.all(this.nodes.map(({ redis }) => this.connect(redis)));
   }
 
-  /** Parts these nodes from all others. Clients reach both sides. */
+  /** Partitions these nodes from all others. Clients can still reach both sides. */
   part(some: readonly FaultNode[], manner: Manner = "drop"): Promise<void> {
     const others = this.nodes.filter((node) => !some.includes(node));
     return this.faults.network.cut(between(hostsOf(some), hostsOf(others)), manner);

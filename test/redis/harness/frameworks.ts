@@ -1,4 +1,4 @@
-/** Applications that are set up by the examples of the how-to page, word for word. */
+/** Applications that are configured verbatim from the examples on the how-to page. */
 import { type Command, exampleOf, PYTHON } from "./programs.ts";
 
 const FOLDER = "test/redis/applications";
@@ -11,7 +11,7 @@ function node(heading: string, rest: string): Command {
   return { words: [process.execPath, "--input-type=module", "--eval", exampleOf(heading) + rest] };
 }
 
-/** Servers with the pages /login/USER, /name, /visit and /logout. */
+/** Servers with the routes /login/USER, /name, /visit and /logout. */
 export const SHOPS = {
   Express: node("Express", `import { serveShop } from "./${FOLDER}/express-shop.ts"; serveShop(app);`),
   Django: python("django_shop.py", "Django"),

@@ -5,13 +5,13 @@ const LEASE_MS = 3_000;
 
 interface Lock {
   readonly key: string;
-  /** When the lease of each holder ends at the earliest. */
+  /** The earliest time at which each holder's lease can expire. */
   readonly holders: Set<{ readonly untilMs: number }>;
 }
 
 /**
- * Clients that take turns with SET NX PX and DEL. A DEL without an answer in time may take effect late, and
- * free the key of the next holder. That happens with Redis too. So all go on with another key then.
+ * Clients that contend for a lock with SET NX PX and DEL. A DEL that times out may take effect late and
+ * release the next holder's lock, as it would with Redis, so in that case all clients move on to a new key.
  */
 export class LockTakers {
   readonly counts = { held: 0, refused: 0, failed: 0, keys: 1, twoAtOnce: 0 };

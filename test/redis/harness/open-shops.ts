@@ -8,11 +8,11 @@ import { Shoppers } from "./shoppers.ts";
 export interface OpenShop {
   readonly framework: string;
   readonly shoppers: Shoppers;
-  /** The session of a user who never logs out. */
+  /** The session key of a user who never logs out. */
   readonly staying: string;
 }
 
-/** One after the other, so that each has its whole time to start. */
+/** Starts the shops sequentially, so that each gets the full startup timeout. */
 export async function openShops(cluster: BalancedCluster): Promise<OpenShop[]> {
   const shops: OpenShop[] = [];
   for (const [framework, command] of Object.entries(SHOPS)) {
@@ -22,7 +22,7 @@ export async function openShops(cluster: BalancedCluster): Promise<OpenShop[]> {
   return shops;
 }
 
-/** Waits until all copies are equal, and asks each node for each session. */
+/** Waits for convergence, then checks every session on every node. */
 export async function expectSessionsRight(
   cluster: BalancedCluster,
   shops: readonly OpenShop[],

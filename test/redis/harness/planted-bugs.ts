@@ -1,4 +1,7 @@
-/** A node loads this before its own code. It then has the bug that the file PLANTED_BUG names, if any. */
+/**
+ * Preloaded into a node before its own code. Activates the mutant that is named in the file at $MUTANT_FILE,
+ * if any.
+ */
 import { readFileSync } from "node:fs";
 import type * as LifeModule from "../../../node/redis/commands/command.ts";
 import type * as ExpiryModule from "../../../node/redis/commands/expire.ts";

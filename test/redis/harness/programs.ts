@@ -11,12 +11,12 @@ export interface Command {
   readonly env?: Readonly<Record<string, string>>;
 }
 
-/** A program of others that a test runs. */
+/** A third-party program that a test runs. */
 export class Program {
   readonly #child: ChildProcessWithoutNullStreams;
   readonly #ended: Promise<number | null>;
   #out = "";
-  /** The end of what it has complained of. */
+  /** The tail of its stderr. */
   errors = "";
 
   constructor({ words: [file, ...args], env }: Command, more: Command["env"] = {}) {
@@ -32,7 +32,7 @@ export class Program {
     this.#ended = new Promise((resolve) => this.#child.on("close", resolve));
   }
 
-  /** Ends its input, and returns all that it has printed. Throws if it fails. */
+  /** Writes `input`, closes stdin and returns the program's stdout. Throws if the program fails. */
   async output(input = ""): Promise<string> {
     this.#child.stdin.end(input);
     if ((await this.#ended) !== 0)
@@ -46,7 +46,7 @@ export class Program {
   }
 }
 
-/** The first block of code below this heading of the how-to page. */
+/** Returns the first code block under this heading of the how-to page. */
 export function exampleOf(heading: string): string {
   const page = readFileSync(`${ROOT}docs/how-to/redis-clients.md`, "utf8");
   const block = /```\w+\n([^]*?)```/.exec(page.split(`# ${heading}\n`)[1] ?? "")?.[1];

@@ -1,9 +1,9 @@
-/** With FULL_SIZE=true, runs have the size that docs/explanation/redis-tests.md reports. */
+/** Returns `full` if FULL_SIZE=true, which gives the sizes reported in docs/explanation/redis-tests.md. */
 export function sized(short: number, full: number): number {
   return process.env["FULL_SIZE"] === "true" ? full : short;
 }
 
-/** Prints a figure below the name of its test. */
+/** Prints a measurement under the test's title. */
 export function report(what: string, figures: unknown): void {
   process.stdout.write(`      ${what}: ${JSON.stringify(figures)}\n`);
 }

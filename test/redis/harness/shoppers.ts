@@ -5,7 +5,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import type { Redis } from "ioredis";
 import { forEachOf } from "../../../node/redis/commands/command.ts";
 
-/** A person who sees an error loads the page again after this time. */
+/** A user who sees an error reloads the page after this delay. */
 const AGAIN_MS = 3_000;
 const MAX_TRIES = 20;
 const MAX_REQUEST_MS = 90_000;
@@ -15,7 +15,10 @@ interface Page {
   readonly cookie: string;
 }
 
-/** The users of one shop. They log in, click and log out, and note what must never happen. */
+/**
+ * Simulates the users of one shop. They log in, click and log out, and count lost sessions and undone
+ * logouts.
+ */
 export class Shoppers {
   readonly counts = { logins: 0, requests: 0, failed: 0, failedAgain: 0, sessionsLost: 0, logoutsUndone: 0 };
   readonly #url: string;
@@ -26,12 +29,12 @@ export class Shoppers {
     this.#url = url;
   }
 
-  /** One user, from login to logout. `think` passes the time between two clicks. */
+  /** Runs one user from login to logout. `think` waits between two clicks. */
   async shop(think: () => Promise<unknown>): Promise<void> {
     const user = randomUUID();
     const { cookie } = await this.#load(`/login/${user}`, "");
     await think();
-    // Most clicks change nothing.
+    // Most clicks do not modify the session.
     const visited = Math.random() < 0.25 ? await this.#load("/visit", cookie) : undefined;
     await think();
     const named = await this.#load("/name", cookie);
@@ -43,7 +46,7 @@ export class Shoppers {
     this.counts.logins += 1;
   }
 
-  /** Counts the sessions of old cookies that this node still has. Call it when all users have logged out. */
+  /** Counts the logged-out sessions that this node still has. Call it after all users have logged out. */
   async lookForOldSessions(node: Redis): Promise<void> {
     await forEachOf(this.#oldCookies, async (cookie) => {
       const found = await node.exists(keyOf(cookie));
@@ -51,7 +54,7 @@ export class Shoppers {
     });
   }
 
-  /** Logs a user in, and returns the key of the session. */
+  /** Logs in a user who never logs out, and returns the session's key. */
   async stay(): Promise<string> {
     return keyOf((await this.#load("/login/ada", "")).cookie);
   }
@@ -85,7 +88,7 @@ export class Shoppers {
   }
 }
 
-/** Where Express, Django and Flask keep the session of a cookie. */
+/** Returns the key under which Express, Django or Flask stores the session for this cookie. */
 function keyOf(cookie: string): string {
   return cookie
     .replace(/^connect\.sid=s%3A([^.]+).*/, "sess:$1")

@@ -1,4 +1,4 @@
-/** Sends each line as a command, and prints a line for its answer. Tabs part the words. */
+/** Sends each input line as a command, with tab-separated arguments, and prints one line per reply. */
 import { text } from "node:stream/consumers";
 import { Redis } from "ioredis";
 import { createClient } from "redis";

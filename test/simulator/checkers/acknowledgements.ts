@@ -8,9 +8,9 @@ import { durableCopies, placeOfKey } from "./durable-copies.ts";
 import { checkNothingToDelete, type Promised } from "./reads.ts";
 
 /**
- * What must be true when an acknowledgement reaches the client. W nodes must have the write on stable
- * storage, or a write that replaced it. The context must cover exactly what it may. `promised` is for a
- * delete without a context: it is what the read of the acknowledged attempt had to find.
+ * Checks a write when its acknowledgement reaches the client. W nodes must have persisted the write or one
+ * that superseded it, and the returned context must cover exactly the expected dots. For a delete without a
+ * context, `guarantee` is what the implicit read of the acknowledged attempt had to find.
  */
 export function checkAcknowledgement(
   cluster: Cluster,
@@ -27,7 +27,7 @@ export function checkAcknowledgement(
   const wroteNothing = own.length === 0 && operation.kind === "delete";
   if (wroteNothing && promised !== undefined) checkNothingToDelete(cluster, { id, key, answered, promised });
   if (wroteNothing && isEmptyVectorClock(answered)) return;
-  // If a delete found only tombstones, these must be durable.
+  // If a delete found only tombstones, those tombstones must be durable.
   const isKeptIn = ({ coverage }: KeyRecord): boolean =>
     wroteNothing ? includes(coverage, answered) : own.some(({ dot }) => covers(coverage, dot));
   if (
@@ -40,20 +40,25 @@ export function checkAcknowledgement(
   for (const host of cluster.hosts) {
     const { data, hint } = durableCopies(host, key);
     const kept = [data, hint].filter((copy) => copy !== undefined && isKeptIn(copy));
-    // A clock that is behind stamps ends that have passed. The other nodes need not store such a value.
+    // A coordinator whose clock is behind assigns expiry times in the past. Other nodes need not store such a
+    // value.
     if (kept.some((copy) => copy !== undefined && cluster.ends.isOver(copy))) return;
     const known = kept.length > 0;
     const destroyedMs = cluster.destroyedMs(host.id);
     if (known || (destroyedMs !== undefined && destroyedMs >= operation.invokedMs)) copies += 1;
   }
-  // If there are fewer owners than W, all of them must have it. A recovered ring may have no more owners.
+  // After a lost majority, the recovered ring may have fewer than W owners. All of them must then have the
+  // write.
   const needed = Math.min(w, ...cluster.ownerSets(key).map(({ length }) => length));
   if (copies < needed) {
     cluster.violated("acknowledged_before_durable", `${id} of ${key}: ${copies} durable copies of w=${w}`);
   }
 }
 
-/** Whether no stand-in took part. Then W owners have acknowledged the write, by one plan. */
+/**
+ * Whether no fallback node took part, which means that W owners acknowledged the write under a single request
+ * plan.
+ */
 function isKeptByOwnersAlone(
   cluster: Cluster,
   { key, invokedMs }: WriteOperation,

@@ -11,24 +11,24 @@ export interface ComparisonFacts {
   host(node: NodeId): SimulatedHost;
   keys(): readonly string[];
   preferenceList(key: string): PreferenceList;
-  /** Whether rows or leaves on this node's disk were lost or damaged. */
+  /** Whether rows or Merkle leaves on this node's disk were lost or corrupted. */
   isSpoilt(node: NodeId): boolean;
   violated(kind: "compared_and_left", detail: string): void;
-  /** Two copies of a key were compared, and neither had everything that the other had. */
+  /** Called when an exchange compared two concurrent versions of a key. */
   concurrent(): void;
 }
 
 type Exchanged = Extract<CoreEvent, { kind: "anti_entropy_exchange_finished" }>;
 
 /**
- * Checks exchanges that report no remaining difference (the invariant of anti-entropy/exchange.ts). The node
- * that began the exchange must have on its disk everything that the peer's disk had at the beginning. Hints,
- * reads or a third owner would bring missing data later. So convergence alone does not prove that exchanges
- * work.
+ * Checks anti-entropy exchanges that report no remaining differences (the invariant of
+ * anti-entropy/exchange.ts): the initiator must have persisted everything that was on the peer's disk when
+ * the exchange started. Eventual convergence alone does not prove that exchanges work, because hints, read
+ * repair or a third owner would deliver the missing data later.
  */
 export class ComparisonLedger {
   readonly #facts: ComparisonFacts;
-  /** By host and place: what the row covered, and from when on, in order of time. */
+  /** The durable vector clocks of each row in chronological order, by node and row key. */
   readonly #durable = new Map<
     NodeId,
     Map<string, { readonly atMs: number; readonly coverage: VectorClock }[]>
@@ -38,7 +38,7 @@ export class ComparisonLedger {
     this.#facts = facts;
   }
 
-  /** These rows of data.db are on stable storage. */
+  /** Records rows that were durably committed to data.db. */
   dataDurable({ id }: SimulatedHost, changes: Changes, nowMs: number): void {
     const ofHost = this.#durable.get(id) ?? new Map<string, { atMs: number; coverage: VectorClock }[]>();
     this.#durable.set(id, ofHost);
@@ -79,5 +79,5 @@ export class ComparisonLedger {
   }
 }
 
-/** The duration comes from the node's own clock. This margin is larger than any drift that is simulated. */
+/** The duration is measured by the node's own clock. This margin exceeds any simulated drift. */
 const CLOCK_MARGIN = 1.01;

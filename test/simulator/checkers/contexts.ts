@@ -9,24 +9,28 @@ import { type KnownDot, nameOf } from "../workload/dot-registry.ts";
 import type { WriteOperation } from "../workload/history.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 
-/** Version, key id and tag come before the coverage (version/context.ts). */
+/** Checks that the causal contexts returned by reads and writes cover exactly the expected dots (I2). */
+
+
+/** The format version, key ID and MAC precede the vector clock (version/context.ts). */
 const CONTEXT_HEADER_BYTES = 18;
 
-/** What a context covers. Checking the tag is left to the cluster. */
+/** Decodes the vector clock of a context without verifying its signature. */
 export function coverageOf(context: Uint8Array): VectorClock {
   if (context.length === 0) return { vector: new Map(), loose: new Map() };
   return readVectorClock(new ByteReader(context.subarray(CONTEXT_HEADER_BYTES)));
 }
 
-/** Whether a context is sealed for this key of this cluster. */
+/** Whether the context has a valid signature for this key and cluster. */
 export function isSealedFor(key: string, context: Uint8Array, clusterId: string): boolean {
   const position = positionOf({ bucket: BUCKET, key: new TextEncoder().encode(key) }, simulatedHash);
   return openContext(context, { clusterId, position }, simulatedHash).ok;
 }
 
 /**
- * A read's context must cover what the read showed. Beyond that, it may cover only what a covered write had
- * seen. With one more dot, a later put with this context would remove a write that no client was shown.
+ * Checks the context of a read. It must cover every returned value, and otherwise only writes that a covered
+ * write superseded. With any additional dot, a later put with this context would discard a write that no
+ * client has read.
  */
 export function checkShownContext(
   cluster: Cluster,
@@ -41,7 +45,7 @@ export function checkShownContext(
     if (known.tombstone || shown.has(known.writeId) || isSuperseded(cluster, known, covered)) continue;
     if (cluster.ends.mayHaveEnded(known.writeId)) continue;
     const expires = cluster.history.write(known.writeId)?.ttlMs !== undefined;
-    // A node that has just started may have a wrong time, and hide a value.
+    // A node that has just started may have the wrong cluster time and treat the value as expired.
     if (expires && !cluster.ends.isTimeKnown) continue;
     const detail = `${key}: the read covers ${known.writeId} (${nameOf(known.dot)}) and did not show it`;
     cluster.violated(expires ? "expired_too_early" : "context_covers_too_much", detail);
@@ -54,8 +58,8 @@ export function checkShownContext(
 }
 
 /**
- * Whether another covered write replaced this one. Then the context of that write's author covered this one.
- * If a retry minted two dots for this write, either of them is enough.
+ * Whether another covered write superseded this one, that is, was sent with a context that covered it. If a
+ * retry allocated a second dot for this write, covering either dot is enough.
  */
 export function isSuperseded(
   { history, registry }: Cluster,
@@ -68,15 +72,16 @@ export function isSuperseded(
     if (writer === undefined || other === known) return false;
     const { seen } = writer;
     if (seen !== undefined) return twins.some(({ dot }) => covers(seen, dot));
-    // A delete without a context reads in each attempt, under one dot. So it may have read anything from
-    // before its end.
+    // A delete without a context reads again in every attempt but keeps one dot, so it may have read anything
+    // that was written before it settled.
     const untilMs = Math.max(writer.overMs, other.firstSeenMs);
     return other.writeId !== known.writeId && twins.some(({ firstSeenMs }) => firstSeenMs <= untilMs);
   });
 }
 
 /**
- * A write's context must cover what the client's context covered, and the write's own dot, and nothing else.
+ * Checks the context returned for a write: it must cover the client's context and the write's own dot, and
+ * nothing else.
  */
 export function checkWrittenContext(cluster: Cluster, operation: WriteOperation): void {
   const { registry } = cluster;

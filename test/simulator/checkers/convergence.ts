@@ -11,14 +11,14 @@ import { hintOwners, hintsLeft } from "./hints.ts";
 import { soundRecord } from "./sound-record.ts";
 
 /**
- * I4, checked on the disks. Every owner of a key must have the same bytes, and no node may have a copy for
- * another node. Every Merkle tree must be the sum of its rows, so that equal rows mean equal roots. All this
- * must happen without reads.
+ * Checks convergence (I4) directly on the disks. All owners of a key must store the same bytes, and no node
+ * may hold data for another node. Every Merkle tree must match its rows, so that equal rows imply equal
+ * roots. The cluster must reach this state without client reads.
  */
 
-/** Why the cluster has not converged. Undefined if it has. */
+/** Returns why the cluster has not converged, or undefined if it has. */
 export function divergence(cluster: Cluster): string | undefined {
-  // A node without a ring cannot know with which nodes to compare, and no read needs its vote.
+  // A node without a ring cannot know which peers to recover from, and no read quorum depends on it.
   const recovering = cluster.hosts.find(
     ({ node }) => node?.recovery.isRecovering === true && node.ring.current() !== undefined,
   );
@@ -37,8 +37,9 @@ export function divergence(cluster: Cluster): string | undefined {
 }
 
 /**
- * A change that has begun must end, and every running node with a ring must learn of that. Departed nodes
- * must be released too. That is one more epoch, and an interrupted proposal may be decided in its place.
+ * A membership change must finish, and every running node that has a ring must learn of the result. Departed
+ * nodes must also be released, which takes one more epoch, and an interrupted proposal may be decided in that
+ * epoch instead.
  */
 function ringLeft(cluster: Cluster): string | undefined {
   const [latest, behind] = cluster.servedRings();
@@ -53,8 +54,8 @@ function ringLeft(cluster: Cluster): string | undefined {
 }
 
 /**
- * A node that lost its ring store must be listed with its new one. If half of the voters lost theirs, only a
- * person can recover the ring, so then this is not checked.
+ * A node that lost its ring store must be listed in the ring with its new one. The check is skipped if half
+ * of the voters lost theirs, because only an administrator can recover the ring then.
  */
 function notAdmitted(cluster: Cluster): string | undefined {
   const ring = cluster.servedRings()[0]?.node?.ring.current();
@@ -68,9 +69,9 @@ function notAdmitted(cluster: Cluster): string | undefined {
 }
 
 /**
- * What was wrong with the tree of each file when it was last checked. The tree stays wrong while the file is
- * not written. This saves work, because a rotten leaf waits for the scrub through hundreds of checks. A
- * correct tree is always checked again.
+ * Caches the last inconsistency found in each file's Merkle tree, which remains until the file is written
+ * again. This saves work because a corrupt leaf can survive hundreds of checks before the scrub repairs it. A
+ * consistent tree is always checked again.
  */
 const knownWrong = new WeakMap<DatabaseFile, { readonly revision: number; readonly wrong: string }>();
 
@@ -86,7 +87,7 @@ function wrongTree({ hosts }: Cluster): string | undefined {
   return undefined;
 }
 
-/** The first difference between owners' copies of a key. */
+/** Describes the first difference between the replicas of any key. */
 export function differenceOfOwners(cluster: Cluster): string | undefined {
   for (const key of cluster.keys) {
     const difference = differenceOf(cluster, key);
@@ -99,7 +100,7 @@ function differenceOf(cluster: Cluster, key: string): string | undefined {
   const { owners } = cluster.preferenceList(key);
   const place = placeOfKey(key);
   const copies = cluster.hosts.map((host) => ({ host, copy: copyIn(cluster, host, place) }));
-  // A rotten copy counts too, because its node must still remove it.
+  // A corrupt row counts too, because its node still has to delete it.
   const stray = cluster.hosts.find(({ id, disk }) => disk.data.rows.has(place) && !owners.includes(id));
   if (stray !== undefined) return `${stray.id.slice(-2)} has ${key} among its own and is no owner`;
   const first = copies.find(({ copy }) => copy !== undefined);
@@ -111,8 +112,8 @@ function differenceOf(cluster: Cluster, key: string): string | undefined {
 }
 
 /**
- * The bytes of a sound copy. A rotten copy counts as missing, because no other node may have a sound one. So
- * does one that has ended: nodes do not remove it in the same moment.
+ * Returns the bytes of a valid replica. A corrupt row counts as missing because no node may have a valid one
+ * left. So does a purgeable record, because nodes do not purge it at the same moment.
  */
 function copyIn({ ends }: Cluster, host: SimulatedHost, place: string): Uint8Array | undefined {
   const row = host.disk.data.rows.get(place);
@@ -125,9 +126,7 @@ function equal(left: Uint8Array | undefined, right: Uint8Array | undefined): boo
   return compareBytes(left, right) === 0;
 }
 
-/**
- * Finds a leaf that is not the XOR of the digests of its rows, or a block that is not the sum of its leaves.
- */
+/** Finds a leaf that is not the XOR of its rows' digests, or a block whose root does not match its leaves. */
 export function wrongLeaf(file: DatabaseFile): string | undefined {
   const tree = new TreeReader(treeOnDisk(file));
   const expected = new Map<number, { hash: Uint8Array; keys: number }>();

@@ -3,12 +3,12 @@ import type { ViolationKind } from "../violation.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 
 /**
- * Checks failure detection from outside. It knows what a process really heard, on a clock that stops while
- * the process is paused.
+ * Checks failure detection against the messages that each process actually received. Time is measured on a
+ * clock that stops while the process is paused.
  *
- * A node may believe a silent peer down only if its own process was running during that silence. If the node
- * asks the peer something and gets no answer, it must soon believe the peer down. If it asks nothing, this
- * may take a little longer.
+ * A node may mark an unresponsive peer down only if its own process was running during the timeout. It must
+ * mark the peer down soon after a request gets no response, and may take slightly longer if it sends no
+ * requests.
  */
 export class ConvictionChecker {
   readonly #violated: (kind: ViolationKind, detail: string) => void;
@@ -18,7 +18,7 @@ export class ConvictionChecker {
     this.#violated = violated;
   }
 
-  /** A message of `peer`, or the connection to it, has reached the host's process. */
+  /** Records that the host's process received a message from `peer` or connected to it. */
   heard(host: SimulatedHost, peer: NodeId): void {
     const link = this.#link(host, peer);
     link.heardMs = host.runningMs;
@@ -34,7 +34,10 @@ export class ConvictionChecker {
     this.#violated("convicted_too_early", detail);
   }
 
-  /** The host asks the peer something, or only pings it: a good moment to check what the host believes. */
+  /**
+   * Called when the host sends the peer a request or a ping, which is a convenient time to check the peer's
+   * status.
+   */
   asks(host: SimulatedHost, peer: NodeId): void {
     const askedMs = (this.#link(host, peer).askedMs ??= host.runningMs);
     const silentMs = this.#silentMs(host, peer);
@@ -59,23 +62,24 @@ export class ConvictionChecker {
   }
 }
 
-/** What a host has had from one peer. Times are running times of the host's process. */
+/** A host's traffic with one peer. Times are in the running time of the host's process. */
 interface Link {
-  /** When it last read something from the peer. */
+  /** When the host last received a message from the peer. */
   heardMs: number | undefined;
-  /** How often it had been paused at that time. */
+  /** The host's pause count at that time. */
   pausesWhenHeard: number;
-  /** When it first asked the peer something after that. */
+  /** When the host sent the peer its first request after that. */
   askedMs: number | undefined;
 }
 
 /**
- * The promise is 600 ms, or four ticks. A tick that a short pause delayed still counts as one of the four.
+ * The documented timeout is 600 ms, or four ticks. A tick that was delayed by a short pause still counts as
+ * one of the four.
  */
 const MIN_SILENCE_MS = 350;
-/** The time that each further pause takes from this minimum. */
+/** Each additional pause reduces the minimum by this much. */
 const TICK_MS = 200;
-/** 2 s without traffic, then at most 0.8 s of suspicion, each rounded up to a tick. */
+/** 2 s without traffic plus at most 0.8 s of suspicion, each rounded up to a tick. */
 const MAX_SILENCE_MS = 3_500;
-/** These 0.8 s, and the same again for stalls, because ticks during a stall do not count. */
+/** The 0.8 s of suspicion, doubled to allow for stalls, during which ticks do not count. */
 const MAX_UNANSWERED_MS = 1_600;

@@ -9,18 +9,18 @@ export interface DropFacts {
   host(node: NodeId): SimulatedHost;
   hasLost(node: NodeId): boolean;
   /**
-   * The nodes that get writes of this place, by each ring that matters. These are the rings that the node
-   * serves or served until a moment ago, and the rings that other nodes serve.
+   * Returns the nodes that receive writes for this row under each relevant ring: the node's current and
+   * recent rings, and the active rings of the other nodes.
    */
   ownersFor(dropper: NodeId, place: string): readonly (readonly NodeId[])[];
   violated(kind: "dropped_too_early", detail: string): void;
 }
 
 /**
- * Checks rows that disappear from a disk. Such a row was sealed or misplaced. So every owner, before and
- * after a change in progress, must durably have everything that the row held. Anti-entropy would later repair
- * an owner that lacks something, so this must be checked at once. It also finds a node that removes its own
- * row without a seal, because that node then lacks it.
+ * Checks rows that are deleted from a disk. Only purged or misplaced rows may be deleted, so every owner,
+ * both before and after any membership change in progress, must have persisted everything that the row
+ * contained. The check runs immediately because anti-entropy would later hide the error. It also detects an
+ * owner that deletes its own row without tombstone GC, since that owner then lacks the data.
  */
 export class DropLedger {
   readonly #facts: DropFacts;
@@ -29,7 +29,7 @@ export class DropLedger {
     this.#facts = facts;
   }
 
-  /** Call this before the file has the rows. */
+  /** Must be called before the changes are applied to the file. */
   dataDurable({ id, disk }: SimulatedHost, changes: Changes): void {
     for (const [place, row] of changes) {
       const before = disk.data.rows.get(place);
@@ -43,7 +43,7 @@ export class DropLedger {
     const has = (node: NodeId): boolean => {
       if (hasLost(node)) return true;
       const { disk, forgotten } = host(node);
-      // The file still has the removed row until this returns.
+      // The file still contains the deleted row until this call returns.
       const copy = node === dropper ? emptyVectorClock : coverageIn(disk.data.rows.get(place));
       return includes(join(copy, forgotten.get(place) ?? emptyVectorClock), dropped);
     };

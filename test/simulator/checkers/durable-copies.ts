@@ -7,11 +7,14 @@ import { simulatedHash } from "../world/simulated-hash.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { soundRecord } from "./sound-record.ts";
 
+/** Reads replicas and hints directly from the simulated disks. */
+
+
 const places = new Map<string, string>();
 
 /**
- * The copies of a key that are on stable storage now and match their checksum. Every node's own copy also
- * covers what was forgotten.
+ * Returns the host's durable replica and hint for a key, ignoring rows with a bad checksum. The replica's
+ * vector clock is extended to cover everything that has been purged.
  */
 export function durableCopies(
   host: SimulatedHost,
@@ -30,7 +33,7 @@ function soundCopy(file: DatabaseFile, key: string): KeyRecord | undefined {
   return row === undefined ? undefined : soundRecord(row);
 }
 
-/** Everything that all nodes together still know of a key, from owners' copies and hints. */
+/** Merges all replicas and hints of a key on all nodes. */
 export function unionOfCopies(hosts: readonly SimulatedHost[], key: string): KeyRecord | undefined {
   let union: KeyRecord | undefined;
   for (const { disk } of hosts) {

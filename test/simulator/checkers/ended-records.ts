@@ -26,9 +26,10 @@ export interface EndFacts {
 }
 
 /**
- * Records that the clock removes. From `forgetAt` on, no disk needs the record, so all other checks count it
- * as known to every node (durable-copies.ts). At that time, no disk may hold a value that the record has
- * replaced and that is still shown. A later renewal of its own value may be elsewhere.
+ * Checks records that the expiry sweep purges. Once a record is purgeable, no disk needs to store it, so the
+ * other checkers treat it as present on every node (durable-copies.ts). At that time, no disk may hold a
+ * visible value that the record superseded. A later renewal of the record's own value may still exist
+ * elsewhere.
  */
 export class EndLedger {
   readonly #facts: EndFacts;
@@ -40,12 +41,12 @@ export class EndLedger {
     this.#facts = facts;
   }
 
-  /** The time on which the nodes should agree. */
+  /** The cluster time that the nodes should agree on. */
   get timeMs(): number {
     return medianTimeMs(this.#facts.hosts(), this.#facts.nowMs());
   }
 
-  /** False if half of the wall clocks were moved. Then nothing is promised about what expires. */
+  /** False once half of the wall clocks have jumped, after which expiry guarantees do not apply. */
   get isTimeSound(): boolean {
     const hosts = this.#facts.hosts();
     const moved = hosts.filter(isWrong);
@@ -55,8 +56,8 @@ export class EndLedger {
   }
 
   /**
-   * Whether also all running nodes have heard enough clocks. A node that starts has only its own. While
-   * others are away or not connected yet, half of the clocks that it hears can be wrong.
+   * Whether, in addition, every running node has sampled enough clocks. A node starts with only its own, and
+   * while other nodes are down or not yet connected, half of the clocks that it samples can be wrong.
    */
   get isTimeKnown(): boolean {
     const running = this.#facts.hosts().flatMap((host) => (host.node === undefined ? [] : host));
@@ -72,15 +73,16 @@ export class EndLedger {
   }
 
   /**
-   * Whether what this write left may have ended by now. A delete ends with the values that it has replaced.
-   * If the clocks are wrong, that can be at once, before `look` finds it.
+   * Whether the result of this write may have expired by now. A delete expires with the values that it
+   * superseded, which can happen immediately, before `poll` notices, if the clocks are wrong.
    */
   mayHaveEnded(writeId: string): boolean {
     const write = this.#facts.write(writeId);
     if (write?.kind === "delete") return this.#facts.expires() && !this.isTimeSound;
     if (write?.ttlMs === undefined) return false;
     const { expiresAtMs, invokedMs, ttlMs } = write;
-    // Without an answer, nobody knows by which clock the expiry was set. A node that starts has only its own.
+    // Without a response it is unknown which clock set the expiry time, and a node that has just started uses
+    // only its own.
     const isOver =
       expiresAtMs === undefined
         ? invokedMs + ttlMs <= this.#facts.nowMs() + MAX_TIME_ERROR_MS || this.#facts.hosts().some(isWrong)
@@ -92,12 +94,14 @@ export class EndLedger {
     return this.#ended.get(place)?.coverage ?? emptyVectorClock;
   }
 
-  /** The writes that were there when their record ended. */
+  /** The IDs of the writes that were in the record when it became purgeable. */
   writesAt(place: string): ReadonlySet<string> {
     return this.#ended.get(place)?.writes ?? new Set();
   }
 
-  /** Call this often. It looks at all disks once a second, long before a node removes what has ended. */
+  /**
+   * Call this frequently. It scans all disks once per second, long before a node purges an expired record.
+   */
   look(): void {
     const nowMs = this.#facts.nowMs();
     if (nowMs - this.#lookedMs < LOOK_MS) return;
@@ -137,31 +141,31 @@ export class EndLedger {
         lifetime.expiresAtMs > endedMs &&
         covers(record.coverage, dot) &&
         !record.siblings.some((own) => sameDot(own.dot, dot)) &&
-        // If a client sent a write twice, it may have two dots, each with its own end.
+        // A retried write may have two dots, each with its own expiry time.
         !this.#facts.wasRetried(requestId),
     );
     return value && `${value.requestId} (${nameOf(value.dot)})`;
   }
 }
 
-/** Whether the wall clock of this host has jumped. */
+/** Whether this host's wall clock has jumped. */
 export function isWrong({ quartz }: SimulatedHost): boolean {
   return Math.abs(quartz.wallOffsetMs) > MAX_WALL_ERROR_MS;
 }
 
 const LOOK_MS = 1_000;
-/** No clock begins with a larger error (cluster.ts). */
+/** The maximum initial offset of a wall clock (cluster.ts). */
 const MAX_WALL_ERROR_MS = 5_000;
-/** Two nodes may disagree by this about the time. Messages that tell it can be late. */
+/** The maximum difference in cluster time between two nodes, given that clock samples can be delayed. */
 export const MAX_TIME_ERROR_MS = 10_000;
 
-/** From now on, no disk needs to have this. */
+/** Records that no disk needs to store the writes covered by this vector clock anymore. */
 export function forgetEverywhere(hosts: readonly SimulatedHost[], place: string, coverage: VectorClock): void {
   for (const { forgotten } of hosts)
     forgotten.set(place, join(forgotten.get(place) ?? emptyVectorClock, coverage));
 }
 
-/** The time on which the nodes should agree: the lower median of all wall clocks. */
+/** Computes the cluster time that the nodes should agree on: the lower median of all wall clocks. */
 function medianTimeMs(hosts: readonly SimulatedHost[], nowMs: number): number {
   const offsets = hosts.map(({ quartz }) => quartz.wallOffsetMs).sort((a, b) => a - b);
   return WALL_ORIGIN_MS + nowMs + offsets[(offsets.length - 1) >> 1]!;

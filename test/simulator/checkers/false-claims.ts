@@ -5,11 +5,13 @@ import type { Incarnation } from "../world/incarnation.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 
 /**
- * No single node's claim makes another node stop serving or quarantine its data. A node may do so only if its
- * own databases were replaced or its own metadata is corrupt. A corrupt or lost row is no excuse.
+ * Checks that a single node's false claim never makes another node stop serving or quarantine its data. A
+ * node may do that only if its own databases were replaced or its own metadata is corrupt, and not because of
+ * a corrupt or lost row.
  *
- * A node that is joining or has lost its ring has no standing of its own, and follows the GC clock of a single
- * peer until it reaches another. It may stop serving because of a false one, but must still keep its data.
+ * A node that is joining or has lost its ring has no reference of its own, so it follows the GC epoch of a
+ * single peer until it reaches a second one. A false epoch may make it stop serving, but it must still keep
+ * its data.
  */
 export class ClaimChecker {
   readonly #violated: (detail: string) => void;
@@ -18,14 +20,17 @@ export class ClaimChecker {
   readonly #falseAcknowledgements = new Set<NodeId>();
   readonly #mayFollowFalseClock = new Set<NodeId>();
   readonly #misled = new Set<NodeId>();
-  /** For each process, how often each peer has sent it the acknowledgements that the peer remembers. */
+  /**
+   * For each incarnation, how many times each peer has sent it the acknowledgements that the peer has on
+   * record.
+   */
   readonly #contacts = new WeakMap<Incarnation, Map<NodeId, number>>();
 
   constructor(violated: (detail: string) => void) {
     this.#violated = violated;
   }
 
-  /** A database of this node was replaced or has lost its identity. */
+  /** Records that one of this node's databases was replaced or lost its identity. */
   mayBeStale(node: NodeId): void {
     this.#mayBeStale.add(node);
   }
@@ -38,7 +43,7 @@ export class ClaimChecker {
     this.#falseAcknowledgements.add(node);
   }
 
-  /** Call it at every event of the host. */
+  /** Must be called on every event of the host. */
   check({ id, node, quarantines }: SimulatedHost, hasLostRing: boolean): void {
     if (node === undefined || this.#mayBeStale.has(id) || this.#falseClocks.has(id)) return;
     if (quarantines > 0) return this.#violated(`${id.slice(-2)} is intact and has quarantined its data`);
@@ -56,9 +61,9 @@ export class ClaimChecker {
   }
 
   /**
-   * True if the host may have just received false acknowledgements at its first contact with their sender. It
-   * cannot refute those, because the sender may be the only other node that stored a write. It then compares
-   * its data with the other replicas, which discards nothing.
+   * Whether the host may have just received false acknowledgements on first contact with their sender. It
+   * cannot refute them, because the sender may be the only other node that stored a write, so it recovers
+   * from its peer replicas, which discards nothing.
    */
   excusesRecovery({ id, incarnation }: SimulatedHost, reason: LossReason): boolean {
     if (reason === "restarted") return this.#misled.has(id);

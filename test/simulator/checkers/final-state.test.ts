@@ -17,7 +17,7 @@ const upTo = (n: number): VectorClock => ({
   loose: new Map(),
 });
 
-/** The n-th write of the only actor. It was acknowledged. */
+/** Creates the n-th write of the only actor, acknowledged by default. */
 function write(n: number, change: Partial<WriteOperation> = {}): WriteOperation {
   const base = { key: "k", invokedMs: n, overMs: n, seen: upTo(0), saw: [], attempts: 1, answered: upTo(n) };
   const asked = new Set<never>();

@@ -7,19 +7,19 @@ import type { Violation } from "../violation.ts";
 import { unionOfCopies } from "./durable-copies.ts";
 
 /**
- * Compares what is left at the end with what clients were told. What is left of a key is the merge of all its
- * copies on all disks. These are pure functions of history and record, so made-up histories can test them
- * (final-state.test.ts).
+ * Compares the final state of each key, which is the merge of its replicas and hints on all disks, with the
+ * responses that clients received. The checks are pure functions of the history and the record, so they can
+ * be tested with synthetic histories (final-state.test.ts).
  */
 export interface FinalState {
   readonly key: string;
-  /** Undefined if no copy is left. */
+  /** Undefined if no node stores the key. */
   readonly record: KeyRecord | undefined;
   readonly history: Pick<History, "writesOf">;
   readonly registry: Pick<DotRegistry, "dotsOf">;
-  /** Writes that were there until they were forgotten. */
+  /** The IDs of writes that were present until they were purged. */
   readonly sealed?: ReadonlySet<string>;
-  /** Cluster time. A value that has expired by itself harms nobody. */
+  /** Cluster time. A superseded value that has expired by then is harmless. */
   readonly nowMs?: number;
 }
 
@@ -39,8 +39,8 @@ export function checkFinalStates(cluster: Cluster): void {
 }
 
 /**
- * A value that is left lives at least until the expiry that a client was told. A write that was sent again
- * can have two dots. It is shown as long as one of them lives.
+ * Checks that every remaining value lives at least until the expiry time that was returned to a client. A
+ * retried write can have two dots and stays visible as long as either of them is live.
  */
 function shortenedLives({ key, record, history }: FinalState): Found[] {
   const endsMs = new Map<string, number>();
@@ -55,8 +55,8 @@ function shortenedLives({ key, record, history }: FinalState): Found[] {
 }
 
 /**
- * I1: from each acknowledged write, a chain must lead to a write that is still present. Each write in it saw
- * the one before.
+ * I1: every acknowledged write must lead to a write that is still present, through a chain in which each
+ * write observed the previous one.
  */
 export function lostWrites({ key, record, history, registry, sealed = new Set() }: FinalState): Found[] {
   const writes = history.writesOf(key);
@@ -64,8 +64,8 @@ export function lostWrites({ key, record, history, registry, sealed = new Set() 
   const supersededBy = supersessions(writes, registry);
   const found: Found[] = [];
   for (const write of writes) {
-    // A delete that found nothing, or only tombstones, wrote nothing. Then its answer covers none of its own
-    // dots. An earlier attempt may have minted a dot, and that dot may be lost.
+    // A delete that found nothing, or only tombstones, wrote nothing, so its returned context covers none of
+    // its own dots. An earlier attempt may have allocated a dot, which is allowed to be lost.
     const { answered } = write;
     const own = registry.dotsOf(write.id);
     const nothingWritten =
@@ -80,8 +80,8 @@ export function lostWrites({ key, record, history, registry, sealed = new Set() 
 }
 
 /**
- * For each write: the writes whose authors had been shown it. Clients are not shown deletes. So the context
- * of a later write says whether its author knew of a delete.
+ * Maps each write to the writes whose clients had observed it. Reads do not return deletes, so the context of
+ * a later write determines whether its client had observed a delete.
  */
 function supersessions(
   writes: readonly WriteOperation[],
@@ -101,8 +101,9 @@ function supersessions(
       for (const { id } of deletes)
         if (registry.dotsOf(id).some(({ dot }) => covers(seen, dot))) add(id, write);
     } else if (registry.dotsOf(write.id).length > 0) {
-      // A delete without a context may have seen every write that began before it was acknowledged, and no
-      // later one. If it never was, a paused node may still carry it out after its client has given up.
+      // A delete without a context may have observed any write that started before it was acknowledged, but
+      // no later one. If it was never acknowledged, a paused node may still apply it after the client has
+      // given up.
       const wroteMs = registry.dotsOf(write.id).map(({ firstSeenMs }) => firstSeenMs);
       const untilMs = write.answeredMs ?? Math.max(write.overMs, ...wroteMs);
       for (const other of writes) if (other !== write && other.invokedMs <= untilMs) add(other.id, write);
@@ -129,9 +130,8 @@ function reachesAny(
 }
 
 /**
- * I3, I7: a value must not be left beside a write that saw it. This holds if that write was acknowledged or
- * is still present. Its author may have been shown the value itself, or a write that saw the value, and so
- * on.
+ * I3, I7: a value must not survive a write that observed it, provided that this write was acknowledged or is
+ * still present. The write may have observed the value directly or through a chain of other writes.
  */
 export function resurrectedWrites({ key, record, history, nowMs = 0 }: FinalState): Found[] {
   if (record === undefined) return [];
@@ -147,7 +147,7 @@ export function resurrectedWrites({ key, record, history, nowMs = 0 }: FinalStat
     for (const write of history.writesOf(key)) {
       if (write.id === sibling.requestId || !(write.outcome === "ok" || alive.has(write.id))) continue;
       const sawDot = write.seen !== undefined && covers(write.seen, sibling.dot);
-      // What counts is when the value itself was read, perhaps by an earlier author of the chain.
+      // What matters is when the value itself was read, possibly by an earlier writer in the chain.
       const chain = shownTo.get(write.id)!;
       const sawValue = readers.some(({ id }) => id === write.id || chain.has(id));
       if (!sawDot && !sawValue) continue;
@@ -165,8 +165,8 @@ export function resurrectedWrites({ key, record, history, nowMs = 0 }: FinalStat
 }
 
 /**
- * A write that its client retried may have two dots. Another client that saw one of them early may not have
- * seen the other. Then the other one stays. But a client that reads the write after its answer replaces both.
+ * A retried write may have two dots. A client that read it early may have observed only one of them, in which
+ * case the other survives. A client that reads it after it was acknowledged supersedes both.
  */
 function mayHaveOtherDot(shown: WriteOperation | undefined, { seen, readMs }: WriteOperation): boolean {
   if (shown === undefined || shown.attempts === 1) return false;
@@ -176,9 +176,7 @@ function mayHaveOtherDot(shown: WriteOperation | undefined, { seen, readMs }: Wr
   return !includes(seen, answered);
 }
 
-/**
- * For each write: all writes that its author had been shown, directly or through the authors of those writes.
- */
+/** Maps each write to the transitive closure of the writes that its client had observed. */
 function chainsOf(writes: readonly WriteOperation[]): Map<string, ReadonlySet<string>> {
   const saw = new Map(writes.map((write) => [write.id, write.saw]));
   return new Map(

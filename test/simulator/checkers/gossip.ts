@@ -3,12 +3,12 @@ import { compareStamps, type Stamp, stampOf } from "../../../node/core/membershi
 import type { Violation } from "../violation.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 
-/** Checks gossip from outside: a process may replace what it knows of a node only by something later. */
+/** Checks that a process only ever replaces its gossip entry for a node with a newer version. */
 export class GossipLedger {
-  /** By process and node: the latest stamp that the process has known. */
+  /** The latest version that each incarnation has had for each node. */
   readonly #known = new Map<string, Stamp>();
 
-  /** Looks at what the host's process knows now. Returns what is wrong with that. */
+  /** Inspects the host's current gossip entries and returns a violation if one has regressed. */
   look(host: SimulatedHost, nodes: readonly NodeId[]): Omit<Violation, "atMs"> | undefined {
     for (const node of nodes) {
       const entry = host.node?.membership.view(node).entry;
@@ -26,7 +26,7 @@ export class GossipLedger {
   }
 }
 
-/** Finds a node that does not know another node's current process. Undefined if all nodes know all others. */
+/** Finds a node that does not know another node's current incarnation. Returns undefined if there is none. */
 export function notHeardOf(hosts: readonly SimulatedHost[]): string | undefined {
   for (const host of hosts) {
     for (const other of hosts) {

@@ -9,32 +9,32 @@ import { soundRecord } from "./sound-record.ts";
 
 export interface HintFacts {
   host(node: NodeId): SimulatedHost;
-  /** Whether this node's disk has lost copies. */
+  /** Whether this node's disk has lost data. */
   hasLost(node: NodeId): boolean;
   /**
-   * The owners of the place, by each ring that this node served lately. If a change moves the place, a ring
-   * has two sets: those before and after. Empty if the ring never changes.
+   * Returns the row's owners under each ring that was recently active on this node. A ring has two owner
+   * sets, before and after, if a membership change moves the row. Empty if the ring never changes.
    */
   setsLately(keeper: NodeId, place: string): readonly (readonly (readonly NodeId[])[])[];
-  /** Whether no node needs to store this record (ended-records.ts). */
+  /** Whether no node needs to store this record anymore (ended-records.ts). */
   isOver(record: KeyRecord): boolean;
   violated(kind: "hint_lost", detail: string): void;
 }
 
 /**
- * I5: hints are delivered or kept. When a keeper durably removes an owner from a hint, that owner's disk must
- * have everything that the hint held. A marker stands for everything that the keeper's own data held at that
- * time.
+ * I5: a hint is retained until it is delivered. When a node durably removes an owner from a hint, that owner
+ * must have persisted everything that the hint contained. A hint marker stands for the holder's own replica
+ * at that time.
  *
- * If a change moves the place, the nodes that gain it must have all this too. If the removed node is no
- * longer an owner, all current owners must have it. Anti-entropy would later repair a lost hint, so this must
- * be checked at once.
+ * If a membership change moves the row, its new owners must have the data too, and if the removed node is no
+ * longer an owner, all current owners must. The check runs immediately because anti-entropy would later hide
+ * a lost hint.
  */
 export class HintLedger {
   readonly #facts: HintFacts;
-  /** By place: when a copy for other nodes was last removed. */
+  /** When a hint with a payload was last deleted, by row key. */
   readonly #removedMs = new Map<string, number>();
-  /** By host: the rows that its latest commit of data.db changed, as they were before. */
+  /** For each node, the previous values of the rows that its last data.db commit changed. */
   readonly #lastCommit = new Map<NodeId, { atMs: number; before: Map<string, StoredRow | undefined> }>();
   readonly #committingMs = new Map<NodeId, number>();
 
@@ -42,18 +42,18 @@ export class HintLedger {
     this.#facts = facts;
   }
 
-  /** A commit of either database begins at this host. */
+  /** Called when a commit to either database starts on this host. */
   committing({ id }: SimulatedHost, nowMs: number): void {
     this.#committingMs.set(id, nowMs);
   }
 
-  /** Call this before the file has the rows. */
+  /** Must be called before the changes are applied to data.db. */
   dataDurable({ id, disk }: SimulatedHost, changes: Changes, nowMs: number): void {
     const before = new Map([...changes.keys()].map((place) => [place, disk.data.rows.get(place)]));
     this.#lastCommit.set(id, { atMs: nowMs, before });
   }
 
-  /** The same for hints.db. */
+  /** Must be called before the changes are applied to hints.db. */
   hintsDurable(keeper: SimulatedHost, changes: Changes, nowMs: number): void {
     for (const [place, row] of changes) {
       const before = keeper.disk.hints.rows.get(place);
@@ -67,7 +67,7 @@ export class HintLedger {
     }
   }
 
-  /** Whether a stand-in had a hint at this place that was removed since then. */
+  /** Whether a fallback node has deleted a hint for this row since the given time. */
   removedSince(place: string, sinceMs: number): boolean {
     return (this.#removedMs.get(place) ?? -1) >= sinceMs;
   }
@@ -96,8 +96,9 @@ export class HintLedger {
   }
 
   /**
-   * What the keeper's data held before the batch that removed the owner. This hint does not owe what the same
-   * batch wrote later. A batch commits its data, and immediately after that its hints.
+   * Returns the holder's replica as it was before the batch that removed the owner, because the hint is not
+   * responsible for later writes in the same batch. A batch commits data.db first and hints.db immediately
+   * afterwards.
    */
   #ownCopy(keeper: SimulatedHost, place: string): KeyRecord | undefined {
     const last = this.#lastCommit.get(keeper.id);
@@ -117,15 +118,15 @@ function mustHave(
   return after.includes(owner) ? [owner] : [...before, ...after];
 }
 
-/** The longest time between two commits of one job. A new job begins later. */
+/** The maximum gap between two commits of the same job. A new job starts later than this. */
 const SAME_BATCH_MS = 1e-4;
 
-/** The number of hints that can be delivered. Rotten ones stay where they are. */
+/** Counts the deliverable hints. Corrupt hints are never delivered and do not count. */
 export function hintsLeft(host: SimulatedHost): number {
   return deliverableHints(host).length;
 }
 
-/** The owners of the deliverable hints: the ends of their ids, each once. */
+/** Returns the distinct short IDs of the owners that have deliverable hints on this host. */
 export function hintOwners(host: SimulatedHost): readonly string[] {
   return [
     ...new Set(deliverableHints(host).flatMap(({ hintFor }) => hintFor.map((id) => id.slice(-2)))),

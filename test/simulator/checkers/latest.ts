@@ -1,11 +1,14 @@
 import type { KeyRecord } from "../../../node/core/version/record.ts";
 import { nameOf } from "../workload/dot-registry.ts";
 
-/** The bucket that shows the latest value. Only phases/latest.ts uses it. */
+/** The last-write-wins bucket that phases/latest.ts configures. */
 export const LATEST_BUCKET = "latest";
 const MAX_SIBLINGS = 4;
 
-/** A write that a node coordinates leaves four siblings at most. Merges may leave more. */
+/**
+ * Checks that a coordinated write to the last-write-wins bucket leaves at most four siblings. Merges may
+ * leave more.
+ */
 export class PileLedger {
   readonly #stored = new Set<string>();
   readonly #violated: (detail: string) => void;
@@ -14,7 +17,10 @@ export class PileLedger {
     this.#violated = violated;
   }
 
-  /** A node writes this record. If a dot in it is new to all nodes, the node has just coordinated it. */
+  /**
+   * Called when a node writes a record. A dot that no node has stored before means that this node just
+   * coordinated the write.
+   */
   wrote({ bucket, siblings }: KeyRecord): void {
     if (utf8.decode(bucket) !== LATEST_BUCKET) return;
     const dots = siblings.map(({ dot }) => nameOf(dot));

@@ -5,7 +5,6 @@ import type { KnownDot } from "../workload/dot-registry.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { durableCopies } from "./durable-copies.ts";
 
-/** What the ledger needs to know of the cluster. */
 export interface LossFacts {
   hosts(): readonly SimulatedHost[];
   host(node: NodeId): SimulatedHost;
@@ -13,38 +12,42 @@ export interface LossFacts {
   dotsOf(key: string): readonly KnownDot[];
   preferenceList(key: string): PreferenceList;
   hasLost(node: NodeId): boolean;
-  /** The digest of the latest ring that is served. In another ring, the lost keys have other owners. */
+  /** The hash of the latest active ring. Under a different ring, the lost keys have different owners. */
   ringNow(): string;
-  /** Whether all nodes were up, connected and undisturbed for this long. */
+  /** Whether all nodes have been up, connected and free of disruptions for this long. */
   isCalmSince(durationMs: number): boolean;
-  /** Whether this node's tree was wrong. Then a comparison may have found it equal although rows differ. */
+  /**
+   * Whether this node's Merkle tree was corrupted, in which case anti-entropy may have missed rows that
+   * differ.
+   */
   isTreeSpoilt(node: NodeId): boolean;
   violated(kind: "whole_too_early", detail: string): void;
-  /** A node says that it is whole, and something that it had lost was checked. */
+  /** Called when a lost write is checked on a node that reports the end of its recovery. */
   checked(): void;
 }
 
 /**
- * I13, second half: a replica that lost its data does not vote in reads until it has everything back. So
- * earlier promises still hold. If N-R+1 owners held a write before the loss, a read of R voters still shows
- * the write. The owner that lost it counts among them.
+ * I13, second half: a replica that lost its data does not count toward read quorums until it has recovered,
+ * so earlier guarantees still hold. If N-R+1 owners, including the one that lost it, had a write before the
+ * loss, a read from R replicas still returns it.
  *
- * If a database was emptied, its node must notice that by itself. If an older database was restored, another
- * node must remember what is missing. So this case is checked only while all other nodes have been up all the
- * time.
+ * A node must detect an emptied database by itself. A rollback to an older database can be detected only if
+ * another node remembers what is missing, so that case is checked only if no other node has restarted.
  */
 export class LossLedger {
   readonly #facts: LossFacts;
-  /** By key: what the owner held just before its loss, and which owners held it then. */
+  /**
+   * By key: the dots that an owner had just before it lost data, and the owners that had them at the time.
+   */
   readonly #promises = new Map<string, LostDot[]>();
-  /** Hosts that lost single rows. Only a scrub notices that, and it takes its time. */
+  /** Nodes that lost individual rows. Only the scrub detects that, after some delay. */
   readonly #gnawed = new Set<NodeId>();
 
   constructor(facts: LossFacts) {
     this.#facts = facts;
   }
 
-  /** A host loses its data.db now. */
+  /** Must be called just before a host loses its data.db. */
   loses(loser: NodeId, how: LostDot["how"]): void {
     const { host, keys, dotsOf, preferenceList } = this.#facts;
     if (how === "rolled back") this.#knowledgeLost(loser);
@@ -65,7 +68,7 @@ export class LossLedger {
     }
   }
 
-  /** The restored database is older, so it does not contain what the node knew of earlier losses. */
+  /** A restored older database does not contain the node's record of its earlier data losses. */
   #knowledgeLost(loser: NodeId): void {
     for (const [key, promises] of this.#promises) {
       const forgotten = promises.map((lost) =>
@@ -75,15 +78,15 @@ export class LossLedger {
     }
   }
 
-  /** A host loses a row, or a row rots. */
+  /** Called when a host loses a row or one of its rows is corrupted. */
   gnaws(host: NodeId): void {
     this.#gnawed.add(host);
   }
 
   /**
-   * A node says that it has everything back. Then it must have what it lost, if a co-owner had it all the
-   * time and lost nothing. Reads rarely show a mistake here, because hints or another comparison soon bring
-   * the rest.
+   * Called when a node reports that it has recovered. It must have every lost write that an intact peer
+   * replica had throughout. Reads rarely expose an error here, because hints or another anti-entropy exchange
+   * soon deliver the rest.
    */
   recovered(loser: NodeId): void {
     const { host, hasLost, isTreeSpoilt, violated, checked } = this.#facts;
@@ -102,13 +105,13 @@ export class LossLedger {
     }
   }
 
-  /** What a read of this key that begins now must show, although an owner has lost it. */
+  /** Returns the dots that a read of this key starting now must cover, even though an owner has lost them. */
   promised(key: string, enough: number): KnownDot[] {
     const { hosts, hasLost, isCalmSince, preferenceList } = this.#facts;
     const lost = this.#promises.get(key);
     if (lost === undefined) return [];
     const losers = preferenceList(key).owners.filter(hasLost);
-    // If two owners lost data, one of them may have got its copy back from the other.
+    // If two owners lost data, one of them may have recovered from the other.
     if (losers.length > 1 || losers.some((owner) => this.#gnawed.has(owner))) return [];
     return lost
       .filter(({ holders, how, loser, ring }) => {
@@ -122,14 +125,14 @@ export class LossLedger {
   }
 }
 
-/** In this time, every node has told a returning node what it had acknowledged. */
+/** Long enough for every peer to notify a restarted node of the writes that it had acknowledged. */
 const CALM_MS = 3_000;
 
 interface LostDot {
   readonly known: KnownDot;
   readonly loser: NodeId;
   readonly how: "emptied" | "rolled back";
-  /** The owners that held it, including the one that lost it. */
+  /** The owners that had the dot, including the one that lost it. */
   readonly holders: readonly NodeId[];
   readonly ring: string;
 }

@@ -1,16 +1,19 @@
 import type { Violation } from "../violation.ts";
 
 /**
- * The guarantees of a last-write-wins bucket, judged only by what clients can observe: when their requests
- * started and were acknowledged, what their reads returned, and how far the nodes' clocks were apart. Times are
+ * Checks the guarantees of a last-write-wins bucket using only what clients can observe: when their requests
+ * started and were acknowledged, what their reads returned, and the clock skew between the nodes. Times are
  * in virtual milliseconds.
  */
 export interface LwwHistory {
   readonly key: string;
-  /** Whether every read quorum intersects every write quorum. The order then does not depend on clocks. */
+  /**
+   * Whether every read quorum intersects every write quorum, in which case the order does not depend on
+   * clocks.
+   */
   readonly quorumsOverlap: boolean;
   readonly writes: LwwWrite[];
-  /** Cluster time minus true time, at every node that received a request. */
+  /** Cluster time minus true time, sampled on every node that received a request. */
   readonly clockOffsetsMs: number[];
 }
 
@@ -22,7 +25,10 @@ export interface LwwWrite {
   readonly startMs: number;
   /** Infinity if it was never acknowledged. */
   ackedMs: number;
-  /** When its last attempt ended. One that the client abandoned can reach a paused node after `ackedMs`. */
+  /**
+   * When its last attempt finished. An attempt that the client abandoned can reach a paused node after
+   * `ackedMs`.
+   */
   lastRunMs: number;
 }
 
@@ -35,25 +41,31 @@ export interface LwwContext {
   readonly returned: LwwWrite | undefined;
 }
 
-/** The documented bound on clock skew. The context of a read without a value counts as this much older. */
+/**
+ * The documented bound on clock skew. The context of a read that found no value is treated as this much
+ * older.
+ */
 const CLOCK_BOUND_MS = 1_000;
-/** No tombstone and no expired value is purged sooner than this after its write. */
+/** No tombstone or expired value is purged sooner than this after it was written. */
 const MIN_RETENTION_MS = 30_000;
 
-/** `valueId` is the put whose value the converged cluster returns at `nowMs`, or undefined for none. */
+/**
+ * Checks one key. `valueId` is the put whose value the converged cluster returns at `nowMs`, or undefined if
+ * it returns none.
+ */
 export function checkLwwKey(
   history: LwwHistory,
   valueId: string | undefined,
   nowMs: number,
 ): Omit<Violation, "atMs">[] {
   const { key, writes, clockOffsetsMs } = history;
-  // A timestamp is rounded, and each write can raise it by one to exceed those that it has seen.
+  // Timestamps are rounded, and each write can add 1 ms to exceed the timestamps that it has observed.
   const skewMs = Math.max(...clockOffsetsMs) - Math.min(...clockOffsetsMs) + writes.length + 1;
   const isClockFree = history.quorumsOverlap && skewMs < MIN_RETENTION_MS;
   const finishedMs = (write: LwwWrite): number =>
     isClockFree && write.ackedMs < Infinity ? write.ackedMs : write.lastRunMs + skewMs;
 
-  // The final result must be the effect of some write that no acknowledged later write had to override.
+  // The final state must result from some write that no later acknowledged write was required to override.
   const winner = writes.find(({ id }) => id === valueId);
   // A put that was never acknowledged may take effect at any later time.
   if (winner?.ackedMs === Infinity) return [];
@@ -86,7 +98,8 @@ export function checkLwwKey(
       ];
   }
 
-  // A delete is final unless some put starts afresh around or after it: without a context, or after a miss.
+  // A delete is final unless a put starts a new history concurrently or later, either without a context or
+  // after a read that found nothing.
   if (winner === undefined) return [];
   const freshMs = writes.flatMap((write) => {
     if (write.kind === "delete" || write.context?.returned !== undefined) return [];
@@ -103,8 +116,8 @@ export function checkLwwKey(
 }
 
 /**
- * The age of what `write` is based on: it must override `other` if that had finished by then. Compared with a
- * delete, a context is as old as the first put of the history that it continues.
+ * Returns the time of the state that `write` is based on: it must override `other` if that had finished by
+ * then. Relative to a delete, a context is as old as the first put of the history that it continues.
  */
 function knowledgeMs({ context, startMs }: LwwWrite, other: LwwWrite): number {
   if (context === undefined) return startMs;

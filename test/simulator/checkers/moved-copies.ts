@@ -11,18 +11,17 @@ export interface MoveFacts {
   keys(): readonly string[];
   hasLost(node: NodeId): boolean;
   violated(kind: "flipped_too_early" | "acknowledged_by_too_few_owners", detail: string): void;
-  /** Writes were looked for at the owners that reads go to from now on. */
+  /** Called when a write is checked against the owners that serve reads after a cutover. */
   checked(): void;
 }
 
 /**
- * Checks the copies that a ring change moves. If W owners and no stand-in acknowledged a write, enough
- * readable owners must have it: any R of them must include one that does. This is checked when the client
- * gets its acknowledgement, and again at the flip, when reads go to other owners. Misplaced copies and
- * anti-entropy would soon repair a mistake, and only a read in between would show it.
+ * Checks quorum overlap across membership changes (I9). If W owners and no fallback node acknowledged a
+ * write, any R of the owners that serve reads must include one that has it. This is checked when the client
+ * receives the acknowledgement and again at cutover, when reads switch to the new owners. Handoff of
+ * misplaced data and anti-entropy would soon repair an error, so only a read in between could expose it.
  *
- * Nothing is checked if R + W ≤ N, which promises nothing. The same is true if an owner's disk has lost
- * copies, or after a majority was lost.
+ * Nothing is checked if R + W ≤ N, if an owner's disk has lost data, or after a majority was lost.
  */
 export class MoveLedger {
   readonly #facts: MoveFacts;
@@ -34,7 +33,8 @@ export class MoveLedger {
   }
 
   /**
-   * Owners have acknowledged a write, and the client learns it. `owners`: where reads go in the latest ring.
+   * Called when the client receives the acknowledgement of a write that only owners stored. `owners` are the
+   * nodes that serve reads in the latest ring.
    */
   acknowledged(key: string, known: KnownDot, owners: readonly NodeId[]): void {
     const { readQuorum, writeQuorum } = this.#facts;
@@ -45,18 +45,21 @@ export class MoveLedger {
     this.#look("acknowledged_by_too_few_owners", { key, known, before: owners, after: owners });
   }
 
-  /** A majority is lost for good, and much data with it. */
+  /** Stops checking, because a majority is permanently lost and its data with it. */
   end(): void {
     this.#acknowledged.clear();
     this.#isOver = true;
   }
 
-  /** Whether W owners and no stand-in have acknowledged it, so that any R of them include one that has it. */
+  /**
+   * Whether W owners and no fallback node acknowledged this dot, so that any R owners include one that has
+   * it.
+   */
   has(key: string, dot: Dot): boolean {
     return this.#acknowledged.get(key)?.has(nameOf(dot)) === true;
   }
 
-  /** The first node serves a ring whose change has flipped. */
+  /** Called when the first node activates a ring in the cutover phase. */
   flipped(setsOf: (key: string) => readonly (readonly NodeId[])[]): void {
     for (const key of this.#facts.keys()) {
       const [before, after] = setsOf(key);

@@ -13,8 +13,9 @@ type Page = Extract<PageResult, { kind: "page" }>;
 type PromisedKeys = ReadonlyMap<string, Promised>;
 
 /**
- * Follows one scan. Each listed record must be as good as a get. What enough owners hold from a question to
- * its answer must be in the page. What they hold during the whole scan must be in one of its pages.
+ * Checks one scan. Every returned record must satisfy the same guarantees as a get. A page must include
+ * everything that enough owners had for the duration of its request, and the scan as a whole must include
+ * everything that they had for the duration of the scan.
  */
 export class ScanCheck {
   readonly #cluster: Cluster;
@@ -22,7 +23,10 @@ export class ScanCheck {
   readonly #rings: ReadonlySet<string>;
   readonly #before: PromisedKeys;
   readonly #listed = new Set<string>();
-  /** Values that a node with a wrong time may have hidden. Later pages do not come back to them. */
+  /**
+   * Values that a node with the wrong cluster time may have skipped as expired. Later pages do not revisit
+   * them.
+   */
   readonly #hidden = new Set<string>();
   #after: Uint8Array = new Uint8Array(16);
 
@@ -33,7 +37,7 @@ export class ScanCheck {
     this.#rings = ringsOf(cluster);
   }
 
-  /** What the next page may rely on. Call this before the page is asked for. */
+  /** Captures what the next page is guaranteed to include. Must be called before the page is requested. */
   promised(): PromisedKeys {
     const { keys } = this.#cluster.scenario;
     return new Map(keys.map((key) => [key, promisedDots(this.#cluster, key, this.#r)]));
@@ -54,7 +58,8 @@ export class ScanCheck {
       const outcome = { kind: "read", siblings, context, ...owners } as const;
       checkRead(cluster, { key, r: this.#r, outcome, promised: promised.get(key)! });
     }
-    // While members change, which owners matter is not clear from one page. `ended` judges the whole scan.
+    // During a membership change, one page does not reveal which owners count, so only `checkComplete` checks
+    // for missing keys.
     for (const [key, known] of cluster.changesRing ? [] : promised) {
       const position = placeOn(key);
       if (compareBytes(position, this.#after) <= 0 || compareBytes(position, through) > 0) continue;
@@ -66,7 +71,7 @@ export class ScanCheck {
     this.#after = through;
   }
 
-  /** The scan has come to its end. Rings may have changed meanwhile. */
+  /** Checks the scan after its last page. The ring may have changed in the meantime. */
   ended(): void {
     const cluster = this.#cluster;
     const now = this.promised();
@@ -81,7 +86,7 @@ export class ScanCheck {
     cluster.marks.hit(isOtherRing ? "scan ended under another ring" : "scan ended");
   }
 
-  /** The values among these that nothing has replaced or ended. */
+  /** Lists the IDs of the given writes that have been neither superseded nor expired. */
   #stillThere(key: string, known: Promised, dots: readonly KnownDot[]): string {
     const cluster = this.#cluster;
     if (ownerLostCopies(cluster, key, known)) return "";
@@ -93,7 +98,7 @@ export class ScanCheck {
       .join(" ");
   }
 
-  /** As in a get: a node that has just started may have a wrong time (contexts.ts). */
+  /** As with a get, a node that has just started may have the wrong cluster time (contexts.ts). */
   #mayBeHidden(writeId: string): boolean {
     const { history, ends } = this.#cluster;
     if (history.write(writeId)?.ttlMs !== undefined && !ends.isTimeKnown) this.#hidden.add(writeId);

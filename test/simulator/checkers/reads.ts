@@ -9,24 +9,27 @@ import { checkShownContext, coverageOf, isSealedFor } from "./contexts.ts";
 import { durableCopies, placeOfKey } from "./durable-copies.ts";
 import { MAX_TIME_ERROR_MS } from "./ended-records.ts";
 
+/** Checks read responses against the operation history and the state of the disks. */
+
+
 type Read = Extract<ReadResult, { kind: "read" }>;
 
-/** What a read may rely on. It is recorded before the read is sent. */
+/** What a read is guaranteed to observe, captured before the read is sent. */
 export interface Promised {
   readonly atMs: number;
-  /** Dots that enough owners have on stable storage, so that any R owners include one of them. */
+  /** Dots that are durable on enough owners that any R owners include one that has them. */
   readonly dots: readonly KnownDot[];
-  /** Dots that would be among these if an owner had not lost its data. */
+  /** Dots that would be in `dots` if an owner had not lost its data. */
   readonly dotsBeforeLoss: readonly KnownDot[];
-  /** Owners that every running node is connected to, and believes up and whole. */
+  /** Owners that every running node is connected to and considers up and fully recovered. */
   readonly present: ReadonlySet<NodeId>;
-  /** Digests of the rings that were served. Empty if the ring never changes. */
+  /** The hashes of the active rings. Empty if the ring never changes. */
   readonly rings: ReadonlySet<string>;
 }
 
 /**
- * R + W > N, checked on the disks: if N-R+1 owners hold a write now, any R owners include one of them. After
- * a lost majority, a ring can have fewer owners than R. Then one of them must hold it.
+ * Applies the R + W > N argument to the disks: if N-R+1 owners have a write now, any R owners include one of
+ * them. After a lost majority, a ring can have fewer than R owners, and one holder is then sufficient.
  */
 export function promisedDots(cluster: Cluster, key: string, r: number): Promised {
   const { owners } = cluster.preferenceList(key);
@@ -38,7 +41,7 @@ export function promisedDots(cluster: Cluster, key: string, r: number): Promised
   const rings = cluster.changesRing ? cluster.servedRings() : [];
   const sets = rings.length === 0 ? [owners] : rings.map((host) => cluster.routesAt(host, key).read.owners);
   const latest = sets[0]!;
-  // Acknowledged by owners alone. Even a coordinator with an older ring must not miss such a write.
+  // A write that only owners acknowledged must be visible even to a coordinator with an older ring.
   const isAcknowledged = (dot: Dot): boolean =>
     r >= cluster.scenario.readQuorum && cluster.moves.has(key, dot) && isKept(latest, dot);
   const dots = cluster.registry
@@ -58,9 +61,7 @@ function enoughOf(owners: readonly NodeId[], r: number): number {
   return Math.max(1, owners.length - r + 1);
 }
 
-/**
- * Compares one answer of a get with all that is known. Returns the context that the get gave, or undefined.
- */
+/** Runs all checks on the response to a get. Returns its context, or undefined if the context is empty. */
 export function checkRead(
   cluster: Cluster,
   { key, r, outcome, promised }: { key: string; r: number; outcome: Read; promised: Promised },
@@ -85,7 +86,9 @@ export function checkRead(
   return { key, bytes: outcome.context, coverage, saw };
 }
 
-/** I12, duplicates and refused writes. Returns the ids that were shown. */
+/**
+ * Checks for corrupt values (I12), duplicates and rejected writes. Returns the IDs of the returned writes.
+ */
 function checkShownValues(cluster: Cluster, key: string, { siblings }: Read): string[] {
   const ids: string[] = [];
   for (const { value } of siblings) {
@@ -104,7 +107,7 @@ function checkShownValues(cluster: Cluster, key: string, { siblings }: Read): st
   return ids;
 }
 
-/** A value is not shown after its expiry, by the median clock. The time of the question counts. */
+/** Checks that no returned value had expired, according to the median clock, when the request was sent. */
 function checkExpiries(
   cluster: Cluster,
   { key, outcome, promised }: { key: string; outcome: Read; promised: Promised },
@@ -137,8 +140,9 @@ function checkPromise(
 }
 
 /**
- * Checks a delete without a context that was acknowledged and wrote nothing. Its client now believes that no
- * value exists. So the delete must have seen as much as a read of R owners, even if stand-ins answered.
+ * Checks a delete without a context that was acknowledged without writing anything. Its client assumes that
+ * no value exists, so the delete must have observed as much as a read from R owners, even if fallback nodes
+ * responded.
  */
 export function checkNothingToDelete(
   cluster: Cluster,
@@ -156,7 +160,7 @@ export function ownerLostCopies(cluster: Cluster, key: string, { atMs }: Promise
   return cluster.preferenceList(key).owners.some((owner) => (cluster.destroyedMs(owner) ?? -1) >= atMs);
 }
 
-/** The promise is about the owners in the rings that were served at that time. */
+/** The guarantee applies only to the owners in the rings that were active when it was captured. */
 function hasNewRing(cluster: Cluster, { rings }: Promised): boolean {
   if (!cluster.changesRing) return false;
   return cluster.servedRings().some(({ node }) => !rings.has(node!.ring.hash()));
@@ -170,20 +174,21 @@ function namesMissed(dots: readonly KnownDot[], coverage: VectorClock): string {
 }
 
 /**
- * Stand-ins that know nothing may count only after every owner believed healthy has answered or was lost. If
- * an owner was up and connected to all nodes all the time, it is believed healthy and is not lost. Then its
- * answer is only late.
+ * Checks that "not found" responses from fallback nodes count only after every healthy owner has responded or
+ * failed. An owner that was up and connected to all nodes throughout is healthy and has not failed, so the
+ * coordinator must wait for it.
  */
 function checkPatience(
   cluster: Cluster,
   { key, outcome, promised }: { key: string; outcome: Read; promised: Promised },
 ): void {
   const { loop, scenario, hosts } = cluster;
-  // Which nodes are asked depends on the coordinator's ring.
+  // Which nodes are queried depends on the coordinator's ring.
   if (promised.rings.size > 1 || hasNewRing(cluster, promised)) return;
   if (loop.nowMs - promised.atMs > scenario.requestTimeoutMs * 0.8) return;
   const { owners } = cluster.preferenceList(key);
-  // A stand-in's record counts at once, and this check cannot see which nodes voted.
+  // A record from a fallback node counts immediately, and this check cannot see which nodes formed the
+  // quorum.
   const standIns = hosts.filter(({ id }) => !owners.includes(id)).map((host) => durableCopies(host, key));
   if (outcome.context.length > 0 && standIns.some(({ hint }) => hint !== undefined)) return;
   if (outcome.context.length > 0 && cluster.hints.removedSince(placeOfKey(key), promised.atMs)) return;

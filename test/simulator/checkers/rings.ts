@@ -3,18 +3,18 @@ import { compareRings, type RingNumber } from "../../../node/core/ring/ring.ts";
 import type { Violation } from "../violation.ts";
 
 /**
- * I8: the whole cluster has one ring document for each epoch of each generation. No node ever goes back to an
- * older one, not even after a restart: what a ring store has acknowledged survives a crash.
+ * I8: the cluster has exactly one ring for each epoch of each generation, and no node ever returns to an
+ * older ring. This includes restarts, because an acknowledged write to the ring store survives a crash.
  */
 export class RingLedger {
   readonly #digests = new Map<string, string>();
   readonly #numbers = new Map<NodeId, RingNumber>();
-  /** Nodes without a ring since they lost their ring store. */
+  /** Nodes that have had no ring since they lost their ring store. */
   readonly #lostBy = new Set<NodeId>();
-  /** Nodes that lost their ring store at any time in this run. */
+  /** Nodes that lost their ring store at any point in this run. */
   readonly #everLostBy = new Set<NodeId>();
 
-  /** The node's ring store is lost. The next ring that it serves comes from a peer. */
+  /** Records that the node lost its ring store, so its next ring comes from a peer. */
   lost(node: NodeId): void {
     this.#numbers.delete(node);
     this.#lostBy.add(node);
@@ -29,12 +29,12 @@ export class RingLedger {
     return this.#everLostBy.has(node);
   }
 
-  /** Whether the node lost its ring and has no new one yet. */
+  /** Whether the node lost its ring and has not received a new one yet. */
   hasLost(node: NodeId): boolean {
     return this.#lostBy.has(node);
   }
 
-  /** A node serves this ring. Returns what is wrong with that. */
+  /** Records that a node activated this ring, and returns the violation if that breaks the invariant. */
   installed(node: NodeId, ring: RingNumber, digest: string): Omit<Violation, "atMs"> | undefined {
     this.#lostBy.delete(node);
     const before = this.#numbers.get(node);

@@ -18,22 +18,22 @@ import { soundRecord } from "./sound-record.ts";
 
 export interface SealFacts {
   hosts(): readonly SimulatedHost[];
-  /** Whether the clock removes this record by now. Then no seal round is needed. */
+  /** Whether the expiry sweep may purge this record by now, in which case it needs no GC round. */
   isOver(record: KeyRecord): boolean;
   /** Cluster time. */
   timeMs(): number;
   changesRing(): boolean;
-  /** How long ago the disk lost its copies, or got old ones. Infinity if it never did. */
+  /** The time since the disk lost data or was rolled back. Infinity if that never happened. */
   destroyedAgoMs(host: SimulatedHost): number;
   violated(kind: "sealed_too_early" | "sealed_value_resurrected", detail: string): void;
-  /** A key is written after something of it was forgotten. */
+  /** Called when a key is written again after part of its history was purged. */
   writtenAgain(): void;
 }
 
 /**
- * I3, seal rounds. When the first node is told to forget a deleted key, no disk may hold a value that the
- * tombstone deleted. No disk may store one later either. For all other checks, every node still counts as
- * knowing what was forgotten (durable-copies.ts).
+ * I3 for tombstone GC. When the first purge request for a deleted key is sent, no disk may hold a value that
+ * the tombstone deleted, and no disk may store one later. The other checkers treat purged writes as present
+ * on every node (durable-copies.ts).
  */
 export class SealLedger {
   readonly #facts: SealFacts;
@@ -44,22 +44,22 @@ export class SealLedger {
     this.#facts = facts;
   }
 
-  /** How often members were told to forget something. */
+  /** The number of purges so far. */
   get rounds(): number {
     return this.#rounds;
   }
 
-  /** What was forgotten of the key at this place. */
+  /** The vector clock of everything that was purged from this row. */
   coverageAt(place: string): VectorClock {
     return this.#forgotten.get(place)?.coverage ?? emptyVectorClock;
   }
 
-  /** The deletes whose tombstones were forgotten. These tombstones existed until then. */
+  /** The IDs of the deletes whose tombstones were purged from this row. */
   writesAt(place: string): ReadonlySet<string> {
     return this.#forgotten.get(place)?.writes ?? new Set();
   }
 
-  /** Whether this message tells a node to forget something. */
+  /** Inspects an outgoing message and returns whether it is a purge request. */
   sent(message: Uint8Array): boolean {
     if (message[0] !== KIND.seal) return false;
     const { request } = decodeRequest(SEAL, decodeEnvelope(message));
@@ -69,13 +69,14 @@ export class SealLedger {
     return true;
   }
 
-  /** Call this before the file has the rows. */
+  /** Must be called before the changes are applied to the file. */
   dataDurable(host: SimulatedHost, changes: Changes): void {
     for (const [place, row] of changes) {
       const before = host.disk.data.rows.get(place);
       const record = before && soundRecord(before);
-      // A node that is alone gets no message to forget. If the ring changes, nodes also remove rows that
-      // others own. So then only a node that is alone counts here.
+      // A single-node cluster purges without sending a request, so deleted rows count as purges too. If the
+      // ring changes, nodes also delete rows that they no longer own, so deletions then count only on a sole
+      // member.
       const members = host.node?.ring.current()?.members ?? [];
       const isSealed = !this.#facts.changesRing() || (members.length === 1 && members[0]!.id === host.id);
       const isGone = row === undefined && record !== undefined && !this.#facts.isOver(record);
@@ -99,7 +100,8 @@ export class SealLedger {
     this.#rounds += 1;
     forgetEverywhere(this.#facts.hosts(), place, forgotten.coverage);
     for (const host of this.#facts.hosts()) {
-      // An old copy may come back between two orders of a round. `#look` sees it if a row of it spreads.
+      // A snapshot may be restored between two purge requests of one round. `#checkRow` detects it if one of
+      // its rows is replicated.
       if (this.#facts.destroyedAgoMs(host) < ORDERS_MS) continue;
       for (const { rows } of [host.disk.data, host.disk.hints]) {
         const row = rows.get(place);
@@ -132,7 +134,7 @@ export class SealLedger {
   }
 }
 
-/** The orders of one round are sent within this time. The next round pauses for longer before its own. */
+/** All purge requests of one round are sent within this time. The next round's grace period is longer. */
 const ORDERS_MS = 30_000;
 
 interface Forgotten {
@@ -140,7 +142,7 @@ interface Forgotten {
   readonly writes: ReadonlySet<string>;
 }
 
-/** A purged value that a read at `nowMs` would still return. */
+/** Finds a purged value that a read at `nowMs` would still return. */
 function deletedValue({ siblings }: KeyRecord, sealed: VectorClock, nowMs: number): string | undefined {
   const value = siblings.find(({ dot, lifetime }) => lifetime.expiresAtMs > nowMs && covers(sealed, dot));
   return value && `${value.requestId} (${nameOf(value.dot)})`;
@@ -151,8 +153,8 @@ function writesOf(record: KeyRecord | undefined): string[] {
 }
 
 /**
- * Finds a tombstone that is left in a table. A corrupt row does not count, because it stays if it has no other
- * copy. Neither does a tombstone that waits for the clock after a wall clock has jumped.
+ * Finds a tombstone that has not been purged. Corrupt rows are ignored because they remain if no other
+ * replica exists. After a wall clock jump, tombstones that wait for their expiry time are ignored too.
  */
 export function tombstonesLeft(hosts: readonly SimulatedHost[]): string | undefined {
   const isTimeTrusted = !hosts.some(isWrong);

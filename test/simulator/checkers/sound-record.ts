@@ -4,10 +4,12 @@ import { decodeRecord } from "../../../node/core/version/codec.ts";
 import { compareBytes, type KeyRecord } from "../../../node/core/version/record.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 
-/** Records by row. A file never changes a row: it replaces it. */
+/** Caches decoded records by row. This is safe because a file replaces rows and never mutates them. */
 const decoded = new WeakMap<StoredRow, { readonly record: KeyRecord | undefined }>();
 
-/** The record in a row. Undefined if the row does not match its checksum or is a marker. */
+/**
+ * Decodes the record in a row. Returns undefined if the checksum does not match or the row is a hint marker.
+ */
 export function soundRecord(row: StoredRow): KeyRecord | undefined {
   let known = decoded.get(row);
   if (known === undefined) {

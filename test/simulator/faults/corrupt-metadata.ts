@@ -14,8 +14,9 @@ import type { SimulatedHost } from "../world/simulated-host.ts";
 import { treeOnDisk } from "../world/simulated-tree.ts";
 
 /**
- * A node restarts with corrupt metadata. A checksum detects the `…_bit` faults. The `false_…` faults have a
- * valid checksum, as after a bug or an error in memory, so the node presents them to its peers as facts.
+ * A fault that restarts a node with corrupt metadata. The `…_bit` variants are detected by a checksum. The
+ * `false_…` variants have a valid checksum, as after a bug or a memory error, so the node presents the values
+ * to its peers as correct.
  */
 export interface CorruptMetadata {
   readonly kind: "corrupt_metadata";
@@ -25,7 +26,10 @@ export interface CorruptMetadata {
   readonly choice: number;
 }
 
-/** All such faults of a seed hit the same node: the protocol tolerates one node's false claim, not two. */
+/**
+ * All metadata faults of a seed target the same node, because the protocol tolerates false claims from only
+ * one.
+ */
 export function drawCorruptMetadata({ nodes, fragile }: Scenario, random: SeededRandom): CorruptMetadata {
   const [node = nodes[0]!.id] = fragile;
   const what = random.pick<CorruptMetadata["what"]>([
@@ -33,13 +37,13 @@ export function drawCorruptMetadata({ nodes, fragile }: Scenario, random: Seeded
     "false_acknowledgements",
     // A corrupt identity row may cost the node its data, so it counts against the fault budget.
     ...(fragile.size > 0 ? (["identity_bit", "identity_bit"] as const) : []),
-    // A second node that loses its disk may have no other clock to copy than the false one.
+    // If a second node can lose its disk, the false GC epoch may be the only one available for it to adopt.
     ...(fragile.size <= 1 ? (["false_gc_clock", "false_gc_clock"] as const) : []),
   ]);
   return { kind: "corrupt_metadata", node, what, downMs: random.skewed(20, 2_000), choice: random.u32() };
 }
 
-/** The host must be down. */
+/** Applies the fault to the host's disk. The host must be down. */
 export function corruptMetadata(cluster: Cluster, { node, what, choice }: CorruptMetadata): void {
   const host = cluster.host(node);
   const random = SeededRandom.ofSeed(choice);
@@ -48,7 +52,8 @@ export function corruptMetadata(cluster: Cluster, { node, what, choice }: Corrup
   const { acknowledgements } = host.disk;
   if (acknowledgements === undefined) return;
   if (what === "false_acknowledgements") return falsifyAcknowledgements(cluster, host, random);
-  // Most random flips break the JSON or hit nothing that matters. These leave a plausible file.
+  // Most random bit flips break the JSON or change nothing important, so half of the time flip store ID
+  // digits, which leaves a plausible file.
   const text = Buffer.from(acknowledgements).toString("latin1");
   const flip = (digit: string): string => String(Number(digit) ^ 1);
   host.disk.acknowledgements = random.chance(0.5)
@@ -57,7 +62,9 @@ export function corruptMetadata(cluster: Cluster, { node, what, choice }: Corrup
   cluster.marks.hit("bit flipped in acknowledgements");
 }
 
-/** The simulated disk stores decoded identities, so the row passes through the real codec here. */
+/**
+ * The simulated disk stores decoded identities, so the row is encoded and decoded with the real codec here.
+ */
 function flipIdentityBit(cluster: Cluster, host: SimulatedHost, random: SeededRandom): void {
   const name = random.chance(0.8) ? "data" : "hints";
   const identity = treeOnDisk(host.disk[name]).identity();
@@ -80,7 +87,8 @@ function falsifyGcClock(cluster: Cluster, host: SimulatedHost, random: SeededRan
   }
   cluster.claims.hasFalseClock(host.id);
   cluster.marks.hit("false GC clock");
-  // The nodes cannot tell a false clock from a restore of all the others, so an administrator has to decide.
+  // The nodes cannot distinguish a false GC epoch from a restore of all other nodes, so an administrator has
+  // to decide.
   const resolve = (): void => {
     const isClaimed = files.some((file) => clockOf(file).passed >= round);
     if (!isClaimed || files.every((file) => clockOf(file).reached >= round)) return;
@@ -96,7 +104,7 @@ function clockOf(file: DatabaseFile) {
   return treeOnDisk(file).identity()?.seals ?? { reached: 0, passed: 0 };
 }
 
-/** The host now claims of every peer that it once had another database, or more commits. */
+/** Makes the host claim that every peer once had a different database or more commits. */
 function falsifyAcknowledgements(cluster: Cluster, host: SimulatedHost, random: SeededRandom): void {
   const actual = decodeAcknowledgements(host.disk.acknowledgements!, simulatedHash);
   if (actual === undefined) return;

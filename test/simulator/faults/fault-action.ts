@@ -4,19 +4,19 @@ import type { SeededRandom } from "../world/seeded-random.ts";
 import { type CorruptMetadata, drawCorruptMetadata } from "./corrupt-metadata.ts";
 
 /**
- * One fault as plain data: what happens to which node, decided without looking at the cluster. So the faults
- * of a run can be written down, removed one by one, and repeated. A fault may have to choose among what
- * exists at that moment, such as a row or a bit. Then it brings the number that decides the choice.
+ * One fault as plain data, generated without inspecting the cluster, so that the faults of a run can be
+ * saved, removed one at a time and replayed. A fault that has to select among things that exist only when it
+ * is injected, such as a row or a bit, carries the seed for that selection in `choice`.
  */
 export type FaultAction =
   | OldCopy
   | CorruptMetadata
   | {
       readonly kind: "netsplit" | "one_way_netsplit" | "isolation";
-      /** Directed pairs: nothing gets from the first to the second. */
+      /** Directed pairs: no message passes from the first node to the second. */
       readonly blocked: readonly (readonly [NodeId, NodeId])[];
       readonly lastsMs: number;
-      /** One node of each side. Both are asked for a ring change as soon as the sides are separated. */
+      /** One node on each side. Both receive a ring change request as soon as the network is partitioned. */
       readonly asked?: readonly [NodeId, NodeId];
       readonly choice?: number;
     }
@@ -35,21 +35,19 @@ export type FaultAction =
     }
   | { readonly kind: "ring_state_lost"; readonly node: NodeId; readonly downMs: number }
   | { readonly kind: "wall_jump"; readonly node: NodeId; readonly byMs: number }
-  /**
-   * A ring change is requested at this node. If `second` names a node, another one is requested there too.
-   */
+  /** Requests a ring change on this node, and a competing one on `second` if that is set. */
   | {
       readonly kind: "ring_change";
       readonly node: NodeId;
       readonly second?: NodeId;
       /**
-       * Messages from this node are held up, so that they arrive after the ring has changed. The change is
-       * requested `aheadMs` later. So what this node plans until then is planned by the old ring.
+       * Delays the messages from one node so that they arrive after the ring has changed. The change is
+       * requested `aheadMs` later, so the node plans its requests with the old ring until then.
        */
       readonly held?: { readonly from: NodeId; readonly aheadMs: number; readonly lastsMs: number };
       readonly choice: number;
     }
-  /** At least half of the voters in this node's ring are lost. This node stays. */
+  /** At least half of the voters in this node's ring are lost. This node survives. */
   | { readonly kind: "lost_majority"; readonly node: NodeId; readonly choice: number }
   | {
       readonly kind: "rotten_row" | "lost_row";
@@ -62,53 +60,54 @@ export type FaultAction =
       readonly kind: "lost_database" | "old_snapshot";
       readonly node: NodeId;
       readonly databases: readonly Database[];
-      /** The age of the snapshot. It is 0 for an empty disk. */
+      /** The age of the snapshot, or 0 for an empty disk. */
       readonly ageMs: number;
       readonly downMs: number;
-      /** Whether the same happens to what the node remembers of its peers' acknowledgements. */
+      /** Whether the node's record of its peers' acknowledgements is lost or rolled back too. */
       readonly takesMemory: boolean;
     };
 
 export type Database = "data" | "hints";
 
-/** See Scenario.copiedFromMs. */
+/** Snapshots a disk and restores it after a GC round. See `Scenario.snapshotAtMs`. */
 export interface OldCopy {
   readonly kind: "old_copy";
   readonly node: NodeId;
   readonly databases: readonly Database[];
-  /** The time until the restore, after a seal round that made members forget something. */
+  /** The delay from the first purge after the snapshot until the restore. */
   readonly afterMs: number;
   readonly downMs: number;
-  /** Whether the ring, and what the node remembers of its peers' acknowledgements, are restored too. */
+  /** Whether the ring store and the node's record of its peers' acknowledgements are restored too. */
   readonly isWholeVolume: boolean;
-  /** How many times the copy is restored. */
+  /** How many times the snapshot is restored. */
   readonly times: number;
-  /** Another node that is down at the restore, so that fewer witnesses can tell that the copy is old. */
+  /** Another node that is down during the restore, which leaves fewer peers to detect the stale data. */
   readonly absent?: NodeId;
 }
 
-/** A crash during a commit: the `commit`-th one of this node. */
+/** A crash during the node's `commit`-th commit. */
 export interface CommitCrash {
   readonly kind: "crash_in_commit";
   readonly node: NodeId;
   readonly commit: number;
-  /** How far the commit gets, from 0 to 1. */
+  /** The fraction of the commit's duration that elapses before the crash, from 0 to 1. */
   readonly share: number;
   readonly how: "kill" | "power";
-  /**
-   * How long nodes are down: one value for each node if the power fails everywhere, or else for this node.
-   */
+  /** The downtime of every node if power fails everywhere, or otherwise a single value for this node. */
   readonly downMs: readonly number[];
 }
 
 const DAY_MS = 86_400_000;
 
-/** The share of ring changes among the faults, if rings change. Most other faults then meet a change. */
+/**
+ * The fraction of faults that are ring changes, if those are enabled. Most other faults then overlap a
+ * change.
+ */
 const RING_CHANGES = 0.4;
-/** The share of metadata faults, in seeds that have them. */
+/** The fraction of faults that corrupt metadata, if those are enabled. */
 const CORRUPT_METADATA = 0.2;
 
-/** The kinds that happen by the clock. */
+/** Returns the scenario's fault kinds that are injected at random intervals. */
 export function timedKinds({ faults, fragile }: Scenario): TimedKind[] {
   return [...faults].filter(
     (kind) =>
@@ -121,7 +120,7 @@ export function timedKinds({ faults, fragile }: Scenario): TimedKind[] {
 
 type TimedKind = Exclude<FaultKind, "crash_in_commit" | "old_copy" | "corrupt_metadata">;
 
-/** Faults that destroy copies hit only fragile hosts. */
+/** Generates a random fault. Destructive faults target only `Scenario.dataLossNodes`. */
 export function drawFault(scenario: Scenario, luck: SeededRandom): FaultAction {
   const metadata = luck.fork("metadata");
   if (scenario.faults.has("corrupt_metadata") && metadata.chance(CORRUPT_METADATA))
@@ -185,7 +184,7 @@ export function drawFault(scenario: Scenario, luck: SeededRandom): FaultAction {
   }
 }
 
-/** A node is down for longer than a seal round lasts. */
+/** Generates a crash whose downtime is longer than a GC round. */
 export function drawAbsence({ nodes }: Scenario, luck: SeededRandom): FaultAction {
   return { kind: "kill", node: luck.pick(nodes).id, downMs: ABSENCE_MS };
 }
@@ -205,20 +204,23 @@ export function drawOldCopy({ fragile, nodes }: Scenario, luck: SeededRandom): F
   };
 }
 
-/** Only with seal rounds and few faults. With many faults, no round succeeds. */
+/**
+ * Long downtimes are used only with tombstone GC and infrequent faults, since no GC round succeeds under
+ * frequent ones.
+ */
 function isAbsence({ restMs, faultEveryMs }: Scenario, luck: SeededRandom): boolean {
   return restMs !== undefined && faultEveryMs >= 5_000 && luck.fork("absence").chance(0.3);
 }
 
-/** Longer than a seal round with its pause. */
+/** Longer than a GC round including its grace period. */
 const ABSENCE_MS = 60_000;
 
-/** Whether requests may last longer than a ring change. */
+/** Whether a request can outlast a ring change. */
 function isPatient({ requestTimeoutMs }: Scenario): boolean {
   return requestTimeoutMs > 5_000;
 }
 
-/** Not longer than a request may wait, if that is long enough for a ring change. */
+/** Keeps the delay below the request timeout if that timeout is long enough for a ring change. */
 function drawHeld(scenario: Scenario, luck: SeededRandom) {
   const { nodes, requestTimeoutMs } = scenario;
   const { id } = luck.pick(nodes);
@@ -244,7 +246,7 @@ function drawSplit(
 ): Split {
   const lastsMs = luck.skewed(100, 5_000);
   const others = luck.shuffled(ids.filter((id) => id !== node));
-  // A single node cannot be separated from others.
+  // A single-node cluster cannot be partitioned.
   if (others.length === 0) return { kind, blocked: [], lastsMs };
   if (kind === "one_way_netsplit") {
     const isDeaf = luck.chance(0.5);
@@ -271,7 +273,7 @@ function drawLoss(kind: "lost_database" | "old_snapshot", node: NodeId, luck: Se
   };
 }
 
-/** The crash in this commit. Most commits have none. */
+/** Decides whether the node crashes during this commit, which it rarely does. */
 export function drawCommitCrash(
   { faults, nodes }: Scenario,
   { node, commit }: { node: NodeId; commit: number },

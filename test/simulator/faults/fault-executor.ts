@@ -11,11 +11,14 @@ import { corruptMetadata } from "./corrupt-metadata.ts";
 import type { CommitCrash, FaultAction, OldCopy } from "./fault-action.ts";
 import { RingChanger } from "./ring-changer.ts";
 
-/** Does to a cluster what a fault says, and undoes it when its time is over. It decides nothing itself. */
+/**
+ * Applies faults to a cluster and reverts each one after its duration. The nemesis decides which faults to
+ * inject.
+ */
 export class FaultExecutor {
   readonly #cluster: Cluster;
   readonly #changer: RingChanger;
-  /** Nodes that stay down until all is healed. Nothing else may start them. */
+  /** Nodes that stay down until all faults are healed. Nothing else may restart them. */
   readonly #gone = new Set<NodeId>();
   #stopped = false;
 
@@ -28,7 +31,7 @@ export class FaultExecutor {
     return this.#stopped;
   }
 
-  /** Ends all faults: the netsplits end, the disks recover, and every machine starts. */
+  /** Heals all faults: ends network partitions, restores normal disk behavior and starts every host. */
   stop(): void {
     this.#stopped = true;
     this.#cluster.network.heal();
@@ -104,7 +107,7 @@ export class FaultExecutor {
     }
   }
 
-  /** A commit of `durationMs` has begun at this node. The crash comes before its end. */
+  /** Crashes the node during a commit that has just started and will take `durationMs`. */
   strikeCommit(fault: CommitCrash, durationMs: number): void {
     this.#cluster.loop.after(durationMs * fault.share, () => {
       if (this.#stopped) return;
@@ -115,7 +118,8 @@ export class FaultExecutor {
   }
 
   /**
-   * Not a disturbance, because messages are only late. Until the deadline, no node may give their senders up.
+   * A clog is not recorded as a disruption because it only delays messages, so no node may give up on the
+   * senders before the deadline.
    */
   #clog({ from, to, lastsMs }: Extract<FaultAction, { kind: "clog" }>): void {
     const { network, marks, loop } = this.#cluster;
@@ -205,7 +209,7 @@ export class FaultExecutor {
     this.#cluster.marks.hit(kind === "rotten_leaf" ? "leaf rotten" : "root rotten");
   }
 
-  /** Stops the process, replaces its databases by empty or older ones, and starts it again. */
+  /** Kills the process, replaces its databases with empty or older ones, and restarts it. */
   #replaceDatabases(fault: Extract<FaultAction, { kind: "lost_database" | "old_snapshot" }>): void {
     const host = this.#host(fault.node);
     const { loop, marks } = this.#cluster;
@@ -223,13 +227,13 @@ export class FaultExecutor {
       if (!fault.databases.includes("data"))
         marks.hit(isEmpty ? "hints lost alone" : "hints rolled back alone");
       fault.databases.forEach((name, i) => host.disk[name].restore(images[i]!));
-      // The fault takes the whole volume, so also the file of acknowledgements.
+      // The fault affects the whole volume, including the acknowledgements file.
       if (fault.takesMemory) host.disk.acknowledgements = remembered;
       loop.after(fault.downMs, () => this.#start(host));
     });
   }
 
-  /** Copies the disk now. Restores the copy after members have forgotten later deletes. */
+  /** Snapshots the disk now and restores the snapshot after tombstone GC has purged later deletes. */
   #putOldCopyBack(fault: OldCopy): void {
     const host = this.#host(fault.node);
     const { loop, marks, losses, seals } = this.#cluster;
@@ -262,7 +266,9 @@ export class FaultExecutor {
     look();
   }
 
-  /** Tells the survivors of the loss, as a person would, until they have recovered their ring. */
+  /**
+   * Takes down half of the voters, then requests ring recovery, as an administrator would, until it succeeds.
+   */
   #loseMajority({ node, choice }: Extract<FaultAction, { kind: "lost_majority" }>): void {
     const ring = this.#host(node).node?.ring.current();
     if (this.#gone.size > 0 || ring === undefined || !ring.members.some(({ id }) => id === node)) return;
@@ -301,10 +307,10 @@ export class FaultExecutor {
   }
 
   /**
-   * Whether this node may lose its ring store. More than half of the voters must still remember what they
-   * have promised. Otherwise they cannot decide anything, not even to admit this node again. Then only a
-   * recovery would help. While copies move, the same holds for the voters after the flip: it may be decided
-   * now.
+   * Whether this node may lose its ring store. A majority of the voters must keep their Paxos state, because
+   * otherwise they cannot decide anything, including this node's readmission, and only a manual recovery
+   * would help. During a transfer this also applies to the voters after cutover, which may be decided at any
+   * moment.
    */
   #mayForget({ id }: SimulatedHost): boolean {
     const ring = this.#cluster.servedRings()[0]?.node?.ring.current();
@@ -331,7 +337,7 @@ const SEAL_LOOK_MS = 500;
 const RESTORED_AGAIN_MS = 5_000;
 const WITNESS_ABSENT_MS = 4_000;
 
-/** Marks of faults that take effect as soon as they begin. */
+/** The marks of faults that take effect immediately. */
 const MARKS: Partial<Record<FaultAction["kind"], Mark>> = {
   netsplit: "netsplit",
   one_way_netsplit: "one-way netsplit",
@@ -346,8 +352,8 @@ const MARKS: Partial<Record<FaultAction["kind"], Mark>> = {
 };
 
 /**
- * I13: if data.db says that the node is recovering, a restart must not end that. A node that owns no
- * partition together with others has nobody to wait for.
+ * I13: if data.db records that the node is recovering, a restart must not end the recovery, unless the node
+ * has no peer replicas to recover from.
  */
 function checkRestarted(cluster: Cluster, { id, disk, node }: SimulatedHost): void {
   if (node === undefined || treeOnDisk(disk.data).identity()?.recovering !== true) return;

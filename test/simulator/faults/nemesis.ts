@@ -15,8 +15,8 @@ import {
 import { FaultExecutor } from "./fault-executor.ts";
 
 /**
- * Makes faults until it is stopped, and records them. The faults come from the seed or from a schedule. The
- * n-th fault of a seed depends only on the seed and on n. A fault of a schedule happens at its time.
+ * Injects faults until it is stopped, and records them. Faults are either generated from the seed, in which
+ * case the n-th fault depends only on the seed and n, or replayed from a schedule at their recorded times.
  */
 export class Nemesis {
   readonly done: { readonly timed: { atMs: number; fault: FaultAction }[]; readonly commits: CommitCrash[] } =
@@ -53,7 +53,10 @@ export class Nemesis {
     this.#cluster.loop.after(absentFromMs, () => this.#strike(absence));
   }
 
-  /** Ends all faults. Then a row may rot that no client reads or writes again. Only the scrub can find it. */
+  /**
+   * Heals all faults. It may then corrupt one more row, which only the scrub can find because no client
+   * accesses it.
+   */
   stop(): void {
     this.#executor.stop();
     const { faults, fragile } = this.#scenario;
@@ -63,7 +66,7 @@ export class Nemesis {
     this.#executor.strike({ kind: "rotten_row", ...where, choice: luck.u32() });
   }
 
-  /** A commit begins at this host. Sometimes the host crashes before the commit ends. */
+  /** Called when a commit starts on this host. Occasionally crashes the host before the commit finishes. */
   committing(host: SimulatedHost, durationMs: number): void {
     if (this.#executor.isStopped) return;
     const commit = (this.#commitsOf.get(host) ?? 0) + 1;
@@ -90,9 +93,9 @@ export class Nemesis {
   }
 
   /**
-   * Schedules one fault after the other, and after the last one an event that never comes. Drawn faults are
-   * scheduled in the same way. So a run and its replay have the same events, and draw the same order for
-   * simultaneous ones.
+   * Schedules the recorded faults one at a time, followed by an event that never fires. Generated faults are
+   * scheduled the same way, so a run and its replay have the same events and break ties between simultaneous
+   * events identically.
    */
   #nextOf(planned: ScheduledFaults, index: number): void {
     const next = planned.timed[index];

@@ -4,7 +4,10 @@ import type { Ring } from "../../../node/core/ring/ring.ts";
 import type { Cluster } from "../cluster.ts";
 import { SeededRandom } from "../world/seeded-random.ts";
 
-/** Asks nodes for ring changes. As a person or the operator does, it plans by the ring of the asked node. */
+/**
+ * Requests membership changes. Like an administrator or the operator, it plans each one from the receiving
+ * node's ring.
+ */
 export class RingChanger {
   readonly #cluster: Cluster;
   #changes = 0;
@@ -37,7 +40,10 @@ export class RingChanger {
   }
 }
 
-/** A join, leave or replacement of one or two nodes. Undefined if the drawn kind is not possible. */
+/**
+ * Generates a join, leave or replacement of one or two nodes. Returns undefined if the chosen type is
+ * impossible.
+ */
 export function drawChange(
   { hosts }: Cluster,
   ring: Ring,
@@ -54,7 +60,7 @@ export function drawChange(
   return { type, joining, leaving, epoch: ring.epoch };
 }
 
-/** The probability that somebody sets the settings of buckets at the same time. */
+/** The probability that the bucket settings are changed concurrently. */
 const CONFIGURED = 0.2;
 
 /** The probability that a request cancels the change in progress, if there is one. */

@@ -1,6 +1,6 @@
 import type { Mutant } from "./planted-bug.ts";
 
-/** Bugs in writes that depend on the value that is there. planted-bug.ts says what a planted bug is. */
+/** Mutants of conditional writes. */
 export const CONDITIONAL_BUGS: readonly Mutant[] = [
   {
     name: "any_node_counts",

@@ -1,6 +1,9 @@
 import type { Mutant } from "./planted-bug.ts";
 
-/** Bugs in what makes copies equal again: Merkle trees, anti-entropy, markers, hint limits, gossip. */
+/**
+ * Mutants of the mechanisms that make replicas converge: Merkle trees, anti-entropy, hint markers, hint
+ * limits and gossip.
+ */
 export const CONVERGENCE_BUGS: readonly Mutant[] = [
   {
     name: "value_not_in_merkle_leaf",

@@ -2,18 +2,18 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { ROOT } from "./mutated-build.ts";
 
-/** What is published about each planted bug, caught or not. */
+/** The file with the published result for each mutant, detected or not. */
 export const DETECTIONS = join(ROOT, "test/simulator/mutants/detections.json");
 
 export interface Detection {
   readonly name: string;
-  /** A seed that catches it. Null if no seed did. */
+  /** A seed that detects the mutant, or null if none did. */
   readonly seed: number | null;
-  /** The reported violation. Empty if there was none. */
+  /** The kind of the reported violation, or empty if there was none. */
   readonly caughtBy: string;
-  /** The number of seeds that ran until then. */
+  /** The number of seeds that ran. */
   readonly seedsTried: number;
-  /** The commit of the sources that the bug was planted in, from test/tree-commit.ts. */
+  /** The commit that the mutant was applied to, from test/tree-commit.ts. */
   readonly commit: string;
 }
 
@@ -26,8 +26,8 @@ export function writeDetections(detections: readonly Detection[]): void {
 }
 
 /**
- * Replaces detections in `kept` by newer ones of the same bug. The result is in the order of `bugs`, and
- * drops bugs that are no longer planted.
+ * Replaces entries in `stored` with newer ones for the same mutant. The result follows the order of `mutants`
+ * and omits mutants that no longer exist.
  */
 export function mergedDetections(
   kept: readonly Detection[],

@@ -1,6 +1,6 @@
 import type { Mutant } from "./planted-bug.ts";
 
-/** Bugs in what the clock hides and removes. planted-bug.ts says what a planted bug is. */
+/** Mutants of TTL expiry and the expiry sweep. */
 export const EXPIRY_BUGS: readonly Mutant[] = [
   {
     name: "time_from_one_clock",
@@ -73,7 +73,8 @@ export const EXPIRY_BUGS: readonly Mutant[] = [
         search: "      table.listAgain(position, found.record);\n",
         replace: "",
       },
-      // The scrub lists such a row again. That takes a real node up to a day, and a simulated one seconds.
+      // The scrub would reindex the row, which takes a real node up to a day but a simulated one only
+      // seconds.
       {
         file: "node/core/repair/scrub.ts",
         search: "if (mislisted.length > 0) {",

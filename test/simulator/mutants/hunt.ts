@@ -6,11 +6,14 @@ import { buildMutant, ROOT } from "./mutated-build.ts";
 import type { Mutant } from "./planted-bug.ts";
 import { MUTANTS } from "./planted-bugs.ts";
 
-/** The simulator without a bug. */
+/** Mutation testing: runs the simulator against each mutant until a seed detects it. */
+
+
+/** The entry point of the unmodified simulator. */
 const SOUND = fileURLToPath(new URL("../main.ts", import.meta.url));
 
 export interface Catch {
-  /** The violated seed. Undefined if no seed is violated. */
+  /** The seed that detected the mutant, or undefined if none did. */
   readonly seed: number | undefined;
   readonly seedsTried: number;
   readonly caughtBy: string;
@@ -18,9 +21,9 @@ export interface Catch {
 }
 
 /**
- * Builds one bug into a copy of the sources, and runs seeds until one is violated. The one that caught the
- * bug last time is the first, because it mostly does so again. The others are 1, 2, … Without the bug, the
- * same seed must be clean. Otherwise it proves nothing.
+ * Applies a mutant to a copy of the sources and runs seeds until one fails. The seed that detected it last
+ * time is tried first because it usually does so again, followed by seeds 1, 2, … The failing seed must pass
+ * without the mutant, or it would prove nothing.
  */
 export async function huntMutant(bug: Mutant, maxSeeds: number, signal?: AbortSignal): Promise<Catch> {
   const build = await buildMutant(bug);
@@ -54,19 +57,19 @@ async function mustBeClean(seed: number, { name }: Mutant): Promise<void> {
 
 export interface HuntOptions {
   readonly seeds: number;
-  /** The names of the bugs. If it is undefined, all bugs are hunted. */
+  /** The names of the mutants to run, or undefined for all. */
   readonly only: readonly string[] | undefined;
-  /** The number of bugs that are hunted at the same time. */
+  /** The number of mutants to run in parallel. */
   readonly jobs: number;
-  /** Whether to store each result in detections.json as soon as it is known. */
+  /** Whether to save each result in detections.json as soon as it is known. */
   readonly write: boolean;
-  /** Ends the hunt. Bugs that are being hunted at that time are not reported. */
+  /** Aborts the run. Mutants that are still running are not reported. */
   readonly signal: AbortSignal;
 }
 
 /**
- * Prints one line for each bug as soon as its result is known. The exit status is 1 if a bug was not caught
- * or not hunted.
+ * Runs the mutants and prints each result as soon as it is known. Returns exit status 1 if a mutant survived
+ * or could not be run.
  */
 export async function huntMutants({ seeds, only, jobs, write, signal }: HuntOptions): Promise<number> {
   const unknown = (only ?? []).filter((name) => !MUTANTS.some((bug) => bug.name === name));
@@ -85,7 +88,7 @@ export async function huntMutants({ seeds, only, jobs, write, signal }: HuntOpti
   const work = async (): Promise<void> => {
     for (let bug = waiting.shift(); bug !== undefined && !signal.aborted; bug = waiting.shift()) {
       const found = await huntMutant(bug, seeds, signal).catch((error: unknown) => String(error));
-      // An interrupted hunt says nothing about the bug, unless the bug was caught.
+      // An interrupted run says nothing about the mutant unless it was already detected.
       if (signal.aborted && (typeof found === "string" || found.seed === undefined)) return;
       if (typeof found === "string") {
         tell(bug.name, `NOT HUNTED: ${found}`);

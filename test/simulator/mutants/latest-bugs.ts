@@ -1,8 +1,6 @@
 import type { Mutant } from "./planted-bug.ts";
 
-/**
- * Bugs in bucket settings and in last-write-wins buckets. planted-bug.ts says what a planted bug is.
- */
+/** Mutants of bucket settings and last-write-wins buckets. */
 export const LATEST_BUGS: readonly Mutant[] = [
   {
     name: "settings_set_while_members_change",

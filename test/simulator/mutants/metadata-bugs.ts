@@ -2,7 +2,7 @@ import type { Mutant } from "./planted-bug.ts";
 
 const OBSOLETE_COPIES = "node/core/repair/recovery/stale-data.ts";
 
-/** Bugs in how a node weighs the claims of its peers. planted-bug.ts says what a planted bug is. */
+/** Mutants of how a node evaluates its peers' claims. */
 export const METADATA_BUGS: readonly Mutant[] = [
   {
     name: "one_gc_clock_believed",

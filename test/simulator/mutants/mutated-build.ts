@@ -7,9 +7,9 @@ import { applyEdit, type Mutant } from "./planted-bug.ts";
 
 export const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
 
-/** A copy of the sources of core and simulator, with a bug in it. */
+/** A temporary copy of the core and simulator sources with a mutant applied. */
 export interface MutatedBuild {
-  /** The path of the simulator's program in the copy. */
+  /** The simulator's entry point in the copy. */
   readonly main: string;
   remove(): void;
 }

@@ -6,7 +6,10 @@ import { huntMutant } from "./hunt.ts";
 import { buildMutant, ROOT } from "./mutated-build.ts";
 import { MUTANTS } from "./planted-bugs.ts";
 
-/** Few seeds show these bugs. Small stored runs catch them, whatever a seed means in the current code. */
+/**
+ * Few seeds detect these mutants, so they are tested with saved schedules, which do not depend on the
+ * scenario generator.
+ */
 const BUGS_WITH_SMALL_RUNS = [
   "delete_rests_on_any_tombstone",
   "hint_for_two_forgotten_after_one",

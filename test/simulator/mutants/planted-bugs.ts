@@ -8,7 +8,7 @@ import { SCAN_BUGS } from "./scan-bugs.ts";
 import { METADATA_BUGS } from "./metadata-bugs.ts";
 import { SEAL_BUGS } from "./seal-bugs.ts";
 
-/** The bugs that every exploration must be able to find. planted-bug.ts says what a planted bug is. */
+/** All mutants that the simulator must detect. planted-bug.ts defines the format. */
 export const MUTANTS: readonly Mutant[] = [
   {
     name: "ack_before_sync",

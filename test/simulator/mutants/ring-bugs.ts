@@ -1,6 +1,6 @@
 import type { Mutant } from "./planted-bug.ts";
 
-/** Bugs in ring changes. planted-bug.ts says what a planted bug is. */
+/** Mutants of bootstrap and membership changes. */
 export const RING_BUGS: readonly Mutant[] = [
   {
     name: "accepted_first_ring_passed_over",

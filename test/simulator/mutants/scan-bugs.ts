@@ -1,6 +1,6 @@
 import type { Mutant } from "./planted-bug.ts";
 
-/** Bugs in scans and their pages. planted-bug.ts says what a planted bug is. */
+/** Mutants of scans. */
 export const SCAN_BUGS: readonly Mutant[] = [
   {
     name: "page_ends_at_the_greatest_end",

@@ -1,6 +1,6 @@
 import type { Mutant } from "./planted-bug.ts";
 
-/** Bugs in what seal rounds forget. planted-bug.ts says what a planted bug is. */
+/** Mutants of tombstone GC. */
 export const SEAL_BUGS: readonly Mutant[] = [
   {
     name: "tombstone_collected_with_a_hint_outstanding",
@@ -54,7 +54,7 @@ export const SEAL_BUGS: readonly Mutant[] = [
         replace:
           "return held.siblings.every(({ dot }) => dot.n > 0 || sealed.dots.some((each) => sameDot(each, dot)));",
       },
-      // A member also looks whether its own values have ended. That alone would keep the tombstone.
+      // A member also checks whether its own values have expired, which alone would retain the tombstone.
       {
         file: "node/core/version/gc.ts",
         search: " || (isOver(sealed) && endsAt(held) > overMs)) return false;",

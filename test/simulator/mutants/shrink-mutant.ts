@@ -3,7 +3,10 @@ import { readRegression, writeRegression } from "../regression.ts";
 import { buildMutant } from "./mutated-build.ts";
 import { MUTANTS } from "./planted-bugs.ts";
 
-/** Shrinks a seed that a planted bug makes fail, in a program with that bug. Returns its exit status. */
+/**
+ * Shrinks a seed that fails under a mutant by running the shrinker in the mutated build. Returns its exit
+ * status.
+ */
 export async function shrinkMutant(name: string, seed: number, out: string | undefined): Promise<number> {
   const bug = MUTANTS.find((each) => each.name === name);
   if (bug === undefined) {

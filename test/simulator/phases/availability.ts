@@ -17,7 +17,12 @@ import type { SimulatedHost } from "../world/simulated-host.ts";
 import { convergenceLimitMs } from "./converge.ts";
 import { reconnect } from "./settle.ts";
 
-/** The documented time to detect an unresponsive node is 3 s. */
+/**
+ * The availability phase: checks that requests succeed during a stable outage whenever a quorum is reachable.
+ */
+
+
+/** Exceeds the documented 3 s that it takes to detect an unresponsive node. */
 const DETECTION_MS = 4_000;
 const MAX_LATENCY_MS = 10;
 const MAX_STEP_MS = 20_000;
@@ -47,14 +52,14 @@ interface AcknowledgedPut {
 }
 
 /**
- * The availability invariant: once failure detection has settled, a put with default quorums does not fail
- * while the node that received it can reach W writable members. The same holds for a delete with a context,
- * for a get with R reachable members, and for a renewal with both.
+ * The availability invariant: once failure detection has settled, a put with default quorums does not fail as
+ * long as the receiving node can reach W writable members. The same holds for a delete with a context, for a
+ * get with R reachable members, and for a renewal with both.
  *
- * The faults of the main phase overlap and end within seconds, so nothing can be demanded of a request there.
- * Here one outage at a time begins at some step of a ring change and lasts until all requests have finished.
- * The verdict uses only the injected faults, the member list and the response. Afterwards the change is
- * completed or cancelled, and every acknowledged put must stay on W nodes until W owners have it.
+ * The faults of the main phase overlap and end within seconds, so no request can be required to succeed
+ * there. Here one outage at a time starts at some step of a ring change and lasts until all requests have
+ * finished. The check uses only the injected faults, the member list and the response. Afterwards the change
+ * is completed or canceled, and every acknowledged put must remain on W nodes until W owners have it.
  */
 export async function checkAvailability(cluster: Cluster): Promise<void> {
   await removeLimits(cluster);
@@ -78,7 +83,10 @@ export async function checkAvailability(cluster: Cluster): Promise<void> {
   }
 }
 
-/** The invariant holds within the documented limits, but some seeds have tiny hint limits or long delays. */
+/**
+ * Restores default limits, because the invariant assumes them and some seeds have tiny hint limits or long
+ * delays.
+ */
 async function removeLimits(cluster: Cluster): Promise<void> {
   const { maxHintBytes } = defaultSettings;
   cluster.network.limitLatency(MAX_LATENCY_MS);
@@ -100,7 +108,7 @@ function members({ hosts }: Cluster): SimulatedHost[] {
   return hosts.filter(({ node }) => node?.ring.isMember() === true);
 }
 
-/** Begins a change and runs it to a random step. Sometimes only some nodes have learned of that step. */
+/** Starts a ring change and runs it to a random step. Sometimes only some nodes have learned of that step. */
 async function advanceRingChange(cluster: Cluster, changeId: string, random: SeededRandom): Promise<void> {
   const { loop, hosts } = cluster;
   const node = random.pick(members(cluster)).node!;
@@ -132,7 +140,7 @@ function cancelChange(cluster: Cluster): void {
   }
 }
 
-/** Puts a new key through one member and reads it there. Then renews it, deletes it, or leaves it. */
+/** Puts and gets a new key through one member, then renews it, deletes it or leaves it as it is. */
 async function useKey(
   cluster: Cluster,
   { key, outage, acknowledged }: { key: string; outage: Outage; acknowledged: AcknowledgedPut[] },
@@ -168,7 +176,9 @@ interface Request<T> {
   readonly host: SimulatedHost;
   readonly outage: Outage;
   readonly what: string;
-  /** How many members must be reachable, and how many of them writable, for the request to be owed success. */
+  /**
+   * How many members must be reachable (`r`) and writable (`w`) for the request to be required to succeed.
+   */
   readonly needs: { readonly r: number; readonly w: number };
   readonly invoke: (node: DynamoNode) => Promise<T | Failure>;
 }
@@ -191,7 +201,7 @@ async function request<T extends { kind: string }>(
   const response = await callNode(cluster, host, call, random);
   if (response.kind !== "answer") return undefined;
   const { outcome } = response;
-  // A side with a majority may go on with the change, and so lose members during the request.
+  // A side with a majority may continue the ring change and so lose members during the request.
   const isOwed = hadQuorum && hasQuorum();
   if (isOwed && needs.r === 0) cluster.marks.hit(`write owed during an outage, ring ${phase}`);
   if (outcome.kind !== "failed") return outcome as Exclude<T, Failure>;
@@ -203,7 +213,9 @@ async function request<T extends { kind: string }>(
   return undefined;
 }
 
-/** Waits until the ring is settled and W owners have each put. Until then W nodes must have it at all times. */
+/**
+ * Waits until the ring is settled and W owners have each put. Until then, W nodes must have it at all times.
+ */
 async function checkHandoff(cluster: Cluster, puts: readonly AcknowledgedPut[]): Promise<void> {
   const { loop, hosts, scenario } = cluster;
   const deadlineMs = loop.nowMs + convergenceLimitMs(scenario);
@@ -232,7 +244,10 @@ function holds(file: DatabaseFile, { position }: AcknowledgedPut): boolean {
   return row !== undefined && soundRecord(row) !== undefined;
 }
 
-/** Faults that stay as they are from `begin` to `end`, so that it is known which nodes can reach each other. */
+/**
+ * A set of faults that is constant from `begin` to `end`, so that it is known which nodes can reach each
+ * other.
+ */
 export interface Outage {
   readonly description: string;
   readonly begin: () => void;
@@ -241,7 +256,10 @@ export interface Outage {
   readonly isWritable: (node: NodeId) => boolean;
 }
 
-/** A network partition into up to three sides, dead nodes, full disks, broken links, or a mixture. */
+/**
+ * Generates a network partition with up to three sides, dead nodes, full disks, broken links, or a
+ * combination.
+ */
 function drawOutage(cluster: Cluster, random: SeededRandom): Outage {
   const { hosts, network, scenario } = cluster;
   const ids = hosts.map(({ id }) => id);
@@ -253,7 +271,8 @@ function drawOutage(cluster: Cluster, random: SeededRandom): Outage {
   };
   const dead = some(sideCount === 1 ? [0, 0.3, 0.5] : [0, 0, 0.2]);
   const full = some(sideCount === 1 && dead.length === 0 ? [0, 0.6] : [0, 0, 0.3]);
-  // A forwarded request needs the quorum at its coordinator, which is only sure to reach the forwarding node.
+  // A forwarded request needs a quorum at its coordinator, which is only guaranteed to reach the forwarding
+  // node.
   const mayBreakLinks = full.length === 0 && Math.max(scenario.readQuorum, scenario.writeQuorum) <= 2;
   const brokenShare = mayBreakLinks ? random.pick([0, 0, 0.4]) : 0;
   const pairs = ids.flatMap((a, i) => ids.slice(i + 1).map((b) => [a, b] as const));

@@ -11,29 +11,47 @@ import type { Cluster } from "../cluster.ts";
 import { HARMLESS_FAULTS, type Scenario } from "../scenario.ts";
 import { expire, unlistedRow } from "./expire.ts";
 
-/** How often to check for convergence. */
+/**
+ * The convergence phase: after faults stop, checks that replicas converge, tombstones are purged and the data
+ * then stays unchanged.
+ */
+
+
+/** The interval between convergence checks. */
 const LOOK_MS = 50;
-/** After this many rounds, news has reached all of seven nodes, with room to spare. */
+/** Enough gossip rounds for an update to reach seven nodes, with a margin. */
 const GOSSIP_ROUNDS = 12;
-/** One of this many seeds runs on after it has converged. */
+/** One in this many seeds keeps running after convergence to check that nothing changes. */
 const RESTING_SEEDS = 5;
-/** One of this many seeds whose values expire runs on until all of them have. It takes minutes. */
+/** One in this many seeds with TTLs keeps running until all values have expired, which takes minutes. */
 const EXPIRING_SEEDS = 3;
 const ROOM_FOR_ALL_HINTS = 2 ** 30;
 
 const COLLECT_LOOK_MS = 500;
-/** One round may be in progress when the last fault ends, one succeeds, and one repeats lost orders. */
+/**
+ * One GC round may be in progress when the last fault ends, one succeeds, and one resends lost purge
+ * requests.
+ */
 const ROUNDS_TO_COLLECT = 3;
-/** The longest time of a round without its pause, including repeated questions. */
+/** The maximum duration of a GC round, including retries but not the grace period. */
 const MAX_ROUND_MS = 30_000;
 
-/** The longest pause after a failed handoff, after a rotten row without a sound copy, and of an exchange. */
+/**
+ * The sum of the longest backoffs: after a failed handoff, after a corrupt row with no valid replica, and for
+ * an anti-entropy exchange.
+ */
 const MAX_PAUSES_MS = 60_000 + 15_000 + 15_000;
 
-/** For a ring change that is in progress when all is healed, and for the copies that it leaves misplaced. */
+/**
+ * The allowance for a ring change that is in progress when faults stop, and for the data that it leaves
+ * misplaced.
+ */
 const MAX_CHANGE_MS = 120_000;
 
-/** The longest time for a healed cluster: two rounds of each mechanism, after the longest of their pauses. */
+/**
+ * The time limit for a healed cluster to converge: the longest backoffs plus two rounds of each repair
+ * mechanism.
+ */
 export function convergenceLimitMs({ settings, spares }: Scenario): number {
   const { handoffIntervalMs, antiEntropyIntervalMs, scrubIntervalMs } = settings;
   const changeMs = spares === undefined ? 0 : MAX_CHANGE_MS;
@@ -41,9 +59,9 @@ export function convergenceLimitMs({ settings, spares }: Scenario): number {
 }
 
 /**
- * I4: without any reads or writes, every copy must reach its place. Stand-ins deliver their hints, owners
- * compare their copies, and nodes find rotten rows and leaves. After that, nothing may change. Returns how
- * long this took.
+ * I4: all data must reach its owners without any client reads or writes. Fallback nodes hand off their hints,
+ * owners run anti-entropy, and the scrub finds corrupt rows and leaves. After that, nothing may change.
+ * Returns the time that convergence took.
  */
 export async function converge(cluster: Cluster): Promise<number> {
   const { loop, hosts, scenario } = cluster;
@@ -76,12 +94,13 @@ export async function converge(cluster: Cluster): Promise<number> {
 }
 
 /**
- * Whether hints alone must make the owners equal. This is so if nothing was lost and the hints had enough
- * space. Then another node remembers every owner that missed a put.
+ * Whether hinted handoff alone must make the replicas equal. That is the case if no data was lost and the
+ * hint limit is large enough, because every missed write then has a hint on some node.
  */
 function mustConvergeByHints({ faults, settings, maxLateSealsMs }: Scenario): boolean {
   return (
-    // A node that forgets a tombstone after a new write keeps more of the old vector until it compares.
+    // A node that purges a tombstone after a new write retains more of the old vector clock until
+    // anti-entropy runs.
     maxLateSealsMs === undefined &&
     !faults.has("ring_change") &&
     settings.maxHintBytes >= ROOM_FOR_ALL_HINTS &&
@@ -89,13 +108,13 @@ function mustConvergeByHints({ faults, settings, maxLateSealsMs }: Scenario): bo
   );
 }
 
-/** When the last hint is delivered, the owners must be equal at once, without anti-entropy. */
+/** Once the last hint is delivered, the replicas must be equal without waiting for anti-entropy. */
 function checkNobodyLeftBehind(cluster: Cluster): void {
   const difference = differenceOfOwners(cluster);
   if (difference !== undefined) cluster.violated("owner_left_behind", `no hint is left, and ${difference}`);
 }
 
-/** I4: no node is away now. So a few seal rounds must forget every deleted key on every node. */
+/** I4: all nodes are up, so a few GC rounds must purge every deleted key on every node. */
 async function collect(cluster: Cluster): Promise<void> {
   const { loop, hosts, scenario } = cluster;
   const { tombstoneGcIntervalMs = 0, tombstoneGcGraceMs = 0 } = scenario.settings;
@@ -107,13 +126,14 @@ async function collect(cluster: Cluster): Promise<void> {
 }
 
 /**
- * Copies that have converged must not change, even while nodes compare and scrub them. Only a seal round may
- * shorten what a record has seen.
+ * Checks that converged replicas do not change while anti-entropy and the scrub keep running. The only change
+ * allowed is that a GC round prunes a record's vector clock.
  */
 async function rest(cluster: Cluster): Promise<void> {
   const { loop, hosts, scenario } = cluster;
   const { antiEntropyIntervalMs, scrubIntervalMs, gossipIntervalMs } = scenario.settings;
-  // If the sound copies of a rotten row have expired, the owners are equal, and the row must still be mended.
+  // If the valid replicas of a corrupt row have expired, the owners count as equal but the row has yet to be
+  // repaired.
   if (hosts.some(({ disk }) => [...disk.data.rows.values()].some((row) => soundRecord(row) === undefined)))
     return;
   const before = hosts.map((host) => lastingRows(cluster, host));
@@ -134,7 +154,10 @@ async function rest(cluster: Cluster): Promise<void> {
   if (changed !== undefined) cluster.violated("did_not_rest", `rows of ${changed.id.slice(-2)} have changed`);
 }
 
-/** Rows that the clock has not removed by now, and that tombstone GC cannot purge once they have expired. */
+/**
+ * Returns the rows that the expiry sweep cannot have purged by now and that tombstone GC cannot purge after
+ * they expire.
+ */
 function lastingRows(cluster: Cluster, { disk }: Cluster["hosts"][number]): Map<string, StoredRow> {
   return new Map([...disk.data.rows].filter(([, row]) => isLasting(cluster, row)));
 }
@@ -144,12 +167,15 @@ function isLasting({ ends, hasSeals }: Cluster, row: StoredRow): boolean {
   return record === undefined || !(ends.isOver(record) || (hasSeals && endsAt(record) < Infinity));
 }
 
-/** Compares only the bytes, because a row that was rotten is written again to be safe. */
+/**
+ * Compares the bytes rather than the row objects, because a row that was corrupt is rewritten as a
+ * precaution.
+ */
 function isSame(before: StoredRow | undefined, now: StoredRow): boolean {
   return before === now || (before !== undefined && compareBytes(before.record, now.record) === 0);
 }
 
-/** Whether the record has the same siblings, and has seen nothing else than before. */
+/** Whether the record has the same siblings and its vector clock is covered by the previous one. */
 function isShortened(before: StoredRow | undefined, now: StoredRow): boolean {
   if (before === undefined) return false;
   const [old, left] = [decodeRecord(before.record), decodeRecord(now.record)];

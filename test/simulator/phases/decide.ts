@@ -12,8 +12,9 @@ const RACERS = 3;
 const utf8 = new TextEncoder();
 
 /**
- * Conditional writes. First, clients count at one key while all nodes are well: each answered step counts
- * once. Then clients race for new keys while links break: no key has two holders.
+ * The conditional write phase. Clients first increment one counter on a healthy cluster, where every
+ * acknowledged increment must count exactly once. They then race to create new keys while links fail, and at
+ * most one may succeed for each key.
  */
 export async function decide(cluster: Cluster): Promise<void> {
   const { loop, random } = cluster;
@@ -37,7 +38,7 @@ async function count(cluster: Cluster, luck: SeededRandom): Promise<void> {
       return change(cluster, `count.${i}`, "counter", { kind: "add", amount: "1" }, own);
     }),
   );
-  // Without an answer, nobody knows whether that one counted.
+  // Without a response, it is unknown whether the increment was applied.
   if (outcomes.some((outcome) => outcome?.kind !== "changed")) return;
   const last = await change(
     cluster,
@@ -74,7 +75,7 @@ async function raceFor(cluster: Cluster, key: string, luck: SeededRandom): Promi
   cluster.network.heal();
 }
 
-/** Undefined if the client got no answer. */
+/** Sends a conditional write to a random member. Resolves to undefined if the client got no response. */
 async function change(
   cluster: Cluster,
   requestId: string,

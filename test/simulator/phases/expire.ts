@@ -8,10 +8,18 @@ import { encodeValue } from "../workload/written-value.ts";
 import type { DatabaseFile } from "../world/simulated-disk.ts";
 import { treeOnDisk } from "../world/simulated-tree.ts";
 
-/** A sweep comes each minute, and forgets what ended a minute before. The rest is for a busy disk. */
+/** The expiry phase: checks TTLs, renewals and the expiry sweep on a healthy cluster. */
+
+
+/**
+ * The sweep runs every minute and purges what expired a minute earlier. The third minute allows for a busy
+ * disk.
+ */
 const LEAVES_WITHIN_MS = 180_000;
 const MINUTE_MS = 60_000;
-/** A node that has heard only its own wrong clock may write an end that is weeks away (seed 15141). */
+/**
+ * A node that has sampled only its own, wrong clock may write an expiry time that is weeks away (seed 15141).
+ */
 const MAX_AWAITED_MS = 60 * MINUTE_MS;
 
 const SESSION = {
@@ -34,8 +42,9 @@ const ANSWERED_WITHIN_MS = 10_000;
 const HEALED_WITHIN_MS = 30_000;
 
 /**
- * All nodes are well. So what can expire must be gone from every disk, three minutes after its end. This is
- * also true of a node that is read-only meanwhile: otherwise sessions could keep its disk full for ever.
+ * On a healthy cluster, every record that can expire must be gone from every disk three minutes after it
+ * becomes purgeable. This includes read-only nodes, because expired sessions could otherwise keep a disk full
+ * forever.
  */
 export async function expire(cluster: Cluster): Promise<void> {
   const { hosts, loop, ends, scenario } = cluster;
@@ -60,8 +69,8 @@ export async function expire(cluster: Cluster): Promise<void> {
 }
 
 /**
- * A session is put, renewed and deleted, each through another node. The delete has seen only the put, and
- * must beat the renewal all the same.
+ * Puts, renews and deletes a session, each through a different node. The delete has observed only the put but
+ * must still win over the renewal.
  */
 async function endSession(cluster: Cluster): Promise<void> {
   const { hosts, loop } = cluster;
@@ -82,8 +91,8 @@ async function endSession(cluster: Cluster): Promise<void> {
 }
 
 /**
- * A session is put through one node and renewed through another one. Every node must show it until its new
- * end, and no longer. When the sweep for its first end comes, it must stay, and must be listed again.
+ * Puts a session through one node and renews it through another. Every node must return it until its new
+ * expiry time and no longer. The sweep for the original expiry time must keep the row and reindex it.
  */
 async function keepSession(cluster: Cluster): Promise<void> {
   const { ends, hosts, loop } = cluster;
@@ -108,8 +117,8 @@ async function keepSession(cluster: Cluster): Promise<void> {
 }
 
 /**
- * An owner is cut off and renews a session, while the others delete it. The delete has not seen the renewal,
- * and must be kept as long as the session can live (checkers/ended-records.ts).
+ * An isolated owner renews a session while the other nodes delete it. The delete has not observed the
+ * renewal, so its tombstone must be retained for as long as the session can live (checkers/ended-records.ts).
  */
 async function endSessionInNetsplit(cluster: Cluster): Promise<void> {
   const { hosts, loop, network } = cluster;
@@ -134,7 +143,7 @@ async function endSessionInNetsplit(cluster: Cluster): Promise<void> {
   await loop.runUntil(loop.nowMs + HEALED_WITHIN_MS);
 }
 
-/** Each row that the clock will remove must be listed, at its minute or earlier. */
+/** Checks that every row that can expire is in the expiry index, at its expiry minute or earlier. */
 export function unlistedRow({ rows, tree }: DatabaseFile): string | undefined {
   const listed = new Map<string, number>();
   for (const [, part] of treeOnDisk({ tree }).merged()) {
@@ -155,7 +164,7 @@ function rowsOf({ data, hints }: Cluster["hosts"][number]["disk"]): StoredRow[] 
   return [...data.rows.values(), ...hints.rows.values()];
 }
 
-/** When the row can go; 0 if the clock never removes it. */
+/** When the row becomes purgeable, or 0 if the expiry sweep never purges it. */
 function endOf(row: StoredRow): number {
   const record = soundRecord(row);
   const endMs = record === undefined ? Infinity : forgetAt(record);

@@ -7,8 +7,9 @@ const ATTEMPT_MS = 4_000;
 const PAUSE_MS = 200;
 
 /**
- * Forms the first ring, in calm weather. In some seeds a member falls meanwhile. Then the same request goes
- * to one member after another. Returns false if this fails.
+ * Bootstraps the ring before network faults start. In some seeds a member crashes during bootstrap, and the
+ * same request is then retried on one member after another. Returns false if the ring could not be
+ * bootstrapped.
  */
 export async function bootstrapRing(cluster: Cluster): Promise<boolean> {
   const { loop, scenario } = cluster;
@@ -26,7 +27,7 @@ export async function bootstrapRing(cluster: Cluster): Promise<boolean> {
     const again = (): void => {
       if (!formed && attempt + 1 === attempts) propose();
     };
-    // The node may die before it answers.
+    // The node may crash before it responds.
     loop.after(ATTEMPT_MS + PAUSE_MS, again);
     const { node } = hosts[attempt % hosts.length]!;
     void node?.ring.form(request, ATTEMPT_MS).then((outcome) => {

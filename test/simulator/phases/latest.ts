@@ -8,17 +8,18 @@ import type { SeededRandom } from "../world/seeded-random.ts";
 const TIMEOUT_MS = 10_000;
 const MAX_PHASE_MS = 120_000;
 const WINDOW_MS = 400;
-/** In one of this many seeds, an import follows. */
+/** One in this many seeds also runs an import. */
 const IMPORTING_SEEDS = 50;
-/** In one of this many seeds, a session is saved after a logout and a new login. */
+/** One in this many seeds also saves a session after a logout and a new login. */
 const RELOGIN_SEEDS = 10;
 const IMPORTED_VALUES = 16;
 const KEY = "hot";
 const utf8 = new TextEncoder();
 
 /**
- * Many clients of a healthy cluster write one last-write-wins key at once, through all nodes. Some delete it,
- * and some continue from an earlier read. Siblings must not pile up (checkers/latest.ts).
+ * The last-write-wins contention phase. Many clients write one key concurrently through all nodes of a
+ * healthy cluster; some delete it, and some use the context of an earlier read. The number of siblings must
+ * stay bounded (checkers/latest.ts).
  */
 export async function storm(cluster: Cluster): Promise<void> {
   const { loop, random } = cluster;
@@ -57,7 +58,9 @@ async function run(cluster: Cluster, luck: SeededRandom): Promise<void> {
   if (cluster.scenario.seed % IMPORTING_SEEDS === 0) await importOldValues(cluster, luck.fork("import"));
 }
 
-/** Each step waits for all owners. The save carries a context from before the logout, so it must lose. */
+/**
+ * Each step waits for all owners. The final save carries a context from before the logout, so it must lose.
+ */
 async function saveAfterNewLogin(cluster: Cluster, luck: SeededRandom): Promise<void> {
   const all = cluster.preferenceList(cluster.scenario.keys[0]!).owners.length;
   const request = (id: string) => {
@@ -91,7 +94,10 @@ async function saveAfterNewLogin(cluster: Cluster, luck: SeededRandom): Promise<
     cluster.violated("delete_undone", `a get after the second login returns "${returned}"`);
 }
 
-/** An import brings its own stamps, which arrive in any order. Its values must not pile up. */
+/**
+ * An import supplies its own timestamps, which arrive in any order. The number of siblings must still stay
+ * bounded.
+ */
 async function importOldValues(cluster: Cluster, luck: SeededRandom): Promise<void> {
   const puts = Array.from({ length: IMPORTED_VALUES }, (_, i) => {
     const id = `latest.imported.${i}`;
@@ -104,7 +110,7 @@ async function importOldValues(cluster: Cluster, luck: SeededRandom): Promise<vo
   if (outcomes.every((outcome) => outcome?.kind === "written")) cluster.marks.hit("old values imported");
 }
 
-/** Whether all members show the latest value of the bucket. */
+/** Configures the bucket as last-write-wins and returns whether all members have received the setting. */
 async function configured(cluster: Cluster): Promise<boolean> {
   const nodes = (): DynamoNode[] => cluster.hosts.flatMap(({ node }) => (node?.ring.isMember() ? node : []));
   const [first] = nodes();

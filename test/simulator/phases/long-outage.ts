@@ -10,13 +10,14 @@ import { reconnect, settle } from "./settle.ts";
 
 /** Long enough for the remaining nodes to purge tombstones and expired values. */
 const OUTAGE_MS = 140_000;
-/** Clients are active for about this long before the outage begins, after that, and before it ends. */
+/** The length of each burst of client activity: before the outage, at its start, and before its end. */
 const ACTIVE_MS = 4_000;
 const CHECK_LIMIT_MS = 30_000;
 
 /**
- * One long outage of a healthy cluster: a node is down, or the network is partitioned. Clients write
- * last-write-wins keys around its start and its end, so copies return that the other nodes have purged.
+ * The long outage phase: a node of a healthy cluster goes down, or the network is partitioned. Clients write
+ * last-write-wins keys around the start and the end of the outage, so that data reappears that the other
+ * nodes have already purged.
  */
 export async function longOutage(cluster: Cluster, keys: readonly string[]): Promise<void> {
   const { loop, hosts, scenario } = cluster;
@@ -27,7 +28,7 @@ export async function longOutage(cluster: Cluster, keys: readonly string[]): Pro
   const clients = keys.map((key) => new LwwClients(cluster, key));
   let working = clients.length;
   for (const [i, each] of clients.entries()) {
-    // Half of the keys are written only early in the outage, so that no later write replaces the result.
+    // Half of the keys are written only early in the outage, so that no later write overwrites the result.
     const startsMs = i % 2 === 0 ? [ACTIVE_MS] : [0, ACTIVE_MS, OUTAGE_MS - ACTIVE_MS];
     void each
       .run((random) => random.pick(startsMs) + random.between(0, ACTIVE_MS))
@@ -52,7 +53,10 @@ export async function checkLwwKeys(cluster: Cluster, clients: readonly LwwClient
   await cluster.loop.runUntil(cluster.loop.nowMs + CHECK_LIMIT_MS, () => isDone);
 }
 
-/** Both sides of a network partition can write only if there are fallback nodes. */
+/**
+ * Uses a network partition only if there are fallback nodes, because otherwise both sides cannot accept
+ * writes.
+ */
 function drawFault(members: readonly NodeId[], replicas: number, random: SeededRandom): FaultAction {
   if (members.length <= replicas) return { kind: "kill", node: random.pick(members), downMs: OUTAGE_MS };
   const minority = random.shuffled(members).slice(0, members.length >> 1);

@@ -7,13 +7,13 @@ import { reconnect } from "./settle.ts";
 const SERVE_LIMIT_MS = 600_000;
 const MAX_ATTEMPTS = 5;
 
-/** All nodes are up and connected. So every key must now be read, written and read again, at each node. */
+/** Checks that a healed cluster serves requests: every key can be read, and written through every member. */
 export async function checkServes(cluster: Cluster, clients: readonly Client[]): Promise<void> {
   const { loop, hosts, scenario } = cluster;
   const luck = cluster.random.fork("last reads");
   await reconnect(cluster);
   let served = false;
-  // One request after the other, so that a small window does not refuse them.
+  // Requests are sent sequentially so that a small send window does not cause rejections.
   const serve = async (): Promise<void> => {
     for (const key of scenario.keys) {
       await clients[0]!.get(key, luck.fork("get", key));
@@ -54,8 +54,8 @@ async function serveOnce(
     const outcome = answer.kind === "answer" ? answer.outcome : undefined;
     if (outcome?.kind === "written" || outcome?.code === "too_many_siblings") return;
     refusal = outcome?.message ?? answer.kind;
-    // A message may be late in any weather, and a late request is refused. Clients retry for this reason, and
-    // so does this.
+    // A message can be delayed even without faults, and a late request is rejected as overloaded. Retry, as a
+    // client would.
     if (outcome?.code !== "overloaded") break;
   }
   const where = host.id.slice(-2);

@@ -1,10 +1,13 @@
 import type { Cluster } from "../cluster.ts";
 
-/** After the last request and message, what they started inside a node ends within this time. */
+/** Waits for the cluster to quiesce between phases. */
+
+
+/** The time for a node to finish the work started by the last request or message. */
 const SETTLE_MS = 250;
 const RECONNECT_LIMIT_MS = 15_000;
 
-/** Waits until running requests end, delayed messages arrive, and all nodes are connected again. */
+/** Waits until in-flight requests finish, delayed messages arrive and all nodes are reconnected. */
 export async function settle({ loop, hosts, network, settledAtMs }: Cluster): Promise<void> {
   await loop.runUntil(settledAtMs + SETTLE_MS);
   const connected = (): boolean => hosts.every(({ id }) => network.isReachable(id));
@@ -12,9 +15,9 @@ export async function settle({ loop, hosts, network, settledAtMs }: Cluster): Pr
 }
 
 /**
- * Waits until both ends of every cut connection know of the loss and have connected again. An end may learn
- * of it seconds after the netsplit, and until then requests on this connection fail. If W is the number of
- * nodes, such a request must be refused.
+ * Waits until both ends of every broken connection have noticed the failure and reconnected. An end may
+ * notice it seconds after the network partition, and messages on the connection are lost until then, which
+ * necessarily fails a write if W equals the number of nodes.
  */
 export async function reconnect({ loop, hosts, network }: Cluster): Promise<void> {
   const renewed = (): boolean =>

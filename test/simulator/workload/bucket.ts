@@ -2,10 +2,10 @@ import { redisBucket } from "../../../node/core/ring/ring.ts";
 
 const utf8 = new TextEncoder();
 
-/** The bucket of all keys that keep siblings. One is enough, because only what happens within a key matters. */
+/** The bucket for all keys that keep siblings. One is enough because all checks are per key. */
 export const BUCKET = utf8.encode("simulated");
 
-/** Keys with this prefix belong to a last-write-wins bucket. Those of Redis need no configuration. */
+/** Keys with this prefix go to a Redis bucket, which is last-write-wins without any configuration. */
 export const LWW_PREFIX = "lww";
 const LWW_BUCKET = utf8.encode(redisBucket(1));
 

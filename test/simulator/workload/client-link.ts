@@ -3,26 +3,33 @@ import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 
-/** How late the core may be. Its sweeps run every 20 ms, and a running commit is not interrupted. */
+/** Simulates the connection between a client and a node. */
+
+
+/**
+ * How far the core may overrun a deadline. It checks timeouts every 20 ms and does not interrupt a running
+ * commit.
+ */
 const OVERDUE_GRACE_MS = 150;
 
 export type Answer<T> =
   | { readonly kind: "answer"; readonly outcome: T }
-  /** No process listened. So nothing was done. */
+  /** No process was listening, so the request had no effect. */
   | { readonly kind: "not_connected" }
-  /** The connection broke, or the client stopped waiting. */
+  /** The connection broke or the client timed out. */
   | { readonly kind: "lost" };
 
 export interface Call<T> {
   readonly what: string;
   readonly timeoutMs: number;
-  /** When the client stops waiting. The node may still work on the request. */
+  /** How long the client waits. The node may keep working on the request after that. */
   readonly patienceMs: number;
   invoke(node: DynamoNode): Promise<T>;
 }
 
 /**
- * One request of a client to one node: delayed both ways, lost with the process, and with a deadline (I14).
+ * Sends one request from a client to a node, with latency in both directions. The response is lost if the
+ * process dies. Also checks that the node responds by the deadline (I14).
  */
 export function callNode<T>(
   cluster: Cluster,

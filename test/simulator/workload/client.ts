@@ -23,9 +23,9 @@ type Attempt = Pick<PutRequest, "attempt" | "failedContext">;
 
 const MAX_ATTEMPTS = 3;
 const KINDS = ["get", "get", "get", "put", "put", "put", "put", "delete"] as const;
-/** In seeds with expiry: the share of operations that renew, and of puts that expire, drawn for each key. */
+/** The fraction of operations that are renewals, in seeds with TTLs. */
 const RENEWS = 0.2;
-/** In seeds with scans: the share of operations that scan, and the questions of one scan at most. */
+/** The fraction of operations that are scans, in seeds with scans. */
 const SCANS = 0.08;
 const MAX_PAGES = 20;
 const EXPIRES = [1 / 3, 1] as const;
@@ -38,9 +38,9 @@ function timeToLiveOf(luck: SeededRandom, { maxTtlMs }: ExpiryScenario): TimeToL
 }
 
 /**
- * One client. It reads, writes and deletes a few hot keys through any node, and retries with the same request
- * id. It sends back the contexts that it was given, drops them, or sends old ones, as the scenario says. The
- * n-th operation depends only on the seed, the client and n.
+ * A client that reads, writes and deletes a few hot keys through random nodes and retries with the same
+ * request ID. Depending on the scenario, it sends back the contexts that it received, omits them or sends
+ * stale ones. Its n-th operation depends only on the seed, the client and n.
  */
 export class Client {
   readonly #cluster: Cluster;
@@ -48,10 +48,10 @@ export class Client {
   readonly #name: string;
   readonly #planned: readonly ScheduledOperation[] | undefined;
   readonly #random: SeededRandom;
-  /** The last context of each key. */
+  /** The latest context for each key. */
   readonly #contexts = new Map<string, GivenContext>();
 
-  /** `planned` has the operations of all clients. If it is undefined, the client draws its own. */
+  /** `recorded` contains the operations of all clients. If it is undefined, the client generates its own. */
   constructor(cluster: Cluster, index: number, planned: readonly ScheduledOperation[] | undefined) {
     this.#cluster = cluster;
     this.#index = index;
@@ -90,7 +90,8 @@ export class Client {
   }
 
   /**
-   * Before all clients rest, and before the end: each key is read, and deleted with the context of that read.
+   * Generates the last operations before the idle period and before the end: each key is read and then
+   * deleted with the context of that read.
    */
   #deleting(left: number): Pick<ScheduledOperation, "kind" | "key"> {
     const { keys } = this.#cluster.scenario;
@@ -108,7 +109,7 @@ export class Client {
     else await this.#write(kind, key, { luck, id: `${this.#name}.${n}` });
   }
 
-  /** Undefined if the key could not be read. */
+  /** Resolves to undefined if the client got no response. */
   async get(key: string, luck: SeededRandom): Promise<ReadResult | undefined> {
     const { history, scenario, trace, loop } = this.#cluster;
     history.reads += 1;
@@ -140,8 +141,9 @@ export class Client {
   }
 
   /**
-   * Reads the key, and renews it. What R owners cannot miss must then live as long as the answer says. If a
-   * node is away, a stand-in may answer that does not have it.
+   * Reads the key and renews it. Every value that a read from R owners must see then has to live until the
+   * returned expiry time. That is not required if a node was down, because a fallback node without the value
+   * may have responded.
    */
   async #renew(key: string, luck: SeededRandom): Promise<void> {
     const { history, scenario, ends, loop, marks } = this.#cluster;
@@ -163,7 +165,7 @@ export class Client {
     }
   }
 
-  /** Walks through the whole store, with each page from any node. A page that fails is asked for again. */
+  /** Scans the whole bucket, requesting each page from a random node and retrying failed pages. */
   async #scan(luck: SeededRandom): Promise<void> {
     const { scenario, trace, loop } = this.#cluster;
     const { r } = this.#options(luck, "get");
@@ -200,7 +202,8 @@ export class Client {
     const share = this.#cluster.random.fork("share that expires", key).pick(EXPIRES);
     const expires = kind === "put" && expiry !== undefined && luck.fork("expires").chance(share);
     const timeToLive = expires ? timeToLiveOf(luck.fork("life"), expiry) : undefined;
-    // A put without a context has seen nothing. A delete without one reads by itself.
+    // A put without a context has observed nothing, whereas a delete without one makes the coordinator read
+    // first.
     const seen = context?.coverage ?? (kind === "put" ? { vector: new Map(), loose: new Map() } : undefined);
     const operation: WriteOperation = {
       kind,
@@ -295,9 +298,9 @@ export class Client {
   }
 
   /**
-   * Keeps the context of a write's answer. It covers what the client had seen, and the write itself. A delete
-   * without a context reads for its client. If the client goes on with that context, it counts as having been
-   * shown everything that it covers.
+   * Saves the context that a write returned, which covers the client's context and the write itself. A delete
+   * without a context reads on the client's behalf, so a client that continues with its context counts as
+   * having observed everything that it covers.
    */
   #keep({ key, saw, seen, id, kind }: WriteOperation, bytes: Uint8Array): void {
     if (bytes.length === 0) return;
@@ -353,12 +356,12 @@ export class Client {
     return callNode(this.#cluster, host, call, luck);
   }
 
-  /** These clients send only valid requests. So some errors must not occur. */
+  /** Checks an error code. These clients send only valid requests, so some errors must never occur. */
   #failedWith(code: string, what: string): void {
     if (code === "quorum_unreachable") this.#cluster.marks.hit("quorum unreachable");
     const { rings, changesRing, scenario } = this.#cluster;
     const wrong = ["invalid_context", "context_mismatch", "key_collision"];
-    // A ring that was recovered may have fewer members than copies.
+    // A ring that was recovered after a lost majority may have fewer than N members.
     if (!scenario.faults.has("lost_majority")) wrong.push("invalid_quorum");
     if (!rings.wasLost && !changesRing) wrong.push("no_ring");
     if (wrong.includes(code)) this.#cluster.violated("wrongly_refused", `${what}: ${code}`);

@@ -6,10 +6,10 @@ import { dotOfRetry, isOfRetry, type KeyRecord, type Sibling } from "../../../no
 import { type ActorId, type VectorClock, covers, type Dot } from "../../../node/core/version/vector-clock.ts";
 import type { Violation } from "../violation.ts";
 
-/** A dot as a node stored or sent it. */
+/** A dot that some node stored or sent. */
 export interface KnownDot {
   readonly dot: Dot;
-  /** The request id of the write. */
+  /** The request ID of the write. */
   readonly writeId: string;
   readonly tombstone: boolean;
   readonly fingerprint: string;
@@ -17,16 +17,17 @@ export interface KnownDot {
 }
 
 /**
- * Every dot in the cluster that a node ever wrote to a transaction, committed or not, or sent to a peer. No
- * real node could have such a register. If one dot names two values, a write will be lost.
+ * A global registry, which no real node could have, of every dot that any node has written in a transaction
+ * (committed or not) or sent to a peer. It checks that no dot identifies two values (I11), which would lose a
+ * write.
  */
 export class DotRegistry {
   readonly #dots = new Map<string, Map<string, KnownDot>>();
   readonly #ofWrite = new Map<string, KnownDot[]>();
   readonly #named = new Set<string>();
-  /** What a retry of each known first attempt would be, by its actor. */
+  /** The dot that a retry of each known first attempt would get, by its actor. */
   readonly #retries = new Map<ActorId, { readonly key: string; readonly retry: NamedValue }>();
-  /** The writes that their clients have sent again. */
+  /** The IDs of the writes that clients have retried. */
   readonly #retried = new Set<string>();
   readonly #report: (violation: Omit<Violation, "atMs">) => void;
   readonly #nowMs: () => number;
@@ -37,8 +38,9 @@ export class DotRegistry {
   }
 
   /**
-   * `mine`: the actor under which the node coordinated the row last, or empty. Its latest dot may have no
-   * sibling: a first attempt that comes after its replaced retry is replaced at once.
+   * Registers the dots of a stored record. `localActor` is the actor with which the node last coordinated the
+   * row, or empty. Its latest dot may have no sibling, because a first attempt that arrives after its retry
+   * was superseded is itself superseded immediately.
    */
   stored(record: KeyRecord, mine = ""): void {
     this.#learn(record);
@@ -53,13 +55,13 @@ export class DotRegistry {
       this.#handed(decodeRequest(FORWARD, decodeEnvelope(message)).request.body);
   }
 
-  /** A write that is handed on has its dot before any node carries it out. */
+  /** A forwarded write has its dot before any node applies it. */
   #handed(asked: ForwardedRequest): void {
     if (asked.operation === "write")
       this.#learnDot(keyText(asked.request.key), { ...asked.request, ...asked.request.handed });
   }
 
-  /** Call this before a client sends a write again. Until then, no node may know the dot of its retries. */
+  /** Must be called before a client retries a write. Until then, no node may know the dot of its retry. */
   retried(writeId: string): void {
     this.#retried.add(writeId);
   }
@@ -68,7 +70,7 @@ export class DotRegistry {
     return this.#retried.has(writeId);
   }
 
-  /** The dots that were minted for one write. A retry may have minted another one. */
+  /** Returns the dots that were allocated for a write. A retry may have allocated a second one. */
   dotsOf(writeId: string): readonly KnownDot[] {
     return this.#ofWrite.get(writeId) ?? [];
   }
@@ -81,13 +83,16 @@ export class DotRegistry {
     return this.all(key).filter(({ dot }) => covers(coverage, dot));
   }
 
-  /** A write that perhaps no node has carried out. Its answer names the one dot that it would have. */
+  /**
+   * Registers the one dot that the error response of a write reports, even though no node may have applied
+   * the write.
+   */
   named(key: string, answered: VectorClock): void {
     const [name, ...others] = this.inventedBy(key, answered);
     if (name !== undefined && others.length === 0) this.#named.add(`${key} ${name}`);
   }
 
-  /** Dots of a coverage that no node ever minted for this key. */
+  /** Returns the dots in a vector clock that no node ever allocated for this key. */
   inventedBy(key: string, coverage: VectorClock): string[] {
     const known = this.#dots.get(key);
     const invented: string[] = [];
@@ -103,7 +108,7 @@ export class DotRegistry {
   #learn(record: KeyRecord): void {
     const key = keyText(record.key);
     for (const sibling of record.siblings) this.#learnDot(key, sibling);
-    // If its coordinator knows that the first attempt was replaced, a retry is never a sibling.
+    // A retry never becomes a sibling if its coordinator knows that the first attempt was superseded.
     for (const actor of record.coverage.vector.keys()) {
       const known = this.#retries.get(actor);
       if (known?.key === key && this.#retried.has(known.retry.requestId)) this.#learnDot(key, known.retry);
@@ -146,8 +151,8 @@ export function keyText(key: Uint8Array): string {
 }
 
 /**
- * What a dot names. It is the same for every node that carries the write out. The time is left out, because
- * each retry has its own.
+ * Identifies a dot's value identically on every node that applies the write. The timestamp is excluded
+ * because each retry has its own.
  */
 function fingerprintOf({ requestId, tombstone, value }: NamedValue): string {
   return `${requestId}${tombstone ? " (deleted)" : ""} ${value.length} bytes`;

@@ -1,48 +1,51 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { VectorClock } from "../../../node/core/version/vector-clock.ts";
 
-/** What the clients did, and what they were told. Checkers judge the cluster by this alone. */
+/**
+ * The operation history: the requests that clients sent and the responses that they received. The checkers
+ * compare the cluster against it.
+ */
 export interface WriteOperation {
   readonly kind: "put" | "delete";
-  /** Also the request id, so all attempts have the same one. */
+  /** Also the request ID, which all attempts share. */
   readonly id: string;
   readonly key: string;
   readonly invokedMs: number;
   /**
-   * What the sent context covers. Undefined for a delete without one, because the node then reads by itself.
+   * The vector clock of the context that was sent. Undefined for a delete without a context, where the
+   * coordinator reads first.
    */
   readonly seen: VectorClock | undefined;
-  /** The writes that the client was shown with the context that it sent. Empty without a context. */
+  /** The IDs of the writes that the client received along with that context. Empty without a context. */
   readonly saw: readonly string[];
-  /** When the read began that gave the client its context. */
+  /** When the read that returned the context started. */
   readonly readMs?: number | undefined;
   attempts: number;
-  /** The nodes that the client sent it to. */
+  /** The nodes that the client sent the write to. */
   readonly asked: Set<NodeId>;
-  /** Until then a node may carry the write out, even if the client has given up. Infinity while it waits. */
-  overMs: number;
   /**
-   * "ok": acknowledged. "refused": the cluster said that it left no trace. "unknown": any other end. Then the
-   * write may be applied at any later time.
+   * Until this time a node may still apply the write, even if the client has given up. Infinity while it is
+   * pending.
    */
-  /** When it was acknowledged. */
+  overMs: number;
+  /** When the write was acknowledged. */
   answeredMs?: number;
   outcome: "pending" | "ok" | "refused" | "unknown";
-  /** What the acknowledgement's context covers. */
+  /** The vector clock of the context in the acknowledgement. */
   answered: VectorClock | undefined;
   /** Undefined if the value does not expire. */
   readonly ttlMs?: number | undefined;
-  /** When the value expires, as its clients were told last. In cluster time. */
+  /** The latest expiry time that was returned to a client, in cluster time. */
   expiresAtMs?: number | undefined;
 }
 
-/** A context that a client was given, and what was shown with it. */
+/** A context that a client received, with the IDs of the writes that were returned along with it. */
 export interface GivenContext {
   readonly key: string;
   readonly bytes: Uint8Array;
   readonly coverage: VectorClock;
   readonly saw: readonly string[];
-  /** When the read began that showed it. Undefined if a write answered with it. */
+  /** When the read that returned it started. Undefined if a write returned it. */
   readonly askedMs?: number;
 }
 
@@ -50,10 +53,10 @@ export class History {
   readonly #writes = new Map<string, WriteOperation>();
   readonly #byKey = new Map<string, WriteOperation[]>();
   readonly #contexts: GivenContext[] = [];
-  /** What the clients began, in order of time. */
+  /** The operations that the clients started, in chronological order. */
   readonly operations: ScheduledOperation[] = [];
   reads = 0;
-  /** Reads that showed less than their client had been shown before. */
+  /** The number of reads that returned less than their client had already observed. */
   staleReads = 0;
   acknowledged = 0;
 
@@ -89,7 +92,9 @@ export class History {
   }
 }
 
-/** The n-th operation of a client. It begins at `atMs`, or later if the one before it has not ended yet. */
+/**
+ * The n-th operation of a client. It starts at `atMs`, or later if the previous one has not finished by then.
+ */
 export interface ScheduledOperation {
   readonly client: number;
   readonly n: number;

@@ -23,9 +23,9 @@ const FINAL_READ_TIMEOUT_MS = 2_000;
 const DEFAULTS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
 
 /**
- * The clients of one key in a last-write-wins bucket. They put and delete through any node, with or without a
- * context, and record what they observe for checkers/lww.ts. Only the final value of a key is checked, so a
- * run uses many keys with a few operations each.
+ * The clients of one key in a last-write-wins bucket. They put and delete through random nodes, with or
+ * without a context, and record what they observe for checkers/lww.ts. Only the final value of a key is
+ * checked, so a run uses many keys with a few operations each.
  */
 export class LwwClients {
   readonly #cluster: Cluster;
@@ -37,7 +37,7 @@ export class LwwClients {
     const { faults, nodes, replicas } = cluster.scenario;
     this.#cluster = cluster;
     this.#random = cluster.random.fork("lww", key);
-    // Like the Redis listener, some clients accept only a majority of the owners as a quorum.
+    // Like the Redis listener, some clients require a majority of the owners for a quorum.
     const isStrict = !cluster.changesRing && this.#random.fork("strict").chance(0.4);
     const majority = Math.floor(Math.min(replicas, nodes.length) / 2) + 1;
     this.#options = isStrict ? { ...DEFAULTS, pr: majority, pw: majority } : DEFAULTS;
@@ -45,7 +45,7 @@ export class LwwClients {
     this.#history = { key, quorumsOverlap, writes: [], clockOffsetsMs: [] };
   }
 
-  /** Runs 2 to 5 operations, each after a delay that `delayMs` draws. Operations may overlap. */
+  /** Runs 2 to 5 possibly overlapping operations, each after a delay chosen by `delayMs`. */
   async run(delayMs: (random: SeededRandom) => number): Promise<void> {
     const count = 2 + this.#random.fork("count").below(4);
     await Promise.all(
@@ -123,7 +123,8 @@ export class LwwClients {
       return result;
     };
 
-    // Some first attempts are held up on their way, as in a proxy, and arrive after the client's retry.
+    // Some first attempts are delayed in transit, for example by a proxy, and arrive after the client's
+    // retry.
     const isDelayed = random.fork("delayed").chance(0.25);
     const delayed = isDelayed && this.#sleep(random.between(0, MAX_DELAY_MS)).then(() => send(1));
     let failedContext: Uint8Array | undefined;
@@ -139,7 +140,7 @@ export class LwwClients {
     await delayed;
   }
 
-  /** Sends a request to any node, and records that node's cluster time before and after it. */
+  /** Sends a request to a random node and samples that node's cluster time before and after it. */
   #call<T>(what: string, random: SeededRandom, send: (node: DynamoNode) => Promise<T>): Promise<Answer<T>> {
     const { hosts, loop, scenario } = this.#cluster;
     const timeoutMs = scenario.requestTimeoutMs;

@@ -1,6 +1,7 @@
 /**
- * The bytes that clients write. They name the write, its key, and the writes that its author had been shown.
- * So causality can be checked without decoding contexts. A checksum finds bytes that no client wrote.
+ * The values that clients write. Each contains the write's ID, its key and the IDs of the writes that its
+ * client had observed, so causality can be checked without decoding contexts. A checksum detects bytes that
+ * no client wrote.
  */
 export interface WrittenValue {
   readonly id: string;
@@ -16,7 +17,7 @@ export function encodeValue(value: WrittenValue, padding: number): Uint8Array {
   return text.encode(`${checksum(body)}|${body}`);
 }
 
-/** Undefined if the bytes differ from what was written. */
+/** Returns undefined if the bytes are corrupt. */
 export function decodeValue(bytes: Uint8Array): WrittenValue | undefined {
   const all = latin.decode(bytes);
   const body = all.slice(9);
@@ -26,7 +27,7 @@ export function decodeValue(bytes: Uint8Array): WrittenValue | undefined {
   return { id, key, saw: saw === "" ? [] : saw.split(",") };
 }
 
-/** FNV-1a, 8 hex digits. */
+/** FNV-1a as 8 hex digits. */
 function checksum(body: string): string {
   let hash = 0x811c9dc5;
   for (let i = 0; i < body.length; i++) hash = Math.imul(hash ^ body.charCodeAt(i), 0x01000193);

@@ -1,23 +1,27 @@
 import type { SeededRandom } from "./seeded-random.ts";
 
 /**
- * Virtual time. All events are in one heap, ordered by time and then by a drawn number. The loop takes one
- * event and runs it. Before the next event, all promises that it settled run to their end. In one V8 isolate,
- * the order of promises depends only on their inputs. So a seed decides every interleaving, although the core
- * uses async functions.
+ * A discrete-event loop with virtual time. All events are in one heap, ordered by time and then by a random
+ * tiebreaker. After each event, the microtask queue is drained before the next one runs. Microtask order
+ * within a V8 isolate is deterministic, so the seed determines every interleaving even though the core uses
+ * async functions.
  *
- * An event may belong to an incarnation of a node (incarnation.ts). If that is dead, the event is dropped,
- * because a killed process does not run its `finally` blocks. While it is paused, its events wait, in order.
+ * An event may belong to an incarnation of a node (incarnation.ts). It is dropped if the incarnation is dead,
+ * because a killed process does not run its `finally` blocks, and deferred in order while the incarnation is
+ * paused.
  */
 export interface EventOwner {
   readonly alive: boolean;
-  /** The owner's events wait until this virtual time. */
+  /** The owner's events are deferred until this virtual time. */
   readonly pausedUntilMs: number;
 }
 
-/** A run has about 10,000 events. One with this many never ends. Large clusters ask for more (scale/). */
+/**
+ * A typical run has about 10,000 events, so one that reaches this limit is looping. Large clusters raise it
+ * (scale-world.ts).
+ */
 const MAX_EVENTS = 5_000_000;
-/** After this many events, the process checks for signals and messages from outside. */
+/** After this many events, yield to Node's event loop so that signals and IPC messages are handled. */
 const EVENTS_PER_TURN = 50_000;
 
 interface Scheduled {
@@ -47,16 +51,19 @@ export class EventLoop {
     return this.#nowMs;
   }
 
-  /** How many events have run. */
+  /** The number of events that have run. */
   get events(): number {
     return this.#events;
   }
 
-  /** Runs `run` at virtual time `timeMs`, or now if that has passed. Returns a function that cancels it. */
+  /**
+   * Schedules `run` at virtual time `timeMs`, or now if that is in the past. Returns a function that cancels
+   * it.
+   */
   at(timeMs: number, run: () => void, owner?: EventOwner): () => void {
     const event: Scheduled = {
       timeMs: Math.max(timeMs, this.#nowMs),
-      // Among events of the same time, deferred ones come first, in their order. See #ready.
+      // The offset makes deferred events run first, in order, among simultaneous events. See #ready.
       tie: 0x1_0000_0000 + this.#ties.u32(),
       sequence: this.#sequence++,
       run,
@@ -73,7 +80,10 @@ export class EventLoop {
     return this.at(this.#nowMs + delayMs, run, owner);
   }
 
-  /** Runs every event up to `untilMs`, then sets the clock to it. Ends when `stop` is true after an event. */
+  /**
+   * Runs all events up to `untilMs` and advances the clock to it. Returns early if `stop` is true after an
+   * event.
+   */
   runUntil(untilMs: number, stop: () => boolean = () => false): Promise<void> {
     return new Promise((resolve, reject) => {
       const turn = (): void => {
@@ -88,7 +98,7 @@ export class EventLoop {
     });
   }
 
-  /** One turn of Node's own loop. Returns whether there is nothing more to run. */
+  /** Runs events for one iteration of Node's event loop. Returns whether `runUntil` is finished. */
   #runSome(untilMs: number, stop: () => boolean): boolean {
     const heap = this.#heap;
     for (let count = 0; heap.length > 0 && heap[0]!.timeMs <= untilMs;) {
@@ -158,8 +168,8 @@ function precedes(left: Scheduled, right: Scheduled): boolean {
 }
 
 /**
- * Runs all promise callbacks that are due, and all that these cause. Node does the same between two callbacks
- * of its loop. Calling this for each event costs a twentieth of a full turn of that loop (`setImmediate`).
+ * Drains the microtask queue, as Node does between two callbacks of its event loop. This costs a twentieth of
+ * a full loop iteration (`setImmediate`) per event.
  */
 const settlePromises = tickOf(process);
 

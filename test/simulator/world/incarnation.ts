@@ -2,12 +2,13 @@ import type { NodeId } from "../../../node/core/node-id.ts";
 import type { EventOwner } from "./event-loop.ts";
 
 /**
- * One life of a node's process. Everything that the process started belongs to it. After its death, its
- * timers, messages and promises never fire. The next life is a new object on the same disk.
+ * One run of a node's process, from start to crash. It owns everything that the process started, so its
+ * timers, messages and promises never fire after it dies. The next incarnation is a new object on the same
+ * disk.
  */
 export class Incarnation implements EventOwner {
   readonly nodeId: NodeId;
-  /** Counts the lives of this node from 1. */
+  /** Numbers the incarnations of a node from 1. */
   readonly number: number;
   alive = true;
   pausedUntilMs = 0;

@@ -1,7 +1,10 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { addTo, isMarker, isTombstoneRecord } from "../../../node/core/storage/rows.ts";
 
-/** Database.countKept, for rows in memory. */
+/** Row counts for the in-memory databases. */
+
+
+/** Implements `Database.countKept` for in-memory rows. */
 export function countKeptIn(rows: Iterable<StoredRow>): {
   markers: number;
   hintsByOwner: Map<string, number>;
@@ -15,7 +18,7 @@ export function countKeptIn(rows: Iterable<StoredRow>): {
   return { markers, hintsByOwner };
 }
 
-/** Database.countTombstones, for rows in memory. */
+/** Implements `Database.countTombstones` for in-memory rows. */
 export function countTombstonesIn(rows: Iterable<StoredRow>): number {
   return [...rows].filter(({ record }) => isTombstoneRecord(record)).length;
 }

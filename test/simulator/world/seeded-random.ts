@@ -1,8 +1,8 @@
 /**
- * All randomness of a simulation. The seed and a path of labels ("network", a, b, 17) name a stream. They are
- * hashed to the state of a xoshiro128** generator. A fork does not draw from its parent. So the n-th message
- * of a link has the same luck, whatever happens elsewhere. If one operation is removed, the rest stays the
- * same, so a seed can be shrunk.
+ * The source of all randomness in a simulation. A stream is identified by the seed and a path of labels
+ * ("network", a, b, 17), which are hashed into the state of a xoshiro128** generator. Forking does not
+ * consume numbers from the parent, so the n-th message on a link behaves the same regardless of what happens
+ * elsewhere. Removing one operation therefore leaves the rest unchanged, which makes shrinking possible.
  */
 export type Label = string | number;
 
@@ -11,7 +11,7 @@ export class SeededRandom {
   #b: number;
   #c: number;
   #d: number;
-  /** The state that labels are hashed onto. Drawing does not change it. */
+  /** The initial state that labels are hashed into. Generating numbers does not change it. */
   readonly #root: readonly [number, number, number, number];
 
   private constructor(root: readonly [number, number, number, number]) {
@@ -24,7 +24,7 @@ export class SeededRandom {
     return new SeededRandom(absorb([0x9e3779b9, 0x243f6a88, 0xb7e15162, 0x452821e6], seed));
   }
 
-  /** An independent stream; equal labels give equal streams. */
+  /** Returns an independent stream. Equal labels give equal streams. */
   fork(...labels: Label[]): SeededRandom {
     let state = this.#root;
     for (const label of labels) state = absorb(state, label);
@@ -59,7 +59,7 @@ export class SeededRandom {
     return low + this.unit() * (high - low);
   }
 
-  /** Usually near `low`, and sometimes near `high`, as latencies are. */
+  /** Usually near `low` and occasionally near `high`, like a latency distribution. */
   skewed(low: number, high: number): number {
     const u = this.unit();
     return low + u * u * u * (high - low);
@@ -90,7 +90,7 @@ export class SeededRandom {
 
 type State = readonly [number, number, number, number];
 
-/** Mixes one label into the state: murmur3's 128-bit round for each word, and its finalizer at the end. */
+/** Mixes one label into the state with murmur3's 128-bit round for each word, followed by its finalizer. */
 function absorb([h1, h2, h3, h4]: State, label: Label): State {
   const isNumber = typeof label === "number";
   const length = isNumber ? 2 : label.length;

@@ -21,18 +21,21 @@ import { SimulatedReplaced } from "./simulated-replaced.ts";
 import { OverlaidTree, treeOnDisk, type TreePart } from "./simulated-tree.ts";
 import type { VirtualThread } from "./virtual-thread.ts";
 
+/** In-memory implementations of the `Database` port on a simulated disk. */
+
+
 export interface DatabaseHooks {
-  /** Called before a row enters a transaction, which may never be committed. */
+  /** Called before a row is added to a transaction, which may never commit. */
   wrote(row: StoredRow): void;
-  /** A commit begins that will last `durationMs`. This is the time to cut the power. */
+  /** Called when a commit that will take `durationMs` starts, so that a crash can be injected during it. */
   committing(durationMs: number): void;
   commitFailed(): void;
 }
 
 /**
- * The writer's connection to a database file, on the writer's virtual thread. `commit` takes as long as its
- * sync. The code goes on at once, but its later effects happen after that time. The row also becomes durable
- * only then.
+ * The writer's connection to a database file, on the writer's virtual thread. `commit` returns immediately
+ * but advances the thread's local time by the duration of the fsync, so the rows become durable and later
+ * effects happen only after that time.
  */
 export class SimulatedDatabase implements Database {
   readonly tree: OverlaidTree;
@@ -44,7 +47,10 @@ export class SimulatedDatabase implements Database {
   readonly #random: SeededRandom;
   readonly #hooks: DatabaseHooks;
   #open: OpenTransaction | undefined;
-  /** Commits of the running job. Their sync is over for this thread, and still to come for all others. */
+  /**
+   * Commits of the running job. Their fsync has finished in this thread's local time, but not yet for other
+   * threads.
+   */
   readonly #unsynced: Transaction[] = [];
   #rebuilt: RebuiltIndexes | undefined;
 
@@ -152,14 +158,16 @@ export class SimulatedDatabase implements Database {
     return this.digests(after, before, limit).map(({ position }) => position);
   }
 
-  /** There are no indexes. But the writer counts its rows again after it, and so learns of a lost hint. */
+  /**
+   * There are no indexes to rebuild, but the writer recounts its rows afterwards and so detects a lost hint.
+   */
   rebuildIndexes(): void {
     this.#file.hasCorruptIndex = false;
     this.#rebuilt = { displaced: [] };
   }
 
   forgetPages(): void {
-    // The simulated database has no cache of pages.
+    // The simulated database has no page cache.
   }
 
   takeRebuilt(): RebuiltIndexes | undefined {
@@ -203,7 +211,7 @@ export class SimulatedDatabase implements Database {
     return view;
   }
 
-  /** What this connection sees in addition to the disk, oldest first. */
+  /** The transactions that this connection sees in addition to the disk, oldest first. */
   #later(): readonly Transaction[] {
     return this.#open === undefined ? this.#unsynced : [...this.#unsynced, this.#open];
   }
@@ -230,7 +238,7 @@ interface OpenTransaction extends Transaction {
   readonly tree: Map<string, TreePart | undefined>;
 }
 
-/** A reader's connection. It sees what is durable at the reader's time, and cannot write. */
+/** A read-only connection that sees what is durable at the reader's time. */
 export class SimulatedReaderDatabase implements Database {
   readonly tree: OverlaidTree;
   readonly due: SimulatedDue;
@@ -293,7 +301,7 @@ export class SimulatedReaderDatabase implements Database {
   }
 
   forgetPages(): void {
-    // The simulated database has no cache of pages.
+    // The simulated database has no page cache.
   }
 
   takeRebuilt(): undefined {
@@ -372,7 +380,10 @@ function digestsOf(
   });
 }
 
-/** Copies the bytes, because they may belong to a message. Readers get the row itself: it has a checksum. */
+/**
+ * Copies the bytes because they may belong to a message. Readers get the stored row itself, which its
+ * checksum protects.
+ */
 function copyOf(row: StoredRow): StoredRow {
   return {
     position: row.position.slice(),

@@ -2,16 +2,19 @@ import type { StoredRow, StoreIdentity } from "../../../node/core/ports/database
 import type { SeededRandom } from "./seeded-random.ts";
 import { IDENTITY, type TreeByName, type TreeChangesByName, type TreePart } from "./simulated-tree.ts";
 
+/** A node's simulated disk, with crash semantics and fault injection. */
+
+
 export type Rows = ReadonlyMap<string, StoredRow>;
 export type Changes = ReadonlyMap<string, StoredRow | undefined>;
 
-/** What one transaction changes. */
+/** The changes of one transaction. */
 export interface Transaction {
   readonly rows: Changes;
   readonly tree: TreeChangesByName;
 }
 
-/** The whole content of a file. */
+/** The complete contents of a file. */
 export interface FileImage {
   readonly rows: Rows;
   readonly tree: TreeByName;
@@ -20,23 +23,24 @@ export interface FileImage {
 export const emptyFile: FileImage = { rows: new Map(), tree: new Map() };
 
 /**
- * One database file on a node's disk, as a power loss leaves it. A process sees more: its open transaction,
- * and the commit that is being synced (simulated-database.ts). But only what is in `rows` survives the
- * process.
+ * The durable state of one database file, that is, what would survive a power loss. A running process also
+ * sees its open transaction and the commit that is being synced (simulated-database.ts).
  */
 export class DatabaseFile {
   #rows = new Map<string, StoredRow>();
   #tree = new Map<string, TreePart>();
   #revision = 0;
-  /** This many of the next reads of rows fail with io_error, in any thread. */
+  /** The number of upcoming row reads, in any thread, that fail with io_error. */
   failingReads = 0;
   /** If true, readers find no hints by owner until the writer rebuilds the indexes. */
   hasCorruptIndex = false;
-  /** Called with every commit whose sync has ended, before `rows` has its changes. */
+  /** Called when a commit's fsync finishes, before its changes are applied to `rows`. */
   onSynced: (changes: Changes) => void = () => undefined;
-  /** A commit that is being synced. After a crash, either all of it is there or nothing. */
+  /** The commit that is being synced. A crash either applies it completely or discards it. */
   #syncing: Transaction | undefined;
-  /** A commit whose sync failed. Its frames may be in the log, and the next start may find them. */
+  /**
+   * A commit whose fsync failed. Its frames may still be in the WAL, where the next start can recover them.
+   */
   #ghost: Transaction | undefined;
 
   get rows(): Rows {
@@ -47,7 +51,7 @@ export class DatabaseFile {
     return this.#tree;
   }
 
-  /** A new number after each change of rows or tree. */
+  /** Incremented on every change to the rows or the tree. */
   get revision(): number {
     return this.#revision;
   }
@@ -73,7 +77,8 @@ export class DatabaseFile {
   }
 
   /**
-   * The process or the power is gone. Returns whether a running commit survived. Undefined without a commit.
+   * Simulates a kill or power loss. Returns whether the commit in progress survived, or undefined if there
+   * was none.
    */
   crash(random: SeededRandom, { kept }: { kept: number }): boolean | undefined {
     const ghost = this.#ghost !== undefined && random.chance(0.5) ? this.#ghost : undefined;
@@ -81,7 +86,7 @@ export class DatabaseFile {
     const syncing = this.#syncing;
     this.#syncing = undefined;
     const survives = syncing === undefined ? undefined : random.chance(kept);
-    // A later commit overwrites the frames of the failed one. So both of them never survive.
+    // A later commit overwrites the WAL frames of the failed one, so at most one of them survives.
     if (survives === true) this.#apply(syncing!);
     else if (ghost !== undefined) this.#apply(ghost);
     return survives;
@@ -99,7 +104,7 @@ export class DatabaseFile {
     this.#syncing = undefined;
   }
 
-  /** Undefined stands for an identity row that cannot be read. */
+  /** Undefined simulates an unreadable identity row. */
   replaceIdentity(identity: StoreIdentity | undefined): void {
     applyTo(this.#tree, new Map([[IDENTITY, identity && ({ kind: "identity", identity } as const)]]));
     this.#revision += 1;
@@ -115,7 +120,7 @@ export class DatabaseFile {
     this.#revision += 1;
   }
 
-  /** Flips one bit of the record, and leaves the digest beside it as it is. */
+  /** Flips one bit of the record without updating its digest. */
   flipBit(at: string, random: SeededRandom): void {
     const row = this.#rows.get(at);
     if (row === undefined || row.record.length === 0) return;
@@ -126,7 +131,10 @@ export class DatabaseFile {
     this.#revision += 1;
   }
 
-  /** Flips one bit of the tree's leaves, in a block or in a list of changes. False if the tree is empty. */
+  /**
+   * Flips one bit of the Merkle leaves, in a block or in a list of changes. Returns false if the tree is
+   * empty.
+   */
   rotLeaves(random: SeededRandom): boolean {
     const parts = [...this.#tree].filter(([, part]) => bytesOfPart(part).length > 0).sort(byName);
     if (parts.length === 0) return false;
@@ -141,7 +149,7 @@ export class DatabaseFile {
     return true;
   }
 
-  /** Flips one bit of a block's root, which sums up all its leaves. Leaves and lists stay as they are. */
+  /** Flips one bit of a block's root hash without changing its leaves or the lists of changes. */
   rotRoot(random: SeededRandom): boolean {
     const blocks = [...this.#tree].filter(([, part]) => part.kind === "block").sort(byName);
     if (blocks.length === 0) return false;
@@ -178,7 +186,7 @@ function byName([left]: [string, TreePart], [right]: [string, TreePart]): number
   return left < right ? -1 : 1;
 }
 
-/** A node's volume: two databases and the ring, with their present faults. */
+/** A node's volume: its two databases, its metadata files and the currently active faults. */
 export class SimulatedDisk {
   readonly data = new DatabaseFile();
   readonly hints = new DatabaseFile();
@@ -188,14 +196,15 @@ export class SimulatedDisk {
   acknowledgements: Uint8Array | undefined;
   /** Commits fail with disk_full until this virtual time. */
   fullUntilMs = 0;
-  /** This many of the next commits fail with io_error. */
+  /** The number of upcoming commits that fail with io_error. */
   failingCommits = 0;
-  /** The factor for the latency of commits, until `slowUntilMs`. */
+  /** The multiplier for commit latency until `slowUntilMs`. */
   slowness = 1;
   slowUntilMs = 0;
 
   /**
-   * `kept`: how probably a running commit survives. A kill keeps the page cache, a power loss rarely does.
+   * `survivalRate` is the probability that a commit in progress survives. It is higher for a kill, which
+   * preserves the page cache, than for a power loss.
    */
   crash(random: SeededRandom, kept: { kept: number }): boolean[] {
     if (this.ringSaving !== undefined && random.chance(kept.kept)) this.ring = this.ringSaving;
@@ -205,7 +214,7 @@ export class SimulatedDisk {
   }
 }
 
-/** A row's place as a map key. */
+/** Converts a row's position to a string for use as a map key. */
 export function placeOf(position: Uint8Array): string {
   let text = "";
   for (const byte of position) text += String.fromCharCode(byte);

@@ -3,7 +3,9 @@ import type { DueEntry, DueTable } from "../../../node/core/ports/database.ts";
 import { placeOf } from "./simulated-disk.ts";
 import type { OverlaidTree } from "./simulated-tree.ts";
 
-/** The list of due rows as one connection to a simulated database sees it. It is stored beside the tree. */
+/**
+ * The expiry index as seen by one connection to a simulated database. It is stored alongside the Merkle tree.
+ */
 export class SimulatedDue implements DueTable {
   readonly #tree: OverlaidTree;
 

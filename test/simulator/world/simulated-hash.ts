@@ -1,8 +1,8 @@
 import type { Hash } from "../../../node/core/ports/runtime.ts";
 
 /**
- * 128-bit hashes that cost a fraction of MD5 and HMAC: murmur3 (x86, 128 bits). A simulation hashes every
- * record several times, and nothing in it forges a hash. The core cannot tell the difference.
+ * Replaces MD5 and HMAC with the much cheaper murmur3 (x86, 128 bits). A simulation hashes every record
+ * several times and never forges a hash, so the core behaves the same.
  */
 export const simulatedHash: Hash = {
   md5: (bytes) => murmur128(bytes, 0x9747b28c),

@@ -37,7 +37,7 @@ export interface HostDeps {
   readonly settings: NodeSettings;
   readonly changesPerFold: number | undefined;
   readonly quartz: Quartz;
-  /** The longest time that a message between threads takes. */
+  /** The maximum latency of a message between threads. */
   readonly maxPipeDelayMs: number;
   readonly observer: Observer;
   readonly hooks: DatabaseHooks;
@@ -48,18 +48,21 @@ export interface HostDeps {
 }
 
 /**
- * A machine: a disk, a clock, and one life of a node after another. It connects the core's own classes as
- * `node/start.ts` does: a network thread, one writer and two readers. Pipes join them.
+ * A simulated machine with a disk and a clock that runs successive incarnations of a node. It wires up the
+ * production classes as `node/start.ts` does: a network thread, one writer and two readers, connected by
+ * pipes.
  */
 export class SimulatedHost {
-  /** How often the node has quarantined files because it took them for stale. */
+  /** How many times the node has quarantined its files as stale. */
   quarantines = 0;
   readonly disk = new SimulatedDisk();
-  /** What seals made the cluster forget, by place. No disk needs to have it now. */
+  /**
+   * The vector clocks that the cluster has purged, by row key. No disk needs to store these writes anymore.
+   */
   readonly forgotten = new Map<string, VectorClock>();
   readonly quartz: Quartz;
   readonly id: NodeId;
-  /** A change takes effect at the next start. */
+  /** Changes take effect at the next start. */
   settings: NodeSettings;
   readonly #parts: Required<HostDeps>;
   #incarnation: Incarnation | undefined;
@@ -91,7 +94,7 @@ export class SimulatedHost {
     return this.#incarnation;
   }
 
-  /** Calls `mourn` when the current life ends. Returns a function that cancels this. */
+  /** Calls `listener` when the current incarnation dies. Returns a function that removes the listener. */
   onDeath(mourn: () => void): () => void {
     this.#mourners.add(mourn);
     return () => this.#mourners.delete(mourn);
@@ -144,13 +147,13 @@ export class SimulatedHost {
     this.#store = store;
   }
 
-  /** As a real node does while its disk is nearly full. It lasts for the current life at most. */
+  /** Simulates the read-only mode of a node whose disk is nearly full. A restart resets it. */
   setReadOnly(isReadOnly: boolean): void {
     const refusal = { ok: false, code: "read_only", message: "the disk is nearly full" } as const;
     this.#store?.refuseWrites(isReadOnly ? refusal : undefined);
   }
 
-  /** Ends the process. The next one finds these parts empty. */
+  /** Restarts the process with the given parts of the volume emptied. */
   #putAside(incarnation: Incarnation, parts: readonly VolumePart[]): void {
     this.#parts.loop.after(0, () => {
       if (this.#incarnation !== incarnation) return;
@@ -164,7 +167,8 @@ export class SimulatedHost {
   }
 
   /**
-   * A kill (SIGKILL) keeps the page cache, a power loss does not. Returns whether running commits survived.
+   * Kills the process or cuts the power. Only a kill (SIGKILL) preserves the page cache. Returns whether each
+   * commit in progress survived.
    */
   crash(kind: "kill" | "power"): boolean[] {
     const incarnation = this.#incarnation;
@@ -185,18 +189,19 @@ export class SimulatedHost {
     const incarnation = this.#incarnation;
     if (incarnation === undefined) return;
     const { nowMs } = this.#parts.loop;
-    // The later end counts. Events that wait for it must not be overtaken by events after a shorter pause.
+    // Overlapping pauses end at the later time, so that events deferred by the longer pause are not
+    // overtaken.
     const untilMs = Math.max(incarnation.pausedUntilMs, nowMs + durationMs);
     this.#pausedMs += untilMs - Math.max(incarnation.pausedUntilMs, nowMs);
     incarnation.pausedUntilMs = untilMs;
   }
 
-  /** How often the node was paused so far. */
+  /** The number of pauses so far. */
   get pauses(): number {
     return this.#pauses;
   }
 
-  /** Virtual time without the pauses. It passes only while the process runs, so read it only then. */
+  /** Virtual time excluding pauses. Valid only while the process is not paused. */
   get runningMs(): number {
     return this.#parts.loop.nowMs - this.#pausedMs;
   }
@@ -244,7 +249,7 @@ export class SimulatedHost {
     return { pipe: this.#parts.wrapWriter(pipe.near), opened: engine.opened };
   }
 
-  /** Counts rows when the databases are opened, as the storage threads do. */
+  /** Counts the rows at startup, as the storage threads do. */
   #rows(): RowCounts {
     const { data, hints } = this.disk;
     return { data: data.rows.size, hints: hints.rows.size, ...countKeptIn(hints.rows.values()) };

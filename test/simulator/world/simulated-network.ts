@@ -11,35 +11,42 @@ import type { EventLoop } from "./event-loop.ts";
 import type { Incarnation } from "./incarnation.ts";
 import type { SeededRandom } from "./seeded-random.ts";
 
-/** How the network of this seed behaves. It is drawn once. */
+/** The simulated network: connections, latency, message loss and network partitions. */
+
+
+/** The behavior of the network, chosen once per seed. */
 export interface NetworkWeather {
   /**
-   * "connections": as with TCP, a message is lost only with its connection, and lanes keep their order.
+   * "connections": as with TCP, messages are ordered within each priority and lost only along with their
+   * connection.
    *
-   * "datagrams": any message may be lost or overtaken, and all except forwarded requests may arrive twice.
-   * The core must be safe there too.
+   * "datagrams": any message may be lost or reordered, and any except a forwarded request may be duplicated.
+   * The core must remain safe under these conditions too.
    */
   readonly kind: "connections" | "datagrams";
   readonly minLatencyMs: number;
   readonly maxLatencyMs: number;
-  /** The probability that a message takes up to `maxLatencyMs`. All others take about the minimum. */
+  /**
+   * The probability that a message is delayed by up to `maxLatencyMs`. Other messages take about the minimum.
+   */
   readonly jitter: number;
   readonly lossRate: number;
   readonly duplicateRate: number;
-  /** The most bytes on their way in one direction of one lane. Beyond that, `send` returns false. */
+  /** The maximum bytes in flight per direction and priority. Beyond that, `send` returns false. */
   readonly windowBytes: number;
 }
 
 export interface NetworkHooks {
   sent(from: NodeId, to: NodeId, message: Uint8Array): void;
-  /** A connection or a message was lost. So answers may now be worse than in calm weather. */
+  /**
+   * Called when a connection or a message is lost, after which the checkers must tolerate degraded responses.
+   */
   disturbed(what: string, nodes: readonly NodeId[]): void;
   connected(from: NodeId, to: NodeId): void;
-  /** The process of `to` reads a message from `from`. */
+  /** Called when the process on `to` receives a message from `from`. */
   received(from: NodeId, to: NodeId, message: Uint8Array): void;
 }
 
-/** The network between the nodes: connections, their delays, and the netsplits of a scenario. */
 export class SimulatedNetwork {
   readonly #loop: EventLoop;
   readonly #random: SeededRandom;
@@ -48,9 +55,9 @@ export class SimulatedNetwork {
   readonly #endpoints = new Map<NodeId, Endpoint>();
   readonly #connections = new Map<string, Connection>();
   readonly #dialling = new Set<string>();
-  /** Directed pairs between which no message passes. */
+  /** Directed links that pass no messages. */
   readonly #blocked = new Set<string>();
-  /** Directed pairs whose messages wait until this time. */
+  /** Directed links whose messages are delayed until the given time. */
   readonly #clogged = new Map<string, number>();
   readonly #links = new Map<string, Link>();
   #dials = 0;
@@ -64,7 +71,7 @@ export class SimulatedNetwork {
     this.#hooks = hooks;
   }
 
-  /** A process starts, and connects to every running node. */
+  /** Attaches a newly started process and connects it to every running node. */
   attach(incarnation: Incarnation, about: AboutNode): Transport & PeerDirectory {
     const endpoint = new Endpoint(this, incarnation, about);
     for (const other of this.#endpoints.values()) {
@@ -78,8 +85,8 @@ export class SimulatedNetwork {
   }
 
   /**
-   * A process has ended. Its peers learn this at once by a reset. If the power failed, no machine sends a
-   * reset, and they learn it later.
+   * Detaches a dead process. Its peers receive a TCP reset immediately, except after a power loss, which they
+   * notice only later.
    */
   detach(incarnation: Incarnation, { silently }: { silently: boolean }): void {
     for (const connection of this.#connections.values()) {
@@ -89,19 +96,18 @@ export class SimulatedNetwork {
   }
 
   /**
-   * From now on, messages may be lost. Before that nothing is lost, because a ring must be formed before it
-   * can be tested.
+   * Enables message loss and duplication. They start out disabled so that the ring can be bootstrapped first.
    */
   beginWeather(): void {
     this.#stormy = true;
   }
 
-  /** From now on, no message is lost or doubled. Messages on their way keep their luck. */
+  /** Disables message loss and duplication. Messages in flight are not affected. */
   endWeather(): void {
     this.#stormy = false;
   }
 
-  /** From now on, no message is delayed by more than this beyond the minimum latency. */
+  /** Caps the delay that is added to the minimum latency from now on. */
   limitLatency(maxMs: number): void {
     this.#weather = { ...this.#weather, maxLatencyMs: Math.min(this.#weather.maxLatencyMs, maxMs) };
   }
@@ -141,7 +147,7 @@ export class SimulatedNetwork {
     for (const connection of this.#connections.values()) this.#releaseHeld(connection);
   }
 
-  /** Messages from `from` to `to` arrive no earlier than `untilMs`. */
+  /** Delays messages from `from` to `to` until at least `untilMs`. */
   clog(from: NodeId, to: NodeId, untilMs: number): void {
     this.#clogged.set(linkName(from, to), untilMs);
   }
@@ -166,7 +172,9 @@ export class SimulatedNetwork {
     return true;
   }
 
-  /** The n-th message of a link has the same luck, whatever happens on other links. */
+  /**
+   * Returns the random stream for a link's next message, which is independent of the traffic on other links.
+   */
   #luckOfNext(name: string): SeededRandom {
     let link = this.#links.get(name);
     if (link === undefined) this.#links.set(name, (link = { random: this.#random.fork(name), sent: 0 }));
@@ -178,7 +186,7 @@ export class SimulatedNetwork {
     return connection !== undefined && usable(connection, from);
   }
 
-  /** Whether this process and every other running one can reach each other, and believe so. */
+  /** Whether this process and every other running one are connected, with no partition between them. */
   isReachable(node: NodeId): boolean {
     const self = this.#endpoints.get(node);
     if (self?.incarnation.alive !== true) return false;
@@ -190,12 +198,12 @@ export class SimulatedNetwork {
     });
   }
 
-  /** Whether a connection is lost that at least one of its ends still takes for open. */
+  /** Whether some connection is broken but still considered open by at least one end. */
   get hasUnnoticedLoss(): boolean {
     return [...this.#connections.values()].some(({ broken, over }) => broken && !over);
   }
 
-  /** When the last of the messages that are on their way will arrive. */
+  /** The arrival time of the last message in flight. */
   get latestArrivalMs(): number {
     return this.#latestArrivalMs;
   }
@@ -215,8 +223,8 @@ export class SimulatedNetwork {
   }
 
   #sendDatagram(connection: Connection, { from, to, lane, copy, luck }: Letter): void {
-    // A forwarded request is carried out each time it arrives, so it is never doubled. Streams do not double
-    // messages either. A record may arrive twice, because storing it twice changes nothing.
+    // A forwarded request would be executed each time it arrives, so it is never duplicated, which TCP
+    // guarantees too. A record may arrive twice because storing it is idempotent.
     const isRepeatable = copy[0] !== KIND.forward;
     const isDoubled = luck.chance(this.#weather.duplicateRate) && isRepeatable;
     const copies = luck.chance(this.#weather.lossRate) ? 0 : isDoubled ? 2 : 1;
@@ -308,7 +316,7 @@ export class SimulatedNetwork {
 
   #dial(left: NodeId, right: NodeId): void {
     const ends = [left, right].map((node) => this.#endpoints.get(node)!.incarnation);
-    // A dead end connects when it starts again.
+    // A node that is down reconnects when it restarts.
     if (ends.some((end) => !end.alive)) return;
     const old = this.#connections.get(pairName(left, right));
     if (old !== undefined && !old.broken) return;
@@ -334,7 +342,7 @@ export class SimulatedNetwork {
   }
 }
 
-/** One direction of a pair. */
+/** One direction between two nodes. */
 interface Link {
   readonly random: SeededRandom;
   sent: number;
@@ -350,10 +358,10 @@ interface Letter {
   readonly luck: SeededRandom;
 }
 
-/** What a node says about itself in its hello. */
+/** The self-description that a node sends in its handshake. */
 type AboutNode = Omit<PeerDescription, "id" | "connected">;
 
-/** What one process sees of the network. */
+/** One process's interface to the network. */
 class Endpoint implements Transport, PeerDirectory {
   readonly incarnation: Incarnation;
   readonly about: AboutNode;
@@ -389,7 +397,7 @@ class Endpoint implements Transport, PeerDirectory {
     return met.map((id) => ({ id, ...this.#network.describe(id), connected: this.isConnected(id) }));
   }
 
-  /** There is nothing to learn, because this network connects all nodes by their ids. */
+  /** A no-op, because this network connects all nodes by ID and needs no addresses. */
   learn(): void {}
 
   receive(from: NodeId, message: Uint8Array, lane: Lane): void {
@@ -407,31 +415,35 @@ function usable(connection: Connection, from: Incarnation): boolean {
   return side.incarnation === from && side.open;
 }
 
-/** One end of a connection, as the process at that end believes it to be. */
+/** One end of a connection, as seen by the process at that end. */
 export interface Side {
   readonly incarnation: Incarnation;
-  /** From its "connected" event to its "disconnected" event. */
+  /** True between its "connected" and "disconnected" events. */
   open: boolean;
-  /** The connection was told to close, and the "disconnected" event has not come yet. */
+  /** The connection is broken, but the "disconnected" event has not been delivered yet. */
   closing: boolean;
 }
 
-/** What is on its way in one direction of one lane. */
+/** The data in flight for one direction and priority. */
 export interface Flow {
   bytes: number;
-  /** Datagrams that `bytes` still counts, in the order in which they leave. */
+  /** Datagrams that still count toward `bytes`, in the order in which they leave the window. */
   readonly leaving: { readonly atMs: number; readonly bytes: number }[];
   lastArrivalMs: number;
-  /** Messages that wait until the netsplit ends. TCP sends them again, unless the connection breaks first. */
+  /**
+   * Messages that wait for a network partition to heal. TCP retransmits them unless the connection breaks
+   * first.
+   */
   held: Uint8Array[];
 }
 
 /**
- * Connects one life of a node with one of another. Messages are lost with it, and each end learns that later.
+ * A connection between incarnations of two nodes. When it breaks, its messages are lost, and each end notices
+ * after a delay.
  */
 export class Connection {
   readonly sides: ReadonlyMap<NodeId, Side>;
-  /** Nothing new is delivered, and both ends are being told. */
+  /** No new messages are delivered, and both ends are being notified. */
   broken = false;
   readonly #flows = new Map<NodeId, Map<Lane, Flow>>();
 
@@ -454,7 +466,7 @@ export class Connection {
     return flow;
   }
 
-  /** True when neither end can use the connection. */
+  /** Whether neither end can use the connection anymore. */
   get over(): boolean {
     return this.broken && [...this.sides.values()].every((side) => !side.open || !side.incarnation.alive);
   }
@@ -470,7 +482,10 @@ function pairName(left: NodeId, right: NodeId): string {
 
 const linkNames = new Map<NodeId, Map<NodeId, string>>();
 
-/** Names are stored, because an existing string is found by its identity, and a new one must be hashed. */
+/**
+ * Link names are interned, because a map lookup is faster with an existing string than with a new one that
+ * must be hashed.
+ */
 function linkName(from: NodeId, to: NodeId): string {
   let names = linkNames.get(from);
   if (names === undefined) linkNames.set(from, (names = new Map()));

@@ -4,11 +4,11 @@ import type { EventLoop } from "./event-loop.ts";
 import type { Incarnation } from "./incarnation.ts";
 import type { SeededRandom } from "./seeded-random.ts";
 
-/** If more messages than this are on their way, a bound is missing in the code. */
+/** More messages in flight than this indicate missing backpressure in the code under test. */
 const MAX_UNDER_WAY = 100_000;
 
 /**
- * What a pipe needs of the thread at each end (virtual-thread.ts). Jobs of the network thread take no time.
+ * What a pipe needs from the thread at each end (virtual-thread.ts). Jobs on the network thread take no time.
  */
 export interface PipeThread {
   readonly localMs: number;
@@ -16,14 +16,15 @@ export interface PipeThread {
 }
 
 /**
- * One of this many messages is overwritten at its sender. Doing it more often would cost more than it finds.
+ * One in this many messages has its sender's buffer overwritten. A higher rate would cost more than it is
+ * worth.
  */
 const TAKEN_EVERY = 8;
 
 /**
- * A pipe between two threads of one node. It is delayed, ordered and bounded, and ends with its incarnation.
- * The sender gives its bytes away and must not use them again. If it writes into them, the receiver sees
- * that. To show a sender that still reads them, they are sometimes overwritten.
+ * Creates a pipe between two threads of a node. It is ordered and bounded, adds latency, and closes with its
+ * incarnation. The sender transfers ownership of a message's buffer: the receiver sees any later write to it,
+ * and some buffers are overwritten to expose a sender that still reads them.
  */
 export function simulatedPipe(options: {
   loop: EventLoop;

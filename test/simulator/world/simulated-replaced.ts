@@ -2,8 +2,8 @@ import type { ReplacedPage, ReplacedTable } from "../../../node/core/ports/datab
 import type { OverlaidTree } from "./simulated-tree.ts";
 
 /**
- * The log of replaced attempts as one connection to a simulated database sees it. It is stored beside the
- * tree.
+ * The log of superseded writes as seen by one connection to a simulated database. It is stored alongside the
+ * Merkle tree.
  */
 export class SimulatedReplaced implements ReplacedTable {
   readonly #tree: OverlaidTree;

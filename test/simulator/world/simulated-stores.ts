@@ -10,7 +10,10 @@ import type { Incarnation } from "./incarnation.ts";
 import type { SeededRandom } from "./seeded-random.ts";
 import type { SimulatedDisk } from "./simulated-disk.ts";
 
-/** The file of the ring document. A new one is written beside the old one, synced and renamed. */
+/** Simulated versions of a node's metadata files. */
+
+
+/** The ring file. It is replaced atomically, as by write, fsync and rename. */
 export class SimulatedRingStore implements RingStore {
   readonly #disk: SimulatedDisk;
   readonly #loop: EventLoop;
@@ -45,7 +48,7 @@ export class SimulatedRingStore implements RingStore {
 
 const SAVE_MS = 5;
 
-/** The file of the access document. A crash before the end of a save leaves the old one. */
+/** The ACL file. A crash during a save leaves the previous version. */
 export class SimulatedAccessStore implements AccessStore {
   readonly #disk: SimulatedDisk;
   readonly #loop: EventLoop;
@@ -73,7 +76,7 @@ export class SimulatedAccessStore implements AccessStore {
   }
 }
 
-/** The file of what peers acknowledged. It is written beside the old one and renamed, after a delay. */
+/** The file that records what peers have acknowledged. It is replaced atomically after a delay. */
 export class SimulatedAcknowledgementStore implements AcknowledgementStore {
   readonly #disk: SimulatedDisk;
   readonly #loop: EventLoop;

@@ -10,31 +10,35 @@ import {
   type TreeTables,
 } from "../../../node/core/ports/database.ts";
 
-/** A block, or a list of changes, of a Merkle tree. */
+/** The Merkle tree tables of a simulated database, which also store its other metadata. */
+
+
+/** A block or a list of changes of a Merkle tree. */
 export type TreePart =
   | { readonly kind: "block"; readonly block: TreeBlock }
   | { readonly kind: "changes"; readonly changes: TreeChanges }
-  /** Not part of the tree, but stored in the same way: what the file says about itself. */
+  /** Not part of the tree, but stored the same way: the database's identity row. */
   | { readonly kind: "identity"; readonly identity: StoreIdentity }
-  /** The same for the list of due rows. */
+  /** Likewise, an entry of the expiry index. */
   | { readonly kind: "due"; readonly entry: DueEntry }
-  /** The same for the log of replaced attempts. */
+  /** Likewise, the log of superseded writes. */
   | { readonly kind: "replaced"; readonly tail: Uint8Array; readonly pages: readonly ReplacedPage[] };
 
 export type TreeByName = ReadonlyMap<string, TreePart>;
-/** Undefined if the part is removed. */
+/** Undefined marks a deleted part. */
 export type TreeChangesByName = ReadonlyMap<string, TreePart | undefined>;
 
 export interface TreeLayers {
   /**
-   * The content of the disk, then all later changes, oldest first. The open transaction is the last of them.
+   * The contents of the disk, followed by all later changes from oldest to newest, ending with the open
+   * transaction.
    */
   layers(): readonly [TreeByName, ...TreeChangesByName[]];
-  /** The open transaction. Undefined if no transaction is open. */
+  /** The open transaction, or undefined if there is none. */
   open(): Map<string, TreePart | undefined> | undefined;
 }
 
-/** The tables of a Merkle tree as one connection to a simulated database sees them. */
+/** The Merkle tree tables as seen by one connection to a simulated database. */
 export class OverlaidTree implements TreeTables {
   readonly #layers: TreeLayers;
 
@@ -94,7 +98,7 @@ export class OverlaidTree implements TreeTables {
     this.#writable().set(name, part);
   }
 
-  /** All layers as one map, which may be the file's own map. */
+  /** Merges all layers into one map, which may be the file's own map. */
   merged(): TreeByName {
     const [lowest, ...later] = this.#layers.layers();
     if (later.every(({ size }) => size === 0)) return lowest;
@@ -118,7 +122,7 @@ export class OverlaidTree implements TreeTables {
 
 export const IDENTITY = "identity";
 
-/** The tree of a file as its disk has it, without any open transaction. It is read-only. */
+/** Returns a read-only view of a file's durable tree. */
 export function treeOnDisk(file: { readonly tree: TreeByName }): OverlaidTree {
   return new OverlaidTree({ layers: () => [file.tree], open: () => undefined });
 }

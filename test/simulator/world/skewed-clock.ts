@@ -2,14 +2,17 @@ import type { CancelTimer, Clock, Timers } from "../../../node/core/ports/runtim
 import type { EventLoop } from "./event-loop.ts";
 import type { Incarnation } from "./incarnation.ts";
 
-/** 2026-01-01, the wall time at which virtual time starts. */
+/** Per-host clocks and timers with drift and offset. */
+
+
+/** 2026-01-01, the wall-clock time at which virtual time starts. */
 export const WALL_ORIGIN_MS = 1_767_225_600_000;
 
-/** A host's quartz. All clocks and timers of its node follow it, and no two quartzes agree. */
+/** A host's hardware clock, which drives all clocks and timers of its node. No two hosts agree exactly. */
 export interface Quartz {
-  /** 1.001 gains a millisecond each second. */
+  /** A rate of 1.001 gains one millisecond per second. */
   readonly rate: number;
-  /** The error of the wall clock. Jumps change it. */
+  /** The offset of the wall clock from true time. Clock jumps change it. */
   wallOffsetMs: number;
 }
 
@@ -34,11 +37,12 @@ export class SkewedClock implements Clock {
 }
 
 /**
- * No timer fires sooner. Rounding may put a deadline just ahead of the clock, and this must not stop time.
+ * The minimum timer delay. Rounding can leave a deadline just ahead of the clock, which would otherwise stop
+ * virtual time.
  */
 const RESOLUTION_MS = 0.05;
 
-/** Timers of a node's network thread, by its own quartz. */
+/** The timers of a node's network thread, driven by its hardware clock. */
 export class SkewedTimers implements Timers {
   readonly #loop: EventLoop;
   readonly #quartz: Quartz;

@@ -1,6 +1,6 @@
 /**
- * What happened, as a running 64-bit hash, and as lines if there is a listener. Two runs of one seed must end
- * with the same hash. This proves that nothing outside the simulation decided anything.
+ * Records a run's events as a running 64-bit hash, and as text lines if there is a listener. Two runs of the
+ * same seed must end with the same hash, which shows that the simulation is deterministic.
  */
 export class Trace {
   #low = 0x811c9dc5;

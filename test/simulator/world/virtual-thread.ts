@@ -3,24 +3,24 @@ import type { EventLoop } from "./event-loop.ts";
 import type { Incarnation } from "./incarnation.ts";
 
 /**
- * The time between two effects of one job that take no time: far below a microsecond, to keep their order.
+ * The gap between two simultaneous effects of one job. It is far below a microsecond and only preserves their
+ * order.
  */
 const EFFECT_GAP_MS = 1e-6;
 
 /**
- * One thread of a node. It runs one job at a time, and a job takes time. The code of a job runs in one go.
- * Meanwhile the thread has a *local* time, which `spend` moves forward. For example, a commit spends the time
- * of its fsync.
+ * One thread of a node. It runs one job at a time. A job's code executes synchronously, but the thread has a
+ * *local* time that `spend` advances, for example by the duration of a commit's fsync.
  *
- * What the job does to other parts (`effect`) happens at the local time of that moment. So a message posted
- * before a commit arrives before the commit is durable. A message posted after it arrives later, and a crash
- * may fall between the two.
+ * A job's effects on other components (`effect`) happen at the local time of the call. A message posted
+ * before a commit therefore arrives before the commit is durable, one posted after it arrives later, and a
+ * crash can occur between the two.
  */
 export class VirtualThread implements Timers {
   readonly #loop: EventLoop;
   readonly #owner: Incarnation;
   readonly #jobs: (() => void)[] = [];
-  /** Jobs that run when no other job waits. */
+  /** Jobs that run only when no other job is queued. */
   readonly #later: (() => void)[] = [];
   #localMs = 0;
   #inJob = false;
@@ -35,14 +35,14 @@ export class VirtualThread implements Timers {
     return this.#inJob ? this.#localMs : Math.max(this.#loop.nowMs, this.#localMs);
   }
 
-  /** The job that is running takes this much longer. */
+  /** Adds to the duration of the running job. */
   spend(durationMs: number): void {
     this.#localMs = this.localMs + durationMs;
   }
 
   /**
-   * Runs `run` at this thread's local time, in the order of the calls. A `detached` effect belongs to the
-   * kernel, so a paused process does not delay it.
+   * Runs `run` at this thread's local time, in call order. A `detached` effect belongs to the kernel, so
+   * pausing the process does not delay it.
    */
   effect(run: () => void, { detached }: { detached: boolean } = { detached: false }): void {
     this.#localMs = this.localMs + EFFECT_GAP_MS;
@@ -52,7 +52,7 @@ export class VirtualThread implements Timers {
     this.#loop.at(this.#localMs, ifAlive, detached ? undefined : this.#owner);
   }
 
-  /** A message or timer for this thread. It runs when the thread is free, in order of arrival. */
+  /** Queues a message or timer job, which runs in FIFO order when the thread is free. */
   run(job: () => void): void {
     this.#jobs.push(job);
     const isIdle = !this.#inJob && this.#wakeAtMs === undefined && this.#localMs <= this.#loop.nowMs;

@@ -2,7 +2,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { expect } from "chai";
 
-/** Starts one contender, and then works until it is interrupted. */
+/** A benchmark that starts one contender and runs until it is interrupted. */
 const BENCHMARK = `
   import { whileRunning } from ${JSON.stringify(new URL("../../../bench/contender.ts", import.meta.url).href)};
   const contender = { stop: async () => console.log("stopped") };

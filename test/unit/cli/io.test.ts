@@ -8,7 +8,7 @@ import {
 } from "../client/scripted-server.ts";
 import { cli, type CliRun } from "./run-cli.ts";
 
-/** Renames the window, sets a colour by the one-byte form of an escape, and reverses the text after it. */
+/** Sets the window title, sets a color with the single-byte CSI, and reverses the text that follows. */
 const HOSTILE = "a\tb\u001B]0;renamed\u0007\u009B31m\u202Ecod.exe\r\n";
 const HARMLESS = "a\tb\\u001b]0;renamed\\u0007\\u009b31m\\u202ecod.exe\\u000d\n";
 

@@ -67,7 +67,7 @@ describe("dynamokv", () => {
       const commands = [...listed.matchAll(/^ {2}([a-z-]+) /gm)].map(([, name]) => name!);
       expect(commands).to.have.length.greaterThan(20);
       for (const command of commands) {
-        // The first loads that command alone, the second loads all.
+        // The first form loads only that command; the second loads all of them.
         const help = await cli([command, "--help"]);
         expect(help, command).to.deep.equal(await cli(["help", command]));
         expect([help.code, help.out.includes("--endpoint <url,...>")], command).to.deep.equal([0, true]);

@@ -85,7 +85,10 @@ describe("a node by its name", () => {
   });
 });
 
-/** There are several admin ports. Those that are asked first are cut off, silent or without ring store. */
+/**
+ * Stubs for admin clients. In these tests the first ones tried are partitioned, unresponsive or have no ring
+ * store.
+ */
 type Answers = Partial<Record<keyof AdminClient, () => unknown>>;
 
 function admin(answers: Answers): AdminClient {
@@ -119,8 +122,8 @@ const plan = { type: "join", generation: 0, epoch: 5, joining: ["j"], leaving: [
 const made = { changeId: "c1", generation: 0, epoch: 6, hash: "hash 6" };
 
 /**
- * The first admin loses its answer to the cancel. The second one then finds no change. Until the cancel both
- * show `before`, and after it `after`.
+ * The first admin's response to the cancel is lost, and the second then finds no change. Both report `before`
+ * until the cancel and `after` from then on.
  */
 function losingCancel(before: AdminRing, after: AdminRing): readonly AdminClient[] {
   let isLost = false;

@@ -6,7 +6,7 @@ export interface CliRun {
   readonly err: string;
 }
 
-/** Runs the whole command line in this process, with buffers instead of a terminal. */
+/** Runs the CLI in this process, with buffers instead of a terminal. */
 export async function cli(
   args: readonly string[],
   { stdin, atTerminal = false }: { stdin?: string; atTerminal?: boolean } = {},

@@ -8,11 +8,11 @@ import { cli, type CliRun } from "./run-cli.ts";
 interface Opened {
   readonly store: SmallStore;
   readonly client: DynamoClient;
-  /** Runs a command against this store. */
+  /** Runs a CLI command against this store. */
   readonly run: (...args: string[]) => Promise<CliRun>;
 }
 
-/** Stores for the commands of a test. They end with it, and so does its folder. */
+/** The fake stores and temporary directory of one test. `close` cleans them up. */
 export class SmallStores {
   readonly #opened: Opened[] = [];
   readonly folder = mkdtempSync(path.join(os.tmpdir(), "dynamokv-stores-"));

@@ -5,7 +5,9 @@ import { FakeClock } from "../fake-clock.ts";
 import { until } from "../until.ts";
 import { errorAnswer, oneValue, type Script, ScriptedServer, written } from "./scripted-server.ts";
 
-/** Failures as an application sees them: which are hidden, how long it takes and what the last error says. */
+/**
+ * Failures from the application's point of view: which are masked, how long that takes, and the final error.
+ */
 describe("DynamoClient: retries", () => {
   const clock = new FakeClock();
   const servers: ScriptedServer[] = [];
@@ -28,7 +30,7 @@ describe("DynamoClient: retries", () => {
     return client;
   }
 
-  /** A port that was free a moment ago: connections to it are refused. */
+  /** Returns a port that was just freed, so that connections to it are refused. */
   async function refusedEndpoint(): Promise<string> {
     const server = await ScriptedServer.start(() => written);
     const { endpoint } = server;
@@ -245,7 +247,7 @@ describe("DynamoClient: retries", () => {
 
   it("the budget stops retries of a client whose calls all fail", async () => {
     const server = await serve(() => errorAnswer(503, { code: "overloaded" }));
-    // The time is far more than four pauses take: only the budget may end the retries.
+    // The timeout is far longer than four backoffs, so only the budget can stop the retries.
     const client = connect({ retries: 4 }, server.endpoint);
     const calls = 400;
     await Promise.all(Array.from({ length: calls }, () => failureOf(client.get("b", "k"))));

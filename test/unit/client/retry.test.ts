@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { DynamoError } from "../../../client/errors.ts";
 import { CallQueue } from "../../../client/retry.ts";
 
-/** A call that ends when the test says so. */
+/** A call that stays pending until the test finishes it. */
 function heldCall(name: string, log: string[]): { call: () => Promise<void>; end: () => void } {
   let end = (): void => undefined;
   const ended = new Promise<void>((resolve) => (end = resolve));

@@ -1,7 +1,9 @@
 import http from "node:http";
 import type { AddressInfo } from "node:net";
 
-/** A real HTTP server on loopback. It gives the answers that the test sets, and records what it was asked. */
+/** A real HTTP server on loopback that returns scripted responses and records the requests. */
+
+
 export interface SeenRequest {
   readonly method: string;
   readonly target: string;
@@ -15,12 +17,12 @@ export interface ScriptedAnswer {
   readonly body?: string | Uint8Array;
 }
 
-/** "silence": never answers. "hang_up": reads the request, then closes the connection. */
+/** "no_response" never responds; "hang_up" reads the request and then closes the connection. */
 export type Script = (request: SeenRequest, count: number) => ScriptedAnswer | "silence" | "hang_up";
 
 export class ScriptedServer {
   readonly seen: SeenRequest[] = [];
-  /** How many connections have come. */
+  /** The number of connections accepted so far. */
   connections = 0;
   readonly #server: http.Server;
   #endpoint = "";
@@ -39,12 +41,12 @@ export class ScriptedServer {
     return scripted;
   }
 
-  /** Also valid after `stop`: then this endpoint refuses connections. */
+  /** Still available after `stop`, when it refuses connections. */
   get endpoint(): string {
     return this.#endpoint;
   }
 
-  /** After this, the port refuses connections. */
+  /** Afterward, the port refuses connections. */
   async stop(): Promise<void> {
     this.#server.closeAllConnections();
     await new Promise((resolve) => this.#server.close(resolve));

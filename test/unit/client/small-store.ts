@@ -8,30 +8,30 @@ interface Write extends ShownSibling {
 }
 
 interface Row {
-  /** Escaped, as in a path. */
+  /** Percent-encoded. */
   readonly bucket: string;
   readonly key: string;
-  /** All writes that the row has had. */
+  /** The IDs of all writes that the row has received. */
   readonly seen: Set<string>;
   siblings: Write[];
 }
 
 /**
- * A store in memory behind a real HTTP server. It has one node, and speaks what scans, exports and imports
- * need of docs/reference/http-api.md: contexts, siblings, and attempts of one write. Its admin port is the
- * same one.
+ * An in-memory, single-node store behind a real HTTP server. It implements the parts of
+ * docs/reference/http-api.md that scans, exports and imports need: contexts, siblings and idempotent retries.
+ * The admin API is on the same port.
  */
 export class SmallStore {
   readonly rows = new Map<string, Row>();
   readonly #clusterId = randomUUID();
   buckets: readonly BucketSettings[] = [];
-  /** Members of the ring. The store has no other sign of them, except that a key has no more copies. */
+  /** The ring's member count. Its only other effect is to limit the read quorum. */
   members = 3;
-  /** Answers instead of the store where it returns something. */
+  /** Overrides the store's response whenever it returns one. */
   refuse: (request: SeenRequest) => ScriptedAnswer | undefined = () => undefined;
-  /** Keys in a page at most, whatever the client asks for. */
+  /** The maximum number of keys per page, regardless of the requested limit. */
   maxPage = 3;
-  /** Gives every key a context, as a bucket that shows the latest value alone. */
+  /** Returns a context for every key, as a last-write-wins bucket does. */
   alwaysHasContext = false;
   server!: ScriptedServer;
 
@@ -41,7 +41,7 @@ export class SmallStore {
     return store;
   }
 
-  /** The values of each key that has some. */
+  /** The values of every live key. */
   shown(): Record<string, string[]> {
     const rows = [...this.rows].filter(([, { siblings }]) => siblings.length > 0);
     const textOf = ({ value }: Write): string => Buffer.from(value, "base64").toString();
@@ -49,7 +49,7 @@ export class SmallStore {
   }
 
   #answer(request: SeenRequest): ScriptedAnswer {
-    // A URL parser would turn the key ".." into another path.
+    // A URL parser would resolve the key ".." to another path.
     const [path = "", search] = request.target.split("?");
     if (path === "/admin/v1/ring") return json(this.#ring);
     if (path === "/admin/v1/cluster") return json({ ring: { writeQuorum: 2 }, nodes: [] });

@@ -2,7 +2,7 @@ import { execFileSync } from "node:child_process";
 import { expect } from "chai";
 
 describe("the heap flags of a node", () => {
-  /** The flags of the process that finally runs the node. */
+  /** Returns the heap flags of the re-executed process that runs the node. */
   function flagsOf(nodeOptions: string): string[] {
     const report = `--import=data:text/javascript,process.on('exit',()=>console.log(process.execArgv.join()))`;
     const env = { ...process.env, NODE_OPTIONS: `${report} ${nodeOptions}` };

@@ -8,7 +8,9 @@ import type { NodeReport, ObservedState } from "../../../operator/observe/state.
 import { zoneShares } from "../../../operator/resources/metadata.ts";
 import { statefulSet, templateHash } from "../../../operator/resources/statefulset.ts";
 
-/** Clusters as the operator can find them: a healthy one of three nodes, with the changes of a test. */
+/** Fixtures for the observed state: a healthy three-node cluster, with per-test overrides. */
+
+
 export const IMAGE = "example/dynamokv:1";
 
 export function clusterOf(spec: Partial<DynamoClusterSpec> = {}): DynamoCluster {
@@ -53,9 +55,9 @@ export interface SketchedNode {
   readonly state?: NodeState;
   readonly ready?: boolean;
   readonly terminating?: boolean;
-  /** False: its pod runs another template. */
+  /** If false, the pod runs a different template. */
   readonly upToDate?: boolean;
-  /** No pod at all, or one that does not answer. */
+  /** Whether the pod does not exist, or exists but does not respond. */
   readonly missing?: "pod" | "answer";
   readonly hasRing?: boolean;
   readonly ringHash?: string;
@@ -65,13 +67,13 @@ export interface SketchedNode {
   readonly volume?: string;
 }
 
-/** Every two co-owners were compared five seconds ago. */
+/** Every pair of peer replicas was found in sync five seconds ago. */
 export const EQUAL = { outcome: "equal", ageMs: 5_000 } as const;
 
-/** The pod exists, but does not answer. */
+/** A pod that exists but does not respond. */
 export const SILENT: SketchedNode = { missing: "answer", ready: false };
 
-/** A cluster with as many nodes as `size` asks for. All serve one ring, unless `sketches` says otherwise. */
+/** A cluster with `size` nodes, all serving the same ring unless overridden per node. */
 export function observedOf(
   cluster: DynamoCluster = clusterOf(),
   sketches: readonly SketchedNode[] = [],
@@ -116,13 +118,13 @@ export function observedOf(
   };
 }
 
-/** The nodes that a node compares its keys with, by the preference lists that real nodes use. */
+/** A node's anti-entropy peers, computed from the same preference lists that real nodes use. */
 function coOwners(id: string, ring: AdminRing): readonly string[] {
   const lists = preferenceLists(ring as unknown as Ring).map(({ owners }) => owners as readonly string[]);
   return [...new Set(lists.filter((owners) => owners.includes(id)).flat())].filter((owner) => owner !== id);
 }
 
-/** Empty if the cluster names no zones. */
+/** Empty if the cluster has no zones. */
 export function zoneOf(pod: string, { metadata, spec }: DynamoCluster): string {
   return spec.zones?.find((zone) => pod.startsWith(`${metadata.name}-${zone}-`)) ?? "";
 }
@@ -224,7 +226,7 @@ function reportOf({
     ring: { generation: 0, epoch: hasRing ? 1 : 0, hash: hasRing ? hash : "" },
     hints: { pending: { [nodeIdOf(1)]: sketch.hintsPending ?? 0 }, count: sketch.hintsPending ?? 0 },
     antiEntropy: {
-      // It knows only of what happened since it started.
+      // A node knows only of exchanges since it started.
       lastExchange: Object.fromEntries(
         coOwners(id, ring).flatMap((peer) => (uptimeSeconds > 5 ? [[peer, EQUAL]] : [])),
       ),

@@ -5,27 +5,27 @@ import type { DynamoClusterSpec } from "../../../operator/api/v1alpha1/cluster.t
 import type { NodeReport, ObservedState } from "../../../operator/observe/state.ts";
 import { clusterOf, nodeIdOf, observedOf, type SketchedNode, zoneOf } from "./observed-cluster.ts";
 
-/** A cluster at any point of a change of its size. Node i is in the i-th pod. */
+/** Describes a cluster at any point during scaling. Node i runs in the i-th pod. */
 export interface Resizing {
-  /** The requested size. */
+  /** The desired size. */
   readonly size: number;
-  /** The number of pods in the StatefulSets. These are made for a cluster of this size. */
+  /** Total number of pods in the StatefulSets, which are built for a cluster of this size. */
   readonly pods: number;
-  /** The members of the ring, by the numbers of their nodes. */
+  /** The ring members, by node index. */
   readonly members: readonly number[];
   readonly joining?: readonly number[];
   readonly leaving?: readonly number[];
   readonly phase?: "transfer" | "flipped";
   readonly changeId?: string;
-  /** Former members. They have an older ring, and still keep this number of keys. */
+  /** Former members, which have an older ring, and the number of keys that each still holds. */
   readonly left?: Readonly<Record<number, number>>;
-  /** Nodes that have left. The ring lists them until they keep nothing. */
+  /** Nodes that the ring lists as departed until they have handed off all their data. */
   readonly departed?: readonly number[];
-  /** Nodes that no answering node has heard of, as after a power cut. */
+  /** Nodes whose address no responding node knows, as after a power outage. */
   readonly unheard?: readonly number[];
-  /** Claims that are marked as those of nodes that have left. */
+  /** PVCs that are annotated as decommissioned. */
   readonly marked?: readonly number[];
-  /** The number of claims, if there are more claims than pods. */
+  /** Number of PVCs, if there are more PVCs than pods. */
   readonly maxClaims?: number;
   readonly sketches?: Readonly<Record<number, SketchedNode>>;
   readonly spec?: Partial<DynamoClusterSpec>;
@@ -84,7 +84,7 @@ function reportIn(
     : keysKept === undefined
       ? undefined
       : { ...ring, epoch: 1, hash: "old" };
-  // A node lists every member of its ring. If it has not heard of a member, the address is empty.
+  // A node lists every member of its ring, with an empty address if it has had no contact with it.
   const known = [...new Set([...Array(pods).keys(), ...members])].filter(
     (other) => !unheard.includes(other) || members.includes(other),
   );
@@ -149,7 +149,7 @@ function ringOf(given: Resizing, zones: readonly string[]): AdminRing {
   };
 }
 
-/** The claim of demo-3 is not bound. */
+/** Makes the PVC of demo-3 unbound. */
 export function withoutVolume(observed: ObservedState): ObservedState {
   const claims = observed.claims.map((claim) =>
     claim.metadata?.name === "data-demo-3" ? { ...claim, spec: {}, status: {} } : claim,
@@ -157,7 +157,7 @@ export function withoutVolume(observed: ObservedState): ObservedState {
   return { ...observed, claims };
 }
 
-/** A plan in which each node of `gains` receives that number of bytes. */
+/** A leave plan in which each node in `gains` receives the given number of bytes. */
 export function leavePlan(gains: Readonly<Record<number, number>>): RingPlan {
   return {
     generation: 0,

@@ -4,7 +4,7 @@ import type {
   DynamoRestoreStatus,
 } from "../../../operator/api/v1alpha1/restore.ts";
 
-/** A restore of the cluster `demo`, as the API server has it. */
+/** A DynamoRestore for the cluster `demo`, as the API server would return it. */
 export function restoreOf(
   spec: Partial<DynamoRestoreSpec> = {},
   status?: DynamoRestoreStatus,

@@ -12,21 +12,24 @@ import {
   type RingName,
 } from "./messages.ts";
 
-/** The result of an exchange with one peer. Counts are of this exchange; bytes exclude framing. */
+/** The initiating side of an anti-entropy exchange: the RPC client and the report of its result. */
+
+
+/** The result of an exchange with one peer. Counts are for this exchange only, and bytes exclude framing. */
 export interface ExchangeReport extends ExchangeCounts {
   readonly peer: NodeId;
   /**
-   * - "equal": nothing differs.
-   * - "repaired": all that differed was moved, or a wrong root of this node's tree was written again.
-   * - "failed": some of it was not repaired; `reason` says why.
-   * - "postponed": it did not begin, because the peer is busy or has another ring.
+   * - "in_sync": nothing differed.
+   * - "repaired": all differences were transferred, or an incorrect root of the local tree was rebuilt.
+   * - "failed": some differences remain; `reason` explains why.
+   * - "deferred": the exchange did not start, because the peer is busy or has a different ring.
    */
   readonly outcome: "equal" | "repaired" | "failed" | "postponed";
-  /** For people; empty if nothing went wrong. */
+  /** A human-readable explanation, or "" if nothing went wrong. */
   readonly reason: string;
-  /** The partitions in which this node now holds all that the peer held when the exchange began. */
+  /** The partitions in which this node now has everything that the peer had when the exchange started. */
   readonly partitionsCovered: readonly number[];
-  /** Covered partitions in which the peer has rows that it cannot read. This node holds all other rows. */
+  /** Synced partitions in which the peer has corrupt rows. This node has all of their other rows. */
   readonly partitionsUnreadable: readonly number[];
   readonly durationMs: number;
 }
@@ -34,7 +37,7 @@ export interface ExchangeReport extends ExchangeCounts {
 export interface ExchangeCounts {
   readonly partitionsCompared: number;
   readonly partitionsDiffering: number;
-  /** Leaves that still differed at the second look. */
+  /** The leaves that still differed on the recheck. */
   readonly leavesDiffering: number;
   readonly rowsCompared: number;
   readonly rowsDiffering: number;
@@ -44,7 +47,7 @@ export interface ExchangeCounts {
   readonly bytesReceived: number;
 }
 
-/** The same counts, while the exchange runs. */
+/** The mutable form of the counts, used while the exchange runs. */
 export type ExchangeTally = { -readonly [Name in keyof ExchangeCounts]: number };
 
 export function noExchange(): ExchangeTally {
@@ -61,15 +64,15 @@ export function noExchange(): ExchangeTally {
   };
 }
 
-/** How long a task that asks a peer can take. */
+/** Limits how long a task that calls a peer may run. */
 export interface TimeAllowed {
   /** On the monotonic clock. */
   readonly deadlineMs: number;
-  /** False when no caller waits for the result. */
+  /** Returns false once no caller is waiting for the result. */
   readonly isWanted: () => boolean;
 }
 
-/** Ends an exchange at once. The code that began the exchange catches it. */
+/** Aborts an exchange. Caught by the code that started it. */
 export class ExchangeStopped extends Error {
   readonly outcome: "failed" | "postponed";
 
@@ -80,7 +83,7 @@ export class ExchangeStopped extends Error {
   }
 }
 
-/** Returns what this node's own store answered. Throws ExchangeStopped if it could not be read. */
+/** Unwraps a read from the local store. Throws ExchangeAborted if it failed. */
 export function readOrStop<T extends { readonly status: "read" }>(
   read: T | { readonly status: "failed"; readonly message: string },
 ): T {
@@ -89,27 +92,21 @@ export function readOrStop<T extends { readonly status: "read" }>(
   return read;
 }
 
-/**
- * Asks one peer the questions of one exchange, and counts the bytes. Each question ends when it is answered,
- * when the peer declines, or when time is up. Questions change nothing. So if one was lost on the way, it is
- * asked again, with a longer timeout each time. It is also asked again if the peer was too busy in the middle
- * of an exchange.
- */
 export interface PeerQuestionsDeps extends Runtime {
   readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
 }
 
-/** A question without the ring, which every question names. */
+/** A request without its `ring` field, which the client adds. */
 export type Asked<K extends AnswerKind = AnswerKind> = K extends AnswerKind
   ? Omit<Extract<Question, { kind: K }>, "ring">
   : never;
 
-/** Timeout of the first attempt. It doubles with each further attempt, up to the bound. */
+/** The timeout of the first attempt. It doubles with each retry, up to the maximum. */
 const ANSWER_TIMEOUT_MS = 2_000;
 const MAX_ANSWER_TIMEOUT_MS = 8_000;
 const MAX_ATTEMPTS = 4;
-/** Longer each time, and with a random part, so that two nodes do not ask in step. */
+/** The backoff grows with each attempt, and is jittered so that two nodes do not retry in lockstep. */
 const BUSY_PAUSE_MS = 200;
 
 export class PeerQuestions {
@@ -132,8 +129,8 @@ export class PeerQuestions {
   }
 
   /**
-   * How long the n-th attempt (from 1) at a call can wait. Throws ExchangeStopped if there is no time left,
-   * or if no caller waits for the result.
+   * Returns the timeout for the n-th attempt (from 1) at a call. Throws ExchangeAborted if the deadline has
+   * passed or no caller is waiting for the result.
    */
   timeoutMs(attempt: number): number {
     if (!this.#allowed.isWanted())
@@ -147,7 +144,11 @@ export class PeerQuestions {
     return Math.min(backoffMs(attempt, ANSWER_TIMEOUT_MS, MAX_ANSWER_TIMEOUT_MS), leftMs);
   }
 
-  /** Throws ExchangeStopped if there is no answer. */
+  /**
+   * Sends a request and counts its bytes. Requests are read-only, so they are retried after a timeout, with a
+   * longer timeout each time, and when the peer is busy in the middle of an exchange. Throws ExchangeAborted
+   * if no attempt succeeds.
+   */
   async ask<K extends AnswerKind>(asked: Asked<K> & { readonly kind: K }): Promise<Answers[K]> {
     const question = { ...asked, ring: this.ring } as unknown as Question;
     for (let attempt = 1; ; attempt++) {
@@ -184,7 +185,7 @@ export class PeerQuestions {
   }
 }
 
-/** The indexes in a response point into the request. Returns the problem if one may point beyond it. */
+/** The indexes in a response refer to the request. Returns an error message if one could be out of range. */
 function findMismatch(question: Question, answer: Answer<AnswerKind>): string | undefined {
   if (!("positions" in question) || answer.status !== "ok" || !("positionsRead" in answer.body))
     return undefined;
@@ -202,7 +203,7 @@ interface Silence {
   readonly message: string;
 }
 
-/** If the peer is busy at the first question, the exchange has not begun. It is postponed and ends here. */
+/** Throws unless a retry could help. If the peer is busy on the first request, the exchange is deferred. */
 function stopUnlessWorthwhile({ status, message }: Declined | Silence, asked: AnswerKind): void {
   if (status === "ring_mismatch" || (status === "busy" && asked === "roots"))
     throw new ExchangeStopped("postponed", message);

@@ -4,9 +4,11 @@ import type { RingState } from "../../ring/preference-list.ts";
 import { compareBytes, isWithin, type Sibling } from "../../version/record.ts";
 import { type VectorClock, covers, includes, sameDot } from "../../version/vector-clock.ts";
 
-/** What differs between two copies of the same range: decisions on values, without I/O (Dynamo §4.7). */
+/** Pure functions that determine what differs between two replicas of the same range (Dynamo §4.7). */
 
-/** Leaves whose hashes differ or that only one side has; ascending, as both lists are. */
+/**
+ * Returns the leaves whose hashes differ or that only one side has. Both inputs and the result are sorted.
+ */
 export function differingLeaves(ours: readonly LeafHash[], theirs: readonly LeafHash[]): number[] {
   const differing: number[] = [];
   let o = 0;
@@ -23,13 +25,13 @@ export function differingLeaves(ours: readonly LeafHash[], theirs: readonly Leaf
   return differing;
 }
 
-/** The numbers of the first list that are also in the second. Both are ascending, and so is the result. */
+/** The intersection of two sorted lists, also sorted. */
 export function inBoth(first: readonly number[], second: readonly number[]): number[] {
   const known = new Set(second);
   return first.filter((each) => known.has(each));
 }
 
-/** What a copy of a key says about its versions, without the values. */
+/** A record's version metadata, without its values. */
 export interface Versions {
   readonly coverage: VectorClock;
   /** In any order. */
@@ -39,12 +41,12 @@ export interface Versions {
 export type Direction = "pull" | "push" | "both";
 
 /**
- * Which way a record must travel so that both sides hold the merge:
+ * Decides which way a record must be sent so that both sides end up with the merged result:
  *
- * - "pull" (from the peer): the peer lacks nothing.
- * - "push" (to the peer): this node lacks nothing.
- * - "both": otherwise. Copies of the same versions can differ in bytes, in fields that only one side knows.
- *   They go both ways too.
+ * - "pull" (from the peer): the peer's record subsumes the local one.
+ * - "push" (to the peer): the local record subsumes the peer's.
+ * - "both": otherwise. This includes records with the same versions, whose bytes can differ in fields that
+ *   only one side knows.
  */
 export function directionOf(ours: Versions, theirs: Versions): Direction {
   const weLackNothing = lacksNothing(ours, theirs);
@@ -53,10 +55,10 @@ export function directionOf(ours: Versions, theirs: Versions): Direction {
   return weLackNothing ? "push" : "pull";
 }
 
-/** True if merging `other` into `copy` would change nothing. */
+/** Whether merging `other` into `record` would change nothing. */
 function lacksNothing(copy: Versions, other: Versions): boolean {
   if (!includes(copy.coverage, other.coverage)) return false;
-  // What the other copy has replaced must be gone here, and what it has renewed must live as long here.
+  // Siblings that `other` has superseded must be gone, and those it has renewed must live at least as long.
   return copy.siblings.every(({ dot, lifetime }) => {
     if (!covers(other.coverage, dot)) return true;
     const same = other.siblings.find((theirs) => sameDot(dot, theirs.dot));
@@ -64,13 +66,10 @@ function lacksNothing(copy: Versions, other: Versions): boolean {
   });
 }
 
-/**
- * Which part of the hash space two nodes have in common (Dynamo §4.7: "the key ranges that they host in
- * common"), as partitions and as leaves. Both sides compute it from the same ring document, so it is never
- * sent.
- */
+// The key range that two nodes share (Dynamo §4.7: "the key ranges that they host in common"), as partitions
+// and as leaves. Both sides compute it from the same ring document, so it is never sent.
 
-/** Ascending. Empty without a ring. */
+/** Returns the partitions that both nodes own, sorted. Empty if there is no ring. */
 export function sharedPartitions(ring: RingState, one: NodeId, other: NodeId): number[] {
   const count = ring.current()?.parameters.partitions ?? 0;
   const shared: number[] = [];
@@ -80,13 +79,13 @@ export function sharedPartitions(ring: RingState, one: NodeId, other: NodeId): n
   return shared;
 }
 
-/** The ring must have this partition. */
+/** The partition must exist in the ring. */
 export function areOwners(ring: RingState, partition: number, one: NodeId, other: NodeId): boolean {
   const { owners } = ring.preferenceList(partition);
   return owners.includes(one) && owners.includes(other);
 }
 
-/** Every other node that owns a partition which `self` owns too, ascending by id. */
+/** Returns every other node that shares a partition with `self`, sorted by ID. */
 export function coOwners(ring: RingState, self: NodeId): NodeId[] {
   const found = new Set<NodeId>();
   const count = ring.current()?.parameters.partitions ?? 0;
@@ -98,14 +97,14 @@ export function coOwners(ring: RingState, self: NodeId): NodeId[] {
   return [...found].sort();
 }
 
-/** The partition of a leaf, if there are `partitions` partitions. */
+/** The partition that contains a leaf, given the number of partitions. */
 export function partitionOfLeaf(leaf: number, partitions: number): number {
   return Math.floor(leaf / (LEAF_COUNT / partitions));
 }
 
 /**
- * The leaves of these partitions (ascending), in groups. One question can ask for one group. A group has at
- * most MAX_LEAVES_PER_READ leaves, and neighbours are joined to one range.
+ * Splits the leaves of these sorted partitions into groups of at most MAX_LEAVES_PER_READ, one per request.
+ * Adjacent leaves are merged into ranges.
  */
 export function leafGroups(partitions: readonly number[], partitionCount: number): LeafRange[][] {
   const leavesOfOne = LEAF_COUNT / partitionCount;

@@ -26,19 +26,20 @@ import { MAX_POSITIONS, MAX_ROWS_PER_ANSWER } from "./messages.ts";
 import { type DifferingRow, directionsOf, pullRecords, pushRecords, RowComparison } from "./sync.ts";
 
 /**
- * Makes this node's copies and a peer's copies equal, in all partitions that both own (Dynamo §4.7). It
- * compares roots, then the leaves of partitions that differ, then the rows of leaves that differ, then the
- * versions of rows that differ. Only then does it move records.
+ * One anti-entropy exchange, which synchronizes this node with a peer in all partitions that both own (Dynamo
+ * §4.7). It descends the Merkle trees by comparing the roots, the leaves of differing partitions, the rows of
+ * differing leaves, and the versions of differing rows. Only then does it transfer records.
  *
- * A write under way also makes leaves differ. A second look at the leaves a moment later sorts that out. If
- * roots differ and leaves do not, a disk may have changed a root. So when leaves are read, here and at the
- * peer, the roots are checked too.
+ * Writes in flight also make leaves differ, so the leaves are rechecked after a short delay. If roots differ
+ * but their leaves do not, a root may be corrupt, so both sides verify their roots whenever they read leaves.
  *
- * Invariant: a partition counts as covered only in two cases:
+ * Invariant: a partition counts as synced only if
  *
- * - Each of its leaves was equal at some moment since the exchange began.
- * - Every sound row that the peer had in it is in this node's store.
+ * - each of its leaves was equal at some moment since the exchange started, or
+ * - every valid row that the peer had in it is in the local store.
  */
+
+
 export interface ExchangeDeps extends Runtime {
   readonly ring: RingState;
   readonly merkle: MerkleStore;
@@ -46,30 +47,30 @@ export interface ExchangeDeps extends Runtime {
   readonly rpc: Rpc;
   readonly throttle: Throttle;
   readonly isReachable: (peer: NodeId) => boolean;
-  /** Called for each row of this node that failed its check. */
+  /** Called for each local row that fails its checksum. */
   readonly onCorrupt: (position: Uint8Array) => void;
-  /** Writes the roots of the blocks of these leaves again. Resolves when they are on stable storage. */
+  /** Rebuilds the roots of the blocks that contain these leaves. Resolves once they are on stable storage. */
   readonly onRootsWrong: (leaves: readonly number[]) => Promise<Stored>;
 }
 
 export interface ExchangeLimits extends TimeAllowed {
-  /** Time from the first look at the leaves to the second. If undefined, there is no second look. */
+  /** The delay before differing leaves are rechecked, or undefined to skip the recheck. */
   readonly recheckMs: number | undefined;
 }
 
 interface DifferingRoots {
   readonly partitions: readonly number[];
-  /** This node's rows in them. */
+  /** The number of local rows in those partitions. */
   readonly keys: number;
 }
 
-/** The leaves of this many rows are compared sooner than the roots could be once more. */
+/** Up to this many rows, comparing the leaves is faster than comparing the roots again. */
 const MAX_CHEAP_KEYS = 2_048;
 const MAX_ROOT_LOOKS = 20;
 const ROOT_LOOK_PAUSE_MS = 250;
-/** Leaves whose rows are compared together. With 10 million rows on a node, these are about 10,000 rows. */
+/** Leaves whose rows are compared in one step: about 10,000 rows on a node with 10 million. */
 const LEAVES_PER_STEP = 256;
-/** If leaves differ and their rows do not, at most this number of leaves are computed again. */
+/** Limits how many leaves are rebuilt when their hashes differ but their rows do not. */
 const MAX_REBUILT_LEAVES = 16;
 
 export class Exchange {
@@ -77,20 +78,19 @@ export class Exchange {
   readonly #parts: ExchangeDeps;
   readonly #limits: ExchangeLimits;
   readonly #tally = noExchange();
-  /** Partitions that are not covered yet. */
   readonly #uncovered = new Set<number>();
   readonly #leavesLeft = new Map<number, number>();
   readonly #spoilt = new Set<number>();
   readonly #unreadable = new Set<number>();
-  /** One leaf of each block of this node whose root is not the sum of its leaves. */
+  /** One leaf from each local block whose root is not the sum of its leaves. */
   readonly #rootsWrong = new Set<number>();
-  /** The partitions to compare; undefined: all that both own. */
+  /** The partitions to compare, or undefined for all that both nodes own. */
   readonly #asked: readonly number[] | undefined;
   #shared: readonly number[] = [];
   #reason = "";
   #found = false;
 
-  /** @param partitions what to compare, ascending, of what both keep; undefined: all that both own */
+  /** @param partitions a sorted subset of those that both nodes store, or undefined for all that both own */
   constructor(peer: NodeId, limits: ExchangeLimits, parts: ExchangeDeps, partitions?: readonly number[]) {
     this.peer = peer;
     this.#asked = partitions;
@@ -98,7 +98,9 @@ export class Exchange {
     this.#parts = parts;
   }
 
-  /** True if the peer has answered and something differs. From then on, records may move. */
+  /**
+   * True once the peer has responded and a difference was found. From then on, records may be transferred.
+   */
   get hasFoundDifferences(): boolean {
     return this.#found;
   }
@@ -157,7 +159,7 @@ export class Exchange {
     await this.#compareLeaves(differing, partitions, questions);
   }
 
-  /** Covers the partitions whose roots are equal now. Returns those that are still not covered. */
+  /** Marks the partitions whose roots now match as synced, and returns those that are still unsynced. */
   async #rootsThatDiffer(partitions: number, questions: PeerQuestions): Promise<DifferingRoots> {
     const shared = this.#shared;
     const roots = readOrStop(await this.#parts.merkle.partitionRoots(partitions)).partitions;
@@ -173,8 +175,9 @@ export class Exchange {
   }
 
   /**
-   * On a busy node, writes under way make most roots differ, but others at each moment. A look at all roots
-   * costs as much as the leaves of one partition. So it is repeated for as long as it saves some.
+   * On a busy node, writes in flight make most roots differ, but different ones at each moment. Comparing all
+   * roots costs as much as comparing the leaves of one partition, so it is repeated for as long as it
+   * eliminates partitions.
    */
   async #lastingOf(first: DifferingRoots, look: () => Promise<DifferingRoots>): Promise<readonly number[]> {
     let left = first;
@@ -214,7 +217,7 @@ export class Exchange {
     if (!rebuilt.ok) this.#reason = `a root of this node's tree is wrong and stays so: ${rebuilt.message}`;
   }
 
-  /** Begins at a random step, so that rows that cannot be read or moved never block all rows behind them. */
+  /** Starts at a random step, so that rows that keep failing cannot permanently block the rows after them. */
   #stepsOf(leaves: readonly number[]): (readonly number[])[] {
     const steps: (readonly number[])[] = [];
     for (let at = 0; at < leaves.length; at += LEAVES_PER_STEP)
@@ -283,7 +286,7 @@ export class Exchange {
     for (const position of pushed.corrupt) this.#parts.onCorrupt(position);
     if (pushed.refused.length === 0) return;
     this.#reason = `the peer refused ${pushed.refused.length} records for good`;
-    // These rows may lie at a wrong place here (storage/writer/batch.ts).
+    // These rows may be stored under the wrong position locally (storage/writer/batch.ts).
     const leaves = [...new Set(pushed.refused.map(leafOf))].slice(0, MAX_REBUILT_LEAVES);
     await this.#rebuild(leaves);
   }

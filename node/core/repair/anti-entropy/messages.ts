@@ -20,17 +20,17 @@ import { coverageShape, dotShape, MAX_RECORD_BYTES } from "../../version/codec.t
 import { compareBytes, lifetimeShape } from "../../version/record.ts";
 
 /**
- * What one node asks another while they compare their copies, and the answers.
- * Every list is bounded. All but roots and dots are ascending.
+ * The requests and responses of an anti-entropy exchange. Every list is bounded, and all except the lists of
+ * roots and dots are sorted.
  */
 
-/** The most positions that one question names. */
+/** The maximum number of positions in one request. */
 export const MAX_POSITIONS = 256;
-/** The most rows that one answer has: 256 KiB. */
+/** The maximum number of rows in one response (256 KiB). */
 export const MAX_ROWS_PER_ANSWER = 8_192;
 const MAX_PARTITIONS = 65_536;
 
-/** Nodes with different rings disagree about what they share. */
+/** Every request identifies its ring, because nodes with different rings disagree about what they share. */
 export interface RingName {
   readonly epoch: number;
   /** Hex digest of the ring document. */
@@ -48,7 +48,7 @@ const positions = checked(
 export type Question = TypeOf<typeof questionShape>;
 export const questionShape = oneOf(
   {
-    /** Of all partitions that both nodes own. */
+    /** The roots of all partitions that both nodes own. */
     roots: struct({ kind: literal("roots"), ring, partitions: literal(undefined), roots }),
     leaves: struct({
       kind: literal("leaves"),
@@ -69,10 +69,10 @@ export const questionShape = oneOf(
       ),
       after: optional(md5),
     }),
-    /** Asks for the versions at these positions, without their values. */
+    /** Requests the versions at these positions, without their values. */
     versions: struct({ kind: literal("versions"), ring, positions }),
     records: struct({ kind: literal("records"), ring, positions }),
-    /** Of partitions that a ring change moves to the asking node. */
+    /** The roots of partitions that a ring change is moving to the caller. */
     rootsOfSome: checked(
       struct({ kind: literal("roots"), ring, partitions: ascending(MAX_PARTITIONS), roots }),
       (question) => question.partitions.length > 0 && question.partitions.length === question.roots.length,
@@ -86,11 +86,11 @@ export const questionShape = oneOf(
 const siblingShape = struct({ dot: dotShape, lifetime: lifetimeShape });
 
 /**
- * Long answers are cut and say where to continue (`next`, `positionsRead`). So no answer exceeds about 1 MiB,
- * except one with a single large record.
+ * Long responses are truncated and indicate where to continue (`next`, `positionsRead`), so none exceeds
+ * about 1 MiB unless it holds a single large record.
  */
 const bodies = {
-  /** Indexes into the list of roots that was sent. */
+  /** Indexes into the request's list of roots. */
   roots: struct({ differing: ascending(MAX_PARTITIONS) }),
   leaves: struct({
     leaves: numbered("leaf", ascending(LEAF_COUNT, MAX_LEAVES_PER_READ), struct({ hash: md5 })),
@@ -109,7 +109,7 @@ const bodies = {
 export type AnswerKind = keyof typeof bodies;
 export type Answers = { readonly [K in AnswerKind]: TypeOf<(typeof bodies)[K]> };
 
-/** Why there is no answer. "ring_mismatch", "busy": ask later. "refused": never ask. "failed": its disk. */
+/** After "ring_mismatch" or "busy", retry later. "rejected" is permanent, and "failed" is a storage error. */
 export interface Declined {
   readonly status: "ring_mismatch" | "busy" | "refused" | "failed";
   readonly message: string;
@@ -124,7 +124,7 @@ export const answerShapes: { readonly [K in AnswerKind]: Shape<Answer<K>> } = {
   records: orDeclined(bodies.records),
 };
 
-/** One endpoint for each kind of question, because each has its own response. */
+/** One endpoint per kind of request, because each has its own response type. */
 export const ANTI_ENTROPY: { readonly [K in AnswerKind]: Endpoint<Question, Answer<K>> } = {
   roots: endpointFor("roots"),
   leaves: endpointFor("leaves"),
@@ -152,8 +152,8 @@ function orDeclined<T>(body: Shape<T>): Shape<{ readonly status: "ok"; readonly 
 }
 
 /**
- * The first `positionsRead` positions were looked at. What is not found among them is not there. `corrupt`
- * are those whose row failed its check.
+ * The response to a lookup by position. The first `positionsRead` positions were read, and those that are
+ * neither in `found` nor in `corrupt` have no row. `corrupt` lists those whose row failed its checksum.
  */
 function lookedAt<T extends object>(found: Shape<T>) {
   return checked(
@@ -170,7 +170,9 @@ function lookedAt<T extends object>(found: Shape<T>) {
   );
 }
 
-/** Numbers below `below`: the count, then the distance of each from the one before. */
+/**
+ * Delta-encodes a sorted list of numbers below `below`: the count, then each gap from the previous number.
+ */
 function ascending(below: number, most = below): Shape<readonly number[]> {
   const distances = list(varint, most);
   return {
@@ -191,7 +193,7 @@ function ascending(below: number, most = below): Shape<readonly number[]> {
   };
 }
 
-/** Items with an ascending number each. All numbers come first, then the rest of each item. */
+/** Encodes items that each have an ascending number: all the numbers first, then the rest of each item. */
 function numbered<K extends string, T extends object>(
   name: K,
   numbers: Shape<readonly number[]>,

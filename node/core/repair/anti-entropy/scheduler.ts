@@ -10,11 +10,13 @@ import { Exchange, type ExchangeLimits, type ExchangeDeps } from "./exchange.ts"
 import { ExchangeServer } from "./server.ts";
 
 /**
- * Anti-entropy of one node (Dynamo §4.7). The node compares its copies with those of each co-owner once an
- * interval. It also does so soon after a peer connects or a handoff ends, and when it is asked to. One
- * exchange at a time begins here. Meanwhile this node also serves exchanges that others begin. But while
- * records may move for its own exchange, it serves no other, because the same records would arrive twice.
+ * Schedules anti-entropy (Dynamo §4.7). A node syncs with each peer replica once per interval, soon after the
+ * peer connects or a handoff completes, and on request. It initiates one exchange at a time and serves those
+ * of other nodes concurrently. While its own exchange may be transferring records, however, it serves no new
+ * ones, because the same records would arrive twice.
  */
+
+
 export interface AntiEntropyDeps extends Omit<ExchangeDeps, "ring" | "onCorrupt" | "onRootsWrong"> {
   readonly ring: KeepersRing;
   readonly merkle: MerkleStore;
@@ -24,17 +26,17 @@ export interface AntiEntropyDeps extends Omit<ExchangeDeps, "ring" | "onCorrupt"
 }
 
 /**
- * How the last exchange with a peer ended. It is one that this node began, or one that the peer began and
- * that found all equal. A node that is asked does not learn how other exchanges end.
+ * The result of the last exchange with a peer: one that this node initiated, or one that the peer initiated
+ * and that found no differences. The serving node does not learn the result of any other exchange.
  */
 export interface LastExchange {
   readonly peer: NodeId;
   readonly ageMs: number;
   readonly outcome: "equal" | "repaired" | "failed";
-  /** For people; empty if nothing went wrong. */
+  /** A human-readable explanation, or "" if nothing went wrong. */
   readonly reason: string;
   readonly recordsMoved: number;
-  /** Time since all that both own was found equal; undefined if that never happened since the start. */
+  /** The time since all shared partitions were last found in sync, or undefined if not since startup. */
   readonly lastSyncAgeMs: number | undefined;
 }
 
@@ -42,14 +44,14 @@ export type ComparedNow =
   | { readonly status: "compared"; readonly exchanges: readonly ExchangeReport[] }
   | { readonly status: "no_ring" | "busy" };
 
-/** Called after each exchange with the partitions in which this node holds all that the peer held. */
+/** Called after each exchange with the partitions in which this node has everything that the peer had. */
 export type ComparedHandler = (peer: NodeId, partitions: readonly number[]) => void;
 
-/** From a connection to the first exchange. Both connections must be up, and hints can go first. */
+/** The maximum delay of the first exchange, which lets both connections come up and hints go first. */
 const SOON_MS = 2_000;
-/** A longer exchange is cut off. The next one finds less to do. */
+/** A longer exchange is aborted. The next one has less left to do. */
 const MAX_EXCHANGE_MS = 600_000;
-/** Pause before peers that postponed an exchange are asked again. It doubles each time, up to the bound. */
+/** The initial backoff before retrying peers that deferred an exchange. It doubles up to the maximum. */
 const POSTPONED_PAUSE_MS = 500;
 const MAX_POSTPONED_PAUSE_MS = 8_000;
 
@@ -70,9 +72,9 @@ export class AntiEntropy {
   readonly #last = new Map<NodeId, Kept>();
   readonly #handlers: ComparedHandler[] = [];
   #underWay: Exchange | undefined;
-  /** Settles when the last exchange has ended, so that the next one can begin. */
+  /** Serializes exchanges: settles when the most recently queued one has finished. */
   #turn: Promise<unknown> = Promise.resolve();
-  /** Peers that compareNow asks again, so that the schedule skips them; undefined if it is not running. */
+  /** The peers that `compareNow` will retry, which the schedule skips. Undefined unless it is running. */
   #comingBackTo: readonly NodeId[] | undefined;
   #disarm: () => void = () => undefined;
 
@@ -93,19 +95,21 @@ export class AntiEntropy {
     this.#scrub = new Scrub({ ...parts, scrubIntervalMs: parts.settings.scrubIntervalMs, onCorrupt });
   }
 
-  /** Runs until the process ends. */
+  /** Runs until the process exits. */
   start(): void {
     this.#arm();
     this.#scrub.start();
   }
 
-  /** Compares with this peer within two seconds, or as soon as it is a connected co-owner. */
+  /**
+   * Schedules an exchange with this peer within two seconds, or as soon as it is a connected peer replica.
+   */
   compareSoon(peer: NodeId): void {
     this.#schedule.soon(peer, this.#nowMs() + this.#parts.random.below(SOON_MS));
     this.#arm();
   }
 
-  /** There may be other co-owners now. */
+  /** The set of peer replicas may have changed. */
   ringChanged(): void {
     this.compareWithAll();
   }
@@ -118,12 +122,12 @@ export class AntiEntropy {
     this.#handlers.push(handler);
   }
 
-  /** Called when a row of this node failed its check. It is fetched from a co-owner. */
+  /** Reports a local row that failed its checksum, so that it is fetched from a peer replica. */
   corruptRowFound(position: Uint8Array): void {
     this.#corruptRows.found(position);
   }
 
-  /** Ascending by peer. Peers without an exchange are left out. */
+  /** Sorted by peer. Omits peers without an exchange. */
   lastExchanges(): LastExchange[] {
     const nowMs = this.#nowMs();
     return [...this.#last]
@@ -139,9 +143,9 @@ export class AntiEntropy {
   }
 
   /**
-   * Compares some partitions, ascending, with a peer that keeps them too, and moves what differs. This is for
-   * copies that a ring change moves to this node. Scheduled exchanges leave those out, so this runs beside
-   * them. Never rejects.
+   * Syncs the given sorted partitions with a peer that also stores them. Used for data that a ring change
+   * moves to this node. Scheduled exchanges skip those partitions, so this runs concurrently with them. Never
+   * rejects.
    */
   async exchange(
     peer: NodeId,
@@ -154,10 +158,10 @@ export class AntiEntropy {
   }
 
   /**
-   * Runs one exchange with every co-owner, one after the other. Then it asks again the peers that postponed
-   * theirs, less and less often. Scheduled exchanges go on in between. Never rejects. Takes little more than
-   * `timeoutMs`. It ends early if `isWanted` becomes false: an exchange under way then stops before its next
-   * question.
+   * Runs one exchange with each peer replica in turn, and then retries those that deferred, with exponential
+   * backoff. Scheduled exchanges continue in between. Never rejects, and takes little more than `timeoutMs`.
+   * Ends early if `isWanted` returns false, in which case an exchange in progress stops before its next
+   * request.
    */
   async compareNow(timeoutMs: number, isWanted: () => boolean = () => true): Promise<ComparedNow> {
     const { ring, self } = this.#parts;
@@ -181,7 +185,7 @@ export class AntiEntropy {
     return { status: "compared", exchanges: [...reports.values()] };
   }
 
-  /** If an exchange never got its turn, it says nothing about the peer. What an earlier one found stays. */
+  /** An exchange that never started says nothing about the peer, so an earlier report is preserved. */
   async #compareWith(peer: NodeId, limits: TimeAllowed, reports: Map<NodeId, ExchangeReport>): Promise<void> {
     const report = this.#parts.isReachable(peer)
       ? await this.#exchangeUntil(peer, limits)
@@ -190,7 +194,7 @@ export class AntiEntropy {
     else if (!reports.has(peer)) reports.set(peer, failed(peer, "time was up before it could begin"));
   }
 
-  /** Undefined if it could not begin in time. */
+  /** Resolves to undefined if the exchange could not start in time. */
   #exchangeUntil(peer: NodeId, limits: TimeAllowed): Promise<ExchangeReport | undefined> {
     return new Promise((resolve) => {
       const cancel = this.#parts.timers.after(Math.max(0, limits.deadlineMs - this.#nowMs()), () =>
@@ -207,7 +211,7 @@ export class AntiEntropy {
     });
   }
 
-  /** Sets the timer for the peer that is due first. */
+  /** Sets the timer for the peer that is due next. */
   #arm(): void {
     this.#disarm();
     if (this.#underWay !== undefined) return;
@@ -217,22 +221,23 @@ export class AntiEntropy {
       coOwners(ring, self).filter((peer) => isReachable(peer) && !left.includes(peer)),
     );
     if (first === undefined) {
-      // No co-owner is connected. A new connection is reported; this timer is for a report that was missed.
+      // No peer replica is connected. New connections trigger an exchange, so this timer is only a safety
+      // net.
       this.#disarm = timers.after(settings.antiEntropyIntervalMs, () => this.#arm());
       return;
     }
     this.#disarm = timers.after(Math.max(0, first.dueMs - this.#nowMs()), () => {
-      // The exchange under way sets the timer again when it ends.
+      // The exchange in progress resets the timer when it finishes.
       if (this.#underWay !== undefined) return;
       if (!isReachable(first.peer)) return this.#arm();
       void this.#exchange(first.peer, { deadlineMs: this.#nowMs() + MAX_EXCHANGE_MS, isWanted: () => true });
     });
   }
 
-  /** Undefined if it could not begin in time. */
+  /** Resolves to undefined if the exchange could not start in time. */
   #exchange(peer: NodeId, allowed: TimeAllowed): Promise<ExchangeReport | undefined> {
     const report = this.#turn.then(async () => {
-      // It waited for another exchange. Its time is up, or no caller waits for it.
+      // The deadline may have passed, or the caller given up, while this exchange was queued.
       if (this.#nowMs() >= allowed.deadlineMs || !allowed.isWanted()) return undefined;
       const limits = { ...allowed, recheckMs: this.#parts.settings.antiEntropyRecheckMs };
       const exchange = new Exchange(peer, limits, this.#exchangeParts);
@@ -285,7 +290,7 @@ export class AntiEntropy {
     return rebuilt;
   }
 
-  /** If two nodes ask each other at the same time, the exchange of the node with the smaller id goes on. */
+  /** If two nodes initiate exchanges with each other at once, the one from the lower node ID proceeds. */
   #mayServe(peer: NodeId): boolean {
     const own = this.#underWay;
     if (own === undefined) return true;
@@ -310,7 +315,9 @@ function failed(peer: NodeId, reason: string): ExchangeReport {
   };
 }
 
-/** When each peer is compared with next, on the monotonic clock. An unknown peer is due at once. */
+/**
+ * When the next exchange with each peer is due, on the monotonic clock. An unknown peer is due immediately.
+ */
 export class ExchangeSchedule {
   readonly #peers = new Map<NodeId, { dueMs: number; outcome: ExchangeReport["outcome"]; inARow: number }>();
   readonly #intervalMs: number;
@@ -319,13 +326,13 @@ export class ExchangeSchedule {
     this.#intervalMs = intervalMs;
   }
 
-  /** Makes the peer due at `atMs`, unless it is due earlier. Forgets how earlier exchanges ended. */
+  /** Makes the peer due no later than `atMs`, and resets its backoff. */
   soon(peer: NodeId, atMs: number): void {
     const dueMs = Math.min(this.#peers.get(peer)?.dueMs ?? atMs, atMs);
     this.#peers.set(peer, { dueMs, outcome: "equal", inARow: 0 });
   }
 
-  /** `chance`: uniform in [0, 1). */
+  /** `jitter` is uniform in [0, 1). */
   ended(peer: NodeId, outcome: ExchangeReport["outcome"], at: { nowMs: number; chance: number }): void {
     const before = this.#peers.get(peer);
     const inARow = before?.outcome === outcome ? before.inARow + 1 : 1;
@@ -333,7 +340,7 @@ export class ExchangeSchedule {
     this.#peers.set(peer, { dueMs: at.nowMs + waitMs, outcome, inARow });
   }
 
-  /** The peer that is due first, and when; undefined if there is no peer. */
+  /** Returns the peer that is due first and its due time, or undefined if there are no peers. */
   first(peers: readonly NodeId[]): { readonly peer: NodeId; readonly dueMs: number } | undefined {
     let first: { peer: NodeId; dueMs: number } | undefined;
     for (const peer of peers) {
@@ -344,17 +351,19 @@ export class ExchangeSchedule {
   }
 }
 
-/** What the time until the next exchange with a peer depends on, beside the result of the last one. */
+/** The inputs to the delay before the next exchange, other than the result of the last one. */
 interface PaceOfExchanges {
   readonly intervalMs: number;
   /** Uniform in [0, 1). */
   readonly chance: number;
 }
 
-/** Share of the interval, either way. Nodes that started together must not stay in step. */
+/** A fraction of the interval in either direction, so that nodes that started together drift apart. */
 const JITTER = 0.1;
 const RETRY_MS = 1_000;
-/** After a repair, copies are compared again soon. Only then is it known that they are equal. */
+/**
+ * A repair is soon followed by another exchange, because only that confirms that the replicas are in sync.
+ */
 const RECHECK_MS = 2_000;
 
 export function untilNextMs(

@@ -19,37 +19,39 @@ import {
 } from "./messages.ts";
 
 /**
- * The side of an exchange that is asked. It shows its tree and its records only to nodes that own the same
- * partitions, or will own them after the ring change under way. It tells every node which rows it has, and in
- * which versions, because a node with misplaced copies must know that.
+ * The serving side of an anti-entropy exchange. It exposes its Merkle tree and records only to nodes that own
+ * the same partitions, or will own them after the current ring change. Any node may list its rows and their
+ * versions, because a node with misplaced data needs them.
  *
- * Between two questions, it keeps nothing but the places of `TransfersOut`. The cost of one question is
- * bounded. So is the number of questions that it works on at once: it answers others with "busy".
+ * The server is stateless between requests, except for the slots in `OutgoingTransfers`. The cost of a
+ * request is bounded, and so is the number of concurrent requests; any more are rejected as "busy".
  */
+
+
 export interface ExchangeServerDeps extends Runtime {
   readonly rpc: Rpc;
   readonly ring: KeepersRing;
   readonly merkle: MerkleStore;
-  /** True if this node would begin to serve an exchange to that peer now. */
+  /** Whether this node is willing to start serving an exchange to that peer now. */
   readonly mayBegin: (peer: NodeId) => boolean;
   /**
-   * True if this node has lost partitions that it owns, and has not got them back. Then it gives no copies to
-   * nodes that gain them. Such a peer may not have heard of the loss yet. The ring change would then rely on
-   * a comparison with less than was acknowledged.
+   * Whether this node has lost data of partitions that it owns and has not recovered it yet. It must not act
+   * as a transfer source then: the new owner may not know of the loss, and the ring change would rely on a
+   * sync that lacks acknowledged writes.
    */
   readonly lacksOwnCopies: () => boolean;
-  /** Called if a peer's roots are all equal to this node's. */
+  /** Called when all of a peer's roots match this node's. */
   readonly onEqual: (peer: NodeId, partitions: readonly number[]) => void;
-  /** Called for each row of this node that failed its check. */
+  /** Called for each local row that fails its checksum. */
   readonly onCorrupt: (position: Uint8Array) => void;
-  /** Gets one leaf of each block of this node whose root is not the sum of its leaves. */
+  /** Called with one leaf from each local block whose root is not the sum of its leaves. */
   readonly onRootsWrong: (leaves: readonly number[]) => void;
 }
 
-/** Questions worked on at once. One peer can have two, because it may have given up the first. */
+/** Limits on concurrent requests. A peer gets two, because its first may have timed out. */
 const MAX_SERVED = 4;
 const MAX_SERVED_PER_PEER = 2;
-/** Bytes of records. An answer ends before it would exceed this. */
+/** A response is truncated before its records would exceed this size. */
 const MAX_ANSWER_BYTES = 1024 * 1024;
 
 export class ExchangeServer {
@@ -114,9 +116,9 @@ export class ExchangeServer {
   }
 
   /**
-   * True if the peer can ask this. It can ask for roots, leaves and records of partitions that both nodes
-   * keep. It can ask for rows and versions of every partition that this node keeps. If the roots name no
-   * partitions, their number must be right.
+   * Whether the request is allowed. A peer may request roots, leaves and records of partitions that both
+   * nodes store, and rows and versions of any partition that this node stores. A roots request without a
+   * partition list must have one root per shared partition.
    */
   #mayAsk(from: NodeId, question: Question, partitions: number): boolean {
     const { self, ring } = this.#parts;
@@ -214,7 +216,7 @@ export class ExchangeServer {
   }
 }
 
-/** What a record says about its versions; undefined if its bytes cannot be read. */
+/** Extracts a record's version metadata, or returns undefined if the record cannot be decoded. */
 export function versionsOf(bytes: Uint8Array): Versions | undefined {
   try {
     const { coverage, siblings } = decodeRecord(bytes);
@@ -225,7 +227,7 @@ export function versionsOf(bytes: Uint8Array): Versions | undefined {
   }
 }
 
-/** The index of a position among those asked for. */
+/** Returns a function that maps a position to its index in the request. */
 function indexIn(positions: readonly Uint8Array[]): (position: Uint8Array) => number {
   const indexes = new Map(positions.map((position, index) => [position.join(), index]));
   return (position) => indexes.get(position.join()) ?? 0;
@@ -238,18 +240,17 @@ function partitionsOf({ first, count }: LeafRange, partitions: number): number[]
 }
 
 /**
- * How many nodes get copies from this node at the same time while the ring changes. Questions of an exchange
- * keep nothing between them. So an admitted node holds a place until it has not asked for some time, or was
- * told that all is equal.
+ * How many nodes may transfer data from this node at once during a ring change. Requests are stateless, so an
+ * admitted node holds its slot until it has been idle for a while or is found to be in sync.
  */
 const MAX_TRANSFERS_OUT = 2;
-/** Longer than the pause between two steps of an exchange. */
+/** Longer than the delay between two steps of an exchange. */
 const SILENCE_MS = 10_000;
 
 export class TransfersOut {
   readonly #askedMs = new Map<NodeId, number>();
 
-  /** True if an exchange with that peer can begin. From then on, the peer has a place. */
+  /** Acquires a slot for the peer, and returns false if none is free. */
   admit(peer: NodeId, nowMs: number): boolean {
     for (const [other, askedMs] of this.#askedMs)
       if (nowMs - askedMs > SILENCE_MS) this.#askedMs.delete(other);
@@ -258,12 +259,12 @@ export class TransfersOut {
     return true;
   }
 
-  /** Called when the peer was told that all is equal. Its exchange is over; a new question begins another. */
+  /** Releases the slot of a peer that is in sync. Its next request starts a new exchange. */
   ended(peer: NodeId): void {
     this.#askedMs.delete(peer);
   }
 
-  /** Called for each further question of the peer. */
+  /** Renews the peer's slot, if it has one. */
   asked(peer: NodeId, nowMs: number): void {
     if (this.#askedMs.has(peer)) this.#askedMs.set(peer, nowMs);
   }

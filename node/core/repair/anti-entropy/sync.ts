@@ -14,13 +14,15 @@ import { MAX_POSITIONS } from "./messages.ts";
 import { versionsOf } from "./server.ts";
 
 /**
- * Moves whole records between this node and a peer. Both sides merge what arrives and never overwrite. So a
- * record that changed meanwhile, or arrives twice, does no harm.
+ * Compares rows and transfers complete records between this node and a peer. Both sides merge incoming
+ * records and never overwrite, so a record that has changed in the meantime or arrives twice is harmless.
  *
- * Invariant: a record counts as moved only after the receiving side has acknowledged it from stable storage.
+ * Invariant: a record counts as transferred only after the receiver has acknowledged it from stable storage.
  */
+
+
 export interface RecordMovesDeps extends Runtime {
-  /** For writing. What it gets must go through this node's cache, if there is one. */
+  /** Used for writes, which must go through this node's cache if it has one. */
   readonly store: Pick<ReplicaStore, "store">;
   readonly ring: Pick<RingState, "current">;
   readonly merkle: MerkleStore;
@@ -28,35 +30,35 @@ export interface RecordMovesDeps extends Runtime {
   readonly isReachable: (peer: NodeId) => boolean;
 }
 
-/** What happened to the positions that were pulled. Each is in exactly one list. */
+/** The result of a pull. Each position is in exactly one list. */
 export interface Pulled {
   readonly stored: readonly Uint8Array[];
-  /** The peer has no sound row there. */
+  /** The peer has no valid row at these positions. */
   readonly missing: readonly Uint8Array[];
-  /** This node's store will never take what the peer has. */
+  /** The local store permanently rejected the peer's record. */
   readonly refused: readonly Uint8Array[];
 }
 
-/** The positions, ascending, at which something is left to do. */
+/** The positions that could not be pushed, sorted. */
 export interface Pushed {
-  /** This node's own row failed its check. */
+  /** The local row failed its checksum. */
   readonly corrupt: readonly Uint8Array[];
-  /** This node no longer has a row there. */
+  /** The local row no longer exists. */
   readonly absent: readonly Uint8Array[];
-  /** The peer will never take the record. */
+  /** The peer permanently rejected the record. */
   readonly refused: readonly Uint8Array[];
 }
 
-/** Bytes of the records that are read and under way at once. */
+/** Limits the bytes of records that are in memory and in flight at once. */
 const BATCH_BYTES = 1024 * 1024;
-/** Kind, call, time, ring, position and count of owners of a message that carries a record. */
+/** The overhead of a replicate request: endpoint, call, deadline, ring, position and owner count. */
 const REPLICATE_HEADER_BYTES = 28;
 const MAX_PUSH_ATTEMPTS = 4;
 const PUSH_PAUSE_MS = 50;
 
 /**
- * Throws ExchangeStopped if the peer does not answer, or if this node's store cannot take records now.
- * @param how `rewrite`: see IncomingRecord; empty if what arrives is only merged
+ * Throws ExchangeAborted if the peer does not respond or the local store cannot accept records right now.
+ * @param options see `rewrite` in IncomingRecord; by default, records are only merged
  */
 export async function pullRecords(
   positions: readonly Uint8Array[],
@@ -96,7 +98,7 @@ export async function pullRecords(
   return { stored, missing, refused };
 }
 
-/** Throws ExchangeStopped if the peer does not acknowledge. */
+/** Throws ExchangeAborted if the peer does not acknowledge a record. */
 export async function pushRecords(
   positions: readonly Uint8Array[],
   questions: PeerQuestions,
@@ -121,7 +123,7 @@ export async function pushRecords(
   return { corrupt, absent, refused };
 }
 
-/** If there is no answer, the record is sent again. Merging it twice changes nothing. */
+/** Retries if there is no response, which is safe because merging is idempotent. */
 async function pushRecord(
   { position, record }: RecordRow,
   questions: PeerQuestions,
@@ -149,13 +151,10 @@ function nameOf(position: Uint8Array): string {
   return position.join();
 }
 
-/**
- * Compares two ascending lists of rows: one from this node's disk, one from a peer. Both come page by page.
- * Each page is read once, and at most one page of each side is in memory.
- */
+/** One page of a sorted list of rows. */
 export interface RowPage {
   readonly rows: readonly RowDigest[];
-  /** Where the next page begins; undefined if this was the last one. */
+  /** The cursor for the next page, or undefined after the last one. */
   readonly next: Uint8Array | undefined;
 }
 
@@ -168,7 +167,7 @@ export interface DifferingRow {
 }
 
 export class RowComparison {
-  /** Rows of both sides that were looked at. */
+  /** The number of rows examined on both sides. */
   rowsCompared = 0;
   readonly #ours: PagedRows;
   readonly #theirs: PagedRows;
@@ -178,7 +177,10 @@ export class RowComparison {
     this.#theirs = new PagedRows(theirs);
   }
 
-  /** The next `most` differences, ascending; fewer only at the end. Rejects if a reader rejects. */
+  /**
+   * Merge-joins the two paged lists and returns the next `limit` differences in order, or fewer at the end.
+   * Each page is read once, and at most one page per side is in memory. Rejects if a reader rejects.
+   */
   async next(most: number): Promise<DifferingRow[]> {
     const differing: DifferingRow[] = [];
     while (differing.length < most) {
@@ -221,12 +223,12 @@ class PagedRows {
     this.#read = read;
   }
 
-  /** True if the current page is used up and there may be another one. */
+  /** Whether the current page is exhausted and there may be another. */
   get isEmpty(): boolean {
     return this.#at === this.#rows.length && !this.#hasEnded;
   }
 
-  /** Reads on until there is a row or the end. */
+  /** Reads pages until there is a row or the list ends. */
   async fill(): Promise<void> {
     while (this.isEmpty) {
       const { rows, next } = await this.#read(this.#next);
@@ -251,20 +253,20 @@ class PagedRows {
   }
 }
 
-/** Which way the records go at positions where both sides have a row, and the rows differ. */
+/** The transfer directions for positions where both sides have a row and the rows differ. */
 export interface RowDirections {
-  /** One for each position, in order. If a row fails its check on one side, the other side replaces it. */
+  /** One per position, in order. A row that is corrupt on one side is replaced from the other. */
   readonly directions: readonly Direction[];
-  /** Positions at which the peer has a row that it cannot read. */
+  /** Positions where the peer's row is unreadable. */
   readonly unreadable: readonly Uint8Array[];
-  /** Positions at which this node has a row that it cannot read, or no longer has a row. */
+  /** Positions where the local row is unreadable or no longer exists. */
   readonly ownUnreadable: readonly Uint8Array[];
 }
 
-/** Bytes of this node's own records that are in memory while their versions are read. */
+/** Limits the bytes of local records in memory while their versions are extracted. */
 const MAX_READ_BYTES = 4 * 1024 * 1024;
 
-/** @param positions ascending. Throws ExchangeStopped. */
+/** `positions` must be sorted. Throws ExchangeAborted. */
 export async function directionsOf(
   positions: readonly Uint8Array[],
   questions: PeerQuestions,

@@ -25,46 +25,50 @@ import { MAX_POSITIONS } from "../anti-entropy/messages.ts";
 import { directionsOf, pushRecords, type RecordMovesDeps, RowComparison } from "../anti-entropy/sync.ts";
 
 /**
- * Handles rows in partitions that this node does not own. A ring change has moved them elsewhere, or was
- * cancelled, or the rows came by a late plan. They are given to every owner, page by page and with pauses.
- * They are removed only when all owners have them (decision 15). If an owner is away, the others get the rows
- * all the same, once a ring. Then the rows wait until it is back. If this node's copies are given up
- * (ring/ring.ts), no node gets them: they are set aside.
+ * Hands off and deletes misplaced data: rows in partitions that this node does not own, because a ring change
+ * moved them or was canceled, or because a write was planned with an outdated ring. The rows are sent to
+ * every owner in throttled pages, and deleted only once all owners have them (decision 15). If an owner is
+ * down, the others still receive the rows, once per ring, and the rows then wait for it to return. If this
+ * node has been evicted (ring/ring.ts), its data is quarantined instead and sent to no one.
  *
- * Invariants: a row is removed only with the digest that it had when every owner had it. It is removed only
- * under the ring that names these owners and not this node. That is checked in the same turn in which the
- * command leaves. Commands keep their order, so what arrives under a later ring stays.
+ * Invariants: a row is deleted only if it still has the digest that every owner confirmed, and only under the
+ * ring that lists those owners and not this node. The ring is checked synchronously with submitting the
+ * delete. Storage commands are ordered, so a row that arrives under a later ring is not deleted.
  */
+
+
 export interface MisplacedCopiesDeps extends PageDeps, PeerQuestionsDeps {
   readonly ring: KeepersRing;
-  /** For writing and removing. Both must go through this node's cache, if there is one. */
+  /** Used for writes and deletes, both of which must go through this node's cache if it has one. */
   readonly store: Pick<ReplicaStore, "store"> & MisplacedStore;
   readonly throttle: Throttle;
   readonly merkle: MerkleStore;
   readonly hasHints: () => boolean;
-  /** Called at each look that finds rows or hints while they are given up. */
+  /** Called by each scan that finds rows or hints on an evicted node. */
   readonly setCopiesAside: () => void;
   readonly settings: NodeSettings;
 }
 
 export interface MisplacedState {
-  /** Keys in partitions that this node does not own; undefined until it has looked under the current ring. */
+  /**
+   * Keys in partitions that this node does not own. Undefined until it has scanned under the current ring.
+   */
   readonly keys: number | undefined;
-  /** Absent owners that some of these keys wait for; ascending. */
+  /** The unreachable owners that some of these keys are waiting for, sorted by ID. */
   readonly waitingFor: readonly NodeId[];
 }
 
-/** Pause after a new ring. Hints and transfers can go first. */
+/** The delay after a new ring, which lets hints and transfers go first. */
 const SETTLE_MS = 2_000;
 const MAX_PAGE_MS = 60_000;
-/** Leaves of one page. The next walk comes to the others. */
+/** The maximum number of leaves rebuilt per page. The next scan handles the rest. */
 const MAX_REFILED_LEAVES = 16;
 
 export class MisplacedCopies {
   readonly #parts: MisplacedCopiesDeps;
   readonly #drops = new Set<Promise<unknown>>();
   #rowsPerDrop = MIN_ROWS_PER_DROP;
-  /** Partitions that were offered to all connected owners under `#ring`. */
+  /** The partitions that were offered to all connected owners under `#ring`. */
   readonly #offered = new Set<number>();
   #ring: Ring | undefined;
   #keys: number | undefined;
@@ -76,7 +80,7 @@ export class MisplacedCopies {
     this.#parts = parts;
   }
 
-  /** Call it for each new ring, and once at the start. */
+  /** Call for each new ring, and once at startup. */
   ringChanged(): void {
     this.#ring = this.#parts.ring.current();
     this.#offered.clear();
@@ -92,7 +96,7 @@ export class MisplacedCopies {
     return { keys: this.#keys, waitingFor: [...this.#waitingFor].sort() };
   }
 
-  /** Resolves when no row is being removed. */
+  /** Resolves once no delete is in flight. */
   async settled(): Promise<void> {
     while (this.#drops.size > 0) await Promise.all(this.#drops);
   }
@@ -103,7 +107,7 @@ export class MisplacedCopies {
   }
 
   async #walk(): Promise<void> {
-    // The walk under way sets the timer again when it ends.
+    // The scan in progress resets the timer when it finishes.
     if (this.#isWalking) return;
     this.#isWalking = true;
     const isDone = await this.#handOverAll();
@@ -112,7 +116,7 @@ export class MisplacedCopies {
     this.#arm(isDone ? settings.antiEntropyIntervalMs : settings.handoffIntervalMs);
   }
 
-  /** False if something is left to do. */
+  /** Returns false if work remains. */
   async #handOverAll(): Promise<boolean> {
     const ring = this.#parts.ring.current();
     if (ring === undefined) return true;
@@ -138,23 +142,25 @@ export class MisplacedCopies {
     return false;
   }
 
-  /** Partitions with rows that this node owns neither before nor after a change. Undefined on failure. */
+  /** The non-empty partitions that this node owns neither before nor after a change. Undefined on failure. */
   async #misplaced(partitions: number): Promise<readonly number[] | undefined> {
     const ring = this.#ring;
-    // What the writer got earlier must be in what is read. A disk that hangs may not have taken any copy yet.
+    // Flush the writer so that the read includes earlier writes. A stalled disk may not have stored any yet.
     if (!(await storedWithin(this.#parts.store.dropRows([]), this.#parts.timers)).ok) return undefined;
     const read = await this.#parts.merkle.partitionRoots(partitions);
     if (read.status === "failed" || ring === undefined || !this.#isCurrent(ring)) return undefined;
     const left = [...read.partitions.keys()].filter(
       (partition) => !isEmpty(read.partitions[partition]!) && !this.#isKeeper(partition),
     );
-    // A node that says 0 can be released. So a partition with rows counts as one key at least.
+    // A node that reports 0 can be released, so a non-empty partition must count as at least one key.
     this.#keys = left.reduce((sum, partition) => sum + Math.max(1, read.partitions[partition]!.keys), 0);
     if (left.length === 0) this.#waitingFor = new Set();
     return left;
   }
 
-  /** Groups partitions with the same owners. A page costs the same, whatever partitions its rows are in. */
+  /**
+   * Groups partitions by their owners, since a page costs the same no matter how many partitions it spans.
+   */
   #byOwners(partitions: readonly number[]): (readonly number[])[] {
     const groups = new Map<string, number[]>();
     for (const partition of partitions) {
@@ -192,7 +198,7 @@ export class MisplacedCopies {
     });
   }
 
-  /** The leaves that have rows, ascending; undefined if the disk fails. */
+  /** Returns the non-empty leaves in order, or undefined after a storage error. */
   async #occupiedLeaves(partitions: readonly number[], ring: Ring): Promise<number[] | undefined> {
     const occupied: number[] = [];
     for (const ranges of leafGroups(partitions, ring.parameters.partitions)) {
@@ -205,7 +211,7 @@ export class MisplacedCopies {
     return occupied;
   }
 
-  /** Undefined if the ring has changed, or if this node's disk fails. */
+  /** Returns undefined if the ring has changed or local storage fails. */
   async #handOverLeaves(
     leaves: readonly number[],
     owners: readonly NodeId[],
@@ -233,7 +239,7 @@ export class MisplacedCopies {
     }
   }
 
-  /** The result for each connected owner. Owners that failed are left out. */
+  /** Returns the result for each connected owner, omitting those that failed. */
   async #offer(
     page: MisplacedPage,
     owners: readonly NodeId[],
@@ -264,17 +270,19 @@ export class MisplacedCopies {
     return new PeerQuestions({ ...named, ...allowed }, noExchange(), this.#parts);
   }
 
-  /** If an owner will never take a row, the row may lie at a wrong place here (storage/writer/batch.ts). */
+  /**
+   * A row that an owner permanently rejects may be stored under the wrong position (storage/writer/batch.ts).
+   */
   async #refile(refused: readonly Uint8Array[]): Promise<void> {
     const leaves = [...new Set(refused.map(leafOf))].sort((a, b) => a - b).slice(0, MAX_REFILED_LEAVES);
     if (leaves.length > 0) await this.#parts.merkle.rebuildLeaves(leaves);
   }
 
-  /** False if the ring has changed, or if this node's disk did not do it in time. */
+  /** Returns false if the ring has changed, or if local storage failed or timed out. */
   async #drop(rows: readonly DroppedRow[], ring: Ring): Promise<boolean> {
     const { clock, store, timers, throttle } = this.#parts;
     for (let at = 0; at < rows.length;) {
-      // Checked in the same turn in which the command leaves.
+      // Must be checked synchronously with submitting the command.
       if (!this.#isCurrent(ring)) return false;
       const startMs = clock.monotonicMs();
       const step = rows.slice(at, at + this.#rowsPerDrop);
@@ -300,9 +308,9 @@ export class MisplacedCopies {
 }
 
 /**
- * The least number of rows that one command removes. The writer reads and checks each row before it removes
- * it, while clients' writes wait. A record can have some bytes or a megabyte. So after a slow command, the
- * next one is smaller.
+ * The minimum batch size for deletes. The writer reads and verifies each row before deleting it, while client
+ * writes wait. Records range from a few bytes to a megabyte, so the batch size adapts to how long the last
+ * batch took.
  */
 export const MIN_ROWS_PER_DROP = 16;
 const SLOW_MS = 50;
@@ -318,8 +326,8 @@ function isEmpty({ root, keys }: PartitionSummary): boolean {
 }
 
 /**
- * Neighbouring rows of this node, ascending. `after` is less than the first, and no other row lies between
- * `after` and the last.
+ * Consecutive local rows in order. `after` precedes the first, and there is no other row between `after` and
+ * the last.
  */
 export interface MisplacedPage {
   readonly rows: readonly RowDigest[];
@@ -327,16 +335,16 @@ export interface MisplacedPage {
 }
 
 export interface PageDeps extends RecordMovesDeps {
-  /** Called for each row of this node that failed its check. */
+  /** Called for each local row that fails its checksum. */
   readonly onCorrupt: (position: Uint8Array) => void;
 }
 
 /**
- * Gives an owner what it lacks of a page. It asks for nothing in return, because this node does not need what
- * the owner has more. A row is not sent if the owner has the same digest, or all its versions. If this node
- * cannot read a row, it reports the row and hands over nothing of it.
+ * Sends an owner the rows of a page that it lacks. Nothing is pulled, because this node does not need the
+ * owner's data. A row is skipped if the owner has the same digest or all of its versions. An unreadable local
+ * row is reported and not sent.
  *
- * Throws ExchangeStopped if the owner cannot be given everything now.
+ * Throws ExchangeAborted if the page cannot be delivered completely right now.
  */
 export async function givePage(
   { rows, after }: MisplacedPage,
@@ -364,21 +372,20 @@ export async function givePage(
   }
 }
 
-/** The result of giving a page to an owner. It durably holds what all rows say, except those named here. */
+/** The result of sending a page to an owner, which now durably has every row except those listed here. */
 export interface PageTaken {
-  /** Rows that the owner will never take. */
+  /** Rows that the owner permanently rejected. */
   readonly refused: readonly Uint8Array[];
-  /** Rows that this node could not read, so that the owner got nothing of them. */
+  /** Rows that were unreadable locally and therefore not sent. */
   readonly unread: readonly Uint8Array[];
 }
 
 /**
- * Which rows of a page this node can remove, if it does not own them. These are rows that every owner durably
- * holds, and rows that no node can read. While one of the owners has not answered for the page, no row can be
- * removed. W owners would be enough for a read. But an acknowledged write must not depend on fewer disks than
- * before.
+ * Returns the rows of a misplaced page that can be deleted: those that every owner has durably, and those
+ * that are unreadable. Nothing is deleted until all owners have confirmed the page. W owners would suffice
+ * for reads, but an acknowledged write must not end up on fewer disks than before.
  *
- * @param owners of the page's partition, before and after a change under way; without this node
+ * @param owners the partition's owners before and after the current change, which exclude this node
  */
 export function droppableRows(
   page: readonly RowDigest[],

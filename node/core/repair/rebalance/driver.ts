@@ -21,35 +21,36 @@ import { MisplacedCopies, type MisplacedCopiesDeps, type MisplacedState } from "
 import { Transfer, type TransferDeps } from "./transfer.ts";
 
 /**
- * Leads a ring change to its end. It asks the gaining nodes how far they are. If nothing is lacking, it
- * proposes the flip, and later the end (decision 15). Every member does this. The first live member by id
- * looks every second, and each further one looks more rarely. So no single node is needed, and few messages
- * are sent. If two members propose the same step, that does no harm.
+ * Drives a ring change to completion (decision 15). It polls the gaining nodes for their progress, and
+ * proposes the cutover, and later the end, once nothing is missing. Every member runs a driver: the first
+ * healthy member by ID polls every second, and each further one less often. No single node is essential, few
+ * messages are sent, and duplicate proposals are harmless.
  *
- * Joining nodes and nodes that have left look too, so that they can answer how far the change is. But they
- * propose nothing.
+ * Joining nodes and nodes that have left also poll, so that they can report progress, but they never propose.
  */
+
+
 export interface ChangeDriverDeps extends Runtime {
   readonly ring: RingState & {
-    /** The id of this node's ring store. */
+    /** The ID of this node's ring store. */
     ringStore(): string | undefined;
   };
   readonly settings: NodeSettings;
   readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
   readonly isHealthy: (node: NodeId) => boolean;
-  /** True if the node durably serves the epoch `minAcceptedEpoch` of the change's ring, or a later one. */
+  /** Whether the node has persisted and activated the ring's `minAcceptedEpoch` or a later epoch. */
   readonly isFencing: (node: NodeId) => boolean;
-  /** From transfer.ts of this node. */
+  /** The sources that this node has synced a partition with (transfer.ts). */
   readonly equalWith: (partition: number) => ReadonlySet<NodeId>;
-  /** Resolves when the step is decided, or cannot be decided now. Never rejects. */
+  /** Resolves once the step is decided or cannot be decided for now. Never rejects. */
   readonly propose: (step: Step) => Promise<unknown>;
 }
 
 const LOOK_MS = 1_000;
-/** For each live member before it, a member waits this many times `LOOK_MS` longer. */
+/** A member's polling interval grows by this many `POLL_INTERVAL_MS` for each healthy member before it. */
 const RANK_FACTOR = 15;
-/** After a question for `blockers()`, the change counts as watched for this time. */
+/** After a call to `blockers()`, the change counts as watched and is polled at full rate for this long. */
 const WATCHED_MS = 10_000;
 const ANSWER_TIMEOUT_MS = 2_000;
 
@@ -66,7 +67,7 @@ export class ChangeDriver {
   #change: UnderWay | undefined;
   #blockers: readonly Blocker[] = [];
   #lookedMs = -Infinity;
-  /** When this node began to serve the ring of the change. */
+  /** When this node activated the current ring of the change. */
   #sinceMs = 0;
   #watchedMs = -Infinity;
   #isTicking = false;
@@ -77,7 +78,7 @@ export class ChangeDriver {
     parts.rpc.handle(REPORT, () => this.#ownReport());
   }
 
-  /** Call it for each new ring, and once at the start. */
+  /** Call for each new ring, and once at startup. */
   ringChanged(): void {
     const ring = this.#parts.ring.current();
     const isChanging = ring !== undefined && ring.change !== null;
@@ -88,13 +89,13 @@ export class ChangeDriver {
     void this.#tick();
   }
 
-  /** What the next step lacked when this node last looked. Before its first look: everything. */
+  /** What the next step was waiting for at the last poll. Before the first poll, that is everything. */
   blockers(): readonly Blocker[] {
     this.#watchedMs = this.#parts.clock.monotonicMs();
     return this.#blockers;
   }
 
-  /** The number of `blockers()`, for metrics. Reading it does not count as watching. */
+  /** The number of `blockers()`, for metrics. Reading it does not count as watching the change. */
   get blockerCount(): number {
     return this.#blockers.length;
   }
@@ -125,7 +126,7 @@ export class ChangeDriver {
     return nowMs - this.#lookedMs >= waitMs;
   }
 
-  /** Live voters come first, by id. */
+  /** Healthy voters rank first, by ID. */
   #rank(ring: Ring): number {
     const { self, isHealthy } = this.#parts;
     const voters = votersOf(ring).map(({ id }) => id);
@@ -159,7 +160,7 @@ export class ChangeDriver {
     this.#parts.observer.event({ kind: "ring_change_waiting", ...far, partition, peerId: node, has, needs });
   }
 
-  /** Asks the nodes that gain copies, and those that decide after the flip. */
+  /** Queries the nodes that are gaining partitions, and those that vote after the cutover. */
   async #reports({ ring, digest, movesOfNode }: UnderWay): Promise<Reports> {
     const { self, rpc, isReachable } = this.#parts;
     const asked = new Set([...movesOfNode.keys(), ...votersAfterFlip(ring).map(({ id }) => id)]);
@@ -189,7 +190,7 @@ type Reports = ReadonlyMap<NodeId, Report | undefined>;
 
 export interface Report {
   readonly ringStore: string;
-  /** By partition that the node gains: the previous owners that it is equal with. */
+  /** For each partition that the node is gaining, the previous owners that it has synced with. */
   readonly equal: ReadonlyMap<number, readonly NodeId[]>;
 }
 
@@ -198,9 +199,9 @@ function votersAfterFlip(ring: Ring): readonly RingMember[] {
 }
 
 /**
- * From the flip on, the members after the change decide alone. A member with a new ring store does not vote
- * until it is admitted. If most of them were such members, nobody could admit them, and the change would
- * never end. So the flip waits for their admission.
+ * After the cutover, only the new members vote, and a member with a new ring store cannot vote until it is
+ * admitted. If a majority of them were in that state, nobody could admit them and the change would never end.
+ * The cutover therefore waits for their admission.
  */
 function canGoOn(ring: Ring, reports: Reports): boolean {
   if (ring.change!.phase === "flipped") return true;
@@ -228,13 +229,11 @@ function nextStep({ change }: Ring): Step {
 }
 
 /**
- * What a node says about its ring store, and about the copies that a change moves to it. `equal` has
- * two hex digits for each
- * partition that the node gains, in order. Bit i says that the node has become equal with the i-th owner
- * before the change. Both sides find that owner in the same ring document, which `ring` names by its digest.
+ * A node's report of its ring store and its transfer progress. `synced` has two hex digits for each partition
+ * that the node is gaining, in order. Bit i is set if the node has synced with the i-th previous owner. Both
+ * sides look that owner up in the same ring document, whose digest is `ring`.
  *
- * The node is asked, and does not report by itself. So an answer is about the disk that the node has now, and
- * about the process that answers.
+ * Reports are polled rather than pushed, so a report always describes the node's current disk and process.
  */
 const reportSchema = Type.Object({
   ring: Type.String(),
@@ -244,7 +243,7 @@ const reportSchema = Type.Object({
 type ReportMessage = Infer<typeof reportSchema>;
 export const REPORT = endpoint("transfer.report", empty, json(reportSchema), "control");
 
-/** `before` has at most 7 owners. */
+/** Enough for one bit for each of at most 7 previous owners. */
 const DIGITS = 2;
 
 export function reportAnswer({
@@ -255,7 +254,7 @@ export function reportAnswer({
 }: {
   readonly digest: string;
   readonly ringStore: string | undefined;
-  /** To the node that reports, in order of partitions. */
+  /** The moves to the reporting node, in partition order. */
   readonly moves: readonly PartitionMove[];
   readonly equalWith: (partition: number) => ReadonlySet<NodeId>;
 }): ReportMessage {
@@ -267,7 +266,7 @@ export function reportAnswer({
   return { ring: digest, ringStore: ringStore ?? "", equal: equal.join("") };
 }
 
-/** Undefined unless the message describes these moves in this ring. */
+/** Returns undefined unless the message describes these moves in this ring. */
 export function parseReport(
   message: ReportMessage | undefined,
   digest: string,
@@ -282,7 +281,7 @@ export function parseReport(
   return { ringStore, equal: new Map(sources) };
 }
 
-/** What a node does with copies when the ring changes: gets them, reports its progress, gives them away. */
+/** The dependencies of `RingTransfers`, which receives data, reports progress and hands off old data. */
 export type RingTransfersDeps = Omit<TransferDeps, "dropsSettled"> &
   MisplacedCopiesDeps &
   Omit<ChangeDriverDeps, "equalWith">;
@@ -301,9 +300,9 @@ export class RingTransfers {
     });
   }
 
-  /** Call it for each new ring, and once at the start, when the ring is loaded. */
+  /** Call for each new ring, and once at startup after the ring is loaded. */
   ringChanged(): void {
-    // This comes first: it forgets what was compared for another change, before any node is told of it.
+    // This must come first, to discard the sync state of an earlier change before any node can query it.
     this.#transfer.ringChanged();
     this.#driver.ringChanged();
     this.#misplaced.ringChanged();
@@ -318,12 +317,12 @@ export class RingTransfers {
     this.#transfer.disconnected(peer);
   }
 
-  /** What the next step of the change under way waits for (driver.ts). */
+  /** What the next step of the current change is waiting for. */
   blockers(): readonly Blocker[] {
     return this.#driver.blockers();
   }
 
-  /** The number of `blockers()`, for metrics. Reading it does not count as watching. */
+  /** The number of `blockers()`, for metrics. Reading it does not count as watching the change. */
   get blockerCount(): number {
     return this.#driver.blockerCount;
   }

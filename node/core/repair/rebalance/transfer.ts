@@ -9,38 +9,43 @@ import type { ExchangeReport } from "../anti-entropy/client.ts";
 import type { ExchangeLimits } from "../anti-entropy/exchange.ts";
 
 /**
- * Gets the copies that a ring change moves to this node (decision 15). The node compares with the previous
- * owners, a few partitions at a time, and keeps what they have. An interruption loses nothing, because what
- * is equal already is not moved again.
+ * Fetches the data that a ring change moves to this node (decision 15). The node runs anti-entropy exchanges
+ * with the previous owners, a few partitions at a time. An interruption loses no progress, because rows that
+ * already match are not transferred again.
  *
- * At most two exchanges at a time begin here, and two are served (repair/anti-entropy/server.ts). Each has
- * the pauses of anti-entropy. If a source fails, it is left alone for a while, longer each time.
+ * A node initiates at most two transfers at a time and serves two (repair/anti-entropy/server.ts). Each is
+ * throttled like anti-entropy. A failing source is retried with exponential backoff.
  *
- * Invariant: a partition counts as equal with a source only if three things hold. Before the exchange began,
- * that source and as many owners as the barrier needs had taken over the begin. The source was connected all
- * the time. And no row of this node was being removed.
+ * Invariant: a partition counts as synced with a source only if
+ *
+ * - before the exchange started, that source and enough owners for the barrier were fencing
+ *   (reconfig/transitions.ts);
+ * - the source stayed connected throughout; and
+ * - no local row was being deleted.
  */
+
+
 export interface TransferDeps extends Runtime {
   readonly ring: RingState;
   readonly settings: NodeSettings;
-  /** True if the node durably serves the begin of the change under way, or a later epoch. */
+  /** Whether the node has persisted and activated the epoch that began the current change, or a later one. */
   readonly isFencing: (node: NodeId) => boolean;
   readonly isReachable: (peer: NodeId) => boolean;
-  /** False while the peer has not got back the partitions that it owns, after its disk lost them. */
+  /** False while the peer is still recovering its own partitions after losing data. */
   readonly hasOwnCopies: (peer: NodeId) => boolean;
   readonly exchange: (
     peer: NodeId,
     partitions: readonly number[],
     limits: ExchangeLimits,
   ) => Promise<ExchangeReport>;
-  /** Resolves when no row is being removed from data.db (cleanup.ts). */
+  /** Resolves once no row is being deleted from data.db (cleanup.ts). */
   readonly dropsSettled: () => Promise<void>;
 }
 
 export const MAX_TRANSFERS_IN = 2;
-/** This node learns by gossip which nodes fence. There is no event to wait for. */
+/** Which nodes are fencing is learned through gossip, so there is no event to wait for. */
 const LOOK_MS = 500;
-/** If an exchange is cut off, the next one continues there, because what has arrived is equal. */
+/** After a timeout the next exchange resumes where this one stopped, because transferred rows now match. */
 const MAX_TRANSFER_MS = 120_000;
 const POSTPONED_MS = 1_000;
 const BACKOFF_MS = 500;
@@ -62,7 +67,7 @@ export class Transfer {
   readonly #backoffs = new Map<NodeId, Backoff>();
   #ring: Ring | undefined;
   #change = "";
-  /** What this node gains; empty in any phase other than transfer. */
+  /** The moves to this node. Empty outside the transfer phase. */
   #moves: readonly PartitionMove[] = [];
   #turn = 0;
   #isLooking = false;
@@ -71,7 +76,7 @@ export class Transfer {
     this.#parts = parts;
   }
 
-  /** Call it for each new ring, and once at the start. */
+  /** Call for each new ring, and once at startup. */
   ringChanged(): void {
     const { ring, self } = this.#parts;
     this.#ring = ring.current();
@@ -86,7 +91,9 @@ export class Transfer {
     void this.#look();
   }
 
-  /** When the peer comes back, it may be another process on another disk. So exchanges with it are void. */
+  /**
+   * Invalidates the exchanges with this peer, which may come back as a different process on a different disk.
+   */
   disconnected(peer: NodeId): void {
     for (const transfer of this.#underWay) if (transfer.source === peer) transfer.isBroken = true;
   }
@@ -96,12 +103,12 @@ export class Transfer {
     void this.#look();
   }
 
-  /** The previous owners with which this node has become equal in that partition. */
+  /** The previous owners with which this node has synced that partition. */
   equalWith(partition: number): ReadonlySet<NodeId> {
     return this.#ledger.equalWith(partition);
   }
 
-  /** Begins transfers until this node gains nothing more. */
+  /** Keeps starting transfers for as long as partitions are moving to this node. */
   async #look(): Promise<void> {
     if (this.#isLooking) return;
     this.#isLooking = true;
@@ -176,7 +183,7 @@ export class Transfer {
     return [...this.#underWay].some(({ partitions }) => partitions.includes(partition));
   }
 
-  /** The source gives copies to others. Its turn comes within seconds, however often that happens. */
+  /** The source is busy serving other nodes. Retry in about a second, without increasing the backoff. */
   #postponed(source: NodeId): void {
     const { failures = 0 } = this.#backoffs.get(source) ?? {};
     const notBeforeMs = this.#parts.clock.monotonicMs() + POSTPONED_MS * (0.5 + this.#chance());
@@ -196,28 +203,28 @@ export class Transfer {
 }
 
 /**
- * Remembers with which nodes this node has become equal, in the partitions that a change moves to it. It is
- * only in memory. A new process may have another disk, so it compares again. That moves nothing if nothing is
- * missing.
+ * Records the sources with which this node has synced each partition that it is gaining. The ledger is only
+ * in memory, because a new process may have a different disk and must sync again, which transfers nothing if
+ * nothing is missing.
  *
- * Invariant: an entry is about what this node has now, and was made after the begin of the change under way.
- * If a change was cancelled and begun again under the same id, it is another change. In between, no write
- * came here.
+ * Invariant: every entry describes this node's current data and was made after the current change began. A
+ * change that is canceled and restarted with the same ID counts as a different change, because no writes were
+ * sent here in between.
  */
 class TransferLedger {
   #change = "";
   readonly #equalWith = new Map<number, Set<NodeId>>();
 
-  /** Returns the change's name. Forgets what was noted for another change. */
+  /** Returns a unique key for the change, and discards the entries of any other change. */
   open(ring: Ring): string {
-    // In the transfer phase, `minAcceptedEpoch` is the epoch of its begin.
+    // In the transfer phase, `minAcceptedEpoch` is the epoch at which the change began.
     const change = `${ring.generation} ${ring.minAcceptedEpoch} ${ring.change?.changeId ?? ""}`;
     if (change !== this.#change) this.#equalWith.clear();
     this.#change = change;
     return change;
   }
 
-  /** @param change its name when the comparison began. If it has ended meanwhile, nothing is noted */
+  /** @param change the key when the exchange started. Nothing is recorded if that change has since ended. */
   note(change: string, source: NodeId, partitions: readonly number[]): void {
     if (change !== this.#change) return;
     for (const partition of partitions) {
@@ -234,42 +241,43 @@ class TransferLedger {
 
 const NOBODY: ReadonlySet<NodeId> = new Set();
 
-/** What the next exchange compares. */
+/** The source and partitions of the next exchange. */
 export interface NextTransfer {
   readonly source: NodeId;
-  /** Ascending. */
+  /** Sorted. */
   readonly partitions: readonly number[];
 }
 
 export interface TransferView {
-  /** The moves of partitions that this node gains. */
+  /** The moves of the partitions that this node is gaining. */
   readonly moves: readonly PartitionMove[];
-  /** Default W, as transferSources takes it. */
+  /** The default W, as `transferSources` expects it. */
   readonly w: number;
   readonly isFencing: (node: NodeId) => boolean;
-  /** True if an exchange with the source could begin now. */
+  /** Whether an exchange with the source could start now. */
   readonly isUsable: (source: NodeId) => boolean;
-  /** True if another exchange compares the partition. The same records would arrive twice. */
+  /** Whether another exchange is syncing the partition, in which case the same records would arrive twice. */
   readonly isBusy: (partition: number) => boolean;
   readonly equalWith: (partition: number) => ReadonlySet<NodeId>;
   /**
-   * A whole number from 0, one more each time. Nodes that gain partitions at the same time should begin with
-   * different sources. And partitions that do not become equal with a source must not block the others.
+   * A non-negative counter that increases with each call and rotates the choice. Nodes that gain partitions
+   * at the same time should start with different sources, and partitions that keep failing must not block the
+   * others.
    */
   readonly turn: number;
 }
 
 /**
- * Few, so that complete partitions are reported early, and a source that dies interrupts little work. Beside
- * its rows, an exchange costs only some round trips.
+ * Kept small so that completed partitions are reported early and a failing source interrupts little work.
+ * Apart from its rows, an exchange costs only a few round trips.
  */
 export const PARTITIONS_PER_TRANSFER = 4;
 
 /**
- * Chooses the source that most partitions still lack, and some of those partitions. Only owners that have
- * taken over the begin are sources, and only when there are as many as the barrier needs
- * (reconfig/transitions.ts). If all partitions have what the barrier needs, the remaining sources follow. The node
- * that counts the reports may have another default W. Returns undefined if nothing can begin now.
+ * Chooses the source that the most partitions still need, and some of those partitions. Only fencing owners
+ * qualify, and only once there are enough of them for the barrier (reconfig/transitions.ts). When all
+ * partitions have met the barrier, the remaining sources follow, because the node that evaluates the reports
+ * may have a different default W. Returns undefined if nothing can start now.
  */
 export function nextTransfer(view: TransferView): NextTransfer | undefined {
   const free = view.moves.filter(({ partition }) => !view.isBusy(partition));
@@ -294,7 +302,7 @@ function mostWanted(moves: readonly PartitionMove[], view: TransferView): NextTr
   return { source, partitions: fewOf(partitions, Math.floor(view.turn / equallyGood.length)) };
 }
 
-/** Neighbours in the list, from `first` on; the result is ascending. */
+/** Picks a few consecutive partitions starting at index `first`, wrapping around. The result is sorted. */
 function fewOf(partitions: readonly number[], first: number): number[] {
   const count = Math.min(PARTITIONS_PER_TRANSFER, partitions.length);
   return Array.from({ length: count }, (_, i) => partitions[(first + i) % partitions.length]!).sort(
@@ -302,7 +310,7 @@ function fewOf(partitions: readonly number[], first: number): number[] {
   );
 }
 
-/** True if the partition is equal with fewer owners than it needs. */
+/** Whether the partition has been synced with fewer owners than the barrier requires. */
 function isShort({ partition, before }: PartitionMove, { w, equalWith }: TransferView): boolean {
   const done = equalWith(partition);
   return before.filter((id) => done.has(id)).length < barrierOf({ owners: before.length, quorum: w });

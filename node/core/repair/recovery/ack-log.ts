@@ -7,24 +7,26 @@ import type { NodeId } from "../../node-id.ts";
 import type { Digester } from "../../ports/runtime.ts";
 
 /**
- * What this node remembers of each node's durable acknowledgements: for each start of a process there (a
- * *run*), the farthest point of its store. If a node comes back with less than it ever acknowledged, it has
- * lost data. It cannot know that by itself.
+ * The ack log: this node's record of what each node has durably acknowledged. For each incarnation (process
+ * start) of a node, it holds the highest acknowledged point of that node's store. A node that comes back with
+ * less than it once acknowledged has lost data, which it cannot detect by itself.
  *
- * Invariant: points that were told to a node are forgotten only when that node has answered, and does not say
- * that it is recovering. Its current point then replaces them. Bounded: if there are many runs, the farthest
- * of each store stays.
+ * Invariant: points that were sent to a node are dropped only after that node has responded without reporting
+ * that it is recovering. Its current point then replaces them. The log is bounded: if there are many
+ * incarnations, the highest point of each store is retained.
  */
+
+
 export class Acknowledgements {
   readonly #points = new Map<NodeId, RememberedPoint[]>();
   #changes = 0;
 
-  /** Grows when there is something new to save. */
+  /** Increases whenever there is something new to save. */
   get changes(): number {
     return this.#changes;
   }
 
-  /** Costs a map access and two comparisons of short texts if the node has not restarted. */
+  /** Costs one map lookup and two short string comparisons unless the node has restarted. */
   acknowledged(node: NodeId, at: StorePoint): void {
     const points = this.#points.get(node);
     const last = points?.at(-1);
@@ -37,7 +39,7 @@ export class Acknowledgements {
     this.#remember(node, points ?? [], at);
   }
 
-  /** In the order in which this node met the runs. */
+  /** In the order in which this node first saw the incarnations. */
   pointsOf(node: NodeId): readonly StorePoint[] {
     return (this.#points.get(node) ?? []).map((point) => ({ ...point }));
   }
@@ -46,14 +48,16 @@ export class Acknowledgements {
     return [...this.#points.keys()];
   }
 
-  /** The node has checked `told` and has nothing to get back. `now` is the current point of its store. */
+  /**
+   * Records that the node has checked `sent` and has nothing to recover. `now` is its store's current point.
+   */
   answered(node: NodeId, told: readonly StorePoint[], now: StorePoint): void {
     const isTold = (point: StorePoint): boolean => told.some((each) => isSameRun(each, point));
     const left = (this.#points.get(node) ?? []).filter((point) => isSameRun(point, now) || !isTold(point));
     const current = left.find((point) => isSameRun(point, now));
     const others = left.filter((point) => point !== current);
     const { storeId, runId } = now;
-    // `now` was read after `told` was sent, so a point of `told` beyond it is wrong.
+    // `now` was read after `sent` went out, so any point in `sent` beyond it must be wrong.
     const isRefuted = told.some((point) => isSameRun(point, now) && point.sequence > now.sequence);
     const sequence = isRefuted ? now.sequence : Math.max(now.sequence, current?.sequence ?? 0);
     const isNews = current?.sequence !== sequence || left.length !== this.#points.get(node)?.length;
@@ -83,7 +87,7 @@ function isSameRun(left: StorePoint, right: StorePoint): boolean {
   return left.runId === right.runId && left.storeId === right.storeId;
 }
 
-/** A point that says less than another one of its store, else the oldest. Never the last one. */
+/** Picks a point that another of the same store implies, or else the oldest. Never picks the last one. */
 function indexOfLeast(points: readonly RememberedPoint[]): number {
   const saysLess = points.findIndex((point, i) =>
     points.some((other, j) => i !== j && other.storeId === point.storeId && other.sequence >= point.sequence),
@@ -91,13 +95,13 @@ function indexOfLeast(points: readonly RememberedPoint[]): number {
   return saysLess === -1 || saysLess === points.length - 1 ? 0 : saysLess;
 }
 
-/** The content of ack-log.json. It has a checksum because other nodes act on what it contains. */
+/** Encodes ack-log.json, with a checksum because other nodes act on its contents. */
 export function encodeAcknowledgements(memory: Acknowledgements, hash: Digester): Uint8Array {
   const nodes = Object.fromEntries(memory.nodes().map((node) => [node, memory.pointsOf(node)]));
   return encodeChecksummedJson(nodes, hash);
 }
 
-/** Undefined if the file is corrupt. The node works without it. */
+/** Returns undefined if the file is corrupt. The node can run without it. */
 export function decodeAcknowledgements(bytes: Uint8Array, hash: Digester): Acknowledgements | undefined {
   const nodes = decodeChecksummedJson(bytes, hash);
   if (!Check(dictionary(storePointsSchema), nodes)) return undefined;

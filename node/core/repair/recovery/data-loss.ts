@@ -6,32 +6,37 @@ import { drawId, type Runtime } from "../../ports/runtime.ts";
 import { keepersOf, type KeepersRing } from "../../ring/preference-list.ts";
 
 /**
- * This node's own recovery. It begins when the node hears of a loss, and ends when the node has pulled every
- * partition from each co-owner. Meanwhile the node takes writes, which count. But its answers to reads are
- * not votes.
+ * This node's recovery from data loss. It starts when the node learns of a loss, and ends once the node has
+ * pulled every partition from each peer replica. In the meantime the node accepts writes, which count for W,
+ * but its read responses do not count for R. Dynamo has no such state: a replica that had lost its writes
+ * still counted.
  *
- * Invariant: data.db says that the node is recovering, so a restart does not end that. Only a comparison of
- * everything does. A node that told of the loss tells it again until this node says that it is whole. So a
- * crash before data.db is written loses nothing.
+ * Invariant: the recovering state is persisted in data.db, so only a complete sync ends it and a restart does
+ * not. A peer that reported the loss keeps reporting it until this node declares itself recovered, so a crash
+ * before data.db is written is harmless.
  */
+
+
 export interface OwnRecoveryDeps extends Runtime {
   readonly store: IdentityStore;
   readonly ring: KeepersRing;
-  /** Asks anti-entropy to compare with this co-owner soon. */
+  /** Schedules an anti-entropy exchange with this peer replica. */
   readonly compareSoon: (peer: NodeId) => void;
 }
 
 type LossSource = "own_files" | "peer";
 
 const RETRY_MS = 1_000;
-/** Bounded, because the ring keeper waits for it, and a command that forms a ring waits for the keeper. */
+/**
+ * Bounded because the ring manager waits for this write, and a bootstrap request waits for the ring manager.
+ */
 const KEPT_WITHIN_MS = 2_000;
 
 export class OwnRecovery {
   readonly #parts: OwnRecoveryDeps;
   readonly #left: PartitionsLeft;
   #identity: KeptIdentity;
-  /** True if data.db says that it is new, and nothing was written yet that says more. */
+  /** True while data.db is marked as new and no identity has been written to it. */
   #isNew: boolean;
   #isKeeping = false;
   #isKept = true;
@@ -49,22 +54,22 @@ export class OwnRecovery {
     return this.#identity.recovering;
   }
 
-  /** True if this node is recovering from a loss that it found in its own files. */
+  /** Whether this node is recovering from a loss that it detected in its own files. */
   get hasLocalEvidence(): boolean {
     return this.#identity.hasLocalEvidence;
   }
 
-  /** True if this node has all data of the partitions that it owns in its current ring. */
+  /** Whether this node has all the data of the partitions that it owns in its current ring. */
   get hasOwnCopies(): boolean {
     return this.#isKept && (!this.isRecovering || this.awaitsFlip);
   }
 
-  /** True if this is on stable storage, together with the rest of the identity. */
+  /** Whether the current identity, including the recovering flag, is on stable storage. */
   get isKept(): boolean {
     return this.#isKept;
   }
 
-  /** Resolves to true when `isKept` is true, and to false if the disk takes more than 2 s. Never rejects. */
+  /** Resolves to true once `isPersisted` is true, or to false after 2 s. Never rejects. */
   kept(): Promise<boolean> {
     if (this.#isKept) return Promise.resolve(true);
     return new Promise((resolve) => {
@@ -78,35 +83,37 @@ export class OwnRecovery {
     });
   }
 
-  /** 0 if this node is not recovering; undefined without a ring. */
+  /** 0 if this node is not recovering, and undefined if it has no ring. */
   partitionsRemaining(): number | undefined {
     return this.isRecovering ? this.#left.count(this.#parts.ring) : 0;
   }
 
-  /** True if this node is recovering only until a ring change has moved further partitions to it. */
+  /**
+   * Whether the only thing that recovery still waits for is the cutover of partitions moving to this node.
+   */
   get awaitsFlip(): boolean {
     const { ring } = this.#parts;
     return this.isRecovering && ring.current() !== undefined && this.#left.peersLeft(ring).length === 0;
   }
 
-  /** Call it after the ring is loaded. Continues what an earlier process began, and checks `remembered`. */
+  /** Call after the ring is loaded. Resumes an interrupted recovery and checks the `remembered` points. */
   start(remembered: readonly StorePoint[]): void {
     const opened = this.#parts.store.opened();
     if (this.isRecovering) this.#parts.observer.event({ kind: "recovery_started", reason: "restarted" });
     this.told(remembered, "own_files");
-    // A member had a database before. This one is new, so the earlier one is lost.
+    // A member must have had a database before, so a new one means that the old one was lost.
     const isMember = this.#parts.ring.current() !== undefined;
     if (opened.isNew && isMember && !this.isRecovering)
       this.#lost({ stores: [], isRolledBack: false }, "new_database", "own_files");
     if (this.isRecovering) this.#goOn();
   }
 
-  /** Called before this node's first ring: its new database has lost nothing, and that is written down. */
+  /** Called before this node's first ring, to persist that its new database does not indicate a loss. */
   hadNoRing(): void {
     if (this.#isNew) this.#keep();
   }
 
-  /** `points`: what a node remembers of this node's acknowledgements. */
+  /** Checks the store against `points`, some node's record of what this node has acknowledged. */
   told(points: readonly StorePoint[], source: LossSource): void {
     const loss = lossToldBy(points, this.#parts.store.opened(), this.#identity);
     if (loss === undefined) return;
@@ -115,15 +122,15 @@ export class OwnRecovery {
   }
 
   /**
-   * Called if this node is a member but has no ring. It had one, so its volume has lost something, and
-   * perhaps more than the ring. An earlier process without a ring may have made its data.db. Then perhaps no
-   * node remembers what was acknowledged.
+   * Called if this node is a member but has no ring. It once had one, so its volume has lost data, possibly
+   * more than the ring. Its data.db may have been created by an earlier process without a ring, in which case
+   * no node may remember what it acknowledged.
    */
   lostRing(): void {
     if (!this.isRecovering) this.#lost({ stores: [], isRolledBack: false }, "ring_state_lost", "own_files");
   }
 
-  /** This node holds all that the peer held in these partitions. */
+  /** Records that this node has everything that the peer had in these partitions. */
   compared(peer: NodeId, partitions: readonly number[]): void {
     this.#left.compared(peer, partitions);
     this.#endIfWhole();
@@ -154,7 +161,7 @@ export class OwnRecovery {
     return true;
   }
 
-  /** Writes the identity until the written one is the current one. */
+  /** Writes the identity, repeating until the persisted one is current. */
   #keep(): void {
     this.#isKept = false;
     this.#isNew = false;
@@ -175,23 +182,23 @@ export class OwnRecovery {
   }
 }
 
-/**
- * Decides whether a node's store has less than it had, which makes the node "recovering". Dynamo has no such
- * state: a replica that forgot its writes still voted. What others remember of earlier runs is compared with
- * the store as this process opened it. What this run acknowledged says nothing, because it came later.
- *
- * If this node does not know a store, that store is a predecessor that was lost or replaced. If others
- * remember a farther point of its own store than it had when opened, the disk was rolled back. Its next
- * commits would take numbers that were acknowledged already. So the store gets a new identity, and the old
- * one becomes a predecessor too.
- */
+/** A loss of acknowledged data, which puts the node into recovery. */
 interface Loss {
-  /** Predecessors that were not known yet, each once. */
+  /** Newly discovered predecessor stores, without duplicates. */
   readonly stores: readonly string[];
   readonly isRolledBack: boolean;
 }
 
-/** Undefined if nothing is missing, or only what was known to be missing. */
+/**
+ * Compares what others remember of earlier incarnations with the store as this process opened it. Acks from
+ * the current incarnation are ignored, because they came later. Returns undefined if nothing is missing
+ * beyond what was already known.
+ *
+ * An unknown store ID is a predecessor that was lost or replaced. A remembered point beyond the store's own
+ * sequence number at opening means that the disk was rolled back. Further commits would then reuse sequence
+ * numbers that were already acknowledged, so the store gets a new ID and the old one becomes a predecessor
+ * too.
+ */
 export function lossToldBy(
   points: readonly StorePoint[],
   opened: OpenedStore,
@@ -208,7 +215,7 @@ export function lossToldBy(
   return stores.size === 0 ? undefined : { stores: [...stores], isRolledBack };
 }
 
-/** If there are more, the oldest are forgotten. No node remembers a disk that was replaced this often. */
+/** Older ones are dropped. No node remembers a disk that has been replaced this many times since. */
 const MAX_LOST_STORES = 64;
 
 export function afterLoss(
@@ -222,17 +229,17 @@ export function afterLoss(
 }
 
 /**
- * The partitions that a node must still get back after it lost data. A partition is whole again when the node
- * holds all that each co-owner held of it, at some time since this process began. A write that the node had
- * acknowledged is at W nodes. So at least one other owner or stand-in has it. Comparisons count from the
- * start of the process, because the data was lost before that.
+ * Tracks the partitions that a node must still recover after losing data. A partition is recovered once the
+ * node has everything that each peer replica had at some time since this process started. That suffices
+ * because a write that the node acknowledged is on W nodes, so at least one other owner or fallback node has
+ * it. Any sync since the process started counts, because the loss happened before that.
  *
- * If a ring change is still moving a partition to this node, the partition counts as left until the node owns
- * it. The flip may rely on what the node said before it lost its data.
+ * A partition that a ring change is still moving to this node counts as remaining until the node owns it,
+ * because the cutover may rely on progress that the node reported before it lost its data.
  */
 export class PartitionsLeft {
   readonly #self: NodeId;
-  /** For each partition the co-owners that it was compared with. */
+  /** For each partition, the peer replicas that it has been synced with. */
   readonly #compared = new Map<number, Set<NodeId>>();
 
   constructor(self: NodeId) {
@@ -247,7 +254,9 @@ export class PartitionsLeft {
     }
   }
 
-  /** How many the node owns, or will own after the flip, and has not got back. Undefined without a ring. */
+  /**
+   * Counts the unrecovered partitions that the node owns now or after the cutover. Undefined without a ring.
+   */
   count(ring: KeepersRing): number | undefined {
     const current = ring.current();
     if (current === undefined) return undefined;
@@ -260,7 +269,7 @@ export class PartitionsLeft {
     return left;
   }
 
-  /** The co-owners that some partition waits for. */
+  /** The peer replicas that some partition still has to be synced with. */
   peersLeft(ring: KeepersRing): readonly NodeId[] {
     const current = ring.current();
     const peers = new Set<NodeId>();

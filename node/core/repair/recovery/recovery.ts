@@ -22,13 +22,16 @@ import {
 } from "./stale-data.ts";
 
 /**
- * Amnesia: if a node's disk was lost, restored from an old copy or rolled back, the node does not know what
- * it acknowledged. Its "not found" could then outvote nodes that know better. So each node remembers what the
- * others acknowledged to it. It keeps that in a file apart from its data, and tells it to them when they
- * connect. It remembers itself there too. So it recognises a lost database before it asks any peer.
+ * Detects data loss (amnesia). A node whose disk was lost, restored from an old backup or rolled back does
+ * not know what it has acknowledged, so its "not found" could complete a read quorum that misses the write.
+ * Each node therefore records what its peers have acknowledged, in a file separate from its data
+ * (ack-log.ts), and sends each peer that record when it connects. It also records its own progress, so that
+ * it can detect a lost database before contacting any peer.
  *
- * A crash can lose the last second of the file. Then the node remembers less, but nothing wrong.
+ * A crash can lose the last second of the log. The node then remembers less, but nothing incorrect.
  */
+
+
 export interface RecoveryDeps extends OwnRecoveryDeps, Omit<ObsoleteCopiesDeps, "recovery"> {
   readonly store: OwnRecoveryDeps["store"] & ObsoleteCopiesDeps["store"];
   readonly acknowledgements: AcknowledgementStore;
@@ -37,7 +40,7 @@ export interface RecoveryDeps extends OwnRecoveryDeps, Omit<ObsoleteCopiesDeps, 
 
 const SAVE_INTERVAL_MS = 1_000;
 
-// `gc` is a ClockReport. It is validated separately, because an invalid one must close the stale-data gate.
+// `gc` is a GcEpochReport. It is validated separately, because an invalid one must close the stale-data gate.
 const seenRequestSchema = Type.Object({ points: storePointsSchema, gc: Type.Optional(Type.Unknown()) });
 const seenResponseSchema = Type.Object({
   recovering: Type.Boolean(),
@@ -47,16 +50,16 @@ const seenResponseSchema = Type.Object({
   hasOwnCopiesIn: Type.Optional(Type.String()),
 });
 
-/** Sends a peer the acknowledgments that it gave this node, and exchanges GC clocks with it. */
+/** Sends a peer the record of what it has acknowledged to this node, and exchanges GC epochs with it. */
 export const SEEN = endpoint("recovery.seen", json(seenRequestSchema), json(seenResponseSchema), "control");
 
 export class Recovery {
-  /** Finds databases that were restored from copies that are too old to count. */
+  /** Detects databases that were restored from a backup that is too old to be used. */
   readonly copies: ObsoleteCopies;
   readonly #parts: RecoveryDeps;
   readonly #own: OwnRecovery;
   readonly #peers: PeerStores;
-  /** Peers whose record of this node's acknowledgements this process has checked. */
+  /** The peers whose record of this node's acks this process has already checked. */
   readonly #checkedPeers = new Set<NodeId>();
   #memory = new Acknowledgements();
   #saved = 0;
@@ -78,10 +81,10 @@ export class Recovery {
     });
   }
 
-  /** Runs until the process ends. Call it when the ring is loaded and no peer is connected yet. */
+  /** Runs until the process exits. Call after the ring is loaded and before any peer connects. */
   start(): void {
     const { store, acknowledgements, hash, observer } = this.#parts;
-    // Every commit writes the identity, so rows without one mean that it could not be read.
+    // Every commit writes the identity, so rows without one mean that it was unreadable.
     if (store.opened().sequence === 0 && store.rows().data > 0) observer.event({ kind: "identity_corrupt" });
     const bytes = acknowledgements.load();
     const remembered = bytes === undefined ? undefined : decodeAcknowledgements(bytes, hash);
@@ -92,18 +95,18 @@ export class Recovery {
     this.#own.start(ofSelf);
     this.#settleOwn(ofSelf);
     this.copies.evaluate();
-    // At once: a node that is killed within its first second, again and again, must remember its store.
+    // Save immediately, so that a node that is repeatedly killed within a second still records its store.
     this.#save();
     this.#saveLater();
   }
 
-  /** Saves the memory once more. Never rejects. */
+  /** Saves the ack log one last time. Never rejects. */
   stop(): Promise<void> {
     this.#save();
     return this.#saving;
   }
 
-  /** The peer has everything up to this point on stable storage. It must never come back with less. */
+  /** Records that the peer has persisted everything up to this point, and must never come back with less. */
   acknowledged(peer: NodeId, at: StorePoint): void {
     this.#memory.acknowledged(peer, at);
   }
@@ -112,7 +115,7 @@ export class Recovery {
     this.#peers.connected(peer);
   }
 
-  /** This node holds all that the peer held in these partitions. */
+  /** Records that this node has everything that the peer had in these partitions. */
   compared(peer: NodeId, partitions: readonly number[]): void {
     this.#own.compared(peer, partitions);
   }
@@ -122,49 +125,54 @@ export class Recovery {
     this.copies.evaluate();
   }
 
-  /** True for this node while it has not got back what it lost. */
+  /** Whether this node has lost data and not yet recovered it. */
   get isRecovering(): boolean {
     return this.#own.isRecovering;
   }
 
-  /** True for this node while it has not got back the partitions that it owns now. */
+  /** Whether this node has yet to recover some of the partitions that it currently owns. */
   get lacksOwnCopies(): boolean {
     return this.isRecovering && !this.#own.awaitsFlip;
   }
 
-  /** See RingKeeperOptions. Resolves to true when what this node knows of its loss is on stable storage. */
+  /**
+   * See RingManagerOptions. Resolves to true once what this node knows about its loss is on stable storage.
+   */
   beforeFirstRing(isLoss: boolean): Promise<boolean> {
     if (isLoss) this.#own.lostRing();
     else this.#own.hadNoRing();
     return this.#own.kept();
   }
 
-  /** True if the node's answers to reads count as votes. Also for this node itself. */
+  /** Whether the read responses of a node, possibly this one, count for R. */
   isVoter(node: NodeId): boolean {
     return node === this.#parts.self ? !this.isRecovering : this.#peers.isVoter(node);
   }
 
   /**
-   * True if the peer has all of the partitions that it owns by this node's ring. So others may copy them from
-   * it. A peer that gains partitions recovers until the flip, and the flip may need it as a source.
+   * Whether the peer has all the partitions that it owns in this node's ring, so that it can be a transfer
+   * source. This is weaker than being recovered: a peer that is gaining partitions stays in recovery until
+   * the cutover, which may itself need the peer as a source.
    */
   hasOwnCopies(peer: NodeId): boolean {
     return this.#peers.isVoter(peer) || this.#peers.isWhole(peer, this.#parts.ring.hash());
   }
 
-  /** 0 if this node is not recovering; undefined without a ring. While recovering, checks every partition. */
+  /**
+   * 0 if this node is not recovering, and undefined if it has no ring. Scans all partitions while recovering.
+   */
   partitionsRemaining(): number | undefined {
     return this.#own.partitionsRemaining();
   }
 
   #handleSeen(request: Infer<typeof seenRequestSchema>, from: NodeId): Infer<typeof seenResponseSchema> {
-    // Data is lost only between two processes, so a peer that is right knows of it at the first contact.
+    // Data is lost only between incarnations, so a correct peer already knows of it at the first contact.
     if (!this.#checkedPeers.has(from)) this.#own.told(request.points, "peer");
     this.#checkedPeers.add(from);
     this.#heard(from, request.gc);
     const gc = this.copies.reportTo(from);
     const mayBeStale = gc.isBehind || this.copies.isObsolete;
-    // If a peer hears "whole", it forgets what it remembers. So this node must first have written it down.
+    // A peer drops its record once this node reports itself recovered, so that state must be persisted first.
     const recovering = this.isRecovering || !this.#own.isKept || mayBeStale;
     const answer = { recovering, now: this.#parts.store.point(), gc };
     const hasOwnCopies = this.#own.hasOwnCopies && !mayBeStale;
@@ -176,12 +184,15 @@ export class Recovery {
     this.copies.heard(peer, report);
     if (report === undefined)
       this.#parts.observer.event({ kind: "peer_message_rejected", peerId: peer, reason: "invalid GC clock" });
-    // An obsolete peer gives no row to any node. So this node does not wait for it.
+    // A stale peer sends rows to no one, so recovery does not wait for it.
     const partitions = this.#parts.ring.current()?.parameters.partitions ?? 0;
     if (report?.role === "obsolete") this.compared(peer, [...Array(partitions).keys()]);
   }
 
-  /** Forgets earlier runs when data.db itself says that it is whole. Until then, it may be lost once more. */
+  /**
+   * Drops earlier incarnations only once data.db is durably marked as recovered; it could be lost again
+   * before.
+   */
   #settleOwn(told: readonly StorePoint[]): void {
     const { self, store, timers } = this.#parts;
     if (this.#own.isKept && !this.isRecovering) this.#memory.answered(self, told, store.point());
@@ -214,53 +225,57 @@ export class Recovery {
 }
 
 /**
- * Decides which peers can be believed. After each connect, this node tells the peer what it remembers of its
- * acknowledgements. The peer answers whether it is recovering. Until it has answered, and while it is
- * recovering, its reads are not votes here. Otherwise a node that forgot everything could be asked before any
- * node has told it.
+ * The dependencies of `PeerStores`, which decides whose read responses can be trusted. After each connect,
+ * this node sends the peer its record of the peer's acks, and the peer responds with whether it is
+ * recovering. Until then, and while it is recovering, the peer's reads do not count for R here. Otherwise a
+ * node that had lost everything could be read before anyone had told it so.
  *
- * While a peer is connected, it is asked again. If it did not answer, it is asked soon. If it is recovering,
- * it is asked until it is whole. If it is whole, it is asked now and then. What it coordinates itself, it
- * acknowledges to no peer. If its disk went back in time, that would be missed.
+ * The check is repeated while the peer stays connected: quickly after a timeout, every second while it is
+ * recovering, and occasionally after that. The periodic check is needed because a peer acknowledges the
+ * writes that it coordinates to no other node, so a rollback of only those writes would go unnoticed.
  */
 export interface PeerStoresDeps extends Runtime {
   readonly rpc: Rpc;
   readonly acknowledgements: () => Acknowledgements;
   readonly isConnected: (peer: NodeId) => boolean;
   readonly reportTo: (peer: NodeId) => ClockReport;
-  /** Receives the peer's unvalidated GC clock report. */
+  /** Receives the peer's unvalidated GC epoch report. */
   readonly heard: (peer: NodeId, gc: unknown) => void;
 }
 
 const ANSWER_TIMEOUT_MS = 500;
 const AGAIN_MS = 250;
 const RECOVERING_AGAIN_MS = 1_000;
-/** If a node's whole volume goes back in time, the loss of its own writes in this time may go unnoticed. */
+/**
+ * If a node's entire volume is rolled back, the loss of its own writes within this window may go unnoticed.
+ */
 const WHOLE_AGAIN_MS = 5_000;
 
-/** "unknown": it has not answered yet. Nothing is remembered of it, so nothing can be missing. */
+/**
+ * "unknown": the peer has not responded yet, but there is no record of its acks, so nothing can be missing.
+ */
 type Standing = "unasked" | "unknown" | "recovering" | "whole";
 
 export class PeerStores {
   readonly #parts: PeerStoresDeps;
   readonly #standings = new Map<NodeId, Standing>();
   readonly #ownCopiesIn = new Map<NodeId, string | undefined>();
-  /** The connection on which each peer is asked. A later one makes the earlier question useless. */
+  /** A token for each peer's current connection. Responses from an earlier connection are ignored. */
   readonly #connections = new Map<NodeId, symbol>();
 
   constructor(parts: PeerStoresDeps) {
     this.#parts = parts;
   }
 
-  /** True if the peer's answers to reads count as votes. */
+  /** Whether the peer's read responses count for R. */
   isVoter(peer: NodeId): boolean {
     const standing = this.#standings.get(peer) ?? "unknown";
     return standing === "whole" || standing === "unknown";
   }
 
   /**
-   * True if the peer is connected, and has said that it has all that it owns by the ring with this digest. A
-   * recovering peer says so for one ring only. By a later one it may own more.
+   * Whether the peer is connected and has reported that it has all the data that it owns in the ring with
+   * this digest. A recovering peer reports that for one ring only, because it may own more in a later one.
    */
   isWhole(peer: NodeId, ring: string): boolean {
     const hasAll = this.#standings.get(peer) === "whole" || this.#ownCopiesIn.get(peer) === ring;

@@ -17,24 +17,26 @@ import type { Rpc } from "../../rpc/rpc.ts";
 import { sleep } from "../../scheduling.ts";
 
 /**
- * Detects databases that were restored from a copy older than the last tombstone GC round. Their rows may
- * have been deleted since, and no tombstone is left to say so.
+ * Detects stale data: databases that were restored from a backup older than the last tombstone GC round.
+ * Their rows may have been deleted since, with no tombstone left to show it.
  *
- * Every database has a GC clock (ports/database.ts). All members have `reached` a round before any of them
- * has `passed` it, and nothing is purged before all have passed it (repair/tombstone-gc.ts). So if this node has
- * not reached a round that a peer has passed, either its data is stale or the peer's clock is wrong. The
- * response depends on the evidence:
+ * Every database records two GC epochs, `reached` and `passed` (ports/database.ts). All members have reached
+ * a round before any of them has passed it, and nothing is purged until all have passed it
+ * (repair/tombstone-gc.ts). If this node has not reached a round that a peer has passed, then either its data
+ * is stale or the peer's epoch is wrong. What happens depends on the evidence:
  *
- * 1. One peer's claim is a *conflict*. The two nodes exchange no rows, and both keep serving.
- * 2. The claim of two witnesses (`Role`) makes this node *obsolete*: it stops serving. So does a claim that
- *    this node's own disk supports. A node that is ahead of a majority of the members stops serving too,
- *    because it is *outvoted*, but it keeps its data.
- * 3. An obsolete data.db is quarantined only when enough of the replicas that will refill it have confirmed
- *    that they reached the round.
+ * 1. A claim by one peer is a *conflict*. The two nodes exchange no rows, and both keep serving.
+ * 2. A claim by two witnesses (`Role`), or one that this node's own disk corroborates, makes this node
+ *    *stale*, and it stops serving. A node that is ahead of a majority of the members is *outvoted*: it also
+ *    stops serving, but keeps its data.
+ * 3. A stale data.db is quarantined only after enough of the replicas that will refill it have confirmed that
+ *    they reached the round.
  *
- * Invariants: no row goes to a peer or comes from it before its clock was received and this node is not
- * behind it. A witness never takes `passed` from a single peer, so one wrong clock does not become two.
+ * Invariants: no row is sent to or accepted from a peer until its epochs have been received and this node is
+ * not behind them. A witness never adopts `passed` from a single peer, so one wrong epoch cannot become two.
  */
+
+
 export interface ObsoleteCopiesDeps extends Runtime {
   readonly store: Pick<IdentityStore, "opened" | "rows" | "reachSeals">;
   readonly ring: KeepersRing;
@@ -42,18 +44,18 @@ export interface ObsoleteCopiesDeps extends Runtime {
   readonly writeQuorum: number;
   readonly recovery: {
     readonly isRecovering: boolean;
-    /** True if this node's own files show that it lost data, whatever its peers claim. */
+    /** Whether this node's own files show that it lost data, regardless of what its peers claim. */
     readonly hasLocalEvidence: boolean;
-    /** True if this node has all data of the partitions that it owns in its current ring. */
+    /** Whether this node has all the data of the partitions that it owns in its current ring. */
     readonly hasOwnCopies: boolean;
   };
-  /** Stops this node in good order. It then starts again without these files. */
+  /** Shuts this node down gracefully, so that it restarts without these files. */
   readonly setCopiesAside: (parts: readonly VolumePart[]) => void;
 }
 
 /**
- * How much a node's clock counts. A witness is a member that serves and has lost no data. Other nodes that
- * serve are unverified, because they may have copied their clock from a single peer.
+ * How much weight a node's GC epochs carry. A witness is a serving member that has lost no data. Other
+ * serving nodes are unverified, because they may have copied their epochs from a single peer.
  */
 type Role = (typeof ROLES)[number];
 const ROLES = ["witness", "unverified", "outvoted", "obsolete"] as const;
@@ -62,7 +64,7 @@ const ROLES = ["witness", "unverified", "outvoted", "obsolete"] as const;
 export interface ClockReport {
   readonly clock: SealClock;
   readonly role: Role;
-  /** True if the sender has not reached a round that the receiver has passed. */
+  /** Whether the sender has not reached a round that the receiver has passed. */
   readonly isBehind: boolean;
 }
 
@@ -72,7 +74,7 @@ const clockReportSchema = Type.Object({
   isBehind: Type.Boolean(),
 });
 
-/** Undefined if the value is malformed or its clock is impossible. */
+/** Returns undefined if the value is malformed or its epochs are impossible. */
 export function parseClockReport(value: unknown): ClockReport | undefined {
   if (!Check(clockReportSchema, value)) return undefined;
   const {
@@ -83,7 +85,9 @@ export function parseClockReport(value: unknown): ClockReport | undefined {
   return passed <= reached ? { clock: { reached, passed }, role, isBehind } : undefined;
 }
 
-/** Asks whether the peer can refill a node whose data missed GC round `round`. `ring` is the caller's digest. */
+/**
+ * Asks whether the peer can refill a node that missed GC round `round`. `ring` is the caller's ring digest.
+ */
 const CONFIRM_REFILL = endpoint(
   "recovery.confirm_refill",
   json(Type.Object({ round: integer(0), ring: Type.String() })),
@@ -96,15 +100,15 @@ const DATABASES: readonly DatabaseName[] = ["data", "hints"];
 
 export class ObsoleteCopies {
   readonly #parts: ObsoleteCopiesDeps;
-  /** The last report of each peer, also of those that have disconnected since. */
+  /** The last report from each peer, including peers that have since disconnected. */
   readonly #reports = new Map<NodeId, ClockReport>();
   readonly #open = new Set<NodeId>();
-  /** What is on stable storage. */
+  /** The epochs that are on stable storage. */
   #clocks: Readonly<Record<DatabaseName, SealClock>>;
-  /** The clock that both databases should have. Obsolete databases do not advance to it. */
+  /** The epochs that both databases should have. Stale databases do not advance to them. */
   #accepted: SealClock;
   #obsolete: readonly DatabaseName[] = [];
-  /** The round that the obsolete databases have missed. */
+  /** The round that the stale databases have missed. */
   #missedRound = 0;
   #isQuarantining = false;
   #isOutvoted = false;
@@ -118,7 +122,7 @@ export class ObsoleteCopies {
     parts.rpc.handle(CONFIRM_REFILL, ({ round, ring }) => ({ isConfirmed: this.#canRefill(round, ring) }));
   }
 
-  /** The clock that this node reports to its peers. */
+  /** The GC epochs that this node reports to its peers. */
   get clock(): SealClock {
     return this.#clocks.data;
   }
@@ -127,7 +131,7 @@ export class ObsoleteCopies {
     return this.#obsolete.length > 0;
   }
 
-  /** True while this node must reject client requests: it is obsolete or outvoted. */
+  /** Whether this node must reject client requests because it is stale or outvoted. */
   get isExcluded(): boolean {
     return this.isObsolete || this.#isOutvoted;
   }
@@ -137,22 +141,22 @@ export class ObsoleteCopies {
     return this.isObsolete ? this.#waitingFor : [];
   }
 
-  /** Members that have passed a round which this node has not reached. */
+  /** Members that have passed a round that this node has not reached. */
   get peersAhead(): readonly NodeId[] {
     return this.#membersWhere(({ clock }) => this.#isBehind(clock));
   }
 
-  /** Witnesses that have not reached a round which this node has passed. */
+  /** Witnesses that have not reached a round that this node has passed. */
   get peersBehind(): readonly NodeId[] {
     return this.#membersWhere(({ role, isBehind }) => role === "witness" && isBehind);
   }
 
-  /** True if rows can go to this peer, and come from it. */
+  /** The stale-data gate: whether rows may be sent to and accepted from this peer. */
   mayExchange(peer: NodeId): boolean {
     return !this.isObsolete && this.#open.has(peer);
   }
 
-  /** `listener` gets each peer when `mayExchange` becomes true for it. */
+  /** Calls `listener` with each peer for which `mayExchange` becomes true. */
   onHeard(listener: (peer: NodeId) => void): void {
     this.#onHeard = listener;
   }
@@ -166,7 +170,7 @@ export class ObsoleteCopies {
     };
   }
 
-  /** Records a peer's report. Undefined stands for an invalid one, which ends all exchange with the peer. */
+  /** Records a peer's report. Undefined stands for an invalid report, which closes the gate for that peer. */
   heard(peer: NodeId, report: ClockReport | undefined): void {
     if (report === undefined) {
       this.#reports.delete(peer);
@@ -175,7 +179,7 @@ export class ObsoleteCopies {
     }
     const wasBehind = this.reportTo(peer).isBehind;
     this.#reports.set(peer, report);
-    // Nearly all reports agree with this node. They must not cost a pass over all peers.
+    // Nearly all reports agree with this node, and must not cost a pass over all peers.
     if (!this.isExcluded && !report.isBehind && this.#hasStored(report.clock)) return this.#updateGate(peer);
     this.evaluate();
     const { passed } = report.clock;
@@ -183,10 +187,11 @@ export class ObsoleteCopies {
       this.#parts.observer.event({ kind: "gc_clock_conflict", peerId: peer, ...this.clock, passed });
   }
 
-  /** Applies the rules to the current reports. Call it once the ring is loaded, and whenever it changes. */
+  /** Applies the rules to the current reports. Call once the ring is loaded and whenever it changes. */
   evaluate(): void {
     this.#acceptCorroborated();
-    // A single claim is not accepted for good while it condemns rows: a witness may still contradict it.
+    // A single claim that makes rows stale is not adopted permanently, because a witness may still contradict
+    // it.
     const claim = this.#trustedSingleClaim();
     if (claim > this.#accepted.passed && this.#databasesBehind(claim).length === 0) this.#acceptPassed(claim);
     const { hasLocalEvidence } = this.#parts.recovery;
@@ -199,8 +204,9 @@ export class ObsoleteCopies {
   }
 
   /**
-   * For a GC round: advances the clocks of both databases, and returns the round that was reached before.
-   * Undefined if the write failed, this node is obsolete, or it is to pass a round that it has not reached.
+   * Advances the GC epochs of both databases for a GC round, and returns the round reached before. Returns
+   * undefined if the write failed, this node is stale, or it is asked to pass a round that it has not
+   * reached.
    */
   async stamp(clock: SealClock): Promise<number | undefined> {
     const { reached } = this.#accepted;
@@ -209,8 +215,8 @@ export class ObsoleteCopies {
   }
 
   /**
-   * An administrator accepts this node's data, whatever was deleted since: the clock advances so that no peer
-   * is ahead of it. Idempotent. Returns false if the write failed.
+   * Accepts this node's data on an administrator's request, regardless of what was deleted since, by
+   * advancing its epoch until no peer is ahead. Idempotent. Returns false if the write failed.
    */
   async keep(): Promise<boolean> {
     const claims = [...this.#reports.values()].map(({ clock }) => clock.passed);
@@ -258,7 +264,9 @@ export class ObsoleteCopies {
     return [...this.#reports.values()].filter(({ role }) => role === "witness").map(({ clock }) => clock);
   }
 
-  /** Follows the witnesses. Rounds do not stamp non-members, and a member may have missed a stamp. */
+  /**
+   * Follows the witnesses, because rounds do not advance non-members and a member may have missed an update.
+   */
   #acceptCorroborated(): void {
     const clocks = this.#witnessClocks().filter((clock) => isLater(clock, this.#accepted));
     const [, second = 0] = clocks.map(({ passed }) => passed).sort((a, b) => b - a);
@@ -271,7 +279,7 @@ export class ObsoleteCopies {
 
   /**
    * The latest round that one peer has passed and no witness has missed, or 0. Only a node that is joining or
-   * knows of its own loss relies on it: it must take rows even if it reaches a single peer.
+   * knows of its own loss relies on it, because it must accept rows even if it can reach only one peer.
    */
   #trustedSingleClaim(): number {
     if (!this.#parts.recovery.hasLocalEvidence && this.#standing() !== "joining") return 0;
@@ -284,7 +292,7 @@ export class ObsoleteCopies {
     const hadReached = this.#accepted.reached >= round;
     this.#accepted = laterSeals(this.#accepted, { reached: round, passed: round });
     if (hadReached) return;
-    // These peers do not know yet that they are now behind this node. Their next report will say so.
+    // These peers do not know yet that they are now behind this node. Their next report will reflect it.
     for (const [peer, report] of this.#reports)
       if (report.clock.reached < round) {
         this.#reports.delete(peer);
@@ -296,7 +304,7 @@ export class ObsoleteCopies {
     return passed > this.#accepted.reached;
   }
 
-  /** A database without rows has nothing stale. */
+  /** A database without rows cannot be stale. */
   #databasesBehind(round: number): DatabaseName[] {
     const rows = this.#parts.store.rows();
     return DATABASES.filter((name) => rows[name] > 0 && this.#clocks[name].reached < round);
@@ -320,7 +328,7 @@ export class ObsoleteCopies {
     }
   }
 
-  /** Resolves to true when the clock is on stable storage. */
+  /** Resolves to true once the epochs are on stable storage. */
   async #reach(clock: SealClock): Promise<boolean> {
     const { ok } = await this.#parts.store.reachSeals(clock);
     if (!ok) return false;
@@ -346,7 +354,7 @@ export class ObsoleteCopies {
     while (this.#obsolete.includes("data") && !(await this.#isRefillConfirmed()))
       await sleep(CONFIRM_RETRY_MS, timers);
     this.#isQuarantining = false;
-    // Most likely the whole volume was restored. Then the ring store has forgotten what it promised.
+    // Most likely the entire volume was restored, so the ring store has lost its Paxos promises too.
     const ring = this.#obsolete.includes("data") ? (["ring"] as const) : [];
     if (this.isObsolete) setCopiesAside([...this.#obsolete, ...ring]);
   }
@@ -372,7 +380,7 @@ export class ObsoleteCopies {
     await Promise.all([...new Set(replicaSets.flat())].map(ask));
     const missing = replicaSets.flatMap((others) => {
       const unconfirmed = others.filter((owner) => !confirmed.has(owner));
-      // N - W + 1 other replicas include one copy of every write that W replicas acknowledged.
+      // Any N − W + 1 other replicas include a copy of every write that W replicas acknowledged.
       const needed = Math.min(others.length, Math.max(1, others.length + 2 - writeQuorum));
       return others.length - unconfirmed.length < needed ? unconfirmed : [];
     });

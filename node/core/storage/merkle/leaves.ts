@@ -2,10 +2,11 @@ import type { TreeBlock } from "../../ports/database.ts";
 import { LEAF_BITS, LEAF_COUNT } from "../../ports/replica-store.ts";
 
 /**
- * The geometry of the Merkle tree. A leaf is the range of all positions with the same top 18 bits. A block is
- * 1,024 consecutive leaves, which is one partition of the default ring.
+ * The layout of the Merkle tree, and the packed formats of its leaves and their changes. A leaf covers all
+ * positions with the same top 18 bits, and a block is 1,024 consecutive leaves, which is one partition of the
+ * default ring.
  *
- * Both are contiguous ranges in the index on positions. They do not depend on the number of partitions.
+ * Both are contiguous ranges of the position index, and independent of the number of partitions.
  */
 export const BLOCK_COUNT = 256;
 export const LEAVES_PER_BLOCK = LEAF_COUNT / BLOCK_COUNT;
@@ -22,15 +23,15 @@ export function blockOf(leaf: number): number {
 }
 
 /**
- * Bytes that sort after every position before the leaf, and before every position in it. For LEAF_COUNT they
- * sort after all positions.
+ * Returns a bound that sorts after all positions of earlier leaves and before all positions of this one. For
+ * LEAF_COUNT, it sorts after every position.
  */
 export function boundOf(leaf: number): Uint8Array {
   if (leaf >= LEAF_COUNT) return new Uint8Array(HASH_BYTES + 1).fill(0xff);
   return Uint8Array.of(leaf >> 10, (leaf >> 2) & 0xff, (leaf & 3) << 6);
 }
 
-/** target ^= source, 16 bytes each. */
+/** XORs 16 bytes of `source` into `target`. */
 export function xorHash(target: Uint8Array, at: number, source: Uint8Array, from = 0): void {
   for (let i = 0; i < HASH_BYTES; i++) target[at + i]! ^= source[from + i]!;
 }
@@ -41,12 +42,11 @@ function isZeroHash(bytes: Uint8Array, at = 0): boolean {
 }
 
 /**
- * One block of leaves in the form in which it is stored: all hashes, then the number of rows of each leaf (4
- * bytes, signed). It always takes 20 KiB. So a fold changes only the leaves concerned, and the database
- * overwrites the block in place.
+ * The stored form of a block is all leaf hashes, followed by each leaf's row count as a signed 32-bit
+ * integer. It is always 20 KiB, so a fold modifies only the affected leaves and the database overwrites the
+ * block in place.
  *
- * Any bytes can be read as a block. If a bad disk changed them, some hash is wrong. The check against the
- * rows finds and repairs it.
+ * Any bytes parse as a block. Disk corruption just yields a wrong hash, which the scrub finds and repairs.
  */
 const KEYS_AT = LEAVES_PER_BLOCK * HASH_BYTES;
 const KEYS_BYTES = 4;
@@ -58,7 +58,7 @@ export class LeafBlock {
   readonly #leaves: Uint8Array;
   #keys: number;
 
-  /** Uses the bytes of `stored` without a copy, and changes them. */
+  /** Modifies the bytes of `stored` in place, without copying them. */
   constructor(block: number, stored: TreeBlock | undefined) {
     this.block = block;
     this.#root = sized(stored?.root, HASH_BYTES);
@@ -82,12 +82,12 @@ export class LeafBlock {
     return readInt(this.#leaves, KEYS_AT + (leaf % LEAVES_PER_BLOCK) * KEYS_BYTES);
   }
 
-  /** True if the hash is that of an empty leaf. It creates no view. */
+  /** Whether the leaf's hash is that of an empty leaf. Unlike `hashOf`, it does not allocate. */
   isZero(leaf: number): boolean {
     return isZeroHash(this.#leaves, (leaf % LEAVES_PER_BLOCK) * HASH_BYTES);
   }
 
-  /** The leaves that have a hash or count rows, ascending. In a small store, these are few. */
+  /** The leaves with a non-zero hash or row count, in ascending order. A small store has few of them. */
   occupiedLeaves(): number[] {
     const words = new DataView(this.#leaves.buffer, this.#leaves.byteOffset, BLOCK_BYTES);
     const occupied: number[] = [];
@@ -101,20 +101,23 @@ export class LeafBlock {
     return occupied;
   }
 
-  /** A view: later changes show in it. */
+  /** Returns a view, which reflects later changes. */
   hashOf(leaf: number): Uint8Array {
     const at = (leaf % LEAVES_PER_BLOCK) * HASH_BYTES;
     return this.#leaves.subarray(at, at + HASH_BYTES);
   }
 
-  /** The block as it is stored, with all lists of changes up to `through`. It shares its bytes with this. */
+  /**
+   * Returns the stored form, which includes all change lists up to `appliedSeq` and shares this block's
+   * bytes.
+   */
   stored(through: number): TreeBlock {
     return { block: this.block, through, keys: this.#keys, root: this.#root, leaves: this.#leaves };
   }
 
-  /** Computes root and number of rows again from the leaves. True if they were right before. */
+  /** Recomputes the root and the row count from the leaves. Returns whether they were already correct. */
   sumAgain(): boolean {
-    // Not slice(): SQLite returns a Buffer, whose slice is not a copy.
+    // SQLite returns a Buffer, whose slice() would not copy.
     const before = { root: new Uint8Array(this.#root), keys: this.#keys };
     this.#root.fill(0);
     this.#keys = 0;
@@ -141,12 +144,12 @@ function sized(bytes: Uint8Array | undefined, length: number): Uint8Array {
 }
 
 /**
- * A packed list of leaf changes. Each change is: leaf (4 bytes) · added rows (4, signed) · hash to XOR in
- * (16).
+ * A packed list of leaf changes, each encoded as: leaf (4 bytes) · row count delta (4, signed) · hash to XOR
+ * in (16).
  *
- * The changes of one leaf add up in any order. So lists can be split, joined and replayed freely. A list
- * grows in place: a put adds one change and creates no object. Any bytes can be read as changes. An
- * incomplete one at the end is ignored.
+ * Changes commute, so lists can be split, concatenated and applied in any order. A list grows in place, so a
+ * put appends a change without allocating an object. Any bytes parse as a list, and an incomplete trailing
+ * change is ignored.
  */
 export class LeafChanges {
   #bytes: Uint8Array;
@@ -169,18 +172,21 @@ export class LeafChanges {
     return readInt(this.#bytes, index * CHANGE_BYTES + 4);
   }
 
-  /** True if one of the changes belongs to this block. */
+  /** Whether any of the changes belongs to this block. */
   concern(block: number): boolean {
     for (let i = 0; i < this.count; i++) if (blockOf(this.leafAt(i)) === block) return true;
     return false;
   }
 
-  /** target ^= the hash. */
+  /** XORs the hash of the change at `index` into `target`. */
   xorInto(target: Uint8Array, at: number, index: number): void {
     xorHash(target, at, this.#bytes, index * CHANGE_BYTES + HASH_AT);
   }
 
-  /** The digest of the row at `position` changed from `before` to `after`. Undefined stands for no row. */
+  /**
+   * Records that the digest of the row at `position` changed from `before` to `after`. Undefined means no
+   * row.
+   */
   replaced(position: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | undefined): void {
     const at = this.#next(leafOf(position), Number(after !== undefined) - Number(before !== undefined));
     this.#bytes.fill(0, at, at + HASH_BYTES);
@@ -209,7 +215,8 @@ export class LeafChanges {
   }
 
   /**
-   * Writes everything except the hash. Returns the offset for the hash in `#bytes`, which may be a new array.
+   * Appends a change without its hash, and returns the hash's offset in `#bytes`, which may have been
+   * reallocated.
    */
   #next(leaf: number, keys: number): number {
     if (this.#length + CHANGE_BYTES > this.#bytes.length) {
@@ -225,18 +232,21 @@ export class LeafChanges {
   }
 }
 
-/** Changes that wait to be folded into their blocks, grouped by block. */
+/** Changes that have not been folded into their blocks yet, grouped by block. */
 export class WaitingChanges {
   readonly #byBlock = new Map<number, LeafChanges>();
 
-  /** Adds the changes from index `first` on. */
+  /** Adds the changes from index `first` onward. */
   take(changes: LeafChanges, first: number): void {
     for (let i = first; i < changes.count; i++) {
       this.#ofOrNew(blockOf(changes.leafAt(i))).copyFrom(changes, i);
     }
   }
 
-  /** The same without the changes that their block already has: it has all lists up to `through[block]`. */
+  /**
+   * Adds the changes of list `seq`, except for blocks that have already applied it according to
+   * `appliedSeqs`.
+   */
   takeLater(changes: LeafChanges, seq: number, through: readonly number[]): void {
     for (let i = 0; i < changes.count; i++) {
       const block = blockOf(changes.leafAt(i));
@@ -266,7 +276,7 @@ function writeInt(bytes: Uint8Array, at: number, value: number): void {
   bytes[at + 3] = value;
 }
 
-/** Signed. */
+/** Reads a signed big-endian 32-bit integer. */
 function readInt(bytes: Uint8Array, at: number): number {
   return (bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!;
 }

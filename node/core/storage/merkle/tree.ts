@@ -18,17 +18,33 @@ import {
 } from "./leaves.ts";
 
 /**
- * The tree as one read transaction sees it: blocks, and the changes that wait for them (tree.ts).
+ * The Merkle tree of data.db (Dynamo §4.7), which is updated in the same transactions as the rows.
  *
- * With up to 256 partitions, their roots are sums of block roots, and no leaf is read. With more partitions,
- * the roots are computed from the leaves.
+ * A put changes one of 2^18 leaves, so updating leaves in place would dirty an extra 4 KiB page for almost
+ * every put. Instead, each transaction appends its changes to the open change list, which rewrites the same
+ * page every time. After CHANGES_PER_FOLD changes the list is closed, and the next block in round-robin order
+ * folds in all its pending changes.
+ *
+ * Invariant at every commit: a leaf's value is what its block stores, plus its changes in all lists numbered
+ * above the block's `appliedSeq`.
+ *
+ * Closing list v folds block v mod 256. After 256 folds every block has applied a given list, which is then
+ * deleted, so the lists never hold more than about 256 × CHANGES_PER_FOLD changes in total.
+ */
+
+
+/**
+ * Reads the tree within one read transaction, by combining the blocks with their pending changes.
+ *
+ * With up to 256 partitions, partition roots are the XOR of block roots and no leaves are read. With more,
+ * they are computed from the leaves.
  */
 export class TreeReader {
   readonly #tree: TreeTables;
   readonly #heads: readonly TreeBlockHead[];
-  /** For each block, the number of the last list that it contains. */
+  /** For each block, the sequence number of the last list that it has applied. */
   readonly #through = new Array<number>(BLOCK_COUNT).fill(0);
-  /** Not grouped by block as in the writer: most questions are about one block, and come once. */
+  /** Unlike in the writer, these are not grouped by block, because most queries read a single block once. */
   readonly #lists: readonly { readonly seq: number; readonly changes: LeafChanges }[];
 
   constructor(tree: TreeTables) {
@@ -38,7 +54,7 @@ export class TreeReader {
     this.#lists = tree.changes(0).map(({ seq, changes }) => ({ seq, changes: new LeafChanges(changes) }));
   }
 
-  /** `partitions`: a power of two up to LEAF_COUNT. */
+  /** `partitions` must be a power of two, at most LEAF_COUNT. */
   partitions(partitions: number): PartitionSummary[] {
     const summaries = Array.from({ length: partitions }, () => ({
       root: new Uint8Array(HASH_BYTES),
@@ -51,7 +67,7 @@ export class TreeReader {
     return summaries;
   }
 
-  /** Leaves of the range whose hash is not zero, ascending. */
+  /** Returns the leaves in the range that have a non-zero hash, in ascending order. */
   leaves({ first, count }: LeafRange): LeafHash[] {
     const found: LeafHash[] = [];
     const end = Math.min(first + count, LEAF_COUNT);
@@ -66,7 +82,7 @@ export class TreeReader {
     return found;
   }
 
-  /** Finds blocks in the range whose root is not the sum of their leaves. Returns the last leaf of each. */
+  /** Returns the last leaf of each block in the range whose root does not match its leaves. */
   rootsWrong({ first, count }: LeafRange): number[] {
     const wrong: number[] = [];
     const end = Math.min(first + count, LEAF_COUNT);
@@ -83,13 +99,13 @@ export class TreeReader {
     return leaves;
   }
 
-  /** Blocks that have a non-empty leaf, or had one lately. Ascending. */
+  /** The blocks that have or recently had a non-empty leaf, in ascending order. */
   occupiedBlocks(): number[] {
     const occupied = new Set(this.#heads.map(({ block }) => block));
     for (const { changes } of this.#lists) {
       for (let i = 0; i < changes.count; i++) occupied.add(blockOf(changes.leafAt(i)));
     }
-    // A damaged table can name any block.
+    // A corrupt table can contain any block number.
     return [...occupied]
       .filter((block) => Number.isInteger(block) && block >= 0 && block < BLOCK_COUNT)
       .sort((a, b) => a - b);
@@ -137,28 +153,17 @@ interface Summary {
   keys: number;
 }
 
-/**
- * The Merkle tree of data.db (Dynamo §4.7). It is written in the same transactions as the rows.
- *
- * A put changes one of 2^18 leaves. If leaves were written in place, nearly every put would dirty one more
- * page of 4 KiB. So each transaction appends its changes to one open list, which is the same page again and
- * again. After CHANGES_PER_FOLD changes the list is closed. Then one block takes in all changes that wait for
- * it. The blocks take turns.
- *
- * Invariant at every commit: a leaf is what its block says, plus all its changes in lists with a number above
- * the block's `through`.
- *
- * Lists are numbered by turns, and turn v folds block v mod 256. After 256 turns all blocks have a list, and
- * it is dropped. So all lists together always have at most some 256 × CHANGES_PER_FOLD changes.
- */
 const CHANGES_PER_FOLD = 128;
 
 interface State {
   readonly open: LeafChanges;
   openSeq: number;
-  /** Numbers of the lists on the disk, ascending; the open one is the last, if it was written. */
+  /**
+   * The sequence numbers of the lists on disk, ascending. The open list is the last, once it has been
+   * written.
+   */
   readonly seqs: number[];
-  /** Changes in all lists that are not in their blocks yet. */
+  /** The changes from all lists that have not been folded into their blocks yet. */
   readonly waiting: WaitingChanges;
 }
 
@@ -167,9 +172,9 @@ export class TreeWriter {
   readonly #changesPerFold: number;
   readonly #doubtful = new Set<number>();
   readonly #doubtfulBlocks = new Set<number>();
-  /** Number of changes of the open list that are in `waiting`. The commit brings them to the disk. */
+  /** How many changes of the open list are already in `pending`. They reach the disk with the commit. */
   #flushed = 0;
-  /** Undefined before the first transaction, and after one that failed. */
+  /** Undefined before the first transaction and after a failed one. */
   #state: State | undefined;
 
   constructor(database: Database, changesPerFold = CHANGES_PER_FOLD) {
@@ -177,28 +182,28 @@ export class TreeWriter {
     this.#changesPerFold = changesPerFold;
   }
 
-  /** To be called in the transaction, before its first change. */
+  /** Call this in each transaction, before its first change. */
   begin(): void {
     this.#state ??= this.#load();
   }
 
-  /** A row was written or removed; undefined stands for no row. */
+  /** Records that a row was written or deleted. Undefined means no row. */
   replaced(position: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | undefined): void {
     this.#state!.open.replaced(position, before, after);
   }
 
-  /** The leaf's hash may not match its rows. Before the commit it is computed again from them. */
+  /** Marks a leaf whose hash may not match its rows, so that it is recomputed before the commit. */
   doubt(leaf: number): void {
     this.#doubtful.add(leaf);
   }
 
-  /** Like `doubt`, but the root of its block may be wrong too. So the block is also written again. */
+  /** Like `invalidate`, but also recomputes and rewrites the root of the leaf's block. */
   rebuild(leaf: number): void {
     this.#doubtful.add(leaf);
     this.#doubtfulBlocks.add(blockOf(leaf));
   }
 
-  /** Writes the changes. To be called in the transaction, after its last change. */
+  /** Writes the changes. Call this in each transaction, after its last change. */
   flush(): void {
     const state = this.#state!;
     if (state.open.count === this.#flushed && this.#doubtful.size === 0) return;
@@ -212,7 +217,10 @@ export class TreeWriter {
     if (Math.max(turns, minTurns) > 0) this.#close(state, Math.max(turns, minTurns));
   }
 
-  /** The transaction failed. Its changes are void, and what it read from the disk may no longer be there. */
+  /**
+   * Discards the changes of a failed transaction, along with the cached state, which may no longer match the
+   * disk.
+   */
   forget(): void {
     this.#doubtful.clear();
     this.#doubtfulBlocks.clear();
@@ -229,7 +237,8 @@ export class TreeWriter {
     for (const { seq, changes } of lists) waiting.takeLater(changes, seq, through);
     const seqs = lists.map(({ seq }) => seq);
     const last = lists.at(-1);
-    // If a block contains a list, the list is closed. Further changes in it would never reach that block.
+    // A list that any block has applied is closed, because further changes in it would never reach that
+    // block.
     const closed = Math.max(...through);
     if (last !== undefined && last.seq > closed) {
       this.#flushed = last.changes.count;
@@ -263,7 +272,7 @@ export class TreeWriter {
   #fold(block: number, { waiting }: State, through: number): void {
     const changes = waiting.of(block);
     const isDoubtful = this.#doubtfulBlocks.has(block);
-    // The block may stay at its old `through`: the lists in between have no change for it.
+    // The block can keep its old `appliedSeq`, because the lists since then contain no change for it.
     if (!isDoubtful && (changes === undefined || changes.count === 0)) return;
     const leaves = new LeafBlock(block, this.#database.tree.block(block));
     if (changes !== undefined) leaves.apply(changes);
@@ -279,7 +288,7 @@ export class TreeWriter {
     this.#take(state);
   }
 
-  /** Adds the change that makes the leaf match its rows. */
+  /** Appends the change that makes the leaf match its rows. */
   #correct(leaf: number, { open, waiting }: State): void {
     const block = blockOf(leaf);
     const leaves = new LeafBlock(block, this.#database.tree.block(block));
@@ -294,7 +303,7 @@ export class TreeWriter {
 
 const ROWS_PER_READ = 1_024;
 
-/** The correct leaf: XOR of the digests of its rows, and their number. */
+/** Computes a leaf from its rows: their number and the XOR of their digests. */
 function leafOfRows(database: Database, leaf: number): { keys: number; hash: Uint8Array } {
   const hash = new Uint8Array(HASH_BYTES);
   const before = boundOf(leaf + 1);

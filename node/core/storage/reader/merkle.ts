@@ -26,8 +26,8 @@ type MerkleQuestion = Exclude<ReaderQuestion, { kind: "gets" | "hints" | "page" 
 type MerkleAnswer = BulkAnswers[MerkleQuestion["kind"]];
 
 /**
- * Answers one question of anti-entropy or of a seal round. Call it in a transaction,
- * so that the answer about the tree matches the answer about the rows.
+ * Serves one request from anti-entropy, the scrub or tombstone GC. Must be called in a transaction, so that
+ * the tree and the rows are read from the same snapshot.
  */
 export function answerMerkle(question: MerkleQuestion, data: Database, hash: Digester): MerkleAnswer {
   switch (question.kind) {
@@ -55,7 +55,7 @@ function readLeaves(range: LeafRange, data: Database): LeavesRead {
 
 function readRoots(partitions: number, data: Database): RootsRead {
   const summaries = new TreeReader(data.tree).partitions(partitions);
-  // A damaged tree can count less than no key.
+  // A corrupt tree can have a negative key count.
   const sound = summaries.map(({ root, keys }) => ({ root, keys: Math.max(0, keys) }));
   return { status: "read", partitions: sound };
 }
@@ -65,7 +65,7 @@ function readRows({ leaves, after, maxRows }: LeafRowsQuery, data: Database): Le
   for (const { first, end } of rangesOf(leaves)) {
     const start = boundOf(first);
     const from = after !== undefined && compareBytes(after, start) > 0 ? after : start;
-    // Reads one row more than wanted, to learn whether more rows follow.
+    // Read one extra row to find out whether more follow.
     rows.push(...data.digests(from, boundOf(end), maxRows + 1 - rows.length));
     if (rows.length <= maxRows) continue;
     rows.length = maxRows;
@@ -74,7 +74,7 @@ function readRows({ leaves, after, maxRows }: LeafRowsQuery, data: Database): Le
   return { status: "read", rows, next: undefined };
 }
 
-/** Neighbouring leaves as one range each; `end` is exclusive. */
+/** Coalesces adjacent leaves into ranges with an exclusive `end`. */
 function rangesOf(leaves: readonly number[]): { first: number; end: number }[] {
   const ranges: { first: number; end: number }[] = [];
   for (const leaf of leaves) {
@@ -105,10 +105,10 @@ function readRecords({ positions, maxBytes }: RecordsQuery, data: Database, hash
   return { status: "read", rows, positionsRead, corrupt };
 }
 
-/** A step ends with the row that exceeds this. */
+/** A batch ends with the row that exceeds this size. */
 const BYTES_PER_STEP = 4 * 1024 * 1024;
 
-/** The sound rows of a range that are listed for seal rounds. The scrub takes care of the damaged ones. */
+/** Reads the GC candidates in a range. Corrupt rows are skipped and left to the scrub. */
 function readSealableRows(
   { after, before, maxRows, overMs }: SealableQuery,
   data: Database,

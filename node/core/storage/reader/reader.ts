@@ -26,10 +26,9 @@ import { hasSoundDigest, isMarker, keyOfRecord, owedRecord, sameKey } from "../r
 import { answerMerkle } from "./merkle.ts";
 
 /**
- * The engine of a reader thread. It answers queries from committed data only. Each message is one short read
- * transaction, so that no read delays a checkpoint. Every row is checked before it is sent (rows.ts). A key
- * may be in both databases: as this node's own copy, and as a copy for other owners. Then the answer is their
- * merge.
+ * The engine of a reader thread, which serves queries from committed data. Each message is one short read
+ * transaction, so that reads do not delay checkpoints. Every row is verified before it is returned (rows.ts).
+ * If a key is in both databases, as this node's own replica and as a hint, the two records are merged.
  */
 interface ReplicaReaderDeps {
   readonly data: Database;
@@ -40,8 +39,8 @@ interface ReplicaReaderDeps {
 }
 
 /**
- * Limit for the records that are read for one message, even if only their digests are sent. Queries that then
- * have no answer are asked again. A single record may be larger.
+ * Limits the size of the records read for one message, even if only their digests are returned. The queue
+ * resends the remaining queries. A single record may exceed the limit.
  */
 const MAX_MESSAGE_BYTES = 1024 * 1024;
 
@@ -115,7 +114,8 @@ export class ReplicaReader {
     if (own === "corrupt") this.#dataRowsCorrupt += 1;
     if (kept === "corrupt") this.#hintRowsCorrupt += 1;
     if (own === "collision" || kept === "collision") return { status: "failed", message: COLLISION };
-    // A damaged hint does not affect this node's own copy. A hint cannot replace a damaged own copy.
+    // A corrupt hint does not affect this node's own replica, but a hint cannot substitute for a corrupt
+    // replica.
     if (own === "corrupt" || (own === "absent" && kept === "corrupt")) return { status: "corrupt" };
     if (own === "absent" && kept === "absent") return { status: "not_found" };
     if (own === "absent") return this.#foundKept(kept as StoredRow, query);
@@ -131,7 +131,10 @@ export class ReplicaReader {
     return unlessMalformed(() => (sameKey(keyOfRecord(row.record), query) ? row : "collision")) ?? "corrupt";
   }
 
-  /** Without what the hint carries: it would differ from the owners' copies, and each get would repair it. */
+  /**
+   * Strips the hint's superseded attempts, or its digest would differ from the owners' and every get would
+   * repair it.
+   */
   #foundKept(kept: StoredRow, query: ReplicaQuery): ReplicaRead {
     const decoded = unlessMalformed(() => decodeRecord(kept.record));
     if (decoded === undefined) return { status: "corrupt" };
@@ -149,7 +152,7 @@ export class ReplicaReader {
   }
 }
 
-/** Runs `read` on a snapshot of each database. A failure of the disk becomes the result. */
+/** Runs `read` on a snapshot of each database, and returns a database error as a value. */
 function inTransaction<T>(databases: readonly Database[], read: () => T): T | ReadError {
   try {
     for (const database of databases) database.begin();
@@ -163,7 +166,7 @@ function inTransaction<T>(databases: readonly Database[], read: () => T): T | Re
   }
 }
 
-/** False if the database is empty, which saves a lookup for each query. True if the file is damaged. */
+/** False if the database is empty, which saves a lookup per query. True if the file is corrupt. */
 function mayHoldRows(database: Database): boolean {
   try {
     return database.scan(undefined, 1).length > 0;
@@ -178,18 +181,18 @@ function found({ record, digest, hintFor }: StoredRow, { want }: ReplicaQuery): 
 }
 
 /**
- * Reads one bounded batch of hints for one owner, in one short transaction. Two kinds of hints cannot be
- * delivered. They are left out and listed in `rotten`, so that the hints behind them do not wait:
+ * Reads one bounded batch of hints for an owner. Two kinds of hint cannot be delivered, and are listed in
+ * `corruptHints` instead so that they do not block the hints after them:
  *
- * - a row that failed its check;
- * - a position that the index names, but that has no row. One of the two indexes is damaged, and the row may
- *   be where no lookup finds it.
+ * - a row that fails verification;
+ * - an indexed position without a row, which means that one of the two indexes is corrupt and the row may be
+ *   unreachable by lookup.
  *
- * A marker whose record is lost is in the batch without a record, so that the loss is logged.
+ * A hint marker whose record is missing is returned without a record, so that the loss is logged.
  */
 export function readHints({ owner, after, limits }: HintQuery, tables: Tables, hash: Digester): HintBatch {
   const positions = positionsFor({ owner, after, limits }, tables.hints);
-  // The writer rebuilds the index if it finds no row at the reported position. At `after` there may be a row.
+  // The writer rebuilds the index only if there is no row at the reported position, and `after` may have one.
   if (positions === "damaged") {
     const rotten = [{ position: FIRST_PLACE, database: "hints" }] as const;
     return { status: "read", hints: [], rotten, next: undefined };
@@ -200,7 +203,7 @@ export function readHints({ owner, after, limits }: HintQuery, tables: Tables, h
   let bytes = 0;
   for (const [i, position] of positions.entries()) {
     const row = tables.hints.read(position);
-    // The index says that this hint is for the owner. If the row does not, one of the two is damaged.
+    // The index lists this hint for the owner. If the row does not, one of the two is corrupt.
     const owed = row?.hintFor.includes(owner)
       ? owedRecord(row, tables.data.read(position), hash)
       : ({ state: "corrupt", database: "hints" } as const);
@@ -234,9 +237,9 @@ const MAX_BYTES = 1024 * 1024;
 const POSITIONS_PER_READ = 256;
 
 /**
- * Reads one part of a scan, in the order of positions. What this node keeps for others is merged in, as in a
- * get. The time is bounded too, because gets may wait for this thread. At least one row is read, so every
- * scan comes to its end.
+ * Reads part of a scan in position order, merging in hints as a get does. The time is bounded as well as the
+ * size, because gets may be waiting for this thread. It always reads at least one row, so every scan makes
+ * progress.
  */
 export function readPage(
   query: PageQuery,
@@ -273,7 +276,7 @@ interface Place {
   readonly isInHints: boolean;
 }
 
-/** The positions of both databases, each of them once. */
+/** Yields the union of the positions in both databases, in order. */
 function* placesOf(range: PageRange, { data, hints }: Tables): Generator<Place, void, undefined> {
   const kept = positionsIn(hints, range);
   let hint = kept.next();
@@ -291,7 +294,7 @@ function* positionsIn(
   database: Database,
   { after, through }: PageRange,
 ): Generator<Uint8Array, void, undefined> {
-  // A longer string comes after its prefix.
+  // Appending a byte turns the inclusive bound into an exclusive one.
   const before = new Uint8Array(through.length + 1);
   before.set(through);
   for (let from = after; ;) {
@@ -302,7 +305,7 @@ function* positionsIn(
   }
 }
 
-/** Undefined if there is no record, or one that the scan does not look for. */
+/** Returns undefined if there is no record or it does not match the query. */
 function rowAt(
   { position, isInHints }: Place,
   query: PageQuery,
@@ -312,7 +315,7 @@ function rowAt(
   const hint = isInHints ? hints.read(position) : undefined;
   try {
     const kept = hint === undefined || isMarker(hint) ? undefined : owedRecord(hint, own, hash);
-    // A damaged hint does not affect this node's own copy.
+    // A corrupt hint does not affect this node's own replica.
     const copy = kept?.state === "record" ? kept : own;
     if (copy === undefined) return kept === undefined ? undefined : "corrupt";
     const { bucket, key } = keyOfRecord(copy.record);

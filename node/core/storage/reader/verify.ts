@@ -12,12 +12,12 @@ import { isAstray, placeOf } from "../writer/batch.ts";
 import { minutesOf } from "../writer/gc.ts";
 
 /**
- * One step of the slow check of everything. It compares rows with their digests, leaves with their rows, and
- * blocks with their leaves. So it finds damaged rows that no request reads. It also finds lost rows, because
- * their leaf still includes them. And it compares the rows with the lists of due rows.
+ * Performs one step of the scrub. It verifies rows against their digests, leaves against their rows, blocks
+ * against their leaves, and the expiry index against the rows. That finds corrupt rows that no request reads,
+ * and also lost rows, because their leaf still includes them.
  *
- * A leaf belongs to the step that passes its end. So every leaf is checked once in each pass, whatever the
- * length of the steps.
+ * A leaf is verified by the step that passes its end, so each pass verifies every leaf once regardless of
+ * step size.
  */
 export function verifyRows({ after, maxRows }: VerifyQuery, data: Database, hash: Digester): VerifyRead {
   const from = after ?? boundOf(0);
@@ -39,7 +39,7 @@ export function verifyRows({ after, maxRows }: VerifyQuery, data: Database, hash
   return { status: "read", rowsChecked, corrupt, leavesWrong, mislisted, next };
 }
 
-/** A step ends with the row that exceeds this. */
+/** A step ends with the row that exceeds this size. */
 const BYTES_PER_STEP = 4 * 1024 * 1024;
 const ROWS_PER_READ = 1_024;
 
@@ -64,7 +64,8 @@ function checkRecords(
     const isSound = hasSoundDigest(row, hash);
     if (isAstray(row, data, hash)) {
       misplaced.push(leafOf(position));
-      // Co-owners have this key at its own position. A row there means that the key was written again.
+      // Peer replicas have this key at its correct position. If there is a local row too, it has been
+      // rewritten.
       const place = placeOf(row, hash);
       if (!isSound && data.read(place) === undefined) corrupt.push(place);
     } else if (isSound) due.sound(row);
@@ -73,7 +74,7 @@ function checkRecords(
   return { rowsChecked, corrupt, misplaced };
 }
 
-/** The rows of the leaf that earlier steps have already checked. */
+/** The rows of the leaf that earlier steps have already verified. */
 function rowsUpTo(last: Uint8Array, leaf: number, data: Database): RowDigest[] {
   const passed: RowDigest[] = [];
   for (let after = boundOf(leaf); ;) {
@@ -87,7 +88,7 @@ function rowsUpTo(last: Uint8Array, leaf: number, data: Database): RowDigest[] {
   }
 }
 
-/** Leaves from `first` to `end`; `end` is exclusive. */
+/** The leaves that a step has passed, from `first` up to but excluding `end`. */
 interface Passed {
   readonly first: number;
   readonly end: number;
@@ -95,8 +96,8 @@ interface Passed {
 }
 
 /**
- * Passed leaves whose hash or number of keys does not match their rows. The last leaf of a block is also
- * wrong if the block's root does not match its leaves.
+ * Returns the passed leaves whose hash or key count does not match their rows. The last leaf of a block is
+ * also reported if the block's root does not match its leaves.
  */
 function wrongLeaves(rows: readonly RowDigest[], { first, end, tree }: Passed): number[] {
   const sums = sumsByBlock(rows);
@@ -118,7 +119,7 @@ interface LeafSum {
   keys: number;
 }
 
-/** What the rows add up to, by block and leaf. */
+/** Computes the leaves from the rows, grouped by block. */
 function sumsByBlock(rows: readonly RowDigest[]): Map<number, Map<number, LeafSum>> {
   const blocks = new Map<number, Map<number, LeafSum>>();
   for (const { position, digest } of rows) {
@@ -133,8 +134,8 @@ function sumsByBlock(rows: readonly RowDigest[]): Map<number, Map<number, LeafSu
 }
 
 /**
- * Compares rows with the lists of due rows (storage/writer/gc.ts), for one step of the scrub. It may name rows
- * that are listed rightly, such as renewed ones: the writer looks at each of them.
+ * Verifies the expiry index (storage/writer/gc.ts) against the rows of one scrub step. False positives, such
+ * as renewed rows, are harmless because the writer rechecks each one.
  */
 class DueCheck {
   readonly #data: Database;
@@ -145,7 +146,7 @@ class DueCheck {
     this.#data = data;
   }
 
-  /** The row passed its check. */
+  /** Checks a row that has passed verification. */
   sound({ position, record: bytes }: StoredRow): void {
     const record = unlessMalformed(() => decodeRecord(bytes));
     if (record === undefined) return;
@@ -155,7 +156,9 @@ class DueCheck {
       this.#mislisted.push(position);
   }
 
-  /** Also names what is listed for seal rounds, between these positions, without a row for them. */
+  /**
+   * Returns the misindexed rows, plus the GC candidate entries in this range that have no collectable row.
+   */
   mislisted(after: Uint8Array, before: Uint8Array, maxRows: number): Uint8Array[] {
     const listed = this.#data.due.forSeals(after, before, maxRows);
     return [...this.#mislisted, ...listed.filter((position) => !this.#sealable.has(position.join()))];

@@ -43,31 +43,30 @@ import { type CheckedRow, sameKey, union } from "../rows.ts";
 import type { LoggedAttempt } from "./superseded-log.ts";
 
 /**
- * How a write changes a row: the read-merge-write of Dynamo §4.4, as pure functions of the old row and the
- * command. Writes that this node coordinates for clients are limited in size. Records from other nodes are
- * not, because otherwise replicas could never converge again. A row that failed its check counts as absent:
- * the record that arrives replaces it, under a new epoch.
+ * The read-merge-write of Dynamo §4.4, as pure functions from a row and a command to the new row. Size limits
+ * apply only to client writes that this node coordinates: rejecting records from other nodes would prevent
+ * replicas from ever converging. A corrupt row is treated as absent, so the incoming record replaces it under
+ * a new actor epoch.
  */
 interface WriteLimits {
-  /** A coordinated write that leaves more siblings than this is refused. */
+  /** A coordinated write is rejected if it would leave more siblings than this. */
   readonly maxSiblings: number;
-  /** The same for the bytes of the encoded record. */
+  /** Like `maxSiblings`, for the size of the encoded record. */
   readonly maxRecordBytes: number;
 }
 
-/** All limits of a node's storage. */
 export interface StorageLimits extends WriteLimits {
-  /** Bytes of hints.db; beyond it copies for other owners are refused (hints.ts). */
+  /** The size of hints.db beyond which new hints are rejected (hints.ts). */
   readonly maxHintBytes: number;
 }
 
 interface Accepted {
   readonly ok: true;
-  /** Undefined if nothing has to be written. */
+  /** Undefined if nothing needs to be written. */
   readonly row: StoredRow | undefined;
-  /** Its record, decoded. */
+  /** The resulting record, decoded. */
   readonly after: KeyRecord;
-  /** They count even if the row stays as it is. */
+  /** Applies even if the row is unchanged. */
   readonly retries?: SettledRetries;
 }
 
@@ -75,7 +74,7 @@ export type Coordinated = (Accepted & { readonly record: Uint8Array; readonly do
 
 export type MergedRow = Accepted | StoreError;
 
-/** The answer to a write that comes after its `mintBeforeMs`. */
+/** The error for a write that is applied after its `startDeadlineMs`. */
 export const tooLate: StoreError = {
   ok: false,
   code: "deadline_exceeded",
@@ -94,9 +93,9 @@ export interface CoordinationTools extends MergeTools {
 }
 
 /**
- * Applies a client's write: it replaces what the client saw, and keeps the rest as siblings. The write keeps
- * the dot that it came with, or gets a new one. If the record covers that dot, it already has the write, or
- * what has replaced it: another node was quicker.
+ * Applies a client's write, which supersedes the versions that the client has seen and keeps the rest as
+ * siblings. The write uses its preassigned dot or gets a new one. If the record already covers that dot,
+ * another node executed the write first, and the record contains either the write or its successor.
  */
 export function applyCoordinated(
   before: CheckedRow,
@@ -123,7 +122,7 @@ export function applyCoordinated(
   const { after, retries } = settleRetries(written, { row: write, before: record, dot }, tools);
   const siblings = after.siblings.length;
   if (siblings > tools.limits.maxSiblings) return tooManySiblings(siblings, tools.limits);
-  // What a hint carries goes to its owners once, with its delivery.
+  // A hint's superseded attempts are sent only with its handoff, not with replication.
   const bytes = encodeRecord(withoutCarried(after));
   if (bytes.length > tools.limits.maxRecordBytes) return tooLarge(bytes.length, tools.limits);
   const hintFor = union(ownersBefore(before), write.hintFor);
@@ -140,13 +139,13 @@ export function applyCoordinated(
 }
 
 /**
- * The dot under which the record already has the write; undefined if the write must be stored.
+ * Returns the dot under which the record already contains the write, or undefined if it must be stored.
  *
- * In two cases it must be stored although its first attempt may be here:
+ * In two cases it must be stored even though its first attempt may be present:
  *
  * - It has the dot that all retries share (version/record.ts). Another node may store that dot too, so a
- *   client that replaces one of the two must cover both.
- * - It came with another dot, and its client has already seen the first attempt.
+ *   client that supersedes one of the two must cover both.
+ * - It has a different preassigned dot, and its client has already seen the first attempt.
  */
 function knownDot(record: KeyRecord, seen: VectorClock, write: CoordinatedWrite): Dot | undefined {
   if (write.dot !== undefined && covers(record.coverage, write.dot)) return write.dot;
@@ -157,18 +156,19 @@ function knownDot(record: KeyRecord, seen: VectorClock, write: CoordinatedWrite)
 }
 
 /**
- * If it replaces other siblings too, it is more than a retry: a delete that read the key again and found
- * newer siblings.
+ * A write that also supersedes other siblings is more than a retry: it is a delete that read the key again
+ * and found newer siblings.
  */
 function supersedesNothingElse({ siblings }: KeyRecord, seen: VectorClock, earlier: Dot): boolean {
   return siblings.every(({ dot }) => sameDot(dot, earlier) || !covers(seen, dot));
 }
 
 /**
- * Merges another node's record into the row. A known or older record is written only for `rewrite`.
+ * Merges a record from another node into the row. A record that adds nothing is written only if `rewrite` is
+ * set.
  *
- * If the record was over by `overMs` and this node has nothing of the key, the record counts as stored. Nodes
- * do not forget a record in the same moment. Otherwise they would hand it back to each other.
+ * A record that is already removable is acknowledged without being stored if this node does not have the key.
+ * Nodes sweep at different moments, and would otherwise keep sending it back to each other.
  */
 export function applyIncoming(
   before: CheckedRow,
@@ -202,7 +202,7 @@ export function applyIncoming(
   return { ok: true, row: { position, record, digest, mine, hintFor }, after, retries };
 }
 
-/** The row at this position belongs to another key. */
+/** Whether the row at this position belongs to another key. */
 export function isCollision(applied: Coordinated | MergedRow): boolean {
   return !applied.ok && applied.code === "key_collision";
 }
@@ -211,19 +211,22 @@ function unmerged(row: StoredRow | undefined, after: KeyRecord): Accepted {
   return { ok: true, row, after };
 }
 
-/** True if another node knows a later counter of this node than the row does: the row was rolled back. */
+/**
+ * Whether the incoming record has a later counter for the row's own actor, which means that the row was
+ * rolled back.
+ */
 function isBehind(before: { row: StoredRow; record: KeyRecord }, arrived: KeyRecord): boolean {
   const actor = latin1Of(before.row.mine) as ActorId;
   return highestOf(arrived.coverage, actor) > highestOf(before.record.coverage, actor);
 }
 
-/** The row with these owners added; undefined if it already names all of them. */
+/** Returns the row with these owners added, or undefined if it already lists all of them. */
 function withKeptFor(row: StoredRow, owners: readonly string[]): StoredRow | undefined {
   if (owners.every((owner) => row.hintFor.includes(owner))) return undefined;
   return { ...row, hintFor: union(row.hintFor, owners) };
 }
 
-/** The owners that wait for the row. They still wait if the row is damaged. */
+/** The owners for which the row is a hint. They are preserved even if the row is corrupt. */
 function ownersBefore(before: CheckedRow): readonly string[] {
   if (before.state === "corrupt") return before.owners;
   return before.state === "absent" ? [] : before.row.hintFor;
@@ -268,34 +271,37 @@ function refused(code: StoreFailureCode, message: string): StoreError {
 }
 
 interface HiddenRetryTools {
-  /** `overMs`: the cluster time up to which values count as expired, as of the last sweep (gc.ts). */
+  /** `expiredBeforeMs` is the cluster time of the last sweep, up to which values count as expired (gc.ts). */
   readonly due: { readonly overMs: number };
-  /** Asks the log of data.db (superseded-log.ts `has`). */
+  /** Searches the log of superseded attempts in data.db (`SupersededLog.has`). */
   readonly wasReplaced: (position: Uint8Array, retry: Sibling, coverage: VectorClock) => boolean;
 }
 
 interface SettledRetries {
-  /** What goes into the log of replaced attempts. */
+  /** The entries to add to the log of superseded attempts. */
   readonly toLog: readonly LoggedAttempt[];
-  /** How many siblings were dropped. */
+  /** The number of siblings dropped. */
   readonly dropped: number;
 }
 
-/** What a changed record was made of. */
+/** The inputs from which a changed record was produced. */
 interface Change {
-  /** It is a hint if it is kept for others. */
+  /** The row is a hint if `hintFor` is not empty. */
   readonly row: Pick<StoredRow, "position" | "hintFor">;
   readonly before?: KeyRecord;
-  /** The record of another node. */
+  /** The record received from another node. */
   readonly arrived?: KeyRecord;
-  /** The dot of a client's write. A retry may replace its own first attempt, and must stay then. */
+  /**
+   * The dot of a client's write. A retry can supersede its own first attempt, and must not be dropped for
+   * that.
+   */
   readonly dot?: Dot;
 }
 
 /**
- * The last step of each change of a record: it drops retries of replaced attempts, and notes the attempts
- * that this change replaces (version/superseded.ts). A hint carries them. An owner's record does not,
- * so that the owners' copies stay equal: they go into its log.
+ * The final step of every change to a record: drops delayed retries of superseded attempts, and collects the
+ * attempts that this change supersedes (version/superseded.ts). A hint carries those in its record. An owner
+ * logs them instead, so that the owners' records stay identical.
  */
 function settleRetries(
   changed: KeyRecord,
@@ -308,8 +314,9 @@ function settleRetries(
       if (attempt.retry !== dot?.actor) attempts.push(attempt);
   }
   const isHint = row.hintFor.length > 0;
-  // A search of a full log takes some 50 ms. So a retry is looked for once, when it comes to a row. A row
-  // that is new here has replaced nothing here. If the first attempt is back, its replacement was lost.
+  // Searching a full log takes about 50 ms, so a retry is looked up only once, when it first reaches the row.
+  // A new row cannot have superseded anything here. If the first attempt has reappeared, its successor was
+  // lost.
   const isLogged = (retry: Sibling): boolean =>
     before !== undefined &&
     !hasDot(before, retry) &&
@@ -327,8 +334,8 @@ function settleRetries(
 }
 
 /**
- * A row has what replaced an attempt if it covers the attempt's dot, and lacks its sibling. A hint does not
- * carry that dot, so its latest write stands in.
+ * Chooses the witness of a log entry. A row contains the superseding write if it covers the attempt's dot but
+ * lacks its sibling. A hint does not carry that dot, so the dot of its latest write is used instead.
  */
 function witnessed({ retry, replacedMs, dot }: ReplacedAttempt, { siblings }: KeyRecord): LoggedAttempt[] {
   const witness = dot ?? siblings.toSorted((a, b) => b.modifiedMs - a.modifiedMs)[0]?.dot;

@@ -24,7 +24,12 @@ import { applyIncoming } from "./apply.ts";
 import type { RowWatch } from "./row-watch.ts";
 import { type LoggedAttempt, ReplacedLog } from "./superseded-log.ts";
 
-/** A batch of group-commit.ts and its report. If the batch failed, the report counts only what was kept. */
+/**
+ * The state of one group commit batch (group-commit.ts): its transactions, its stats, and the repair of rows
+ * that index corruption has misplaced. The stats of a failed batch count only what was committed.
+ */
+
+
 export interface QueuedWrite {
   readonly call: number;
   readonly command: WriteCommand;
@@ -32,19 +37,19 @@ export interface QueuedWrite {
 
 export interface Batch {
   readonly startMs: number;
-  /** The last ones go back to the queue if the rows of the others are long. */
+  /** The last writes return to the queue if the earlier ones produce large rows. */
   readonly writes: QueuedWrite[];
   bytes: number;
   readonly data: BatchTable;
   readonly hints: BatchTable;
   readonly results: Stored[];
-  /** Further results of some commands, sent once the batch is on stable storage. */
+  /** The return values of commands that have one, sent once the batch is durable. */
   readonly answers: { readonly call: number; readonly answer: Uint8Array }[];
-  /** Copies and markers that were refused, because hints.db is at its limit. */
+  /** Hints and hint markers rejected because hints.db has reached its limit. */
   hintsRefused: number;
-  /** Bytes in use in hints.db; undefined if the batch did not touch it. */
+  /** The bytes in use in hints.db, or undefined if the batch did not touch it. */
   hintBytes: number | undefined;
-  /** True once data.db is committed, even if hints.db then fails, and the batch with it. */
+  /** True once data.db is committed, even if the batch then fails in hints.db. */
   isDataKept: boolean;
 }
 
@@ -66,10 +71,10 @@ export function rowsDisplaced({ data, hints, isDataKept }: Batch, areHintsKept: 
   };
 }
 
-/** One object for all stored writes, so that neighbours become one run. */
+/** Shared by all successful writes, so that `groupResults` can compare them by identity. */
 export const stored: Stored = { ok: true };
 
-/** Neighbours with the same result become one run: usually the whole batch is one. */
+/** Run-length encodes the results. Usually the entire batch is a single run. */
 export function runsOf({ writes, results }: Batch): SettledRun[] {
   const runs: { firstCall: number; count: number; result: Stored }[] = [];
   for (let i = 0; i < writes.length; i++) {
@@ -82,7 +87,7 @@ export function runsOf({ writes, results }: Batch): SettledRun[] {
   return runs;
 }
 
-/** Keeps the table of due rows in step with the records (`DueRows` in gc.ts). */
+/** Keeps the expiry index in sync with the records. Implemented by `ExpiryIndex` in gc.ts. */
 interface ExpiryIndex {
   changed(
     database: Database,
@@ -92,36 +97,38 @@ interface ExpiryIndex {
   ): void;
 }
 
-/** What learns of each changed row. */
+/** The components that are notified of every changed row. */
 interface BatchFollowers {
   readonly due: ExpiryIndex;
   readonly tree?: TreeWriter;
   readonly watch?: RowWatch;
 }
 
-/** One database within one batch: its transaction, begun at the first access, and how its rows change. */
+/** One database within one batch. Begins its transaction on first access, and tracks how its rows change. */
 export class BatchTable {
   readonly database: Database;
   touched = false;
   /** Whether there is anything to commit. */
   changed = false;
-  /** Rows that failed their check. */
+  /** The number of corrupt rows found. */
   rowsCorrupt = 0;
-  /** True if rows that no command named may now read differently. */
+  /** Whether rows that no command wrote may now read differently. */
   areRowsRestored = false;
   /** See apply.ts. */
   retriesDropped = 0;
   rowsAdded = 0;
   markersAdded = 0;
-  /** By owner; negative if more hints were removed than added. */
+  /** The change in the number of hints per owner, which can be negative. */
   readonly hintsAdded = new Map<string, number>();
-  /** Rows whose position a later row took when the indexes were rebuilt; undefined if they were not. */
+  /**
+   * The number of rows that an index rebuild found displaced by later rows, or undefined without a rebuild.
+   */
   rowsDisplaced: number | undefined;
-  /** New totals after a batch that met damage: rows, and in hints.db also the rows of each owner. */
+  /** Fresh totals if the batch encountered corruption: the row count and, for hints.db, the hint counts. */
   counted: { readonly rows: number; readonly kept: HintCounts | undefined } | undefined;
   #mustCount = false;
 
-  /** Undefined for hints.db: its rows are in no tree. */
+  /** Undefined for hints.db, which has no Merkle tree. */
   readonly #tree: TreeWriter | undefined;
   readonly #watch: RowWatch | undefined;
   readonly #due: ExpiryIndex;
@@ -140,19 +147,22 @@ export class BatchTable {
     return this.database.read(position);
   }
 
-  /** The row failed its check: its digest may differ from the one that went into its leaf. */
+  /**
+   * Counts a corrupt row and invalidates its leaf, since its digest may not be the one that the leaf
+   * includes.
+   */
   foundCorrupt({ position }: StoredRow): void {
     this.rowsCorrupt += 1;
     this.#tree?.doubt(leafOf(position));
   }
 
-  /** Marks a change of something other than a row. */
+  /** Marks the transaction as having changed something other than a row. */
   change(): void {
     this.#touch();
     this.changed = true;
   }
 
-  /** Like `read`, but never returns the row of another key, to which a damaged index entry can lead. */
+  /** Like `read`, but never returns another key's row, which a corrupt index entry can point to. */
   readOwn(position: Uint8Array, hash: Digester): StoredRow | undefined {
     const row = this.read(position);
     if (row === undefined || !isAstray(row, this.database, hash)) return row;
@@ -170,7 +180,7 @@ export class BatchTable {
 
   rebuildLeaves(leaves: readonly number[], hash: Digester): void {
     this.change();
-    // Readers found the damage on the disk. The pages in memory may not show it.
+    // Readers found the corruption on disk, and cached pages may mask it.
     this.database.forgetPages();
     const refiled = refileRows(this.database, leaves, hash);
     if (refiled.length > 0) {
@@ -180,14 +190,14 @@ export class BatchTable {
     for (const leaf of [...leaves, ...refiled]) this.#tree?.rebuild(leaf);
   }
 
-  /** If the database meets damage, it throws. In its next transaction it repairs what it can. */
+  /** If the database hits corruption, it throws, and repairs what it can in its next transaction. */
   reread(leaf: number): void {
     this.#touch();
     this.database.forgetPages();
     this.database.digests(boundOf(leaf), boundOf(LEAF_COUNT), ROWS_REREAD);
   }
 
-  /** Call this with `replace` if a sound record came, went or changed. */
+  /** Call this along with `replace` whenever a valid record is added, changed or deleted. */
   recordChanged(position: Uint8Array, before: KeyRecord | undefined, after: KeyRecord | undefined): void {
     this.#due.changed(this.database, position, { before, after }, this.#tree !== undefined);
   }
@@ -197,7 +207,7 @@ export class BatchTable {
     this.#replaced.add(position, attempt);
   }
 
-  /** See superseded-log.ts `has`. Call this after `read`. */
+  /** See `SupersededLog.has`. Must be called after `read`. */
   wasReplaced(position: Uint8Array, retry: Sibling, coverage: VectorClock): boolean {
     return this.#replaced.has(position, retry, coverage);
   }
@@ -207,7 +217,7 @@ export class BatchTable {
     return this.database.due.through(minute, limit);
   }
 
-  /** Takes an entry from the list of due rows. Its row must be removed or listed again. */
+  /** Removes an entry from the expiry index. The caller must then delete or reindex its row. */
   unlist(entry: DueEntry): void {
     this.change();
     this.database.due.remove(entry);
@@ -255,14 +265,14 @@ export class BatchTable {
   }
 
   /**
-   * Replaces `before`, the row as it was read, by `after`. Without `after`, `before` is removed.
-   * @param rewrite writes the row in full: otherwise a database may skip what is equal to the page in its
-   * memory
+   * Replaces `before`, the row as it was read, with `after`, or deletes it if `after` is undefined.
+   * @param rewrite forces a full write, because the database may otherwise skip bytes that match its cached
+   * page
    */
   replace(before: StoredRow | undefined, after: StoredRow | undefined, rewrite = false): void {
     this.changed = true;
     if (this.#tree === undefined && before !== undefined && isUnreadableHint(before)) this.#mustCount = true;
-    // For a row of hints.db: a read merges it into this node's own copy.
+    // This matters even for a row of hints.db, because reads merge it into this node's own replica.
     if (rewrite) this.areRowsRestored = true;
     if (rewrite && before !== undefined) this.database.remove(before.position);
     if (after !== undefined) this.database.write(after);
@@ -277,7 +287,7 @@ export class BatchTable {
     this.#watch?.changed(position);
   }
 
-  /** The leaf still includes the displaced row's digest. */
+  /** Merges a displaced row back in. Its leaf is invalidated because it still includes that row's digest. */
   #putBack(displaced: StoredRow, hash: Digester): void {
     const { position } = displaced;
     const before = this.database.read(position);
@@ -286,7 +296,10 @@ export class BatchTable {
     if (after !== undefined) this.replace(before, after);
   }
 
-  /** Counts all rows, which reads a whole index. After damage the sum of changes is not reliable. */
+  /**
+   * Recounts all rows by scanning an entire index, because the running counts are unreliable after
+   * corruption.
+   */
   #countAll(): NonNullable<BatchTable["counted"]> {
     const rows = this.database.count();
     return {
@@ -303,7 +316,7 @@ export class BatchTable {
   }
 }
 
-/** More than a step of the scrub reads (repair/scrub.ts), with the earlier rows of its first leaf. */
+/** More rows than one scrub step reads (repair/scrub.ts), including the earlier rows of its first leaf. */
 const ROWS_REREAD = 1_024;
 
 function countOfMarkers(row: StoredRow | undefined): number {
@@ -311,12 +324,12 @@ function countOfMarkers(row: StoredRow | undefined): number {
 }
 
 /**
- * Moves rows whose position the disk has damaged back to their own. No lookup finds such a row, so its owner
- * answers that the key does not exist. Once the key is written again, the old row makes a leaf that no
- * co-owner will ever have. Usually the index is damaged, and is rebuilt. If the position in a sound row is
- * damaged, the row is written again at its own position.
+ * Moves rows whose position is corrupt back to where they belong. Lookups do not find such a row, so its
+ * owner reports the key as missing, and once the key is rewritten the old row keeps its leaf permanently out
+ * of sync with the peer replicas. Usually the index is corrupt and is rebuilt. If instead the position column
+ * of a valid row is corrupt, the row is rewritten at its correct position.
  *
- * Call this within a transaction. Returns the leaves that have changed besides the given ones.
+ * Must be called in a transaction. Returns the leaves that changed in addition to the given ones.
  */
 function refileRows(database: Database, leaves: readonly number[], hash: Digester): number[] {
   const found = misplacedIn(database, leaves, hash);
@@ -333,9 +346,9 @@ function refileRows(database: Database, leaves: readonly number[], hash: Digeste
 }
 
 /**
- * True if a row lies at the position of another key. If the row failed its check, two things must say so: the
- * key in its record, and the position column. Otherwise one flipped bit in a key would move the row to the
- * position of another key.
+ * Whether a row is stored at another key's position. For a corrupt row, both the key in its record and its
+ * position column must indicate that, because otherwise a single flipped bit in the key would move the row to
+ * an unrelated position.
  */
 export function isAstray(row: StoredRow, database: Database, hash: Digester): boolean {
   if (!isMisplaced(row, hash)) return false;
@@ -344,7 +357,9 @@ export function isAstray(row: StoredRow, database: Database, hash: Digester): bo
   return inRow !== undefined && compareBytes(inRow, placeOf(row, hash)) === 0;
 }
 
-/** Removes a row where it was read. A sound row is merged into what is at its own position. */
+/**
+ * Deletes a row from where it was found and, if it is valid, merges it into the row at its correct position.
+ */
 function refileRow(database: Database, row: StoredRow, hash: Digester): void {
   const position = placeOf(row, hash);
   database.remove(row.position);
@@ -353,8 +368,8 @@ function refileRow(database: Database, row: StoredRow, hash: Digester): void {
 }
 
 /**
- * Merges a displaced row into the row that took its position, because each of them may have been
- * acknowledged. Undefined if that row already contains all of it, or if the displaced row failed its check.
+ * Merges a displaced row into the row that took its position, because both may contain acknowledged writes.
+ * Returns undefined if that adds nothing or if the displaced row is corrupt.
  */
 function withDisplaced(
   before: StoredRow | undefined,
@@ -366,7 +381,7 @@ function withDisplaced(
   if (isMarker(displaced)) {
     return before === undefined ? displaced : { ...before, hintFor: union(before.hintFor, hintFor) };
   }
-  // Nothing is over here: the next sweep decides what can go.
+  // Treat nothing as expired, and leave that decision to the next sweep.
   const tools = { hash, due: { overMs: 0 }, wasReplaced: () => false };
   const merged = applyIncoming(checkRow(before, hash), { position, record, hintFor }, tools);
   return merged.ok ? merged.row : undefined;
@@ -374,7 +389,7 @@ function withDisplaced(
 
 const ROWS_PER_READ = 1_024;
 
-/** "disordered": the index lists a row that a lookup does not find there, or a row of another leaf. */
+/** Returns "index_corrupt" if the index lists a row that a lookup does not find, or a row of another leaf. */
 function misplacedIn(
   database: Database,
   leaves: readonly number[],
@@ -395,7 +410,7 @@ function misplacedIn(
   return misplaced;
 }
 
-/** The position of the key that the record names. Throws MalformedBytes. */
+/** The position that the record's key hashes to. Throws MalformedBytes. */
 export function placeOf({ record }: StoredRow, hash: Digester): Uint8Array {
   return positionOf(keyOfRecord(record), hash);
 }

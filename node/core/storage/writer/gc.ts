@@ -11,13 +11,19 @@ import type { BatchTable } from "./batch.ts";
 import type { RowWatch } from "./row-watch.ts";
 
 /**
- * What a seal round asks of this node's two databases, within one batch. A hint counts like any other copy:
- * if it were delivered later, the value that a tombstone deletes would come back.
+ * The writer's side of garbage collection: the commands of tombstone GC, and the expiry index with its
+ * sweeps.
+ */
+
+
+/**
+ * What GC commands use within one batch. Hints are treated like any other copy, because delivering one later
+ * could resurrect a deleted value.
  */
 export interface SealTables {
   readonly data: BatchTable;
   readonly hints: BatchTable;
-  /** Checks a row, and reports it if it fails. */
+  /** Verifies a row, and reports it if it is corrupt. */
   readonly check: (table: BatchTable, row: StoredRow | undefined) => CheckedRow;
   readonly watch: RowWatch;
   readonly due: DueRows;
@@ -25,7 +31,7 @@ export interface SealTables {
   readonly clock: Clock;
 }
 
-/** The writer's answer to one pass, with the mark from which it watches the rows; see storage/messages.ts. */
+/** Runs one pass of a GC round. Returns the encoded result, with the mark from which the rows are watched. */
 export function answerSealed({ rows, since }: SealedQuestion, tables: SealTables): Uint8Array {
   const { watch, clock } = tables;
   const covered = rows.map(
@@ -35,7 +41,7 @@ export function answerSealed({ rows, since }: SealedQuestion, tables: SealTables
   return encode(sealedAnswerShape, { covered, mark: since ?? watch.begin(positions, clock.monotonicMs()) });
 }
 
-/** Removes what the round has sealed, and says how much that was; see storage/messages.ts. */
+/** Purges or prunes the rows that a GC round found collectable. Returns the encoded counts. */
 export function sealRows(rows: readonly SealedRow[], tables: SealTables): Uint8Array {
   const sum = { dropped: 0, pruned: 0 };
   for (const row of rows) {
@@ -48,22 +54,22 @@ export function sealRows(rows: readonly SealedRow[], tables: SealTables): Uint8A
 }
 
 /**
- * True if this node has nothing of the key but what the sealed record contains. False for a corrupt row: its
+ * Whether the candidate subsumes everything that this node has for the key. False for a corrupt row, whose
  * content is unknown.
  */
 function isHeldAlone(sealed: SealedRow, tables: SealTables): boolean {
   return [tables.data, tables.hints].every((table) => {
     const held = tables.check(table, table.read(sealed.position));
     const { overMs } = tables.due;
-    // A marker has no record of its own: it owes the one in data.db.
+    // A hint marker has no record of its own, and refers to the one in data.db.
     if (held.state === "absent" || held.state === "marker") return isCovered(undefined, sealed, overMs);
     return held.state === "sound" && sameKey(held.record, sealed) && isCovered(held.record, sealed, overMs);
   });
 }
 
 /**
- * Removes what the round found to be no longer needed. If no value is left to show, these are the key's rows,
- * hints included. Of a live key these are old entries of its vector. A key with a later write stays as it is.
+ * Deletes the rows of a dead key, including its hints, or prunes the idle vector clock entries of a live key.
+ * A key that has been written since is left unchanged.
  */
 function sealRow(sealed: SealedRow, tables: SealTables): { dropped: number; pruned: number } {
   if (!isHeldAlone(sealed, tables)) return { dropped: 0, pruned: 0 };
@@ -73,7 +79,7 @@ function sealRow(sealed: SealedRow, tables: SealTables): { dropped: number; prun
     const after = own.state === "sound" ? afterSeal(own.record, sealed, tables.due.overMs) : "keep";
     if (own.state !== "sound" || after === "keep" || after === "drop") return { dropped: 0, pruned: 0 };
     const record = encodeRecord(after);
-    // This node's own counter may have been among the removed entries.
+    // The row's own actor may have been among the pruned entries.
     data.replace(own.row, { ...own.row, record, digest: hash.md5(record), mine: nobody });
     data.recordChanged(sealed.position, own.record, after);
     return { dropped: 0, pruned: 1 };
@@ -93,31 +99,35 @@ function sealRow(sealed: SealedRow, tables: SealTables): { dropped: number; prun
 const nobody = new Uint8Array(0);
 
 /**
- * The rows that the clock removes. Each database lists them by the minute at which a sweep must look at them.
- * Minute 0 of data.db is the list for seal rounds (repair/tombstone-gc.ts).
+ * Maintains the expiry index and runs expiry sweeps. Each database indexes its rows by the minute at which a
+ * sweep must examine them. Minute 0 of data.db lists the candidates for tombstone GC
+ * (repair/tombstone-gc.ts).
  *
- * Invariant: a row that the clock will remove has an entry, at that minute or earlier. So a renewal need not
- * touch the list. A sweep that comes too early lists the row under its new minute. Rows whose values never
- * expire have no entry.
+ * Invariant: a row that will expire has an entry at or before the minute of its removal. A renewal therefore
+ * need not update the index, since a sweep that comes too early simply reindexes the row. Rows whose values
+ * never expire have no entry.
  *
- * The writer has no clock for this. What "over" means follows from the last sweep, and the network thread
- * sends one only if it is sure of the time (repair/expiry.ts).
+ * The writer never consults a clock for this. What counts as expired is determined by the last sweep, and the
+ * network thread sends one only when it trusts the cluster time (repair/expiry.ts).
  */
 export class DueRows {
   #overMs = 0;
-  /** The row that a sweep is looking at. It stays set if the disk fails there. */
+  /** The row that a sweep is examining. It remains set if the disk fails on that row. */
   #lookingAt: string | undefined;
-  /** Rows at which the last sweeps have failed. They are passed over, or they would hold up all others. */
+  /** Rows on which recent sweeps failed. They are skipped so that they do not block all others. */
   readonly #passedOver = new Set<string>();
-  /** How often sweeps have failed at a row. A later one looks again, each time after twice as long. */
+  /** How often sweeps have failed on each row, for exponential backoff. */
   readonly #failures = new Map<string, number>();
 
-  /** Cluster time. What ended by then is over, for this writer. 0 while the node is not sure of the time. */
+  /**
+   * The cluster time up to which this writer treats values as expired. 0 while the node does not trust the
+   * time.
+   */
   get overMs(): number {
     return this.#overMs;
   }
 
-  /** The record at `position` has changed. `hasSeals`: the database has a list for seal rounds. */
+  /** Updates the index after the record at `position` has changed. Only data.db tracks GC candidates. */
   changed(
     { due }: Pick<Database, "due">,
     position: Uint8Array,
@@ -126,7 +136,7 @@ export class DueRows {
   ): void {
     const { before, after } = change;
     const lookMs = this.#lookAt(after);
-    // What is over can change both ways, so the entry of `before` can be as late as this.
+    // `expiredBeforeMs` can move in both directions, so the existing entry can be as late as this.
     const listedMs = before === undefined ? Infinity : forgetAt(before);
     if (lookMs < listedMs) due.add({ minute: minuteAfter(lookMs), position });
     if (!hasSeals) return;
@@ -135,7 +145,9 @@ export class DueRows {
     else if (before !== undefined && isSealable(before, Infinity)) due.remove(entry);
   }
 
-  /** Removes rows, and answers with their positions for the read cache; see storage/messages.ts. */
+  /**
+   * Deletes expired rows. Returns an encoded result with their positions, for invalidating the read cache.
+   */
   sweep({ overMs, maxRows }: Sweep, tables: SealTables): Uint8Array {
     this.#overMs = overMs;
     if (this.#lookingAt !== undefined) {
@@ -169,7 +181,9 @@ export class DueRows {
     return encode(sweptShape, { removed, isDone: rowsLeft > 0 });
   }
 
-  /** Makes the lists right for these positions of data.db. The scrub has found that they may be wrong. */
+  /**
+   * Recomputes the index entries for these positions of data.db, which the scrub reported as possibly wrong.
+   */
   relist(positions: readonly Uint8Array[], { data, check }: SealTables): void {
     for (const position of positions) {
       const found = check(data, data.read(position));
@@ -178,7 +192,10 @@ export class DueRows {
     }
   }
 
-  /** True if the row was removed. A corrupt row is listed again when a sound copy replaces it. */
+  /**
+   * Deletes or reindexes a due row, and returns true if deleted. A corrupt row is reindexed when it is
+   * repaired.
+   */
   #look(
     { position }: DueEntry,
     row: StoredRow | undefined,
@@ -192,13 +209,13 @@ export class DueRows {
     }
     table.replace(found.row, undefined);
     table.recordChanged(position, found.record, undefined);
-    // A marker owes its owners this row, and leaves with it.
+    // A hint marker refers to this row, so it is deleted with it.
     const marker = table === hints ? undefined : hints.read(position);
     if (marker !== undefined && isMarker(marker)) hints.replace(marker, undefined);
     return true;
   }
 
-  /** When a sweep must look at the record: when it can go, or when it becomes a matter of seal rounds. */
+  /** When a sweep must next examine the record: when it can be removed, or when it becomes a GC candidate. */
   #lookAt(record: KeyRecord | undefined): number {
     const endsMs = record === undefined ? Infinity : endsAt(record);
     if (record === undefined || endsMs === Infinity) return Infinity;
@@ -206,7 +223,7 @@ export class DueRows {
   }
 }
 
-/** The minutes at which a list may have the record. Empty if it need not be listed. */
+/** The minutes under which the record may be indexed. Empty if it needs no entry. */
 export function minutesOf(record: KeyRecord): number[] {
   const endsMs = endsAt(record);
   if (endsMs === Infinity) return isSealable(record, 0) ? [FOR_SEALS] : [];
@@ -222,5 +239,5 @@ function minuteAfter(timeMs: number): number {
 
 const FOR_SEALS = 0;
 const MINUTE_MS = 60_000;
-/** A sweep ends with the row that exceeds this: other writes wait for it. */
+/** A sweep ends with the row that exceeds this size, because other writes are waiting for it. */
 const BYTES_PER_SWEEP = 4 * 1024 * 1024;

@@ -42,36 +42,35 @@ import { StoreLife } from "./identity.ts";
 import { RowWatch } from "./row-watch.ts";
 
 /**
- * The writer's engine: many writes, one fsync. All writes that have arrived become one transaction, without a
- * timer. While a commit waits for the disk, the next batch gathers. So batches grow exactly when the disk is
- * the bottleneck.
+ * The engine of the writer thread, which uses group commit to share one fsync among many writes. All queued
+ * writes form one transaction, without a timer. The next batch accumulates while a commit waits for the disk,
+ * so batches grow exactly when the disk is the bottleneck.
  *
- * `apply` reads, merges and writes, and hands out the merged records, so that peers can fsync at the same
- * time. `commit` makes the batch durable, and only then releases its acknowledgements. After any failure
- * nothing of the batch is acknowledged. The actor is then replaced by a new one, because peers may already
- * know its dots.
+ * `apply` reads, merges and writes the rows, and returns the merged records early so that peers can fsync in
+ * parallel. `commit` makes the batch durable and only then acknowledges it. After any failure, no write in
+ * the batch is acknowledged, and the actor is rotated because peers may already have seen its dots.
  *
- * The caller owns the thread. It lets all waiting messages in, then calls `apply` and `commit`, until `apply`
- * finds nothing. The sender limits the queue (storage/client.ts).
+ * The caller drives the thread: it delivers all waiting messages and then calls `apply` and `commit`, until
+ * `apply` finds nothing to do. The sender bounds the queue (storage/queues.ts).
  */
 interface GroupCommitDeps {
-  /** The node's own keys. */
+  /** The node's own replicas. */
   readonly data: Database;
-  /** Keys kept for other owners. Each record that arrives goes to exactly one of the two databases. */
+  /** The hints for other owners. Every incoming record goes to exactly one of the two databases. */
   readonly hints: Database;
   readonly pipe: MessagePipe;
   readonly hash: Digester;
   readonly random: Random;
   readonly clock: Clock;
   readonly limits: StorageLimits;
-  /** See storage/merkle/tree.ts; its default if undefined. */
+  /** Overrides the default in storage/merkle/tree.ts. */
   readonly changesPerFold?: number;
 }
 
 /**
- * A batch ends at the queue's end, or once its commands or the rows that they made have this many bytes. A
- * short write to a key with many siblings makes a long row. The rows stay in memory until the merged records
- * are handed out.
+ * A batch ends once its commands, or the rows that they produce, reach this size. Both limits are needed
+ * because a small write to a key with many siblings produces a large row, and the rows stay in memory until
+ * the merged records are sent.
  */
 const MAX_BATCH_BYTES = 4 * 1024 * 1024;
 
@@ -85,9 +84,9 @@ export class GroupCommit {
   readonly #watch: RowWatch;
   readonly #due = new DueRows();
   readonly #commandParts: CommandDeps;
-  /** Most writes of the next batch; below Infinity after a batch that met damage. */
+  /** The limit on the size of the next batch. It is Infinity unless a batch has encountered corruption. */
   #maxWrites = Infinity;
-  /** The write that met damage while it was alone in its batch. */
+  /** The write that encountered corruption while alone in its batch. */
   #triedAlone: QueuedWrite | undefined;
   #queue: QueuedWrite[] = [];
   #next = 0;
@@ -115,17 +114,17 @@ export class GroupCommit {
     parts.pipe.onMessage((message) => this.#receive(message));
   }
 
-  /** What data.db said of itself when this engine was made. */
+  /** The identity of data.db when this engine was created. */
   get opened(): OpenedStore {
     return this.#life.opened;
   }
 
-  /** Writes that wait for a batch. */
+  /** The number of queued writes. */
   get waiting(): number {
     return this.#queue.length - this.#next;
   }
 
-  /** Begins the next batch, applies it and hands out the merged records. False if nothing waits. */
+  /** Applies the next batch and sends its merged records. Returns false if the queue is empty. */
   apply(): boolean {
     invariant(this.#open === undefined, "a batch was begun before the last one was committed");
     if (this.waiting === 0) return false;
@@ -146,7 +145,7 @@ export class GroupCommit {
     return true;
   }
 
-  /** Makes the open batch durable, if there is one, and only then releases its acknowledgements. */
+  /** Commits the open batch, if there is one, and only then acknowledges its writes. */
   commit(): void {
     const batch = this.#open;
     if (batch === undefined) return;
@@ -237,8 +236,8 @@ export class GroupCommit {
   }
 
   /**
-   * The row that a write changes. A damaged row does not count as this key's if its record and its position
-   * column name another position.
+   * Reads the row that a write modifies. A corrupt row is not attributed to this key if both its record and
+   * its position column indicate another position.
    */
   #before(table: BatchTable, position: Uint8Array): RowBefore {
     const row = table.read(position);
@@ -252,7 +251,7 @@ export class GroupCommit {
   }
 
   #coordinate(before: CheckedRow, write: CoordinatedWrite): Coordinated {
-    // Checked only after the row was read: beginning the transaction may be what took so long.
+    // Checked only after reading the row, because beginning the transaction may be what took so long.
     const isLate = this.#parts.clock.monotonicMs() > (write.mintBeforeMs ?? Infinity);
     return isLate ? tooLate : applyCoordinated(before, write, this.#tools);
   }
@@ -301,9 +300,9 @@ export class GroupCommit {
   }
 
   /**
-   * A write that meets a damaged page must not make the others fail. The write itself is tried again too,
-   * because a database rebuilds its indexes in its next transaction. Once records were handed out it is too
-   * late.
+   * A write that hits a corrupt page must not fail the rest of its batch. That write is retried too, because
+   * the database rebuilds its indexes in the next transaction. A retry is no longer possible once merged
+   * records have been sent.
    */
   #isWorthAgain({ writes, results }: Batch, error: unknown): boolean {
     const isDamage = error instanceof DatabaseFailure && error.code === "damaged";
@@ -313,8 +312,8 @@ export class GroupCommit {
   }
 
   /**
-   * Tries again with half of the batch, until the write is alone. That takes a few more commits, whatever the
-   * size of the batch.
+   * Bisects the batch until the failing write is alone, which takes only a few extra commits for any batch
+   * size.
    */
   #halve(batch: Batch): void {
     this.#rollback(batch);
@@ -336,8 +335,8 @@ export class GroupCommit {
   }
 
   /**
-   * The batch has failed: none of its writes is acknowledged, though the disk may have kept some. Any error
-   * that is not a failure of the disk is a bug, and is thrown.
+   * Fails every write in the batch, although some may have reached the disk. Any error other than a database
+   * error is a bug, and is rethrown.
    */
   #fail(batch: Batch, error: unknown): void {
     this.#rollback(batch);
@@ -355,7 +354,7 @@ interface RowBefore {
   readonly checked: CheckedRow;
 }
 
-/** Writes the new row, if the command made one. */
+/** Writes the new row, if the command produced one. */
 function keep(
   table: BatchTable,
   { position, row, checked }: RowBefore & Pick<StoredRow, "position">,
@@ -382,13 +381,13 @@ function handedOut(applied: Coordinated): Merged {
   return { ok: true, record: applied.record, dot: applied.dot };
 }
 
-/** What commands use besides the rows of their batch. */
+/** What commands need in addition to the tables of their batch. */
 interface CommandDeps extends Omit<SealTables, "data" | "hints"> {
   readonly life: StoreLife;
   readonly hintChanges: HintChanges;
 }
 
-/** A command without a record of a client or a replica. */
+/** A command that does not carry a client's write or a replica's record. */
 interface QueuedCommand {
   readonly call: number;
   readonly command: Exclude<WriteCommand, { kind: "coordinate" | "store" }>;
@@ -441,8 +440,8 @@ function applyCommand({ call, command }: QueuedCommand, batch: Batch, parts: Com
 }
 
 /**
- * Removes rows of data.db that every owner has (ports/node-store.ts). The digest names the row that the
- * owners have. If the row has another digest by now, no owner was asked about its content, and it stays.
+ * Deletes rows of data.db that all their owners have (ports/node-store.ts). The digest identifies the version
+ * that the owners confirmed, so a row whose digest has changed since is kept.
  */
 function dropRows(
   { data, hints }: { readonly data: BatchTable; readonly hints: BatchTable },
@@ -460,7 +459,7 @@ function dropRows(
     }
     data.replace(row, undefined);
     if (checked.state === "sound") data.recordChanged(position, checked.record, undefined);
-    // The marker owes its owners the row of data.db. Every owner has that row, so the marker goes too.
+    // A hint marker refers to this row, which every owner now has, so it is deleted too.
     const marker = hints.read(position);
     if (marker !== undefined && isMarker(marker)) hints.replace(marker, undefined);
   }

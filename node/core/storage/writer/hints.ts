@@ -7,14 +7,18 @@ import type { WriteCommand } from "../messages.ts";
 import { owedRecord, withOwners } from "../rows.ts";
 import { type Batch, stored } from "./batch.ts";
 
-/** Time between two rebuilds of the indexes for positions without a row: each reads all of hints.db. */
+/** The writer's operations on hints.db other than storing records, and the size limit of that file. */
+
+
+/**
+ * The minimum interval between index rebuilds triggered by missing rows, since each reads all of hints.db.
+ */
 const REBUILD_PAUSE_MS = 60_000;
 
-/** Changes of hints that bring no record: owners are added and removed, and damaged hints are repaired. */
+/** Adds and removes the owners of hints, and repairs corrupt hints. */
 export class HintChanges {
   readonly #parts: { readonly hash: Digester; readonly clock: Clock };
   readonly #budget: HintBudget;
-  /** See #mayRebuild. */
   #rebuildNotBeforeMs = 0;
 
   constructor(parts: { readonly hash: Digester; readonly clock: Clock }, budget: HintBudget) {
@@ -52,9 +56,9 @@ export class HintChanges {
   }
 
   /**
-   * True if the indexes may be rebuilt now. A reader says that an index names a position for an owner, and
-   * that no row is there. Its page on the disk may differ from the one in the writer's memory. A damaged page
-   * has many such positions, and one rebuild serves them all. What is still wrong after it is reported again.
+   * Rate-limits the index rebuilds that readers trigger by reporting an indexed position without a row. The
+   * page on disk may differ from the one in the writer's cache. A corrupt page yields many such reports and
+   * one rebuild fixes them all; anything still wrong afterwards is reported again.
    */
   #mayRebuild(): boolean {
     const nowMs = this.#parts.clock.monotonicMs();
@@ -65,10 +69,9 @@ export class HintChanges {
 }
 
 /**
- * What is left of a hint's row after one of its owners has acknowledged the record; undefined if no owner is
- * left. The owner is removed only if what was delivered is still what this node owes. If a write came in
- * meanwhile, the owner has yet to get it, and the same row object is returned. `own` is the row of data.db at
- * this position.
+ * Returns a hint's row after one of its owners has acknowledged the record, or undefined if no owner remains.
+ * If the key has been written since the delivery, the owner has yet to receive that write, so the same row
+ * object is returned. `own` is the data.db row at this position.
  */
 export function forgetOwner(
   row: StoredRow | undefined,
@@ -89,18 +92,18 @@ function owedDigest(row: StoredRow, own: StoredRow, hash: Digester): Uint8Array 
 }
 
 /**
- * What becomes of a hint that a reader found damaged. The writer may still have a sound page in its memory.
- * Then the row is written again, and nothing is lost. Otherwise there is nothing to deliver. The owner is
- * removed, so that the row does not block the handoff and is not counted for ever. The handoff then lets the
- * owners compare what they have (repair/hint-loss.ts).
+ * The result of repairing a hint that a reader found corrupt. If the writer still has a valid page in its
+ * cache, the row is rewritten and nothing is lost. Otherwise there is nothing to deliver, and the owner is
+ * removed so that the row neither blocks handoff nor stays counted forever. Hinted handoff then triggers
+ * anti-entropy among the owners (repair/hint-loss.ts).
  */
 interface MendedHint {
-  /** Undefined if no owner is left. */
+  /** Undefined if no owner remains. */
   readonly after: StoredRow | undefined;
   readonly isLost: boolean;
 }
 
-/** @param own the row of data.db at this position */
+/** @param own the data.db row at this position */
 export function mendedHint(
   row: StoredRow,
   own: StoredRow | undefined,
@@ -114,12 +117,12 @@ export function mendedHint(
 }
 
 /**
- * Limits what this node keeps for other owners. Otherwise a long absence of a busy owner would fill the disks
- * of its stand-ins. Beyond the limit new copies are refused and reported, and the coordinator asks the next
- * stand-in. What is already kept stays, and is delivered as usual. Markers are tiny and have no other place,
- * so they may use a tenth more.
+ * Limits the size of hints.db, so that a long outage of a busy owner cannot fill the disks of its fallback
+ * nodes. Beyond the limit, new hints are rejected and reported, and the coordinator tries the next fallback
+ * node. Existing hints are kept and delivered as usual. Hint markers may use 10% more, because they are tiny
+ * and no other node can store them.
  *
- * The file is measured once in a batch, at its first change. What the batch adds is estimated.
+ * The file is measured once per batch, at its first change, and the batch's growth is estimated.
  */
 export class HintBudget {
   readonly #hints: Database;
@@ -137,7 +140,7 @@ export class HintBudget {
     this.#refusal = undefined;
   }
 
-  /** Undefined if `after` may replace `before`. From then on `after` counts as written. */
+  /** Charges the growth from `before` to `after` to the budget, or returns an error if it does not fit. */
   refusalOf(
     before: StoredRow | undefined,
     after: StoredRow,
@@ -152,7 +155,7 @@ export class HintBudget {
     return undefined;
   }
 
-  /** One object for each batch, so that neighbours with it become one run. */
+  /** The error is shared within a batch, so that consecutive rejections are encoded as one run. */
   #full(): StoreError {
     const message =
       `this node keeps ${this.#usedBytes ?? 0} of at most ${this.#maxBytes} bytes for absent owners. ` +
@@ -163,9 +166,9 @@ export class HintBudget {
 }
 
 const MARKER_SHARE = 1.1;
-/** Position, digest, index entries and what SQLite adds to a row. */
+/** The overhead of a row: its position, digest, index entries and SQLite's bookkeeping. */
 const ROW_BYTES = 160;
-/** A UUID and a space, in the row and in its index. */
+/** A UUID and a separator, in both the row and its index. */
 const OWNER_BYTES = 74;
 
 function bytesOf({ record, mine, hintFor }: StoredRow): number {

@@ -14,12 +14,17 @@ import {
 import { drawId, type Random } from "../../ports/runtime.ts";
 
 /**
- * The identity of data.db and its number of commits, which are part of each acknowledgement. The number is
- * written in the transaction that it counts. So if a file comes back with a smaller number than was once
- * acknowledged, it has lost commits.
+ * Maintains the identity rows of both databases, from which a node detects lost, replaced and rolled-back
+ * files.
+ */
+
+
+/**
+ * The identity and commit count of data.db, which are part of every acknowledgment. The count is written in
+ * the transaction that it counts, so a file with a lower count than was once acknowledged has lost commits.
  *
- * Invariant: `point` is on stable storage. After a failed commit it stays the same, whatever the disk may
- * have kept.
+ * Invariant: `commitPoint` is durable. A failed commit leaves it unchanged, whatever may have reached the
+ * disk.
  */
 export class StoreLife {
   readonly opened: OpenedStore;
@@ -32,7 +37,7 @@ export class StoreLife {
 
   readonly #hints: HintsDbLife;
 
-  /** Throws DatabaseFailure if a file cannot be read. */
+  /** Throws DatabaseError if a file is unreadable. */
   constructor(database: Database, random: Random, hintsDatabase: Database) {
     this.#database = database;
     const found = database.identity();
@@ -77,7 +82,7 @@ export class StoreLife {
     return this.#hints;
   }
 
-  /** The same object until the next commit. */
+  /** Returns the same object until the next commit. */
   get point(): StorePoint {
     return this.#point;
   }
@@ -87,7 +92,7 @@ export class StoreLife {
     this.#changed = identity;
   }
 
-  /** Takes effect when the open transactions commit, in both databases. */
+  /** Takes effect in both databases when their open transactions commit. */
   reach(clock: SealClock): void {
     this.#reached = laterSeals(this.#reached ?? this.#identity.seals, clock);
     this.#hints.reach(clock);
@@ -121,7 +126,7 @@ export class StoreLife {
     this.failed();
   }
 
-  /** The transaction has ended: forgets what it was to write. */
+  /** Discards the pending changes at the end of a transaction. */
   failed(): void {
     this.#written = undefined;
     this.#changed = undefined;
@@ -130,14 +135,14 @@ export class StoreLife {
 }
 
 /**
- * The identity of hints.db and its number of commits. data.db remembers both as they were at its own last
- * commit. If the hints.db that is opened is new, is another file, or has fewer commits, acknowledged hints
- * are lost. Then only a comparison of the owners' copies can replace them.
+ * The identity and commit count of hints.db, which data.db records as of its own last commit. If the hints.db
+ * found at startup is new, is a different file or has fewer commits, acknowledged hints have been lost, and
+ * only anti-entropy among the owners can make up for them.
  *
  * Invariants:
  *
- * - data.db is told only what is already on stable storage in hints.db. So no crash looks like a loss.
- * - data.db remembers a loss until `accept`. So a restart finds it again.
+ * - data.db records only what is already durable in hints.db, so a crash is never mistaken for a loss.
+ * - data.db keeps the old values until `acceptLoss`, so a restart detects the loss again.
  */
 export class HintsDbLife {
   readonly loss: HintsLoss | undefined;
@@ -145,11 +150,13 @@ export class HintsDbLife {
   #identity: StoreIdentity;
   #written: StoreIdentity | undefined;
   #reached: SealClock | undefined;
-  /** What data.db must remember of hints.db until the loss is accepted. */
+  /** What data.db must keep recording about hints.db until the loss is accepted. */
   readonly #remembered: HintsPoint;
   #isAccepted: boolean;
 
-  /** @param data what data.db said when it was opened; undefined if it is new. Throws DatabaseFailure. */
+  /**
+   * @param data the identity of data.db when it was opened, or undefined if it is new. Throws DatabaseError.
+   */
   constructor(hints: Database, data: StoreIdentity | undefined, random: Random) {
     this.#hints = hints;
     const found = hints.identity();
@@ -157,7 +164,7 @@ export class HintsDbLife {
     this.#isAccepted = this.loss === undefined;
     this.#remembered = data?.hints ?? NEVER_SEEN;
     const isUsable = found !== undefined && this.loss !== "rolled_back";
-    // A new file has no rows, so it starts with the seal clock of data.db.
+    // A new file has no rows, so it can start at the GC epoch of data.db.
     const seals = found?.seals ?? data?.seals ?? NO_SEALS;
     this.#identity = isUsable
       ? found
@@ -176,14 +183,17 @@ export class HintsDbLife {
     return this.#identity.seals;
   }
 
-  /** What the next commit of data.db writes. */
+  /** What the next commit of data.db records about hints.db. */
   get remembered(): HintsPoint {
     if (!this.#isAccepted) return this.#remembered;
     const { storeId, sequence } = this.#identity;
     return { storeId, sequence };
   }
 
-  /** The loss was made known to the owners, or there was none. From now on data.db remembers this file. */
+  /**
+   * Makes data.db track this file, once its loss has been announced to the owners or turned out not to be
+   * one.
+   */
   accept(): void {
     this.#isAccepted = true;
   }
@@ -211,11 +221,12 @@ export class HintsDbLife {
   }
 }
 
-/** Both databases were new, and `accept` has not yet said that this is no loss. */
+/** Recorded when both databases are new, until `acceptLoss` is called. */
 const NEVER_SEEN: HintsPoint = { storeId: "", sequence: 0 };
 
 function lossOf(found: StoreIdentity | undefined, data: StoreIdentity | undefined): HintsLoss | undefined {
-  // If both are new, it is a first start or a lost disk. A node that has a ring knows that it is a loss.
+  // If both are new, this is a first start or a lost disk. A node that has a ring knows that it is the
+  // latter.
   if (data?.hints === undefined) return found === undefined ? "missing" : undefined;
   if (found === undefined) return "missing";
   if (found.storeId !== data.hints.storeId) return data.hints.storeId === "" ? "missing" : "replaced";
@@ -223,8 +234,8 @@ function lossOf(found: StoreIdentity | undefined, data: StoreIdentity | undefine
 }
 
 /**
- * Writes the identity in a transaction of its own, so that the next process finds the same one. If the disk
- * fails, the first commit tries again.
+ * Writes the identity in its own transaction, so that the next process finds the same one. If that fails, the
+ * first commit writes it instead.
  */
 function writeNow(database: Database, identity: StoreIdentity): void {
   try {

@@ -2,26 +2,26 @@ import { latin1Of } from "../../codec/bytes.ts";
 import type { WatchMark } from "../../version/gc.ts";
 
 /**
- * Remembers which rows were written since a seal round asked about them. An old value may be on its way
- * during the first pass. It may reach a row, go on from there, and be gone from the row before the second
- * pass. So a row that is covered in both passes must also not have been written in between.
+ * Detects writes to the rows that a GC round has checked. An old version that is in flight during the first
+ * pass could reach a row, be sent on from there, and be gone again before the second pass. A row must
+ * therefore not only be covered in both passes, but also unmodified in between.
  *
- * Invariant: `isUnchangedSince(position, mark)` is true only if the position was watched from the mark on,
- * and no row there was written since. That includes both databases, and writes that are not committed. Kept
- * in memory only. After a restart, or when the table is full, a row counts as changed.
+ * Invariant: `isUnchangedSince(position, mark)` is true only if the position has been watched since the mark
+ * and has had no write in either database, committed or not. The state is kept only in memory, so after a
+ * restart, or if the table was full, a row counts as changed.
  */
 export class RowWatch {
   readonly #drawLife: () => string;
   #life: string | undefined;
   #at = 0;
-  /** By position; the ones that were asked about last are at the end. */
+  /** By position, with the most recently checked last. */
   readonly #places = new Map<string, Watched>();
 
   constructor(drawLife: () => string) {
     this.#drawLife = drawLife;
   }
 
-  /** Watches these positions from now on, as far as there is room. */
+  /** Starts watching these positions, as far as capacity allows. */
   begin(positions: readonly Uint8Array[], nowMs: number): WatchMark {
     const before = this.#at;
     this.#at += 1;
@@ -41,19 +41,19 @@ export class RowWatch {
     return watched !== undefined && life === this.#life && watched.changedAt < at;
   }
 
-  /** Call this for each row that is written or removed. */
+  /** Call this for every row that is written or deleted. */
   changed(position: Uint8Array): void {
     if (this.#places.size === 0) return;
     const watched = this.#places.get(latin1Of(position));
     if (watched !== undefined) watched.changedAt = this.#at;
   }
 
-  /** The round about this row is over: makes room for others. */
+  /** Stops watching a row whose GC round has finished. */
   release(position: Uint8Array): void {
     this.#places.delete(latin1Of(position));
   }
 
-  /** Rows may have changed without a write. */
+  /** Treats all rows as changed. Call this when rows may have changed without a write. */
   forget(): void {
     this.#places.clear();
   }
@@ -68,12 +68,12 @@ export class RowWatch {
 }
 
 interface Watched {
-  /** `#at` when the row was last written, or when it was not watched yet. */
+  /** The value of `#at` at the row's last write, or just before it was first watched. */
   changedAt: number;
   askedMs: number;
 }
 
 /** About 10 MiB. */
 const MAX_PLACES = 65_536;
-/** Longer than a round takes. When the table is full, older entries make room for new ones. */
+/** Longer than a GC round takes. When the table is full, entries older than this are evicted. */
 const MIN_WATCHED_MS = 900_000;

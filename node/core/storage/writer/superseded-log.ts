@@ -3,26 +3,27 @@ import type { ReplacedAttempt, Sibling } from "../../version/record.ts";
 import { type ActorId, type VectorClock, covers, type Dot } from "../../version/vector-clock.ts";
 
 export interface LoggedAttempt extends Omit<ReplacedAttempt, "dot"> {
-  /** A dot that the row covered after the replacement. */
+  /** A dot that the row covered after the attempt was superseded. */
   readonly witness: Dot;
 }
 
 /**
- * The first attempts that this owner has seen replaced (version/superseded.ts), within one batch.
+ * One batch's access to the log of first attempts that this owner has seen superseded
+ * (version/superseded.ts).
  *
- * Each overwrite adds an entry, and nearly none is ever looked for. So the log is cheap to write and has no
- * index of names. A batch appends to the tail, in the transaction of its rows. A full tail becomes a page. A
- * search reads only the pages that were written after the retry.
+ * Every overwrite adds an entry and almost none is ever looked up, so the log is optimized for writes and has
+ * no index. A batch appends to the tail in the same transaction as its rows, and a full tail becomes a page.
+ * A lookup reads only the pages written after the retry.
  *
- * The log outlives a row that is damaged or lost, and the replacement may have been only there. Then the
- * retry is all that is left of either write. So an entry counts only for a row that covers its witness.
+ * The log outlives a corrupt or lost row, which may have held the only copy of the superseding write. The
+ * retry is then all that remains of either write, so an entry applies only to a row that covers its witness.
  *
- * An entry has 24 bytes: a name of 8, the time, and the witness. The name is made of the retry's actor and
- * the key's position.
+ * An entry is 24 bytes: an 8-byte name derived from the retry's actor and the key's position, the time, and
+ * the witness.
  */
 export class ReplacedLog {
   readonly #table: ReplacedTable;
-  /** Read at the first need. */
+  /** Loaded on first use. */
   #tail: { readonly page: Uint8Array; length: number } | undefined;
   #isChanged = false;
 
@@ -31,7 +32,8 @@ export class ReplacedLog {
   }
 
   /**
-   * It reads and adds pages at once. If the table is damaged, the batch learns it while it can begin again.
+   * Accesses the table immediately rather than in `flush`, so that corruption is found while the batch can
+   * still be retried.
    */
   add(position: Uint8Array, { retry, replacedMs, witness }: LoggedAttempt): void {
     const tail = this.#read();
@@ -48,8 +50,8 @@ export class ReplacedLog {
   }
 
   /**
-   * True if the first attempt of this retry was replaced after the retry was written. `coverage` is that of
-   * the row now.
+   * Whether the first attempt of this retry was superseded after the retry was written. `vectorClock` is the
+   * row's current one.
    */
   has(position: Uint8Array, { dot, modifiedMs }: Sibling, coverage: VectorClock): boolean {
     const name = new Uint8Array(NAME_BYTES);
@@ -73,7 +75,7 @@ export class ReplacedLog {
   #read(): { readonly page: Uint8Array; length: number } {
     if (this.#tail !== undefined) return this.#tail;
     const stored = this.#table.tail();
-    // The disk may have changed the length.
+    // The stored length may be corrupt.
     const length = Math.min(stored.length - (stored.length % ENTRY_BYTES), PAGE_BYTES - ENTRY_BYTES);
     const page = new Uint8Array(PAGE_BYTES);
     page.set(stored.subarray(0, length));
@@ -85,10 +87,10 @@ const NAME_BYTES = 8;
 const ACTOR_AT = 16;
 const COUNTER_AT = 20;
 const ENTRY_BYTES = 24;
-/** As many entries as fit into one page of SQLite. */
+/** As many entries as fit in one SQLite page. */
 const PAGE_ENTRIES = 167;
 const PAGE_BYTES = PAGE_ENTRIES * ENTRY_BYTES;
-/** A million entries, in 24 MiB. */
+/** One million entries, in 24 MiB. */
 const MAX_PAGES = 5_989;
 
 function writeName(view: DataView, at: number, position: Uint8Array, retry: ActorId): void {
@@ -97,7 +99,7 @@ function writeName(view: DataView, at: number, position: Uint8Array, retry: Acto
   for (let i = 0; i < NAME_BYTES; i++) view.setUint8(at + i, view.getUint8(at + i) ^ position[i]!);
 }
 
-/** 32 bits of the actor's random part, mixed with its epoch. They need to differ only within one row. */
+/** 32 bits of the actor's random part, mixed with its epoch. It only needs to be unique within one row. */
 function shortOf(actor: ActorId): number {
   return Number.parseInt(actor.slice(0, 8), 16) ^ Number.parseInt(actor.slice(actor.indexOf("#") + 1), 10);
 }
@@ -108,7 +110,7 @@ function coversWitness(coverage: VectorClock, entries: DataView, at: number): bo
   return actors.some((actor) => shortOf(actor) === short && covers(coverage, { actor, n }));
 }
 
-/** The latest time of the entries that count. 0 if there is none. */
+/** The latest time among the matching entries, or 0 if there are none. */
 function latestMsOf(entries: Uint8Array, counts: (entries: DataView, at: number) => boolean): number {
   const view = viewOf(entries);
   let latestMs = 0;

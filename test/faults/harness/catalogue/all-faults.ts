@@ -4,12 +4,13 @@ import { netsplits } from "./netsplits.ts";
 import { processes } from "./processes.ts";
 
 /**
- * A cell of the fault tests: a fault, a write quorum, with or without ring changes. It runs all workloads.
+ * One scenario of the fault tests: a fault and a write quorum, with or without ring changes. Every scenario
+ * runs all workloads.
  */
 export interface Cell {
   readonly fault: Fault;
   readonly w: number;
-  /** Nodes join, leave and are replaced during the fault (ring-change-load.ts). */
+  /** Whether nodes join, leave and are replaced during the fault (ring-change-load.ts). */
   readonly changes: boolean;
 }
 

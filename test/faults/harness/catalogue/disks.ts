@@ -18,9 +18,9 @@ import {
 } from "../node-disks.ts";
 
 /**
- * Disks that are slow, full, rotten, lost or rolled back. Only one node has such a disk, because each bad
- * disk may cost one copy. With W=1, an acknowledged write may be on that disk alone. So cells that lose data
- * have W > 1.
+ * Disk faults: slow, full, corrupt, lost and rolled-back disks. Only one node gets a bad disk, because each
+ * one can cost a replica. With W=1 an acknowledged write may exist only on that disk, so the faults that
+ * destroy data require W > 1.
  */
 const SYNC_MS = 300;
 const FLIPS = 40;
@@ -41,15 +41,18 @@ function others({ nodes }: FaultCluster): Side[] {
 }
 
 /**
- * Flips bits of the first node's values. If the ring can change, that node may be a spare or may have just
- * left. Then it may have no row of this run, and nothing is flipped.
+ * Flips bits in the first node's values. With ring changes, that node may be unjoined or may have just left,
+ * so it may hold no row of this run to corrupt.
  */
 function flipValues({ nodes, canChange }: FaultCluster, marker: string): void {
   if (flipBitsOfValues(nodes[0]!, marker, FLIPS) === 0 && !canChange)
     throw new Error(`node ${nodes[0]!.index} holds no value of ${marker}: nothing to flip`);
 }
 
-/** Does what a person does after reading in the log that a database is damaged. */
+/**
+ * Starts the node. If its log reports a corrupt database, deletes the databases and retries, as an
+ * administrator would.
+ */
 async function startOrEmpty(node: FaultNode): Promise<void> {
   try {
     await node.start();

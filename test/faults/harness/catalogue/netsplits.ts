@@ -5,7 +5,9 @@ import type { FaultNode } from "../fault-node.ts";
 import type { Fault, Mend, Scene } from "../fault.ts";
 import { between, type Cut, type Manner } from "../packet-filter.ts";
 
-/** Network faults among five nodes, or seven if the ring changes. Clients reach every node on their side. */
+/**
+ * Network faults among five nodes, or seven with ring changes. Clients can reach every node on their side.
+ */
 const ALL_W = [1, 2, 3] as const;
 const FLAPS = 4;
 

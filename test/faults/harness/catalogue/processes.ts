@@ -4,10 +4,10 @@ import type { Side } from "../fault-load.ts";
 import type { FaultNode } from "../fault-node.ts";
 import type { Fault } from "../fault.ts";
 
-/** Processes that die, stop or freeze. Clients use the nodes that still run. */
+/** Process faults: kills, pauses and graceful restarts. Clients use the nodes that are still running. */
 const ALL_W = [1, 2, 3] as const;
 const ALL_DEAD_MS = 500;
-/** From a short pause to a silence after which the other nodes take the node for dead. */
+/** Ranges from a short pause to one long enough for the peers to mark the node down. */
 const FREEZE_MS = [1_000, 60_000] as const;
 
 function rest(count: number): (cluster: FaultCluster) => Side[] {

@@ -5,10 +5,10 @@ import { History } from "../history.ts";
 import { HotKeys, ReadWatch, type Workload } from "./workload.ts";
 
 /**
- * Counters that survive siblings. Each value maps clients to their own counts. Siblings are merged by the
- * greater count of each client, and the total is the sum. A client counts from its own memory, and never from
- * what it read. If the outcome of an increment is unknown, the client continues under a new name. So each
- * name's count shows exactly which increments are present.
+ * Grow-only counters (G-Counters). Each value maps clients to their own counts; siblings merge by taking each
+ * client's maximum, and the total is the sum. A client increments its count from memory, never from what it
+ * read. After an indeterminate increment it continues under a new name, so the count for each name shows
+ * exactly which increments are present.
  */
 export class CounterWorkload implements Workload {
   readonly name = "counter";
@@ -59,11 +59,11 @@ export interface Counter {
   readonly name: string;
   /** The number of acknowledged increments. */
   acknowledged: number;
-  /** The same number, plus one if the outcome of the last increment is unknown. */
+  /** `acknowledged`, plus one if the last increment is indeterminate. */
   tried: number;
 }
 
-/** No acknowledged increment may be missing, and every present increment must have been tried. */
+/** Checks that no acknowledged increment is missing and that every counted increment was attempted. */
 export function checkCounter(
   { key, counts }: { key: string; counts: Readonly<Record<string, number>> },
   counters: readonly Counter[],

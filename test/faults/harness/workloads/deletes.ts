@@ -4,9 +4,8 @@ import { History } from "../history.ts";
 import { HotKeys, ReadWatch, type Workload } from "./workload.ts";
 
 /**
- * Keys that are deleted and written again, by clients that have just read them and by clients with old
- * contexts. A value must stay deleted if the deleting client had seen it. A value that was put at the same
- * time as the delete must stay.
+ * Deletes and rewrites keys, with both fresh and stale contexts. A value that the deleting client had seen
+ * must stay deleted, and a value written concurrently with the delete must survive.
  */
 export class DeletesWorkload implements Workload {
   readonly name = "deletes";

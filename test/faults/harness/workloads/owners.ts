@@ -4,9 +4,9 @@ import { History } from "../history.ts";
 import { HotKeys, ReadWatch, type Workload } from "./workload.ts";
 
 /**
- * Registers for which every read and write requires owners (PR = R, PW = W). As R + W > N, a read must show
- * every write that was acknowledged before it began, even if the owners have changed. W is at least 2,
- * because less promises nothing.
+ * Registers with strict quorums (PR = R, PW = W). Because R + W > N, a read must reflect every write
+ * acknowledged before it started, even if the owners have changed. W is at least 2, since the quorums would
+ * not overlap otherwise.
  */
 const MIN_W = 2;
 

@@ -4,8 +4,8 @@ import { History } from "../history.ts";
 import { HotKeys, ReadWatch, type Workload } from "./workload.ts";
 
 /**
- * Registers. Half of the writes go to keys of their own, which no other write replaces. The rest share a few
- * keys. They have the context that their author last read or wrote, or no context. Only causality is checked.
+ * Registers. Half of the writes go to unique keys that are never overwritten. The rest go to a few hot keys,
+ * either blind or with the context of the client's last read or write. Only causality is checked.
  */
 export class RegisterWorkload implements Workload {
   readonly name = "register";

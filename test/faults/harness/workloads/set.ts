@@ -5,9 +5,9 @@ import { History } from "../history.ts";
 import { HotKeys, ReadWatch, type Workload } from "./workload.ts";
 
 /**
- * Grow-only sets, as in a shopping cart (Dynamo §4.4). A client reads, merges the siblings by union, adds an
- * element and puts the result. Sometimes it adds an element without reading, which makes a sibling. The
- * element is the id of its write.
+ * Grow-only sets, as in the shopping cart of Dynamo §4.4. A client reads, takes the union of the siblings,
+ * adds a unique element and writes the result. Sometimes it adds an element with a blind put, which creates a
+ * sibling.
  */
 export class SetWorkload implements Workload {
   readonly name = "set";
@@ -15,7 +15,7 @@ export class SetWorkload implements Workload {
   readonly watch = new ReadWatch(this.history);
   readonly #hot = new HotKeys(this.history, { prefix: "set", keys: 4, maxWrites: 60 });
   #added = 0;
-  /** The write that added each element, and its key. */
+  /** For each element, the write that added it and its key. */
   readonly #adds = new Map<string, { key: string; write: string }>();
 
   async step(session: ClientSession): Promise<void> {
@@ -56,7 +56,8 @@ export interface Add {
 }
 
 /**
- * Every acknowledged element must be present. Every present element must have been added, and not refused.
+ * Checks that every acknowledged element is present, and that every present element comes from an add that
+ * did not fail.
  */
 export function checkSet(
   { key, elements }: { key: string; elements: readonly string[] },

@@ -3,29 +3,27 @@ import type { ClientSession, Quorums, Shown } from "../client-session.ts";
 import type { History } from "../history.ts";
 
 /**
- * What clients do during a fault, and what must be true of their keys at the end. One workload has one
- * history. Its clients may be on different sides of the fault, and share the workload's keys.
+ * A workload defines what clients do during a fault and what must hold for its keys at the end. It has a
+ * single history; its clients share its keys and may be on different sides of the fault.
  */
 export interface Workload {
   readonly name: string;
   readonly history: History;
   readonly watch: ReadWatch;
-  /** The quorums, if the workload needs others than the cell has. */
+  /** Overrides the scenario's quorums. */
   quorums?(ofCell: Quorums): Quorums;
-  /** One small task of one client. */
+  /** Performs one operation of one client. */
   step(session: ClientSession): Promise<void>;
-  /**
-   * Checks all keys, read after the cluster has converged. These checks come on top of `watch.checkFinal`.
-   */
+  /** Checks the final reads of all keys after convergence, in addition to `readChecker.checkFinal`. */
   checkFinal(finals: ReadonlyMap<string, Shown>): Violation[];
 }
 
 /**
- * Judges what reads show. Corrupt, unknown, duplicate and refused values are never allowed.
+ * Checks the result of every read. Corrupt, unknown, duplicate and rejected values are never allowed.
  *
- * During a fault, W acknowledgements may come from stand-ins. So a read may miss acknowledged writes, or show
- * what they replaced. Such a stale read is counted. If all quorums consist of owners, missed writes are not
- * allowed. At the end, nothing may be missing.
+ * During a fault, fallback nodes may provide the W acks, so a read may miss acknowledged writes or return
+ * values that they superseded. Such stale reads are only counted, except that a missed write is a violation
+ * if all quorums consist of owners. In the final reads, nothing may be missing.
  */
 export class ReadWatch {
   readonly #history: History;
@@ -49,7 +47,7 @@ export class ReadWatch {
     this.reads += 1;
     if (stale.length > 0) this.staleReads += 1;
     this.violations.push(...found.filter((violation) => !stale.includes(violation)));
-    // A value that came back may be the second dot of its write. No promise covers that dot.
+    // A resurrected value may be a second dot of the same write, which no guarantee covers.
     const missed = this.#mayBeStale ? [] : stale.filter(({ kind }) => kind === "lost");
     this.violations.push(...missed.map(({ detail }) => ({ kind: "stale" as const, key, detail })));
     return shown;
@@ -71,7 +69,7 @@ export class ReadWatch {
   }
 }
 
-/** A few shared keys. New keys replace them before their histories grow long. */
+/** A small set of contended keys. Each is replaced by a new key before its history gets long. */
 export class HotKeys {
   readonly #prefix: string;
   readonly #history: History;
@@ -88,7 +86,7 @@ export class HotKeys {
     this.#generations = new Array<number>(keys).fill(0);
   }
 
-  /** @param luck 0 to 1 */
+  /** @param roll a random number in [0, 1) */
   pick(luck: number): string {
     const slot = Math.floor(luck * this.#generations.length);
     const key = (): string => `${this.#prefix}-${slot}-${this.#generations[slot]}`;

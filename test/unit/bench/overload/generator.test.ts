@@ -58,7 +58,7 @@ describe("load generator", () => {
   it("counts the time for which a request waited to be sent", async () => {
     const target = await serve((_request, response) => void setTimeout(() => response.end("ok"), 40));
     const { steps } = await runOpenLoop({ ...target, maxConnections: 1 }, open(100, 0.2));
-    // Nineteen requests, one after the other, take at least 760 ms. The last of them was due after 190 ms.
+    // Nineteen sequential requests take at least 760 ms, and the last was scheduled at 190 ms.
     expect(steps[0]!.good).to.equal(19);
     expect(steps[0]!.goodMs!.max).to.be.above(500);
   });
@@ -150,7 +150,7 @@ describe("arrivals", () => {
   });
 });
 
-/** `shares`: the percentage of good requests in each slice. A slice has 200 requests. */
+/** `shares` is the percentage of successful requests in each slice of 200. */
 function slices(shares: readonly number[]): GoodSlices {
   const counted = new GoodSlices();
   shares.forEach((share, slice) => {

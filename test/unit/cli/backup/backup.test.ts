@@ -13,7 +13,7 @@ import type { AdminCluster } from "../../../../common/api/cluster.ts";
 const quorums = { replicas: 3, writeQuorum: 2 };
 
 describe("pages of a backup", () => {
-  /** Of each page: how many owners answer. */
+  /** `owners` is the number of responding owners for each segment. */
   function pagesOf(owners: readonly number[], fewerAfterMs: number) {
     const asked: number[] = [];
     const scan = async ({ r = 0, part }: ScanOptions) => {
@@ -37,7 +37,7 @@ describe("pages of a backup", () => {
     const { pages, read } = pagesOf([1, 3], 5);
     let refused = 0;
     for (let isRead = false; !isRead; refused++) {
-      // Another segment does well meanwhile.
+      // Another segment keeps succeeding meanwhile.
       await read(1);
       isRead = await read(0).then(
         () => true,
@@ -56,7 +56,7 @@ describe("pages of a backup", () => {
   });
 });
 
-/** By node: how many writes it keeps, by the id of their owner. Null: it does not answer. */
+/** Maps each node to its hint counts by owner ID, or to null if it does not respond. */
 function clusterOf(kept: Readonly<Record<string, Readonly<Record<string, number>> | null>>): AdminCluster {
   const nodes = Object.entries(kept).map(([name, hintFor]) => {
     const report = hintFor === null ? null : { hintFor };

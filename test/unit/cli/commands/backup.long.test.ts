@@ -14,7 +14,7 @@ describe("dynamokv backup and restore", () => {
   beforeEach(() => {
     stores = new SmallStores();
     place = path.join(stores.folder, "backups");
-    // Keys are made in the current directory, and nothing else may appear there.
+    // Key files are created in the current directory, and nothing else may appear there.
     process.chdir(stores.folder);
   });
   afterEach(async () => {
@@ -29,7 +29,7 @@ describe("dynamokv backup and restore", () => {
     return opened;
   }
 
-  /** The files of all backups, as whole paths. */
+  /** The full paths of the files of all backups. */
   function files(folder: "data" | "manifests"): string[] {
     const found = readdirSync(path.join(place, folder), { recursive: true, withFileTypes: true });
     return found.filter((file) => file.isFile()).map((file) => path.join(file.parentPath, file.name));
@@ -162,7 +162,7 @@ describe("dynamokv backup and restore", () => {
   it("a restore that failed is repeated whole, also after what it had written was lost", async () => {
     const [from, to] = [await storeWithKeys(), await stores.start()];
     await from.run("backup", "--to", place);
-    // The key with two values comes late, so others are done by then.
+    // The key with two values comes late, so other keys have been restored by then.
     to.store.refuse = ({ method, body }) =>
       method === "PUT" && body.length === 2 ? { status: 404, body: "not a node" } : undefined;
     expect(await to.run("restore", "--from", place)).to.include({ code: 1 });

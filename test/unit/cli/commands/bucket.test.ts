@@ -17,11 +17,11 @@ const json = (body: unknown): ScriptedAnswer => ({
   body: JSON.stringify(body),
 });
 
-/** A member that keeps a list of bucket settings. */
+/** A fake member that stores a list of bucket settings. */
 class BucketsDouble {
   epoch = 4;
   buckets: readonly BucketSettings[] = [{ name: "carts", ttlSeconds: 5_400 }];
-  /** Before the next request to set the list, somebody else sets this one. */
+  /** If set, another client stores this list just before the next update. */
   overtakenBy: readonly BucketSettings[] | undefined;
 
   answer({ method, target, body }: SeenRequest): ScriptedAnswer {

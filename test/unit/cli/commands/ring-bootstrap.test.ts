@@ -29,7 +29,7 @@ describe("forming a ring", () => {
     await Promise.all(servers.splice(0).map((server) => server.stop()));
   });
 
-  /** The first node, without a ring. It has met `count` nodes, itself included. */
+  /** Starts a node without a ring that has discovered `count` nodes, including itself. */
   async function nodeThatMet(count: number): Promise<ScriptedServer> {
     const members = IDS.slice(0, count).map((id, i) => ({
       id,
@@ -48,7 +48,7 @@ describe("forming a ring", () => {
     return server;
   }
 
-  /** Lets the command poll the members three times, then makes its deadline pass. */
+  /** Lets the command poll the members three times, then advances the clock past its deadline. */
   async function runOutOfTime(server: ScriptedServer, command: readonly string[]): Promise<CliRun> {
     server.seen.length = 0;
     const run = cli([...command, "--timeout-ms", "600000"]);

@@ -42,18 +42,21 @@ function memberAt(index: number): AdminMember {
   };
 }
 
-/** A member of a ring of three. Nodes 3 and 4 can join it. A change ends after two looks at the ring. */
+/**
+ * A fake member of a three-node ring that nodes 3 and 4 can join. A change completes after two polls of the
+ * ring.
+ */
 class RingDouble {
   readonly seen: SeenRequest[] = [];
   epoch = 4;
   changeId = "";
   looks = 0;
   members = [0, 1, 2];
-  /** The epoch of the ring that plans are made on, if the ring has changed since. */
+  /** The epoch that plans report, if the ring has changed since. */
   plannedEpoch: number | undefined;
-  /** The free bytes in the status of node 3. If undefined, the answer has no status. */
+  /** The free bytes in node 3's status. If undefined, the status request fails. */
   freeBytes: number | undefined;
-  /** Answers to requests for a change. They come before the normal answers, once each. */
+  /** Responses to send, once each, to the first requests for a change. */
   readonly first: ScriptedAnswer[] = [];
 
   answer(request: SeenRequest): ScriptedAnswer {

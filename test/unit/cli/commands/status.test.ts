@@ -28,7 +28,7 @@ describe("dynamokv status and doctor", () => {
   const servers: ScriptedServer[] = [];
   afterEach(() => Promise.all(servers.splice(0).map((server) => server.stop())));
 
-  /** `secretOf`: what the node with this id says of its secret. */
+  /** `secretOf` returns the secret status that the node with the given ID reports. */
   async function nodeWith(
     change: Partial<AdminCluster>,
     secretOf = (_id: string) => ({ signs: 1, accepts: [1] }),

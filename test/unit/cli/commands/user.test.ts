@@ -12,11 +12,11 @@ import {
 } from "../../client/scripted-server.ts";
 import { cli, type CliRun } from "../run-cli.ts";
 
-/** A cluster of one node that keeps the access document. */
+/** A fake single-node cluster that stores the ACL. */
 class AccessDouble {
   version = 0;
   rules: AccessRules = { anonymous: "write", users: {} };
-  /** Before the next change, somebody else sets these rules. */
+  /** If set, another client stores these rules just before the next update. */
   overtakenBy: AccessRules | undefined;
 
   answer({ method, target, headers, body }: SeenRequest): ScriptedAnswer {

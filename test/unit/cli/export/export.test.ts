@@ -35,7 +35,7 @@ describe("the file of an export", () => {
     const ended = new ExportFile(file, source, { saveMs: 0 });
     ended.places[3] = "after-a";
     ended.add([entry("a")]);
-    // The process ends when half of the next line is written, and nothing says so.
+    // Simulate a crash halfway through the next line, after the last checkpoint.
     appendFileSync(`${file}.part`, '{"bucket": "b", "ke');
     const next = new ExportFile(file, source);
     expect([next.keys, next.places[3], next.places[4]]).to.deep.equal([1, "after-a", ""]);

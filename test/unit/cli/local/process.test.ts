@@ -26,7 +26,7 @@ describe("local node process", () => {
     rmSync(scratch, { recursive: true });
   });
 
-  /** A process that waits, with these arguments in its command line. */
+  /** Spawns an idle process with these arguments on its command line. */
   async function waiting(...args: string[]): Promise<ChildProcess> {
     const script = `console.log("up"); setInterval(() => {}, 1000)`;
     const child = spawn(process.execPath, ["-e", script, "--", ...args], {

@@ -27,7 +27,7 @@ const ring: ClusterRing = {
 const writes = { w: 2, failingPartitions: 0, failingConditionalPartitions: 0 };
 const unwritable = { writes: { w: 2, failingPartitions: 4, failingConditionalPartitions: 4 } };
 
-/** Four nodes. Each partition has three of them as owners. */
+/** A cluster of four nodes in which each partition has three owners. */
 function pictureOf(changes: Readonly<Record<number, Partial<ClusterNode>>>, more = {}): ClusterPicture {
   const nodes = [1, 2, 3, 4].map((n) => nodeNamed(n, changes[n]));
   const owners = [

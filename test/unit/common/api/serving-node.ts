@@ -1,6 +1,6 @@
 import type { ClusterNode } from "../../../../common/api/cluster.ts";
 
-/** A node with which nothing is wrong. Tests change what they are about. */
+/** A healthy node. Tests override the fields that they are about. */
 export const SERVING_NODE = {
   name: "node-1",
   id: "11111111-1111-4111-8111-111111111111",

@@ -37,7 +37,7 @@ describe("issued certificate", () => {
     writeFileSync(authorityFile, text + key);
   }
 
-  /** What a client sees that trusts only this authority, and asks for that name. */
+  /** Returns the certificate seen by a client that trusts only the test CA and requests `servername`. */
   async function shown(issued: IssuedCertificate, servername: string): Promise<DetailedPeerCertificate> {
     const server = createServer({ SNICallback: (_, done) => done(null, issued.context) });
     server.on("tlsClientError", () => undefined);

@@ -21,7 +21,7 @@ describe("served certificate", () => {
   afterEach(() => rmSync(directory, { recursive: true }));
   after(() => timers.end());
 
-  /** Each file is whole at any time. */
+  /** Replaces each file atomically. */
   function put(name: Parameters<typeof certificate>[0]): void {
     const { certFile, keyFile } = certificate(name);
     for (const [from, to] of [

@@ -75,7 +75,7 @@ describe("node timers", () => {
     }
     ended.end();
     await new Promise<void>((resolve) => nodeTimers.after(30, resolve));
-    // If this process stalls, timers come first.
+    // If this process stalls, the timers fire before the `soon` callbacks.
     await new Promise<void>((resolve) => nodeTimers.soon(resolve));
     expect(ran).to.have.members(["other soon", "other after"]);
   });

@@ -100,7 +100,7 @@ describe("cluster secret", () => {
   });
 
   it("takes the keys of a changed file while the node runs, and none of a broken one", async () => {
-    // Whole at once, so that no half of it is read.
+    // Replace the file atomically, so that it is never read half-written.
     const put = (text: string): void => {
       writeFileSync(`${path}.new`, text);
       renameSync(`${path}.new`, path);

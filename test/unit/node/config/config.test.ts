@@ -194,7 +194,8 @@ describe("node config", () => {
       });
       return outcome.ok ? outcome.config.settings : outcome.problems;
     };
-    // Every node needs 256 MiB. 640 MiB is half of the way from there to 1 GiB, so each setting is at half.
+    // The fixed overhead is 256 MiB. 640 MiB is halfway from there to 1 GiB, so each limit is half its
+    // maximum.
     expect(settingsAt(640)).to.include({ maxInflightBytes: 32 * 1024 ** 2, readCacheBytes: 16 * 1024 ** 2 });
     expect(settingsAt(4_096)).to.include({ maxInflightBytes: 64 * 1024 ** 2, readCacheBytes: 32 * 1024 ** 2 });
     expect(settingsAt(512, { DYNAMOKV_MAX_INFLIGHT_BYTES: "5000000" })).to.include({ maxInflightBytes: 5_000_000 });

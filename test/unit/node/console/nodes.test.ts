@@ -10,7 +10,7 @@ import {
 import { seatsIn } from "../../../../node/console/ring-geometry.ts";
 import { SERVING_NODE } from "../../common/api/serving-node.ts";
 
-/** Nodes 1, 2 … in three zones. Those that are away are believed down by all others. */
+/** Nodes 1, 2, … in three zones. Those listed in `down` are marked down by all the others. */
 function nodesWith(count: number, away: readonly number[]): ClusterNode[] {
   const nameOf = (n: number): string => `node-${n}`;
   const numbers = Array.from({ length: count }, (_, i) => i + 1);

@@ -1,6 +1,6 @@
 /**
- * An in-memory cluster for unit tests: whole `DynamoNode`s on the simulator's clock, network and disks, with no
- * faults except those that the test injects. Runs are deterministic.
+ * An in-memory cluster for unit tests: complete `DynamoNode`s on the simulator's clock, network and disks,
+ * with no faults except those that the test injects. Runs are deterministic.
  *
  * Time passes only inside `advance`, `until`, `run` and `settle`, so a promise from a node must be awaited
  * through `run`.
@@ -129,7 +129,7 @@ export class ClusterHarness {
     await this.connected();
   }
 
-  /** Installs a ring as if it had been decided. It must be later than the one that the nodes have. */
+  /** Installs a ring as if the members had agreed on it. It must be newer than the nodes' current ring. */
   async install(ring: Ring, nodes = this.nodes): Promise<void> {
     const numbered = withDigest(ring, hash);
     await this.run(Promise.all(nodes.map(({ core, id }) => core.ring.serve(numbered, id))));
@@ -148,7 +148,8 @@ export class ClusterHarness {
 
   /** Advances time until the condition holds, but by at most `withinMs`. Returns whether it holds. */
   async until(condition: () => boolean, withinMs: number): Promise<boolean> {
-    // The condition is checked after each event. Without this one, time would jump to the next timer first.
+    // The condition is checked after each event. Without this no-op event, time would jump to the next timer
+    // first.
     this.loop.after(0, ignore);
     await this.loop.runUntil(this.nowMs + withinMs, condition);
     return condition();
@@ -186,7 +187,7 @@ export class ClusterHarness {
     await this.settle();
   }
 
-  /** Ends the partitions of one node, by default of all. */
+  /** Heals the network partitions of one node, by default of all nodes. */
   async heal(node?: TestNode): Promise<void> {
     for (const a of node === undefined ? this.nodes : [node])
       for (const b of this.nodes) this.network.unblock(a.id, b.id);
@@ -226,14 +227,16 @@ export class ClusterHarness {
   }
 }
 
-/** One machine. Its disk and its recorded events outlive restarts. */
+/** One machine. Its disk and its recorded events survive restarts. */
 export class TestNode {
   readonly id: NodeId;
   readonly disk: SimulatedDisk;
   readonly events: CoreEvent[] = [];
-  /** The files that the node wanted to quarantine, for each time. The harness does not remove them. */
+  /**
+   * The files that the node requested to quarantine, one entry per request. The harness does not move them.
+   */
   readonly quarantined: string[][] = [];
-  /** Replaces ports from the next start on. */
+  /** Port overrides, which take effect at the next start. */
   overrides: Partial<NodePorts> = {};
   /** Called with each new process before it starts, to install spies and stubs. */
   beforeStart: (core: DynamoNode) => void = ignore;
@@ -241,7 +244,7 @@ export class TestNode {
   readonly #host: SimulatedHost;
   readonly #tasks: Set<Task>;
   #process: { readonly core: DynamoNode; readonly ports: NodePorts; readonly client: Rpc } | undefined;
-  /** Commands that wait for a stalled writer thread. */
+  /** Commands queued for a stalled writer thread. */
   #stalled: (() => void)[] | undefined;
 
   constructor(cluster: ClusterHarness, id: NodeId) {
@@ -319,7 +322,7 @@ export class TestNode {
     Reflect.apply(Reflect.get(component, methods[0]) as () => void, component, []);
   }
 
-  /** The writer thread receives no command until the returned function is called. */
+  /** Withholds all commands from the writer thread until the returned function is called. */
   stallWriter(): () => void {
     const commands: (() => void)[] = [];
     this.#stalled = commands;
@@ -342,7 +345,7 @@ export class TestNode {
     return this.events.filter((event): event is CoreEvent & { kind: Kind } => event.kind === kind);
   }
 
-  /** Writes keys to this node's store alone. */
+  /** Writes keys to this node's store only, without replication. */
   async put(
     names: string | readonly string[],
     text: string,
@@ -421,7 +424,7 @@ export class TestNode {
   }
 
   #wrapTransport(transport: Transport): Transport {
-    // By call number, because a response does not name its endpoint.
+    // Indexed by call number, because a response does not name its endpoint.
     const called = new Map<number, EndpointName>();
     return {
       isConnected: (peer) => transport.isConnected(peer),

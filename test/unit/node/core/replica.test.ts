@@ -23,12 +23,12 @@ const query = {
   want: "digest",
 } as const;
 
-/** A replica that serves a ring. The test plays its disk and the peers that have a later ring. */
+/** A replica with an active ring. The test simulates its disk and the peers that have a newer ring. */
 class ReplicaHarness implements Pick<ReplicaStore, "store" | "read"> {
   readonly events: CoreEvent[] = [];
   readonly stored: unknown[] = [];
   readonly asked: string[] = [];
-  /** The ring that a peer can give. */
+  /** The newer ring that can be fetched from a peer. */
   later: Ring | undefined;
   isMember = true;
   mayAcknowledge = true;
@@ -71,7 +71,7 @@ class ReplicaHarness implements Pick<ReplicaStore, "store" | "read"> {
     return this.found;
   }
 
-  /** The answers to a write and to a read that were planned by this ring. */
+  /** The responses to a write and to a read that were planned with this ring. */
   async answers(planned: RingNumber): Promise<unknown[]> {
     return [await this.toWrite(planned), await this.toRead(planned)];
   }

@@ -2,11 +2,13 @@ import { expect } from "chai";
 import { errorCode, exchange, type RawAnswer, RawConnection, type RawTarget, request } from "./raw-http.ts";
 
 /**
- * Bad input, row by row, over raw sockets. Each test sends what a broken or hostile client might send, and
- * checks the answer. The tests do not know what is behind the port. So they run against a server in this
- * process and against a real node. After each row the node must still serve. Rows about slow clients are in
- * the callers, because they need other limits.
+ * A catalog of invalid input, sent over raw sockets. Each test sends what a broken or hostile client might
+ * send and checks the response, after which the node must still be serving. The tests are black-box, so they
+ * run against both an in-process server and a real node. Slow clients are tested by the callers, because they
+ * need different limits.
  */
+
+
 const NAME = "/v1/kv/bad-input/";
 const MAX_VALUE_BYTES = 1024 * 1024;
 
@@ -475,7 +477,8 @@ function describeFraming(target: () => RawTarget, refuses: Refuses): void {
     const connection = new RawConnection(target());
     connection.write(`${request("PUT", `${NAME}older`, [], "v")}NONSENSE\r\n\r\n`);
     await connection.closed();
-    // The answer to the older request came, or none. A 400 in its place would say that the write was refused.
+    // Either the earlier request got its response, or nothing was sent. A 400 would imply that the write was
+    // rejected.
     if (connection.unread !== "") expect((await connection.answer()).status).to.not.equal(400);
     connection.destroy();
   });
@@ -592,7 +595,8 @@ function describeHeads(send: Send, refuses: Refuses): void {
       await refuses(request("DELETE", name, contextAfter(many(count), stale)), 431, "headers_too_large");
     }
     expect((await send(request("GET", `${name}?r=3`))).body.toString()).to.equal("newer");
-    // With Host these are 256 headers, which is the maximum. The delete removes only what its sender saw.
+    // With Host these are 256 headers, which is the maximum. The delete removes only the versions in its
+    // context.
     const served = request("DELETE", name, contextAfter(many(254), stale));
     expect((await send(served)).status).to.equal(204);
     expect((await send(request("GET", `${name}?r=3`))).body.toString()).to.equal("newer");

@@ -76,7 +76,7 @@ describe("a batch", () => {
   });
 
   it("is refused as a whole if it is not UTF-8", async () => {
-    // The harness sends one byte for each character.
+    // The harness sends one byte per character.
     const answer = await post([{ op: "get", ...at("ä") }]);
     expect(errorCode(answer)).to.equal("invalid_batch");
     expect(answer.body.toString()).to.include("UTF-8");
@@ -166,7 +166,7 @@ describe("a batch", () => {
   it("leaves out values beyond 8 MiB, which a further batch gets", async () => {
     const value = base64("v".repeat(5 * 1024 * 1024));
     for (const key of ["one", "two"]) await resultsOf([{ op: "put", ...at(key), value }]);
-    // Such an answer comes in chunks.
+    // A response of this size uses chunked encoding.
     const get = async (...keys: string[]): Promise<readonly Result[]> => {
       const body = JSON.stringify({ operations: keys.map((key) => ({ op: "get", ...at(key) })) });
       const answer = await fetch(`http://${harness.host}:${harness.port}/v1/batch`, { method: "POST", body });

@@ -96,7 +96,7 @@ describe("connections of a port", () => {
     const served = await start({ answerTimeoutMs: 200 });
     await storeLongValue(served);
     const deaf = await deafClient(served);
-    // Shortened only now, so that the requests above cannot run into them.
+    // Shortened only now, so that the requests above cannot time out.
     Object.assign(served.server.listener.server, { requestTimeout: 300, headersTimeout: 300 });
     deaf.write(`${request("PUT", "/v1/kv/b/k", ["Content-Length: 2"])}v`);
     await until(() => served.observed.includes("refused response_unread"));
@@ -136,13 +136,14 @@ describe("connections of a port", () => {
   });
 });
 
-/** More than any client should send without waiting for answers, on each connection. */
+/** The number of requests pipelined on each connection, far more than any client should send. */
 const SENT_AHEAD = 1_000;
 const FLOODING = 60;
 
 /**
- * Connects `FLOODING` times. At the first message it sends `text` on each connection, and counts in `written`
- * how many are through. It is a thread, so that all of it arrives while the server does something else.
+ * A worker that opens `FLOOD_CONNECTIONS` connections. On its first message it sends `text` on each one and
+ * counts the completed writes in `written`. It is a separate thread, so that everything arrives while the
+ * server is blocked.
  */
 const FLOOD = `
   const { parentPort, workerData: { port, text, written } } = require("node:worker_threads");

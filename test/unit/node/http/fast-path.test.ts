@@ -68,7 +68,7 @@ describe("plain request", () => {
   it("is read in a time that grows with its length only", function () {
     this.timeout(60_000);
     const spaces = `${GET}X-A: ${" ".repeat(3_900)}\xe4\r\n\r\n`;
-    // A pattern that backtracks over the spaces needs minutes for this, and runs into the test's timeout.
+    // A pattern that backtracks over the spaces would take minutes and exceed the test's timeout.
     for (let i = 0; i < 10_000; i++) expect(parse(spaces)).to.equal(undefined);
   });
 
@@ -132,15 +132,15 @@ describe("plain request", () => {
 
 const put = request("PUT", "/v1/kv/b/k", [], "value");
 const get = request("GET", "/v1/kv/b/k");
-/** Its body is missing. */
+/** A PUT whose body has not been sent. */
 const openPut = request("PUT", "/v1/kv/b/k", [`Content-Length: ${get.length}`]);
 
 describe("plain connection", () => {
   let harness: HttpHarness;
   let connection: RawConnection;
-  /** Requests that Node's parser has found. */
+  /** The number of requests that Node's parser has read. */
   let parsed: number;
-  /** The server's end of the last connection. */
+  /** The server's end of the most recent connection. */
   let served: Socket;
 
   async function start(limits: ConstructorParameters<typeof HttpHarness>[0] = {}): Promise<void> {
@@ -157,7 +157,7 @@ describe("plain connection", () => {
     await harness.stop();
   });
 
-  /** Sends a request and returns its status, and who has read it. */
+  /** Sends a request, and returns its status and the path that served it. */
   async function send(text: string): Promise<[status: number, reader: "parser" | "plain"]> {
     const before = parsed;
     connection.write(text);
@@ -165,7 +165,7 @@ describe("plain connection", () => {
     return [status, parsed === before ? "plain" : "parser"];
   }
 
-  /** Resolves when the server has read the text. So what is written next is another piece. */
+  /** Resolves when the server has read the text, so that the next write arrives as a separate chunk. */
   async function sendPiece(text: string): Promise<void> {
     const bytes = served.bytesRead + text.length;
     connection.write(text);
@@ -237,7 +237,7 @@ describe("plain connection", () => {
     await send(put);
     const inner = request("PUT", "/v1/kv/b/k", [], "");
     const next = "GET /v1/kv/b/k HTTP/1.1\r\nX-Dynamo-Request-Id: next\r\nX-A: ";
-    // Alone, this piece is one whole plain request. But its head is the last part of the body before it.
+    // On its own this chunk is one complete simple request, but its headers are the end of the previous body.
     const piece = request("PUT", "/v1/kv/b/k", [], inner + next);
     await sendPiece(request("PUT", "/v1/kv/b/k", [`Content-Length: ${piece.indexOf(inner)}`]));
     connection.write(piece);
@@ -416,7 +416,7 @@ describe("plain connection", () => {
     await start();
     const reference = new HttpHarness();
     await reference.start();
-    // With Node's own listener for connections instead of ours, the parser gets everything.
+    // Restore Node's own connection listener, so that the parser handles everything.
     const { server } = reference.server.listener;
     server.removeListener("connection", server.listeners("connection")[0] as () => void);
     server.prependListener("connection", createServer().listeners("connection")[0] as () => void);
@@ -436,7 +436,7 @@ describe("plain connection", () => {
       request("DELETE", "/v1/kv/b/k"),
       request("GET", "/v1/ring"),
       "\r\n",
-      // What follows belongs to these, even if it is one whole plain request.
+      // The next bytes belong to these incomplete requests, even if they look like a complete one.
       openPut,
       "GET /v1/kv/b/k HTTP/1.1\r\nHost: localhost\r\nX-A: ",
     );
@@ -448,9 +448,9 @@ describe("plain connection", () => {
       "\0",
       request("GET", "/", ["Connection: close"]),
     );
-    // Mostly beyond the end: then nothing is cut.
+    // Usually past the end of the message, in which case it is not split.
     const cut = fc.nat(1_000);
-    /** Whether the next message begins in the same piece. */
+    /** Whether the next message starts in the same chunk. */
     const joins = fc.constantFrom(true, false, false, false);
     try {
       await fc.assert(
@@ -464,7 +464,7 @@ describe("plain connection", () => {
               if (at < text.length) pieces.push(text.slice(at));
               if (!isJoined) pieces.push("");
             }
-            // Ends a body that is still awaited. Otherwise the server would wait for it.
+            // Complete any pending body, or the server would wait for it.
             if (messages.some(([text]) => text === openPut)) pieces.push("x".repeat(get.length));
             const [expected, given] = [
               await answersOf(reference, [...pieces, end]),
@@ -483,7 +483,7 @@ describe("plain connection", () => {
   });
 });
 
-/** All bytes that come back until the server closes, without what differs from time to time. */
+/** Returns all bytes received until the server closes, minus the fields that vary between runs. */
 async function answersOf({ host, port }: HttpHarness, pieces: readonly string[]): Promise<string> {
   const socket = connect({ host, port, allowHalfOpen: true, noDelay: true });
   let received = "";
@@ -495,7 +495,7 @@ async function answersOf({ host, port }: HttpHarness, pieces: readonly string[])
   for (const piece of pieces) {
     if (piece === "") continue;
     socket.write(piece, "latin1");
-    // Long enough for an answer, as a rule. Both sides run in this process.
+    // Usually enough for a response, since both sides run in this process.
     for (let i = 0; i < 8; i++) await turn();
   }
   socket.end();
@@ -507,16 +507,16 @@ async function answersOf({ host, port }: HttpHarness, pieces: readonly string[])
 const VARYING =
   /^(?:Date|Retry-After|X-Dynamo-Modified|X-Dynamo-Request-Id): .*\r\n|"(?:modified|requestId)":"[^"]*"/gim;
 
-/** Far more than the kernel buffers for a client. That is about 4 MiB, and differs from run to run. */
+/** Far more than the kernel buffers for a client, which is about 4 MiB and varies between runs. */
 const VALUE_BYTES = 12 * 1024 * 1024;
 
 describe("plain answer", () => {
   let harness: HttpHarness;
   let connection: RawConnection;
-  /** The server's end of it. */
+  /** The server's end of the connection. */
   let serverSide: Socket;
 
-  /** The first request of a connection is the parser's, so this sends one. */
+  /** Starts the server and sends one request, so that the connection is established. */
   async function start(limits: ConstructorParameters<typeof HttpHarness>[0] = {}): Promise<void> {
     harness = new HttpHarness({ maxValueBytes: VALUE_BYTES, ...limits });
     await harness.start();
@@ -597,7 +597,7 @@ describe("plain answer", () => {
     await until(() => harness.service.gets.length === 2);
     await until(() => harness.admission.load().requests === 0);
     expect(harness.admission.load().heldBytes).to.equal(3 * VALUE_BYTES);
-    // Takes the first sibling and some of the second.
+    // Read the first sibling and part of the second.
     let taken = 0;
     connection.socket.on("data", (chunk: Buffer) => {
       taken += chunk.length;
@@ -642,7 +642,7 @@ describe("plain answer", () => {
 
   it("ends its connection if the client takes no errors either", async () => {
     await start({ answerTimeoutMs: 200 });
-    // As if the kernel had no room left for this client.
+    // Simulate a full kernel send buffer.
     serverSide.cork();
     connection.write(request("GET", "/v1/kv/b/k?r=x"));
     await until(() => harness.observed.includes("refused response_unread"));

@@ -11,11 +11,14 @@ import { MemoryKeyValueService } from "./memory-key-value-service.ts";
 
 export const CLUSTER_KEY = new Uint8Array(32).fill(9);
 
-/** No timeout fires because the test process was slow, unless a test asks for it. */
+/**
+ * Timeouts long enough that a slow test process cannot trigger them. Tests override the ones that they
+ * exercise.
+ */
 export const PATIENT_LIMITS = {
   headersTimeoutMs: 600_000,
   requestTimeoutMs: 600_000,
-  // The server tells a socket's timeouts apart by their values.
+  // The server distinguishes a socket's timeouts by their values.
   answerTimeoutMs: 601_000,
   tightSilenceMs: 602_000,
   tightTimeoutMs: 600_000,
@@ -24,7 +27,7 @@ export const PATIENT_LIMITS = {
 
 export type HarnessLimits = Partial<HttpLimits & { maxValueBytes: number; maxRequests: number }>;
 
-/** A client server on a free loopback port, with a store in memory. */
+/** A ClientServer on a free loopback port, backed by an in-memory store. */
 export class HttpHarness {
   readonly service = new MemoryKeyValueService();
   readonly observed: string[] = [];
@@ -33,12 +36,15 @@ export class HttpHarness {
   clusterKeys: readonly Uint8Array[] = [CLUSTER_KEY];
   nowMs = 1_700_000_000_000;
   routingTable: RoutingTable | undefined;
-  /** A test may tighten those that the server reads at each use, after its own requests are through. */
+  /**
+   * Mutable, so that a test can tighten the limits that the server reads on each use once its setup is
+   * complete.
+   */
   readonly limits: { -readonly [Name in keyof HttpLimits]: HttpLimits[Name] };
   readonly admission: Admission;
   readonly server: ClientServer;
   readonly signIns: SignIns;
-  /** If it is set before the start, the port speaks TLS. */
+  /** Set this before `start` to enable TLS. */
   certificate: TestCertificate | undefined;
   hasLeft = false;
   host = "127.0.0.1";

@@ -12,7 +12,7 @@ import { startNode, stopAll } from "../adapters/peers/peer-fixture.ts";
 import { HttpHarness } from "./http-harness.ts";
 import { exchange, RawConnection, request } from "./raw-http.ts";
 
-/** Addresses of IPv4 and IPv6, if the machine has both. */
+/** The IPv4 and IPv6 loopback addresses that this machine has. */
 const LOOPBACKS = (networkInterfaces()["lo"] ?? []).map(({ address }) => address);
 
 async function expectAllTaken(port: number): Promise<void> {
@@ -95,7 +95,7 @@ describe("graceful shutdown", () => {
     const closed = closeGracefully(new Listener(server, { allowHalfOpen: true }), connections, 600_000);
     let received = 0;
     reader.on("data", (chunk) => (received += chunk.length));
-    // In this time the server looks for idle connections several times.
+    // The server checks for idle connections several times during this delay.
     setTimeout(() => reader.resume(), 100);
     await once(reader, "close");
     await closed;

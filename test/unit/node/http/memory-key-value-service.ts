@@ -26,10 +26,12 @@ import { emptyVectorClock, parseActorId, withDot } from "../../../../node/core/v
 import type { KeyValueService } from "../../../../node/server/service.ts";
 
 /**
- * A key-value store of one node in a Map. Its versions and contexts are real, but it has no peers and no
- * disk. That is enough to test that HTTP carries everything in both directions. `N` is 3, and all owners
- * always answer.
+ * A single-node key-value store in a Map. Its versions and contexts are real, but it has no peers and no
+ * disk, which is enough to test that HTTP conveys everything in both directions. N is 3, and all owners
+ * always respond.
  */
+
+
 const N = 3;
 const MAX_SIBLINGS = 100;
 const NOW_MS = 1_700_000_000_123;
@@ -39,16 +41,16 @@ export class MemoryKeyValueService implements KeyValueService {
   readonly #records = new Map<string, KeyRecord>();
   readonly #hash: KeyedHash;
   #n = 0;
-  /** All calls that reached the coordinator, in order. */
+  /** Every call that reached the coordinator, in order. */
   readonly puts: PutRequest[] = [];
   readonly gets: GetRequest[] = [];
   readonly pages: PageRequest[] = [];
-  /** The `next` of pages that are not the last. */
+  /** The `next` cursor of every page but the last. */
   next = new Uint8Array(16).fill(0x40);
   readonly deletes: DeleteRequest[] = [];
-  /** If set, all writes and reads fail with it. */
+  /** If set, reads and writes fail with this error. */
   failure: Failure | undefined;
-  /** If set, requests wait for it. */
+  /** If set, requests wait for this promise. */
   gate: Promise<void> | undefined;
 
   constructor() {
@@ -82,7 +84,7 @@ export class MemoryKeyValueService implements KeyValueService {
     };
   }
 
-  /** All records, in the order in which they were written. */
+  /** Returns all records in insertion order. */
   async page(request: PageRequest): Promise<PageResult> {
     this.pages.push(request);
     await this.gate;

@@ -4,12 +4,14 @@ import type { TestCertificate } from "../../../certificates.ts";
 import { HANG_MS } from "../../until.ts";
 
 /**
- * Sends bytes over a socket and reads the answers, for requests that no HTTP library would send. It finds the
- * end of an answer by Content-Length alone. All answers of a node have it, except 1xx, 204 and those to HEAD.
+ * A raw-socket HTTP client, for requests that no HTTP library would send. It delimits responses by
+ * Content-Length alone, so it cannot read a chunked response.
  */
+
+
 export interface RawAnswer {
   readonly status: number;
-  /** Names in lower case. */
+  /** Names are lowercase. */
   readonly headers: ReadonlyMap<string, string>;
   readonly body: Buffer;
 }
@@ -17,17 +19,20 @@ export interface RawAnswer {
 export interface RawTarget {
   readonly host: string;
   readonly port: number;
-  /** Its port speaks TLS. */
+  /** Set if the port uses TLS. */
   readonly certificate?: TestCertificate | undefined;
 }
 
 export class RawConnection {
   readonly socket: Socket;
   #received = Buffer.alloc(0);
-  /** What came after that. Joined only when an answer may be whole: long ones come in hundreds of pieces. */
+  /**
+   * Chunks not yet appended to `#received`. A large response has hundreds, so they are joined only when it
+   * may be complete.
+   */
   #pieces: Buffer[] = [];
   #length = 0;
-  /** Bytes of the answer that is awaited, as far as they are known. */
+  /** The length of the pending response, if known. */
   #lengthNeeded = 0;
   #ended = false;
   #wake: () => void = () => {};
@@ -44,7 +49,7 @@ export class RawConnection {
       this.#ended = true;
       this.#wake();
     };
-    // A reset after the answer is a normal end. If there was no answer, `answer` reports it.
+    // A reset after the response is a normal close. If there was no response, `readResponse` throws.
     this.socket.on("error", ended);
     this.socket.on("end", ended);
     this.socket.on("close", ended);
@@ -54,7 +59,9 @@ export class RawConnection {
     this.socket.write(typeof data === "string" ? Buffer.from(data, "latin1") : data);
   }
 
-  /** Reads the next answer; `bodyless` is for one to a HEAD. Rejects if the connection ends too early. */
+  /**
+   * Reads the next response. Set `bodyless` for a response to HEAD. Rejects if the connection closes first.
+   */
   async answer({ bodyless = false } = {}): Promise<RawAnswer> {
     const deadlineMs = performance.now() + HANG_MS;
     for (;;) {
@@ -66,13 +73,13 @@ export class RawConnection {
     }
   }
 
-  /** Resolves when the other side has closed. */
+  /** Resolves when the server has closed the connection. */
   async closed(): Promise<void> {
     const deadlineMs = performance.now() + HANG_MS;
     while (!this.#ended) await this.#more(deadlineMs, "the end of the connection");
   }
 
-  /** Bytes that no `answer` has taken. */
+  /** The bytes that `readResponse` has not consumed. */
   get unread(): string {
     this.#join();
     return this.#received.toString("latin1");
@@ -125,7 +132,7 @@ export class RawConnection {
   }
 }
 
-/** Sends bytes on a new connection, and returns the first answer. */
+/** Sends bytes on a new connection, and returns the first response. */
 export async function exchange(target: RawTarget, data: string | Uint8Array): Promise<RawAnswer> {
   const connection = new RawConnection(target);
   try {
@@ -137,7 +144,7 @@ export async function exchange(target: RawTarget, data: string | Uint8Array): Pr
   }
 }
 
-/** The bytes of a request: a Host header, the given headers, and a Content-Length if there is a body. */
+/** Formats a request with a Host header, the given headers, and a Content-Length if there is a body. */
 export function request(
   method: string,
   target: string,

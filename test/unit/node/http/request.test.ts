@@ -10,7 +10,7 @@ describe("a connection's pipeline", () => {
   let places: Place[];
   let begun: number[];
 
-  /** `r` reads, `w` writes, in the order in which they come. */
+  /** Enters one request per character, in order: `r` for a read and `w` for a write. */
   function enter(kinds: string): void {
     for (const kind of kinds) {
       const place = pipeline.enter(kind === "r");
@@ -116,7 +116,7 @@ describe("pipelined requests that wait", () => {
   });
 });
 
-/** bad-input-catalogue.ts tests, over real sockets, what a loopback listener serves by default. */
+/** The default behavior on a loopback address is tested over real sockets in bad-input-catalog.ts. */
 describe("served hosts", () => {
   const status = (listen: string, host: string, names: string[] = []): number | undefined => {
     try {

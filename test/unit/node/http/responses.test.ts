@@ -28,7 +28,7 @@ describe("answers to a read", () => {
   const put = (key: string, value: string, ...headers: string[]): Promise<RawAnswer> =>
     send(request("PUT", `/v1/kv/b/${key}`, headers, value));
   const show = async (key: string): Promise<Shown> => {
-    // A long body comes in chunks.
+    // A large body uses chunked encoding.
     const answer = await fetch(`http://127.0.0.1:${harness.port}/v1/kv/b/${key}`, {
       headers: { Accept: SIBLINGS_TYPE },
     });

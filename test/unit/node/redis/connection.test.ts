@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { CommandWindow } from "../../../../node/redis/connection.ts";
 
-/** How many commands come in, which then all take `tookMs`. */
+/** Fills the window, completes every command with a latency of `latencyMs`, and returns how many fit. */
 function round(
   window: CommandWindow,
   { tookMs, areWrites = true }: { tookMs: number; areWrites?: boolean },

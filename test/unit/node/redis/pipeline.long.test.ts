@@ -30,7 +30,7 @@ describe("commands that wait at the port for Redis clients", () => {
     times(count, (i) => ["SET", `k${i}`, value, "EX", "60"]);
   const underWay = (): number => harness.http.admission.load().requests;
 
-  /** The node takes all commands of one piece before anything else happens. */
+  /** The node starts all the commands of one chunk before it does anything else. */
   async function expectUnderWay(count: number): Promise<void> {
     await until(`${count} commands`, () => underWay() >= count);
     expect(underWay()).to.equal(count);
@@ -167,7 +167,7 @@ describe("commands that wait at the port for Redis clients", () => {
     const answeredMs = performance.now();
     open();
     await until("the answer", () => harness.observed.includes("mget ok"));
-    // The answer makes the node tight, so its client has 5 s.
+    // The reply puts the node under memory pressure, so its client has 5 s.
     harness.server.look(answeredMs + 4_950);
     expect(harness.observed).to.not.include("refused too_slow");
   });

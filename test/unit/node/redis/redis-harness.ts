@@ -7,12 +7,12 @@ import type { TestCertificate } from "../../../certificates.ts";
 import { HttpHarness } from "../http/http-harness.ts";
 import { failed } from "../http/memory-key-value-service.ts";
 
-/** A port for Redis clients on the loopback, beside a client port. Both have one store in memory. */
+/** A Redis listener and an HTTP client port on the loopback address, which share one in-memory store. */
 export class RedisHarness {
   readonly http: HttpHarness;
   readonly server: RedisServer;
   readonly observed: string[] = [];
-  /** The kinds of the conditional writes. Each of them stays in doubt. */
+  /** The kind of each conditional write. All of them fail with an unknown result. */
   readonly changes: string[] = [];
   readonly #clients: RedisSocket[] = [];
   #port = 0;
@@ -77,7 +77,7 @@ export class RedisHarness {
     await this.http.stop();
   }
 
-  /** `wrap`: for a client that speaks TLS. */
+  /** `wrap` can add TLS to the socket. */
   async connect(wrap: (socket: Socket) => Socket = (socket) => socket): Promise<RedisSocket> {
     const socket = net.connect({ port: this.#port, host: "127.0.0.1", allowHalfOpen: true });
     await once(socket, "connect");
@@ -87,10 +87,10 @@ export class RedisHarness {
   }
 }
 
-/** A client that sends what it wants. */
+/** A raw client that can send anything. */
 export class RedisSocket {
   readonly socket: Socket;
-  /** All that has come. */
+  /** Everything received so far. */
   text = "";
   isClosed = false;
 

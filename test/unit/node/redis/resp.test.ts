@@ -65,7 +65,7 @@ describe("commands of Redis clients", () => {
     this.timeout(60_000);
     const value = Buffer.alloc(8 * 1024 * 1024, "v");
     const all = encoded([Buffer.from("SET"), Buffer.from("k"), value]);
-    // Joining all bytes again for each piece would copy 500 GB, and run into the test's timeout.
+    // Rejoining all bytes for every chunk would copy 500 GB and exceed the test's timeout.
     for (let at = 0; at < all.length; at += 64) read(all.subarray(at, at + 64));
     expect(reader.heldBytes).to.equal(0);
   });

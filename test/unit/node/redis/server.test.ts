@@ -21,7 +21,7 @@ describe("the port for Redis clients", () => {
     await harness.start();
   }
 
-  /** Waits for as many bytes as `text` has. */
+  /** Waits until the client has received as many bytes as `text` has, then compares them. */
   async function expectText(client: RedisSocket, text: string): Promise<void> {
     await until(text.slice(0, 80), () => client.text.length >= text.length);
     expect(client.text).to.equal(text);
@@ -84,7 +84,7 @@ describe("the port for Redis clients", () => {
     silent.send(["HELLO", "3"]);
     old.send(ask);
     await until("both have asked", () => asking.text.endsWith("+OK\r\n") && old.text !== "");
-    // A client is not sent away in its first second, whether or not the node drains.
+    // A client gets no MOVING in its first second, even if the node is draining.
     await clock.advance(1_000);
     harness.server.drain(2_000);
     await clock.advance(790);
@@ -368,7 +368,7 @@ describe("the port for Redis clients", () => {
     await start();
     const client = await harness.connect();
     const commands = 600;
-    // Each of them takes a quarter of a millisecond, whatever the machine.
+    // Make each command take a quarter of a millisecond on any machine.
     harness.onAnswer = () => {
       for (const endMs = performance.now() + 0.25; performance.now() < endMs;);
     };
@@ -384,7 +384,7 @@ describe("the port for Redis clients", () => {
   for (const command of ["PING", "COMMAND"])
     it(`counts the answers to ${command} that a client does not take, and then reads no more`, async () => {
       await start({ maxInflightBytes: 1024 * 1024 });
-      // As if the buffers of the kernel were full.
+      // Simulate a full kernel send buffer.
       const connected = once(harness.server.listener.server, "connection") as Promise<[Socket]>;
       const client = await harness.connect();
       const [served] = await connected;

@@ -21,7 +21,7 @@ const batch = (...buckets: string[]): string =>
     ]),
   });
 
-/** Every way to ask the client port for something. `head`: more header lines. */
+/** Every kind of request to the client port. `headers` are additional header lines. */
 const FORMS: Readonly<Record<string, (head: string[]) => string>> = {
   "a plain get": (head) => request("GET", "/v1/kv/other/a", head),
   "a plain put": (head) => request("PUT", "/v1/kv/other/a", head, "v"),
@@ -69,7 +69,7 @@ describe("sign-ins", () => {
       }
       expect((await send(textOf([SHOP]))).status).to.equal(403);
       expect(calls()).to.equal(before);
-      // The form itself is fine: who may do it gets an answer.
+      // The request itself is valid, so a user with permission succeeds.
       harness.access = new Access(rulesFor([{ name: "*", can: ["read", "write"] }]));
       expect((await send(textOf([SHOP]))).status).to.be.oneOf([200, 204, 300, 304, 404]);
     });
@@ -113,7 +113,7 @@ describe("sign-ins", () => {
       connection.write(text);
       expected.push((await connection.answer()).status);
     }
-    // All in one piece go to Node's parser.
+    // Requests that share one chunk go to Node's parser.
     connection.write(good + bad + good);
     for (let i = 0; i < 3; i++) expected.push((await connection.answer()).status);
     connection.destroy();
@@ -157,10 +157,10 @@ describe("sign-ins", () => {
     harness.access = new Access({ ...rules, anonymous: "read" });
     expect(await get("elsewhere")).to.equal(404);
     expect((await send(request("PUT", "/v1/kv/elsewhere/a", [], "v"))).status).to.equal(403);
-    // This is for a proxy on the way.
+    // A Bearer header is assumed to be meant for a proxy.
     expect(await get("elsewhere", "Authorization: Bearer x")).to.equal(404);
     expect(await get("elsewhere", basic("nobody", PASSWORD))).to.equal(401);
-    // A user has the rights that are written down, and no others.
+    // A user has only the listed permissions, not the anonymous ones.
     expect(await get("elsewhere", SHOP)).to.equal(403);
   });
 });

@@ -8,7 +8,7 @@ import { until } from "../../until.ts";
 import { HttpHarness } from "../http/http-harness.ts";
 import { exchange, RawConnection, request } from "../http/raw-http.ts";
 
-/** The most connections that one turn of a busy event loop accepted, while others waited. */
+/** Returns the most connections accepted in one event loop iteration while there was a backlog. */
 async function takenInATurn(listeners: number): Promise<number> {
   const taken: net.Socket[] = [];
   const server = net.createServer((socket) => {
@@ -17,7 +17,7 @@ async function takenInATurn(listeners: number): Promise<number> {
   await once(server.listen(0, "127.0.0.1"), "listening");
   const listener = new Listener(server, { allowHalfOpen: false });
   if (listeners > 1) expect(await copyListeners([listener], listeners - 1)).to.equal(0);
-  // This process is blocked until another one has connected 40 times, so all 40 wait in the backlog.
+  // This process blocks until another has connected 40 times, so all 40 connections wait in the backlog.
   const { port } = server.address() as AddressInfo;
   const script = `let open = 0;
     for (let i = 0; i < 40; i++) require("net").connect(${port}, "127.0.0.1", () => ++open === 40 && process.exit());`;
@@ -68,7 +68,8 @@ describe("copies of a listener", () => {
     );
     const copied = copyListeners(listeners, 3);
     await listeners[1]!.close();
-    // The process is busy, so it reads the first copy together with the message that frees the closed handle.
+    // Block this process, so that it reads the first copy together with the message that frees the closed
+    // handle.
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_000);
     expect(await copied).to.equal(6);
     await new Promise((resolve) => setTimeout(resolve, 50));

@@ -27,7 +27,7 @@ describe("the end of a page of one bucket", () => {
         const [after, shown, read] = sorted.map((key) => positionOf("own", key)) as [Buffer, Buffer, Buffer];
         const end = endOf(withRoundEnd(pageOf([sorted[1]!], read), { bucket, after }));
         expect([end.compare(shown) >= 0, end.compare(read) <= 0]).to.deep.equal([true, true]);
-        // A page that has come only a little way.
+        // A page that has advanced only a short distance.
         const near = Buffer.concat([read.subarray(0, alike), Buffer.alloc(16 - alike)]);
         if (near.equals(read)) return;
         expect(endOf(withRoundEnd(pageOf([], read), { bucket, after: near })).compare(near)).to.equal(1);

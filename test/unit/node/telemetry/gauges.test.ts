@@ -41,7 +41,7 @@ describe("gauges", () => {
       },
     };
     const registry = new Registry();
-    // Only what a scrape reads.
+    // The stub has only the members that a scrape reads.
     registerGauges(registry, parts as unknown as GaugeDeps);
     expect((await registry.metrics()).split("\n")).to.include("dynamokv_handoff_hints_pending 0");
     stats.hintRows = 6;

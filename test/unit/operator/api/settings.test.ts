@@ -6,7 +6,7 @@ import type { Schema } from "../../../../operator/api/v1alpha1/schema-type.ts";
 
 const MEBIBYTE = 1024 * 1024;
 
-/** What a node says about these settings before it ends. Empty if it starts. */
+/** The configuration errors that a node reports for these settings. Empty if it would start. */
 function problemsOf(settings: Partial<Record<SettingName, number>>, memoryBytes?: number): readonly string[] {
   const env: Record<string, string> = { [ENV.dataDir]: "/data", [ENV.clusterSecretFile]: "/secret" };
   for (const [name, value] of Object.entries(settings)) env[ENV[name as SettingName]] = String(value);

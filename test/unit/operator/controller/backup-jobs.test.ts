@@ -12,7 +12,7 @@ describe("operator: backups of a cluster", () => {
   });
   afterEach(() => harness.stop());
 
-  /** A Job has ended. Kubernetes notes it in the CronJob too. */
+  /** Simulates a finished Job, which Kubernetes also records in the CronJob's status. */
   function endJob(day: number, { exitCode, message }: { exitCode: number; message: string }): void {
     const finishedAt = `2026-01-0${day}T03:00:00Z`;
     const metadata = {

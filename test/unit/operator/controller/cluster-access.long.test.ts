@@ -96,7 +96,7 @@ describe("operator: users of a cluster", () => {
     await harness.until("one is left out", () => Object.keys(rules().users).length === 14);
     expect(rules().users).to.include.keys("wide-22.shop");
     await harness.until("it is told", () => reasonOf("shop", "older") === "Failed");
-    // Nor does it get the place of one whose rights change later.
+    // It must not displace a user whose permissions change later either.
     harness.api.objects.mergePatch("DynamoUser", "shop", "wide-22", {
       spec: { buckets: bucketsOf(many.slice(1)) },
     });
@@ -174,7 +174,7 @@ describe("operator: users of a cluster", () => {
       refusals += 1;
       throw new Refused(500, "InternalError", "busy");
     };
-    // A change of the cluster has the Secrets looked at.
+    // The annotation makes the operator reread the Secrets.
     harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
       metadata: { annotations: { "dynamokv.io/rotate": "1" } },
     });
@@ -253,7 +253,7 @@ describe("operator: users of a cluster", () => {
     expect(reasonOf("office", "stranger")).to.equal("NamespaceNotAllowed");
     expect(reasonOf("till", "lost")).to.equal("ClusterNotFound");
     expect(rules().users).to.have.all.keys("app");
-    // A person says that the Secret has a password for this user.
+    // An administrator labels the Secret to confirm that it holds this user's password.
     harness.api.objects.mergePatch("Secret", "till", "taken", {
       metadata: { labels: { "dynamokv.io/user": "taken" } },
     });

@@ -58,7 +58,7 @@ describe("operator: the cluster secret", () => {
     expect(harness.condition("Ready")).to.include({ status: "False", reason: "SecretMissing" });
     expect(key()).to.equal(undefined);
     expect(pods(), "none is replaced").to.deep.equal(podsBefore);
-    // A person follows the message.
+    // An administrator follows the instructions.
     harness.api.objects.create({
       apiVersion: "v1",
       kind: "Secret",

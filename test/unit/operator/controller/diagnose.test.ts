@@ -29,7 +29,7 @@ describe("operator: the hosts that a volume is bound to", () => {
 const REFUSED =
   'pods "demo-1" is forbidden: exceeded quota: few, requested: pods=1, used: pods=3, limited: pods=3';
 
-/** An event as Kubernetes writes it, with the old time fields or with those of a series. */
+/** Builds an event with either the deprecated timestamp field or a series. */
 function event(note: string, at: string, isSeries = false): EventsV1Event {
   const time = isSeries ? { series: { count: 2, lastObservedTime: at } } : { deprecatedLastTimestamp: at };
   return { note, ...time } as unknown as EventsV1Event;

@@ -57,7 +57,7 @@ describe("operator: names that are somebody else's", () => {
     await harness.untilReady();
     await harness.stopOperator();
     harness.api.objects.delete("DynamoCluster", "shop", "demo");
-    // `kubectl delete --cascade=orphan` leaves them like this.
+    // This is how `kubectl delete --cascade=orphan` leaves them.
     for (const [kind, name] of [
       ["Service", "demo"],
       ["Secret", "demo-app"],
@@ -97,7 +97,7 @@ describe("operator: names that are somebody else's", () => {
       harness.create();
       await harness.startOperator();
       await harness.untilReady();
-      // The labels and the name of this pod are right, but another object controls it.
+      // This pod has the right name and labels, but another controller owns it.
       harness.api.objects.mergePatch("Pod", "shop", "demo-2", {
         metadata: { ownerReferences: [{ kind: "ReplicaSet", name: "x", uid: "uid-of-x", controller: true }] },
         status: { podIP },

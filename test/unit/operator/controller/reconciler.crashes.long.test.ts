@@ -5,27 +5,31 @@ import { Refused } from "../double/object-store.ts";
 import { PROPERTY_SEED, scaled } from "../../../property-defaults.ts";
 
 /**
- * The operator can crash after any write, and what it sees can be old. So each stage of a cluster's life runs
- * once for each crash point, which is a write. From that write on, the operator gets errors instead of answers, although the
- * writes are done. Then another operator takes over.
+ * The operator can crash after any write and can observe stale state. Each stage of a cluster's lifecycle
+ * therefore runs once per crash point. From that write on, the operator's writes are applied but return
+ * errors, and then a new operator takes over.
  */
+
+
 interface Stage {
   readonly name: string;
-  /** Begins the stage on a ready cluster. Undefined if the stage is the creation of the cluster. */
+  /** Starts the stage on a ready cluster. Undefined if the stage is the creation of the cluster. */
   readonly begin?: (harness: OperatorHarness) => void;
   readonly isDone: (harness: OperatorHarness) => boolean;
-  /** The size of the new cluster; 3 if missing. */
+  /** Initial size of the cluster; defaults to 3. */
   readonly size?: number;
-  /** The new cluster is restored from a backup. */
+  /** Whether the cluster is created from a backup. */
   readonly isRestored?: boolean;
-  /** The number of claims at the end; 3 if missing. */
+  /** Expected number of PVCs at the end; defaults to 3. */
   readonly claims?: number;
 }
 
-/** Longer than the operator waits after a step before it looks again. */
+/** Longer than the operator's requeue delay after a step. */
 const LATE_MS = 800;
 
-/** Each crash point costs a whole cluster, so every fourth is tried. PROPERTY_SCALE=4 tries them all. */
+/**
+ * Each crash point needs its own cluster, so only every fourth is tested. PROPERTY_SCALE=4 tests them all.
+ */
 const STRIDE = Math.ceil(4 / scaled(1));
 
 const pods = (harness: OperatorHarness) => harness.api.objects.list("Pod");
@@ -90,7 +94,7 @@ describe("operator: crashes", () => {
   }
 });
 
-/** Resolves with false if the stage ended before it had made that many writes. */
+/** Resolves with false if the stage finished in fewer writes. */
 async function survivesCrashAfter(stage: Stage, last: number): Promise<boolean> {
   const harness = new OperatorHarness();
   try {
@@ -138,7 +142,8 @@ describe("operator: a picture that is old", () => {
         const fewest = watchPods(harness);
         harness.api.watchesHeld = true;
         stage.begin!(harness);
-        // Watches hear of all changes late and together. So most passes see the state before the last step.
+        // Watch events are delayed and delivered in batches, so most reconciles see the state before the last
+        // step.
         const stutter = (): void => {
           harness.api.releaseWatches();
           harness.api.watchesHeld = true;
@@ -162,8 +167,8 @@ describe("operator: a picture that is old", () => {
 });
 
 /**
- * What holds after every fault: one ring, formed once, on the expected number of volumes, and one key of each
- * kind.
+ * The invariants after every fault: a single ring with one initial membership, the expected number of
+ * volumes, and each Secret created exactly once.
  */
 function expectWhole(harness: OperatorHarness, what: string, { claims = 3, isRestored = false }: Stage): void {
   const rings = new Set([...harness.pods.volumes.values()].map(({ ring }) => JSON.stringify(ring)));
@@ -177,7 +182,7 @@ function expectWhole(harness: OperatorHarness, what: string, { claims = 3, isRes
   );
   const names = made.map(({ object }) => object.metadata.name);
   expect(names, what).to.have.members(["demo-secret", "demo-ca", "demo-app"]);
-  // An application can use its Secret, whatever has happened between the nodes and the API server.
+  // The application's password must work, regardless of where the operator crashed.
   const { password = "" } = harness.api.objects.find("Secret", "shop", "demo-app")!["data"] as {
     password?: string;
   };
@@ -189,7 +194,7 @@ function expectWhole(harness: OperatorHarness, what: string, { claims = 3, isRes
   expect(jobs, `restores: ${what}`).to.have.length(isRestored ? 1 : 0);
 }
 
-/** As Kubernetes does with each Job. */
+/** Completes every Job, as Kubernetes would. */
 function endJobs({ api }: OperatorHarness): void {
   api.objects.onChange(({ type, object: { kind, metadata } }) => {
     if (kind !== "Job" || type !== "ADDED") return;
@@ -222,7 +227,7 @@ function templateSize(harness: OperatorHarness): string | undefined {
   return template?.spec.resources.requests.storage;
 }
 
-/** True if the settings have reached all pods: none has the previous template. */
+/** Whether the new settings have reached all pods, so that none has the previous template. */
 function isApplied(harness: OperatorHarness): boolean {
   const data = harness.api.objects.get("ConfigMap", "shop", "demo-nodes")["data"] as Record<string, string>;
   const set = harness.api.objects.find("StatefulSet", "shop", "demo");

@@ -174,7 +174,7 @@ describe("operator: reconcile", () => {
     harness.api.beforeWrite = (what) => {
       if (/^PATCH .*statefulsets/.test(what)) throw new Refused(422, "Invalid", 'metadata.labels: "a b"');
     };
-    // A change of the volumes must not let the other steps go on.
+    // A simultaneous storage change must not unblock the other steps.
     const storage = { size: "20Gi", reclaimPolicy: "Retain", whenScaled: "Delete" };
     harness.change({ pod: { labels: { team: "a b" } }, storage });
     await harness.until("it is told", () => harness.status?.phase === "Degraded");

@@ -41,7 +41,7 @@ describe("operator: restores", () => {
     return statusOf(name)!;
   }
 
-  /** Its Job has ended, as Kubernetes notes it. */
+  /** Simulates the completion of a restore's Job. */
   function endJob(name: string, { exitCode, message }: { exitCode: number; message: string }): void {
     const finishedAt = "2026-01-01T03:00:00Z";
     const state = { terminated: { exitCode, message, finishedAt } };

@@ -11,7 +11,7 @@ describe("operator: the queue of clusters", () => {
   const finish = new Map<string, (result: WorkResult) => void>();
   const retries: number[] = [];
 
-  /** Opens a queue. Its work ends when the test says so. */
+  /** Creates a queue. By default, the work on a key finishes only when the test says so. */
   function open(workers: number, work?: (key: string) => Promise<WorkResult>): void {
     queue = new WorkQueue({
       workers,

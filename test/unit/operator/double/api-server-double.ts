@@ -6,22 +6,22 @@ import { RESOURCES } from "../../../../operator/kube/client.ts";
 import { type Change, ObjectStore, Refused, type StoredObject } from "./object-store.ts";
 
 /**
- * An API server in this process, over real HTTP: lists, watches, server-side apply and preconditions. Tests
- * change its objects directly and make it fail. If `afterWrite` throws, the write is done, but the caller
- * gets an error instead of the answer.
+ * An in-process fake API server over real HTTP that supports lists, watches, server-side apply and
+ * preconditions. Tests can modify its objects directly and inject failures. If `afterWrite` throws, the write
+ * takes effect but the caller receives an error.
  */
 export class ApiServerDouble {
   readonly objects = new ObjectStore();
   readonly requests: string[] = [];
-  /** Called before each write. If it throws, the write is refused with that error. */
+  /** Called before each write. If it throws, the write is rejected with that error. */
   beforeWrite: (what: string) => void = () => undefined;
-  /** Called after each write, with its number. If it throws, the caller gets that error. */
+  /** Called after each write with the write count. If it throws, the caller receives that error. */
   afterWrite: (count: number) => void = () => undefined;
-  /** Called before each list, read and watch. If it throws, the caller gets that error. */
+  /** Called before each list, get and watch. If it throws, the caller receives that error. */
   beforeRead: (isWatch: boolean) => void = () => undefined;
-  /** While this is true, watches hear of no change. */
+  /** While true, watch events are buffered instead of delivered. */
   watchesHeld = false;
-  /** While this is true, requests arrive and get no answer. */
+  /** While true, requests are accepted but get no response. */
   hangs = false;
   writes = 0;
   readonly #server: Server;
@@ -55,7 +55,7 @@ export class ApiServerDouble {
     for (const change of this.#held.splice(0)) this.#tell(change);
   }
 
-  /** Cuts every watch, as a restarting API server does. */
+  /** Disconnects every watch, as an API server restart would. */
   cutWatches(): void {
     for (const { response } of this.#watches) response.destroy();
     this.#watches.clear();

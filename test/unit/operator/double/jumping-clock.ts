@@ -2,8 +2,8 @@ import { setImmediate as turn } from "node:timers/promises";
 import type { Clock } from "../../../../operator/clock.ts";
 
 /**
- * Time that nobody waits for. If nothing is under way, it jumps to the next timer. So code with pauses runs
- * as fast as it can, and its timers keep their order.
+ * A virtual clock that jumps to the next timer whenever nothing is busy, so code with delays runs at full
+ * speed and timers still fire in order.
  */
 export class JumpingClock implements Clock {
   readonly #isBusy: () => boolean;
@@ -31,7 +31,7 @@ export class JumpingClock implements Clock {
   }
 
   async #look(): Promise<void> {
-    // After a stall of this process, the timer fires before the sockets are read.
+    // After this process stalls, the timer fires before the sockets are read, so let pending I/O run first.
     for (let i = 0; i < SETTLE_TURNS; i++) await turn();
     if (!this.#isBusy()) this.#jump();
     this.#watch();
@@ -46,6 +46,6 @@ export class JumpingClock implements Clock {
   }
 }
 
-/** Time for what is on its way between two parts of this process, such as a watch event. */
+/** Real time for in-process messages, such as watch events, to arrive. */
 const SETTLE_MS = 5;
 const SETTLE_TURNS = 3;

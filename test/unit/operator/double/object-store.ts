@@ -1,11 +1,12 @@
 /**
- * The objects of an API server, in memory. It has the rules that an operator can get wrong:
+ * The in-memory objects of the fake API server. It enforces the rules that an operator can get wrong:
  *
- * - Every change has a number, and a write can name the version that it was made from.
- * - Each field has an owner.
- * - A delete can name the exact object, by its uid.
- * - The claim templates of a StatefulSet never change.
+ * - Every change increments the resourceVersion, and a write can be conditional on it.
+ * - Each field has a manager.
+ * - A delete can be conditional on the UID.
+ * - The PVC templates of a StatefulSet are immutable.
  */
+
 export interface StoredObject {
   apiVersion: string;
   kind: string;
@@ -47,7 +48,7 @@ type Fields = Record<string, unknown>;
 export class ObjectStore {
   readonly changes: Change[] = [];
   readonly #objects = new Map<string, StoredObject>();
-  /** What each manager applied last, by object. */
+  /** The last applied configuration, by manager and object. */
   readonly #applied = new Map<string, Fields>();
   #version = 1;
   #uids = 0;
@@ -175,7 +176,7 @@ function same(a: unknown, b: unknown): boolean {
   return JSON.stringify(a) === JSON.stringify(b);
 }
 
-/** Lists are replaced whole; null removes a field. */
+/** Lists are replaced entirely; null removes a field. */
 function mergeInto(target: Fields, patch: Fields): void {
   for (const [name, value] of Object.entries(patch)) {
     if (value === null) delete target[name];
@@ -184,7 +185,7 @@ function mergeInto(target: Fields, patch: Fields): void {
   }
 }
 
-/** Removes fields that a manager applied before and leaves out now. */
+/** Removes the fields that a manager applied previously and now omits. */
 function removeDropped(target: Fields, before: Fields, now: Fields): void {
   for (const [name, value] of Object.entries(before)) {
     if (now[name] === undefined) delete target[name];

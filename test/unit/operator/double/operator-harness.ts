@@ -9,11 +9,11 @@ import { ApiServerDouble } from "./api-server-double.ts";
 import { JumpingClock } from "./jumping-clock.ts";
 import { PodsDouble } from "./pod-double.ts";
 
-/** The whole controller, with an API server and nodes in this process. It does not wait for its pauses. */
+/** Runs the real controller against a fake API server and fake nodes, on a virtual clock. */
 export class OperatorHarness {
   readonly api = new ApiServerDouble();
   readonly pods = new PodsDouble(this.api);
-  /** Stands still while the operator or Kubernetes works. */
+  /** Does not advance while the operator or the fake Kubernetes is busy. */
   readonly clock = new JumpingClock(() => (this.#controller?.queueDepth ?? 0) > 0 || this.pods.isBusy);
   #controller: Controller | undefined;
   #connection: ApiConnection | undefined;
@@ -58,7 +58,7 @@ export class OperatorHarness {
     return this.status?.conditions?.find((condition) => condition.type === type);
   }
 
-  /** The reasons of all events that were written, in order. */
+  /** The reasons of all recorded events, in order. */
   get events(): string[] {
     return this.api.objects.list("Event").map(({ reason }) => String(reason));
   }
@@ -76,7 +76,7 @@ export class OperatorHarness {
     }
   }
 
-  /** Lets time pass. The operator looks at a cluster at rest every 30 seconds. */
+  /** Waits for virtual time to pass. The operator requeues an idle cluster every 30 seconds. */
   async later(delayMs: number): Promise<void> {
     const untilMs = this.clock.nowMs() + delayMs;
     await this.until(`${delayMs} ms later`, () => this.clock.nowMs() >= untilMs);

@@ -15,18 +15,20 @@ import type { StoredObject } from "./object-store.ts";
 import { hashOf, type RingDouble, ringOf } from "./ring-double.ts";
 
 /**
- * Does what Kubernetes does on its own, as far as an operator can see it:
+ * Simulates the parts of Kubernetes and of the nodes that the operator can observe:
  *
- * - A StatefulSet gets its pods and claims.
- * - Each pod has a made-up IP address, and a server on a free loopback port that responds like a node.
- * - If a pod is deleted, it comes back with the latest template.
+ * - A StatefulSet gets its pods and PVCs.
+ * - Each pod has a fake IP address and a loopback server that responds like a node.
+ * - A deleted pod is recreated from the latest template.
  *
- * The nodes keep their ring on their volumes, as real nodes do.
+ * Like real nodes, the fake ones store their ring on their volumes.
  */
+
+
 interface Volume {
   id: string;
   ring: RingDouble | undefined;
-  /** The number of keys that a former member still has to move. Each look at its partitions removes one. */
+  /** Number of keys that a former member has yet to hand off. Each request for its partitions removes one. */
   keys: number;
 }
 
@@ -40,20 +42,20 @@ export class PodsDouble {
   readonly #servers = new Map<string, Server>();
   readonly serversByAddress = new Map<string, NetServer>();
   readonly formations: string[][] = [];
-  /** Each change that began or was cancelled, in words. */
+  /** A log of the ring changes that were started or canceled. */
   readonly changes: string[] = [];
-  /** Called when a change is asked for. Returns the code with which the node refuses it, if it does. */
+  /** Called for each ring change request. Returns an error code to reject it. */
   refusal: () => string | undefined = () => undefined;
-  /** The reason that Kubernetes gives if a pod with this image never runs. */
+  /** Returns the container's waiting reason if a pod with this image cannot start. */
   troubleWith: (image: string) => string | undefined = () => undefined;
-  /** Whether there are such volumes. If not, the claim stays without one, and its pod is not scheduled. */
+  /** Whether such a volume can be provisioned. If not, the PVC stays unbound and its pod is not scheduled. */
   hasVolumes: (storage: Storage) => boolean = () => true;
   keysOfMember = 10;
-  /** The hints that each node still has, by owner. */
+  /** Each node's pending hints, by owner. */
   hints: Readonly<Record<string, number>> = {};
-  /** A change ends after this number of looks at the ring. */
+  /** A ring change completes after this many requests for the ring. */
   looksOfAChange = 6;
-  /** All nodes have it at once. */
+  /** The ACL, which all nodes share without any propagation delay. */
   access: { readonly version: number; readonly rules: AccessRules } = {
     version: 0,
     rules: { anonymous: "none", users: {} },
@@ -73,7 +75,7 @@ export class PodsDouble {
     });
   }
 
-  /** Where the pod's node listens. If it has none, this is port 1, which refuses connections. */
+  /** The URL of the pod's node. Without a node this is port 1, which refuses connections. */
   endpointOf({ status }: V1Pod): string {
     const listening = this.serversByAddress.get(status?.podIP ?? "")?.address() as
       AddressInfo | null | undefined;
@@ -89,7 +91,7 @@ export class PodsDouble {
     }
   }
 
-  /** Whether Kubernetes has yet to follow a change. */
+  /** Whether the simulated Kubernetes has changes left to process. */
   get isBusy(): boolean {
     return this.#changesToSettle > 0;
   }
@@ -119,7 +121,7 @@ export class PodsDouble {
     }
   }
 
-  /** The pod can come from a deleted set of the same name. Kubernetes then gives it to the new set. */
+  /** Adopts a pod that was orphaned by a deleted StatefulSet with the same name. */
   #adopt({ metadata }: StoredObject, set: StoredObject): void {
     const { uid, name } = set.metadata;
     if (!metadata.ownerReferences?.some((owner) => owner.name === name && owner.uid !== uid)) return;
@@ -127,7 +129,7 @@ export class PodsDouble {
     this.#api.objects.mergePatch("Pod", metadata.namespace, metadata.name, patch);
   }
 
-  /** If the claim has a volume, the volume grows to the requested size. */
+  /** Expands a bound PVC's volume to the requested size. */
   #grow({ metadata, spec, status: bound }: StoredObject): void {
     if (bound === undefined) return;
     const { storage } = (spec!["resources"] as { requests: { storage: string } }).requests;
@@ -135,7 +137,7 @@ export class PodsDouble {
     this.#api.objects.mergePatch("PersistentVolumeClaim", metadata.namespace, metadata.name, { status });
   }
 
-  /** Claims stay, because the StatefulSets ask for that. A volume is removed with its claim. */
+  /** Deletes pods beyond the replica count. PVCs are retained, and a volume is removed only with its PVC. */
   #endAbove(set: string, replicas: number): void {
     const { objects } = this.#api;
     const ordinalOf = (name: string): number =>
@@ -218,7 +220,7 @@ export class PodsDouble {
     this.serversByAddress.set(address, server);
   }
 
-  /** As real nodes do it, from the Secret of the first cluster. */
+  /** Issues a certificate from the first cluster's CA Secret, as real nodes do. */
   async #newContext(): Promise<SecureContext> {
     const [secret] = this.#api.objects.list("Secret").filter(({ metadata }) => metadata.name === "demo-ca");
     const { [AUTHORITY_FIELD]: authority = "" } = secret!["data"] as Record<string, string>;
@@ -292,13 +294,13 @@ export class PodsDouble {
     }
   }
 
-  /** The latest ring that any node has. */
+  /** The latest ring on any node. */
   #ring(): RingDouble | undefined {
     const rings = [...this.volumes.values()].flatMap(({ ring }) => ring ?? []);
     return rings.toSorted((a, b) => b.epoch - a.epoch)[0];
   }
 
-  /** Every member of the ring stores it. A former member keeps the previous ring. */
+  /** Stores the ring on all its members. Former members keep their previous ring. */
   #decide(ring: RingDouble): { status: number; body: unknown } {
     const members = new Set([...ring.members, ...(ring.change?.joining ?? [])]);
     for (const volume of this.volumes.values()) if (members.has(volume.id)) volume.ring = ring;

@@ -1,6 +1,6 @@
 import type { AdminRing, BucketList } from "../../../../common/api/admin.ts";
 
-/** The ring that the nodes of `PodsDouble` keep. */
+/** The simplified ring that the nodes of `PodsDouble` store. */
 export interface RingDouble {
   readonly clusterId: string;
   readonly members: readonly string[];

@@ -8,10 +8,10 @@ import { ObjectStore, Refused, type StoredObject } from "../double/object-store.
 const LEASE: ObjectName = { namespace: "dynamokv", name: "dynamokv-operator" };
 const DURATION_MS = LEASE_SECONDS * 1_000;
 
-/** The API server's Leases, without a network. So an answer takes no time. */
+/** A fake Lease API without a network, so responses are instantaneous. */
 class Leases {
   readonly objects = new ObjectStore();
-  /** `hangs`: requests arrive and get no answer. */
+  /** `hangs`: requests are accepted but get no response. */
   state: "answers" | "hangs" | "unreachable" = "answers";
 
   readonly client = {
@@ -69,7 +69,7 @@ describe("operator: who leads", () => {
     return election;
   }
 
-  /** Resolves with the time that it took, by the clock. */
+  /** Resolves with the elapsed virtual time. */
   async function until(holds: () => boolean, limitMs = 3 * DURATION_MS): Promise<number> {
     const startedMs = clock.nowMs();
     while (!holds()) {

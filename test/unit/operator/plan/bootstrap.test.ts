@@ -6,7 +6,7 @@ import { clusterOf, observedOf, SILENT, type SketchedNode } from "../observed-cl
 
 const SESSIONS = { name: "sessions", ttlSeconds: 1_800 };
 
-/** Every node that answers has this in its ring. */
+/** Applies these changes to the ring of every responding node. */
 function withRing(observed: ObservedState, change: Partial<AdminRing>): ObservedState {
   const reports = observed.reports.map((report) =>
     report.answered && report.ring !== undefined

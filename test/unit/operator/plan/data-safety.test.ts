@@ -1,7 +1,3 @@
-/**
- * The planner never destroys data, and never forms a second ring, because nodes do not respond. The generator
- * knows what each volume really holds. The planner sees only what Kubernetes and the responding nodes report.
- */
 import { expect } from "chai";
 import fc from "fast-check";
 import { LOST_CLAIM } from "../../../../operator/api/v1alpha1/annotations.ts";
@@ -15,31 +11,38 @@ import { factsOf } from "../../../../operator/status/facts.ts";
 import { nodeIdOf, observedOf } from "../observed-cluster.ts";
 import { resizing } from "../resizing-cluster.ts";
 
-/** Slot i is the pod demo-i and its claim. */
+/**
+ * Checks that unresponsive nodes never cause the planner to destroy data or bootstrap a second ring. The
+ * generator knows what each volume really holds, while the planner sees only what Kubernetes and the
+ * responding nodes report.
+ */
+
+
+/** Slot i is the pod demo-i and its PVC. */
 interface Slot {
-  /** `empty`: the volume was replaced or wiped. `unbound`: the claim has no volume. */
+  /** `empty`: the volume was replaced or wiped. `unbound`: the PVC has no volume. */
   readonly volume: "intact" | "empty" | "unbound";
-  /** `not started`: its container has never run in this pod. */
+  /** `not started`: the container has never run in this pod. */
   readonly pod: "responds" | "recovering" | "silent" | "not started" | "missing";
   readonly claim: "in use" | "host gone" | "marked lost" | "deleted";
   readonly isOutdated: boolean;
-  /** Whether the responding nodes remember the address of this node. */
+  /** Whether the responding nodes know this node's address. */
   readonly isRemembered: boolean;
 }
 
 interface Scenario {
   readonly slots: readonly Slot[];
-  /** The first `members` slots were the ring. 0 if there never was one. */
+  /** The first `members` slots made up the ring. 0 if there never was one. */
   readonly members: number;
-  /** The first `pods` slots are in the StatefulSet. The others have only a claim. */
+  /** The first `pods` slots are in the StatefulSet. The others have only a PVC. */
   readonly pods: number;
   readonly size: number;
-  /** Of the ring. */
+  /** The ring's replication factor. */
   readonly replicas: number;
   readonly writeQuorum: number;
-  /** A new DynamoCluster has adopted the volumes. It has no status, and asks for three replicas. */
+  /** A new DynamoCluster has adopted the volumes. It has no status and specifies three replicas. */
   readonly isAdopted: boolean;
-  /** The operator has marked the claims of non-members as handed over. */
+  /** The operator has annotated the PVCs of non-members as decommissioned. */
   readonly areOthersMarked: boolean;
 }
 
@@ -122,7 +125,8 @@ function observe(scenario: Scenario): ObservedState {
     lostClaims: indexes.flatMap((index) => (slots[index]!.claim === "host gone" ? `data-demo-${index}` : [])),
     reports: base.reports.map((report) => {
       if (!report.answered) return report;
-      // Nodes without a ring have all met each other, so nothing but the planner keeps them from forming one.
+      // Nodes without a ring can all reach each other, so only the planner prevents them from bootstrapping
+      // one.
       const peers = base.reports.flatMap((peer) => (peer.answered ? peer.status.node : []));
       const known =
         report.ring === undefined
@@ -133,7 +137,7 @@ function observe(scenario: Scenario): ObservedState {
   };
 }
 
-/** The slots whose volumes the step destroys. A deleted claim loses its volume when its pod ends. */
+/** The slots whose volumes the step destroys. A deleted PVC loses its volume when its pod terminates. */
 function destroyedSlots(step: Step, { slots, pods }: Scenario): readonly number[] {
   const isNamed = (index: number): boolean => {
     if (step.kind === "replace_volume" || step.kind === "delete_claim")
@@ -153,7 +157,7 @@ const anySlot: fc.Arbitrary<Slot> = fc.record({
   isRemembered: fc.boolean(),
 });
 
-/** Most slots share one state, because faults are correlated and independent draws seldom agree. */
+/** Most slots share one state, because real faults are correlated and independent samples rarely agree. */
 const anyScenario: fc.Arbitrary<Scenario> = fc
   .record({
     common: fc.oneof(fc.constantFrom(HEALTHY, HOST_GONE, EMPTY, { ...EMPTY, isRemembered: false }), anySlot),
@@ -197,7 +201,7 @@ describe("operator: data safety", function () {
         const serving = witnesses.filter((other) => slots[other]!.pod === "responds");
         expect(serving, `members that serve: ${step.message}`).to.have.length(members - 1);
         expect(replicas, `replicas: ${step.message}`).to.be.above(1);
-        // Otherwise an administrator has given this volume up.
+        // In the other cases, an administrator has chosen to discard this volume.
         if (slots[index]!.claim === "host gone") expect(writeQuorum, `W: ${step.message}`).to.be.above(1);
       }
     });

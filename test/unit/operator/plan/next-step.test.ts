@@ -254,7 +254,7 @@ describe("operator: rollout", () => {
         const chosen = sketches[Number(step.pod.slice(-1))]!;
         expect(chosen.upToDate).to.equal(false);
         const others = sketches.filter((sketch) => sketch !== chosen);
-        // All of them answer. A node that is not ready still serves its peers.
+        // All nodes respond, and one that is not ready still serves its peers.
         const arePresent = others.every(({ terminating }) => terminating !== true);
         const areReady = others.every(({ ready }) => ready === true);
         expect(arePresent && (chosen.ready === false || areReady), JSON.stringify(sketches)).to.equal(true);
@@ -314,14 +314,14 @@ describe("operator: a lost volume", () => {
       for (const [why, given] of cases)
         expect(nextStep(forgotten(given)).kind, why).to.not.equal("adopt_identity");
       expect(nextStep(forgotten({ maxClaims: 4, marked: [3] })).kind).to.equal("adopt_identity");
-      // The mark is out of date: the node of this claim has joined since then, and is the missing one.
+      // The annotation is stale: this PVC's node has joined since and is the missing member.
       const noted = forgotten({ members: [0, 2, 3], maxClaims: 4, marked: [3] });
       expect(nextStep(noted).kind).to.not.equal("adopt_identity");
     });
 
     it("is by a node of the member's zone alone: the StatefulSet of another may be away while it is replaced", () => {
       const zones = ["a", "b", "c"];
-      // Pods, zone by zone: a-0 a-1, b-0, c-0.
+      // Pods by zone: a-0 a-1, b-0, c-0.
       const given = { size: 4, pods: 4, members: [0, 2, 3], unheard: [3], spec: { zones } };
       const lost = forgotten({ ...given, sketches: { 1: stranger, 3: SILENT } });
       const statefulSets = lost.statefulSets.filter(({ metadata }) => metadata?.name !== "demo-c");

@@ -105,7 +105,7 @@ describe("operator: what a step waits for can come without it", () => {
     expect(step).to.include({ kind: "restart_pod", pod: "demo-0", how: "evict" });
     const one = resizing({ ...given, sketches: { 0: outdated, 1: { terminating: true } } });
     expect(nextStep(one), "one at a time").to.include({ reason: "Decommissioning" });
-    // What it keeps for others may be the second copy of a write.
+    // A hint on the departed node may be the second replica of a write.
     const hints = { pending: { [nodeIdOf(1)]: 7 }, count: 7 };
     const keeping = resizing({ ...given, sketches: { 0: outdated } });
     const reports = keeping.reports.map((report) =>
@@ -127,7 +127,7 @@ describe("operator: what a step waits for can come without it", () => {
     expect(nextStep({ ...two, preview }).kind).to.equal("wait");
     const loose = { replication: { factor: 3, readQuorum: 2, writeQuorum: 1 } };
     expect(nextStep({ ...resizing({ ...given, spec: loose }), preview }).kind).to.equal("wait");
-    // Node 4 has left the ring and does not answer. A restart does not wait for it.
+    // Node 4 has left the ring and does not respond. The restart does not wait for it.
     const left = { ...given, members: [0, 1, 2, 3], departed: [4], sketches: { 0: outdated, 4: SILENT } };
     expect(nextStep(resizing(left))).to.include({ kind: "restart_pod", pod: "demo-0" });
   });

@@ -106,11 +106,11 @@ describe("operator: a larger size", () => {
         kind: "scale_stateful_set",
         to: 5,
       });
-    // Its volume is gone, or belongs to another node that has left. A new pod would not bring the node back.
+    // The volume is gone or belongs to another departed node, so a new pod would not bring the node back.
     const { claims, ...without } = scaledAway({});
     const others = claims.filter(({ metadata }) => metadata?.name !== "data-demo-4");
     expect(nextStep({ ...without, claims: others }).kind).to.equal("none");
-    // The missing node can be in a silent pod.
+    // The missing node may be in an unresponsive pod.
     const place = scaledAway({ unheard: [4, 3], members: [0, 1, 2], sketches: { 3: SILENT } });
     expect(nextStep(place).kind).to.equal("wait");
   });
@@ -222,7 +222,7 @@ describe("operator: a smaller size", () => {
       resourceVersion: "3",
     });
     expect(nextStep(resizing({ ...gone, marked: [4], spec: KEPT })).kind).to.equal("none");
-    // The mark is out of date: it was made before its node became a member.
+    // The annotation is stale: it was set before the node became a member.
     expect(nextStep(resizing({ ...gone, marked: [4], departed: [4] })).kind).to.not.equal("delete_claim");
     const still = resizing({ size: 3, pods: 4, members: [0, 1, 2], left: { 3: 0 }, marked: [3] });
     expect(nextStep(still).kind, "its pod is there").to.equal("scale_stateful_set");
@@ -331,7 +331,7 @@ describe("operator: a change of mind about the size", () => {
       claim: "data-demo-3",
     });
     expect(nextStep(withoutVolume(resizing({ ...gone, spec: KEPT }))).kind).to.equal("none");
-    // A person made this claim, with the same labels.
+    // A user created this PVC with the same labels.
     for (const name of ["restore", "data-demo-restore", "data-other-3"]) {
       const observed = withoutVolume(resizing(gone));
       const claims = observed.claims.map((claim) =>
@@ -349,8 +349,8 @@ describe("operator: a change of mind about the size", () => {
     const byHand = resizing({ size: 4, pods: 4, members: [0, 2, 3], left: { 1: 0 }, marked: [1] });
     expect(nextStep(byHand).kind).to.not.equal("scale_stateful_set");
     expect(sizeObstacle(byHand, views(byHand))?.reason).to.equal("NodeLeft");
-    // This is not reported while its volume may have the only copy of something. It is not reported either if
-    // the pod goes without help, together with the pod above it.
+    // This is not reported while its volume may hold the only replica of some data, or if the pod will be
+    // removed automatically together with the pod above it.
     const keeping = resizing({ size: 4, pods: 4, members: [0, 2, 3], left: { 1: 12 } });
     expect(sizeObstacle(keeping, views(keeping))).to.equal(undefined);
     const failed = { size: 5, pods: 5, members: [0, 1, 2], left: { 3: 500 } } as const;
@@ -363,7 +363,7 @@ describe("operator: sizes over zones", () => {
   const zones = ["a", "b", "c"];
 
   it("lets the highest pods of each zone leave together", () => {
-    // Pods, zone by zone: a-0 a-1, b-0 b-1, c-0 c-1.
+    // Pods by zone: a-0 a-1, b-0 b-1, c-0 c-1.
     const six = resizing({ size: 3, pods: 6, members: [0, 1, 2, 3, 4, 5], spec: { zones } });
     expect(leaveToPreview(six, views(six))).to.deep.include({ pods: ["demo-a-1", "demo-b-1", "demo-c-1"] });
   });

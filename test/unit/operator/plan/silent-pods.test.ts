@@ -6,17 +6,14 @@ import { sizeObstacle } from "../../../../operator/plan/scale.ts";
 import { SILENT } from "../observed-cluster.ts";
 import { resizing, withoutVolume } from "../resizing-cluster.ts";
 
-/**
- * Pods that do not answer, and that the size does not ask for. Whether they are removed depends on which
- * nodes can be in them.
- */
+/** Whether a surplus pod that does not respond can be removed depends on which node it could hold. */
 describe("operator: a smaller size and silent pods", () => {
   it("takes no silent pod whose node may keep copies: one that has left, or a member that nobody has heard of", () => {
     const silent = { size: 3, pods: 5, members: [0, 1, 2], sketches: { 4: { missing: "answer" } } } as const;
     const left = { ...silent, left: { 3: 0 }, marked: [3] };
     expect(nextStep(resizing({ ...left, departed: [4] })).kind).to.equal("wait");
     expect(nextStep(resizing({ ...left, departed: [4], unheard: [4] })).kind).to.equal("wait");
-    // The node that has left was in another pod.
+    // The departed node was in a different pod.
     expect(nextStep(resizing({ ...left, departed: [2], members: [0, 1] })).kind).to.equal(
       "scale_stateful_set",
     );

@@ -6,14 +6,14 @@ import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { SILENT } from "../observed-cluster.ts";
 import { type Resizing, resizing } from "../resizing-cluster.ts";
 
-/** demo-1 does not answer, because its volume is bound to a host that is gone. No node reaches it. */
+/** demo-1 is unresponsive and unreachable because its volume is pinned to a host that is gone. */
 function lost(given: Partial<Resizing> = {}): ObservedState {
   const sketches = { 1: SILENT, ...given.sketches } as const;
   const observed = resizing({ size: 3, pods: 3, members: [0, 1, 2], ...given, sketches });
   return { ...observed, lostClaims: ["data-demo-1"], reports: unreached(observed) };
 }
 
-/** An administrator has marked the claim of demo-1 as lost. */
+/** An administrator has annotated the PVC of demo-1 as lost. */
 function markedLost(observed: ObservedState): ObservedState {
   const claims = observed.claims.map((claim) =>
     claim.metadata?.name === "data-demo-1"
@@ -101,7 +101,7 @@ describe("operator: a volume that is lost with its host", () => {
     expect(nextStep(gone)).to.include({ kind: "replace_volume", pod: "demo-3", claim: "data-demo-3" });
     const reached = nextStep({ ...gone, reports: observed.reports });
     expect(reached).to.have.property("message").that.includes("demo-0 still reaches it");
-    // demo-3 can be one of two members, and no node knows the pods of these.
+    // demo-3 could be either of two members whose pods no node knows.
     const unknown = resizing({ ...joining, members: [0, 1, 2, 7, 8], sketches: { 3: SILENT } });
     expect(nextStep({ ...unknown, lostClaims: ["data-demo-3"] }).kind).to.equal("wait");
   });
@@ -160,10 +160,10 @@ describe("operator: a volume that is lost with its host", () => {
       kind: "replace_volume",
       pod: "demo-1",
     });
-    // The operator does not cancel what a person began.
+    // The operator never cancels a change that an administrator started.
     const theirs = nextStep(markedLost(lost({ ...join, spec: with1, changeId: "join-1a2b" })));
     expect(theirs).to.have.property("message").that.includes("dynamokv ring cancel");
-    // After the flip, the change can only go forward. Its end waits for N−R+1 previous owners.
+    // After the cutover, the change can only go forward. Its completion waits for N−R+1 previous owners.
     const read1 = { replication: { factor: 3, readQuorum: 1, writeQuorum: 3 } };
     expect(nextStep(lost({ ...join, phase: "flipped", spec: read1 }))).to.include({
       kind: "replace_volume",

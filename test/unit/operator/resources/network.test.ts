@@ -9,10 +9,10 @@ interface Rule {
 }
 
 describe("operator: the NetworkPolicy", () => {
-  /** By port: the pods that may connect, in words. Undefined for anybody. */
+  /** The allowed peers of each port, as their label values. Undefined if all sources are allowed. */
   function admitted(network: Partial<ReturnType<typeof clusterOf>["spec"]["network"]> = {}) {
     const policy = networkPolicy(clusterOf({ network: { policy: true, ...network } }), "operators");
-    // As JSON, the field has the name that the API server knows.
+    // Round-trip through JSON to get the field name that the API server sees.
     const { spec } = JSON.parse(JSON.stringify(policy)) as { spec: { ingress: Rule[] } };
     const rules = spec.ingress.flatMap(({ ports, from }) =>
       ports.map(({ port }) => [

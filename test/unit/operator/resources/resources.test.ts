@@ -24,7 +24,7 @@ describe("operator: desired objects", () => {
       keptSecret(cluster, "demo-secret", {}),
     ];
     expect(all).to.have.length(8);
-    // Claims also get the labels that their StatefulSet selects by.
+    // PVCs also inherit their StatefulSet's selector labels.
     expect(JSON.stringify(all)).to.not.contain("app.kubernetes.io/instance");
   });
 

@@ -7,7 +7,10 @@ import { clusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { factsOf, type Failure } from "../../../../operator/status/facts.ts";
 import { clusterOf, observedOf, SILENT, type SketchedNode } from "../observed-cluster.ts";
 
-/** Pipelines wait for Ready, and trouble wakes people. So Ready means all is done, and trouble is real. */
+/**
+ * Pipelines wait for Ready and alerts page people, so Ready must mean that everything is done and every
+ * reported problem must be real.
+ */
 
 function statusOf(observed: ObservedState, failure?: Failure): DynamoClusterStatus {
   return clusterStatus(factsOf({ observed, step: nextStep(observed), failure }));
@@ -22,7 +25,7 @@ function after(before: DynamoClusterStatus, sketches: readonly SketchedNode[]): 
   return { ...observed, cluster: { ...observed.cluster, status: before } };
 }
 
-/** The pods were made a moment ago. */
+/** Marks the pods as just created. */
 function young(observed: ObservedState): ObservedState {
   const creationTimestamp = observed.now as never;
   const pods = observed.pods.map((pod) => ({ ...pod, metadata: { ...pod.metadata, creationTimestamp } }));
@@ -35,7 +38,7 @@ describe("operator: Ready", () => {
   it("is False from the moment that pods are not as the spec asks, though all of them serve", () => {
     const rolling = observedOf(clusterOf(), [{}, {}, { upToDate: false }]);
     expect(condition(statusOf(rolling), "Ready")).to.include({ status: "False", reason: "RollingUpdate" });
-    // The StatefulSet does not have this spec yet, as in the first pass after a change.
+    // The StatefulSet does not have this spec yet, as in the first reconcile after a change.
     const observed = observedOf();
     const asked = { ...observed, templates: new Map([["demo", "new"]]) };
     expect(condition(statusOf(asked), "Ready")).to.include({ status: "False", reason: "RollingUpdate" });

@@ -47,7 +47,7 @@ describe("peer dialer", () => {
     expect(dials.length).to.be.at.least(count);
   }
 
-  /** Makes the first `count` dials fail, each as soon as it comes. */
+  /** Fails each of the first `count` dials as soon as it is made. */
   async function failUntil(count: number): Promise<void> {
     for (let i = 0; i < count; i++) {
       await advanceToDial(i + 1);

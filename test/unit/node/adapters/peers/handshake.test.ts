@@ -141,7 +141,7 @@ describe("peer handshake", () => {
     clock.freeze();
     const node = await startNode({ limits: { handshakeMs: 200 } });
     const { socket } = await openTls(node.transport.listening);
-    // One byte every 20 ms: progress does not extend the limit.
+    // One byte every 20 ms: progress must not extend the timeout.
     for (const byte of exchange.helloMessage(encodeHello(hello())).subarray(0, 10)) {
       expect(refusals(node, "timeout")).to.equal(0);
       socket.write(Uint8Array.of(byte));
@@ -154,7 +154,7 @@ describe("peer handshake", () => {
   it("closes a connection whose first message is longer than that of any peer", async () => {
     const node = await startNode({ limits: { handshakeMs: 60_000 } });
     const { socket } = await openSocket(node.transport.listening);
-    // Records of 16 KiB. Together they begin a TLS hello of 128 KiB.
+    // Records of 16 KiB that form the start of a 128 KiB TLS ClientHello.
     const record = Buffer.concat([Buffer.from("1603014000", "hex"), Buffer.alloc(0x4000)]);
     record.set([1, 2, 0, 0], 5);
     socket.write(record);
@@ -169,10 +169,10 @@ describe("peer handshake", () => {
     await once(silent.socket, "close");
     expect(refusals(node, "timeout")).to.equal(1);
     const { socket } = await openSocket(node.transport.listening);
-    // No timer runs between the turn that takes it in and the write.
+    // No timer can run between accepting the connection and the write.
     while (node.transport.counters().strangers === 0 && !socket.closed) await turn();
     socket.write(Uint8Array.of(0x16));
-    // When the time is up, the first byte is still in the kernel.
+    // The first byte is still in the kernel when the timeout expires.
     const busyUntil = performance.now() + 100;
     while (performance.now() < busyUntil);
     await new Promise((resolve) => setTimeout(resolve, 50));
@@ -305,7 +305,7 @@ function parse(bytes: Uint8Array): exchange.HandshakeMessage[] {
   return messages;
 }
 
-/** Dials a node from a plain socket, with the right secret. After that, the test uses the socket. */
+/** Performs the handshake manually with the correct secret, and returns the socket for the test to use. */
 async function shakeByHand(node: TestNode, nodeId: NodeId, incarnation: string) {
   const { socket, received } = await openTls(node.transport.listening);
   const mine = encodeHello(hello(nodeId, incarnation));
@@ -341,9 +341,9 @@ describe("TLS between peers", () => {
 
   it("takes nothing that a relay writes into an open connection, and closes it", async () => {
     for (const forge of [
-      // A message as a peer would send it, if it were in clear.
+      // A valid frame, but in plaintext.
       () => linkFrame(0x10, Buffer.from(VALUE)),
-      // A record that was good the first time.
+      // A replayed TLS record.
       (record: Buffer) => record,
     ]) {
       const { a, b, relay } = await startBehindRelay();
@@ -408,13 +408,13 @@ describe("TLS between peers", () => {
 });
 
 interface Relay {
-  /** What has passed, in both directions. */
+  /** All bytes relayed, in both directions. */
   readonly seen: Buffer[];
-  /** The two halves of each connection: towards the dialer, and towards the listener. */
+  /** The two sockets of each connection: to the dialer and to the listener. */
   readonly pairs: (readonly [Socket, Socket])[];
 }
 
-/** a dials b through somebody on the path. */
+/** Starts two nodes, with a dialing b through a recording proxy. */
 async function startBehindRelay(): Promise<{ a: TestNode; b: TestNode; relay: Relay }> {
   const b = await startNode();
   const relay: Relay = { seen: [], pairs: [] };

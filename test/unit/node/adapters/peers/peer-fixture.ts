@@ -16,7 +16,7 @@ import { type NodeId, parseNodeId } from "../../../../../node/core/node-id.ts";
 import type { Lane, PeerEvent } from "../../../../../node/core/ports/transport.ts";
 import { until } from "../../../until.ts";
 
-/** A real transport on loopback, with everything that it reported. It is stopped after each test. */
+/** A real transport on loopback, with a record of everything that it reported. Stopped after each test. */
 export interface TestNode {
   readonly id: NodeId;
   readonly transport: PeerTransport;
@@ -35,7 +35,7 @@ export function secretOf(fill: number, id = 1): ClusterSecret {
   );
 }
 
-/** Shorter times than in a deployment: faults are noticed within a second. */
+/** Shorter timeouts than in production, so that faults are detected within a second. */
 export const QUICK = {
   pingIntervalMs: 100,
   silenceMs: 600,
@@ -43,7 +43,9 @@ export const QUICK = {
   maxBackoffMs: 200,
 };
 
-/** Longer times than in a deployment: both sides of a handshake are in this process, which may stall. */
+/**
+ * Longer timeouts than in production, because both sides of a handshake run in this process, which may stall.
+ */
 const PATIENT = { firstByteMs: 60_000, handshakeMs: 60_000 };
 
 export async function startNode(options: Partial<PeerTransportOptions> = {}): Promise<TestNode> {
@@ -76,7 +78,7 @@ export function newNodeId(): NodeId {
   return parseNodeId(randomUUID());
 }
 
-/** Two ids, the lower one first. */
+/** Returns two IDs in ascending order. */
 export function twoNodeIds(): [NodeId, NodeId] {
   const [a, b] = [newNodeId(), newNodeId()];
   return a < b ? [a, b] : [b, a];
@@ -90,7 +92,7 @@ export async function startPair(options: Partial<PeerTransportOptions> = {}): Pr
   return [first, second];
 }
 
-/** Waits until a message has arrived, and removes it from the list. */
+/** Waits until a message gets through on the bulk connection, then discards it. */
 async function openBulk(from: TestNode, to: TestNode): Promise<void> {
   await until("bulk is open", () => from.transport.send(to.id, Uint8Array.of(0), "bulk"));
   await until("the probe arrived", () => to.messages.length > 0);
@@ -102,14 +104,14 @@ interface OpenSocket<Kind extends Socket> {
   readonly received: () => Buffer;
 }
 
-/** A connection of somebody who does not know the secret. */
+/** Opens a plain TCP connection, as a client without the secret would. */
 export async function openSocket(address: PeerAddress): Promise<OpenSocket<Socket>> {
   const open = watch(connect({ ...address, noDelay: true }));
   await once(open.socket, "connect");
   return open;
 }
 
-/** A connection of somebody who knows the secret, and does the rest by hand. */
+/** Opens a TLS connection with the secret, leaving the handshake protocol to the test. */
 export async function openTls(address: PeerAddress, secret = secretOf(7)): Promise<OpenSocket<TLSSocket>> {
   const open = watch(dialTls(address, secret));
   await once(open.socket, "secureConnect");

@@ -142,7 +142,7 @@ describe("peer transport", () => {
     await b.transport.close();
     await until("a lost b", () => !a.transport.isConnected(b.id));
     visitors.clear();
-    // Longer than the longest pause between two attempts.
+    // Longer than the maximum backoff.
     await new Promise((resolve) => setTimeout(resolve, 500));
     server.close();
     expect([...visitors]).to.deep.equal([]);
@@ -236,7 +236,7 @@ async function freePorts(): Promise<number[]> {
   return ports;
 }
 
-/** a dials b through a relay. The test can hold up the traffic from a to b. */
+/** Starts two nodes, with a dialing b through a proxy that can pause the traffic from a to b. */
 async function startBehindValve() {
   const limits = { silenceMs: 60_000 };
   const b = await startNode({ limits });

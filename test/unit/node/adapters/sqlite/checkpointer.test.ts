@@ -61,7 +61,7 @@ describe("Checkpointer", () => {
     return statSync(join(dir, "data.db-wal")).size / PAGE_BYTES;
   }
 
-  /** Writes and reads without a pause. Returns the largest size of the log, in pages. */
+  /** Writes and reads continuously. Returns the peak size of the WAL in pages. */
   function underLoad({ mayRestart }: { mayRestart: boolean }): number {
     const reader = new SqliteDatabase({ path: join(dir, "data.db"), role: "read", cacheBytes: 1 << 20 });
     for (let i = 0; i < 200; i++) {
@@ -99,7 +99,7 @@ describe("Checkpointer", () => {
     it(`${shrinks ? "gives back" : "leaves alone"} what is free in a file that ${shrinks ? "shrinks" : "does not"}`, () => {
       const path = join(dir, "hints.db");
       const hints = new SqliteDatabase({ path, role: "write", cacheBytes: 1 << 20, shrinks });
-      // Each sync of this descriptor fails. That must stop nothing.
+      // Every sync of this descriptor fails, which must be harmless.
       const shrinking = new Checkpointer({
         path,
         descriptor: 1_000_000,
@@ -133,7 +133,7 @@ describe("Checkpointer", () => {
     reader.scan(undefined, 1);
     commitRows(500);
     checkpointer.look();
-    // With the connection's usual busy timeout of 5 s, these calls would run into the test's timeout.
+    // With the connection's default busy timeout of 5 s, these calls would exceed the test's timeout.
     for (let i = 0; i < 20; i++) writer.restartLog(1);
     reader.commit();
     reader.close();

@@ -53,7 +53,7 @@ describe("DiskWatermark", () => {
     rmSync(dir, { recursive: true });
   });
 
-  /** Lets a second pass, and waits until the watermark has looked at the disk. */
+  /** Advances the clock by a second and waits for the next poll to finish. */
   async function look(): Promise<void> {
     nowMs += 1_000;
     const ended = scheduled();

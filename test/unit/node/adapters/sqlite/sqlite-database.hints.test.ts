@@ -19,7 +19,7 @@ const row = {
   hintFor: [OWNER_A, OWNER_B],
 };
 
-/** A bit of an owner's id flips in the file: in the row, in the index, or in both. */
+/** Flips a bit of an owner's ID in the file: in the row, in the index, or in both. */
 describe("SqliteDatabase: owners of a hint that rot", () => {
   let directory: string;
   let path: string;
@@ -42,7 +42,7 @@ describe("SqliteDatabase: owners of a hint that rot", () => {
     return new SqliteDatabase({ path, role: "write", cacheBytes: 1 << 20 });
   }
 
-  /** @param which of the two places in the file that contain the owners, in file order */
+  /** @param which which of the two occurrences of the owners to corrupt, in file order */
   function rot(...which: readonly number[]): void {
     database.close();
     const bytes = readFileSync(path);

@@ -13,10 +13,12 @@ const NAMES = ["first", "cart", "third"];
 const PAGE_BYTES = 4_096;
 const limits = { rows: 10, bytes: 1_000_000 };
 
-/** The order of the copies of a position in a file of three rows. Each table and index is one page. */
+/**
+ * The order of a position's occurrences in a file with three rows, where each table and index is one page.
+ */
 const COPIES = { row: 0, places: 1, owners: 2 } as const;
 
-/** A bit flips in one of the two indexes of a real file, or in a column of a row that an index covers. */
+/** Flips a bit in one of the two indexes of a real file, or in an indexed column of a row. */
 describe("SqliteDatabase: an index that rots", () => {
   let directory: string;
   let databases: SqliteDatabase[];
@@ -40,7 +42,7 @@ describe("SqliteDatabase: an index that rots", () => {
     harness = new StoreHarness({ data: data!, hints: hints!, readerData: readerData!, readerHints: readerHints! });
   }
 
-  /** The writers close last. They then move the rest of the log into the file. */
+  /** The writers close last, and thereby checkpoint the rest of the WAL. */
   function close(): void {
     for (const database of databases.splice(0)) database.close();
   }
@@ -54,7 +56,7 @@ describe("SqliteDatabase: an index that rots", () => {
     for (const name of NAMES) expect(await put(name, `value of ${name}`, ...owners)).to.equal("ok");
   }
 
-  /** @param at offset from the first byte of the position; in an index, 16 is the row number */
+  /** @param at offset from the first byte of the position; in an index, 16 is the rowid */
   function rot(file: string, copy: keyof typeof COPIES, at: number, mask = 1): void {
     close();
     const path = join(directory, file);
@@ -67,7 +69,7 @@ describe("SqliteDatabase: an index that rots", () => {
     open();
   }
 
-  /** @param what occurs in data.db once */
+  /** @param needle must occur exactly once in data.db */
   function flipBitOf(what: string): void {
     close();
     const path = join(directory, "data.db");
@@ -90,8 +92,8 @@ describe("SqliteDatabase: an index that rots", () => {
   }
 
   /**
-   * Delivers hints as the handoff does, to an owner that accepts each hint at its right position. Returns the
-   * names of the delivered hints and the number of lost ones.
+   * Delivers hints as the handoff does, to an owner that accepts each hint at its correct position. Returns
+   * the keys of the delivered hints and the number of lost hints.
    */
   async function deliverAll(owner: typeof OWNER_A): Promise<{ given: string[]; lost: number }> {
     const given: string[] = [];
@@ -141,7 +143,8 @@ describe("SqliteDatabase: an index that rots", () => {
 
   it("loses no hint where an entry of the index of owners has a place of 17 bytes", async () => {
     await keepThree(OWNER_A);
-    // Before the position: 46 bytes of owners with their checksum, and the types of position and row number.
+    // The position is preceded by 46 bytes of owners and checksum, and by the types of the position and the
+    // rowid.
     rot("hints.db", "owners", -48, 2);
     expect(await deliverAll(OWNER_A)).to.deep.equal({ given: [...NAMES].sort(), lost: 0 });
     expect(harness.store.rows().hints).to.equal(0);

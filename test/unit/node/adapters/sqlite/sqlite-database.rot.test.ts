@@ -15,7 +15,9 @@ import { flipBit, placeIn } from "./flip-bit.ts";
 const cacheBytes = 1 << 20;
 const VALUE = "what rots is somewhere in here".repeat(20);
 
-/** A page can be damaged on disk, but sound in the memory of the writer. Then only readers see the damage. */
+/**
+ * A page can be corrupt on disk but intact in the writer's cache, so that only readers see the corruption.
+ */
 describe("SqliteDatabase: a row that rots under a writer that remembers it", () => {
   let directory: string;
   let path: string;
@@ -38,7 +40,7 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
     rmSync(directory, { recursive: true });
   });
 
-  /** The writer closes last. It then moves the rest of the log into the file. */
+  /** The writer closes last, and thereby checkpoints the rest of the WAL. */
   function closeAll(): void {
     for (const database of databases.splice(0).reverse()) database.close();
   }
@@ -54,7 +56,7 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
     harness = new StoreHarness({ data: databases[0]!, readerData: databases[1]! });
   }
 
-  /** @param what occurs in the file once */
+  /** @param needle must occur exactly once in the file */
   function rot(what: string | Uint8Array, { offset = 0 } = {}): void {
     flipBit(path, placeIn(path, what) + offset);
   }
@@ -124,7 +126,7 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
 
   it("counts as corrupt where a bit of its header makes its digest a text, and is written anew", async () => {
     closeAll();
-    // No value for the rowid, then blobs of 16 bytes for position and digest. 0x2d is a text of 16 bytes.
+    // NULL for the rowid, then 16-byte blobs for the position and the digest. 0x2d means 16 bytes of text.
     rot(Uint8Array.of(0, 0x2c, 0x2c), { offset: 2 });
     await expectRepaired();
   });
@@ -190,7 +192,7 @@ describe("SqliteDatabase: a row that rots under a writer that remembers it", () 
     expect(await scrub()).to.equal(0);
   });
 
-  /** Damages the row number in the only entry of the index. After that, no row has this number. */
+  /** Corrupts the rowid in the index's only entry, so that it points to no row. */
   function rotRowNumber(): void {
     rot(Uint8Array.of(3, 0x2c, 9), { offset: 2 });
   }

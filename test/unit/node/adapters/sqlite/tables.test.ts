@@ -66,7 +66,7 @@ describe("SqliteDatabase whose list of due rows is damaged", () => {
 
   const open = (role: "write" | "read" = "write") => new SqliteDatabase({ path, role, cacheBytes: 1 << 20 });
 
-  /** Closes the file, changes it, and opens it again. */
+  /** Closes the file, modifies it and reopens it. */
   function reopened(database: SqliteDatabase, change: (raw: Sqlite.Database) => void): SqliteDatabase {
     database.close();
     const raw = new Sqlite(path);
@@ -150,11 +150,11 @@ describe("SqliteDatabase with a Merkle tree", () => {
   }
 
   function closeAll(): void {
-    // The writer closes last, so that it leaves no log behind.
+    // The writer closes last, so that it leaves no WAL behind.
     for (const database of open.splice(0).toReversed()) database.close();
   }
 
-  /** The writer and the reader each have their own connection, as in a node. */
+  /** The writer and the reader have separate connections, as in a node. */
   function startHarness(changesPerFold?: number): {
     harness: StoreHarness;
     data: SqliteDatabase;

@@ -13,7 +13,7 @@ import { keyNamed, writeOf } from "../../core/storage/sample-writes.ts";
 
 export const MEBIBYTE = 1024 * 1024;
 
-/** Gives each test of the suite a new directory, and closes each storage that the test has started. */
+/** Gives each test in the suite a fresh directory, and closes any storage that the test started. */
 export function threadedStorage() {
   let dataDir: string;
   let events: CoreEvent[];
@@ -33,7 +33,7 @@ export function threadedStorage() {
   async function start(more: Partial<StorageOptions> = {}): Promise<Storage> {
     const storage = await startStorage({
       dataDir,
-      // Each thread takes a tenth of a second of processor time to start.
+      // Each thread takes about 100 ms of CPU time to start.
       readers: 1,
       limits: { maxSiblings: 100, maxRecordBytes: 16 * MEBIBYTE, maxHintBytes: 64 * MEBIBYTE },
       clock: wallClock,

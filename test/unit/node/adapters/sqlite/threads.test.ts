@@ -76,7 +76,7 @@ describe("startStorage", () => {
     let died!: (error: Error) => void;
     const death = new Promise<Error>((resolve) => (died = resolve));
     const storage = await start({ onFatal: died });
-    // Three bytes are no position. The writer cannot read this command. No coordinator can send it.
+    // A three-byte position crashes the writer, which cannot decode the command. No coordinator can send one.
     const broken = storage.store.store({
       position: new Uint8Array(3),
       record: new Uint8Array(0),

@@ -8,7 +8,7 @@ export const OTHER_PASSWORD = "another-password-of-32-characters-or-more";
 
 export const sha256 = (text: string): string => createHash("sha256").update(text).digest("hex");
 
-/** One user, `shop`, with these rights and `PASSWORD`. */
+/** An ACL with a single user, `shop`, who has these permissions and the password `PASSWORD`. */
 export function rulesFor(
   buckets: AccessRules["users"][string]["buckets"],
   { anonymous = "none" }: { anonymous?: Anonymous } = {},

@@ -23,7 +23,7 @@ describe("access keeper", () => {
     cluster.run(core.access.replace(rules, seen));
   const dropFetches = () => cluster.drop(({ endpoint }) => endpoint === "access.get");
 
-  /** Lets a fetch in flight time out, and then has all nodes gossip twice. */
+  /** Lets any fetch in flight time out, then has all nodes gossip twice. */
   async function gossip(): Promise<void> {
     for (const waitMs of [2_100, 50]) {
       await cluster.advance(waitMs);
@@ -32,7 +32,7 @@ describe("access keeper", () => {
     await cluster.settle();
   }
 
-  /** Saves fail, or wait, until the returned function is called. */
+  /** Makes saves fail or block until the returned function is called. */
   function breakDisk({ ports: { accessStore } }: TestNode, fault: "full" | "stalled"): () => void {
     const save = accessStore.save.bind(accessStore);
     const waiting: (() => void)[] = [];

@@ -17,7 +17,7 @@ const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
 describe("access", () => {
   it("names a bucket by its bytes, or all that begin like the text before a final star", () => {
-    // Few letters, so that names often begin alike.
+    // A small alphabet makes shared prefixes likely.
     const name = fc.string({ unit: fc.constantFrom("a", "b", "*", "é"), minLength: 1, maxLength: 4 });
     fc.assert(
       fc.property(name, name, (pattern, bucket) => {

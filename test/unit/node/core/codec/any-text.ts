@@ -1,8 +1,9 @@
 import fc from "fast-check";
 
 /**
- * Texts of all scripts, with as many characters of one byte as of two, three and four. Fast-check's own unit
- * `binary` first makes a table of all code points, which takes a second of processor time in each test file.
+ * Code point ranges for arbitrary Unicode text, so that characters of one, two, three and four UTF-8 bytes
+ * are all common. fast-check's own `binary` unit first builds a table of all code points, which costs a
+ * second of CPU time in each test file.
  */
 const RANGES = [
   [0, 0x7f],

@@ -1,11 +1,11 @@
 /**
- * A model of conditional writes: three owners of one key, and two more nodes. Links break, and each end
- * notices it at another time. Records arrive late, and two owners may carry out one delete. A client holds
- * the key from the OK to its SET NX until it sends its DEL.
+ * A model of conditional writes, with three owners of one key and two other nodes. Links fail, and each end
+ * detects the failure at a different time. Records arrive late, and two owners may execute the same delete. A
+ * client holds the key as a lock from the OK reply to its SET NX until it sends its DEL.
  */
 import { SeededRandom } from "../../../../simulator/world/seeded-random.ts";
 
-/** Each of these breaks the design. */
+/** Each of these mutations breaks the protocol. */
 export type WrongRule = Partial<
   Record<
     "looksOnce" | "asksAnyOwner" | "looksForOthersAlone" | "withdrawsByDelete" | "readsItselfAlone",
@@ -14,9 +14,9 @@ export type WrongRule = Partial<
 >;
 
 export interface Schedule {
-  /** How many links break. */
+  /** The number of link failures. */
   readonly breaks: number;
-  /** Clients send INCR. Otherwise they send SET NX and DEL. */
+  /** If true, clients send INCR. Otherwise they send SET NX and DEL. */
   readonly counts: boolean;
 }
 
@@ -26,15 +26,15 @@ interface Sibling {
   readonly value?: number;
   readonly tombstone?: boolean;
   readonly hasExpired?: boolean;
-  /** Another owner may write it too. */
+  /** Whether another owner may execute the same write. */
   readonly again?: boolean;
 }
 
 interface Row {
   readonly covered: Set<number>;
-  /** By dot. */
+  /** Indexed by dot. */
   readonly siblings: Map<number, Sibling>;
-  /** Names of replaced writes. */
+  /** The IDs of superseded writes. */
   readonly replaced: Set<number>;
 }
 
@@ -63,7 +63,7 @@ const newest = (siblings: Sibling[]) =>
     (best, each) => (best === undefined || each.stamp > best.stamp ? each : best),
     undefined,
   );
-/** What a GET of a `latest` bucket shows. */
+/** The value that a GET returns in a last-write-wins bucket. */
 function shown(record: Row) {
   const value = all(record).some(({ tombstone }) => tombstone) ? undefined : newest(all(record));
   return value?.hasExpired ? undefined : value;
@@ -78,7 +78,7 @@ export async function runConditional(seed: number, rule: WrongRule, { breaks, co
   let now = 0;
   let dots = 0;
   let names = 0;
-  let unanswered = 0; // deletes: they may take effect late, in Redis too
+  let unanswered = 0; // deletes without a response, which may take effect late (as in Redis)
   const sleep = (ms: number) => new Promise<void>((resolve) => events.push({ time: now + ms, resolve }));
 
   const broken = Array.from({ length: breaks }, () => {
@@ -102,7 +102,7 @@ export async function runConditional(seed: number, rule: WrongRule, { breaks, co
       [0, 1].some((i) => ends[i] === self && ends[1 - i] === other && now >= down[i]! && now < up[i]!),
     );
 
-  /** What `act` answers at the other node; undefined if it stays silent. */
+  /** Runs `handler` on the other node and returns its result, or undefined if the call times out. */
   async function call<T>(from: number, to: number, act: () => T | Promise<T>): Promise<T | undefined> {
     if (from !== to) await sleep(1 + random() * 15);
     if (isCut(from, to)) return sleep(SILENT_MS).then(() => undefined);
@@ -114,12 +114,12 @@ export async function runConditional(seed: number, rule: WrongRule, { breaks, co
     Promise.any(
       OWNERS.filter((each) => each !== self).map(async (each) => (await askOne(each)) ?? Promise.reject()),
     ).catch(() => undefined);
-  /** The merged record of this owner and another one. */
+  /** Reads from this owner and one other, and merges their records. */
   async function read(self: number) {
     const other = await firstOther(self, (each) => call(self, each, () => rows[each]));
     return other && merge(rows[self]!, other);
   }
-  /** Replaces what `seen` covers; true once two owners have it. */
+  /** Supersedes what `seen` covers. `isStored` is true once two owners have the write. */
   function write(self: number, seen: Row, sibling: Sibling) {
     const dot = ++dots;
     const gone = all(seen).filter(({ again }) => again);
@@ -133,13 +133,13 @@ export async function runConditional(seed: number, rule: WrongRule, { breaks, co
     store(self);
     const stored = firstOther(self, async (each) => {
       const isStored = await call(self, each, () => store(each));
-      if (!isStored) void sleep(1500).then(() => store(each)); // a hint
+      if (!isStored) void sleep(1500).then(() => store(each)); // hinted handoff
       return isStored;
     });
     return stored.then((isStored) => ({ isStored, dot }));
   }
 
-  /** Carries out one request at one owner. */
+  /** Executes one request on one owner. */
   async function decide(self: number, change: Change) {
     const name = ++names;
     const seen = rule.readsItselfAlone ? rows[self] : await read(self);
@@ -161,7 +161,7 @@ export async function runConditional(seed: number, rule: WrongRule, { breaks, co
     await write(self, own, { name: ++names, ...withdrawal });
     return "again";
   }
-  /** Asks the first owner that the asked node believes up, and nobody else. */
+  /** Sends a request from a random node to the first owner that this node considers up, without failover. */
   function ask(change: Change) {
     const asked = below(NODES);
     const owner = rule.asksAnyOwner ? below(3) : OWNERS.find((each) => believesUp(asked, each));

@@ -13,7 +13,7 @@ describe("a model of conditional writes", () => {
     }
   });
 
-  /** Some rules fail once in thousands of schedules. So each has a seed that shows it. */
+  /** Some mutations fail only once in thousands of schedules, so each comes with a seed that exposes it. */
   const wrong: readonly (readonly [string, WrongRule, Schedule, seed: number])[] = [
     ["nobody reads again after the write", { looksOnce: true }, LOCKS, 7],
     ["any owner decides, and does not read again", { looksOnce: true, asksAnyOwner: true }, LOCKS, 2],

@@ -57,7 +57,7 @@ type PeerRequest =
   | ({ readonly kind: "page" } & Planned<PageQuery>)
   | ({ readonly kind: "forward" } & Planned<ForwardedMessage>);
 
-/** A request that the coordinator sent to a peer. It has no answer yet. */
+/** A request that the coordinator has sent to a peer and that awaits a response. */
 export interface SentRequest {
   readonly to: NodeId;
   readonly call: number;
@@ -66,7 +66,7 @@ export interface SentRequest {
 
 const utf8 = new TextEncoder();
 export const emptyPage: PageRead = { status: "read", rows: [], through: undefined, corrupt: [] };
-/** Cluster time, which stands still. */
+/** Cluster time, which is frozen in these tests. */
 export const NOW_MS = 1_700_000_000_000;
 export const hash = new KeyedHash(
   new ClusterSecret([{ id: 1, bytes: new Uint8Array(32), retiredMs: undefined }], () => 0),
@@ -74,16 +74,12 @@ export const hash = new KeyedHash(
 export const CART = { bucket: utf8.encode("carts"), key: utf8.encode("cart") };
 const position = positionOf(CART, hash);
 
-/**
- * One coordinator with the real peer calls and codecs. The test plays the network, the clock and this node's
- * disk. Answers come and time passes only when the test says so.
- */
 type Retry = Pick<PutRequest, "attempt" | "failedContext"> & Partial<Pick<PutRequest, "context">>;
 
 export class CoordinatorHarness implements ReplicaStore, PageStore {
-  /** The preference list of CART in the first ring. */
+  /** The preference list of CART in the initial ring. */
   readonly list: PreferenceList;
-  /** Later rings that a peer can give this node. */
+  /** Newer rings that this node can fetch from a peer. */
   readonly fetchable: Ring[] = [];
   catchUp: (number: RingNumber) => Promise<void> = (number) => this.#catchUp(number);
   readonly self: NodeId;
@@ -91,12 +87,12 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
   readonly rpc: Rpc;
   readonly events: CoreEvent[] = [];
   readonly unreachable = new Set<NodeId>();
-  /** Nodes that this node believes to be recovering. */
+  /** Nodes that this node considers to be recovering. */
   readonly recovering = new Set<NodeId>();
   readonly slow = new Set<NodeId>();
-  /** Connected, but their windows are full. */
+  /** Nodes that are connected, but whose send windows are full. */
   readonly full = new Set<NodeId>();
-  /** The answers of this node's disk. A test replaces them to make the disk slow or broken. */
+  /** The results of the local disk. Tests replace these functions to simulate a slow or failing disk. */
   ownWrite: (write: CoordinatedWrite) => { merged: Promise<Merged>; durable: Promise<Stored> } = (write) => ({
     merged: Promise.resolve(mergedCopy(write, OWN_ACTOR)),
     durable: Promise.resolve({ ok: true }),
@@ -114,7 +110,7 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
   #sent: SentRequest[] = [];
   #timers: { atMs: number; run: () => void }[] = [];
 
-  /** `at` is the place of the coordinator in the preference list of CART, owners first. */
+  /** `at` is the coordinator's index in the preference list of CART, owners first. */
   constructor({ at, ...about }: { at: number } & ({ members: readonly RingMember[] } | { ring: Ring })) {
     this.#ring = "ring" in about ? about.ring : ringOf(about);
     this.install(this.#ring);
@@ -174,7 +170,7 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
     if (later !== undefined) this.install(later);
   }
 
-  /** Accepts a request that another node hands on. */
+  /** Accepts a request forwarded by another node. */
   accept(from: NodeId, body: ForwardedMessage, planned: RingNumber = FORMED): Promise<Outcome> {
     return this.coordinator.forwarder.accept({ planned, body }, from);
   }
@@ -220,7 +216,7 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
     return this.coordinator.renew({ ...CART, requestId: "renew", ttlMs, options: noOptions });
   }
 
-  /** What was sent since the last call. All promises that can continue do so first. */
+  /** Flushes pending promise callbacks, then returns the requests sent since the previous call. */
   async sent(): Promise<SentRequest[]> {
     await settled();
     return this.#sent.splice(0);
@@ -304,7 +300,7 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
 const OWN_ACTOR = "00000000000000aa";
 const PEER_ACTOR = "00000000000000bb";
 
-/** A put as another node hands it on. */
+/** A put as another node would forward it. */
 export function forwardedPut(text: string, options: Partial<RequestOptions> = {}): ForwardedMessage {
   const request = {
     ...CART,
@@ -321,7 +317,7 @@ export function forwardedPut(text: string, options: Partial<RequestOptions> = {}
   return { operation: "write", request, timing: { sentAtMs: 0, beginWithinMs: 40 } };
 }
 
-/** The result of a write on a sound disk that does not have the key. */
+/** The result of a write on a healthy disk that does not have the key. */
 function mergedCopy(write: CoordinatedWrite, databaseActor: string): Merged & { ok: true } {
   const limits = { maxSiblings: 100, maxRecordBytes: 1_000_000 };
   const mint = new ActorMint(databaseActor);
@@ -341,13 +337,13 @@ interface ShownWrite {
   readonly tombstone?: boolean;
   readonly requestId?: string;
   readonly contentType?: string;
-  /** Writes of one actor have the same dot. */
+  /** Writes with the same actor get the same dot. */
   readonly actor?: string;
   readonly modifiedMs?: number;
   readonly expiry?: Expiry;
 }
 
-/** The answer to a read by a replica that holds only this write to CART. */
+/** The read response of a replica that holds only this write to CART. */
 export function shownCopy(
   {
     text,

@@ -50,7 +50,9 @@ function handedOf({ request }: SentRequest): HandedName {
   return asked.request.handed;
 }
 
-/** The last of seven nodes is asked: there are three owners and four fallbacks. Recent answers were quick. */
+/**
+ * The last of seven nodes (three owners, four fallbacks) receives the request. Recent responses were fast.
+ */
 async function harnessOutside(): Promise<CoordinatorHarness> {
   const harness = new CoordinatorHarness({ at: 6, members: membersOf(7) });
   await forwardAnswered(harness);
@@ -141,7 +143,7 @@ describe("request route", () => {
     const hintFor = replicated.map(({ to, request }) =>
       request.kind === "replicate" ? [to, ...request.body.hintFor] : [],
     );
-    // This node keeps the copy of the first silent owner itself.
+    // This node holds the hint for the first unresponsive owner itself.
     expect(hintFor).to.deep.equal([[harness.node(0)], [harness.node(1)], [harness.node(2)], [harness.node(3), harness.node(1)]]);
     await harness.ack(replicated[3]!);
     expect((await put).kind, "without any owner").to.equal("written");
@@ -150,7 +152,7 @@ describe("request route", () => {
 
   it("answers within 500 ms when every owner and a stand-in drop what they get, at the longest delays", async () => {
     const harness = await harnessOutside();
-    // Recent answers were slow, so all delays are at their maximum.
+    // Make recent responses slow, so that all delays are at their maximum.
     const bytes = new Uint8Array(16);
     const limits = { timeoutMs: 60_000, lane: "foreground" } as const;
     const body = { position: bytes, record: bytes, hintFor: [] };
@@ -422,7 +424,7 @@ describe("forwarding", () => {
 
 const PEER = "00000000-0000-4000-8000-000000000001" as NodeId;
 const OTHER = "00000000-0000-4000-8000-000000000002" as NodeId;
-/** The sender's clock is this far behind the clock of this node. */
+/** How far the sender's clock is behind this node's clock. */
 const BEHIND_MS = 777_000;
 
 function arrival(ages: MessageAges, from: NodeId, sentAtMs: number, tookMs: number): number {

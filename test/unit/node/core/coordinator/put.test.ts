@@ -22,7 +22,7 @@ const ring = {
   buckets: [{ name: "carts", conflicts: "latest" as const }],
 };
 
-/** The writes that reached this node's disk. */
+/** Records the writes that reach this node's disk. */
 function watched(harness: CoordinatorHarness): CoordinatedWrite[] {
   const writes: CoordinatedWrite[] = [];
   const { ownWrite } = harness;
@@ -161,7 +161,7 @@ describe("in a bucket that shows the latest value", () => {
     for (const sent of await harness.sent()) await harness.ack(sent);
     const written = await outcome;
     expect(writes).to.deep.equal([]);
-    // Its client has not seen what came afterwards, perhaps a delete, and must not replace it.
+    // The client has not seen the later write, which may be a delete, so its context must not cover it.
     const told = signContext(shownBy(row, true), scope, hash);
     expect(written).to.deep.equal({ kind: "written", context: told });
     const again = harness.put("w", { timeoutMs: 1_000 }, { attempt: 3, failedContext });

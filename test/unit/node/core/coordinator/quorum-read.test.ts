@@ -123,7 +123,7 @@ describe("read round", () => {
   });
 
   it("asks the stand-ins that a write with the same nodes in reach would use", async () => {
-    // Two zones lose their owner. The first fallbacks in walk order are in the third zone.
+    // Two zones lose their owner. The first fallbacks in ring order are in the third zone.
     const zones = ["a", "b", "c", "a", "a", "b", "c"];
     const harness = new CoordinatorHarness({ at: 0, members: zones.map((zone, n) => member(n, zone)) });
     harness.unreachable.add(harness.node(1)).add(harness.node(2));
@@ -258,7 +258,7 @@ describe("read round", () => {
       [1, 2, 0],
       [2, 0, 1],
     ]) {
-      // Two owners are down. This node is a stand-in, and no stand-in has the key.
+      // Two owners are down. This node is a fallback node, and no fallback node has the key.
       const harness = new CoordinatorHarness({ at: 4, members: membersOf(5) });
       harness.unreachable.add(harness.node(0)).add(harness.node(1));
       const options = { r: 2, w: undefined, pr: undefined, pw: undefined, timeoutMs: 1_000 };

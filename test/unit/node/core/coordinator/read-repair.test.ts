@@ -3,7 +3,10 @@ import type { ReplicaRead } from "../../../../../node/core/ports/replica-store.t
 import { membersOf } from "../reconfig/made-ring.ts";
 import { CoordinatorHarness, type SentRequest, shownCopy } from "./coordinator-harness.ts";
 
-/** The repairs of a get if the second owner answers `read`: where they go, and for which owners. */
+/**
+ * Runs a get in which the second owner responds with `read`, and returns each repair's target and hint
+ * owners.
+ */
 async function repairsAfter(read: ReplicaRead): Promise<{ to: string; hintFor: readonly string[] }[]> {
   const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
   harness.ownRead = async ({ want }) => shownCopy({ text: "v" }, want);

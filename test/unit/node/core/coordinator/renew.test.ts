@@ -6,7 +6,7 @@ import { CoordinatorHarness, NOW_MS, type SentRequest, shownCopy } from "./coord
 const TTL_MS = 1_800_000;
 const MAX_MS = 12 * 3_600_000;
 
-/** A session with `leftMs` to live. */
+/** A session that expires in `remainingMs`. */
 function session(leftMs: number, renewableMs = MAX_MS) {
   const expiry = { expiresAtMs: NOW_MS + leftMs, renewableUntilMs: NOW_MS + renewableMs };
   return { text: "session", expiry };

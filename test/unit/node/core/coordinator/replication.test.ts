@@ -94,7 +94,7 @@ describe("replication", () => {
     await harness.sent();
     await harness.advance(25);
     const [standIn] = (await harness.sent()).filter((request) => hintFor(request).length > 0);
-    // All three owners are silent; this node keeps the copy of the first one.
+    // All three owners are unresponsive, and this node holds the hint for the first one.
     expect([standIn!.to, ...hintFor(standIn!)]).to.deep.equal([harness.node(3), harness.node(1)]);
     await harness.ack(standIn!);
     expect((await put).kind).to.equal("written");

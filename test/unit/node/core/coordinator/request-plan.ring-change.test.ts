@@ -15,7 +15,7 @@ const [FIRST, LEAVES, STAYS, SPARE, OTHER] = (() => {
   return [...owners, ...fallbacks] as [NodeId, NodeId, NodeId, NodeId, NodeId];
 })();
 const leaving = members.filter(({ id }) => id === LEAVES);
-/** FIRST, LEAVES and STAYS own CART, in this order. The change gives the place of LEAVES to JOINS. */
+/** FIRST, LEAVES and STAYS own CART, in this order. The ring change replaces LEAVES with JOINS. */
 const { transfer, flipped, ended } = changed(settled, replace(leaving, [member(9)]));
 
 const at = (ring: Ring, place = 0) => new CoordinatorHarness({ at: place, ring });
@@ -402,7 +402,7 @@ describe("a request and the ring", () => {
   });
 });
 
-/** The first owner of CART in the last ring, other than the node of the harness. */
+/** The first owner of CART in the final ring, other than the harness's own node. */
 function ringOwnerFirst(harness: CoordinatorHarness): NodeId {
   return at(ended).list.owners.find((node) => node !== harness.self)!;
 }

@@ -15,7 +15,7 @@ import {
 import { membersOf } from "../reconfig/made-ring.ts";
 import { CoordinatorHarness, type SentRequest, shownCopy } from "./coordinator-harness.ts";
 
-/** The node that is asked does not own the key. So it hands the write on, and the test can read the dot. */
+/** The receiving node does not own the key, so it forwards the write and the test can read the dot. */
 const startOutside = (): CoordinatorHarness => new CoordinatorHarness({ at: 4, members: membersOf(5) });
 
 function writeHandedOn(sent: readonly SentRequest[]): HandedWrite {
@@ -70,15 +70,15 @@ describe("a write that its client sends again", () => {
     for (const read of await unseen.sent()) await unseen.show(read, { status: "not_found" });
     const dots = [writeHandedOn(await unseen.sent()).handed.dot];
 
-    // No replica answers when the node looks for the first attempt. The node stops looking long before the
-    // timeout of the client.
+    // No replica responds to the read for the first attempt. The node gives up on that read long before the
+    // client's timeout.
     void silent.put("v", { timeoutMs: 1_000 }, { attempt: 2 });
     await silent.sent();
     await silent.advance(300);
     const late = (await silent.sent()).filter(({ request }) => request.kind === "forward");
     dots.push(writeHandedOn(late.slice(0, 1)).handed.dot);
 
-    // From the third attempt on, the node does not look, because the second attempt may still be running.
+    // From the third attempt on, the node skips the read, because the second attempt may still be in flight.
     void another.put("v", {}, { attempt: 3 });
     dots.push(writeHandedOn(await another.sent()).handed.dot);
 

@@ -34,7 +34,9 @@ function rowOf(name: string, value: string, more: Partial<CoordinatedWrite> = {}
   return result.row!;
 }
 
-/** Three owners of everything. The coordinator is the first, and the test answers for the others. */
+/**
+ * Three nodes that each own every key. The first is the coordinator, and the harness responds for the others.
+ */
 class PageHarness extends CoordinatorHarness {
   readonly disks = new Map<NodeId, MemoryDatabase>();
   readonly silent = new Set<NodeId>();
@@ -174,9 +176,9 @@ describe("a page of a scan", () => {
 });
 
 /**
- * Pages over keys that three owners hold, each with other gaps. Two of them are asked, and each stops where
- * it likes. Every write is on two or three owners. So the right pages show each key whose latest write is a
- * value: once, in order, and no deleted one.
+ * A write in a model of paging. Three owners hold the keys, and each has missed different writes, but every
+ * write is on at least two of them. Each page queries two owners, which stop at arbitrary positions. A
+ * correct scan returns every key whose latest write is a value exactly once and in order, and no deleted key.
  */
 interface Write {
   readonly version: number;
@@ -199,7 +201,7 @@ function keyAt(position: Uint8Array): number {
 
 interface Rules {
   readonly end: typeof endOfPage;
-  /** Whether one list is enough to show a record. */
+  /** Whether a record is returned based on a single owner's list. */
   readonly takesAny: boolean;
 }
 

@@ -8,7 +8,7 @@ import { idleWorld } from "../rpc/rpc-fixtures.ts";
 const DAY_MS = 86_400_000;
 const START_MS = Date.UTC(2026, 0, 1);
 
-/** The clock of node 1 in a ring of `count` members. Its own clocks move only by `pass`. */
+/** Creates the cluster clock of node 1 in a ring of `count` members. Time moves only through `advance`. */
 function clockOf(count: number) {
   const events: CoreEvent[] = [];
   const own = { monotonicMs: 1_000, wallMs: START_MS };

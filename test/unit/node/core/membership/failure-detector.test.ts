@@ -11,14 +11,16 @@ import { nodeId } from "../reconfig/made-ring.ts";
 const peer = nodeId(1);
 const other = nodeId(2);
 
-/** A failure detector with a clock that the test moves. Ticks are on time unless the test stops the node. */
+/** A failure detector with a manual clock. Ticks are on time unless the test stalls the node. */
 class DetectorHarness {
   readonly changes: BeliefChange[] = [];
   readonly probes: { atMs: number; peer: string }[] = [];
   readonly detector: FailureDetector;
   nowMs = 0;
   stalls = 0;
-  /** True if the peer answers a probe. The answer comes at once, in the same way as to any call. */
+  /**
+   * Whether a peer responds to probes. The response is immediate and is reported like that of any other call.
+   */
   answers: (peer: string) => boolean = () => false;
 
   constructor() {
@@ -31,7 +33,7 @@ class DetectorHarness {
     this.changes.length = 0;
   }
 
-  /** Runs the node for this time. `during` is called every 50 ms, between the ticks. */
+  /** Runs the node for `ms`, calling `during` every 50 ms between the ticks. */
   run(ms: number, during: () => void = () => undefined): void {
     const endMs = this.nowMs + ms;
     while (this.nowMs < endMs) {
@@ -41,7 +43,7 @@ class DetectorHarness {
     }
   }
 
-  /** Stops the node for this time. Then its next tick comes. */
+  /** Stalls the node for `ms`, then runs its next tick. */
   stall(ms: number): void {
     this.nowMs += ms;
     this.#tick();
@@ -118,7 +120,7 @@ describe("failure detector", () => {
     const harness = new DetectorHarness();
     harness.answers = (each) => each === other;
     harness.detector.sent(peer);
-    // The peer believes this node down. It probes with the pauses that this node would make.
+    // The peer has marked this node down, and probes it with the same backoff that this node would use.
     for (const pauseMs of [1_000, 2_000, 4_000, 8_000, 10_000]) {
       harness.run(pauseMs);
       harness.detector.heard(peer);
@@ -237,7 +239,7 @@ describe("failure detector", () => {
       harness.stall(stallMs);
       expect(harness.stalls).to.equal(1);
       expect(harness.changes, `stopped for ${stallMs} ms`).to.deep.equal([]);
-      // What the peers sent during the stall is still in the socket, and is read now.
+      // Messages that the peers sent during the stall are still in the socket and are read now.
       harness.answer();
       harness.answer(other);
       harness.answers = () => true;

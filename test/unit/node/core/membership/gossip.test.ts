@@ -18,7 +18,7 @@ function expectCurrentEntry(observer: TestNode, { id, core }: TestNode): void {
 describe("gossip", () => {
   let cluster: ClusterHarness;
 
-  /** The nodes are not started yet. */
+  /** Creates the nodes without starting them. */
   function create(options: ClusterOptions): [TestNode, TestNode, TestNode] {
     cluster = new ClusterHarness({ tasks: ["membership"], ...options });
     return [...cluster.nodes] as [TestNode, TestNode, TestNode];
@@ -81,12 +81,12 @@ describe("gossip", () => {
     a.enable("membership");
     await cluster.advance(2 * MAX_ROUND_MS);
     expect(comparisons).to.equal(0);
-    // Only `a` begins rounds, so first the responder and then the caller is behind.
+    // Only `a` initiates rounds, so first the responder and then the initiator is behind.
     for (const [epoch, ahead, behind] of [
       [2, a, b],
       [3, b, a],
     ] as const) {
-      // The node that is behind must notice by itself.
+      // The node that is behind must detect that by itself.
       const restore = cluster.drop(
         ({ endpoint, from, isResponse }) => endpoint === "ring.state" && from === ahead && !isResponse,
       );

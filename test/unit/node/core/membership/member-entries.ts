@@ -25,7 +25,7 @@ export function entryOf(n: number, more: Partial<MemberEntry> = {}): MemberEntry
   return { id: nodeId(n), incarnation: 1, version: 1, ...aboutNode(n), ...more };
 }
 
-/** All nodes are members unless the test says otherwise. */
+/** Every node counts as a member unless `isMember` is given. */
 export function tableOf(
   n: number,
   {

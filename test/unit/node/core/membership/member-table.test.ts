@@ -14,7 +14,7 @@ import { scaled } from "../../../../property-defaults.ts";
 import { nodeId } from "../reconfig/made-ring.ts";
 import { aboutNode, entryOf, tableOf } from "./member-entries.ts";
 
-/** One push-pull. After it, both tables have the later entry of every node. */
+/** One push-pull exchange, after which both tables have the newer entry of every node. */
 function pushPull(a: MemberTable, b: MemberTable): void {
   const { news, wanted } = b.compare(a.stamps());
   a.merge(news);
@@ -114,7 +114,7 @@ describe("member table", () => {
         order.forEach(({ kind, a, b, incarnation }, step) => {
           if (kind === "meet" && a !== b) pushPull(tables[a]!, tables[b]!);
           if (kind === "change") tables[a]!.describeSelf(aboutNode(a, { zone: `step ${step}` }));
-          // The clock that gives the incarnation can go back, but it never shows the same time twice.
+          // The clock that supplies the incarnation can go backward, but never returns the same time twice.
           if (kind === "restart") tables[a] = tableOf(a, { incarnation: 100 * incarnation + step });
         });
         for (let round = 0; round < 3; round++)

@@ -11,7 +11,7 @@ import { aboutNode, entryOf } from "./member-entries.ts";
 
 const self = nodeId(0);
 
-/** Node 0 of a ring of four. No timer runs. The test says what peers say and what happens to them. */
+/** Node 0 in a ring of four, without timers. The test supplies the peers' gossip and connection events. */
 function membership({ ring }: { ring: Ring | undefined } = { ring: ringOf({ members: membersOf(4) }) }) {
   const state: { condition: MemberCondition; keepsCopies: boolean; ring: Ring | undefined; nowMs: number } = {
     condition: "serving",
@@ -52,7 +52,7 @@ function membership({ ring }: { ring: Ring | undefined } = { ring: ringOf({ memb
   const tell = (...entries: ReturnType<typeof entryOf>[]): void => {
     void rpc.serve(nodeId(1), GOSSIP_PUSH, { entries });
   };
-  /** What the node says about itself to a peer that knows nothing. */
+  /** Returns the entry that the node gossips about itself to a peer with an empty table. */
   const ownWords = async (): Promise<unknown> => {
     const { response } = await rpc.serve(nodeId(1), GOSSIP_DIGEST, { stamps: [] });
     return response?.entries.find(({ id }) => id === self);
@@ -144,7 +144,7 @@ describe("membership", () => {
 
 const peer = nodeId(1);
 
-/** A health watch with a clock that the test moves. Probes are recorded and get no answer. */
+/** Creates a health monitor with a manual clock. Probes are recorded and get no response. */
 function watching() {
   const events: CoreEvent[] = [];
   const probes: string[] = [];

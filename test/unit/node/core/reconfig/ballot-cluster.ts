@@ -15,12 +15,12 @@ import {
 } from "../../../../../node/core/ring/ring.ts";
 import { member, membersOf, nodeId, ringOf, storeOf } from "./made-ring.ts";
 
-/** The code under test, or a copy of it with a bug. */
+/** The implementation under test, or a mutant of it. */
 export interface Paxos {
   readonly answerBallot: typeof acceptor.answerBallot;
   readonly serveDecided: typeof acceptor.serveDecided;
   readonly Proposal: typeof Proposal;
-  /** False: messages that follow from a state are sent before the state is saved. */
+  /** If false, messages are sent before the state that they depend on is persisted. */
   readonly savesFirst: boolean;
 }
 
@@ -38,15 +38,15 @@ interface Sent {
   readonly from: NodeId;
   readonly to: NodeId;
   readonly message: PaxosMessage;
-  /** The vote in an "accepted" message. It counts as soon as the message is sent. */
+  /** The vote in an "accepted" message, which counts as soon as the message is sent. */
   readonly vote?: { readonly served: NumberedRing; readonly value: NumberedRing };
 }
 
 export class BallotNode {
   readonly id: NodeId;
-  /** The state on disk. It survives a crash. */
+  /** The persisted state, which survives a crash. */
   saved: Ballots | undefined;
-  /** The state that the node acts on. It includes what is still being saved. */
+  /** The in-memory state, including changes that are still being persisted. */
   ballots: Ballots | undefined;
   store: string;
   proposal: InstanceType<typeof Proposal> | undefined;
@@ -61,7 +61,7 @@ export class BallotNode {
     this.ballots = this.saved;
   }
 
-  /** Of the saves that were under way, the first one can have reached the disk. */
+  /** The oldest pending save may have reached the disk. */
   crash(firstSaveReachesDisk: boolean): void {
     if (firstSaveReachesDisk && this.saves.length > 0) this.saved = this.saves[0]!.next;
     this.saves.length = 0;
@@ -78,15 +78,15 @@ export class BallotNode {
   }
 }
 
-/** Nodes, the messages between them, and what was decided. The caller triggers every event. */
+/** A model of the nodes, the messages in flight and the decided rings. The caller triggers every event. */
 export class BallotCluster {
   readonly nodes: readonly BallotNode[];
   readonly flight: Sent[] = [];
   violation: string | undefined;
   readonly #paxos: Paxos;
-  /** By generation and epoch: the digest of the only ring that may have this number. */
+  /** The digest of the ring that was decided for each generation and epoch. */
   readonly #decided = new Map<string, string>();
-  /** By base, ballot and value: the nodes that said that they accepted. */
+  /** The nodes that sent "accepted", by base ring, ballot and value. */
   readonly #votes = new Map<string, Set<NodeId>>();
   #changes = 0;
 
@@ -125,7 +125,7 @@ export class BallotCluster {
     if (this.#paxos.savesFirst) this.#send(done.sends);
   }
 
-  /** Makes a node propose a possible successor of the ring that it serves. `dice`, from 0 to 1, picks it. */
+  /** Has a node propose a successor of its active ring, selected by `roll` (0 to 1). */
   propose(node: BallotNode, dice: number): void {
     const { ballots } = node;
     if (ballots === undefined || !node.isUp) return;
@@ -151,14 +151,14 @@ export class BallotCluster {
     );
   }
 
-  /** Tells a peer which ring this node serves. That ring is decided. */
+  /** Sends a node's active ring, which is decided, to a peer. */
   gossip(from: BallotNode, to: BallotNode): void {
     const { saved } = from;
     if (from.isUp && saved !== undefined)
       this.#send([{ from: from.id, to: to.id, message: { kind: "decided", ring: saved.served } }]);
   }
 
-  /** Runs `ring recover` on all survivors at once. They must be up. Returns false if it is refused. */
+  /** Runs `ring recover` on all survivors atomically. They must be up. Returns false if it is rejected. */
   recover(survivors: readonly BallotNode[]): boolean {
     const newest = survivors
       .map(({ saved }) => saved?.served)
@@ -171,7 +171,8 @@ export class BallotCluster {
     );
     if (outcome.kind === "failed") return false;
     const ring = numbered(outcome.ring);
-    // A second recovery of one generation would be a mistake of a person. It is not a fault to test.
+    // Recovering the same generation twice would be an administrator's error, which is outside the fault
+    // model.
     if (this.#decided.has(keyOf(ring.ring))) return false;
     for (const node of survivors) {
       this.#serves(ring);
@@ -223,7 +224,7 @@ export class BallotCluster {
     node.proposal = undefined;
   }
 
-  /** Invariant: each number belongs to one ring only. */
+  /** Checks the invariant that each generation and epoch has only one ring. */
   #serves({ ring, digest }: NumberedRing): void {
     const before = this.#decided.get(keyOf(ring));
     if (before === undefined) this.#decided.set(keyOf(ring), digest);
@@ -294,7 +295,7 @@ function keyOf({ generation, epoch }: Pick<Ring, "generation" | "epoch">): strin
   return `${generation}/${epoch}`;
 }
 
-/** True if the nodes that are up can decide the epoch after this ring. */
+/** Whether the nodes that are up can decide the next epoch of this ring. */
 export function canDecide(ring: NumberedRing, nodes: readonly BallotNode[]): boolean {
   const voters = votersOf(ring.ring);
   const able = voters.filter(({ id }) => {

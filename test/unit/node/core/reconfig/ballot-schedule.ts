@@ -3,20 +3,20 @@ import { mulberry } from "../ring/seeded.ts";
 import { BallotCluster, type BallotNode, canDecide, type Paxos } from "./ballot-cluster.ts";
 
 /**
- * One run of a cluster that decides epoch after epoch under faults:
+ * The result of one randomized run, in which a cluster decides a series of epochs under faults:
  *
- * - Messages are lost, doubled, and overtake each other.
- * - Nodes crash before they have saved everything, lose their ring stores, and propose against each other.
- * - In some runs most nodes are lost, and the ring is recovered with the rest.
+ * - Messages are lost, duplicated and reordered.
+ * - Nodes crash with saves pending, lose their ring stores, and make competing proposals.
+ * - In some runs a majority is lost and the survivors force a recovery.
  *
- * Then the faults end. If the remaining nodes can decide, they must decide.
+ * The faults then stop, and the remaining nodes must reach a decision if there are enough of them.
  */
 export interface RunReport {
-  /** The broken invariant; undefined if none was broken. */
+  /** The violated invariant, if any. */
   readonly violation: string | undefined;
   readonly epochs: number;
   readonly recovered: boolean;
-  /** Undefined if too few nodes were left to decide anything. */
+  /** Whether a ring was decided after the faults stopped, or undefined if too few nodes remained. */
   readonly decidedWhenQuiet: boolean | undefined;
 }
 
@@ -27,7 +27,7 @@ export function runSchedule(seed: number, paxos: Paxos): RunReport {
   const random = mulberry(seed);
   const below = (count: number): number => Math.floor(random() * count);
   const cluster = new BallotCluster(paxos, 3 + below(3));
-  // How often each kind of event comes. Runs differ in this, because no single mixture reaches everything.
+  // The weights of the event kinds vary between runs, because no single mix reaches every state.
   const weightOf = (usual: number): number => usual * (0.05 + random());
   const weights = {
     deliver: weightOf(30),
@@ -71,7 +71,9 @@ export function runSchedule(seed: number, paxos: Paxos): RunReport {
   return { violation: cluster.violation, epochs: cluster.epochsDecided, recovered, decidedWhenQuiet };
 }
 
-/** Ends all faults and lets one node at a time propose. Undefined if the remaining nodes cannot decide. */
+/**
+ * Stops all faults and lets one node at a time propose. Returns undefined if too few nodes remain to decide.
+ */
 function quietDown(cluster: BallotCluster, random: () => number): boolean | undefined {
   for (const node of cluster.nodes) node.isUp = true;
   for (const from of cluster.nodes) for (const to of cluster.nodes) cluster.gossip(from, to);
@@ -88,7 +90,7 @@ function quietDown(cluster: BallotCluster, random: () => number): boolean | unde
   settle(cluster);
   if (!canDecide(newest, cluster.nodes)) return undefined;
   const before = cluster.epochsDecided;
-  // Some picks of the dice cannot be proposed. For example, a lone member cannot leave.
+  // Some random choices cannot be proposed. For example, the only member cannot leave.
   for (let round = 0; round < 40; round++) {
     for (const node of cluster.nodes) {
       cluster.propose(node, random());

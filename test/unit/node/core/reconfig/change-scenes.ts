@@ -3,7 +3,7 @@ import { type ChangePlan, type ChangeRequest, planChange } from "../../../../../
 import type { Ring, RingMember } from "../../../../../node/core/ring/ring.ts";
 import { member, membersOf, ringOf, storeOf } from "./made-ring.ts";
 
-/** The plan of a request that must be possible. */
+/** Plans a change, and throws if the request is invalid. */
 export function planned(ring: Ring, request: ChangeRequest): ChangePlan {
   const plan = planChange(ring, request);
   if (plan.kind === "failed") throw new Error(plan.message);
@@ -22,7 +22,7 @@ export function replace(leaving: readonly RingMember[], joining: readonly RingMe
   return { type: "replace", joining, leaving: leaving.map(({ id }) => id) };
 }
 
-/** The settled ring that a plan leads to. */
+/** The stable ring that results from a plan. */
 export function ringAfter(ring: Ring, { members, nextOwners }: ChangePlan): Ring {
   const indexOf = new Map(members.map(({ id }, index) => [id, index]));
   return {
@@ -38,7 +38,7 @@ export interface Scene {
   readonly request: ChangeRequest;
 }
 
-/** A ring of 1 to 100 members in 0 to 5 zones, and a change of up to 4 nodes that this ring allows. */
+/** Generates a ring of 1 to 100 members in 0 to 5 zones, and a valid change of up to 4 nodes. */
 export const scenes: fc.Arbitrary<Scene> = fc
   .record({
     count: fc.oneof(fc.integer({ min: 1, max: 12 }), fc.integer({ min: 1, max: 100 })),

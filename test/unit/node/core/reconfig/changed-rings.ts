@@ -4,7 +4,7 @@ import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import { planned } from "./change-scenes.ts";
 import { storeOf } from "./made-ring.ts";
 
-/** A step that must be possible. */
+/** Applies a step, and throws if it is invalid. */
 export function stepped(ring: Ring, step: Step): Ring {
   const outcome = takeStep(ring, step);
   if (outcome.kind === "failed") throw new Error(outcome.message);
@@ -17,7 +17,7 @@ export function beginningOf(ring: Ring, request: ChangeRequest, changeId = "chan
   return { kind: "begin", changeId, type: request.type, joining, leaving: request.leaving, nextOwners };
 }
 
-/** The rings of a whole change: one for each phase that is entered. */
+/** Returns the ring after each step of a change. */
 export function changed(
   ring: Ring,
   request: ChangeRequest,

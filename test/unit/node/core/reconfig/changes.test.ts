@@ -10,8 +10,8 @@ const DAY_MS = 86_400_000;
 const settled = ringOf({ members: membersOf(3), partitions: 8 });
 
 /**
- * The step that node `self` must propose now. All nodes are well, except as `words` says. With null, nothing
- * was heard of a node.
+ * Returns the step that node `self` should propose now. All nodes are healthy unless `overrides` changes
+ * their report, and null means that a node has not reported at all.
  */
 function due(ring: Ring, self: number, words: Readonly<Record<number, Partial<ReportedNode> | null>> = {}) {
   const reports = new Map<NodeId, ReportedNode>();

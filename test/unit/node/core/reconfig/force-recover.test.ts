@@ -2,7 +2,7 @@ import { expect } from "chai";
 import type { RecoveryAttempt } from "../../../../../node/core/reconfig/changes.ts";
 import { ReconfigHarness } from "./reconfig-helpers.ts";
 
-/** Five members at epoch 1. The last three are down. */
+/** Starts five members at epoch 1 and crashes the last three. */
 async function lostMajority(): Promise<ReconfigHarness> {
   const cluster = new ReconfigHarness(5);
   await cluster.form(0, cluster.request([0, 1, 2, 3, 4]));
@@ -10,7 +10,7 @@ async function lostMajority(): Promise<ReconfigHarness> {
   return cluster;
 }
 
-/** Undefined if the node that was asked crashed meanwhile. */
+/** Returns undefined if the receiving node crashes first. */
 async function recover(
   cluster: ReconfigHarness,
   at: number,

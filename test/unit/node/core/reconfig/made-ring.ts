@@ -2,12 +2,12 @@ import { type NodeId, parseNodeId } from "../../../../../node/core/node-id.ts";
 import { claim } from "../../../../../node/core/ring/claim.ts";
 import type { Ring, RingMember } from "../../../../../node/core/ring/ring.ts";
 
-/** Node ids in ascending order of `n`. */
+/** The IDs sort in the order of `n`. */
 export function nodeId(n: number): NodeId {
   return parseNodeId(`00000000-0000-4000-8000-${String(n).padStart(12, "0")}`);
 }
 
-/** Members 0 … count−1. They are in `zoneCount` zones by turns; 0 means no zones. */
+/** Members 0 to count−1, assigned round-robin to `zoneCount` zones. 0 means no zones. */
 export function membersOf(count: number, zoneCount = 0): RingMember[] {
   return Array.from({ length: count }, (_, n) => member(n, zoneCount === 0 ? "" : `zone-${n % zoneCount}`));
 }
@@ -16,12 +16,12 @@ export function member(n: number, zone = ""): RingMember {
   return { id: nodeId(n), zone, state: "active", ringStore: storeOf(nodeId(n)) };
 }
 
-/** The n-th ring store of a node. Its 16 hex digits show the node and n. */
+/** The ID of a node's n-th ring store. Its 16 hex digits encode the node and `n`. */
 export function storeOf(id: NodeId, n = 0): string {
   return id.slice(-12) + n.toString(16).padStart(4, "0");
 }
 
-/** A settled ring. If no owners are given, `claim` chooses them. */
+/** Builds a stable ring. Unless `owners` is given, `claim` assigns the partitions. */
 export function ringOf(given: {
   members: readonly RingMember[];
   replicas?: number;
@@ -44,14 +44,14 @@ export function ringOf(given: {
   };
 }
 
-/** How often each index below `count` occurs. */
+/** Counts the partitions of each member index below `count`. */
 export function loadsOf(owners: readonly number[], count: number): number[] {
   const loads = new Array<number>(count).fill(0);
   for (const owner of owners) loads[owner]!++;
   return loads;
 }
 
-/** The number of runs of `span` partitions in which a label repeats. Runs wrap around at the end. */
+/** Counts the windows of `span` consecutive partitions, with wraparound, in which a label repeats. */
 export function repeatingRuns<T>(labels: readonly T[], span: number): number {
   return labels.filter((_, start) => {
     const run = Array.from({ length: span }, (__, i) => labels[(start + i) % labels.length]);

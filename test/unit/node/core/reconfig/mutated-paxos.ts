@@ -5,7 +5,7 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import type * as paxos from "../../../../../node/core/reconfig/paxos.ts";
 import { PAXOS, type Paxos } from "./ballot-cluster.ts";
 
-/** A bug, as an edit of the core's source. `search` must occur exactly once, else the edit is out of date. */
+/** A mutation of the core's source. `search` must occur exactly once; otherwise the mutant is out of date. */
 export interface Edit {
   /** The path under node/core, without the extension. */
   readonly file: string;
@@ -15,7 +15,7 @@ export interface Edit {
 
 const CORE = fileURLToPath(new URL("../../../../../node/core/", import.meta.url));
 
-/** Loads the shipped code with a bug in it, beside the code without the bug. */
+/** Loads a mutated copy of the production code alongside the original. */
 export async function mutatedPaxos({ file, search, replace }: Edit): Promise<Paxos> {
   const folder = mkdtempSync(join(tmpdir(), "dynamokv-paxos-"));
   try {

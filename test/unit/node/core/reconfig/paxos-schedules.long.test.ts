@@ -6,7 +6,7 @@ import { runSchedule } from "./ballot-schedule.ts";
 import { type Edit, mutatedPaxos } from "./mutated-paxos.ts";
 
 const SCHEDULES = scaled(500);
-/** The search for a planted bug stops at the first seed that shows it. */
+/** The search stops at the first seed that catches the mutant. */
 const MAX_SEARCH_SEEDS = 2_000;
 
 describe("paxos schedules", () => {
@@ -87,8 +87,8 @@ describe("paxos schedules", () => {
 });
 
 /**
- * The first seed whose schedule breaks an invariant, or decides nothing after the faults have ended. Infinity
- * if there is no such seed.
+ * Returns the first seed whose schedule violates an invariant or makes no progress after the faults stop, or
+ * Infinity if there is none.
  */
 function seedsToCatch(paxos: Paxos): number {
   for (let seed = 1; seed <= MAX_SEARCH_SEEDS; seed++) {

@@ -85,7 +85,7 @@ describe("change plan", () => {
         const shrunk = ringAfter(grown, planned(grown, leave(newcomer)));
         expect(shrunk.members).to.deep.equal(members);
         const others = shrunk.owners.filter((owner, partition) => owner !== ring.owners[partition]).length;
-        // What the new node took can go back to other members than those that it came from.
+        // The new node's partitions do not necessarily return to their original owners.
         expect(others).to.be.at.most(Math.ceil((256 / count) * 1.5));
       }),
       { numRuns: scaled(40) },
@@ -124,7 +124,8 @@ describe("change preview", () => {
   });
 
   it("moves at most 1.1 of the least for joins and leaves of one or two nodes, with zones as usual", () => {
-    // No zones or N. As in a StatefulSet, the last members come and go, and zones take turns. Q=256, N=3.
+    // Either no zones or N zones, with Q=256 and N=3. As in a StatefulSet, the last members join and leave,
+    // and zones are assigned round-robin.
     for (const zones of [0, 3]) {
       for (let count = 3; count <= 60; count += count < 12 ? 1 : 4) {
         for (const more of [1, 2]) {

@@ -29,7 +29,7 @@ const ballots: Ballots = {
   accepted: undefined,
 };
 
-/** A proposal in its first ballot, and answers to it. */
+/** Starts a proposal's first ballot, and returns helpers that deliver responses to it. */
 function begun() {
   const proposal = new Proposal({ self, served, wanted: mine });
   const { next, message } = proposal.attempt(ballots)!;

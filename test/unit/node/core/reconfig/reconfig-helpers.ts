@@ -14,7 +14,7 @@ export type Fault = "lose_question" | "lose_answer" | "crash_before" | "crash_af
 
 /** A request to a `ring.*` endpoint, or a save of the ring file. */
 interface Step {
-  /** Counts the steps of all nodes, from 0. */
+  /** The index among the steps of all nodes, starting at 0. */
   readonly number: number;
   readonly kind: "message" | "save";
   /** The sender, or the node that saves. */
@@ -23,30 +23,31 @@ interface Step {
   readonly to?: NodeId;
 }
 
-/** How long after a step the next one can follow from it: normally, and after the timeout of a lost message. */
+/** The longest delay from one step to the next: normally, and if a lost message must time out. */
 const NEXT_STEP_MS = 100;
 const RETRY_MS = 2_100;
 
 /**
- * The cluster harness with numbered steps, any of which a test can make fail. Nodes compare rings on connecting
- * only when the test calls `meet`, and each knows at once what the others report about themselves.
+ * A cluster harness with numbered steps, each of which a test can make fail. Nodes sync their rings only when
+ * the test calls `syncRing`, not when they connect, and each node sees the others' gossip entries
+ * immediately.
  */
 export class ReconfigHarness extends ClusterHarness {
   readonly ids = this.nodes.map(({ id }) => id);
   steps = 0;
   faults: (step: Step) => Fault | undefined = () => undefined;
-  /** The error with which a node's saves fail. */
+  /** The error with which each node's saves fail. */
   readonly saveErrors = new Map<number, string>();
-  /** Nodes whose next ring showed that they had lost their ring store. */
+  /** The nodes that detected the loss of their ring store when they received a ring. */
   readonly losses: NodeId[] = [];
-  /** Nodes that report that they have data while they are not members. */
+  /** The nodes that report having data while they are not members. */
   readonly acceptStaleData = new Set<NodeId>();
-  /** How long every node that is down has been down. */
+  /** The downtime that is reported for every node that is down. */
   awayMs = 0;
   readonly #lostResponses = new Set<string>();
   #busyUntilMs = 0;
 
-  /** Starts the nodes, without a ring. */
+  /** Starts the nodes without a ring. */
   constructor(nodes: number, zones: readonly string[] = []) {
     super({ nodes });
     this.drop((message) => this.#isLost(message));
@@ -76,13 +77,16 @@ export class ReconfigHarness extends ClusterHarness {
     };
   }
 
-  /** Undefined if the node crashed before it had a result. */
+  /** Returns undefined if the node crashes first. */
   async form(n: number, request: Formation): Promise<FormResult | undefined> {
     await this.connected();
     return this.unlessCrashed(n, this.keeper(n).form(request, 1_000));
   }
 
-  /** Waits for an operation of node `n` and for all that follows from it. Undefined if the node crashes first. */
+  /**
+   * Waits for an operation on node `n` and for all resulting steps. Returns undefined if the node crashes
+   * first.
+   */
   async unlessCrashed<T>(n: number, operation: Promise<T>): Promise<T | undefined> {
     let result: T | undefined;
     void operation.then((value) => (result = value));
@@ -113,7 +117,7 @@ export class ReconfigHarness extends ClusterHarness {
     await this.connected();
   }
 
-  /** Node `n` begins to compare its ring with a peer's. */
+  /** Starts a ring sync from node `n` to a peer. */
   meet(n: number, peer: NodeId): void {
     RingManager.prototype.peerConnected.call(this.keeper(n), peer);
   }
@@ -125,7 +129,7 @@ export class ReconfigHarness extends ClusterHarness {
     await this.drain();
   }
 
-  /** Every node takes the steps of automatic reconfiguration that are due. */
+  /** Runs automatic reconfiguration once on every node that is up. */
   async keepUp(): Promise<void> {
     for (const node of this.nodes) if (node.isUp) await this.run(node.core.ringChanges.keepUp());
     await this.settle();
@@ -140,7 +144,7 @@ export class ReconfigHarness extends ClusterHarness {
     return this.nodes.flatMap((node) => node.eventsOf("ring_conflict"));
   }
 
-  /** The digest of each node's ring; empty if it has none or is down. */
+  /** The digest of each node's ring, or an empty string if the node has none or is down. */
   hashes(): string[] {
     return this.nodes.map((node) => (node.isUp ? node.core.ring.hash() : ""));
   }

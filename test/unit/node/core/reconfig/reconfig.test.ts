@@ -5,7 +5,7 @@ import { departedOf } from "../../../../../node/core/ring/ring.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { ReconfigHarness } from "./reconfig-helpers.ts";
 
-/** The first `members` of `count` nodes form a ring. The other nodes are connected to them. */
+/** Bootstraps a ring from the first `members` of `count` nodes, and connects the other nodes to them. */
 async function formedCluster(count: number, members = count): Promise<ReconfigHarness> {
   const cluster = new ReconfigHarness(count);
   await cluster.form(0, cluster.request(cluster.ids.slice(0, members).map((_, n) => n)));
@@ -31,7 +31,7 @@ const epochs = (cluster: ReconfigHarness): (number | undefined)[] =>
   cluster.ids.map((_, n) => (cluster.nodes[n]!.isUp ? cluster.keeper(n).current()?.epoch : undefined));
 const codeOf = (outcome: ChangeResult): string => (outcome.kind === "failed" ? outcome.code : outcome.kind);
 
-/** Waits for the promise, and then for everything that follows from it. */
+/** Waits for the promise and then for all resulting steps. */
 async function settled<T>(cluster: ReconfigHarness, promise: Promise<T>): Promise<T> {
   const value = await cluster.run(promise);
   await cluster.drain();
@@ -144,7 +144,7 @@ describe("ring changes", () => {
         .to.have.property("message")
         .that.contains("move data.db");
       cluster.acceptStaleData.clear();
-      // Node 3 is removed while it is down. Then it stays away for too long.
+      // Node 3 is removed while it is down, and then stays down past the timeout.
       const dead = ids[3]!;
       cluster.acceptStaleData.add(dead);
       cluster.crash(dead);

@@ -6,7 +6,7 @@ import { join } from "./change-scenes.ts";
 import { changed } from "./changed-rings.ts";
 import { member, membersOf, ringOf, storeOf } from "./made-ring.ts";
 
-/** Each survivor has its n-th ring store after the one that is listed. */
+/** Each survivor reports its n-th ring store, where 0 is the one that the ring lists. */
 const survivorsOf = (members: readonly Pick<RingMember, "id">[], n = 0): Survivor[] =>
   members.map(({ id }) => ({ id, ringStore: storeOf(id, n) }));
 const settled = ringOf({ members: membersOf(5), partitions: 64 });
@@ -52,7 +52,7 @@ describe("recovered ring", () => {
       "ok",
     );
     expect(codeOf([])).to.equal("invalid_document");
-    // After the flip the two leaving members are not voters. Only the other three decide.
+    // After the cutover the two leaving members are no longer voters, which leaves three.
     const { flipped } = changed(settled, {
       type: "leave",
       joining: [],

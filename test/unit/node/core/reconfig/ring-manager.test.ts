@@ -16,7 +16,7 @@ import { beginningOf, changed, stepped } from "./changed-rings.ts";
 import { ReconfigHarness } from "./reconfig-helpers.ts";
 import { storeOf } from "./made-ring.ts";
 
-/** Puts a ring on the disk of a node, as if the node had served it, and restarts the node. */
+/** Writes a ring to a node's disk as its active ring, and restarts the node. */
 function serve(cluster: ReconfigHarness, n: number, ring: Ring): Promise<void> {
   const node = cluster.nodes[n]!;
   const { store } = node.core.ring.kept();
@@ -29,7 +29,7 @@ async function formed(count: number): Promise<{ cluster: ReconfigHarness; ring: 
   return { cluster, ring: cluster.keeper(0).current()! };
 }
 
-/** Sends node 0 a request from node 1, which need not be valid. */
+/** Sends a possibly invalid request from node 1 to node 0. */
 async function send<Request, Response>(
   cluster: ReconfigHarness,
   endpoint: Endpoint<Request, Response>,

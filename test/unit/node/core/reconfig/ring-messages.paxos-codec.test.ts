@@ -36,7 +36,7 @@ const messages: readonly PaxosMessage[] = [
   { kind: "decided", ring: two! },
 ];
 
-/** Encodes and decodes a message. `changes` replace fields of its JSON. */
+/** Encodes and decodes a message. `changes` overrides fields of its JSON. */
 function roundTrip(message: PaxosMessage, changes: object = {}): PaxosMessage | undefined {
   const reader = (json: object) => new ByteReader(Buffer.from(JSON.stringify({ ...json, ...changes })));
   return message.kind === "prepare" || message.kind === "accept"

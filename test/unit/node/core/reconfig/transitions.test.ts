@@ -187,7 +187,7 @@ describe("change steps", () => {
   it("are not found where a document refuses what a request would be refused", () => {
     const three = ringOf({ members: membersOf(3), partitions: 64 });
     const { transfer: legal } = changed(three, replace([member(0)], [member(3)]));
-    // With the type `leave`, this change would be no replacement, and the ring would not shrink either.
+    // Relabeled as a `leave`, this change is invalid because it has a joining node.
     const relabelled = { ...legal, change: { ...legal.change!, type: "leave" } } as Ring;
     expect(stepBetween(three, legal)?.kind).to.equal("begin");
     expect(stepBetween(three, relabelled)).to.equal(undefined);

@@ -8,7 +8,7 @@ import { idleWorld } from "../rpc/rpc-fixtures.ts";
 
 const MINUTE_MS = 60_000;
 
-/** Sweeps over a store that answers at once. Its timers run when the test passes time. */
+/** Starts a sweeper over a store that responds immediately. Its timers fire when the test advances time. */
 function sweeping(startMs = 10 * MINUTE_MS + 20_000) {
   const asked: Sweep[] = [];
   const events: CoreEvent[] = [];
@@ -99,7 +99,7 @@ describe("sweeps", () => {
     const { harness, asked, pass } = sweeping(11 * MINUTE_MS - 1);
     harness.stepMs = 500;
     await pass(1);
-    // The process stands still during the rest.
+    // The process is paused while the sweeper sleeps.
     harness.nowMs += MINUTE_MS;
     await pass(1_000);
     expect(asked.map(({ overMs }) => overMs)).to.deep.equal([10 * MINUTE_MS, 11 * MINUTE_MS]);

@@ -35,7 +35,10 @@ const good: SealAnswer = {
   covered: [true, true, true],
 };
 
-/** All members answer well, except `node`: it gives this answer, or none if the answer is undefined. */
+/**
+ * All members send a normal response, except that `node` has these overrides, or does not respond if they are
+ * undefined.
+ */
 function answersWith(node: NodeId, answer: Partial<SealAnswer> | undefined): Map<NodeId, SealAnswer> {
   const answers = new Map(ring.members.map(({ id }) => [id, good]));
   if (answer === undefined) answers.delete(node);

@@ -16,7 +16,7 @@ export const INTERVAL_MS = defaultSettings.handoffIntervalMs;
 export type SentHint = InterceptedCall<Planned<ReplicateRequest>, Stored | StaleRing>;
 export type Handoff = Awaited<ReturnType<typeof startHandoff>>;
 
-/** Starts node 0 of ten, which holds the hints. The test responds in place of the nodes that it delivers to. */
+/** Starts node 0 of ten, which holds the hints. The test responds on behalf of the recipients. */
 export async function startHandoff(ring: Ring, handoffBatchRows = 128) {
   const cluster = new ClusterHarness({ nodes: 10, settings: { handoffBatchRows } });
   const node = cluster.nodes[0]!;
@@ -31,7 +31,7 @@ export async function startHandoff(ring: Ring, handoffBatchRows = 128) {
     cluster,
     node,
 
-    /** Starts peers. They are not connected to each other, because that would only cost time. */
+    /** Starts peers, without connections among them because those would only slow the test down. */
     async connect(...peers: readonly NodeId[]): Promise<void> {
       for (const peer of peers.map((id) => cluster.node(id))) {
         for (const other of cluster.nodes.slice(1)) cluster.network.disconnect(peer.id, other.id);

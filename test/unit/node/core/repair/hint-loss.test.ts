@@ -10,7 +10,7 @@ import { at, unsealed } from "./recovery/store-points.ts";
 
 const settle = (): Promise<void> => new Promise((resolve) => void setImmediate(resolve));
 
-/** Node 0 of a ring of five. The test plays its peers, its data.db and the clock. */
+/** Node 0 in a ring of five, with fake peers, data.db and timers. */
 class Harness {
   readonly connected = new Set<NodeId>();
   readonly asked: NodeId[] = [];

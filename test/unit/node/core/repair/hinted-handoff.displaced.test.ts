@@ -26,7 +26,10 @@ function ownersIn(ring: Ring, name: string): readonly NodeId[] {
   return keepersOf(state, partitionOf(keyNamed(name).position, ring.parameters.partitions));
 }
 
-/** Nodes 8 and 9 have joined and taken over partitions. Node 0 still has hints for the previous owners. */
+/**
+ * Nodes 8 and 9 have joined and taken over partitions, while node 0 still holds hints for the previous
+ * owners.
+ */
 describe("HintedHandoff to a member that owns the partition no more", () => {
   let handoff: Handoff;
   const keys = Array.from({ length: 2_000 }, (_, i) => `key-${i}`);
@@ -71,7 +74,7 @@ describe("HintedHandoff to a member that owns the partition no more", () => {
     expect(sent.map(({ to }) => to.id)).to.have.members([...ownersIn(ended, moved)]);
     for (const hint of sent) await handoff.respond(hint);
     expect(handoff.pending()).to.deep.equal({ [owner]: 1 });
-    // While the owner is away, its hints are not read again and again.
+    // The hints are not reread while the owner is down.
     const reads = handoff.node.events.filter(({ kind }) => kind === "hints_sent").length;
     await handoff.cluster.advance(5 * INTERVAL_MS);
     expect(handoff.node.events.filter(({ kind }) => kind === "hints_sent").length).to.equal(reads);

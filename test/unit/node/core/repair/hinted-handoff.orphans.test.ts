@@ -20,10 +20,10 @@ function ownersOf(name: string): readonly NodeId[] {
   return routes[partitionOf(keyNamed(name).position, 64)]!.writeOwners;
 }
 
-/** Node 7 has left the ring of eight. Node 0 still has hints for it. */
+/** Node 7 has left a ring of eight, while node 0 still holds hints for it. */
 describe("HintedHandoff of orphans", () => {
   let handoff: Handoff;
-  /** `others` is a key that this node does not own. `mine` is one that it owns. */
+  /** This node owns `localKey` but not `remoteKey`. */
   let others: string;
   let mine: string;
 

@@ -13,7 +13,7 @@ const OTHER = nodeId(2);
 const MAX_PAUSE_MS = 5_000;
 const STRANGER = nodeId(9);
 
-/** Node 0 owns nothing. The seven others own every key, so node 0 is a fallback for any of them. */
+/** Node 0 owns nothing and the other seven own every key, so node 0 is a fallback for any of them. */
 const ring = ringOf({
   members: membersOf(8),
   replicas: 7,
@@ -189,8 +189,8 @@ describe("HintedHandoff", () => {
     await handoff.cluster.node(OWNER).restart();
     await handoff.cluster.advance(HANDOFF.maxSettleMs);
     expect(await handoff.sent()).to.have.length(1);
-    // The pauses are short again. The first batch after a return can fail, because the bulk connection may
-    // not be up yet.
+    // The backoff has been reset. That matters because the first batch after a reconnect can fail if the bulk
+    // connection is not open yet.
     const connectedMs = handoff.cluster.nowMs;
     await handoff.cluster.advance(HANDOFF.acknowledgeTimeoutMs + INTERVAL_MS);
     expect((await handoff.sent()).length, `within ${handoff.cluster.nowMs - connectedMs} ms`).to.equal(1);

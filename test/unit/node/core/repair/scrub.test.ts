@@ -8,7 +8,7 @@ import { idleWorld } from "../rpc/rpc-fixtures.ts";
 
 const HOUR_MS = 3_600_000;
 
-/** A scrub with a store and a clock that the test controls. */
+/** A scrubber with a fake store and a manual clock. */
 class ScrubHarness {
   readonly asked: { atMs: number; after: string }[] = [];
   readonly rebuilt: number[][] = [];

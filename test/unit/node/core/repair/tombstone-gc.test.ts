@@ -24,20 +24,20 @@ const keys = Array.from({ length: 12 }, (_, i) => `key-${i}`);
 const INTERVAL_MS = 1_000;
 const PAUSE_MS = 12_000;
 const ROUND_MS = 3 * INTERVAL_MS + 1.1 * PAUSE_MS;
-/** Long enough for a request to a member to time out, with its retries. */
+/** Long enough for a request to a member to time out, including its retries. */
 const TIMEOUT_MS = 32_000;
 const ring = ringOf({ members: membersOf(4), partitions: 8 });
 const settings = {
   tombstoneGcIntervalMs: INTERVAL_MS,
   tombstoneGcGraceMs: PAUSE_MS,
   maxRequestTimeoutMs: PAUSE_MS / 2,
-  // Only the failure detector is needed, which notices pauses.
+  // Only the failure detector is needed, because it detects stalls.
   gossipIntervalMs: 3_600_000,
   // Hints must stay where the tests put them.
   handoffIntervalMs: 3_600_000,
 };
 
-/** Nodes 0 to 3 are members, and each has a tombstone of every key. */
+/** Nodes 0 to 3 are members, and each has a tombstone for every key. */
 describe("seals", () => {
   let cluster: ClusterHarness;
   let members: readonly TestNode[];

@@ -14,15 +14,15 @@ import { member, membersOf, ringOf, storeOf } from "../reconfig/made-ring.ts";
 import { mulberry } from "./seeded.ts";
 
 /**
- * Models one partition during a ring change, as far as quorums matter:
+ * Models the quorums of one partition during a ring change:
  *
- * - Every node has an epoch and some writes. Coordinators plan by the epoch that they have.
- * - Messages arrive late or never.
- * - Ring stores are lost. A node that lost its ring store learns any ring from others. It is recovering, so
- *   it answers no read before it is admitted.
- * - The steps of the change are taken as soon as node/core/reconfig/transitions.ts says that they are due.
+ * - Every node has an epoch and a set of writes. Coordinators plan with their own epoch.
+ * - Messages are delayed or lost.
+ * - Ring stores are lost. Such a node may learn any ring from its peers. It is recovering, so it serves no
+ *   reads until it is admitted.
+ * - Each step of the change is taken as soon as node/core/reconfig/transitions.ts allows it.
  *
- * The invariant: a read that begins after a write was acknowledged finds that write.
+ * Invariant: a read that starts after a write was acknowledged finds that write.
  */
 export interface ChangeRules {
   readonly routesOf: typeof routesOf;
@@ -39,7 +39,7 @@ interface Copy {
   epoch: number;
   /** How many ring stores it has lost. */
   lostStores: number;
-  /** True on the side of a netsplit that later rings do not reach. */
+  /** True on the side of a network partition that newer rings do not reach. */
   isCutOff: boolean;
   readonly writes: Set<number>;
 }
@@ -51,7 +51,7 @@ interface Operation {
   readonly write: number | undefined;
   readonly answered: Set<NodeId>;
   readonly found: Set<number>;
-  /** For a read: the writes that were acknowledged when it began. */
+  /** For a read, the writes that had been acknowledged when it started. */
   readonly expected: ReadonlySet<number>;
   isDone: boolean;
 }
@@ -60,7 +60,7 @@ const W = 2;
 const R = 2;
 const STEPS = 400;
 
-/** Returns what a read missed, if a read missed something, and whether the change ended. */
+/** Returns a description of the first read that missed a write, if any, and whether the change ended. */
 export function runChange(
   seed: number,
   rules: ChangeRules = RULES,
@@ -79,7 +79,7 @@ class ChangeRun {
   readonly #acknowledged = new Set<number>();
   readonly #messages: { to: NodeId; operation: Operation }[] = [];
   readonly #routes = new Map<Ring, readonly PartitionRoutes[]>();
-  /** How often each kind of step comes. Runs differ in this, because no single mixture reaches everything. */
+  /** The weights of the step kinds vary between runs, because no single mix reaches every state. */
   readonly #weights: readonly number[];
   readonly #lateness: number;
   readonly #losesStores: boolean;
@@ -158,7 +158,7 @@ class ChangeRun {
     for (const to of targets) if (this.#random() < 0.85) this.#messages.push({ to, operation });
   }
 
-  /** The epoch of any node. In some runs it is mostly the lowest one. */
+  /** Returns a random node's epoch. Some runs are biased toward the lowest one. */
   #someEpoch(): number {
     const epochs = this.#latest.members.map(({ id }) => this.#copies.get(id)!.epoch);
     return this.#random() < this.#lateness ? Math.min(...epochs) : epochs[this.#below(epochs.length)]!;
@@ -206,8 +206,8 @@ class ChangeRun {
   }
 
   /**
-   * A node loses its ring store, but keeps its data. If a node is cut off, the first one takes over its ring
-   * and is cut off too.
+   * A node loses its ring store but keeps its data. If any node is partitioned, it adopts that node's ring
+   * and joins its side of the network partition.
    */
   #loseStore(): void {
     const copies = [...this.#copies.values()];

@@ -6,7 +6,7 @@ import { scaled } from "../../../../property-defaults.ts";
 import { type ChangeRules, RULES, runChange } from "./change-model.ts";
 
 const SEEDS = scaled(500);
-/** The search for a planted bug stops at the first seed that shows it. */
+/** The search stops at the first seed that catches the mutant. */
 const MAX_SEARCH_SEEDS = 2_000;
 
 describe("change rules", () => {

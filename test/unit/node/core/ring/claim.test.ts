@@ -9,7 +9,10 @@ import { loadsOf, member, membersOf, repeatingRuns } from "../reconfig/made-ring
 const spread = (loads: readonly number[]): number => Math.max(...loads) - Math.min(...loads);
 const share = (partitions: number, memberCount: number): number => Math.ceil(partitions / memberCount);
 
-/** The owner of each partition, by id. `members` are those of the new ring, `before` the previous owners. */
+/**
+ * Returns the owner ID of each partition. `members` are those of the new ring, and `before` lists the
+ * previous owners.
+ */
 function ownersOf(
   members: readonly RingMember[],
   { partitions, replicas, before }: { partitions: number; replicas: number; before?: readonly NodeId[] },

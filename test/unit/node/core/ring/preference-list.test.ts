@@ -5,7 +5,7 @@ import type { Ring, RingMember } from "../../../../../node/core/ring/ring.ts";
 import { scaled } from "../../../../property-defaults.ts";
 import { member, membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
 
-/** The definition, step by step. The implementation must give the same lists. */
+/** A naive reference implementation that follows the definition step by step. */
 function listByWalking(ring: Ring, partition: number): { owners: string[]; fallbacks: string[] } {
   const { replicas } = ring.parameters;
   const walk: RingMember[] = [];

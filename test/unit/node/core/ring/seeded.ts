@@ -1,6 +1,6 @@
 import type { Random } from "../../../../../node/core/ports/runtime.ts";
 
-/** Mulberry32: numbers from 0 to 1 that depend only on the seed. */
+/** The Mulberry32 pseudorandom generator, which returns numbers in [0, 1). */
 export function mulberry(seed: number): () => number {
   let state = seed;
   return () => {

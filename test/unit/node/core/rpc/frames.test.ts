@@ -283,7 +283,9 @@ describe("frame reader", () => {
   }
 });
 
-/** The stream that a frame queue makes of these messages. All are offered before the first is taken. */
+/**
+ * Returns the stream that a frame queue produces if all these messages are queued before the first is sent.
+ */
 function streamOf(messages: readonly (readonly [Lane, Uint8Array])[]): Uint8Array {
   const limits = { windowBytes: 1e9, controlWindowBytes: 1e9, maxMessageBytes: LIMIT };
   const queue = new FrameQueue(limits, (length) => new Uint8Array(length));

@@ -3,9 +3,9 @@ import type { KeyRecord, Sibling, UnknownField } from "../../../../../node/core/
 import { type VectorClock, type Dot, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 
 /**
- * Golden files pin formats. `<name>.bin` holds bytes that a released node can have on its disk, and
- * `<name>.json` says what they mean. These files are never generated again: if a format must change, it gets
- * a new version number and new files. Byte strings are written as `utf8:…` or `hex:…`.
+ * Golden files pin the formats. `<name>.bin` holds bytes that a released node may have on disk, and
+ * `<name>.json` describes their meaning. They are never regenerated: a format that must change gets a new
+ * version number and new files. Byte strings are written as `utf8:…` or `hex:…`.
  */
 const GOLDEN = new URL("../../../../golden/", import.meta.url);
 
@@ -45,7 +45,7 @@ interface SiblingMeaning {
   readonly contentType: string;
   readonly modifiedMs: number;
   readonly requestId: string;
-  /** Null: for ever. */
+  /** Null means never. */
   readonly expiresAtMs: number | null;
   readonly renewableUntilMs: number | null;
   readonly replacedUntilMs: number | null;
@@ -58,7 +58,7 @@ export interface ContextMeaning extends CoverageMeaning {
   readonly position: string;
   readonly keyId: number;
   readonly secret: string;
-  /** Null: for ever. */
+  /** Null means no expiry. */
   readonly untilMs: number | null;
   readonly newestMs: number;
   readonly originMs?: number;
@@ -101,7 +101,7 @@ function siblingOf(meaning: SiblingMeaning): Sibling {
   };
 }
 
-/** `<actor>:<n>` */
+/** Parses `<actor>:<n>`. */
 function dotOf(text: string): Dot {
   const [actor, n] = text.split(":");
   return { actor: parseActorId(actor!), n: Number(n) };

@@ -119,7 +119,7 @@ describe("replica responses", () => {
 
 interface GoldenMessage {
   readonly about: string;
-  /** An endpoint, "reply" (from `REPLICATE`) or "error". */
+  /** An endpoint name, "reply" (a response from `REPLICATE`) or "error". */
   readonly kind: string;
   readonly call: number;
   readonly remainingMs: number;

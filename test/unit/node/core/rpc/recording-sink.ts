@@ -1,15 +1,15 @@
 import type { Lane } from "../../../../../node/core/ports/transport.ts";
 import type { FrameSink } from "../../../../../node/core/rpc/frames.ts";
 
-/** Records what a frame reader found. */
+/** Records what a frame reader decodes. */
 export class RecordingSink implements FrameSink {
   readonly messages: { readonly lane: Lane; readonly bytes: Uint8Array }[] = [];
   onMessage: () => void = () => {};
   readonly #said: string[] = [];
 
   /**
-   * In order: `<lane> hex:…`, `ping hex:…`, `pong hex:…`, `closing <reason>`, `cluster <id>`. Long bytes are
-   * shown as a length.
+   * One line per frame, in order: `<priority> hex:…`, `ping hex:…`, `pong hex:…`, `closing <reason>` or
+   * `cluster <id>`. A long payload is abbreviated to its length and checksum.
    */
   said(): string[] {
     return this.#said;

@@ -8,7 +8,7 @@ import { type CallResult, Rpc, type RpcDeps } from "../../../../../node/core/rpc
 import { simulatedHash } from "../../../../simulator/world/simulated-hash.ts";
 import { nodeId } from "../reconfig/made-ring.ts";
 
-/** A runtime in which time stands still. Tests override the parts that they observe. */
+/** A runtime with a frozen clock. Tests override the ports that they observe. */
 export const idleWorld: Runtime = {
   self: nodeId(0),
   clock: { monotonicMs: () => 0, wallMs: () => 0 },
@@ -28,7 +28,7 @@ export function createRpc(parts: Partial<RpcDeps> = {}): Rpc {
   return new Rpc(withDefaults(parts));
 }
 
-/** The endpoint that a message calls; undefined for a response. */
+/** Returns the endpoint that a message calls, or undefined for a response. */
 export function endpointOf(message: Uint8Array): EndpointName | undefined {
   return (Object.keys(ENDPOINT_IDS) as EndpointName[]).find((name) => KIND[name] === message[0]);
 }
@@ -41,8 +41,8 @@ export function requestOf<Request, Response>(
 }
 
 /**
- * An Rpc for tests of a single component, which have no clock and no peers. `respond` stands in for the peers;
- * if it returns undefined, the call is lost at once.
+ * An Rpc for testing a single component without a clock or peers. `respond` simulates the peers, and if it
+ * returns undefined the call fails immediately as lost.
  */
 export class DirectRpc extends Rpc {
   readonly #respond: (to: NodeId) => CallResult<unknown> | undefined;

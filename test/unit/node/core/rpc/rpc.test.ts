@@ -21,7 +21,7 @@ const DATA = endpoint("read", varint, varint, "foreground");
 const CONTROL = endpoint("gossip.ping", varint, varint, "control");
 const options = { timeoutMs: 100 };
 
-/** One Rpc with a virtual clock. The test plays its peer. */
+/** One Rpc with a virtual clock. The test acts as its peer. */
 class Node {
   readonly loop = new EventLoop(SeededRandom.ofSeed(1));
   readonly sent: Uint8Array[] = [];

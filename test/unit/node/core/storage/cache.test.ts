@@ -20,7 +20,7 @@ function query(key: string, want: "record" | "digest" = "record"): ReplicaQuery 
   return { bucket: bytes("b"), key: bytes(key), position: positionOf(key), want };
 }
 
-/** A store that answers when the test says so, in any order. */
+/** A store whose operations the test completes by hand, in any order. */
 class ManualStore implements CacheableStore, MisplacedStore, SweepStore {
   readonly reads: { query: ReplicaQuery; answer: (read: ReplicaRead) => void }[] = [];
   readonly writes: ((stored: Stored) => void)[] = [];
@@ -46,7 +46,7 @@ class ManualStore implements CacheableStore, MisplacedStore, SweepStore {
     return { status: "sealed", dropped: 1, pruned: 0 };
   }
 
-  /** What the next sweep removes. */
+  /** The positions that the next sweep removes. */
   swept: Uint8Array[] = [];
 
   async sweep(): Promise<Swept> {
@@ -76,7 +76,7 @@ function found(value: string, want: "record" | "digest" = "record"): ReplicaRead
   return { status: "found", record, digest: positionOf(value), hintFor: [] };
 }
 
-/** What is worked out from the record is tested by itself (known-record.test.ts). */
+/** Strips the cached `EncodedRecord`, which is tested separately (context.encoded-record.test.ts). */
 function withoutKnown(read: ReplicaRead): ReplicaRead {
   return "known" in read ? found(Buffer.from(read.known.bytes).toString()) : read;
 }

@@ -81,7 +81,7 @@ class Harness {
     });
   }
 
-  /** Ends a tick: the gathered messages are sent and arrive. */
+  /** Ends an event loop iteration: sends the batched messages and delivers them. */
   tick(): void {
     for (const run of this.#soon.splice(0)) run();
     this.writer.far.deliver();

@@ -16,7 +16,7 @@ const limits = { maxSiblings: 1_000, maxRecordBytes: 1 << 20, maxHintBytes: 1 <<
 const clock = { monotonicMs: () => 0, wallMs: () => 0 };
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
-/** One process on a disk that survives it. */
+/** One process. Its database outlives it. */
 class Process {
   readonly store: StoreClient;
   readonly engine: GroupCommit;
@@ -40,7 +40,9 @@ class Process {
     this.store = new StoreClient({ writer: this.#pipe.near, readers, clock, timers, observer, opened });
   }
 
-  /** Delivers messages. `until` says where the power fails. With "answered" it does not fail. */
+  /**
+   * Delivers messages until the stage `until`, where the power fails. With "completed" it runs to the end.
+   */
   async run(until: "applied" | "committed" | "answered"): Promise<void> {
     for (;;) {
       await turn();
@@ -103,11 +105,13 @@ interface Written {
   acknowledged: boolean;
 }
 
-/** One life of a node, with many processes and disk faults. Every dot and acknowledgement is recorded. */
+/** A node that goes through many restarts and disk faults, and records every dot and acknowledgment. */
 class Life {
   readonly data = new MemoryDatabase();
   readonly written: Written[] = [];
-  /** The number of writes when the disk last lost data. Later acknowledged writes must still exist. */
+  /**
+   * The number of writes at the time of the last data loss. Writes acknowledged after that must still exist.
+   */
   epochStart = 0;
   #process = new Process(this.data);
   #snapshot = emptyImage;

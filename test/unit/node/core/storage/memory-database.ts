@@ -10,7 +10,7 @@ import { SimulatedDue } from "../../../../simulator/world/simulated-due.ts";
 import { SimulatedReplaced } from "../../../../simulator/world/simulated-replaced.ts";
 import { OverlaidTree, type TreeByName, type TreePart } from "../../../../simulator/world/simulated-tree.ts";
 
-/** A database in memory. Committed rows survive a crash. A test can make calls fail. */
+/** An in-memory database with fault injection. Committed rows survive a crash. */
 export class MemoryDatabase implements Database {
   #committed = new Map<string, StoredRow>();
   #open: Map<string, StoredRow> | undefined;
@@ -22,7 +22,7 @@ export class MemoryDatabase implements Database {
   });
   readonly due = new SimulatedDue(this.tree);
   readonly replaced = new SimulatedReplaced(this.tree);
-  /** The next call of that name throws. */
+  /** Makes the next call of that method throw. */
   failNext: { at: "begin" | "read" | "write" | "commit"; failure: DatabaseFailure } | undefined;
   commits = 0;
 
@@ -47,7 +47,7 @@ export class MemoryDatabase implements Database {
     this.#openTree = undefined;
   }
 
-  /** The power fails: everything that was not committed is lost. */
+  /** Simulates a power failure, which discards the open transaction. */
   crash(): void {
     this.rollback();
   }
@@ -140,17 +140,17 @@ export class MemoryDatabase implements Database {
     return bytes;
   }
 
-  /** Puts a row on the disk without telling the engine. */
+  /** Stores a row directly, bypassing the storage engine. */
   plant(row: StoredRow): void {
     this.#committed.set(nameOf(row.position), row);
   }
 
-  /** Removes a row without telling the engine. */
+  /** Removes a row directly, bypassing the storage engine. */
   lose(position: Uint8Array): void {
     this.#committed.delete(nameOf(position));
   }
 
-  /** A copy of the whole disk. `restore` puts it back, like a backup. */
+  /** Takes a snapshot of the entire database, which `restore` rolls back to. */
   snapshot(): MemoryImage {
     return { rows: new Map(this.#committed), tree: this.#committedTree };
   }

@@ -1,6 +1,6 @@
 import type { MessagePipe } from "../../../../../node/core/ports/runtime.ts";
 
-/** Two ends of a pipe in one thread. Messages wait until `deliver` hands them over, in order. */
+/** Both ends of a pipe in one thread. Messages are queued until `deliver` is called, and arrive in order. */
 export class PipePair {
   readonly near: QueueEnd;
   readonly far: QueueEnd;
@@ -27,7 +27,7 @@ export class QueueEnd implements MessagePipe {
     this.#handler = handler;
   }
 
-  /** Delivers all messages that wait at this end, and returns their number. */
+  /** Delivers all messages queued at this end, and returns how many there were. */
   deliver(): number {
     const messages = this.waiting.splice(0);
     for (const message of messages) this.#handler!(message);

@@ -10,7 +10,7 @@ class Harness {
   readonly lane: ReadLane;
   readonly corrupt: number[] = [];
   readonly timers = new Set<() => void>();
-  /** Answers to questions about the tree, in order. */
+  /** The statuses of the responses to Merkle tree requests, in order. */
   readonly answers: string[] = [];
   #soon: (() => void)[] = [];
 
@@ -29,7 +29,7 @@ class Harness {
     return () => void this.timers.delete(run);
   }
 
-  /** Thirty seconds pass. */
+  /** Fires all timers, as if 30 s had passed. */
   timeIsUp(): void {
     for (const run of this.timers) run();
     this.timers.clear();
@@ -59,12 +59,12 @@ class Harness {
     this.lane.submitBulk(bulkQuestion("page", query, () => undefined));
   }
 
-  /** The kinds of the messages that wait at each reader. */
+  /** The kinds of the messages queued at each reader. */
   waiting(): string[][] {
     return this.readers.map(({ far }) => far.waiting.map((message) => decode(questionShape, message).kind));
   }
 
-  /** The reader answers its oldest message. */
+  /** Makes the reader respond to its oldest message. */
   answer(reader: number): void {
     const { near, far } = this.readers[reader]!;
     const [message] = far.waiting.splice(0, 1);

@@ -19,7 +19,7 @@ export function keyNamed(name: string) {
 
 let requests = 0;
 
-/** A put of `text` under `name`, with a new request id unless one is given. */
+/** A put of `text` to the key `name`, with a new request ID unless one is given. */
 export function writeOf(name: string, text: string, more: Partial<CoordinatedWrite> = {}): CoordinatedWrite {
   requests += 1;
   return {
@@ -46,7 +46,7 @@ export function seenDots(...dots: Dot[]): Uint8Array {
   return seenBytes({ vector, loose: new Map() });
 }
 
-/** Counts up, so that all database actors differ and a test knows each of them. */
+/** A `Random` that returns a counter, so that database actors are distinct and predictable. */
 export function countingRandom(start = 0): Random {
   let count = start;
   return {

@@ -14,16 +14,19 @@ const clock = { monotonicMs: () => 0, wallMs: () => 0 };
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
 export interface StoreHarnessDeps {
-  /** The writer's database. `readerData` is given if the reader has its own connection. */
+  /** The writer's database. Set `readerData` if the reader has its own connection. */
   readonly data: Database;
   readonly readerData?: Database;
-  /** The same for hints. If undefined, they are in memory. */
+  /** Likewise for hints. Defaults to an in-memory database. */
   readonly hints?: Database;
   readonly readerHints?: Database;
   readonly changesPerFold?: number;
 }
 
-/** The storage of one process in one thread: client, writer and one reader. Its databases can outlive it. */
+/**
+ * One process's storage stack in a single thread: client, writer and one reader. The databases can outlive
+ * it.
+ */
 export class StoreHarness {
   readonly store: StoreClient;
   readonly engine: GroupCommit;
@@ -56,7 +59,7 @@ export class StoreHarness {
     });
   }
 
-  /** Delivers messages and commits batches until all is done. `until` stops early, like a power failure. */
+  /** Delivers messages and commits batches until idle. An earlier `until` stage simulates a power failure. */
   async run(until: "applied" | "committed" | "answered" = "answered"): Promise<void> {
     for (;;) {
       await turn();
@@ -71,7 +74,7 @@ export class StoreHarness {
     }
   }
 
-  /** Waits for a promise that needs several messages, one after the other. */
+  /** Runs until the promise resolves, which may take several round trips. */
   async until<T>(promise: Promise<T>): Promise<T> {
     for (;;) {
       const done = await Promise.race([promise.then(() => true), this.run().then(() => false)]);

@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import type { Step } from "./schedule.ts";
 
-/** Schedules for fast-check with every kind of step. Small numbers make clients and replicas meet often. */
+/** fast-check schedules use few replicas and clients, so that their operations often conflict. */
 export const REPLICAS = 4;
 export const CLIENTS = 3;
 

@@ -19,7 +19,7 @@ import { Schedule, shippedRules } from "./schedule.ts";
 
 const goldens = goldenFiles<RecordMeaning>("record");
 
-/** Undefined if the bytes are refused. Any error other than MalformedBytes fails the test. */
+/** Returns undefined if the bytes are rejected. Any error other than MalformedBytes fails the test. */
 function decodedOrRefused(bytes: Uint8Array): KeyRecord | undefined {
   try {
     return decodeRecord(bytes);
@@ -36,7 +36,7 @@ function expectCanonicalOrRefused(bytes: Uint8Array): boolean {
   throw new Error(`decodes and encodes to other bytes: ${Buffer.from(bytes).toString("hex")}`);
 }
 
-/** Each single bit, and a few bits at once. */
+/** XOR masks: every single bit, and a few combinations. */
 const FLIPS = [1, 2, 4, 8, 16, 32, 64, 128, 0x7f, 0xff, 0x03];
 
 describe("golden records", () => {

@@ -25,7 +25,7 @@ import {
 } from "../../../../../node/core/version/vector-clock.ts";
 import { bytesOf, type ContextMeaning, coverageOf, goldenFiles } from "../rpc/golden-files.ts";
 
-/** Makes tags with the given secrets, which are by key id. The last secret is the current one. */
+/** A `Hash` that computes MACs with the given [key ID, secret] pairs. The last one is the current key. */
 function hashWith(...secrets: readonly (readonly [number, Uint8Array])[]): Hash {
   const byId = new Map(secrets);
   return {
@@ -49,7 +49,7 @@ const context = signContext(forEver(seen), scope, hash);
 const NAME = { bucket: bytesOf("utf8:b"), key: bytesOf("utf8:k") };
 const VALUE = { tombstone: false, value: NAME.key, contentType: "", modifiedMs: 0, requestId: "" };
 
-/** What a client was shown if some of it never expires. */
+/** The context of a read in which some value never expires. */
 function forEver(coverage: VectorClock): Shown {
   return { coverage, untilMs: Infinity, newestMs: 0, originMs: 0 };
 }
@@ -184,7 +184,7 @@ describe("a context", () => {
     const written = (writers: number): KeyRecord =>
       Array.from({ length: writers }, (_, i) => i).reduce((record, i) => {
         const by = parseActorId(`${i.toString(16).padStart(16, "0")}#4000000000`);
-        // The last 100 writers were shown nothing, so their values stay as siblings.
+        // The last 100 writers have no context, so their values remain as siblings.
         const shown = i < writers - 100 ? record.coverage : emptyVectorClock;
         return put(record, { seen: shown, dot: { actor: by, n: 1 }, value: VALUE });
       }, emptyRecord(NAME));

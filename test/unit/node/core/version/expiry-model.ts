@@ -18,20 +18,21 @@ import {
 import { mulberry } from "../ring/seeded.ts";
 
 /**
- * Runs one key on four replicas whose clocks differ a little. A schedule mixes puts and deletes with fresh,
- * old and no contexts, renewals, exchanges, copies that turn up late (hints, messages), sweeps and seal
- * rounds. After each step, all copies are merged. The result is held against who had seen what.
+ * A model of expiry for one key on four replicas with slightly skewed clocks. A schedule mixes puts and
+ * deletes (with fresh, stale or no contexts), renewals, anti-entropy exchanges, delayed records (hints and
+ * messages), expiry sweeps and tombstone GC rounds. After each step, all replicas are merged and the result
+ * is checked against which writes each client had seen.
  *
- * The shipped functions run here. A test can replace a rule by a wrong one.
+ * The model runs the production functions. A test can override a rule with a mutant.
  */
 export interface ExpiryRules {
   readonly forgetAt: (record: KeyRecord) => number;
-  /** What a context says of the record that it shows. */
+  /** The time bound that a context carries for the record that was read. */
   readonly boundOf: (record: KeyRecord) => number;
   readonly merge: typeof merge;
-  /** How much later a replica forgets than it hides. */
+  /** The delay between a replica hiding a record and removing it. */
   readonly marginMs: number;
-  /** False: if one replica says that a value has ended, the others believe it. */
+  /** If false, all replicas trust one replica's claim that a value has expired. */
   readonly sealsByAllClocks: boolean;
 }
 
@@ -45,7 +46,7 @@ const nowhere = emptyRecord({ bucket: new Uint8Array([98]), key: new Uint8Array(
 interface Write {
   readonly actor: ActorId;
   readonly tombstone: boolean;
-  /** The writes that its client was shown. */
+  /** The writes that its client had read. */
   readonly saw: ReadonlySet<ActorId>;
   untilMs: number;
 }
@@ -58,7 +59,9 @@ interface Client {
 
 const newcomer = (): Client => ({ seen: emptyVectorClock, seenUntilMs: 0, saw: new Set() });
 
-/** "came back": a value is shown that a write had replaced. "lost": a value ended too early. */
+/**
+ * Returns "resurrected" if a superseded value became visible, and "lost" if a value disappeared too early.
+ */
 export function runExpiry(seed: number, rules: ExpiryRules = EXPIRY_RULES): "came back" | "lost" | undefined {
   return new ExpiryRun(seed, rules).run();
 }
@@ -168,7 +171,7 @@ class ExpiryRun {
     if (this.#rules.forgetAt(this.#replicas[at]!) <= this.#overOf(at)) this.#replicas[at] = nowhere;
   }
 
-  /** If one clock is wrong, it is the one of the replica that begins the round. */
+  /** If one clock is wrong, it is that of the replica that starts the round. */
   #seal(asker: number): void {
     const { sealsByAllClocks } = this.#rules;
     const aheadMs = sealsByAllClocks ? 0 : 1_000;
@@ -206,7 +209,7 @@ class ExpiryRun {
   }
 }
 
-/** Wrong rules, each of which breaks the promise in some schedules. */
+/** Mutants, each of which violates the guarantee in some schedules. */
 export const WRONG_RULES: Readonly<Record<string, Partial<ExpiryRules>>> = {
   "forgotten at the own expiry": {
     forgetAt: ({ siblings }) =>

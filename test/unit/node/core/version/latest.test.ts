@@ -15,7 +15,7 @@ import { type ActorId, type Dot, emptyVectorClock } from "../../../../../node/co
 
 const nothing = emptyRecord({ bucket: new Uint8Array([1]), key: new Uint8Array([2]) });
 
-/** A write with this timestamp that is concurrent with everything in the record. */
+/** Adds a write with this timestamp that is concurrent with everything in the record. */
 function written(
   record: KeyRecord,
   modifiedMs: number,

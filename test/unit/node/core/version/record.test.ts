@@ -33,12 +33,12 @@ function ran(steps: readonly Step[]): Schedule {
   return new Schedule({ replicas: REPLICAS, clients: CLIENTS, rules: shippedRules }).run(steps);
 }
 
-/** The encoding is canonical: equal records have equal bytes. */
+/** The encoding is canonical, so equal records have equal bytes. */
 function bytesOf(record: KeyRecord): string {
   return Buffer.from(encodeRecord(record)).toString("hex");
 }
 
-/** Three records of one schedule. A replica held each of them at some time, or a reader was shown it. */
+/** Three records from one schedule, each of which a replica stored or a client read at some point. */
 const reachableTriples = fc
   .tuple(schedulesWithRetries, fc.nat(), fc.nat(), fc.nat())
   .map(([steps, ...picks]) => {
@@ -302,7 +302,7 @@ describe("a merge of equal dots", () => {
 
 describe("forgetting by the clock", () => {
   const SEEDS = 1_000;
-  /** Two bugs show in few schedules. The search begins near the first one. */
+  /** Two mutants fail in few schedules, so their search starts near the first failing seed. */
   const firstSeed: Readonly<Record<string, number>> = {
     "the bound ignores renewals": 2_200,
     "no margin between clocks": 1_890,

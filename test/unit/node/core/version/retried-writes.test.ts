@@ -21,10 +21,8 @@ import {
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
 
-/**
- * See docs/explanation/decisions/0002. If a client sends one write to two coordinators, the write has two
- * dots. Both are kept, and a get shows the value once.
- */
+// See docs/explanation/decisions/0002. If a client sends one write to two coordinators, the write gets two
+// dots. Both are stored, and a get returns the value once.
 const dotOf = (digit: string): Dot => ({ actor: parseActorId(`${digit.repeat(16)}#1`), n: 1 });
 const [d1, d2, d3, d4] = ["1", "2", "3", "4"].map(dotOf) as [Dot, Dot, Dot, Dot];
 
@@ -49,7 +47,7 @@ function shownBy(record: KeyRecord): string[] {
   return visibleSiblings(record, 0).map((sibling) => new TextDecoder().decode(sibling.value));
 }
 
-/** The rejected rule: if one write has two dots, merge keeps only the greater one and covers both. */
+/** The rejected design: if one write has two dots, merge keeps only the greater one and covers both. */
 function foldingMerge(left: KeyRecord, right: KeyRecord): KeyRecord {
   const merged = merge(left, right);
   const siblings = merged.siblings.filter(
@@ -61,7 +59,10 @@ function foldingMerge(left: KeyRecord, right: KeyRecord): KeyRecord {
   return { ...merged, siblings };
 }
 
-/** Three replicas. A and B both accepted x with one request id. C accepted y, whose writer had seen B's x. */
+/**
+ * Three replicas. A and B both accepted x with the same request ID. C accepted y, whose writer had read x
+ * from B.
+ */
 const a = put(nothing, { seen: emptyVectorClock, dot: d1, value: x });
 const b = put(nothing, { seen: emptyVectorClock, dot: d2, value: x });
 const c = put(b, { seen: b.coverage, dot: d3, value: y });

@@ -8,20 +8,20 @@ import {
   parseActorId,
 } from "../../../../../node/core/version/vector-clock.ts";
 
-/** Mints dots. A restart of the process or a failed commit calls `restart`. */
+/** Allocates dots. `restart` is called after a process restart or a failed commit. */
 export interface Minter {
   nextDot(row: { mine: string; coverage: VectorClock; seen: VectorClock }): Dot;
   restart(): void;
 }
 
-/** The row of one key on the disk of one replica. */
+/** One key's row on one replica's disk. */
 export interface Copy {
   readonly record: KeyRecord;
-  /** The actor under which this replica last coordinated the key; empty if it never did. */
+  /** The actor with which this replica last coordinated the key, or empty if it never has. */
   readonly mine: string;
 }
 
-/** A replica of one key: its row, the minter of its process, and the copy of its disk that a backup took. */
+/** A replica of one key: its row, its process's dot allocator, and a snapshot of its disk. */
 export class Replica {
   copy: Copy | undefined;
   readonly #empty: Copy;
@@ -68,7 +68,7 @@ export class Replica {
   }
 }
 
-/** The shipped mint. Real database actors are random. Here they are numbered, so that none repeats. */
+/** The production allocator. Real database actors are random, but these are numbered so that none repeats. */
 export function mintsAnew(replica: number): Minter {
   let starts = 0;
   const databaseActor = () => `${hex(replica + 1)}${hex(++starts)}`;
@@ -79,13 +79,13 @@ export function mintsAnew(replica: number): Minter {
   };
 }
 
-/** The rule of the textbook: a node is one actor for life, and counts on from what its row says. */
+/** The textbook rule: a node is always the same actor, and continues from the counter in its row. */
 export function fixedIdentity(replica: number): Minter {
   const actor = parseActorId(`${hex(replica + 1)}${hex(0)}#0`);
   return { nextDot: (row) => following(row, actor), restart: () => undefined };
 }
 
-/** A new actor at each start of the process, without epochs. */
+/** A new actor at each process start, without epochs. */
 export function identityPerStart(replica: number): Minter {
   let starts = 0;
   return {

@@ -18,14 +18,14 @@ import {
 import { type Copy, type Minter, mintsAnew, Replica } from "./schedule-replica.ts";
 
 /**
- * Runs a schedule for one key on several replicas. Clients get and put with contexts. Writes reach some
- * replicas only, replicas exchange records, and faults make a disk lose data.
+ * One step of a schedule for a single key on several replicas. Clients get and put with contexts, writes
+ * reach only some replicas, replicas exchange records, and faults make disks lose data.
  *
- * The shipped put, merge and mint run here. A test can replace two rules: which context a put returns, and
- * who mints dots. So the wrong rules exist in tests only.
+ * Schedules run the production put, merge and dot allocator. A test can override two rules, the context that
+ * a put returns and the dot allocator, so the incorrect variants exist only in tests.
  *
- * Every write knows all writes that its writer was shown, directly or through other writers. Only this
- * decides what counts as a lost value or a false sibling. Coverages do not.
+ * Each write records all the writes that its writer had seen, directly or transitively. Lost values and false
+ * siblings are determined from that history alone, never from vector clocks.
  */
 export type Step =
   | { readonly kind: "get"; readonly client: number; readonly replicas: readonly number[] }
@@ -36,23 +36,26 @@ export type Step =
       readonly deliverTo: readonly number[];
       /** The put has no context. */
       readonly blind: boolean;
-      /** True if the client gets the answer, and with it a context. */
+      /** Whether the client receives the response, and with it a context. */
       readonly answered: boolean;
     }
-  /** The client sends its last put again, with the same request id and context, to another coordinator. */
+  /** The client retries its last put on another coordinator, with the same request ID and context. */
   | {
       readonly kind: "retry";
       readonly client: number;
       readonly replica: number;
-      /** True if the retry carries the number of its attempt. All such retries have the same dot. */
+      /** Whether the retry carries its attempt number. All such retries share one dot. */
       readonly numbered: boolean;
       readonly answered: boolean;
     }
   | { readonly kind: "exchange"; readonly from: number; readonly to: number }
-  /** The row is lost while the process runs: it was corrupt, sealed and removed, or moved to another node. */
+  /** The row is lost while the process is running: it was corrupt, purged by GC, or moved to another node. */
   | { readonly kind: "loseRow"; readonly replica: number }
   | { readonly kind: "keepCopyOfDisk"; readonly replica: number }
-  /** The process restarts on an old copy of its own or another disk. Without a copy, the disk is empty. */
+  /**
+   * The process restarts on an old snapshot of its own or another disk. Without a snapshot, the disk is
+   * empty.
+   */
   | { readonly kind: "restartOnCopy"; readonly replica: number; readonly of: number }
   /** The commit fails after the merged record was sent to the peers. */
   | {
@@ -75,7 +78,7 @@ export const shippedRules: Rules = {
 interface Write {
   readonly id: number;
   readonly dot: Dot;
-  /** Ids of all writes that its writer was shown, directly or through other writers. */
+  /** The IDs of all writes that its writer had seen, directly or transitively. */
   readonly saw: ReadonlySet<number>;
 }
 
@@ -91,9 +94,9 @@ const nowhere = emptyRecord({ bucket: new Uint8Array([98]), key: new Uint8Array(
 export class Schedule {
   readonly replicas: readonly Replica[];
   readonly writes: Write[] = [];
-  /** Every record that a replica held or a reader was shown. */
+  /** Every record that a replica stored or a client read. */
   readonly records: KeyRecord[] = [nowhere];
-  /** What each answered put had seen and returned, to test that contexts are exact. */
+  /** The input and output context of each acknowledged put, for testing that contexts are exact. */
   readonly putContexts: { seen: VectorClock; dot: Dot; context: VectorClock }[] = [];
   lost = 0;
   falseSiblings = 0;
@@ -178,13 +181,13 @@ export class Schedule {
     for (const to of step.deliverTo) if (to !== step.replica) this.#receive(this.#replica(to), after);
   }
 
-  /** If `given` is undefined, the replica mints the dot. */
+  /** If `assignedDot` is undefined, the replica allocates the dot. */
   #write(replica: Replica, write: { id: number; seen: VectorClock; shown: ReadonlySet<number> }, given?: Dot) {
     const { id, seen } = write;
     const before = replica.record;
     const dot = given ?? replica.mint(seen);
     this.#remember(id, dot, write.shown);
-    // Some times are equal and some differ.
+    // Make some timestamps equal and others different.
     const value = { ...valueOf(id), modifiedMs: this.writes.length % 3 };
     const after = put(before, { seen, dot, value });
     this.#judge([before], after);
@@ -193,7 +196,10 @@ export class Schedule {
     return { after, dot };
   }
 
-  /** A retried write has one id and can have several dots. Its retries saw no more than the write itself. */
+  /**
+   * A retried write has one ID but can have several dots. Its retries have seen no more than the write
+   * itself.
+   */
   #remember(id: number, dot: Dot, shown: ReadonlySet<number>): void {
     const saw = this.#saw.get(id) ?? new Set<number>();
     for (const one of shown) {
@@ -229,8 +235,8 @@ export class Schedule {
   }
 
   /**
-   * A value may disappear only if the writer of a remaining value has seen it. No writer of a remaining value
-   * has seen another remaining value.
+   * Counts violations of two invariants: a value disappears only if the writer of a surviving value has seen
+   * it, and no writer of a surviving value has seen another surviving value.
    */
   #judge(before: readonly KeyRecord[], after: KeyRecord): void {
     this.records.push(after);
@@ -246,8 +252,8 @@ export class Schedule {
   }
 
   /**
-   * Dots that the record covers by mistake. It does not hold these writes, and the writers of its values were
-   * not shown them.
+   * Returns the dots that the record covers incorrectly: it does not hold these writes, and the writers of
+   * its values had not seen them.
    */
   overclaimsOf(record: KeyRecord): Dot[] {
     const kept = new Set(record.siblings.map(idOf));
@@ -270,7 +276,7 @@ export class Schedule {
   }
 }
 
-/** The request id names the write. */
+/** The request ID identifies the write. */
 export function idOf(sibling: { readonly requestId: string }): number {
   return Number(sibling.requestId.slice(1));
 }

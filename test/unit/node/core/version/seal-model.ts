@@ -15,16 +15,16 @@ import { mulberry } from "../ring/seeded.ts";
 const TOMBSTONE_GC_GRACE_MS = defaultSettings.tombstoneGcGraceMs;
 
 /**
- * Runs one key on owners and stand-ins twice: with seal rounds and without. Both runs see the same writes and
- * the same messages. A message is lost, or it is late by less than the pause. In the end both runs must show
- * the same values, because a seal removes only what is not needed.
+ * A differential model of tombstone GC. It runs one key on owners and fallback nodes twice, with and without
+ * GC rounds, using the same writes and messages. A message is either lost or delayed by less than the grace
+ * period. Both runs must end with the same values, because GC removes only what is no longer needed.
  */
 export interface SealRules {
   readonly isCovered: typeof isCovered;
   readonly afterSeal: typeof afterSeal;
-  /** False: what the first pass found is sealed at once. */
+  /** If false, a candidate is purged immediately after the first pass. */
   readonly twoPasses: boolean;
-  /** False: only the owners are asked. Stand-ins are assumed to hold nothing. */
+  /** If false, only the owners are queried, and fallback nodes are assumed to hold nothing. */
   readonly asksAll: boolean;
 }
 
@@ -45,7 +45,9 @@ interface Letter {
   readonly to: number;
   readonly copy: Copy;
   readonly sentAt: number;
-  /** The message delivers a hint. When it arrives, the sender removes its copy, unless that has changed. */
+  /**
+   * Whether the message delivers a hint. On arrival, the sender deletes its record unless that has changed.
+   */
   readonly isHandover: boolean;
 }
 
@@ -74,8 +76,8 @@ class SealRun {
   #letters: Letter[] = [];
   readonly #orders: { to: number; sealed: SealedRecord }[] = [];
   /**
-   * A message arrives within this number of ticks or never. The pause is longer. This number, the rates of
-   * messages and the absences differ between runs.
+   * A message arrives within this many ticks or never, and the grace period is longer. This bound, the
+   * message rates and the outages vary between runs.
    */
   readonly #lifeTicks: number;
   readonly #sends: number;
@@ -116,7 +118,7 @@ class SealRun {
   #step(): void {
     this.#letters = this.#letters.filter(({ sentAt }) => this.#tick - sentAt < this.#lifeTicks);
     const dice = this.#random();
-    // Writes come in bursts with quiet time between them. Without the quiet time no round would pass.
+    // Writes come in bursts, because no GC round would succeed without idle time in between.
     const isBusy = this.#tick % CYCLE_TICKS < BURST_TICKS;
     if (isBusy && this.#random() < 0.3) this.#write();
     else if (dice < this.#sends) this.#send();
@@ -125,7 +127,7 @@ class SealRun {
     else this.#askSome();
   }
 
-  /** Only stand-ins are away, for whole cycles. They keep their copy, but send and receive nothing. */
+  /** Only fallback nodes go down, for entire cycles. They keep their record, but send and receive nothing. */
   #isAway(n: number): boolean {
     return n >= OWNERS && this.#awayIn.has(Math.floor(this.#tick / CYCLE_TICKS) * NODES + n);
   }
@@ -146,7 +148,7 @@ class SealRun {
     }
   }
 
-  /** Owners send copies to each other and sometimes to stand-ins. Stand-ins deliver theirs to an owner. */
+  /** Owners send records to each other and sometimes to fallback nodes, which hand theirs off to an owner. */
   #send(): void {
     const from = this.#below(NODES);
     const isHandover = from >= OWNERS;
@@ -162,7 +164,7 @@ class SealRun {
     if (this.#random() < 0.1 || this.#isAway(letter.to)) return;
     const target = this.#copies[letter.to]!;
     const source = this.#copies[letter.from]!;
-    // Both runs remove the copy together. Otherwise later contexts would differ even without seals.
+    // Both runs delete the record together, otherwise later contexts would differ even without GC.
     const isUnchanged = source.sealing === letter.copy.sealing && source.plain === letter.copy.plain;
     for (const variant of ["sealing", "plain"] as const) {
       const arrived = letter.copy[variant];

@@ -29,8 +29,8 @@ describe("sealed record, in drawn schedules", () => {
       afterSeal: (held, asked, overMs) => (isOver(asked) ? "drop" : afterSeal(held, asked, overMs)),
     },
   };
-  // In few runs a value is still on its way when the first pass ends. Seed 3,284 is the first one that shows
-  // this bug, so the search starts near it.
+  // A value is rarely still in flight when the first pass ends. Seed 3,284 is the first that catches this
+  // mutant, so the search starts near it.
   const firstSeed: Readonly<Record<string, number>> = { "one pass alone": 3_200 };
   for (const [name, bug] of Object.entries(bugs)) {
     it(`needs each rule: ${name}`, () => {

@@ -30,7 +30,7 @@ function coverageOf(dots: readonly Dot[]): VectorClock {
   return dots.reduce(withDot, emptyVectorClock);
 }
 
-/** The encoding is canonical: equal sets of dots have equal bytes. */
+/** The encoding is canonical, so equal sets of dots have equal bytes. */
 function bytesOf(coverage: VectorClock): string {
   return Buffer.from(encodeVectorClock(coverage)).toString("hex");
 }

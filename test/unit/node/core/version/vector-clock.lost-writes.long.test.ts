@@ -5,11 +5,9 @@ import { scaled } from "../../../../property-defaults.ts";
 import { fixedIdentity, identityPerStart } from "./schedule-replica.ts";
 import { type Rules, Schedule, shippedRules, type Step } from "./schedule.ts";
 
-/**
- * Computes the table of docs/explanation/decisions/0001: random schedules on five replicas, with the shipped
- * rules and with wrong rules that look right. The seeds are fixed, so the figures repeat. With
- * `PROPERTY_SCALE=4 PRINT_TABLE=1` it prints that table.
- */
+// Computes the table in docs/explanation/decisions/0001 by running random schedules on five replicas, with
+// the production rules and with plausible but incorrect ones. The seeds are fixed, so the figures are
+// reproducible. Set `PROPERTY_SCALE=4 PRINT_TABLE=1` to print the table.
 const REPLICAS = 5;
 const CLIENTS = 4;
 const STEPS = 40;
@@ -21,15 +19,15 @@ const lostRows: readonly Fault[] = ["loseRow"];
 const rolledBackDisks: readonly Fault[] = ["keepCopyOfDisk", "restartOnCopy", "failCommit"];
 
 /**
- * Wrong: the client's clock, with this node's entry raised to n. This claims 1…n, and so also writes that the
- * client has never seen.
+ * Incorrect: the client's clock with this node's entry raised to n. That claims all of 1…n, including writes
+ * that the client has never seen.
  */
 const plainVectorEntry: Rules = { ...shippedRules, contextOfPut: ({ seen, dot }) => raised(seen, dot) };
-/** Wrong: the clock of the stored record. It also covers the siblings that the put did not replace. */
+/** Incorrect: the stored record's clock, which also covers siblings that the put did not supersede. */
 const vectorOfRecord: Rules = { ...shippedRules, contextOfPut: ({ after }) => after.coverage };
-/** Wrong: a node is one actor for life. When its disk loses data, the node repeats a dot. */
+/** Incorrect: a node is always the same actor, so it repeats a dot after its disk loses data. */
 const oneActorForLife: Rules = { ...shippedRules, minterOf: fixedIdentity };
-/** Wrong: each start of the process has a new actor, but a row that is lost later does not get one. */
+/** Incorrect: each process start gets a new actor, but a row that is lost while it runs does not. */
 const oneActorPerStart: Rules = { ...shippedRules, minterOf: identityPerStart };
 
 function raised(seen: VectorClock, { actor, n }: Dot): VectorClock {
@@ -41,11 +39,11 @@ function raised(seen: VectorClock, { actor, n }: Dot): VectorClock {
 interface Tally {
   /** Schedules in which a value disappeared, although no writer of the remaining values had seen it. */
   lost: number;
-  /** Schedules in which a value stayed beside one whose writer had seen it. */
+  /** Schedules in which a value survived next to one whose writer had seen it. */
   falseSiblings: number;
-  /** Schedules in which one dot named two writes. */
+  /** Schedules in which two writes got the same dot. */
   repeatedDots: number;
-  /** Schedules that ended early, because put got a dot that its record or the context already knew. */
+  /** Schedules that ended early because a put got a dot that its record or context already covered. */
   brokenPuts: number;
 }
 

@@ -2,9 +2,11 @@ import { expect } from "chai";
 import { errorCode, exchange, RawConnection, type RawTarget, request } from "../raw-http.ts";
 
 /**
- * Bad input to an admin port, row by row, like bad-input-catalogue.ts. It runs against a server in this
- * process and against a real node. No row changes the cluster.
+ * Tests of invalid input to the admin port, the counterpart of bad-input-catalog.ts. They run against both an
+ * in-process server and a real node, and none of them changes the cluster.
  */
+
+
 const FORM = "/admin/v1/ring/bootstrap";
 const WITH_BODY = [
   FORM,

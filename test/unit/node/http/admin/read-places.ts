@@ -2,7 +2,10 @@ import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
 import { exchange, type RawAnswer, request } from "../raw-http.ts";
 
-/** Strangers try to use up the places for reads. The server awaits `metrics.scrape` for each `/metrics`. */
+/**
+ * Tests in which unauthenticated clients try to exhaust the read slots. The server awaits `metrics.scrape`
+ * for each `/metrics` request.
+ */
 export function describeReadPlaces(
   target: { host: string; port: number },
   metrics: { scrape: () => Promise<void> },

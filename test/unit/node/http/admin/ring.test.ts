@@ -33,7 +33,7 @@ import { errorCode, exchange, type RawAnswer, request } from "../raw-http.ts";
 
 const PARTITIONS = 16;
 
-/** Node 0 of a ring of three. It has also met nodes 3 and 4. Every partition has `keys` keys. */
+/** Node 0 of a three-node ring, which also knows nodes 3 and 4. Every partition has `keys` keys. */
 function adminOf(
   ring: Ring | undefined,
   { keys = 10, blockers = [] as readonly Blocker[], disk = true } = {},
@@ -161,7 +161,7 @@ const RING = {
   buckets: [],
 };
 
-/** Gives the answers that the test sets, and records what it was asked. */
+/** Returns the results that the test configures, and records its calls. */
 class ScriptedRing implements Pick<RingAdmin, keyof RingAdmin> {
   readonly asked: unknown[] = [];
   change: ChangeResult = { kind: "decided", decided: { generation: 0, epoch: 5, hash: "ef" } };

@@ -39,7 +39,7 @@ type Answer<Method extends keyof NodeAdmin | keyof NodeStatus> = Awaited<
   ReturnType<(NodeAdmin & NodeStatus)[Method]>
 >;
 
-/** Gives the answers that the test sets, and records what it was asked. */
+/** Returns the results that the test configures, and records its calls. */
 export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<NodeStatus, keyof NodeStatus> {
   isReady = true;
   hasRing = true;
@@ -47,7 +47,7 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
   readonly formations: RingFormation[] = [];
   replicaResult: Answer<"replica"> = REPLICA;
   readonly repairs: number[] = [];
-  /** True: the next repair runs until no request waits for it. */
+  /** If true, the next repair runs until its request is abandoned. */
   hangsUntilUnwanted = false;
   repairResult: Answer<"repair"> = { exchanges: [], recordsMoved: 0, bytesMoved: 0 };
   readonly adopted: NodeId[] = [];

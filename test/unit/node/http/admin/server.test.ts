@@ -29,9 +29,9 @@ describe("admin port", () => {
   const server = new AdminServer({
     status: admin,
     admin,
-    // ring.test.ts tests its answers.
+    // Its responses are tested in ring.test.ts.
     ringChanges: { progress: () => undefined } as unknown as RingAdmin,
-    // cluster.test.ts tests its answers.
+    // Its responses are tested in cluster.test.ts.
     cluster: {
       read: ({ owners }) => Promise.resolve({ reportedBy: "node-1", owners } as unknown as AdminCluster),
       ask: (node, question) => Promise.resolve({ node, question }),
@@ -243,7 +243,7 @@ describe("admin port", () => {
     expect((await write("PUT", "act", await context(), "first")).status).to.equal(204);
     const old = await context();
     expect((await write("PUT", "act", old, "second")).status).to.equal(204);
-    // Somebody who saw only the first value does not replace the second one.
+    // A client that read only the first value does not replace the second.
     expect((await write("PUT", "act", old, "third")).status).to.equal(204);
     expect((await shown()).siblings.map(({ text }) => text)).to.have.members(["second", "third"]);
     expect(errorCode(await write("PUT", "act", [], "blind"))).to.equal("invalid_context");

@@ -55,7 +55,7 @@ describe("patterns of KEYS and SCAN", () => {
   });
 
   it("never take long, however many stars they have", () => {
-    // With full backtracking, this would never end.
+    // With full backtracking, this would never finish.
     expect(isMatch(`${"*a".repeat(500)}*b`, "a".repeat(1_000))).to.equal(false);
   });
 });

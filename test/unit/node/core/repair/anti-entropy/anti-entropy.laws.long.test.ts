@@ -9,8 +9,8 @@ import { seenBytes } from "../../storage/sample-writes.ts";
 import { compareNow, roots, startAntiEntropy, startReplicas } from "./exchange-helpers.ts";
 
 /**
- * Histories of three nodes that each own everything. They contain writes, deletes, copies from node to node,
- * and lost disks.
+ * Property tests over histories of writes, deletes, replication and disk loss on three nodes that each own
+ * every partition.
  */
 const NODES = 3;
 const KEYS = ["a", "b", "c", "d", "e"];
@@ -47,7 +47,7 @@ function seenAt(at: TestNode, name: string): Uint8Array {
   return record === undefined ? new Uint8Array(0) : seenBytes(decodeRecord(record).coverage);
 }
 
-/** The merge of all copies of each key, in hex. */
+/** Returns the merge of all replicas of each key, in hex. */
 function wanted(cluster: ClusterHarness): Record<string, string> {
   const merged: Record<string, string> = {};
   for (const name of KEYS) {
@@ -79,7 +79,8 @@ describe("anti-entropy", function () {
         const { cluster } = await startReplicas(NODES);
         for (const [i, step] of history.entries()) await apply(step, `value ${i}`, cluster);
         const goal = wanted(cluster);
-        // Every node asks twice. The second one learns what the third one had only when one asks the other.
+        // Every node syncs twice, because a node may learn of a record only after a later exchange between
+        // the other two.
         for (const at of [...cluster.nodes, ...cluster.nodes]) {
           for (const report of await compareNow(cluster, at)) {
             expect(report.outcome, report.reason).to.be.oneOf(["equal", "repaired"]);

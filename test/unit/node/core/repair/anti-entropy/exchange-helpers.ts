@@ -5,7 +5,10 @@ import { membersOf, ringOf } from "../../reconfig/made-ring.ts";
 export const INTERVAL_MS = 60_000;
 export const SCRUB_INTERVAL_MS = 600_000;
 
-/** Starts a ring of `nodes` members, of which the first three are named. Scheduled exchanges are off. */
+/**
+ * Starts a ring of `nodes` members and returns the first three as `a`, `b` and `c`. Scheduled exchanges are
+ * disabled.
+ */
 export async function startReplicas(nodes: number, { replicas = nodes, partitions = 256 } = {}) {
   const ring = ringOf({ members: membersOf(nodes), replicas, partitions });
   const settings = { antiEntropyIntervalMs: INTERVAL_MS, scrubIntervalMs: SCRUB_INTERVAL_MS };
@@ -14,7 +17,7 @@ export async function startReplicas(nodes: number, { replicas = nodes, partition
   return { cluster, a, b, c };
 }
 
-/** Turns on scheduled exchanges, with the first ones due as after a new connection. */
+/** Enables scheduled exchanges, and schedules the first ones as if all peers had just connected. */
 export function startAntiEntropy({ nodes }: ClusterHarness): void {
   for (const node of nodes) {
     node.enable("antiEntropy");
@@ -22,7 +25,7 @@ export function startAntiEntropy({ nodes }: ClusterHarness): void {
   }
 }
 
-/** Compares a node with all its peer replicas. */
+/** Runs an exchange between a node and each of its peer replicas. */
 export async function compareNow(
   cluster: ClusterHarness,
   { core }: TestNode,

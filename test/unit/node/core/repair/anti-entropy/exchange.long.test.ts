@@ -149,8 +149,8 @@ describe("an exchange", () => {
     const { cluster, a, b } = await startReplicas(2);
     await a.put(["x", "y"], "value");
     await a.copyTo(b, ["x", "y"]);
-    // The row disappears, but its leaf still contains it. The exchange brings the row back, and then the leaf
-    // counts it twice.
+    // The row disappears but is still included in its leaf hash. Once the row is written again, the leaf
+    // includes it twice.
     b.loseRow("x");
     await b.put("z", "value");
     await b.copyTo(a, ["z"]);
@@ -168,7 +168,7 @@ describe("an exchange", () => {
       const { cluster, a, b } = await startReplicas(2);
       await b.put(["x", "y"], "value");
       await compareNow(cluster, a);
-      // Folds the waiting changes into the block. Only then is there a root in the block to damage.
+      // Folds the pending changes into the block, so that the block has a root to corrupt.
       for (const node of [a, b])
         await cluster.run(node.store.rebuildLeaves([leafOf(keyNamed("x").position)]));
       const rotten = rotsAtAsker ? a : b;
@@ -276,7 +276,8 @@ describe("an exchange", () => {
     expect(pulled!.reason).to.include("this node's disk has not finished a write");
     resumeWriter();
     await compareNow(cluster, a);
-    // The row disappears, but its leaf still contains it. When the row comes back, the leaf counts it twice.
+    // The row disappears but is still included in its leaf hash. Once the row is written again, the leaf
+    // includes it twice.
     b.loseRow("x");
     await a.copyTo(b, ["x"]);
     b.stallWriter();

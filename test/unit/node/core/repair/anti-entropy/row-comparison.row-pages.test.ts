@@ -2,7 +2,7 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { type ReadPage, RowComparison } from "../../../../../../node/core/repair/anti-entropy/sync.ts";
 
-/** Rows as a map from position to digest. Both are written as numbers. */
+/** Maps each row's position to its digest, both abbreviated to numbers. */
 type Rows = ReadonlyMap<number, number>;
 
 function bytes(n: number): Uint8Array {

@@ -7,7 +7,10 @@ import { routesOf } from "../../../../../../node/core/ring/preference-list.ts";
 import { membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
 import { DirectRpc, idleWorld } from "../../rpc/rpc-fixtures.ts";
 
-/** Node 0 of four. Its disk answers when the test says so. With N=2, it shares partitions with 1 and 3. */
+/**
+ * The server is node 0 of four, and the test completes its disk reads. With N=2 it shares partitions with
+ * nodes 1 and 3.
+ */
 const ring = ringOf({ members: membersOf(4), replicas: 2, partitions: 8, owners: [0, 1, 2, 3, 0, 1, 2, 3] });
 const routes = routesOf(ring);
 const STRANGER = nodeId(99);
@@ -57,7 +60,7 @@ class ServerHarness {
   }
 }
 
-/** Of the partitions used here, only 0 and 4 belong to both node 0 and node 1. */
+/** Of the partitions used here, only 0 and 4 are owned by both node 0 and node 1. */
 const leavesOf = (partition: number): Question => ({
   kind: "leaves",
   ring: name,
@@ -101,7 +104,7 @@ describe("a node that is asked in an exchange", () => {
       ring: name,
       positions: [positionIn(partition)],
     });
-    // The disk of this harness always fails. So `failed` shows that the node did ask its disk.
+    // Record reads always fail in this harness, so `failed` shows that the request reached the disk.
     expect(await harness.ask(STRANGER, versions(0))).to.equal("failed");
     expect(await harness.ask(STRANGER, versions(1))).to.equal("refused");
     expect(await harness.ask(STRANGER, { ...versions(0), kind: "records" } as Question)).to.equal("refused");

@@ -115,7 +115,7 @@ describe("misplaced copies", () => {
     const drop = left.store.dropRows.bind(left.store);
     let isFirst = true;
     left.store.dropRows = (rows) => {
-      // This write comes between the last answer and the command, so no owner was asked about it.
+      // This write lands between the last response and the delete, so no owner has received it.
       const { position } = keyNamed("key-5");
       if (isFirst && rows.some((row) => Buffer.compare(row.position, position) === 0)) {
         isFirst = false;
@@ -136,7 +136,7 @@ describe("misplaced copies", () => {
 
   it("that no reader could read stay as long as the writer can, and follow once they were written anew", async () => {
     await left.put(KEYS, "value");
-    // This is like a page that was damaged on disk, while the writer still has it sound in memory.
+    // Simulates a page that is corrupt on disk but still valid in the writer's cache.
     const { recordsAt } = left.store;
     const { position } = keyNamed("key-5");
     left.store.recordsAt = async (query) => {
@@ -149,7 +149,7 @@ describe("misplaced copies", () => {
         corrupt: rotten.map((row) => row.position),
       };
     };
-    // One owner has another version. The node looks at it first.
+    // One owner has a different version, so the node has to read its own record.
     await cluster.nodes[1]!.put("key-5", "other");
     await cluster.install(rings.ended);
     await cluster.advance(5_000);
@@ -229,8 +229,8 @@ describe("misplaced copies", () => {
   });
 
   /**
-   * Installs `ring` on the node just before it receives the last response for its first page. All owners have all
-   * rows, so each responds once for a page.
+   * Installs `ring` on the node just before it receives the last response for its first page. All owners
+   * already have all rows, so each responds once per page.
    */
   async function installBeforeLastResponse(keys: readonly string[], ring: Ring): Promise<void> {
     await left.put(keys, "value");

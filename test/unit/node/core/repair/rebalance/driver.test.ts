@@ -50,7 +50,8 @@ describe("who leads a change to its end", () => {
       await cluster.install(transfer);
       const [leader, , , joining] = cluster.nodes;
       await cluster.advance(800);
-      // A later epoch of the same change: the report has the same form, and says that the transfer is complete.
+      // In a later epoch of the same change, the report has the same format and shows the transfer as
+      // complete.
       if (fault === "other ring")
         await cluster.install({ ...transfer, epoch: transfer.epoch + 1 }, [joining!]);
       else await cluster.partition(joining!, [leader!]);

@@ -4,8 +4,8 @@ import { membersOf, ringOf } from "../../reconfig/made-ring.ts";
 import type { Step } from "../../../../../../node/core/reconfig/transitions.ts";
 
 /**
- * Starts `nodes` nodes, of which the first `members` form a ring of 16 partitions. The test installs each further
- * ring: rings do not spread, and steps are recorded in `proposed` instead of being decided.
+ * Starts `nodes` nodes, the first `members` of which are in a ring of 16 partitions. The test installs every
+ * later ring itself: rings do not propagate, and proposed steps are only recorded in `proposals`.
  */
 export async function startRebalancing({ members, nodes }: { members: number; nodes: number }) {
   const settled = ringOf({ members: membersOf(members), partitions: 16 });
@@ -23,7 +23,7 @@ export async function startRebalancing({ members, nodes }: { members: number; no
   return { cluster, settled, proposed };
 }
 
-/** Replaces gossip: `node` believes that only itself and `peers` have installed the current ring. */
+/** Replaces gossip, so that `node` sees the current ring as installed only on itself and `peers`. */
 export function setFencing(node: TestNode, peers: readonly TestNode[]): void {
   node.core.membership.serves = (id) => id === node.id || peers.some((peer) => peer.id === id);
 }

@@ -37,7 +37,7 @@ describe("the transfer of copies to a node that joins", () => {
     return KEYS.filter((name) => partitions.includes(partitionOf(keyNamed(name).position, 16)));
   }
 
-  /** For each partition that the node gains: the owners that it reports to be equal with. */
+  /** Returns the owners that the node reports having synced with, for each partition that it gains. */
   async function equalSources(): Promise<(readonly NodeId[])[]> {
     const { response } = await cluster.nodes[1]!.call(joining, REPORT, undefined);
     const moves = movesOf(joining.core.ring.current()!).filter(({ gaining }) => gaining.includes(joining.id));

@@ -10,9 +10,9 @@ import { emptyImage, MemoryDatabase, type MemoryImage } from "../../storage/memo
 import { countingRandom } from "../../storage/sample-writes.ts";
 
 /**
- * A node with a real store life, and one peer. The peer remembers the acknowledgements of the node and
- * reports them at each start. A schedule mixes commits (the peer hears of some), crashes in and between
- * commits, and restored copies of the database.
+ * Models a node with a real store identity, and one peer that records the node's acks and reports them at
+ * each startup. A schedule mixes commits, only some of which are acked to the peer, with crashes during and
+ * between commits and with restores from a snapshot.
  */
 const NODE = nodeId(1);
 
@@ -23,7 +23,7 @@ class Schedule {
   readonly #database = new MemoryDatabase();
   readonly #memory = new Acknowledgements();
   readonly #random = countingRandom();
-  /** Commits that the peer heard of. */
+  /** The number of commits that were acked to the peer. */
   #heard = 0;
   #copy: { image: MemoryImage; heard: number } = { image: emptyImage, heard: 0 };
   readonly #hints = new MemoryDatabase();
@@ -64,9 +64,8 @@ class Schedule {
   }
 
   /**
-   * Starts the next process, and the peer reports to it. If the node has lost something, it gets everything
-   * back and is complete again. If the disk was exchanged, but has all that the peer heard of, the node may
-   * notice this, but need not.
+   * Starts the next process, to which the peer reports. If the node has lost data, it recovers completely. If
+   * the disk was replaced but has every acked commit, the node may or may not detect a loss.
    */
   #restart(disk: "same disk" | "other disk" | "lost what was heard of"): void {
     this.#life = new StoreLife(this.#database, this.#random, this.#hints);

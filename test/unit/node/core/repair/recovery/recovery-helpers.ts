@@ -5,11 +5,14 @@ import { writeOf } from "../../storage/sample-writes.ts";
 
 export const RING = ringOf({ members: membersOf(3), partitions: 8 });
 
-/** Three nodes that each own everything. Rings do not spread, and only `markCompared` advances a recovery. */
+/**
+ * Starts three nodes that each own every partition. Rings do not propagate, and only `markSynced` advances a
+ * recovery.
+ */
 export async function startRecoveryCluster(): Promise<ClusterHarness> {
   const cluster = await startCluster({ nodes: 3, ring: RING });
   cluster.drop(({ endpoint }) => endpoint.startsWith("ring."));
-  // A peer that was polled while it stored its first ring is polled again after a second.
+  // A peer that was polled while it was persisting its first ring is polled again after a second.
   await cluster.advance(1_000);
   return cluster;
 }

@@ -9,7 +9,10 @@ import { member, membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
 import { writeOf } from "../../storage/sample-writes.ts";
 import { markCompared, replicate, RING, startRecoveryCluster } from "./recovery-helpers.ts";
 
-/** The reason of each recovery that started, and the kind of each other event about lost data. */
+/**
+ * Lists a node's data loss events: the reason for each recovery that started, and the kind of every other
+ * event.
+ */
 function recoveryEvents({ events }: TestNode): string[] {
   return events
     .filter(({ kind }) => /^(recovery_|acknowledgements_|identity_|copies_|gc_clock_)/.test(kind))
@@ -200,7 +203,7 @@ describe("Recovery", () => {
 
   it("begins when a coordinator remembers the acknowledgment of a replicated write that the disk lost", async () => {
     const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgements };
-    // Otherwise a periodic poll could tell y how far the store of x is.
+    // Otherwise a periodic poll could give y the latest point of x's store.
     const restorePolls = cluster.drop(({ endpoint }) => endpoint === "recovery.seen");
     await y.put("cart", "v");
     await cluster.run(y.core.antiEntropy.compareNow(10_000));

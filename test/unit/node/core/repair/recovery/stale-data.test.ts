@@ -7,7 +7,7 @@ import { changed } from "../../reconfig/changed-rings.ts";
 import { member, membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
 import { markCompared, replicate, startRecoveryCluster } from "./recovery-helpers.ts";
 
-/** Databases that were restored from a copy. Node x has the restored one. All three nodes own everything. */
+/** In most tests, node x is restored from a snapshot. All three nodes own every partition. */
 describe("ObsoleteCopies", () => {
   let cluster: ClusterHarness;
   let x: TestNode;
@@ -21,7 +21,10 @@ describe("ObsoleteCopies", () => {
     await replicate(cluster, x, z);
   });
 
-  /** A seal round as in node/core/repair/tombstone-gc.ts. If `isPassed` is false, it ends after the first stamps. */
+  /**
+   * Advances the epochs as a GC round does (node/core/repair/tombstone-gc.ts). If `isPassed` is false, the
+   * round is reached but not passed.
+   */
   async function seal(at: number, isPassed = true): Promise<void> {
     const stampAll = (passed: number) =>
       cluster.nodes
@@ -186,7 +189,7 @@ describe("ObsoleteCopies", () => {
 
   it("does not let an empty node copy a false clock and become its second witness", async () => {
     await falsifyClock(z, 500);
-    // It hears the correct clock first.
+    // The empty node receives the correct epoch first.
     await cluster.partition(y, [z]);
     await restore(y, { data: emptyFile, hints: emptyFile });
     await cluster.heal();

@@ -11,7 +11,7 @@ export interface PlainTree {
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
 
-/** The correct tree, computed from the rows in the simplest way. */
+/** The reference tree, computed naively from the rows. */
 export function treeOfRows(database: Database, partitions: number): PlainTree {
   const leaves = new Map<number, Uint8Array>();
   const roots = Array.from({ length: partitions }, () => ({ root: new Uint8Array(16), keys: 0 }));
@@ -33,7 +33,7 @@ export function treeOfRows(database: Database, partitions: number): PlainTree {
   };
 }
 
-/** The tree that the database has stored. */
+/** The tree that is persisted in the database. */
 export function treeAsStored(database: Database, partitions: number): PlainTree {
   const reader = new TreeReader(database.tree);
   const leaves = reader

@@ -7,7 +7,9 @@ import { scaled } from "../../../../../property-defaults.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { treeAsStored, treeOfRows } from "./tree-model.ts";
 
-/** Eight positions in each of four leaves: two in one block, one in the next, and the last leaf of all. */
+/**
+ * Eight positions in each of four leaves: two leaves in one block, one in the next, and the very last leaf.
+ */
 function positionOfNumber(n: number): Uint8Array {
   const position = new Uint8Array(16);
   position.set(
@@ -60,7 +62,7 @@ const transaction: fc.Arbitrary<Transaction> = fc.record({
   ),
 });
 
-/** One database, and the tree writers of the processes that run on it one after the other. */
+/** One database, and the tree writers of the successive processes that use it. */
 class Life {
   readonly database = new MemoryDatabase();
   readonly #changesPerFold: number;
@@ -91,7 +93,7 @@ class Life {
     this.#writer.replaced(positionOfNumber(each.n), before?.digest, after?.digest);
   }
 
-  /** Does what a batch of the storage does when a row fails its check. */
+  /** Replaces a corrupt row the way a storage batch does. */
   replaceCorrupt(n: number, digest: number): void {
     this.database.begin();
     this.#writer.begin();

@@ -31,7 +31,7 @@ describe("a part of a scan", () => {
   let data: MemoryDatabase;
   let hints: MemoryDatabase;
   let nowMs: number;
-  /** How long each look at the clock takes. */
+  /** How far the clock advances each time it is read. */
   let stepMs: number;
   const clock = { monotonicMs: () => (nowMs += stepMs) };
   const all = { after: endOfShare(-1, 1), through: endOfShare(0, 1), content: "records" } as const;
@@ -47,7 +47,7 @@ describe("a part of a scan", () => {
     return { ...answer, keys: answer.rows.map(({ key }) => text(key)) };
   }
 
-  /** The names in the order of their positions. */
+  /** Sorts the names by position. */
   function inOrder(...names: string[]): string[] {
     const place = (name: string): string => Buffer.from(keyNamed(name).position).toString("hex");
     return names.sort((a, b) => (place(a) < place(b) ? -1 : 1));

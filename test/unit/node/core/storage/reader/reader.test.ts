@@ -139,7 +139,7 @@ function place(n: number): Uint8Array {
   return new Uint8Array(16).fill(n);
 }
 
-/** No key can be read from these records, so they can be at any position. */
+/** These records have no decodable key, so they are valid at any position. */
 function recordOf(n: number, bytes: number): Uint8Array {
   return new Uint8Array(bytes).fill(0x40 + n);
 }
@@ -155,7 +155,7 @@ function plant(database: MemoryDatabase, n: number, owners: readonly string[], b
   });
 }
 
-/** Encodes and decodes the question and the answer, as between two threads. */
+/** Reads hints, passing the request and the response through their codecs as between two threads. */
 function askHints(
   database: MemoryDatabase,
   after: Uint8Array | undefined,
@@ -169,7 +169,7 @@ function askHints(
   return decode(bulkAnswerShapes.hints, encode(bulkAnswerShapes.hints, batch));
 }
 
-/** The databases of the rows that failed their check. */
+/** The database of each corrupt row in the batch. */
 function rottenOf(batch: HintBatch): string[] {
   return batch.status === "read" ? batch.rotten.map(({ database }) => database) : [];
 }

@@ -16,7 +16,8 @@ function rowOf(leaf: number, n: number, bytes = 8): StoredRow {
   position.set(boundOf(leaf));
   position[15] = n;
   const record = new Uint8Array(bytes).fill(n + 1);
-  // No valid record begins with these bytes. So the check cannot say that the row belongs somewhere else.
+  // No valid record starts with these bytes, so the scrub cannot conclude that the row is at the wrong
+  // position.
   record.set([0xff, ...position.subarray(0, 3)]);
   return { position, record, digest: md5Digester.md5(record), mine: new Uint8Array(0), hintFor: [] };
 }
@@ -35,7 +36,7 @@ function databaseOf(rows: readonly StoredRow[]): MemoryDatabase {
   return database;
 }
 
-/** Runs a whole pass, step by step. */
+/** Runs a complete scrub, step by step. */
 function pass(database: Database, maxRows: number) {
   const found = { rowsChecked: 0, corrupt: [] as string[], leavesWrong: [] as number[], steps: 0 };
   for (let after: Uint8Array | undefined; ;) {
@@ -97,7 +98,7 @@ describe("verifyRows", () => {
         ...rows,
         ...rows.map(({ position }, i) => rowOf(leafOf(position), 10 + i)),
       ]);
-      // These are enough changes to make the writer fold the block.
+      // Enough changes to make the writer fold the block.
       const tree = new TreeWriter(database, 1);
       for (let i = 0; i < 300; i++) {
         database.begin();
@@ -130,7 +131,7 @@ function harmRow(
   if (harm === "none") return;
   if (harm === "lost") return database.lose(row.position);
   const bytes = new Uint8Array(row[harm]);
-  // Each row of a leaf gets another bit flipped. Two equal flips would cancel each other out.
+  // Flip a different bit in each row of a leaf, because two equal flips would cancel out in the XOR.
   bytes[7]! ^= 1 << row.position[15]!;
   database.plant({ ...row, [harm]: bytes });
 }

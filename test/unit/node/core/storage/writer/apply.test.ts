@@ -39,7 +39,7 @@ import { StoreHarness } from "../store-harness.ts";
 
 const DB = "00000000000000aa";
 const limits = { maxSiblings: 3, maxRecordBytes: 4_096 };
-/** No sweep has run yet. */
+/** No expiry sweep has run yet. */
 const due = { overMs: 0 };
 const wasReplaced = (): boolean => false;
 
@@ -104,8 +104,8 @@ describe("applyCoordinated", () => {
     const retry = accept(coordinate(first.row, { ...write, dot }));
     const { coverage } = decodeRecord(retry.record);
     expect([first.dot, dot].map((one) => covers(coverage, one))).to.deep.equal([true, true]);
-    // If a client replaces the write that it was answered, it replaces both dots. So the retry that another
-    // node wrote does not come back.
+    // A write that supersedes the returned dot supersedes both dots, so a retry stored by another node is not
+    // resurrected.
     const seen = seenBytes(withDot(emptyVectorClock, retry.dot));
     const replaced = accept(coordinate(retry.row ?? first.row, writeOf("cart", "b", { seen })));
     const elsewhere = accept(coordinator("00000000000000bb")(undefined, { ...write, dot }));
@@ -119,7 +119,7 @@ describe("applyCoordinated", () => {
     const dot = { actor: parseActorId("00000000000000bb#1"), n: 1 };
     const seen = seenBytes(withDot(emptyVectorClock, first.dot));
     const retry = accept(coordinate(first.row, { ...write, seen, dot }));
-    // Another node can write this retry too, so the client's next context must cover its dot.
+    // Another node may store this retry too, so the client's next context must cover its dot.
     expect(retry.dot).to.deep.equal(dot);
     expect(decodeRecord(retry.record).siblings.map((sibling) => sibling.dot)).to.deep.equal([dot]);
   });
@@ -302,12 +302,12 @@ function shown({ siblings }: KeyRecord): string[] {
   return siblings.map((sibling) => new TextDecoder().decode(sibling.value));
 }
 
-/** The first attempt, its retry, and what a reader of the first attempt wrote after that. */
+/** The first attempt, its retry, and a later write by a client that read the first attempt. */
 const attempt = written("old", 100, dotOf(1));
 const retry = written("old", 200, dotOfRetry(value("old", 200)));
 const later = written("new", 300, dotOf(2), attempt.coverage);
 
-/** A new process stores each record in a batch of its own. Returns what the database has then. */
+/** Starts a new process, stores each record in its own batch, and returns the resulting record. */
 async function after(database: Database, records: KeyRecord[], hintFor: NodeId[] = []): Promise<KeyRecord> {
   const harness = new StoreHarness(
     hintFor.length > 0 ? { data: new MemoryDatabase(), hints: database } : { data: database },
@@ -342,7 +342,7 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
     const record = await after(data, [retry]);
     expect(shown(record)).to.deep.equal(["new"]);
     expect(covers(record.coverage, retry.siblings[0]!.dot)).to.equal(true);
-    // Another owner learns it from the coverage.
+    // Other owners learn of this through the vector clock.
     expect(shown(merge(merge(later, retry), record))).to.deep.equal(["new"]);
   });
 
@@ -391,7 +391,7 @@ describe("a retry that was hidden while its first attempt was replaced", () => {
       const record = await after(new MemoryDatabase(), order);
       expect(shown(record)).to.deep.equal(["new"]);
     }
-    // The owners' copies stay equal to the byte.
+    // The owners' replicas remain byte-identical.
     expect(encodeRecord(await after(data, [hint]))).to.deep.equal(encodeRecord(later));
   });
 

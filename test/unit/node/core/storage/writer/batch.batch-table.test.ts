@@ -37,7 +37,7 @@ const rot: fc.Arbitrary<Step> = fc
   .tuple(key, fc.constantFrom("record" as const, "digest" as const))
   .map(([n, of]): Step => ({ kind: "rot", key: n, of }));
 
-/** The data.db of one node over many processes. A second node sends it records. */
+/** One node's data.db across many restarts. A second node replicates records to it. */
 class Life {
   readonly data = new MemoryDatabase();
   readonly #other = new MemoryDatabase();
@@ -72,7 +72,7 @@ class Life {
     }
   }
 
-  /** Writes all rows again, so that each of them passes its check. */
+  /** Rewrites all rows, so that none is corrupt. */
   async heal(): Promise<void> {
     this.data.failNext = undefined;
     for (let n = 0; n <= 5; n++) this.harness.store.coordinate(writeOf(`key-${n}`, "healed"));

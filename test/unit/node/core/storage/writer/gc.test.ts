@@ -29,7 +29,7 @@ describe("sealing rows", () => {
     return data.read(keyNamed(name).position)?.record ?? new Uint8Array(0);
   }
 
-  /** Writes a value and deletes it. `value` is the record from before the delete. */
+  /** Writes a value and deletes it. `value` is the record before the delete. */
   async function deleted(name: string): Promise<{ row: SealedRow; value: Uint8Array; record: Uint8Array }> {
     const value = await put(name, "value");
     const record = await put(name, "", true);
@@ -213,7 +213,7 @@ describe("due rows", () => {
     harness = new StoreHarness({ data, hints });
   });
 
-  /** Without `ttlMs` the value never expires. */
+  /** Without `ttlMs`, the value never expires. */
   async function put(name: string, ttlMs?: number, more: Partial<CoordinatedWrite> = {}): Promise<void> {
     const expiresAtMs = NOW_MS + (ttlMs ?? 0);
     const expiry = ttlMs === undefined ? undefined : { expiresAtMs, renewableUntilMs: expiresAtMs };

@@ -7,10 +7,10 @@ import { StoreHarness } from "../store-harness.ts";
 
 const NAMES = Array.from({ length: 20 }, (_, i) => `key-${i}`);
 
-/** Fails as SQLite does if one page contradicts another. */
+/** Fails the way SQLite does when its pages are inconsistent. */
 class DamagedDatabase extends MemoryDatabase {
   damagedAt: Uint8Array | undefined;
-  /** True if an index is damaged. The next transaction then finds it repaired. */
+  /** If true, the corruption is in an index, which is repaired by the next transaction. */
   isIndex = false;
 
   override begin(): void {

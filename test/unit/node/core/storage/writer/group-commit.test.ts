@@ -41,7 +41,7 @@ class Writer {
       clock,
       limits: { ...limits, maxHintBytes },
     });
-    // The commits of the start do not count.
+    // Do not count the commits made at startup.
     data.commits = 0;
     this.pipe.near.onMessage((message) => this.replies.push(decode(writerReplyShape, message)));
   }
@@ -56,7 +56,7 @@ class Writer {
     this.send({ kind: "coordinate", write: writeOf(name, text, more) });
   }
 
-  /** The replies since the last call. */
+  /** Returns the responses received since the previous call. */
   heard(): WriterReply[] {
     this.pipe.near.deliver();
     return this.replies.splice(0);

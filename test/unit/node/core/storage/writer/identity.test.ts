@@ -137,7 +137,7 @@ describe("HintsDbLife", () => {
     life.hints.committed();
   }
 
-  /** A node that was told that nothing is lost, and that has stored some hints. */
+  /** A node that has accepted its initial hints.db and committed some hints. */
   function started(): StoreLife {
     const life = open();
     life.hints.accept();
